@@ -171,6 +171,42 @@ fn several_signers_sign_one_after_the_other() {
 }
 
 #[test]
+fn a_release_has_enough_signatures_only_with_its_approvals() {
+    let bench = Bench::ready();
+    let limit = |key: &Value| {
+        write(
+            &bench.path("limits.toml"),
+            format!("[[approvals]]\nname = \"scan\"\nkeys = [{}]\n", key["key"]),
+        );
+    };
+    limit(&bench.json("fleet key fleet/keys/release.key"));
+    let said = bench.fails_clearly("fleet rotate --limits limits.toml --force", USAGE);
+    assert!(said.contains("one signature would count for both"), "{said}");
+
+    let scanner = bench.json("fleet key --new scan.key");
+    assert!(!bench.swell("fleet key --new scan.key").status.success());
+    assert_eq!(bench.json("fleet key scan.key"), scanner, "it was not replaced");
+    limit(&scanner);
+    bench.json("fleet rotate --limits limits.toml --force");
+    bench.json("release build --component web --release-version 1 --tree one --out r");
+    assert_eq!(bench.json("release sign r --key fleet/keys/release.key")["enough"], false);
+    assert_eq!(bench.json("release sign r --key scan.key")["enough"], true);
+}
+
+#[test]
+fn locked_keys_sign_with_their_passphrase_alone() {
+    let bench = Bench::ready();
+    write(&bench.path("right"), "two words\r\n");
+    write(&bench.path("wrong"), "other words\n");
+    bench.json("fleet passphrase fleet/keys/release.key --new-passphrase-file right");
+    bench.json("release build --component web --release-version 1 --tree one --out r");
+    let sign = "release sign r --key fleet/keys/release.key";
+    assert!(!bench.swell(sign).status.success());
+    bench.fails_clearly(&format!("{sign} --passphrase-file wrong"), BAD_INPUT);
+    assert_eq!(bench.json(&format!("{sign} --passphrase-file right"))["enough"], true);
+}
+
+#[test]
 fn nodes_come_move_and_go() {
     let bench = Bench::ready();
     let node = text(&bench.json("identity --data node")["node"]);

@@ -41,6 +41,8 @@ pub const POLICIES_MAX: usize = 1_024;
 pub const ENDED_MAX: usize = 128;
 /// Kinds that a policy's limits name at most: more than there are.
 pub const KINDS_MAX: usize = 16;
+/// Approvals that a policy asks for at most.
+pub const APPROVALS_MAX: usize = 8;
 /// Users that a policy's limits name at most.
 pub const LIMITED_USERS_MAX: usize = 32;
 /// Extensions of one signed statement.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use groundswell_protocol::bounds::{APPROVALS_MAX, ROLE_KEYS_MAX, SIGNATURES_MAX};
 use groundswell_protocol::trust::census::Census;
-use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
 use groundswell_protocol::trust::manifest::{Kind, Manifest};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::Policy;
@@ -17,7 +18,7 @@ use super::text;
 
 /// Bytes of a file with limits at most.
 const FILE_MAX: usize = 64 << 10;
-const FIELDS: [&str; 5] = ["ladder", "trial_s", "bake_s", "kinds", "users"];
+const FIELDS: [&str; 6] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals"];
 
 /// Reads and checks a file with limits.
 ///
@@ -44,14 +45,62 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
     if limits == ReleaseLimits::default() {
         return Err(format!("it limits nothing: write at least one of {}", FIELDS.join(", ")));
     }
+    check_approvals(&limits.approvals)?;
     if !limits.is_valid() {
-        return Err(
-            "its ladder needs up to 32 sizes, none of them zero or above 1000 permille, and users are names \
-                    without spaces"
-                .to_owned(),
-        );
+        return Err("its ladder needs up to 32 sizes, none of them zero or above 1000 permille, and users and approvals have \
+                    names without spaces"
+            .to_owned());
     }
     Ok(limits)
+}
+
+fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
+    if approvals.len() > APPROVALS_MAX {
+        return Err(format!("it has {} approvals, and {APPROVALS_MAX} is the most", approvals.len()));
+    }
+    for (place, approval) in approvals.iter().enumerate() {
+        let (name, role) = (&approval.name, approval.role());
+        if approvals[..place].iter().any(|earlier| earlier.name == *name) {
+            return Err(format!("two approvals are called `{name}`"));
+        }
+        if !role.is_valid() {
+            return Err(format!(
+                "the approval `{name}` asks for {} of {} different keys: it needs 1 to {ROLE_KEYS_MAX} keys, of which \
+                 `threshold` must sign, at least one",
+                role.threshold,
+                role.keys.len()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a policy whose approvals add nothing, or that no release could satisfy.
+///
+/// # Errors
+/// When a key stands in two places, or a release has no room for all signatures.
+pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
+    let refuse = |why: String, todo: &str| Err(Problem::usage("cannot rotate the policy", why, todo));
+    let mut seen = policy.roles.release.keys.clone();
+    let mut signatures = usize::from(policy.roles.release.threshold);
+    for approval in policy.approvals() {
+        if let Some(key) = approval.keys.iter().find(|key| seen.contains(key)) {
+            let why = format!(
+                "the key {} of the approval `{}` also signs releases or another approval, so one signature would count \
+                 for both",
+                key.short(),
+                approval.name
+            );
+            return refuse(why, "make a key for this approval alone with `swell fleet key --new FILE`");
+        }
+        seen.extend(&approval.keys);
+        signatures += usize::from(approval.threshold);
+    }
+    if signatures > SIGNATURES_MAX {
+        let why = format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the most");
+        return refuse(why, "lower the thresholds");
+    }
+    Ok(())
 }
 
 /// Whether a release keeps to a policy's limits: jurors would open nothing of one that does not.
@@ -102,6 +151,7 @@ mod tests {
             ("", "limits nothing"),
             ("users = [\"a b\"]", "without spaces"),
             ("users = ", "TOML"),
+            ("[[approvals]]\nname = \"scan\"\nkeys = []", "`threshold` must sign"),
         ] {
             let why = parse(text).expect_err(text);
             assert!(why.contains(words), "{text:?} gave {why:?}, which should contain {words:?}");

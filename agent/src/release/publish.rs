@@ -3,7 +3,6 @@
 //! Doing it again is safe and cheap: blobs that have arrived are not sent again.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
@@ -83,7 +82,7 @@ pub fn publish<R: Recipient>(
 ) -> Result<Published, R::Error> {
     let trust = known_trust(recipient)?;
     let policy = policy_of(release, &trust)?.clone();
-    check_signatures(release, &policy)?;
+    check_signatures(release, &policy, trust.newest_policy())?;
     let blobs = release.blobs()?;
     let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
     let mut missing = recipient.missing(&digests)?;
@@ -125,19 +124,26 @@ fn known_trust<R: Recipient>(recipient: &mut R) -> Result<Bundle, R::Error> {
     })?)
 }
 
-fn check_signatures(release: &ReleaseDirectory, policy: &Arc<Policy>) -> Result<(), Problem> {
-    let signatures = SignatureReview::of(release, policy);
-    if signatures.is_enough() {
-        return Ok(());
-    }
-    Err(Problem::refused(
-        format!("cannot publish {}", release.path().display()),
-        format!(
+fn check_signatures(release: &ReleaseDirectory, policy: &Policy, newest: &Policy) -> Result<(), Problem> {
+    let signatures = SignatureReview::of(release, policy, newest);
+    let why = match signatures.approvals.iter().find(|approval| !approval.is_enough()) {
+        _ if !signatures.has_release_keys() => format!(
             "{} of the {} signatures that policy {} asks for are there",
             signatures.valid.len(),
             signatures.threshold,
             policy.version
         ),
+        Some(approval) => format!(
+            "{} of the {} signatures for the approval `{}` are there",
+            approval.valid.len(),
+            approval.threshold,
+            approval.name
+        ),
+        None => return Ok(()),
+    };
+    Err(Problem::refused(
+        format!("cannot publish {}", release.path().display()),
+        why,
         format!("sign it with `swell release sign {} --key FILE`", release.path().display()),
     ))
 }

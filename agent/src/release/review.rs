@@ -12,6 +12,7 @@ use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::census::{Census, Member};
 use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::limits::Approval;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
@@ -83,26 +84,79 @@ pub struct SignatureReview {
     pub worthless: Vec<PublicKey>,
     /// How many must sign.
     pub threshold: u8,
+    /// What else has to be said of it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub approvals: Vec<ApprovalReview>,
 }
 
-impl SignatureReview {
+/// Who has given an approval that a policy asks for.
+#[derive(Clone, Debug, Serialize)]
+pub struct ApprovalReview {
+    /// Its name.
+    pub name: String,
+    /// Its keys whose signature holds.
+    pub valid: Vec<PublicKey>,
+    /// How many must sign.
+    pub threshold: u8,
+}
+
+/// Agents accept a release with the approvals of its own `policy`, and open it with those of the `newest` one.
+pub(super) fn needed_approvals<'a>(
+    policy: &'a Policy,
+    newest: &'a Policy,
+) -> impl Iterator<Item = &'a Approval> {
+    let added = newest.approvals().iter().filter(|approval| !policy.approvals().contains(approval));
+    policy.approvals().iter().chain(added)
+}
+
+impl ApprovalReview {
     /// Whether enough have signed.
     pub fn is_enough(&self) -> bool {
         self.valid.len() >= usize::from(self.threshold)
     }
+}
 
-    /// Whose signatures on `release` hold under `policy`.
-    pub fn of(release: &ReleaseDirectory, policy: &Policy) -> Self {
+impl SignatureReview {
+    /// Whether enough have signed, also for every approval.
+    pub fn is_enough(&self) -> bool {
+        self.has_release_keys() && self.approvals.iter().all(ApprovalReview::is_enough)
+    }
+
+    /// Whether enough release keys have signed.
+    pub fn has_release_keys(&self) -> bool {
+        self.valid.len() >= usize::from(self.threshold)
+    }
+
+    /// Whether a key's signature holds and counts for something.
+    pub fn counts(&self, key: &PublicKey) -> bool {
+        self.valid.contains(key) || self.approvals.iter().any(|approval| approval.valid.contains(key))
+    }
+
+    /// Whose signatures on `release` hold: of the release role under its `policy`, and for approvals.
+    pub fn of(release: &ReleaseDirectory, policy: &Policy, newest: &Policy) -> Self {
         let role = policy.role(RoleName::Release);
         let signatures = &release.signed().signatures;
         // Without any signature there is nothing to read as a fact yet.
         let fact = Fact::read(release.fleet(), release.signed().clone()).ok();
-        let holds = |key: &PublicKey| {
-            role.keys.contains(key)
-                && fact.as_ref().is_some_and(|fact| fact.role_signed(&Role::new(vec![*key], 1)))
+        let holds =
+            |key: &PublicKey| fact.as_ref().is_some_and(|fact| fact.role_signed(&Role::new(vec![*key], 1)));
+        let held: Vec<PublicKey> = signatures.iter().map(|signature| signature.key).filter(holds).collect();
+        let among = |keys: &[PublicKey]| held.iter().filter(|key| keys.contains(key)).copied().collect();
+        let approval = |approval: &Approval| ApprovalReview {
+            name: approval.name.clone(),
+            valid: among(&approval.keys),
+            threshold: approval.threshold,
         };
-        let (valid, worthless) = signatures.iter().map(|signature| signature.key).partition(holds);
-        Self { policy: policy.version, valid, worthless, threshold: role.threshold }
+        let mut review = Self {
+            policy: policy.version,
+            valid: among(&role.keys),
+            worthless: Vec::new(),
+            threshold: role.threshold,
+            approvals: needed_approvals(policy, newest).map(approval).collect(),
+        };
+        let all = signatures.iter().map(|signature| signature.key);
+        review.worthless = all.filter(|key| !review.counts(key)).collect();
+        review
     }
 }
 
@@ -139,7 +193,7 @@ pub fn policy_of<'a>(release: &ReleaseDirectory, bundle: &'a Bundle) -> Result<&
 pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> Result<Review, Problem> {
     let manifest = release.manifest();
     let policy = policy_of(release, bundle)?;
-    let signatures = SignatureReview::of(release, policy);
+    let signatures = SignatureReview::of(release, policy, bundle.newest_policy());
     let pinned = pinned_census(release, bundle)?;
     let members = pinned.as_ref().map(|census| members_of(census, &manifest.select, &manifest.left_out));
     let targets = members.map(|members| manifest.plan.targets(members)).unwrap_or_default();
@@ -153,7 +207,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> 
     }
     for key in &signatures.worthless {
         warnings.push(format!(
-            "the signature of {} counts for nothing: it is wrong, or of no release key",
+            "the signature of {} counts for nothing: it is wrong, or of no key that may sign",
             key.short()
         ));
     }

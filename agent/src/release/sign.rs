@@ -10,7 +10,7 @@ use super::bundle::Bundle;
 use super::directory::ReleaseDirectory;
 use super::keys::{self, Signer};
 use super::problem::Problem;
-use super::review::{SignatureReview, policy_of};
+use super::review::{SignatureReview, needed_approvals, policy_of};
 use super::signers::check_signer;
 
 /// What signing came to.
@@ -25,7 +25,7 @@ pub struct Signing {
 /// Adds `keys`' signatures to the manifest on disk. Signatures that count for nothing are dropped.
 ///
 /// # Errors
-/// When a key is not of the release role of the policy that the manifest names, or the disk refuses; the
+/// When a key may neither sign nor approve the release, or the disk refuses; the
 /// manifest is unchanged then.
 pub fn sign<S: Signer>(
     release: &mut ReleaseDirectory,
@@ -33,13 +33,16 @@ pub fn sign<S: Signer>(
     keys: &[S],
 ) -> Result<Signing, Problem> {
     let policy = policy_of(release, bundle)?;
-    for key in keys {
+    let approves = |key: &PublicKey| {
+        needed_approvals(policy, bundle.newest_policy()).any(|approval| approval.keys.contains(key))
+    };
+    for key in keys.iter().filter(|key| !approves(&key.public())) {
         check_signer(policy, RoleName::Release, &key.public(), "cannot sign the release")?;
     }
-    let before = SignatureReview::of(release, policy);
+    let before = SignatureReview::of(release, policy, bundle.newest_policy());
     let body = release.signed().body.clone();
     let mut signatures = release.signed().signatures.clone();
-    signatures.retain(|signature| before.valid.contains(&signature.key));
+    signatures.retain(|signature| before.counts(&signature.key));
     let mut added = Vec::new();
     for key in keys {
         if signatures.iter().all(|signature| signature.key != key.public()) {
@@ -48,9 +51,15 @@ pub fn sign<S: Signer>(
         }
     }
     signatures.sort_unstable();
-    assert!(signatures.len() <= SIGNATURES_MAX, "BUG: a role has more keys than a fact has signatures");
+    if signatures.len() > SIGNATURES_MAX {
+        return Err(Problem::refused(
+            "cannot sign the release",
+            format!("it would have {} signatures, and {SIGNATURES_MAX} is the most", signatures.len()),
+            "let no more people sign than must",
+        ));
+    }
     if !added.is_empty() || !before.worthless.is_empty() {
         release.write_signatures(SignedFact { body, signatures })?;
     }
-    Ok(Signing { added, signatures: SignatureReview::of(release, policy) })
+    Ok(Signing { added, signatures: SignatureReview::of(release, policy, bundle.newest_policy()) })
 }

@@ -15,6 +15,7 @@ use crate::marks::mark;
 use crate::mutations::{self, Mutation};
 use crate::rollout::roster::Roster;
 use crate::trust::command::{Command, Instruction};
+use crate::trust::limits::Approval;
 use crate::trust::manifest::Manifest;
 use crate::trust::policy::{Policy, RoleName};
 
@@ -158,7 +159,12 @@ impl Node {
         if twins >= 2 || (of_component.is_empty() && components.len() >= COMPONENTS_MAX) {
             return Err(Refusal::Full);
         }
-        self.signed_by(fact, policy, RoleName::Release)
+        self.signed_by(fact, policy, RoleName::Release)?;
+        // Signatures are no part of a fact's id: a copy without its approvals would keep the whole one out.
+        let is_given = |approval: &Approval| {
+            fact.role_signed_if(&approval.role(), |one| self.reader.is_signed(fact, one))
+        };
+        if policy.approvals().iter().all(is_given) { Ok(()) } else { Err(Refusal::Unsigned) }
     }
 
     fn check_command(&self, fact: &Arc<Fact>, command: &Command) -> Result<(), Refusal> {

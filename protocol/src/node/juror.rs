@@ -20,6 +20,7 @@ use crate::time::{Span, Time};
 use crate::trust::limits::ReleaseLimits;
 use crate::trust::manifest::{Manifest, ReleaseOrder, Requirement};
 use crate::trust::names::ComponentName;
+use crate::trust::policy::Role;
 use crate::version::AgentVersion;
 
 impl Node {
@@ -56,10 +57,14 @@ impl Node {
         if tracked.review.as_ref().is_none_or(|review| !Arc::ptr_eq(&review.policy, policy)) {
             let release = &policy.roles.release;
             let (fact, manifest, members) = (&tracked.fact, &tracked.manifest, tracked.roster.count());
-            let check = |limits: &ReleaseLimits| limits.check(manifest.kind, &manifest.plan, members).err();
+            let is_signed = |role: &Role| fact.role_signed_if(role, |one| self.reader.is_signed(fact, one));
+            let check = |limits: &ReleaseLimits| {
+                let pace = limits.check(manifest.kind, &manifest.plan, members);
+                pace.and_then(|()| limits.check_approvals(is_signed)).err()
+            };
             tracked.review = Some(Review {
                 policy: Arc::clone(policy),
-                accepts_signers: fact.role_signed_if(release, |one| self.reader.is_signed(fact, one)),
+                accepts_signers: is_signed(release),
                 outside_limits: policy.limits.as_ref().and_then(check),
             });
         }

@@ -6,7 +6,9 @@ use wincode::{SchemaRead, SchemaWrite};
 use super::manifest::Kind;
 use super::names::is_label;
 use super::plan::{Plan, Rung, check_ladder};
-use crate::bounds::{KINDS_MAX, LIMITED_USERS_MAX};
+use super::policy::Role;
+use crate::bounds::{APPROVALS_MAX, KINDS_MAX, LIMITED_USERS_MAX};
+use crate::identity::PublicKey;
 
 /// Limits for releases in a policy. What is empty or 0 limits nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -22,6 +24,32 @@ pub struct ReleaseLimits {
     pub kinds: Vec<Kind>,
     /// The users that released programs may run as. Each machine holds its own components to it.
     pub users: Vec<String>,
+    /// Signatures that a release needs besides those of the release role.
+    pub approvals: Vec<Approval>,
+}
+
+/// What has to be said of a release before it counts, such as that it was scanned or reviewed: by signing its manifest.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Approval {
+    /// Its name for people.
+    pub name: String,
+    /// Who may say it.
+    pub keys: Vec<PublicKey>,
+    /// How many of them must.
+    #[serde(default = "one")]
+    pub threshold: u8,
+}
+
+fn one() -> u8 {
+    1
+}
+
+impl Approval {
+    /// Who may say it, and how many must.
+    pub fn role(&self) -> Role {
+        Role::new(self.keys.clone(), self.threshold)
+    }
 }
 
 /// Why a release is outside the limits.
@@ -50,6 +78,16 @@ pub enum OutsideLimits {
     /// The kind is not among those that are allowed.
     #[error("the policy allows no releases of its kind")]
     Kind,
+    /// Too few have approved it.
+    #[error("it lacks the approval `{name}`: {threshold} of its {keys} keys must sign the release")]
+    Approval {
+        /// The approval.
+        name: String,
+        /// How many must sign.
+        threshold: u8,
+        /// How many keys may.
+        keys: usize,
+    },
 }
 
 impl ReleaseLimits {
@@ -59,6 +97,21 @@ impl ReleaseLimits {
             && self.kinds.len() <= KINDS_MAX
             && self.users.len() <= LIMITED_USERS_MAX
             && self.users.iter().all(|user| is_label(user))
+            && self.approvals.len() <= APPROVALS_MAX
+            && self.approvals.iter().all(|approval| is_label(&approval.name) && approval.role().is_valid())
+    }
+
+    /// Whether a release has all approvals; `is_signed` says whether enough keys of a role have signed it.
+    ///
+    /// # Errors
+    /// The first that it lacks.
+    pub fn check_approvals(&self, is_signed: impl Fn(&Role) -> bool) -> Result<(), OutsideLimits> {
+        match self.approvals.iter().find(|approval| !is_signed(&approval.role())) {
+            None => Ok(()),
+            Some(Approval { name, keys, threshold }) => {
+                Err(OutsideLimits::Approval { name: name.clone(), threshold: *threshold, keys: keys.len() })
+            }
+        }
     }
 
     /// Whether a release to so many members keeps to them.

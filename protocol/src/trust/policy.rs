@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::limits::ReleaseLimits;
+use super::limits::{Approval, ReleaseLimits};
 use super::names::is_label;
 use crate::bounds::{ENDED_MAX, ROLE_KEYS_MAX};
 use crate::digest::Digest;
@@ -70,7 +70,8 @@ impl Role {
         Self { keys, threshold }
     }
 
-    fn is_valid(&self) -> bool {
+    /// Whether its keys and threshold are within their bounds.
+    pub fn is_valid(&self) -> bool {
         (1..=ROLE_KEYS_MAX).contains(&self.keys.len())
             && self.keys.is_sorted_by(|a, b| a < b)
             && self.threshold >= 1
@@ -142,6 +143,11 @@ impl Policy {
             RoleName::Operator => &self.roles.operator,
             RoleName::Enrol => &self.roles.enrol,
         }
+    }
+
+    /// The approvals that a release needs.
+    pub fn approvals(&self) -> &[Approval] {
+        self.limits.as_ref().map_or(&[], |limits| &limits.approvals)
     }
 
     /// The fleet that this policy founds, if it is a first one.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{Fact, KeySignature, Statement};
+use groundswell_protocol::facts::{Fact, KeySignature, RolloutId, Statement};
 use groundswell_protocol::identity::{KeyPair, Signature};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::status::Signing;
 use groundswell_protocol::node::{Event, Input, Record, Refusal, Verdict};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::policy::Role;
@@ -119,6 +119,39 @@ fn a_release_outside_the_policys_limits_opens_nowhere_and_holds_nothing_up() {
     let seen = fleet.rollout(1, stolen).unwrap();
     assert_eq!((seen.open, seen.hold), (0, Hold::OutsideLimits));
     assert!(seen.outside_limits.unwrap().contains("opens 4, and the policy allows 1"));
+}
+
+#[test]
+fn a_release_waits_for_the_approvals_that_the_policy_asks_for() {
+    let mut fleet = ready(4);
+    let papers = fleet.papers.clone();
+    let first = (&papers.policy_fact, &papers.policy);
+    let scanner = key("scanner");
+    let approval = Approval { name: "scan".to_owned(), keys: vec![scanner.public()], threshold: 1 };
+    let limits = ReleaseLimits { approvals: vec![approval], ..ReleaseLimits::default() };
+    let (two, _) = papers.next_policy(first, &[&papers.root], |p| p.limits = Some(limits));
+    fleet.submit(0, two.signed);
+    fleet.advance(Span::seconds(5));
+
+    let (unscanned, fact) = fleet.sign(papers.manifest(1, "1.0"));
+    assert_eq!(fleet.submit(0, fact), Verdict::Accepted);
+    fleet.advance(Span::seconds(20));
+    let seen = fleet.rollout(1, unscanned).unwrap();
+    assert_eq!((seen.open, seen.hold), (0, Hold::OutsideLimits));
+    assert!(seen.outside_limits.unwrap().contains("the approval `scan`"));
+
+    let mut manifest = papers.manifest(2, "2.0");
+    manifest.policy = 2;
+    let statement = Statement::Manifest(Arc::new(manifest.clone()));
+    let fact = Fact::sign(papers.fleet, statement, &[&papers.release, &scanner]);
+    let (scanned, stripped) = fleet.sign(manifest);
+    assert_eq!(scanned, RolloutId(fact.id));
+    // A member that passes it on without its approval does not keep the whole one out.
+    for place in 0..4 {
+        assert_eq!(fleet.submit(place, stripped.clone()), Verdict::Refused(Refusal::Unsigned));
+    }
+    assert_eq!(fleet.submit(0, fact.signed), Verdict::Accepted);
+    assert!(fleet.run_until(MINUTE.times(4), |f| f.all_at(scanned, Stage::Confirmed)));
 }
 
 #[test]

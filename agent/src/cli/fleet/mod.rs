@@ -4,6 +4,7 @@ mod arguments;
 mod enrol;
 mod handover;
 mod init;
+mod key;
 mod least_agent;
 mod passphrase;
 mod questions;
@@ -24,6 +25,7 @@ pub(super) enum FleetVerb {
     Retire(retire::RetireArgs),
     Rotate(rotate::RotateArgs),
     Show(show::ShowArgs),
+    Key(key::KeyArgs),
     Passphrase(passphrase::LockArgs),
 }
 
@@ -34,6 +36,7 @@ pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<Answer, Failure> {
         FleetVerb::Retire(args) => retire::run(&args),
         FleetVerb::Rotate(args) => rotate::run(&args, screen),
         FleetVerb::Show(args) => show::run(&args, screen),
+        FleetVerb::Key(args) => key::run(&args, screen),
         FleetVerb::Passphrase(args) => passphrase::run(&args),
     }
 }

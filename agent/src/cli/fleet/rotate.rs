@@ -47,6 +47,10 @@ no machine starts a release outside them, also none that was signed before, unle
   kinds = [\"service\", \"application\"]          # the kinds that may be released
   users = [\"www-data\"]                         # whom released programs may run as
 
+  [[approvals]]                                  # who else must `release sign`
+  name = \"scan\"
+  keys = [\"3b1f...\"]
+
 EXAMPLES:
   swell fleet rotate                               # another year, same keys
   swell fleet rotate --limits limits.toml --socket data/agent.sock
@@ -143,6 +147,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     }
     let references: Vec<&AnySigner> = signers.iter().collect();
     rotate(&mut bundle, &rotation, clock::in_days(args.expires_days), &references)?;
+    limits::check_approvers(bundle.newest_policy())?;
     let mut advice = settled.advice;
     // Whatever a removed enrol key signs is older than a census under this policy.
     let census_renewed = census::renew(&mut bundle, &signers).unwrap_or_else(|_| {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
 use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
 use groundswell_protocol::version::AgentVersion;
@@ -105,6 +105,7 @@ fn limits_words(limits: &ReleaseLimits) -> String {
     let list =
         |name: &str, words: Vec<String>| (!words.is_empty()).then(|| format!("{name} {}", words.join(", ")));
     let time = |name: &str, least: u32| (least > 0).then(|| format!("{name} of {} at least", seconds(least)));
+    let approval = |one: &Approval| format!("{} ({} of {} keys)", one.name, one.threshold, one.keys.len());
     let kinds = KINDS.iter().filter(|(_, kind)| limits.kinds.contains(kind));
     let kinds = kinds.map(|(name, _)| (*name).to_owned()).collect();
     let parts = [
@@ -113,6 +114,7 @@ fn limits_words(limits: &ReleaseLimits) -> String {
         time("a bake", limits.bake_s),
         list("kinds", kinds),
         list("programs run as", limits.users.clone()),
+        list("approvals:", limits.approvals.iter().map(approval).collect()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }

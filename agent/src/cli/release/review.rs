@@ -9,7 +9,7 @@ use crate::cli::agents::members;
 use crate::cli::clock;
 use crate::cli::screen::Screen;
 use crate::cli::words::{bytes, count, when};
-use crate::release::review::{CensusReview, Review, SignatureReview};
+use crate::release::review::{ApprovalReview, CensusReview, Review, SignatureReview};
 
 /// The review in lines.
 pub(super) fn words(review: &Review, screen: Screen) -> String {
@@ -49,6 +49,9 @@ pub(super) fn words(review: &Review, screen: Screen) -> String {
     let _ = writeln!(text, "census    {}", census(&review.census));
     let _ = writeln!(text, "expires   {}", when(manifest.expires, clock::now()));
     let _ = writeln!(text, "signed    {}", signatures(&review.signatures, screen));
+    for approval in &review.signatures.approvals {
+        let _ = writeln!(text, "approved  {}", approval_words(approval, screen));
+    }
     for warning in &review.warnings {
         let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
     }
@@ -88,15 +91,28 @@ fn census(census: &CensusReview) -> String {
     format!("version {version}: {}, {}; {change}", count(nodes, "node"), count(electors, "elector"))
 }
 
+/// How many have given an approval, and who.
+fn approval_words(approval: &ApprovalReview, screen: Screen) -> String {
+    let ApprovalReview { name, valid, threshold } = approval;
+    let text = format!("{name}: {} of {threshold} signatures{}", valid.len(), who(valid));
+    if approval.is_enough() { screen.good(&text) } else { screen.warn(&text) }
+}
+
+fn who(keys: &[PublicKey]) -> String {
+    match keys {
+        [] => String::new(),
+        keys => format!(": {}", keys.iter().map(PublicKey::short).collect::<Vec<_>>().join(", ")),
+    }
+}
+
 /// How many have signed, and who.
 pub(super) fn signatures(signatures: &SignatureReview, screen: Screen) -> String {
-    let keys: Vec<String> = signatures.valid.iter().map(PublicKey::short).collect();
-    let who = if keys.is_empty() { String::new() } else { format!(": {}", keys.join(", ")) };
     let text = format!(
-        "{} of {} release keys of policy {}{who}",
-        keys.len(),
+        "{} of {} release keys of policy {}{}",
+        signatures.valid.len(),
         signatures.threshold,
-        signatures.policy
+        signatures.policy,
+        who(&signatures.valid)
     );
-    if signatures.is_enough() { screen.good(&text) } else { screen.warn(&text) }
+    if signatures.has_release_keys() { screen.good(&text) } else { screen.warn(&text) }
 }

@@ -32,7 +32,7 @@ pub(in crate::cli) struct SignArgs {
     /// The release directory
     #[arg(value_name = "DIR")]
     release: PathBuf,
-    /// Key files of the release role
+    /// Key files of the release role, or of an approval
     #[arg(long, value_name = "FILE", required_unless_present = "signer")]
     key: Vec<PathBuf>,
     #[command(flatten)]

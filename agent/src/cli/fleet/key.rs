@@ -1,0 +1,57 @@
+//! `swell fleet key`: a key for somebody who has no fleet directory, and its public half for the policy.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_protocol::identity::PublicKey;
+use serde::Serialize;
+
+use super::questions::{NewKeyArgs, storage_of_new};
+use crate::cli::failure::Failure;
+use crate::cli::screen::{Answer, Screen};
+use crate::cli::signers::PassphraseArgs;
+use crate::release::keys::{self, ProgramSigner, Signer};
+
+/// Makes a key file, or prints the public half of a key
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The public half goes to whoever holds the root key: for `fleet init --trust`, `fleet rotate \
+--add` and `--remove`, or an approval.
+
+EXAMPLES:
+  swell fleet key --new alice.key
+  swell fleet key fleet/keys/release.key
+  swell fleet key --signer ./token-signer"
+)]
+pub(in crate::cli) struct KeyArgs {
+    /// The key file
+    #[arg(value_name = "FILE", required_unless_present = "signer")]
+    file: Option<PathBuf>,
+    /// Make it; a file that exists is never replaced
+    #[arg(long)]
+    new: bool,
+    /// Ask a program that signs for a key elsewhere
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["file", "new"])]
+    signer: Option<String>,
+    #[command(flatten)]
+    passphrases: PassphraseArgs,
+}
+
+#[derive(Serialize)]
+struct Shown {
+    key: PublicKey,
+}
+
+pub(super) fn run(args: &KeyArgs, screen: Screen) -> Result<Answer, Failure> {
+    let key = match &args.file {
+        Some(file) if args.new => {
+            let storage = storage_of_new(&NewKeyArgs::default(), &args.passphrases, !screen.json)?;
+            let key = keys::generate()?;
+            keys::write_locked(file, &key, storage.passphrase.as_deref())?;
+            key.public()
+        }
+        Some(file) => keys::read_file(file)?.public(),
+        None => ProgramSigner::find(args.signer.as_deref().unwrap_or_default(), true)?.public(),
+    };
+    Ok(Answer::new(format!("{key}\n"), &Shown { key }))
+}
