@@ -18,6 +18,8 @@ use super::text;
 
 /// Bytes of a file with limits at most.
 const FILE_MAX: usize = 64 << 10;
+/// Keys of all approvals together: a policy must keep room for what a later rotation has to say.
+const APPROVERS_MAX: usize = 32;
 const FIELDS: [&str; 6] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals"];
 
 /// Reads and checks a file with limits.
@@ -57,6 +59,10 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
 fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
     if approvals.len() > APPROVALS_MAX {
         return Err(format!("it has {} approvals, and {APPROVALS_MAX} is the most", approvals.len()));
+    }
+    let keys: usize = approvals.iter().map(|approval| approval.keys.len()).sum();
+    if keys > APPROVERS_MAX {
+        return Err(format!("its approvals have {keys} keys together, and {APPROVERS_MAX} is the most"));
     }
     for (place, approval) in approvals.iter().enumerate() {
         let (name, role) = (&approval.name, approval.role());

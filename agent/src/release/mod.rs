@@ -31,6 +31,6 @@ pub mod text;
 pub mod vouched;
 
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use super::bundle::Bundle;
 
 /// One key a role, derived from a number.
 #[derive(Clone)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     pub(super) name: String,
     pub(super) root: KeyPair,
     pub(super) release: KeyPair,
@@ -85,7 +85,7 @@ pub(super) fn census_of(bundle: &Bundle, keys: &Keys, numbers: &[u8]) -> Fact {
 }
 
 /// A fleet with three members.
-pub(super) fn small_fleet() -> (Keys, Bundle) {
+pub(crate) fn small_fleet() -> (Keys, Bundle) {
     let keys = Keys::new(1);
     let mut bundle = Bundle::found(first_policy(&keys)).expect("founds");
     let census = census_of(&bundle, &keys, &[1, 2, 3]);

@@ -16,7 +16,7 @@ pub(super) struct LeastAgent {
     needs_agent: Option<AgentVersion>,
     /// Leave out members with older agents: until they are updated they take no release and no change of the fleet
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
 }
 
 impl LeastAgent {

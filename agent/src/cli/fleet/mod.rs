@@ -10,6 +10,7 @@ mod passphrase;
 mod questions;
 mod retire;
 mod rotate;
+mod settled;
 mod show;
 
 use clap::Subcommand;

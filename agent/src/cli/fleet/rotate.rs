@@ -3,11 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_protocol::bounds::ENDED_MAX;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::Status;
-use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
@@ -15,12 +12,12 @@ use super::arguments::{parse_role, parse_role_key, parse_role_number};
 use super::handover::Handover;
 use super::least_agent::LeastAgent;
 use super::questions::{NewKeyArgs, storage_of_new};
-use crate::cli::agents::{Agents, members};
+use super::settled::Settled;
+use crate::cli::agents::members;
 use crate::cli::clock;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::signers::SignerArgs;
-use crate::control::api::AgentStatus;
 use crate::release::bundle::Bundle;
 use crate::release::fleet::{FleetDirectory, NewKeys};
 use crate::release::keys::AnySigner;
@@ -35,7 +32,7 @@ a change it is the same one with a later expiry. Releases name the policy that t
 build and sign those again that are not published yet.
 
 A key was stolen? Remove it and name an agent with --socket: the policy then says how rollouts had ended, and \
-nothing else counts that the removed key has signed or will sign.
+nothing else counts that the removed key has signed or will sign. Add --force if some members are away, or have older agents.
 
 LIMITS:
   A release's plan, and so its pace, is signed with the release key alone. Limits are signed with the root key: \
@@ -122,18 +119,21 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     let own = directory.read_bundle()?;
     let mut bundle = handover.newest(own.clone())?;
     let limits = args.limits.as_deref().map(limits::read).transpose()?;
-    let settled = Settled::by(args, &bundle, handover.status()?.as_ref());
     let folders = [directory.keys_path()].into_iter().chain(args.places.root_keys.clone());
     let mut signers = args.signers.read(&args.key, &folders.collect::<Vec<_>>())?;
     let before = bundle.newest_policy();
     // Who cannot read the limits could not follow the policy.
     let needs_of_limits = limits.as_ref().map(|_| AgentVersion::EXTENSIBLE);
+    let needs_agent = args.least_agent.with(needs_of_limits).after(before.needs_agent, &handover, &[])?;
+    let without_old_agents = needs_agent >= AgentVersion::EXTENSIBLE || args.least_agent.force;
+    let status = handover.status()?.map(|status| status.node);
+    let settled = Settled::by(&args.remove, &bundle, status.as_ref(), without_old_agents);
     let mut rotation = Rotation {
         add: args.add.clone(),
         remove: args.remove.clone(),
         thresholds: args.threshold.clone(),
         raise_epoch: args.raise_epoch,
-        needs_agent: args.least_agent.with(needs_of_limits).after(before.needs_agent, &handover, &[])?,
+        needs_agent,
         ended: settled.ended,
         limits: if args.no_limits { Some(None) } else { limits.map(Some) },
     };
@@ -172,69 +172,6 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
         advice,
     };
     Ok(Answer::new(words(&rotated), &rotated))
-}
-
-/// Roles whose keys sign what stops or starts a release.
-const SPEAKING: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
-
-/// Whether an earlier policy had such a key that the newest has not: who rotated without an agent can make up for it.
-fn has_removed(bundle: &Bundle) -> bool {
-    let newest = bundle.newest_policy();
-    let mut earlier = (1..newest.version).filter_map(|version| bundle.policy(version));
-    earlier.any(|policy| {
-        let is_gone = |role: &RoleName| {
-            policy.role(*role).keys.iter().any(|key| !newest.role(*role).keys.contains(key))
-        };
-        SPEAKING.iter().any(is_gone)
-    })
-}
-
-/// What the policy says of rollouts that have ended.
-struct Settled {
-    ended: Option<Vec<EndedRollout>>,
-    advice: Vec<String>,
-}
-
-impl Settled {
-    /// What is said once is said by every later policy: else removed keys would count again.
-    fn by(args: &RotateArgs, bundle: &Bundle, status: Option<&AgentStatus>) -> Self {
-        let before = bundle.newest_policy().ended.clone();
-        let removes = args.remove.iter().any(|(role, _)| SPEAKING.contains(role)) || has_removed(bundle);
-        let keeps = |advice: &str| Self {
-            ended: before.clone(),
-            advice: removes.then(|| advice.to_owned()).into_iter().collect(),
-        };
-        let Some(status) = status else {
-            return keeps(
-                "removed keys can still stop what runs: rotate again with --socket, so that the policy can say what had \
-                 ended",
-            );
-        };
-        let agents = Agents::of(&status.node, AgentVersion::EXTENSIBLE);
-        if before.is_none() && (!removes || !agents.older.is_empty() || !agents.unknown.is_empty()) {
-            return keeps(
-                "removed keys can still stop what runs, since some members have agents older than 0.2.0 or were not heard \
-                 from: rotate again when all are updated",
-            );
-        }
-        Self { ended: Some(ended(&status.node, before.unwrap_or_default())), advice: Vec::new() }
-    }
-}
-
-/// How rollouts ended, the newest first, as many as a policy names.
-fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
-    let here = status.rollouts.iter().filter_map(|rollout| Some((rollout.rollout, rollout.ending?)));
-    let put_away = status.ended.iter().rev().map(|ended| (ended.rollout, ended.ending));
-    let known = here.chain(put_away).filter(|(_, ending)| *ending != Ending::Superseded);
-    let known = known.map(|(id, ending)| EndedRollout { rollout: id.0, done: ending == Ending::Done });
-    let mut all: Vec<EndedRollout> = Vec::new();
-    for ended in known.chain(before) {
-        if all.len() < ENDED_MAX && all.iter().all(|other| other.rollout != ended.rollout) {
-            all.push(ended);
-        }
-    }
-    all.sort_unstable();
-    all
 }
 
 /// Members that the fleet directory had not heard of: a stolen enrol key may have enrolled them.

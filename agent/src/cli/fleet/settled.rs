@@ -1,0 +1,103 @@
+//! What a new policy says of rollouts that have ended: with that list, removed keys have no say any more.
+
+use groundswell_protocol::bounds::ENDED_MAX;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::Status;
+use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
+use groundswell_protocol::version::AgentVersion;
+
+use crate::cli::agents::{Agents, members};
+use crate::release::bundle::Bundle;
+
+/// Roles whose keys sign what stops or starts a release.
+const SPEAKING: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
+
+/// Whether an earlier policy had such a key that the newest has not: who rotated without an agent can make up for it.
+fn has_removed(bundle: &Bundle) -> bool {
+    let newest = bundle.newest_policy();
+    let mut earlier = (1..newest.version).filter_map(|version| bundle.policy(version));
+    earlier.any(|policy| {
+        let is_gone = |role: &RoleName| {
+            policy.role(*role).keys.iter().any(|key| !newest.role(*role).keys.contains(key))
+        };
+        SPEAKING.iter().any(is_gone)
+    })
+}
+
+/// What the policy says of rollouts that have ended.
+pub(super) struct Settled {
+    pub(super) ended: Option<Vec<EndedRollout>>,
+    pub(super) advice: Vec<String>,
+}
+
+impl Settled {
+    /// What is said once is said by every later policy: else removed keys would count again.
+    /// Agents before 0.2.0 cannot follow such a policy, so it waits for them unless the fleet goes on `without_old_agents`.
+    pub(super) fn by(
+        remove: &[(RoleName, PublicKey)],
+        bundle: &Bundle,
+        status: Option<&Status>,
+        without_old_agents: bool,
+    ) -> Self {
+        let before = bundle.newest_policy().ended.clone();
+        let removes = remove.iter().any(|(role, _)| SPEAKING.contains(role)) || has_removed(bundle);
+        let keeps = |advice: &str| Self {
+            ended: before.clone(),
+            advice: removes.then(|| advice.to_owned()).into_iter().collect(),
+        };
+        let Some(status) = status else {
+            return keeps(
+                "removed keys can still stop what runs: rotate again with --socket, so that the policy can say what had \
+                 ended",
+            );
+        };
+        let agents = Agents::of(status, AgentVersion::EXTENSIBLE);
+        let doubtful = [agents.older, agents.unknown].concat();
+        if before.is_none() && !(removes && (without_old_agents || doubtful.is_empty())) {
+            return keeps(&format!(
+                "removed keys can still stop what runs, because {} may have an agent before 0.2.0. End that now with `swell \
+                 fleet rotate --force --socket SOCKET`: older agents then wait until they are updated",
+                members(&doubtful)
+            ));
+        }
+        Self { ended: Some(ended(status, before.unwrap_or_default())), advice: Vec::new() }
+    }
+}
+
+/// How rollouts ended, the newest first, as many as a policy names.
+fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
+    let mut here: Vec<_> =
+        status.rollouts.iter().filter_map(|rollout| Some((rollout.rollout, rollout.ending?))).collect();
+    // New machines need those that are done; a stopped one that is left out stays stopped.
+    here.sort_by_key(|(_, ending)| *ending != Ending::Done);
+    let put_away = status.ended.iter().rev().map(|ended| (ended.rollout, ended.ending));
+    let known = here.into_iter().chain(put_away).filter(|(_, ending)| *ending != Ending::Superseded);
+    let known = known.map(|(id, ending)| EndedRollout { rollout: id.0, done: ending == Ending::Done });
+    let mut all: Vec<EndedRollout> = Vec::new();
+    for ended in known.chain(before) {
+        if all.len() < ENDED_MAX && all.iter().all(|other| other.rollout != ended.rollout) {
+            all.push(ended);
+        }
+    }
+    all.sort_unstable();
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::sample;
+    use crate::release::testing::small_fleet;
+
+    #[test]
+    fn a_member_that_is_away_does_not_keep_a_stolen_key_in_power() {
+        let (_, bundle) = small_fleet();
+        let mut status = sample::status(Vec::new());
+        status.members[2].agent = None;
+        let remove = [(RoleName::Release, sample::node(9))];
+        let careful = Settled::by(&remove, &bundle, Some(&status), false);
+        assert!(careful.ended.is_none() && careful.advice[0].contains("--force"), "{:?}", careful.advice);
+        assert!(Settled::by(&remove, &bundle, Some(&status), true).ended.is_some());
+    }
+}
