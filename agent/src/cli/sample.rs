@@ -58,6 +58,7 @@ pub(crate) fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         tally: Tally { hold_at: 2, stop_at: 2, fresh_jurors: 12, ..Tally::default() },
         allowed: 0,
         hold: Hold::None,
+        signed_by: Vec::new(),
         outside_limits: None,
         hold_left_ms: Some(3_000_000),
         my_rank: Some(5),

@@ -142,6 +142,7 @@ impl Story {
             tally,
             allowed: 0,
             hold: Hold::WaitingForLeader,
+            signed_by: Vec::new(),
             outside_limits: None,
             hold_left_ms: Some(3_540_000),
             my_rank,

@@ -39,7 +39,12 @@ impl Watch {
         let lines = events.into_iter().map(|event| {
             self.number += 1;
             let unix_ms = NOON + self.number * 700;
-            StreamLine::Event(Box::new(EventLine { number: self.number, unix_ms, event }))
+            StreamLine::Event(Box::new(EventLine {
+                number: self.number,
+                unix_ms,
+                event,
+                signed_by: Vec::new(),
+            }))
         });
         let lines = lines.collect();
         self.model.take_lines(lines);

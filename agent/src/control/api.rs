@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use groundswell_protocol::bounds::{CENSUS_MAX, MANIFEST_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::{Event, Status};
 use groundswell_protocol::transfer::egress::EgressReport;
 use groundswell_protocol::transfer::shortage::Shortage;
@@ -231,6 +232,9 @@ pub struct EventLine {
     /// What.
     #[serde(flatten)]
     pub event: Event,
+    /// Who signed the policy, census, release or command that it tells of.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signed_by: Vec<SignedBy>,
 }
 
 /// One line of the event stream.
@@ -390,7 +394,8 @@ mod tests {
     #[test]
     fn every_event_survives_a_line_of_the_stream() {
         for event in one_of_each() {
-            let line = EventLine { number: u64::MAX, unix_ms: 1_800_000_000_000, event };
+            let line =
+                EventLine { number: u64::MAX, unix_ms: 1_800_000_000_000, event, signed_by: Vec::new() };
             let line = StreamLine::Event(Box::new(line));
             let text = serde_json::to_string(&line).unwrap();
             assert!(!text.contains('\n') && text.len() < LINE_MAX);

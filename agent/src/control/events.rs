@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use groundswell_protocol::node::Event;
+use groundswell_protocol::node::{Event, SignedBy};
 use tokio::sync::watch;
 
 use super::api::{EventLine, StreamLine};
@@ -44,12 +44,17 @@ impl EventLog {
 
     /// Adds an event, stamped with the wall clock, and returns its number. The oldest makes room.
     pub fn push(&self, event: Event) -> u64 {
+        self.push_signed(event, Vec::new())
+    }
+
+    /// The same for an event about a document that people signed.
+    pub fn push_signed(&self, event: Event, signed_by: Vec<SignedBy>) -> u64 {
         let mut ring = self.ring();
         let number = *self.shared.newest.borrow() + 1;
         if ring.len() == RING_MAX {
             ring.pop_front();
         }
-        ring.push_back(EventLine { number, unix_ms: unix_ms(), event });
+        ring.push_back(EventLine { number, unix_ms: unix_ms(), event, signed_by });
         // Under the ring's lock, so that numbers and places agree for every reader.
         self.shared.newest.send_replace(number);
         number

@@ -111,6 +111,7 @@ pub(crate) fn rollout() -> RolloutStatus {
         tally: Tally::default(),
         allowed: 0,
         hold: Hold::None,
+        signed_by: Vec::new(),
         outside_limits: None,
         hold_left_ms: None,
         my_rank: Some(0),

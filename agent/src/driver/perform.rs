@@ -39,16 +39,9 @@ impl Agent {
         let mut ended = Vec::new();
         let mut batch = Batch::default();
         let mut worth_a_look = false;
-        let is_order = |effect: &Effect| matches!(effect, Effect::Report(Event::Commanded { .. }));
-        let ordered = effects.list.iter().any(is_order);
         for effect in effects.list {
             match effect {
-                Effect::Persist { id, record } => {
-                    if ordered {
-                        self.note_operators(&record);
-                    }
-                    batch.add(id, self.fleet, &record);
-                }
+                Effect::Persist { id, record } => batch.add(id, self.fleet, &record),
                 Effect::Send { to, frame } => self.link.send(to, frame),
                 Effect::Broadcast(frame) => self.link.broadcast(frame),
                 Effect::BroadcastTo { agents, frame } => self.link.broadcast_to(agents, frame),
@@ -92,9 +85,11 @@ impl Agent {
         if cleaning::ends_something(&event) {
             self.bytes.clean_up.soon();
         }
-        log_event(&event);
+        let signed_by = self.node.signers_of(&event);
+        self.note_operators(&event, &signed_by);
+        log_event(&event, &signed_by);
         self.metrics.observe(&event);
-        self.events.push(event);
+        self.events.push_signed(event, signed_by);
     }
 }
 

@@ -3,12 +3,9 @@
 
 use std::path::Path;
 
-use groundswell_protocol::facts::{Fact, RolloutId, Statement};
-use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::event::Stage;
-use groundswell_protocol::node::{Event, Record, Status};
+use groundswell_protocol::node::{Event, SignedBy, Status};
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::policy::FleetId;
 
 use super::Agent;
 use crate::control::events::unix_ms;
@@ -76,16 +73,9 @@ impl Agent {
     }
 
     /// Remembers whose keys signed an order to stop a rollout: statuses do not say.
-    pub(super) fn note_operators(&mut self, record: &Record) {
-        if let Some((rollout, keys)) = stop_order(self.fleet, record) {
-            self.history.keeper.stopped_by(rollout, keys);
+    pub(super) fn note_operators(&mut self, event: &Event, signed_by: &[SignedBy]) {
+        if let Event::Commanded { rollout, instruction: Instruction::Stop, .. } = event {
+            self.history.keeper.stopped_by(*rollout, signed_by.iter().map(|signer| signer.key).collect());
         }
     }
-}
-
-fn stop_order(fleet: FleetId, record: &Record) -> Option<(RolloutId, Vec<PublicKey>)> {
-    let Record::Fact(signed) = record else { return None };
-    let Statement::Command(command) = Fact::read(fleet, signed.clone()).ok()?.statement else { return None };
-    let keys = signed.signatures.iter().map(|signature| signature.key).collect();
-    (command.instruction == Instruction::Stop).then_some((command.rollout, keys))
 }

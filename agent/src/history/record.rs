@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use groundswell_protocol::facts::{Failure, RolloutId, VoteState};
 use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_protocol::trust::manifest::ReleaseOrder;
@@ -30,6 +31,9 @@ pub struct RolloutRecord {
     /// The signers' note.
     #[serde(default)]
     pub note: String,
+    /// Who signed and approved the release.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signed_by: Vec<SignedBy>,
     /// Members.
     pub members: u32,
     /// How many of them were open.
@@ -85,6 +89,7 @@ impl RolloutRecord {
             version: status.version.clone(),
             order: status.order,
             note: status.note.clone(),
+            signed_by: status.signed_by.clone(),
             members: status.members,
             open: status.open.min(status.members),
             began_unix_ms: None,

@@ -6,13 +6,13 @@
 use std::io::IsTerminal;
 
 use groundswell_protocol::facts::VoteState;
-use groundswell_protocol::node::Event;
 use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::{Event, SignedBy};
 use serde::Deserialize;
 use tracing::Level;
 use tracing_subscriber::EnvFilter;
 
-use super::words::{rollout_of, sentence};
+use super::words::{rollout_of, sentence, signer_words};
 use crate::release::nearest::nearest;
 
 /// How a log line is written.
@@ -129,14 +129,16 @@ fn unknown(word: &str) -> String {
 }
 
 /// Writes an event to the log.
-pub fn log_event(event: &Event) {
+pub fn log_event(event: &Event, signed_by: &[SignedBy]) {
+    let signed_by = (!signed_by.is_empty()).then(|| signer_words(signed_by));
+    let signed_by = signed_by.as_deref();
     let message = sentence(event);
     let rollout = rollout_of(event).map(|rollout| rollout.0.short());
     let rollout = rollout.as_deref();
     match level_of(event) {
-        Level::WARN => tracing::warn!(target: "groundswell", rollout, "{message}"),
-        Level::INFO => tracing::info!(target: "groundswell", rollout, "{message}"),
-        _ => tracing::debug!(target: "groundswell", rollout, "{message}"),
+        Level::WARN => tracing::warn!(target: "groundswell", rollout, signed_by, "{message}"),
+        Level::INFO => tracing::info!(target: "groundswell", rollout, signed_by, "{message}"),
+        _ => tracing::debug!(target: "groundswell", rollout, signed_by, "{message}"),
     }
 }
 
@@ -189,7 +191,9 @@ mod tests {
             .with_env_filter(filter(level).unwrap())
             .with_writer(move || writer.clone())
             .finish();
-        tracing::subscriber::with_default(subscriber, || events.iter().for_each(log_event));
+        tracing::subscriber::with_default(subscriber, || {
+            events.iter().for_each(|event| log_event(event, &[]))
+        });
         let bytes = page.0.lock().unwrap().clone();
         String::from_utf8(bytes).unwrap()
     }

@@ -2,6 +2,7 @@
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
+use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::event::{Blame, Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -44,6 +45,11 @@ pub fn hold_words(hold: Hold) -> &'static str {
         Hold::OutsideLimits => "held: it is outside the policy's limits for releases",
         Hold::Ended => "ended",
     }
+}
+
+/// `1a2b3c4d (release), 5e6f7a8b (approval:scan)`.
+pub fn signer_words(signed_by: &[SignedBy]) -> String {
+    signed_by.iter().map(SignedBy::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// How a rollout ended.

@@ -17,6 +17,7 @@
 //! | `far` | what differs in fleets of more electors than a jury has seats |
 //! | `signing`, `writes` | own facts: recovered before the first, durable before they leave |
 //! | `hand` | who signs: the node's key, or what it signed when it was recorded |
+//! | `signers`, `withdrawn` | which people signed a document; what counts of what removed keys signed |
 //! | `keep`, `tombstones` | what is kept and for how long |
 //! | `rest` | whether there is anything to look at after an input |
 //! | `restore`, `report`, `sizes` | from records to a node; from a node to a status; how large it is |
@@ -43,6 +44,7 @@ mod relays;
 mod report;
 mod rest;
 mod restore;
+mod signers;
 mod signing;
 mod sizes;
 pub mod status;
@@ -90,6 +92,7 @@ pub use event::{Event, Refusal};
 pub use input::{Input, Trouble, Via, WriteId};
 pub use outbox::{DeltaStep, Outbox, Recipe, Verdict, Work};
 pub use record::Record;
+pub use signers::SignedBy;
 pub use sizes::Size;
 pub use status::Status;
 pub use versions::{DocumentName, NewerDocument};

@@ -215,6 +215,7 @@ impl Node {
             tally: tracked.tally,
             allowed: tracked.allowed.open,
             hold: if ending.is_some() { Hold::Ended } else { tracked.watch.hold },
+            signed_by: self.release_signers(tracked),
             outside_limits: tracked
                 .review
                 .as_ref()

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::{Hold, Stage};
 use super::record::{Ending, Installed};
+use super::signers::SignedBy;
 use super::versions::NewerDocument;
 use crate::facts::health::{HealthNumbers, HealthReport};
 use crate::facts::{BeaconInstalled, RolloutId, StopReason, VoteState};
@@ -159,6 +160,9 @@ pub struct RolloutStatus {
     pub allowed: u32,
     /// Why it is not going on, as this node sees it.
     pub hold: Hold,
+    /// Who signed and approved the release.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signed_by: Vec<SignedBy>,
     /// Which limit of the newest policy it breaks, in words.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outside_limits: Option<String>,

@@ -1,10 +1,12 @@
 //! One rollout as this node follows it.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use super::event::Hold;
 use super::inquiry::Inquiry;
 use super::install::Install;
+use super::signers::SignedBy;
 use crate::bounds::PATIENCE;
 use crate::facts::{Fact, RolloutId};
 use crate::identity::NodeId;
@@ -27,6 +29,8 @@ pub(super) struct Tracked {
     pub(super) needs: AgentVersion,
     /// What the newest policy says of the manifest.
     pub(super) review: Option<Review>,
+    /// Who signed the manifest, once somebody has asked.
+    pub(super) signed_by: OnceCell<Vec<SignedBy>>,
     pub(super) roster: Arc<Roster>,
     /// This node's rank in the line.
     pub(super) my_rank: Option<u32>,
@@ -100,6 +104,7 @@ impl Tracked {
             manifest,
             needs: AgentVersion::FIRST,
             review: None,
+            signed_by: OnceCell::new(),
             roster,
             said: Said::default(),
             derived: Derived::default(),

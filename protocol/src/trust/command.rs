@@ -50,14 +50,21 @@ pub struct Command {
     pub note: String,
 }
 
+impl Instruction {
+    /// Which register it is for.
+    pub fn kind(self) -> CommandKind {
+        match self {
+            Self::Flow { .. } => CommandKind::Flow,
+            Self::Promote(_) => CommandKind::Promote,
+            Self::Stop => CommandKind::Stop,
+        }
+    }
+}
+
 impl Command {
     /// Which register it is for.
     pub fn kind(&self) -> CommandKind {
-        match self.instruction {
-            Instruction::Flow { .. } => CommandKind::Flow,
-            Instruction::Promote(_) => CommandKind::Promote,
-            Instruction::Stop => CommandKind::Stop,
-        }
+        self.instruction.kind()
     }
 
     /// Its place in the register's order.

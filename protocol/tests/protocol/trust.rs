@@ -155,6 +155,25 @@ fn a_release_waits_for_the_approvals_that_the_policy_asks_for() {
 }
 
 #[test]
+fn only_keys_with_a_say_and_a_valid_signature_are_named_as_signers() {
+    let mut fleet = ready(3);
+    let papers = fleet.papers.clone();
+    let (absent, stranger) = (key("absent"), key("stranger"));
+    let both = Role::new(vec![papers.release.public(), absent.public()], 1);
+    let first = (&papers.policy_fact, &papers.policy);
+    let (two, _) = papers.next_policy(first, &[&papers.root], |p| p.roles.release = both);
+    fleet.submit(0, two.signed);
+
+    let statement = Statement::Manifest(Arc::new(papers.manifest(1, "1.0")));
+    let mut fact = Fact::sign(papers.fleet, statement, &[&papers.release, &stranger]);
+    fact.signed.signatures.push(KeySignature { key: absent.public(), signature: Signature([7; 64]) });
+    fact.signed.signatures.sort_unstable();
+    assert_eq!(fleet.submit(0, fact.signed), Verdict::Accepted);
+    let signed_by = fleet.rollout(0, RolloutId(fact.id)).unwrap().signed_by;
+    assert_eq!(signed_by.iter().map(|signer| signer.key).collect::<Vec<_>>(), [papers.release.public()]);
+}
+
+#[test]
 fn a_manifest_that_old_and_new_keys_sign_outlives_a_rotation() {
     let mut fleet = ready(3);
     let papers = fleet.papers.clone();

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use groundswell_agent::control::api::StreamLine;
 use groundswell_agent::release::keys;
+use groundswell_protocol::node::Event;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_tests::binary::swell;
@@ -33,6 +35,19 @@ async fn an_order_names_who_vouches_for_the_release() {
     let answer: Value = serde_json::from_slice(&paused.stdout).expect("JSON");
     assert_eq!((&answer["version"], &answer["members"]), (&"1.0".into(), &1.into()));
     assert_eq!(answer["signed_by"], serde_json::json!([signer]));
+
+    let operator = keys::read(&key).expect("a key").public();
+    let mut events = field.client(0).events(0).await.expect("events");
+    let mut named = Vec::new();
+    while named.len() < 2 {
+        let Some(StreamLine::Event(line)) = events.next().await.expect("a line") else {
+            panic!("events are missing")
+        };
+        if matches!(line.event, Event::Rollout { .. } | Event::Commanded { .. }) {
+            named.push(line.signed_by.iter().map(|signer| signer.key).collect::<Vec<_>>());
+        }
+    }
+    assert_eq!(named, [[signer], [operator]]);
 
     // The key alone, as scripts may have it.
     let elsewhere = tempfile::tempdir().expect("a directory");

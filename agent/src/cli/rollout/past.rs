@@ -14,7 +14,7 @@ use crate::cli::screen::Screen;
 use crate::cli::words::{count, span, when};
 use crate::control::Client;
 use crate::history::{RolloutRecord, Stopper};
-use crate::telemetry::words::ending_words;
+use crate::telemetry::words::{ending_words, signer_words};
 
 /// What the agent behind the socket recorded, the newest first.
 pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, Failure> {
@@ -36,6 +36,9 @@ pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     let state = record.ending.map_or("not known", ending_words);
     let mut text = format!("{release}  sequence {}  {state}  {open}/{members} open\n", order.sequence);
     let _ = writeln!(text, "rollout  {}", record.rollout);
+    if !record.signed_by.is_empty() {
+        let _ = writeln!(text, "signed   {}", signer_words(&record.signed_by));
+    }
     if !record.note.is_empty() {
         let _ = writeln!(text, "note     {}", record.note);
     }

@@ -12,7 +12,7 @@ use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::status::rollout_line;
 use crate::cli::words::{bytes, seconds};
-use crate::telemetry::words::{stage_words, stop_words};
+use crate::telemetry::words::{signer_words, stage_words, stop_words};
 
 /// Shows one rollout: waves, votes with their numbers, jurors
 #[derive(Args, Debug)]
@@ -44,6 +44,9 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
 fn words(rollout: &RolloutStatus, screen: Screen) -> String {
     let mut text = format!("{}\n", rollout_line(rollout, screen));
     let _ = writeln!(text, "rollout  {}", rollout.rollout);
+    if !rollout.signed_by.is_empty() {
+        let _ = writeln!(text, "signed   {}", signer_words(&rollout.signed_by));
+    }
     if !rollout.note.is_empty() {
         let _ = writeln!(text, "note     {}", rollout.note);
     }

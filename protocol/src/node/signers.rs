@@ -1,0 +1,88 @@
+//! Who signed a document, for logs and the history.
+//!
+//! Anybody who relays a fact can add signatures to it. Only those are named that hold and that its policy gives a say.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::tracked::Tracked;
+use super::{Event, Node};
+use crate::facts::{Fact, Key, Statement};
+use crate::identity::PublicKey;
+use crate::trust::policy::RoleName;
+
+/// A key whose signature on a document holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedBy {
+    /// The key.
+    pub key: PublicKey,
+    /// Its role, or `approval:NAME`.
+    pub role: String,
+}
+
+impl fmt::Display for SignedBy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.key.short(), self.role)
+    }
+}
+
+impl Node {
+    /// Who signed the policy, census, release or command of an event that was just reported. Nobody for other events.
+    pub fn signers_of(&self, event: &Event) -> Vec<SignedBy> {
+        self.document_of(event).map(|fact| self.signers(fact)).unwrap_or_default()
+    }
+
+    /// Who signed a release; verified once.
+    pub(super) fn release_signers(&self, tracked: &Tracked) -> Vec<SignedBy> {
+        tracked.signed_by.get_or_init(|| self.signers(&tracked.fact)).clone()
+    }
+
+    fn document_of(&self, event: &Event) -> Option<&Arc<Fact>> {
+        match event {
+            Event::Policy { version } => {
+                let (id, _) = self.trust.policies(*version).next()?;
+                self.registers.get(&Key::Policy(*version, *id))
+            }
+            Event::Census { version, .. } => {
+                let (id, _) = self.trust.censuses(*version).max_by_key(|(_, census)| census.policy)?;
+                self.registers.get(&Key::Census(*version, *id))
+            }
+            Event::Rollout { rollout, .. } => Some(&self.rollouts.get(rollout)?.fact),
+            Event::Commanded { rollout, instruction, .. } => {
+                let fact = self.registers.get(&Key::Command(*rollout, instruction.kind()))?;
+                matches!(&fact.statement, Statement::Command(held) if held.instruction == *instruction)
+                    .then_some(fact)
+            }
+            _ => None,
+        }
+    }
+
+    fn signers(&self, fact: &Arc<Fact>) -> Vec<SignedBy> {
+        let newest = self.trust.newest_policy().map_or(0, |policy| policy.version);
+        let (role, versions) = match &fact.statement {
+            Statement::Policy(policy) => (RoleName::Root, [policy.version.saturating_sub(1), policy.version]),
+            Statement::Census(census) => (RoleName::Enrol, [census.policy, newest]),
+            Statement::Manifest(manifest) => (RoleName::Release, [manifest.policy, newest]),
+            Statement::Command(command) => (RoleName::Operator, [command.policy, newest]),
+            _ => return Vec::new(),
+        };
+        let role_of = |key: &PublicKey| {
+            versions.iter().filter_map(|version| self.trust.policy(*version)).find_map(|policy| {
+                if policy.role(role).keys.contains(key) {
+                    return Some(role.as_str().to_owned());
+                }
+                let approval = policy.approvals().iter().find(|approval| approval.keys.contains(key))?;
+                (role == RoleName::Release).then(|| format!("approval:{}", approval.name))
+            })
+        };
+        let signatures = fact.signed.signatures.iter();
+        signatures
+            .filter_map(|one| {
+                let role = role_of(&one.key)?;
+                self.reader.is_signed(fact, one).then_some(SignedBy { key: one.key, role })
+            })
+            .collect()
+    }
+}
