@@ -176,9 +176,9 @@ async fn services_go_on_under_the_next_agent_and_take_other_settings_without_one
     // A mistake changes nothing; then one component has other settings.
     let (config, client) = (place.file("agent.toml"), place.fleet.client(0));
     let written = std::fs::read_to_string(&config).expect("the configuration");
-    std::fs::write(&config, format!("{written}\nuser = \"www-data\"\n")).expect("written");
+    std::fs::write(&config, format!("{written}\nusre = \"www-data\"\n")).expect("written");
     let error = client.reload().await.expect_err("an unknown field");
-    assert!(error.to_string().contains("setpriv"), "{error}");
+    assert!(error.to_string().contains("usre"), "{error}");
     std::fs::write(&config, written.replacen("run = [", "run = [\"./strat\", ", 1)).expect("written");
     let error = client.reload().await.expect_err("the version that runs has no such program");
     assert!(error.to_string().contains("no ./strat"), "{error}");

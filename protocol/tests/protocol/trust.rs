@@ -123,7 +123,10 @@ fn a_release_outside_the_policys_limits_opens_nowhere_and_holds_nothing_up() {
 
 #[test]
 fn a_release_waits_for_the_approvals_that_the_policy_asks_for() {
-    let mut fleet = ready(4);
+    let mut fleet = Fleet::bare(4);
+    fleet.network.tells_versions = true;
+    fleet.start_all();
+    assert!(fleet.run_until(MINUTE, Fleet::all_sign));
     let papers = fleet.papers.clone();
     let first = (&papers.policy_fact, &papers.policy);
     let scanner = key("scanner");
