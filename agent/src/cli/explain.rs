@@ -10,7 +10,7 @@ use groundswell_protocol::facts::{Failure as VoteFailure, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::node::status::{RolloutStatus, Status, WaitReason};
 
 use super::words::{bytes, count, seconds, some_of, span};
 use crate::control::api::{MissingView, TransferView};
@@ -118,6 +118,20 @@ fn place(rollout: &RolloutStatus) -> String {
 }
 
 fn this_node(status: &Status, rollout: &RolloutStatus) -> String {
+    let rank = own_rank(status, rollout);
+    let Some(wait) = &rollout.trial_wait else { return rank };
+    let others = status.rollouts.iter().filter(|other| wait.rollouts.contains(&other.rollout));
+    let others: Vec<String> = others.map(|other| format!("{} {}", other.component, other.version)).collect();
+    let why = match wait.reason {
+        WaitReason::SameComponent => "it is of the same component",
+        WaitReason::Dependency => "one of the two requires the other",
+        WaitReason::Kernel => "a kernel is tried alone",
+        WaitReason::Limit => "`trials_at_once` in agent.toml allows no more",
+    };
+    format!("{rank} It waits here for the trial of {}: {why}.", others.join(" or "))
+}
+
+fn own_rank(status: &Status, rollout: &RolloutStatus) -> String {
     let Some(rank) = rollout.my_rank else {
         if rollout.left_out.contains(&status.node) {
             return "It leaves this node out, whose agent was too old when it was built: the node takes it once it is done."

@@ -60,6 +60,7 @@ pub(crate) fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         hold: Hold::None,
         signed_by: Vec::new(),
         outside_limits: None,
+        trial_wait: None,
         hold_left_ms: Some(3_000_000),
         my_rank: Some(5),
         my_stage: Stage::Staged,

@@ -18,8 +18,18 @@ const MISTAKES_MAX: usize = 50;
 /// How serde begins to refuse a table that stands for one choice of several.
 const ONE_ENTRY: &str = "wanted exactly 1 element";
 /// Settings that stand above all headings.
-const OF_FILE: [&str; 9] =
-    ["data", "fleet", "fleet_id", "listen", "announce", "bootstrap", "socket", "metrics", "store_bytes_max"];
+const OF_FILE: [&str; 10] = [
+    "data",
+    "fleet",
+    "fleet_id",
+    "listen",
+    "announce",
+    "bootstrap",
+    "socket",
+    "metrics",
+    "store_bytes_max",
+    "trials_at_once",
+];
 /// Settings that a component alone has.
 const OF_COMPONENT: [&str; 6] = ["name", "run", "environment", "grace_ms", "ready", "switch"];
 
@@ -278,6 +288,7 @@ fn other_type(message: &str) -> Option<String> {
         }
     };
     let expected = match expected {
+        "a nonzero u16" => "a whole number from 1 to 65535, without quotes".to_owned(),
         "u8" | "u16" | "u32" | "u64" | "usize" | "i64" => {
             "a whole number without quotes, like 200".to_owned()
         }

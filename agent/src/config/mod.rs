@@ -11,6 +11,7 @@ mod transfer;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::trust::names::ComponentName;
@@ -58,6 +59,8 @@ pub struct Config {
     pub transfer: TransferConfig,
     /// Bytes of blobs kept for peers and for fetches under way.
     pub store_bytes_max: u64,
+    /// How many components may be on trial at once.
+    pub trials_at_once: NonZeroU16,
     /// How logs look.
     pub log: LogConfig,
     /// What this node runs.
@@ -106,10 +109,16 @@ struct File {
     transfer: Option<Spanned<transfer::TransferFile>>,
     #[serde(default = "default_store_bytes_max")]
     store_bytes_max: u64,
+    #[serde(default = "default_trials_at_once")]
+    trials_at_once: NonZeroU16,
     #[serde(default)]
     log: LogFile,
     #[serde(default)]
     component: Vec<Spanned<ComponentConfig>>,
+}
+
+fn default_trials_at_once() -> NonZeroU16 {
+    const { NonZeroU16::new(8).expect("not zero") }
 }
 
 fn default_store_bytes_max() -> u64 {
@@ -223,6 +232,7 @@ impl Config {
                 mistakes,
             ),
             store_bytes_max: file.store_bytes_max,
+trials_at_once: file.trials_at_once,
             log: log(file.log, mistakes),
             components: file.component.into_iter().map(Spanned::into_inner).collect(),
             written,

@@ -144,6 +144,7 @@ impl Story {
             hold: Hold::WaitingForLeader,
             signed_by: Vec::new(),
             outside_limits: None,
+            trial_wait: None,
             hold_left_ms: Some(3_540_000),
             my_rank,
             my_stage: Stage::Fetching,

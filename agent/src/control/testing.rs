@@ -113,6 +113,7 @@ pub(crate) fn rollout() -> RolloutStatus {
         hold: Hold::None,
         signed_by: Vec::new(),
         outside_limits: None,
+        trial_wait: None,
         hold_left_ms: None,
         my_rank: Some(0),
         my_stage: Stage::Known,

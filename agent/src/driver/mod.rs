@@ -136,6 +136,7 @@ impl Agent {
     async fn live(&mut self, mut ears: Ears, mut stop: mpsc::Receiver<bool>) -> bool {
         let mut housekeeping = interval(HOUSEKEEPING_EVERY);
         self.feed(Input::WallClock(wall_clock()));
+        self.feed(Input::TrialsAtOnce(self.config.trials_at_once.get()));
         loop {
             let wake = self.node.next_deadline().map(|at| self.clock.instant(at));
             let wake = wake.unwrap_or_else(|| Instant::now() + LONG);

@@ -226,6 +226,10 @@ impl Node {
             (false, _) => (1, Time(0)),
             (true, Some(at)) => (2, Time(u64::MAX - at.0)),
         });
+        if live.len() > BEACON_ACTIVE_MAX {
+            // Whoever is about to switch relies on hearing of a stop, also of one that has come to rest here.
+            live.sort_by_key(|tracked| !tracked.is_stopped());
+        }
         let active = live.into_iter().map(|tracked| BeaconActive {
             rollout: tracked.id,
             open: tracked.derived.open,
@@ -243,7 +247,7 @@ impl Node {
             count: self.beacons.count,
             heads: self.heads(agent),
             active: active.take(BEACON_ACTIVE_MAX).collect(),
-            installed: installed.take(BEACON_ACTIVE_MAX).collect(),
+            installed: super::installed::page(installed.collect(), self.beacons.count),
             addresses: self.addresses.clone(),
             needs_agent: agent,
         }

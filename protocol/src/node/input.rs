@@ -113,4 +113,6 @@ pub enum Input<'a> {
     },
     /// Bytes of a `fetch` have come since the driver last said so. Handed in every [`crate::bounds::RECEIVING_EVERY`] at most.
     Receiving(RolloutId),
+    /// How many components may be on trial on this machine at once. One until this is said.
+    TrialsAtOnce(u16),
 }

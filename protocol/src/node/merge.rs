@@ -146,6 +146,7 @@ impl Node {
     }
 
     fn heard_beacon(&mut self, now: Time, beacon: &Beacon, out: &mut impl Outbox) {
+        self.note_installed(beacon);
         if beacon.node == self.me {
             return self.saw_myself(beacon, out);
         }
@@ -253,6 +254,7 @@ impl Node {
         let census = Arc::clone(census);
         out.admit(&self.members.nodes);
         self.freshness.retain(|node| census.member(node).is_some());
+        self.installed_elsewhere.retain(|node| census.member(node).is_some());
         self.forget_versions();
         for tracked in self.rollouts.values_mut() {
             let roster = Arc::clone(&tracked.roster);

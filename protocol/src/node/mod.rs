@@ -12,6 +12,7 @@
 //! | `juror` | open, propose, change term, stop |
 //! | `install` | stage, activate, try, confirm, revert on this machine |
 //! | `beacons`, `syncing`, `relays` | news: signs of life, anti-entropy, how often a change is passed on |
+//! | `installed` | what members run that have more components than a beacon names |
 //! | `inquiry` | what a juror misses it asks of another |
 //! | `versions` | who understands what, in fleets of mixed agents |
 //! | `far` | what differs in fleets of more electors than a jury has seats |
@@ -34,6 +35,7 @@ mod hand;
 pub mod input;
 mod inquiry;
 mod install;
+mod installed;
 mod juror;
 mod keep;
 mod merge;
@@ -63,6 +65,7 @@ use self::beacons::{Beacons, FreezeWatch};
 use self::entropy::Generator;
 use self::hand::Hand;
 use self::install::Component;
+use self::installed::InstalledElsewhere;
 use self::reader::{Heard, Reader, Strict};
 use self::relays::Relays;
 use self::rest::Rest;
@@ -142,6 +145,8 @@ pub struct Node {
     /// Whether this node is one of them.
     enrolled: bool,
     versions: Versions,
+    trials_at_once: u16,
+    installed_elsewhere: InstalledElsewhere,
 }
 
 impl Node {
@@ -208,6 +213,7 @@ impl Node {
                     tracked.watch.received_at = Some(now);
                 }
             }
+            Input::TrialsAtOnce(count) => self.trials_at_once = count.max(1),
             Input::Stored { rollout, outcome } => self.stored(now, rollout, outcome, out),
             Input::Staged { rollout, outcome } => self.staged(now, rollout, outcome, out),
             Input::Activated { component, tree, outcome } => {

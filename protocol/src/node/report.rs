@@ -162,7 +162,7 @@ impl Node {
                     self.freshness.last(&node).map(|at| now.since(at).0)
                 },
                 linked: self.links.contains(&node),
-                installed: beacon.map(|b| b.installed.clone()).unwrap_or_default(),
+                installed: beacon.map(|b| self.installed_at(b)).unwrap_or_default(),
                 addresses: beacon.map(|b| b.addresses.clone()).unwrap_or_default(),
                 agent: if node == self.me { Some(self.versions.own()) } else { self.versions.of(&node) },
             }
@@ -224,6 +224,7 @@ impl Node {
             hold_left_ms: (ending.is_none() && tracked.view.runs()).then_some(hold_left),
             my_rank: tracked.my_rank,
             my_stage: tracked.install.stage,
+            trial_wait: self.trial_wait(tracked),
             trial_left_ms: tracked.install.trial_ends().map(|at| at.since(now).0),
             votes: roster
                 .members

@@ -8,6 +8,7 @@ use super::beacons::{Beacons, FreezeWatch};
 use super::entropy::{Entropy, Generator};
 use super::hand::Hand;
 use super::install::Component;
+use super::installed::InstalledElsewhere;
 use super::reader::Reader;
 use super::record::Record;
 use super::relays::Relays;
@@ -57,6 +58,8 @@ pub(super) fn node(
         relays: Relays::default(),
         links: FewOf::default(),
         addresses: Vec::new(),
+        trials_at_once: 1,
+        installed_elsewhere: InstalledElsewhere::default(),
         wall_clock: None,
         last_change: Time(0),
         census_since: Time(0),

@@ -172,6 +172,9 @@ pub struct RolloutStatus {
     pub my_rank: Option<u32>,
     /// How far this node has come.
     pub my_stage: Stage,
+    /// Other trials on this node that it waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial_wait: Option<TrialWait>,
     /// Milliseconds until this node's trial ends.
     pub trial_left_ms: Option<u64>,
     /// Every vote, by rank.
@@ -244,4 +247,27 @@ pub struct EndedStatus {
     pub order: ReleaseOrder,
     /// How.
     pub ending: Ending,
+}
+
+/// Trials that keep another from beginning on the same machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrialWait {
+    /// Why it cannot run beside them.
+    pub reason: WaitReason,
+    /// Their rollouts.
+    pub rollouts: Vec<RolloutId>,
+}
+
+/// Why a trial cannot run beside others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WaitReason {
+    /// Both are releases of one component.
+    SameComponent,
+    /// One requires the other's component.
+    Dependency,
+    /// One is a kernel, on which everything depends.
+    Kernel,
+    /// The machine runs as many as it may.
+    Limit,
 }

@@ -38,6 +38,7 @@ pub fn input_words(input: &Input<'_>) -> String {
             format!("probed {component} at {}: {:?} {note}", tree.short(), report.health)
         }
         Input::Submitted(signed) => format!("is handed {}", fact_words(signed)),
+        Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
         Input::Receiving(rollout) => format!("receives bytes of {}", rollout.0.short()),
         Input::PeerRuns { peer, version } => format!("is told that {} runs {version}", peer.short()),
     }

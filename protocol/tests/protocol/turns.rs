@@ -1,8 +1,12 @@
 //! Who begins when: members that were replaced and come back, and releases that require others.
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
+use groundswell_protocol::node::Input;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::WaitReason;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::manifest::Requirement;
 use groundswell_protocol::trust::names::ComponentName;
@@ -148,4 +152,72 @@ fn a_component_that_cannot_go_back_holds_no_other_up() {
     fleet.submit(0, fact);
     assert!(fleet.run_until(MINUTE.times(2), |f| f.all_at(base, Stage::Confirmed)));
     assert_eq!(fleet.stage(first, web), Some(Stage::Reverting));
+}
+
+/// Releases a version of a component that is called `COMPONENT-SEQUENCE`.
+fn release_of(fleet: &mut Fleet, component: &str, sequence: u64, requires: &[&str]) -> RolloutId {
+    let mut manifest = fleet.papers.manifest(sequence, &format!("{component}-{sequence}"));
+    manifest.component = named(component);
+    manifest.requires =
+        requires.iter().map(|name| Requirement { component: named(name), min_sequence: 1 }).collect();
+    let (rollout, fact) = fleet.sign(manifest);
+    fleet.submit(0, fact);
+    rollout
+}
+
+#[test]
+fn independent_components_are_tried_together_up_to_the_limit_and_judged_apart() {
+    let mut fleet = with_components(1, &["a", "b", "c"]);
+    fleet.input(0, Input::TrialsAtOnce(2));
+    let both = ["a", "b"].map(|name| release_of(&mut fleet, name, 1, &[]));
+    assert!(fleet.run_until(MINUTE, |f| both.iter().all(|one| f.all_at(*one, Stage::Trial))));
+    let third = release_of(&mut fleet, "c", 1, &[]);
+    assert!(fleet.run_until(MINUTE, |f| f.rollout(0, third).is_some_and(|seen| seen.trial_wait.is_some())));
+    let wait = fleet.rollout(0, third).unwrap().trial_wait.unwrap();
+    assert_eq!((wait.reason, wait.rollouts.len()), (WaitReason::Limit, 2));
+    let report =
+        HealthReport { health: Health::Unhealthy, numbers: HealthNumbers::default(), note: String::new() };
+    fleet.sick.insert((0, Digest::of(b"a-1")));
+    fleet.input(0, Input::Probed { component: named("a"), tree: Digest::of(b"a-1"), report });
+    assert!(
+        fleet.run_until(MINUTE.times(2), |f| [both[1], third]
+            .iter()
+            .all(|one| f.all_at(*one, Stage::Confirmed)))
+    );
+    assert!(!fleet.all_at(both[0], Stage::Confirmed));
+}
+
+#[test]
+fn a_component_is_not_tried_beside_one_that_it_depends_on_by_way_of_a_third() {
+    let mut fleet = with_components(1, &["db", "api", "shop"]);
+    fleet.input(0, Input::TrialsAtOnce(8));
+    release_of(&mut fleet, "db", 1, &[]);
+    release_of(&mut fleet, "api", 1, &["db"]);
+    let shop = release_of(&mut fleet, "shop", 1, &["api"]);
+    assert!(fleet.run_until(MINUTE.times(4), |f| f.all_at(shop, Stage::Trial)));
+    let db = release_of(&mut fleet, "db", 2, &[]);
+    assert!(fleet.run_until(MINUTE, |f| f.rollout(0, db).is_some_and(|seen| seen.trial_wait.is_some())));
+    let wait = fleet.rollout(0, db).unwrap().trial_wait.unwrap();
+    assert_eq!((wait.reason, wait.rollouts), (WaitReason::Dependency, vec![shop]));
+    assert!(fleet.run_until(MINUTE.times(2), |f| f.all_at(db, Stage::Confirmed)));
+}
+
+#[test]
+fn members_learn_of_more_components_than_a_beacon_names() {
+    let names: Vec<String> = (0..20).map(|number| format!("c{number}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut fleet = with_components(2, &names);
+    for node in 0..2 {
+        fleet.input(node, Input::TrialsAtOnce(20));
+    }
+    let mut all: Vec<RolloutId> = names.iter().map(|name| release_of(&mut fleet, name, 1, &[])).collect();
+    fleet.advance(MINUTE.times(2));
+    all[3] = release_of(&mut fleet, names[3], 2, &[]);
+    fleet.advance(MINUTE.times(5));
+    all.sort_unstable();
+    for member in fleet.status(0).members {
+        let mut known: Vec<RolloutId> = member.installed.iter().map(|one| one.rollout).collect();
+        known.sort_unstable();
+        assert_eq!(known, all);
+    }
 }

@@ -22,6 +22,7 @@ pub(super) fn rollout(nodes: u32) -> Scenario {
         about: "a good release in a large fleet, with faults".to_owned(),
         nodes,
         nodes_min: 1,
+        trials_at_once: 1,
         seed: None,
         limit_seconds: 3_600,
         goal: Goal::Completes(1),

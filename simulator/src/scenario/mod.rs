@@ -61,6 +61,9 @@ pub struct Scenario {
     /// Whether the gossip overlay carries anything; without it, sync alone must do.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
     pub gossip: bool,
+    /// How many components a machine may have on trial at once.
+    #[serde(default = "one", skip_serializing_if = "is_one")]
+    pub trials_at_once: u32,
     /// How links behave.
     #[serde(default)]
     pub links: LinkLaw,

@@ -35,6 +35,7 @@ pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
         about: format!("what seed {seed} brings"),
         nodes,
         nodes_min: 1,
+        trials_at_once: 1,
         seed: Some(seed),
         limit_seconds: 3_600,
         goal: Goal::Completes(1),
@@ -233,8 +234,8 @@ fn add_successor(scenario: &mut Scenario, mut draw: Generator) {
     scenario.goal = if keeps_it { Goal::Ends(2) } else { Goal::Completes(2) };
 }
 
-/// Another component is released at about the same time: machines try one after the other. Sometimes the story's
-/// release needs it, or it does not work.
+/// Another component is released at about the same time: machines try them together or in turn. Sometimes the
+/// story's release needs it, or it does not work.
 fn add_component(scenario: &mut Scenario, mut draw: Generator) {
     let at = draw.between(1_000, 3 * PUBLISHED_MILLISECONDS);
     let (trial_s, required, bad) = (number(draw.between(1, 90)), draw.chance(300), draw.chance(300));
@@ -251,6 +252,9 @@ fn add_component(scenario: &mut Scenario, mut draw: Generator) {
     scenario.steps.push(step(at, Act::Publish { release: place, on: Who::Node(0) }));
     if required {
         scenario.releases[1].requires = Some(Required { component, sequence: 1 });
+    }
+    if draw.chance(500) {
+        scenario.trials_at_once = 2;
     }
 }
 

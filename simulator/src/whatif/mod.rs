@@ -198,6 +198,7 @@ fn story(question: &Question, situation: Situation) -> Scenario {
         about: situation.words().to_owned(),
         nodes,
         nodes_min: 1,
+        trials_at_once: 1,
         seed: None,
         limit_seconds: waves * a_wave + u64::from(plan.hold_s) + 3_600,
         goal: if situation.is_good() { Goal::Completes(1) } else { Goal::Ends(1) },

@@ -20,6 +20,10 @@ impl World {
         self.recorder.power(self.now, node, true);
         self.recorder.ended(self.now, "power", Some(node));
         self.deliver(node, Input::Wake);
+        if self.scenario.trials_at_once > 1 {
+            let count = u16::try_from(self.scenario.trials_at_once).unwrap_or(u16::MAX);
+            self.deliver(node, Input::TrialsAtOnce(count));
+        }
         self.read_wall_clock(node);
         self.deliver(node, Input::Addresses(vec![format!("/sim/{node}")]));
         let at = self.now.after_milliseconds(WALL_CLOCK_MILLISECONDS);

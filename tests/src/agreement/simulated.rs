@@ -26,6 +26,7 @@ pub fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenario {
         about: "a good release on a fleet on loopback".to_owned(),
         nodes,
         nodes_min: 1,
+        trials_at_once: 1,
         seed: None,
         limit_seconds: 600,
         goal: Goal::Completes(1),

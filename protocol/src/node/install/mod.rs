@@ -7,11 +7,13 @@
 //! | `bytes` | from known to staged: which recipe, from whom |
 //! | `recipes` | the ways to build a tree |
 //! | `trial` | from staged to healthy and confirmed: fresh news, word to jurors, switch, trial |
+//! | `sharing` | which trials may run on one machine at once |
 //! | `back` | failing, stopping, starting again after a crash |
 
 mod back;
 mod bytes;
 mod recipes;
+mod sharing;
 mod trial;
 
 use super::Node;
@@ -135,7 +137,7 @@ impl Default for Install {
 }
 
 impl Install {
-    /// In the middle of a trial: no other trial may begin on this node, and the rollout is not put away.
+    /// In the middle of a trial: it takes one of this node's places for trials, and the rollout is not put away.
     pub(super) fn is_under_way(&self) -> bool {
         matches!(
             self.stage,

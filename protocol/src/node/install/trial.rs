@@ -50,13 +50,8 @@ impl Node {
             let older = |slot: &SlotRecord| slot.order < manifest.order;
             component.installed.active.as_ref().is_none_or(older) || mutations::is(Mutation::LowerSequence)
         });
-        let alone = self.rollouts.values().all(|other| {
-            // An old version that does not start, because its port is taken, keeps its own component waiting.
-            let cannot_end = other.install.cannot_go_back() && other.manifest.component != manifest.component;
-            other.id == tracked.id || !other.install.is_under_way() || cannot_end
-        });
         open && newer
-            && alone
+            && self.trials_in_the_way(tracked).is_none()
             && self.has_place(tracked)
             && self.may_sign()
             && !heeds_stop(tracked)

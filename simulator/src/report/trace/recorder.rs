@@ -323,6 +323,7 @@ impl Recording {
             Input::Activated { outcome, .. } => ended("the switch is done", outcome),
             Input::Probed { .. } => "its probes report".to_owned(),
             Input::Submitted(_) => "a signed document is handed in".to_owned(),
+            Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
             Input::Receiving(_) => "bytes of a release come".to_owned(),
             Input::PeerRuns { peer, version } => {
                 format!("{} says that it runs {version}", self.trace.names.machine(*peer))

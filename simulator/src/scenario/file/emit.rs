@@ -8,8 +8,20 @@ use super::super::{Scenario, plan};
 use crate::world::links::LinkLaw;
 
 /// The words of the head, in the order in which they are read best.
-const HEAD: [&str; 11] =
-    ["name", "about", "nodes", "nodes-min", "seed", "limit", "goal", "back-to", "installed", "gossip", ""];
+const HEAD: [&str; 12] = [
+    "name",
+    "about",
+    "nodes",
+    "nodes-min",
+    "seed",
+    "limit",
+    "goal",
+    "back-to",
+    "installed",
+    "gossip",
+    "trials-at-once",
+    "",
+];
 /// The parts that are lists of blocks.
 const BLOCKS: [&str; 5] = ["group", "class", "release", "liar", "step"];
 /// What a block begins with.
