@@ -18,7 +18,7 @@ mod zstandard;
 
 use std::io::{self, Read};
 
-use crate::access::{ReadAt, load};
+use crate::access::{ReadAt, load, view};
 use crate::error::Reason;
 use crate::numbers;
 
@@ -115,6 +115,9 @@ fn pack_unless(
     if raw.is_empty() {
         return Ok(stored);
     }
+    if strength == Strength::Best && is_noise(&raw, primer, window_log)? {
+        return Ok(stored);
+    }
     let bytes = zstandard::pack(raw, primer, window_log, strength)?;
     let quick = smaller(stored, Packed { method: Method::Zstd, raw_bytes, bytes });
     if strength == Strength::Fast {
@@ -124,6 +127,17 @@ fn pack_unless(
     let by_lzma = by_lzma.map(|bytes| Packed { method: Method::Lzma, raw_bytes, bytes }).reduce(smaller);
     let gains = |packed: &Packed| packed.size() + least_gain(quick.size()) < quick.size();
     Ok(by_lzma.filter(gains).unwrap_or(quick))
+}
+
+/// Whether much is to be packed of which quick packing saves nothing: the strongest would spend seconds on the same.
+fn is_noise(source: &dyn ReadAt, primer: &[u8], window_log: u32) -> io::Result<bool> {
+    const BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=crate::limits::WINDOW_BYTES_MAX as u64;
+    if !BYTES.contains(&source.size()) || (estimate(source)? as u64) < source.size() {
+        return Ok(false);
+    }
+    // The estimate knows neither the primer nor repetitions that are far apart.
+    let raw = view(source, 0..source.size())?;
+    Ok(zstandard::pack(&raw, primer, window_log, Strength::Fast)?.len() >= raw.len())
 }
 
 /// Packs all that can be read as `zstd -19` does, or smaller: what a delta must not exceed.

@@ -112,7 +112,7 @@ fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>
     }
     // Of what hardly packs, such as weights, the strongest packing leaves little less than that of parts: nothing repeats.
     let hardly_packs = estimate as u64 >= new.size() - new.size() / 5;
-    if hardly_packs && new.size() <= SMALL_BYTES {
+    if hardly_packs && new.size() <= SMALL_BYTES && body_bytes < estimate {
         let in_parts = codec::estimate_in_parts(new)?;
         if body_bytes < in_parts - in_parts / 10 {
             return Ok(None);
@@ -225,6 +225,10 @@ fn make_windows(
     Ok(())
 }
 
+/// So many bytes of literals are not packed again for prices that change less than one part in [`ALIKE_PART`] of them.
+const COSTLY_LITERALS: u64 = 128 << 10;
+const ALIKE_PART: u64 = 32;
+
 /// The smallest window at any of the prices that may suit it.
 fn make_window(pair: &Pair<'_>, options: &Options, meter: &mut Meter<'_>) -> io::Result<Vec<u8>> {
     let bytes = pair.windows.new.end - pair.windows.new.start;
@@ -239,10 +243,22 @@ fn make_window(pair: &Pair<'_>, options: &Options, meter: &mut Meter<'_>) -> io:
     });
     let weighed: Vec<Rc<[Region]>> = weighed.collect();
     let layout = found.into_layout();
-    for regions in weighed {
-        let window = make_window_of(pair, &regions, layout.as_deref(), options)?;
-        if best.as_ref().is_none_or(|best| window.len() < best.len()) {
-            best = Some(window);
+    let literal_bytes =
+        |regions: &[Region]| bytes - regions.iter().map(|one| u64::from(one.bytes)).sum::<u64>();
+    let mut tried: Vec<&Rc<[Region]>> = Vec::new();
+    for regions in &weighed {
+        let literals = literal_bytes(regions);
+        let is_alike = |other: &&Rc<[Region]>| {
+            *other == regions
+                || literals >= COSTLY_LITERALS
+                    && literals.abs_diff(literal_bytes(other)) < literals / ALIKE_PART
+        };
+        if !tried.iter().any(is_alike) {
+            tried.push(regions);
+            let window = make_window_of(pair, regions, layout.as_deref(), options)?;
+            if best.as_ref().is_none_or(|best| window.len() < best.len()) {
+                best = Some(window);
+            }
         }
         meter.advance(bytes * WORK_WRITE / all.len() as u64);
     }
