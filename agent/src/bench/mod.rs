@@ -1,6 +1,7 @@
 //! Transfers measured: ourselves and other clients, one after the other, on the same network of namespaces.
 //!
-//! Three doors: [`run`] for swarms, [`caps_held`] for how exactly caps hold, [`courtesies`] for what other programs on
+//! Four doors: [`cost_of`] for how cost grows with size,
+//! [`run`] for swarms, [`caps_held`] for how exactly caps hold, [`courtesies`] for what other programs on
 //! the line notice. A [`Case`] says what is measured, a [`Contender`] who; `network` builds namespaces with capped
 //! links, `race` runs one contender once and compares every byte, `node` is one of our own nodes, `tracker` and
 //! `torrent` are what other clients need. Everything is removed afterwards, also when the run is interrupted.
@@ -17,6 +18,7 @@ mod node;
 mod picture;
 mod processes;
 mod race;
+mod scale;
 mod torrent;
 mod tracker;
 
@@ -35,6 +37,7 @@ pub use courtesy::{Courtesies, CourtesyOptions, Shared, courtesies};
 pub use node::run as run_node;
 pub use picture::draw;
 pub use race::{Run, Sample};
+pub use scale::{Cost, Workload, cost_of};
 
 use contender::Places;
 use race::Race;

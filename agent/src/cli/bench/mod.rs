@@ -3,6 +3,7 @@
 mod caps;
 mod courtesy;
 mod ground;
+mod scale;
 mod transfer;
 
 use std::io::Write;
@@ -19,6 +20,7 @@ pub(super) enum BenchVerb {
     Transfer(transfer::TransferArgs),
     Caps(caps::CapsArgs),
     Courtesy(courtesy::CourtesyArgs),
+    Scale(scale::ScaleArgs),
     #[command(hide = true)]
     Node(NodeArgs),
 }
@@ -35,6 +37,7 @@ pub(super) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, Failure> 
         BenchVerb::Transfer(args) => screen.print(&transfer::run(&args, screen)?),
         BenchVerb::Caps(args) => screen.print(&caps::run(&args, screen)?),
         BenchVerb::Courtesy(args) => screen.print(&courtesy::run(&args, screen)?),
+        BenchVerb::Scale(args) => screen.print(&scale::run(&args, screen)?),
         BenchVerb::Node(args) => node(&args),
     }
 }

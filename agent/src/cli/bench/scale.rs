@@ -1,0 +1,115 @@
+//! `swell bench scale`: whether cost grows faster than the job.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+
+use super::ground::{stop_on_signal, this_program};
+use crate::bench::{Cost, Workload, cost_of};
+use crate::cli::failure::Failure;
+use crate::cli::progress::Progress;
+use crate::cli::screen::{Answer, Screen, table};
+use crate::cli::words::{bytes, count};
+
+/// Measures a release at one size and at ten times that: files, bytes, components, machines
+#[derive(Args, Debug)]
+#[command(after_help = "Runs real agents on loopback. Takes some minutes, and 12 GB of disk at full size.
+
+EXAMPLES:
+  swell bench scale
+  swell bench scale --only files --percent 10 --json")]
+pub(in crate::cli) struct ScaleArgs {
+    /// What grows; may be repeated [default: each in turn]
+    #[arg(long, value_name = "WHAT", ignore_case = true)]
+    only: Vec<Grows>,
+    /// Makes all sizes smaller
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
+    percent: u8,
+    /// Where the fleets are made [default: the temporary directory]
+    #[arg(long, value_name = "DIR")]
+    directory: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+enum Grows {
+    Files,
+    Bytes,
+    Components,
+    Machines,
+}
+
+impl Grows {
+    fn workload(self, percent: u8, times: usize) -> Workload {
+        let size = |usual: usize, least: usize| (usual * usize::from(percent) / 100).max(least) * times;
+        let small = Workload { machines: 2, components: 1, files: 1, file_bytes: 1 << 20 };
+        match self {
+            Self::Files => Workload { files: size(5_000, 1) as u64, file_bytes: 16_000, ..small },
+            Self::Bytes => Workload { file_bytes: size(200, 1) as u64 * 1_000_000, ..small },
+            Self::Components => Workload { components: size(10, 1), ..small },
+            Self::Machines => Workload { machines: size(4, 2), ..small },
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Row {
+    grows: Grows,
+    #[serde(flatten)]
+    load: Workload,
+    #[serde(flatten)]
+    cost: Cost,
+}
+
+pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<Answer, Failure> {
+    let all = if args.only.is_empty() { Grows::value_variants() } else { &args.only };
+    let directory = args.directory.clone().unwrap_or_else(std::env::temp_dir);
+    let (swell, stop, progress) = (this_program()?, stop_on_signal()?, Progress::new(screen));
+    let runtime = crate::cli::run::runtime("measure")?;
+    let mut rows = Vec::new();
+    for &grows in all {
+        for load in [1, 10].map(|times| grows.workload(args.percent, times)) {
+            progress.step(&name(grows, load), rows.len() as u64, 2 * all.len() as u64);
+            rows.push(Row { grows, load, cost: runtime.block_on(cost_of(load, &swell, &directory, &stop))? });
+        }
+    }
+    Ok(Answer::new(words(&rows, screen), &rows))
+}
+
+fn name(grows: Grows, load: Workload) -> String {
+    match grows {
+        Grows::Files => format!("{} ({})", count(load.files, "file"), bytes(load.files * load.file_bytes)),
+        Grows::Bytes => format!("one file of {}", bytes(load.file_bytes)),
+        Grows::Components => count(load.components as u64, "component"),
+        Grows::Machines => count(load.machines as u64, "machine"),
+    }
+}
+
+fn words(rows: &[Row], screen: Screen) -> String {
+    let mut lines = Vec::new();
+    for pair in rows.chunks(2) {
+        for (place, Row { grows, load, cost }) in pair.iter().enumerate() {
+            let time = |of: fn(&Cost) -> u128| {
+                let (ms, base) = (of(cost) as f64, of(&pair[0].cost) as f64);
+                let times =
+                    if place > 0 && base > 0.0 { format!(" ({:.1}x)", ms / base) } else { String::new() };
+                format!("{:.2} s{times}", ms / 1e3)
+            };
+            lines.push([
+                name(*grows, *load),
+                time(|cost| cost.build_cpu_ms),
+                time(|cost| cost.publish_ms),
+                time(|cost| cost.running_ms),
+                time(|cost| cost.agent_cpu_ms.into()),
+                bytes(cost.agent_peak_bytes),
+                bytes(cost.agent_after_bytes),
+            ]);
+        }
+    }
+    table(
+        screen,
+        ["RELEASE", "BUILD CPU", "PUBLISH", "UNTIL RUNNING", "AGENT CPU", "PEAK", "AFTERWARDS"],
+        &lines,
+    )
+}
