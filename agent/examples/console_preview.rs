@@ -156,6 +156,13 @@ impl Backend for Preview {
         Err(ImportError::Local("a preview keeps no blobs".to_owned()))
     }
 
+    async fn import_many(&self, blobs: Vec<(Digest, axum::body::Bytes)>) -> Result<(), ImportError> {
+        for (digest, content) in blobs {
+            self.import(digest, content.len() as u64, &content[..]).await?;
+        }
+        Ok(())
+    }
+
     async fn set_egress(&self, _: EgressRequest) -> Result<(), String> {
         Err("a preview sends nothing".to_owned())
     }

@@ -138,6 +138,10 @@ impl Recipient for Daemon {
         Ok(self.runtime.block_on(self.client.put_blob(blob.digest, blob.bytes, file))?)
     }
 
+    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Failure> {
+        Ok(self.runtime.block_on(self.client.put_blobs(blobs))?)
+    }
+
     fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Failure> {
         Ok(self.runtime.block_on(self.client.set_egress(release, permille, blobs))?)
     }

@@ -10,6 +10,7 @@
 //! | `GET /v1/trust` | a fleet bundle |
 //! | `POST /v1/blobs/missing` with a [`DigestList`] | [`MissingAnswer`] |
 //! | `PUT /v1/blobs/{64 hex digits}` with `Content-Length` | 204; 422 if the digest differs, 507 if the disk is full |
+//! | `POST /v1/blobs` with up to 8,192 blobs in 16 MiB, as `batch.rs` writes them | the same, for all together |
 //! | `PUT /v1/egress` with an [`EgressRequest`] | 204; 422 if the budget is out of bounds |
 //! | `POST /v1/reload` | [`Reloaded`]; 422 if the configuration has mistakes |
 //! | `GET /metrics` | OpenMetrics text |

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::Verdict;
@@ -33,6 +34,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         bytes: u64,
         body: impl AsyncRead + Send + Unpin,
     ) -> impl Future<Output = Result<(), ImportError>> + Send;
+    /// Takes many small blobs into the store.
+    fn import_many(
+        &self,
+        blobs: Vec<(Digest, Bytes)>,
+    ) -> impl Future<Output = Result<(), ImportError>> + Send;
     /// Sets a release's budget.
     fn set_egress(&self, request: EgressRequest) -> impl Future<Output = Result<(), String>> + Send;
     /// Reads the configuration again; nothing has changed if it has mistakes.
@@ -52,9 +58,9 @@ pub enum ImportError {
     /// The sender stopped before the end.
     #[error("the bytes ended early: {0}")]
     Incomplete(String),
-    /// This machine's disk is full.
-    #[error("the disk is full")]
-    NoSpace,
+    /// This machine's disk is full, or the store is at its limit.
+    #[error("{0}")]
+    NoSpace(String),
     /// This machine's disk failed.
     #[error("the store failed: {0}")]
     Local(String),

@@ -26,6 +26,7 @@ use super::api::{
     ANSWER_MAX, AgentStatus, DIGESTS_MAX, DigestList, ERROR_MAX, EgressRequest, ErrorAnswer, LINE_MAX,
     MissingAnswer, RELEASE_MAX, Reloaded, StreamLine, Submission, Submitted,
 };
+use super::batch;
 use crate::history::{RolloutRecord, RolloutsAnswer};
 use crate::release::bundle::{BUNDLE_MAX, decode_facts};
 
@@ -254,6 +255,25 @@ impl Client {
                 "build the release again; nothing of this blob was kept",
             )),
             (outcome, _) => outcome.map(|_| ()),
+        }
+    }
+
+    /// Uploads many small blobs in one request; one by one to an agent before 0.2.0.
+    ///
+    /// # Errors
+    /// As [`Self::put_blob`].
+    pub async fn put_blobs(&self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), ClientError> {
+        let post = |body| self.send(request(Method::POST, "/v1/blobs", body), IMPORT_TIMEOUT);
+        // An older agent would hang up on a long body before its answer could be read.
+        match post(Body::empty()).await {
+            Ok(_) => post(Body::from(batch::encode(&blobs))).await.map(drop),
+            Err(error) if error.kind == ClientErrorKind::NotFound => {
+                for (digest, content) in blobs {
+                    self.put_blob(digest, content.len() as u64, std::io::Cursor::new(content)).await?;
+                }
+                Ok(())
+            }
+            Err(error) => Err(error),
         }
     }
 

@@ -8,6 +8,7 @@
 
 pub mod api;
 pub mod backend;
+mod batch;
 pub mod client;
 pub mod command;
 pub mod events;

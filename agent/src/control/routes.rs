@@ -23,7 +23,7 @@ use super::api::{
     JSON_BODY_MAX, MissingAnswer, Reloaded, Submission, Submitted,
 };
 use super::backend::{Backend, ImportError};
-use super::exposition;
+use super::{batch, exposition};
 use crate::history::RolloutsAnswer;
 use crate::release::bundle::encode_facts;
 
@@ -49,6 +49,7 @@ pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router
         .route("/v1/events", get(events::<B>))
         .route("/v1/facts", post(submit::<B>))
         .route("/v1/trust", get(trust::<B>))
+        .route("/v1/blobs", post(import_many::<B>))
         .route("/v1/blobs/missing", post(missing::<B>))
         .route("/v1/blobs/{digest}", put(import::<B>))
         .route("/v1/egress", put(egress::<B>))
@@ -221,7 +222,22 @@ async fn import<B: Backend>(
     let outcome = shared.backend.import(digest, bytes, &mut body).await;
     let Err(error) = outcome else { return Ok(StatusCode::NO_CONTENT) };
     drain(body, BLOB_DRAIN).await;
-    Err(import_problem(digest, &error))
+    Err(import_problem(&format!("the blob {} was not stored", digest.short()), &error))
+}
+
+async fn import_many<B: Backend>(
+    State(shared): State<Shared<B>>,
+    request: Request,
+) -> Result<StatusCode, Problem> {
+    let body = read_body(request, batch::BODY_MAX, "batch of blobs").await?;
+    let blobs = batch::decode(&body).ok_or_else(|| {
+        let why = format!("it is cut short, or has more than {} blobs", batch::BLOBS_MAX);
+        Problem::bad_request("the batch of blobs cannot be read", why, "send it with `swell release publish`")
+    })?;
+    let stored = shared.backend.import_many(blobs).await;
+    stored
+        .map(|()| StatusCode::NO_CONTENT)
+        .map_err(|error| import_problem("the blobs were not stored", &error))
 }
 
 /// A body piece by piece; one that stands still ends with an error.
@@ -282,21 +298,21 @@ fn blob_length(headers: &HeaderMap) -> Result<u64, Problem> {
     Ok(bytes)
 }
 
-fn import_problem(digest: Digest, error: &ImportError) -> Problem {
+fn import_problem(what: &str, error: &ImportError) -> Problem {
     let (status, todo) = match error {
         ImportError::Mismatch => {
             (StatusCode::UNPROCESSABLE_ENTITY, "the file was changed or damaged: build the release again")
         }
         ImportError::Incomplete(_) => (StatusCode::BAD_REQUEST, "send it again"),
-        ImportError::NoSpace => {
-            (StatusCode::INSUFFICIENT_STORAGE, "make room on the disk of the agent's `data`, then try again")
-        }
+        ImportError::NoSpace(_) => (
+            StatusCode::INSUFFICIENT_STORAGE,
+            "make room on the disk of the agent's `data`, or raise its `store_bytes_max`, then try again",
+        ),
         ImportError::Local(_) => {
             (StatusCode::INTERNAL_SERVER_ERROR, "look at the agent's log and its disk, then try again")
         }
     };
-    let what = format!("the blob {} was not stored", digest.short());
-    Problem::new(status, &what, error.to_string(), todo)
+    Problem::new(status, what, error.to_string(), todo)
 }
 
 async fn metrics_text<B: Backend>(State(shared): State<Shared<B>>, headers: HeaderMap) -> Response {

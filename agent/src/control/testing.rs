@@ -178,7 +178,7 @@ impl Backend for Fake {
         mut body: impl AsyncRead + Send + Unpin,
     ) -> Result<(), ImportError> {
         if bytes > ROOM_BYTES {
-            return Err(ImportError::NoSpace);
+            return Err(ImportError::NoSpace("the disk is full".to_owned()));
         }
         let mut content = Vec::new();
         let read = body.read_to_end(&mut content).await;
@@ -187,6 +187,13 @@ impl Backend for Fake {
             return Err(ImportError::Mismatch);
         }
         self.blobs.lock().unwrap().insert(digest, content);
+        Ok(())
+    }
+
+    async fn import_many(&self, blobs: Vec<(Digest, axum::body::Bytes)>) -> Result<(), ImportError> {
+        for (digest, content) in blobs {
+            self.import(digest, content.len() as u64, &content[..]).await?;
+        }
         Ok(())
     }
 

@@ -144,6 +144,10 @@ impl Recipient for Agent {
         self.runtime.block_on(upload).map_err(problem)
     }
 
+    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
+        self.runtime.block_on(self.client.put_blobs(blobs)).map_err(problem)
+    }
+
     fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Problem> {
         self.runtime.block_on(self.client.set_egress(release, permille, blobs)).map_err(problem)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::{Refusal, Verdict};
@@ -30,8 +31,8 @@ pub(super) enum Request {
     Submit(SignedFact, oneshot::Sender<Verdict>),
     Trust(oneshot::Sender<Vec<SignedFact>>),
     Release(RolloutId, oneshot::Sender<Vec<SignedFact>>),
-    /// A blob was uploaded to the store.
-    Arrived(Digest),
+    /// Blobs were uploaded to the store.
+    Arrived(Vec<Digest>),
     /// A release that was being published has no room: what came of it may go. Answered when it is gone.
     MakeRoom(oneshot::Sender<()>),
     /// The configuration was read again.
@@ -61,6 +62,24 @@ impl AgentBackend {
         let (answer, answered) = oneshot::channel();
         self.requests.send(question(answer)).await.ok()?;
         answered.await.ok()
+    }
+
+    async fn after_import(
+        &self,
+        blobs: Vec<Digest>,
+        imported: Result<(), ImportError>,
+    ) -> Result<(), ImportError> {
+        match (&imported, blobs.first()) {
+            // The loop has ended if this fails; then nobody waits for the blobs.
+            (Ok(()), Some(_)) => drop(self.requests.send(Request::Arrived(blobs)).await),
+            (Err(ImportError::NoSpace(_)), Some(blob)) => {
+                // No manifest will ever name what came before it, which would keep the next release out for an hour.
+                self.store.forget_questions(&self.arrivals.give_up(blob));
+                self.ask(Request::MakeRoom).await;
+            }
+            _ => {}
+        }
+        imported
     }
 
     fn has(&self, digest: &Digest) -> bool {
@@ -123,16 +142,19 @@ impl Backend for AgentBackend {
         self.arrivals.note(digest);
         let store = self.store.clone();
         let imported = import(store, digest, bytes, body).await;
-        if imported.is_ok() {
-            // The loop has ended if this fails; then nobody waits for the blob.
-            let _ = self.requests.send(Request::Arrived(digest)).await;
+        self.after_import(vec![digest], imported).await
+    }
+
+    async fn import_many(&self, blobs: Vec<(Digest, Bytes)>) -> Result<(), ImportError> {
+        let digests: Vec<Digest> = blobs.iter().map(|(digest, _)| *digest).collect();
+        for digest in &digests {
+            self.arrivals.note(*digest);
         }
-        if matches!(imported, Err(ImportError::NoSpace)) {
-            // No manifest will ever name what came before it, which would keep the next release out for an hour.
-            self.store.forget_questions(&self.arrivals.give_up(&digest));
-            self.ask(Request::MakeRoom).await;
-        }
-        imported
+        let store = self.store.clone();
+        let imported = tokio::task::spawn_blocking(move || store.import_many(&blobs))
+            .await
+            .map_err(|panic| ended_early(&panic))?;
+        self.after_import(digests, imported.map_err(|error| why(&error))).await
     }
 
     async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {
@@ -185,8 +207,7 @@ async fn import(
     let work = tokio::task::spawn_blocking(move || store.import(SyncIoBridge::new(out_of), digest, bytes));
     let copied = tokio::io::copy(&mut body, &mut into).await;
     drop(into);
-    let stored =
-        work.await.map_err(|panic| ImportError::Local(format!("BUG: the store ended early: {panic}")))?;
+    let stored = work.await.map_err(|panic| ended_early(&panic))?;
     match (copied, stored) {
         (_, Ok(())) => Ok(()),
         (Err(error), Err(_)) if error.kind() != std::io::ErrorKind::BrokenPipe => {
@@ -196,9 +217,13 @@ async fn import(
     }
 }
 
+fn ended_early(panic: &tokio::task::JoinError) -> ImportError {
+    ImportError::Local(format!("BUG: the store ended early: {panic}"))
+}
+
 fn why(error: &StoreError) -> ImportError {
     if error.is_no_space() {
-        ImportError::NoSpace
+        ImportError::NoSpace(error.to_string())
     } else if error.is_mismatch() {
         ImportError::Mismatch
     } else {

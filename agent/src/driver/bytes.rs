@@ -16,6 +16,7 @@ use groundswell_protocol::node::{Recipe, Trouble, Work};
 use super::keeping::Releases;
 use super::perform::cleaning::CleanUp;
 use super::perform::watching::Watch;
+use super::wanted::Wanted;
 use crate::control::api::{MissingView, SHORTAGES_SHOWN, TransferView};
 use crate::slots::Slots;
 use crate::store::blobs::{BlobStore, StoreError};
@@ -35,7 +36,7 @@ struct Job {
     work: Work,
     holders: Vec<NodeId>,
     /// Blobs that have not come yet, with their sizes.
-    missing: BTreeMap<Digest, u64>,
+    missing: Wanted,
     /// Bytes asked for so far, and of them those that were here from the start.
     bytes: u64,
     /// The index is here, and its chunks were asked for.
@@ -73,9 +74,7 @@ impl Bytes {
             && job.work == *work
         {
             holders.clone_into(&mut job.holders);
-            let missing: Vec<Want> =
-                job.missing.iter().map(|(blob, bytes)| Want { blob: *blob, bytes: *bytes }).collect();
-            self.ask(missing, holders.to_vec());
+            ask(&self.transfer, job.missing.asked(), holders);
             return None;
         }
         self.cancel(work.rollout);
@@ -91,7 +90,7 @@ impl Bytes {
         let mut job = Job {
             work: work.clone(),
             holders: holders.to_vec(),
-            missing: BTreeMap::new(),
+            missing: Wanted::default(),
             bytes: 0,
             has_index: false,
             has_room: false,
@@ -100,9 +99,7 @@ impl Bytes {
             receives: false,
         };
         if !is_here(&self.slots, work) {
-            for blob in first {
-                job.want(blob, &self.store);
-            }
+            job.want(first, &self.store);
         }
         self.jobs.insert(work.rollout, job);
         self.go_on(work.rollout)
@@ -113,7 +110,7 @@ impl Bytes {
         let waiting: Vec<RolloutId> = self
             .jobs
             .iter_mut()
-            .filter_map(|(rollout, job)| job.missing.remove(&blob).map(|_| *rollout))
+            .filter_map(|(rollout, job)| job.missing.remove(&blob).then_some(*rollout))
             .collect();
         waiting.into_iter().filter_map(|rollout| self.go_on(rollout)).collect()
     }
@@ -123,7 +120,7 @@ impl Bytes {
         let hit: Vec<RolloutId> = self
             .jobs
             .iter()
-            .filter(|(_, job)| job.missing.contains_key(&blob))
+            .filter(|(_, job)| job.missing.is_asked(&blob))
             .map(|(rollout, _)| *rollout)
             .collect();
         let trouble = match why {
@@ -141,23 +138,10 @@ impl Bytes {
     /// Gives up a job; what came stays in the store until it is cleaned.
     pub(super) fn cancel(&mut self, rollout: RolloutId) {
         let Some(job) = self.jobs.remove(&rollout) else { return };
-        let still: BTreeSet<Digest> =
-            self.jobs.values().flat_map(|job| job.missing.keys().copied()).collect();
-        for blob in job.missing.keys().filter(|blob| !still.contains(*blob)) {
-            self.cancel_blob(*blob);
-        }
-    }
-
-    fn cancel_blob(&self, blob: Digest) {
-        if self.transfer.cancel(blob).is_err() {
-            tracing::debug!("The transfer takes no calls; a fetch goes on that nobody needs.");
-        }
-    }
-
-    fn ask(&self, wants: Vec<Want>, holders: Vec<NodeId>) {
-        if !wants.is_empty() && self.transfer.fetch_many(wants, holders).is_err() {
-            // The core names holders again when there are new ones, and that asks again.
-            tracing::debug!("The transfer takes no calls; asking again later.");
+        let mut blobs: Vec<Digest> = job.missing.asked().iter().map(|want| want.blob).collect();
+        blobs.retain(|blob| !self.jobs.values().any(|other| other.missing.is_asked(blob)));
+        if self.transfer.cancel(blobs).is_err() {
+            tracing::debug!("Transfer queue full; a fetch goes on that nobody needs.");
         }
     }
 
@@ -172,11 +156,7 @@ impl Bytes {
             job.has_index = true;
             job.has_room = false;
             match missing_chunks(&self.store, &self.slots, &job.work) {
-                Ok(chunks) => {
-                    for chunk in chunks {
-                        job.want(chunk, &self.store);
-                    }
-                }
+                Ok(chunks) => job.want(chunks, &self.store),
                 Err(why) => {
                     self.jobs.remove(&rollout);
                     return Some((rollout, Err(Trouble::BadBytes(why))));
@@ -189,16 +169,14 @@ impl Bytes {
         }
         // Before the first byte of the deltas, or of the index, and again before the first chunk.
         if !std::mem::replace(&mut job.has_room, true) {
-            let left = job.missing.values().sum();
+            let left = job.missing.bytes();
             let room = self.store.check_room(left).map_err(|why| trouble(&why));
             if let Err(trouble) = room.and_then(|()| check_slot_room(&self.slots, &job.work, left)) {
                 self.jobs.remove(&rollout);
                 return Some((rollout, Err(trouble)));
             }
         }
-        let wants = job.missing.iter().map(|(blob, bytes)| Want { blob: *blob, bytes: *bytes }).collect();
-        let holders = job.holders.clone();
-        self.ask(wants, holders);
+        ask(&self.transfer, job.missing.refill(), &job.holders);
         None
     }
 
@@ -212,6 +190,9 @@ impl Bytes {
             job.receives = came > job.came;
             if came != job.came {
                 (job.came, job.came_at) = (came, now);
+            } else {
+                // The transfer may not have taken the last call.
+                ask(&self.transfer, job.missing.asked(), &job.holders);
             }
             let in_turn = matches!(&job.work.recipe, Recipe::Deltas { steps, .. } if steps.len() > 1);
             if in_turn && now.duration_since(job.came_at) >= IN_TURN_PATIENCE {
@@ -237,9 +218,9 @@ impl Bytes {
     pub(super) fn views(&self) -> Vec<TransferView> {
         let (progress, shortages) = (self.transfer.progress(), self.transfer.shortages());
         let view = |job: &Job| {
-            let of_job = progress.iter().filter(|p| job.missing.contains_key(&p.blob));
+            let of_job = progress.iter().filter(|p| job.missing.is_asked(&p.blob));
             let peers = of_job.map(|p| p.peers).max().unwrap_or(0);
-            let short = || shortages.iter().filter(|(blob, _)| job.missing.contains_key(blob));
+            let short = || shortages.iter().filter(|(blob, _)| job.missing.is_asked(blob));
             let missing = short().take(SHORTAGES_SHOWN);
             TransferView {
                 rollout: job.work.rollout,
@@ -258,28 +239,29 @@ impl Bytes {
     /// Blobs that jobs still need.
     pub(super) fn needed(&self) -> BTreeSet<Digest> {
         let trees = self.jobs.values().map(|job| job.work.tree);
-        trees.chain(self.jobs.values().flat_map(|job| job.missing.keys().copied())).collect()
-    }
-
-    /// Whether any job is under way: chunks that came are in the store and in no slot yet.
-    pub(super) fn is_idle(&self) -> bool {
-        self.jobs.is_empty()
+        trees.chain(self.jobs.values().flat_map(|job| job.missing.all())).collect()
     }
 }
 
 impl Job {
     /// Bytes that have come, of those asked for so far.
     fn done_bytes(&self, progress: &[Progress]) -> u64 {
-        let of_job = progress.iter().filter(|p| self.missing.contains_key(&p.blob));
+        let of_job = progress.iter().filter(|p| self.missing.is_asked(&p.blob));
         let partial: u64 = of_job.map(|p| p.done_bytes).sum();
-        let left: u64 = self.missing.values().sum();
+        let left: u64 = self.missing.bytes();
         (self.bytes.saturating_sub(left) + partial).min(self.bytes)
     }
 
-    fn want(&mut self, (digest, bytes): (Digest, u64), store: &BlobStore) {
-        if !store.is_whole(&digest) && self.missing.insert(digest, bytes).is_none() {
-            self.bytes = self.bytes.saturating_add(bytes);
-        }
+    /// Begins the next round.
+    fn want(&mut self, blobs: Vec<(Digest, u64)>, store: &BlobStore) {
+        self.missing = Wanted::new(blobs.into_iter().filter(|(blob, _)| !store.is_whole(blob)));
+        self.bytes = self.bytes.saturating_add(self.missing.bytes());
+    }
+}
+
+fn ask(transfer: &Transfer, wants: Vec<Want>, holders: &[NodeId]) {
+    if !wants.is_empty() && transfer.fetch_many(wants, holders.to_vec()).is_err() {
+        tracing::debug!("Transfer queue full; will retry.");
     }
 }
 

@@ -22,8 +22,8 @@ use crate::store::blobs::BlobStore;
 /// its time.
 const ARRIVALS_KEPT: Duration = Duration::from_secs(3_600);
 
-/// Arrivals that are remembered; beyond, the oldest are forgotten, and are then kept only if a release names them.
-const ARRIVALS_MAX: usize = 262_144;
+/// Arrivals that are remembered: more than the largest tree has chunks.
+const ARRIVALS_MAX: usize = 1 << 20;
 
 /// What was handed in of late. Clones share it.
 #[derive(Clone)]
@@ -60,12 +60,8 @@ impl Arrivals {
     /// A blob is about to come: to be told before it is in the store.
     pub(super) fn note(&self, blob: Digest) {
         let mut arrivals = self.came.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        if arrivals.len() >= ARRIVALS_MAX {
-            arrivals.retain(|_, at| now.duration_since(*at) < ARRIVALS_KEPT);
-        }
         if arrivals.len() < ARRIVALS_MAX {
-            arrivals.insert(blob, now);
+            arrivals.insert(blob, Instant::now());
         }
     }
 
@@ -91,7 +87,7 @@ impl Arrivals {
 
 /// What is kept at `now` besides what rollouts name: late arrivals, and the chunks of `scarce` trees that are in no slot.
 /// Reads indexes from the disk.
-pub(super) fn kept(
+fn kept(
     store: &BlobStore,
     arrivals: &Arrivals,
     scarce: &BTreeSet<Digest>,

@@ -11,7 +11,7 @@
 //! | `feedback` | what comes back from the work that the core asks for |
 //! | `recorder` | writes all of it down, if that is wanted |
 //! | `perform` | hands each effect to the room that does it |
-//! | `bytes` | fetch jobs: which blobs a recipe still needs |
+//! | `bytes`, `wanted` | fetch jobs: which blobs a recipe still needs |
 //! | `keeping` | what the store must not let go of yet |
 //! | `ledger` | the budgets of releases, kept over restarts |
 //! | `stock` | the history of rollouts, and metrics of what holds |
@@ -37,14 +37,16 @@ mod reload;
 mod start;
 mod stock;
 pub(crate) mod streams;
+mod wanted;
 mod worker;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Input, Node, Refusal, Verdict, Via, Work, WriteId};
 use groundswell_protocol::recording::Effects;
 use groundswell_protocol::trust::policy::FleetId;
@@ -56,7 +58,7 @@ use self::bytes::{Bytes, Fetched};
 use self::clock::{Clock, wall_clock};
 use self::components::Components;
 use self::feedback::Feedback;
-use self::keeping::{Arrivals, kept};
+use self::keeping::Arrivals;
 use self::ledger::Ledger;
 use self::recorder::Recorder;
 use self::stock::History;
@@ -199,7 +201,13 @@ impl Agent {
 
     fn hear_back(&mut self, feedback: Feedback) {
         match feedback {
-            Feedback::Staged { rollout, outcome } => self.feed(Input::Staged { rollout, outcome }),
+            Feedback::Staged { rollout, outcome } => {
+                if self.node.standing(rollout).is_none_or(|standing| standing.stage != Stage::Staging) {
+                    // It ended while it was built, so the clean-up after its end found no slot.
+                    self.bytes.clean_up.soon();
+                }
+                self.feed(Input::Staged { rollout, outcome });
+            }
             Feedback::Activated { component, tree, outcome } => {
                 self.feed(Input::Activated { component, tree, outcome });
             }
@@ -277,11 +285,11 @@ impl Agent {
                 let _ = answer.send(self.reload(&config));
             }
             Request::MakeRoom(answer) => self.make_room(answer),
-            Request::Arrived(blob) => {
-                if self.transfer.announce(blob).is_err() {
-                    tracing::debug!("The transfer takes no calls; peers will ask again.");
+            Request::Arrived(blobs) => {
+                let ended = blobs.iter().flat_map(|blob| self.bytes.arrived(*blob)).collect();
+                if self.transfer.announce(blobs).is_err() {
+                    tracing::debug!("Transfer queue full; peers will ask again.");
                 }
-                let ended = self.bytes.arrived(blob);
                 self.fetched(ended);
             }
         }
@@ -406,26 +414,6 @@ impl Agent {
             resident_bytes: usage.resident_bytes,
             cpu_ms: u64::try_from(usage.cpu.as_millis()).unwrap_or(u64::MAX),
         }
-    }
-
-    /// Frees blobs that nothing names any more: chunks that lie in slots, deltas of releases long gone. What may be the
-    /// last copy stays.
-    fn clean_store(&self) {
-        if !self.bytes.is_idle() {
-            return;
-        }
-        let mut keep: BTreeSet<_> = self.node.named_blobs();
-        keep.extend(self.bytes.needed());
-        let (store, slots) = (self.store.clone(), self.slots.clone());
-        let (arrivals, scarce) = (self.arrivals.clone(), self.node.scarce_trees());
-        tokio::task::spawn_blocking(move || {
-            let in_slot = |chunk: &_| slots.locate_chunk(chunk).is_some();
-            let now = std::time::Instant::now();
-            keep.extend(kept(&store, &arrivals, &scarce, &in_slot, now));
-            if let Err(error) = store.retain(&keep) {
-                tracing::warn!("Old blobs were not cleaned up: {error}.");
-            }
-        });
     }
 
     /// Builds a tree where blocking is allowed.

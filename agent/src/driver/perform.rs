@@ -63,7 +63,7 @@ impl Agent {
                 Effect::Revert { component, tree } => self.components.revert(&component, tree),
                 Effect::Confirm { component, tree, keep } => {
                     self.components.confirm(&component, tree, keep);
-                    self.clean_store();
+                    self.bytes.clean_up.soon();
                 }
                 Effect::Probe { component, tree, probes } => self.components.probe(&component, tree, probes),
                 Effect::Admit(members) => self.link.admit(members.into_iter().collect()),
@@ -117,7 +117,7 @@ impl Batch {
 pub(super) fn build(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(), Trouble> {
     let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
     if component.has(&work.tree) {
-        let blobs = |digest: &Digest| store.read(digest).map_err(io::Error::other);
+        let blobs = |digest: &Digest| store.read_chunk(digest).map_err(io::Error::other);
         return component.restore(&work.tree, &blobs).map_err(|error| error.trouble());
     }
     let unstored = |error: StoreError| Trouble::Local(error.to_string());
@@ -139,7 +139,7 @@ pub(super) fn build(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(),
         }
         Recipe::Chunks => {
             let index = store.read(&work.tree).map_err(unstored)?.ok_or_else(|| gone("the tree's index"))?;
-            let blobs = |digest: &Digest| store.read(digest).map_err(io::Error::other);
+            let blobs = |digest: &Digest| store.read_chunk(digest).map_err(io::Error::other);
             let source = Source::Chunks { index: &index, blobs: &blobs };
             component.stage(&work.tree, work.bytes, source, &go_on)
         }

@@ -29,9 +29,9 @@ use super::bundle::Bundle;
 use super::directory::{Places, ReleaseDirectory};
 use super::disk::NewDirectory;
 use super::files::{ChunkedFiles, Watched};
-use super::limits;
 use super::problem::Problem;
 use super::review::members_of;
+use super::{limits, size};
 use crate::slots::files::{Directory, Privilege};
 
 /// What is to be built.
@@ -178,8 +178,11 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
     let making = NewDirectory::begin(request.out)?;
     let places = Places(making.path());
     let new_files = open_directory(request.tree)?;
+    let total = Some(size::measure(&new_files)?);
     check_privileges(&new_files)?;
-    let new = scan_watched(&new_files, BuildStep::Scan, 0, tell)?;
+    let new =
+        scan_watched(&new_files, BuildStep::Scan, 0, &|progress| tell(BuildProgress { total, ..progress }))?;
+    size::check_room(&new, making.path())?;
     if new.bytes() == 0 {
         return Err(Problem::bad_input(
             format!("cannot build a release of {}", request.tree.display()),

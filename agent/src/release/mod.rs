@@ -27,6 +27,7 @@ pub mod publish;
 pub mod review;
 pub mod sign;
 pub mod signers;
+mod size;
 pub mod text;
 pub mod vouched;
 

@@ -10,8 +10,14 @@ use groundswell_protocol::trust::policy::Policy;
 
 use super::bundle::Bundle;
 use super::directory::{NamedBlob, ReleaseDirectory};
+use super::disk::read_bounded;
 use super::problem::Problem;
 use super::review::{SignatureReview, policy_of};
+
+/// Blobs up to this size travel in batches, which end with the blob that reaches one of the next two bounds.
+const BATCHED_BYTES_MAX: usize = 1 << 20;
+const BATCH_BYTES: u64 = 8 << 20;
+const BATCH_BLOBS: usize = 4_096;
 
 /// Whoever takes a release: an agent behind its control socket.
 pub trait Recipient {
@@ -35,6 +41,12 @@ pub trait Recipient {
     /// # Errors
     /// When it has no room, or the bytes are not what the name says; it kept nothing then.
     fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), Self::Error>;
+
+    /// Takes many small blobs at once.
+    ///
+    /// # Errors
+    /// As [`Self::upload`].
+    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Self::Error>;
 
     /// Sets how much it may send of a release while others can serve it, in thousandths of the payload.
     ///
@@ -90,13 +102,7 @@ pub fn publish<R: Recipient>(
     let to_send: Vec<NamedBlob> =
         blobs.iter().copied().filter(|blob| missing.binary_search(&blob.digest).is_ok()).collect();
     check_present(release, &to_send)?;
-    let total = to_send.iter().map(|blob| blob.bytes).sum();
-    let mut sent = 0;
-    for blob in &to_send {
-        recipient.upload(*blob, &release.blob_path(&blob.digest))?;
-        sent += blob.bytes;
-        tell(sent, total);
-    }
+    let sent = upload(release, &to_send, recipient, tell)?;
     // Before the manifest: nobody asks for the blobs yet.
     if let Some(permille) = egress_permille {
         recipient.set_egress(release.rollout(), permille, &digests)?;
@@ -111,6 +117,35 @@ pub fn publish<R: Recipient>(
         news,
         egress_permille,
     })
+}
+
+/// Returns the bytes sent.
+fn upload<R: Recipient>(
+    release: &ReleaseDirectory,
+    blobs: &[NamedBlob],
+    recipient: &mut R,
+    tell: &dyn Fn(u64, u64),
+) -> Result<u64, R::Error> {
+    let total = blobs.iter().map(|blob| blob.bytes).sum();
+    let (small, large): (Vec<NamedBlob>, _) =
+        blobs.iter().partition(|blob| blob.bytes <= BATCHED_BYTES_MAX as u64);
+    let mut sent = 0;
+    for blob in large {
+        recipient.upload(blob, &release.blob_path(&blob.digest))?;
+        sent += blob.bytes;
+        tell(sent, total);
+    }
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for (blob, number) in small.iter().zip(1..) {
+        batch.push((blob.digest, read_bounded(&release.blob_path(&blob.digest), BATCHED_BYTES_MAX)?));
+        bytes += blob.bytes;
+        if bytes >= BATCH_BYTES || batch.len() == BATCH_BLOBS || number == small.len() {
+            recipient.upload_many(std::mem::take(&mut batch))?;
+            sent += std::mem::take(&mut bytes);
+            tell(sent, total);
+        }
+    }
+    Ok(sent)
 }
 
 fn known_trust<R: Recipient>(recipient: &mut R) -> Result<Bundle, R::Error> {

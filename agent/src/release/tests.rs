@@ -99,12 +99,17 @@ impl Recipient for Memory {
     }
 
     fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), Problem> {
-        if self.room.is_some_and(|room| self.blobs.len() >= room) {
-            return Err(Problem::local("cannot take the blob", "the disk is full", "make room"));
+        self.upload_many(vec![(blob.digest, fs::read(path).expect("present"))])
+    }
+
+    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
+        for (digest, bytes) in blobs {
+            if self.room.is_some_and(|room| self.blobs.len() >= room) {
+                return Err(Problem::local("cannot take the blob", "the disk is full", "make room"));
+            }
+            assert_eq!(Digest::of(&bytes), digest);
+            self.blobs.insert(digest);
         }
-        let bytes = fs::read(path).expect("present");
-        assert_eq!((Digest::of(&bytes), bytes.len() as u64), (blob.digest, blob.bytes));
-        self.blobs.insert(blob.digest);
         Ok(())
     }
 

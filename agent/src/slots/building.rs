@@ -23,6 +23,9 @@ use super::files::Directory;
 const UNSYNCED_FILES_MAX: usize = 128;
 /// Bytes of finished files after which they are synced.
 const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
+/// From so many files or directories on the file system is synced as a whole. That also waits for what other programs
+/// wrote, and is still far quicker than a sync for each.
+const SYNCED_SINGLY_MAX: usize = 512;
 /// Threads that sync a batch together. Measured in November 2026 on a busy ext4: 200 files of 50 KB take 1.4 s with one
 /// thread, 0.4 s with eight, and no less with more.
 const SYNCING_THREADS: usize = 8;
@@ -49,6 +52,7 @@ pub struct NewFiles<'a> {
     directories: Vec<TreePath>,
     unsynced: Vec<(TreePath, File)>,
     unsynced_bytes: u64,
+    files: usize,
     meter: Rc<Meter<'a>>,
 }
 
@@ -66,6 +70,7 @@ impl<'a> NewFiles<'a> {
             directories: Vec::new(),
             unsynced: Vec::new(),
             unsynced_bytes: 0,
+            files: 0,
             meter: Rc::new(Meter { written: Cell::new(0), progress }),
         }
     }
@@ -73,10 +78,17 @@ impl<'a> NewFiles<'a> {
     /// Waits until everything is on the disk: what files are left, then the directories, the innermost first.
     pub fn complete(mut self) -> io::Result<()> {
         self.sync_files()?;
+        if self.has_many() {
+            return self.sync_directory(None);
+        }
         for path in self.directories.iter().rev() {
             self.sync_directory(Some(path))?;
         }
         self.sync_directory(None)
+    }
+
+    fn has_many(&self) -> bool {
+        self.files + self.directories.len() > SYNCED_SINGLY_MAX
     }
 
     fn sync_directory(&self, path: Option<&TreePath>) -> io::Result<()> {
@@ -86,10 +98,15 @@ impl<'a> NewFiles<'a> {
     }
 
     fn sync_files(&mut self) -> io::Result<()> {
-        for (path, _) in &self.unsynced {
-            step(Step::Sync, &self.root.path().join(path))?;
+        if self.has_many() {
+            step(Step::Sync, self.root.path())?;
+            rustix::fs::syncfs(self.root.directory(None)?)?;
+        } else {
+            for (path, _) in &self.unsynced {
+                step(Step::Sync, &self.root.path().join(path))?;
+            }
+            sync_together(&self.unsynced)?;
         }
-        sync_together(&self.unsynced)?;
         self.unsynced.clear();
         self.unsynced_bytes = 0;
         Ok(())
@@ -145,7 +162,10 @@ impl<'a> WriteTree for NewFiles<'a> {
     fn finish(&mut self, file: NewFile<'a>) -> io::Result<()> {
         let Metered { file: written, bytes, .. } =
             file.out.into_inner().map_err(io::IntoInnerError::into_error)?;
-        self.unsynced.push((file.path, written));
+        self.files += 1;
+        if !self.has_many() {
+            self.unsynced.push((file.path, written));
+        }
         self.unsynced_bytes += bytes;
         if self.unsynced.len() >= UNSYNCED_FILES_MAX || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
             self.sync_files()?;

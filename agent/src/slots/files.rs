@@ -101,6 +101,17 @@ impl Directory {
         Ok(found)
     }
 
+    /// The bytes of all its files, without reading them.
+    ///
+    /// # Errors
+    /// When something cannot be listed.
+    pub fn bytes(&self) -> io::Result<u64> {
+        let mut files = self.list()?.into_iter().filter(|one| matches!(one.kind, ListedKind::File { .. }));
+        files.try_fold(0_u64, |sum, file| {
+            Ok(sum.saturating_add(self.path.join(&file.path).symlink_metadata()?.len()))
+        })
+    }
+
     /// Lists one directory, adding what it holds to `found` and its directories to `unread`.
     fn list_one(
         &self,

@@ -192,7 +192,7 @@ mod tests {
             .with_writer(move || writer.clone())
             .finish();
         tracing::subscriber::with_default(subscriber, || {
-            events.iter().for_each(|event| log_event(event, &[]))
+            events.iter().for_each(|event| log_event(event, &[]));
         });
         let bytes = page.0.lock().unwrap().clone();
         String::from_utf8(bytes).unwrap()

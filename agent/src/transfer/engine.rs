@@ -207,8 +207,12 @@ impl<S: Streams> Engine<S> {
             Command::AddHolders { blob, holders } => {
                 self.fetches.add_holders(blob, &holders, true, &mut self.ways);
             }
-            Command::Cancel { blob } => self.fetches.cancel(blob, &mut self.ways),
-            Command::Announce { blob } => self.serves.announce(blob, &mut self.ways, &self.fetches),
+            Command::Cancel { blobs } => self.fetches.cancel(&blobs, &mut self.ways),
+            Command::Announce { blobs } => {
+                for blob in blobs {
+                    self.serves.announce(blob, &mut self.ways, &self.fetches);
+                }
+            }
             Command::SetSite { site } => {
                 self.serves.set_site(&site);
                 self.fetches.set_site(site);

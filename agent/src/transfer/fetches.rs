@@ -210,7 +210,7 @@ impl Fetches {
         for want in wants {
             if self.fetches.contains_key(&want.blob) {
                 self.add_holders(want.blob, holders, true, ways);
-            } else if ways.sources.store.has(&want.blob) {
+            } else if ways.sources.store.is_whole(&want.blob) {
                 ways.report(TransferEvent::Stored { blob: want.blob });
             } else if want.bytes > BLOB_BYTES_MAX {
                 let why = StoreError::from(OutlineError::TooLarge(want.bytes)).into();
@@ -253,14 +253,15 @@ impl Fetches {
         }
     }
 
-    pub(super) fn cancel<S: Streams>(&mut self, blob: Digest, ways: &mut Ways<S>) {
-        if let Some(Fetch { stage: Stage::Running(running), .. }) = self.fetches.get(&blob) {
-            for peer in running.download.known_peers() {
+    pub(super) fn cancel<S: Streams>(&mut self, blobs: &[Digest], ways: &mut Ways<S>) {
+        let cancelled: BTreeSet<&Digest> = blobs.iter().collect();
+        self.waiting.retain(|waiting| !cancelled.contains(waiting));
+        for &blob in blobs {
+            for peer in self.running(&blob).iter().flat_map(|running| running.download.known_peers()) {
                 ways.ask(peer, outgoing(&Ask::Forget { blob }), false);
             }
+            self.remove(blob, ways);
         }
-        self.waiting.retain(|waiting| *waiting != blob);
-        self.remove(blob, ways);
     }
 
     /// A peer answered. True for a piece of a blob that is not fetched, as may be on its way when one is cancelled.
@@ -556,7 +557,7 @@ impl Fetches {
     }
 
     fn fail<S: Streams>(&mut self, blob: Digest, why: StoreError, ways: &mut Ways<S>) {
-        self.cancel(blob, ways);
+        self.cancel(&[blob], ways);
         ways.report(TransferEvent::Failed { blob, why: why.into() });
     }
 

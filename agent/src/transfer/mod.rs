@@ -117,7 +117,7 @@ impl Default for TransferLimits {
 /// What the transfer reports.
 #[derive(Debug)]
 pub enum TransferEvent {
-    /// The blob is complete, verified, on disk and in the store.
+    /// The blob is complete, verified and in the store.
     Stored {
         /// The blob.
         blob: Digest,
@@ -157,8 +157,8 @@ pub struct NotTaken;
 pub(super) enum Command {
     Fetch { wants: Vec<Want>, holders: Vec<NodeId> },
     AddHolders { blob: Digest, holders: Vec<NodeId> },
-    Cancel { blob: Digest },
-    Announce { blob: Digest },
+    Cancel { blobs: Vec<Digest> },
+    Announce { blobs: Vec<Digest> },
     SetCaps { caps: Caps },
     LeaveRoom { upload_bytes_per_second: Option<u64> },
     SetSite { site: Vec<NodeId> },
@@ -224,14 +224,14 @@ impl Transfer {
         self.call(Command::AddHolders { blob, holders })
     }
 
-    /// Wants the blob no more. What came of it stays in the store until that is cleaned.
-    pub fn cancel(&self, blob: Digest) -> Result<(), NotTaken> {
-        self.call(Command::Cancel { blob })
+    /// Wants these blobs no more. What came of them stays in the store until that is cleaned.
+    pub fn cancel(&self, blobs: Vec<Digest>) -> Result<(), NotTaken> {
+        self.call(Command::Cancel { blobs })
     }
 
-    /// Tells peers that asked for `blob` before it was here that it is now, come by another way.
-    pub fn announce(&self, blob: Digest) -> Result<(), NotTaken> {
-        self.call(Command::Announce { blob })
+    /// Tells peers that asked for these blobs before they were here that they are now, come by another way.
+    pub fn announce(&self, blobs: Vec<Digest>) -> Result<(), NotTaken> {
+        self.call(Command::Announce { blobs })
     }
 
     /// Changes the caps.

@@ -473,12 +473,12 @@ async fn a_fetch_waits_for_a_holder_until_it_is_cancelled() {
     receiver.transfer.fetch(want(&blob), vec![id(1)]).unwrap();
     receiver.transfer.fetch(want(&never), vec![id(1)]).unwrap();
     receiver.until(|transfer| transfer.progress().len() == 2).await;
-    receiver.transfer.cancel(Digest::of(&never)).unwrap();
+    receiver.transfer.cancel(vec![Digest::of(&never)]).unwrap();
     receiver.until(|transfer| transfer.progress().len() == 1).await;
     let publisher = fleet.node(1);
     publisher.store.insert(&blob).unwrap();
-    receiver.transfer.announce(Digest::of(&blob)).unwrap();
-    publisher.transfer.announce(Digest::of(&blob)).unwrap();
+    receiver.transfer.announce(vec![Digest::of(&blob)]).unwrap();
+    publisher.transfer.announce(vec![Digest::of(&blob)]).unwrap();
     receiver.stored(&[want(&blob)]).await;
     receiver.transfer.fetch(want(&blob), Vec::new()).unwrap();
     receiver.stored(&[want(&blob)]).await;

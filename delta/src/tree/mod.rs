@@ -21,6 +21,8 @@ pub use private::Private;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
     entries: Vec<Entry>,
+    /// Kept, since progress asks for it with every file.
+    bytes: u64,
 }
 
 /// One thing in a tree.
@@ -73,14 +75,18 @@ impl Tree {
     /// When the entries break a rule of trees.
     pub fn new(mut entries: Vec<Entry>) -> Result<Self, TreeError> {
         entries.sort_by(|one, other| one.path.cmp(&other.path));
+        Self::checked(entries)
+    }
+
+    fn checked(entries: Vec<Entry>) -> Result<Self, TreeError> {
         rules::check(&entries)?;
-        Ok(Self { entries })
+        Ok(Self { bytes: entries.iter().map(Entry::bytes).sum(), entries })
     }
 
     /// The tree without files.
     #[must_use]
     pub fn empty() -> Self {
-        Self { entries: Vec::new() }
+        Self { entries: Vec::new(), bytes: 0 }
     }
 
     /// The canonical bytes: equal trees have equal bytes, and only they.
@@ -94,9 +100,7 @@ impl Tree {
     /// # Errors
     /// When the bytes are not a canonical encoding or the entries break a rule of trees.
     pub fn decode(bytes: &[u8]) -> Result<Self, TreeError> {
-        let entries = encoding::decode(bytes)?;
-        rules::check(&entries)?;
-        Ok(Self { entries })
+        Self::checked(encoding::decode(bytes)?)
     }
 
     /// The tree's name: BLAKE3 of its encoding.
@@ -114,7 +118,7 @@ impl Tree {
     /// The sum of the files' sizes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.entries.iter().map(Entry::bytes).sum()
+        self.bytes
     }
 
     /// All entries, sorted by path.

@@ -55,7 +55,7 @@ pub(super) fn run(args: &LockArgs) -> Result<Answer, Failure> {
     let passphrases = args.given.all()?;
     let unlock = |path: &PathBuf| keys::unlock(path, &passphrases);
     let opened: Vec<KeyPair> = args.key.iter().map(unlock).collect::<Result<_, _>>()?;
-    let new = args.new()?;
+    let new = args.new_passphrase()?;
     for (path, key) in args.key.iter().zip(&opened) {
         keys::replace(path, key, new.as_deref())?;
     }
@@ -66,7 +66,7 @@ pub(super) fn run(args: &LockArgs) -> Result<Answer, Failure> {
 }
 
 impl LockArgs {
-    fn new(&self) -> Result<Option<String>, Failure> {
+    fn new_passphrase(&self) -> Result<Option<String>, Failure> {
         if self.remove {
             return Ok(None);
         }

@@ -25,7 +25,7 @@ impl CleanUp {
     }
 
     /// Something may be needed no more.
-    pub(super) fn soon(&mut self) {
+    pub(in crate::driver) fn soon(&mut self) {
         self.0.get_or_insert_with(|| Instant::now() + AFTER);
     }
 

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::super::Agent;
 use super::super::bytes::missing_chunks;
 use super::super::feedback::Feedback;
+use super::super::wanted::WINDOW;
 use super::{build, offer_index};
 use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
@@ -69,7 +70,9 @@ impl Restoring {
             }
         };
         let lost = self.on_disk(&work, Restoring::lost).await?;
-        self.fetch(lost).await?;
+        for some in lost.chunks(16 * WINDOW) {
+            self.fetch(some.to_vec()).await?;
+        }
         self.on_disk(&work, |here, work| {
             build(&here.slots, &here.store, work)?;
             offer_index(&here.slots, &here.store, work)
@@ -114,10 +117,8 @@ impl Restoring {
                 (came, came_at) = (now, Instant::now());
             }
         }
-        for (blob, _) in &left {
-            // The transfer has ended if this fails.
-            let _ = self.transfer.cancel(*blob);
-        }
+        // The transfer has ended if this fails.
+        let _ = self.transfer.cancel(left.iter().map(|(blob, _)| *blob).collect());
         if left.is_empty() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 //! ```text
 //! whole/ab/<hex>-<bytes>    complete blobs, fanned out by the first byte of their digest
 //! partial/<hex>-<bytes>     blobs under way, sparse
-//! outlines/<hex>-<bytes>    outlines of blobs of several pieces; only a cache, checked when read
+//! outlines/<hex>-<bytes>    outlines of blobs that are not small; only a cache, checked when read
 //! incoming/                 what is being written; emptied when the store opens
 //! ```
 //! The size in the name tells a truncated file without reading it. Files that the store did not name are
@@ -11,13 +11,15 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, Outline};
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempPath};
 
+use super::SMALL_BYTES_MAX;
 use super::error::{During, StoreError};
 
 pub(super) struct Folder {
@@ -128,6 +130,26 @@ impl Folder {
         sync_folder(&room)
     }
 
+    /// The same for many files with their digests and sizes, with two syncs in all.
+    pub(super) fn publish_all(&self, files: Vec<(TempPath, Digest, u64)>) -> Result<(), StoreError> {
+        let root = File::open(&self.root).during("open", &self.root)?;
+        let sync = || rustix::fs::syncfs(&root).map_err(io::Error::from).during("sync", &self.root);
+        sync()?;
+        for (file, digest, bytes) in files {
+            let path = self.whole_path(&digest, bytes);
+            in_folder(&path, || fs::rename(&file, &path)).during("rename to", &path)?;
+        }
+        sync()
+    }
+
+    /// Writes a blob under its final name. One that a crash cuts short is removed by [`Self::scan_whole`].
+    pub(super) fn write_unsynced(&self, digest: &Digest, content: &[u8]) -> io::Result<()> {
+        let path = self.whole_path(digest, content.len() as u64);
+        let mut file =
+            in_folder(&path, || File::options().write(true).create_new(true).mode(0o600).open(&path))?;
+        file.write_all(content).inspect_err(|_| drop(fs::remove_file(&path)))
+    }
+
     /// Makes a filled partial file a complete blob, in the same order.
     pub(super) fn promote(&self, file: &File, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
         let from = self.partial_path(digest, bytes);
@@ -153,7 +175,7 @@ impl Folder {
 
     /// Keeps an outline for later runs. It is checked when read, so it is neither synced nor required.
     pub(super) fn save_outline(&self, outline: &Outline) -> Result<(), StoreError> {
-        if outline.values().is_empty() {
+        if outline.bytes() <= SMALL_BYTES_MAX {
             return Ok(());
         }
         let path = self.outline_path(&outline.blob(), outline.bytes());
@@ -189,9 +211,21 @@ impl Folder {
         let room = path.parent().map_or_else(|| self.whole(), Path::to_owned);
         if !room.is_dir() {
             fs::create_dir_all(&room).during("create the folder", &room)?;
-            sync_folder(&self.whole())?;
         }
+        // Also if it was there: an unsynced blob may have made it.
+        sync_folder(&self.whole())?;
         Ok(room)
+    }
+}
+
+/// Makes the file at `path`, and first its folder if that is missing.
+fn in_folder<T>(path: &Path, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    match (make(), path.parent()) {
+        (Err(error), Some(folder)) if error.kind() == io::ErrorKind::NotFound => {
+            fs::create_dir_all(folder)?;
+            make()
+        }
+        (made, _) => made,
     }
 }
 

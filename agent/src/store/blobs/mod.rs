@@ -1,7 +1,8 @@
 //! The blob store: a node's bytes, each named by its digest.
 //!
 //! One door: [`BlobStore`]. A blob is visible when it is complete, verified and on disk, never before;
-//! a crash at any line leaves whole blobs, resumable unfinished ones, and nothing in between.
+//! a crash at any line leaves whole blobs, resumable unfinished ones, and nothing in between. Small blobs from
+//! peers alone are not synced: see `small`.
 //!
 //! **A damaged disk never passes bad bytes on.** A whole blob is read through once per run, before
 //! [`BlobStore::open_blob`] hands out its file; [`BlobStore::read`] verifies each time, since it has all
@@ -15,6 +16,7 @@ mod error;
 mod folder;
 mod index;
 mod partial;
+mod small;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +33,7 @@ use groundswell_protocol::transfer::{Outline, OutlineBuilder, piece_range};
 
 pub use error::StoreError;
 pub use partial::PartialBlob;
+pub use small::SMALL_BYTES_MAX;
 
 use error::During;
 use folder::Folder;
@@ -140,7 +143,7 @@ impl BlobStore {
             return Err(StoreError::TooLargeToRead { digest: *digest, bytes });
         }
         let path = self.inner.folder.whole_path(digest, bytes);
-        let mut content = Vec::new();
+        let mut content = Vec::with_capacity(usize::try_from(bytes + 1).unwrap_or(0));
         let read = File::open(&path).and_then(|file| file.take(bytes + 1).read_to_end(&mut content));
         if read.is_err() || Digest::of(&content) != *digest {
             return Err(self.damaged(digest, bytes));

@@ -1,7 +1,7 @@
 //! A blob under way: written piece by piece, readable by piece at once, resumable after any death.
 //!
 //! There is no journal of pieces: on resuming, each piece on disk is verified against the outline, which
-//! costs a reading of what is there and cannot be fooled by a torn write. A blob of a single piece is
+//! costs a reading of what is there and cannot be fooled by a torn write. A small blob is
 //! kept in memory until it is finished, so that many small chunks cost one file write each.
 
 use std::fs::{File, OpenOptions};
@@ -16,7 +16,7 @@ use groundswell_protocol::transfer::{
 use rustix::fs::SeekFrom;
 
 use super::error::{During, StoreError};
-use super::{BlobStore, Inner};
+use super::{BlobStore, Inner, SMALL_BYTES_MAX};
 
 /// An unfinished blob. Dropping it keeps what is on disk for the next [`BlobStore::partial`].
 pub struct PartialBlob {
@@ -33,8 +33,8 @@ struct State {
 }
 
 enum Place {
-    /// A single piece, in memory.
-    Memory(Option<Vec<u8>>),
+    /// The pieces of a small blob, by their numbers.
+    Memory(Vec<Vec<u8>>),
     Disk {
         file: Arc<File>,
         path: PathBuf,
@@ -89,8 +89,7 @@ impl PartialBlob {
         Ok(())
     }
 
-    /// Writes one piece, if it verifies. It can be read and served at once; it is surely on disk after
-    /// [`PartialBlob::finish`].
+    /// Writes one piece, if it verifies. It can be read and served at once.
     pub fn write(&self, piece: u32, data: Vec<u8>) -> Result<(), StoreError> {
         let wrong = |why: &str| StoreError::WrongContent { expected: self.digest, why: why.to_owned() };
         let outline = self.outline().ok_or_else(|| wrong("its outline is not known yet"))?;
@@ -109,7 +108,7 @@ impl PartialBlob {
         }
         let mut state = self.state();
         if let Place::Memory(memory) = &mut state.place {
-            *memory = Some(data);
+            memory[piece as usize] = data;
             state.held.insert(piece);
         }
         Ok(())
@@ -124,7 +123,7 @@ impl PartialBlob {
                 return Ok(None);
             }
             match (&state.place, &state.outline) {
-                (Place::Memory(data), _) => return Ok(data.clone()),
+                (Place::Memory(pieces), _) => return Ok(pieces.get(piece as usize).cloned()),
                 (Place::Disk { file, .. }, Some(outline)) => (file.clone(), outline.clone()),
                 (Place::Disk { .. }, None) => return Ok(None),
                 (Place::Stored, _) => {
@@ -152,8 +151,8 @@ impl PartialBlob {
         }
         match &mut state.place {
             Place::Stored => return Ok(()),
-            Place::Memory(data) => {
-                BlobStore { inner: self.store.clone() }.insert(data.as_deref().unwrap_or_default())?;
+            Place::Memory(pieces) => {
+                BlobStore { inner: self.store.clone() }.insert_unsynced(self.digest, &pieces.concat())?;
             }
             Place::Disk { file, .. } => {
                 self.store.folder.promote(file, &self.digest, self.bytes)?;
@@ -180,8 +179,9 @@ impl Drop for PartialBlob {
 impl State {
     fn open(store: &Inner, digest: Digest, bytes: u64) -> Result<Self, StoreError> {
         let held = PieceSet::none(piece_count(bytes));
-        if let Some(outline) = Outline::single(digest, bytes) {
-            return Ok(Self { outline: Some(Arc::new(outline)), held, place: Place::Memory(None) });
+        if bytes <= SMALL_BYTES_MAX {
+            let place = Place::Memory(vec![Vec::new(); piece_count(bytes).max(1) as usize]);
+            return Ok(Self { outline: Outline::single(digest, bytes).map(Arc::new), held, place });
         }
         let path = store.folder.partial_path(&digest, bytes);
         if !store.index().has_partial(digest, bytes) {

@@ -74,13 +74,46 @@ fn an_import_of_other_bytes_leaves_nothing() {
 }
 
 #[test]
+fn many_blobs_are_imported_all_or_none() {
+    let folder = TempDir::new().unwrap();
+    let named = |seed| (Digest::of(&content(1_000, seed)), content(1_000, seed));
+    let mut blobs: Vec<_> = (0..50).chain([3]).map(named).collect();
+    let narrow = BlobStore::open(folder.path(), StoreLimits { total_bytes: 40_000 }).unwrap();
+    assert!(narrow.import_many(&blobs).unwrap_err().is_no_space());
+    let roomy = store(&folder);
+    blobs[49].1[0] ^= 1;
+    assert!(roomy.import_many(&blobs).unwrap_err().is_mismatch());
+    assert!(files_below(folder.path()).is_empty());
+    blobs[49].1[0] ^= 1;
+    roomy.import_many(&blobs).unwrap();
+    assert_eq!(roomy.total_bytes(), 50_000);
+    let reopened = store(&folder);
+    assert!(blobs.iter().all(|(digest, blob)| reopened.read(digest).unwrap().as_ref() == Some(blob)));
+}
+
+#[test]
+fn all_chunks_that_a_power_cut_damaged_are_found_with_the_first() {
+    let folder = TempDir::new().unwrap();
+    let chunks = [1, 2, 3, 4].map(|seed| content(1_000, seed));
+    for chunk in &chunks {
+        store(&folder).insert_unsynced(Digest::of(chunk), chunk).unwrap();
+    }
+    for (chunk, length) in chunks.iter().zip([1_000, 1_000, 0]) {
+        fs::write(file_of(&folder, chunk), vec![0; length]).unwrap();
+    }
+    let store = store(&folder);
+    assert!(store.read_chunk(&Digest::of(&chunks[0])).is_err());
+    assert_eq!(store.digests(), [Digest::of(&chunks[3])]);
+}
+
+#[test]
 fn a_full_quota_is_said_and_leaves_what_was_there() {
     let folder = TempDir::new().unwrap();
     let store = BlobStore::open(folder.path(), StoreLimits { total_bytes: 100_000 }).unwrap();
     let kept = store.insert(&content(60_000, 1)).unwrap();
     let refused = store.insert(&content(60_000, 2)).unwrap_err();
     assert!(refused.to_string().contains("60000 of its limit of 100000"), "{refused}");
-    let large = content(2 * PIECE, 3);
+    let large = content(5 * PIECE, 3);
     assert!(matches!(store.partial(Digest::of(&large), large.len() as u64), Err(StoreError::Quota { .. })));
     assert_eq!(store.total_bytes(), 60_000);
     assert!(store.read(&kept).unwrap().is_some());
@@ -141,7 +174,7 @@ fn a_blob_changed_on_disk_is_never_handed_out() {
 #[test]
 fn a_spoilt_outline_file_is_made_anew() {
     let folder = TempDir::new().unwrap();
-    let blob = content(4 * PIECE, 1);
+    let blob = content(5 * PIECE, 1);
     let digest = store(&folder).insert(&blob).unwrap();
     for outline in files_below(&folder.path().join("outlines")) {
         let mut values = fs::read(&outline).unwrap();
@@ -229,7 +262,7 @@ fn retain_keeps_what_is_wanted_and_what_is_being_written() {
     let store = store(&folder);
     let kept = store.insert(&content(10, 1)).unwrap();
     let dropped = store.insert(&content(3 * PIECE, 2)).unwrap();
-    let (writing, left) = (content(2 * PIECE, 3), content(2 * PIECE, 4));
+    let (writing, left) = (content(5 * PIECE, 3), content(5 * PIECE, 4));
     let open = store.partial(Digest::of(&writing), writing.len() as u64).unwrap();
     drop(store.partial(Digest::of(&left), left.len() as u64).unwrap());
     store.retain(&BTreeSet::from([kept])).unwrap();

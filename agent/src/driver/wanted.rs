@@ -1,0 +1,99 @@
+//! The blobs that one fetch job lacks. The transfer is told of a window of them, so that what an arrival or a new holder
+//! costs does not grow with the release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+
+use groundswell_protocol::digest::Digest;
+
+use crate::transfer::{WANTS_MAX, Want};
+
+/// Blobs of one job that the transfer knows of at a time: eight times what it fetches at once.
+pub(super) const WINDOW: usize = 256;
+const _: () = assert!(WINDOW * groundswell_protocol::bounds::COMPONENTS_MAX <= WANTS_MAX);
+
+#[derive(Default)]
+pub(super) struct Wanted {
+    sizes: BTreeMap<Digest, u64>,
+    bytes: u64,
+    asked: BTreeSet<Digest>,
+    /// In an order of this node's own, so that peers soon have different blobs to share.
+    unasked: Vec<Digest>,
+}
+
+impl Wanted {
+    pub(super) fn new(blobs: impl IntoIterator<Item = (Digest, u64)>) -> Self {
+        let sizes: BTreeMap<Digest, u64> = blobs.into_iter().collect();
+        let mut unasked: Vec<Digest> = sizes.keys().copied().collect();
+        let order = RandomState::new();
+        unasked.sort_by_cached_key(|blob| order.hash_one(blob));
+        let bytes = sizes.values().copied().fold(0, u64::saturating_add);
+        Self { sizes, bytes, asked: BTreeSet::new(), unasked }
+    }
+
+    /// A blob came. Returns whether it was lacking.
+    pub(super) fn remove(&mut self, blob: &Digest) -> bool {
+        let Some(bytes) = self.sizes.remove(blob) else { return false };
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.asked.remove(blob);
+        true
+    }
+
+    /// What to ask for now: nothing until half of the window has come.
+    pub(super) fn refill(&mut self) -> Vec<Want> {
+        let mut wants = Vec::new();
+        if self.asked.len() > WINDOW / 2 {
+            return wants;
+        }
+        while self.asked.len() < WINDOW
+            && let Some(blob) = self.unasked.pop()
+        {
+            if let Some(&bytes) = self.sizes.get(&blob) {
+                self.asked.insert(blob);
+                wants.push(Want { blob, bytes });
+            }
+        }
+        wants
+    }
+
+    /// What was asked for and has not come.
+    pub(super) fn asked(&self) -> Vec<Want> {
+        self.asked.iter().filter_map(|&blob| Some(Want { blob, bytes: *self.sizes.get(&blob)? })).collect()
+    }
+
+    pub(super) fn is_asked(&self, blob: &Digest) -> bool {
+        self.asked.contains(blob)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = Digest> {
+        self.sizes.keys().copied()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.sizes.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_blob_is_asked_for_once_and_none_that_came_another_way() {
+        let blob = |number: usize| Digest::of(&number.to_le_bytes());
+        let mut wanted = Wanted::new((0..10 * WINDOW).map(|number| (blob(number), 3)));
+        assert!(wanted.remove(&blob(7)) && !wanted.remove(&blob(7)));
+        let mut under_way = wanted.refill();
+        let mut came = 0;
+        while let Some(want) = under_way.pop() {
+            assert!(under_way.len() < WINDOW && wanted.remove(&want.blob));
+            came += 1;
+            under_way.extend(wanted.refill());
+        }
+        assert_eq!((came, wanted.bytes(), wanted.is_empty()), (10 * WINDOW - 1, 0, true));
+    }
+}
