@@ -50,7 +50,7 @@ impl Node {
     }
 
     /// Asks the newest policy about the manifest. What a signature merely claims to be counts for nothing.
-    fn review(&mut self, id: RolloutId) {
+    pub(super) fn review(&mut self, id: RolloutId) {
         let (Some(policy), Some(tracked)) = (self.trust.newest_policy(), self.rollouts.get_mut(&id)) else {
             return;
         };
@@ -83,7 +83,7 @@ impl Node {
             bound: bound.is_some_and(|rollout| *rollout != id),
             superseded: self.superseded(tracked),
             signers_revoked: tracked.review.as_ref().is_some_and(|review| !review.accepts_signers),
-            outside_limits: tracked.review.as_ref().is_some_and(|review| review.outside_limits.is_some()),
+            outside_limits: tracked.is_limited_at(tracked.roster.count().saturating_sub(1)),
             census_outdated: newer_census && !opened && now >= self.census_since + hold,
             expired: self.wall(now).is_some_and(|wall| wall > manifest.expires),
             sequence_too_far: self.too_far(&manifest.component, manifest.order),

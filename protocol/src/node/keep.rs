@@ -103,6 +103,7 @@ impl Node {
         let tombstone = Tombstone { rollout: id, component, order: tracked.manifest.order, ending };
         // Nobody can hand in again what the policy withdrew, and it must stand in no other release's way.
         if is_void {
+            self.forget_slot(&tombstone.component, id, out);
             let place = (tombstone.component.clone(), tombstone.order);
             if self.bindings.get(&place) == Some(&id) {
                 self.bindings.remove(&place);

@@ -88,6 +88,12 @@ pub(super) struct Watch {
 }
 
 impl Tracked {
+    /// Whether the policy's limits keep the release from this rank: an operator can promote it past them.
+    pub(super) fn is_limited_at(&self, rank: u32) -> bool {
+        let is_outside = self.review.as_ref().is_some_and(|review| review.outside_limits.is_some());
+        is_outside && rank >= self.said.promoted() && !self.is_done()
+    }
+
     pub(super) fn new(
         id: RolloutId,
         fact: Arc<Fact>,

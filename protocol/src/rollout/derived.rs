@@ -29,7 +29,7 @@ impl Stop {
             Self::Jury(StopReason::Expired) => "it stood still for longer than its plan allows",
             Self::Operator => "an operator aborted it",
             Self::Conflict => "two signed releases claim the same sequence",
-            Self::Policy => "the fleet's policy stopped it, because keys that signed it were removed",
+            Self::Policy => "the newest policy no longer accepts enough of the keys that signed it",
         }
     }
 }

@@ -8,6 +8,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::policy::{EndedRollout, Role};
 use groundswell_protocol::version::AgentVersion;
 
@@ -125,4 +126,38 @@ fn a_removed_operator_key_commands_nothing_and_what_it_had_ended_stays() {
     fleet.advance(MINUTE);
     assert!(runs(&fleet, "1.0"));
     assert_eq!(fleet.rollout(0, bad).unwrap().ending, Some(Ending::Stopped));
+}
+
+#[test]
+fn nobody_goes_back_from_one_release_of_the_thief_to_another() {
+    let (mut fleet, good) = fleet_with_a_release(4);
+    for (sequence, version) in [(2, "first"), (3, "second")] {
+        let mut manifest = fleet.papers.manifest(sequence, version);
+        (manifest.plan.bake_s, manifest.plan.hold_s, manifest.plan.revert_spread_s) = (600, 3_600, 20);
+        let (stolen, fact) = fleet.sign(manifest);
+        fleet.submit(0, fact);
+        fleet.order(0, stolen, Instruction::Promote(4));
+        assert!(fleet.run_until(MINUTE, |f| f.all_at(stolen, Stage::Healthy)));
+    }
+    let (policy, _) = rotation(&fleet, &[(good, true)]);
+    fleet.submit(0, policy);
+    assert!(fleet.run_until(MINUTE, |f| runs(f, "1.0")));
+}
+
+#[test]
+fn new_limits_hold_a_member_that_was_open_already_until_an_operator_promotes() {
+    let (mut fleet, _) = fleet_with_a_release(4);
+    let (hasty, fact) = fleet.release(2, "2.0");
+    let first = fleet.line(hasty)[0];
+    fleet.fetch_ms.insert(first, 8_000);
+    fleet.submit(0, fact);
+    assert!(fleet.run_until(MINUTE, |f| f.rollout(first, hasty).is_some_and(|seen| seen.open > 0)));
+    let limits = ReleaseLimits { trial_s: 900, ..ReleaseLimits::default() };
+    let before = (&fleet.papers.policy_fact, &fleet.papers.policy);
+    let (policy, _) = fleet.papers.next_policy(before, &[&fleet.papers.root], |p| p.limits = Some(limits));
+    fleet.submit(0, policy.signed);
+    fleet.advance(Span::seconds(20));
+    assert!(runs(&fleet, "1.0") && fleet.all_at(hasty, Stage::Staged));
+    fleet.order(0, hasty, Instruction::Promote(4));
+    assert!(fleet.run_until(MINUTE, |f| f.all_at(hasty, Stage::Confirmed)));
 }

@@ -221,3 +221,35 @@ fn members_learn_of_more_components_than_a_beacon_names() {
         assert_eq!(known, all);
     }
 }
+
+/// One machine whose version does not start any more.
+fn with_a_broken_version() -> Fleet {
+    let mut fleet = Fleet::bare(1);
+    fleet.install_first();
+    fleet.unstartable.insert((0, Digest::of(FIRST.as_bytes())));
+    fleet.start_all();
+    assert!(fleet.run_until(MINUTE, Fleet::all_sign));
+    fleet
+}
+
+#[test]
+fn a_second_fix_is_tried_when_neither_the_first_nor_the_old_version_starts() {
+    let mut fleet = with_a_broken_version();
+    fleet.unstartable.insert((0, Digest::of(b"1.0")));
+    let bad = fleet.publish(0, 1, "1.0");
+    assert!(fleet.run_until(MINUTE, |f| f.all_at(bad, Stage::Reverting)));
+    let good = fleet.publish(0, 2, "2.0");
+    assert!(fleet.run_until(MINUTE, |f| f.all_at(good, Stage::Confirmed)));
+}
+
+#[test]
+fn a_broken_version_is_not_started_again_over_a_fix_that_starts_slowly() {
+    let mut fleet = with_a_broken_version();
+    fleet.advance(Span::seconds(1));
+    fleet.start_ms = 8_000;
+    let fix = fleet.publish(0, 1, "1.0");
+    assert!(fleet.run_until(MINUTE, |f| f.all_at(fix, Stage::Activating)));
+    fleet.unstartable.clear();
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.machines[0].slot.get(&named("web")), Some(&Digest::of(b"1.0")));
+}

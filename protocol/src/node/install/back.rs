@@ -1,7 +1,9 @@
 //! The ways back: failing, being stopped, starting again after a crash.
 
 use super::Node;
-use crate::bounds::{ATTEMPTS_MAX, DOUBT_BACKOFF, REPROBE, REVERT_RETRY, SWITCH_TIMEOUT, TRIAL_BOOTS_MAX};
+use crate::bounds::{
+    ATTEMPTS_MAX, DOUBT_BACKOFF, REPROBE, REVERT_RETRY, START_RETRY, SWITCH_TIMEOUT, TRIAL_BOOTS_MAX,
+};
 use crate::digest::Digest;
 use crate::facts::health::{Health, HealthReport};
 use crate::facts::{Failure, RolloutId, VoteState};
@@ -114,6 +116,9 @@ impl Node {
         if self.install(id).is_some_and(|install| install.failed_here) {
             self.ensure_vote(id, VoteState::Failed(Failure::Unknown), out);
         }
+        if self.keeps_successor_waiting(id) {
+            return self.give_up_revert(id, now, out);
+        }
         let due = self.install(id).is_some_and(|install| install.deadline.is_some_and(|at| at <= now));
         if let (true, Some(name)) = (due, self.component_of(id)) {
             let tree = self.install(id).and_then(|install| install.target.as_ref().map(|slot| slot.tree));
@@ -146,6 +151,20 @@ impl Node {
             }
             return self.enter(id, Stage::Reverting, Some(now + REVERT_RETRY), trouble.words(), out);
         }
+        self.record_revert(id, out);
+        match (failed_here, target.is_some()) {
+            (true, true) => {
+                self.enter(id, Stage::Reprobing, Some(now + REPROBE), "is the old version well?", out);
+            }
+            // Nothing tells whether it is the release or the machine.
+            (true, false) => self.doubt(id, now, "there was nothing to go back to", out),
+            (false, _) => self.enter(id, Stage::Reverted, None, "", out),
+        }
+    }
+
+    /// What the node goes back to is its active version from now on.
+    fn record_revert(&mut self, id: RolloutId, out: &mut impl Outbox) {
+        let target = self.install(id).and_then(|install| install.target.clone());
         let Some(name) = self.component_of(id) else { return };
         if let Some(component) = self.components.get_mut(&name) {
             let slots = &mut component.installed;
@@ -160,13 +179,45 @@ impl Node {
             }
         }
         self.keep_installed(&name, out);
-        match (failed_here, target.is_some()) {
-            (true, true) => {
-                self.enter(id, Stage::Reprobing, Some(now + REPROBE), "is the old version well?", out);
-            }
-            // Nothing tells whether it is the release or the machine.
-            (true, false) => self.doubt(id, now, "there was nothing to go back to", out),
-            (false, _) => self.enter(id, Stage::Reverted, None, "", out),
+    }
+
+    /// Whether the old version does not start, and a later release that may be the cure waits for its trial.
+    fn keeps_successor_waiting(&self, id: RolloutId) -> bool {
+        let Some(tracked) = self.rollouts.get(&id).filter(|tracked| tracked.install.cannot_go_back()) else {
+            return false;
+        };
+        let (component, order) = (&tracked.manifest.component, tracked.manifest.order);
+        self.rollouts.values().any(|other| {
+            other.manifest.component == *component
+                && other.manifest.order > order
+                && self.trial_wait(other).is_some()
+        })
+    }
+
+    /// Ends the trial without the old version running. That is started again for as long as nothing else runs.
+    fn give_up_revert(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
+        self.record_revert(id, out);
+        if let Some(component) = self.component_of(id).and_then(|name| self.components.get_mut(&name)) {
+            (component.runs, component.report) = (None, None);
+            component.start_again_at = Some(now + START_RETRY);
+        }
+        if self.install(id).is_some_and(|install| install.failed_here) {
+            self.doubt(id, now, OLD_FAILS_TOO, out);
+        } else {
+            self.enter(id, Stage::Reverted, None, "the old version does not start", out);
+        }
+    }
+
+    /// A withdrawn release leaves no tombstone that would keep this node from going back to it.
+    pub(in crate::node) fn forget_slot(
+        &mut self,
+        name: &ComponentName,
+        id: RolloutId,
+        out: &mut impl Outbox,
+    ) {
+        let Some(component) = self.components.get_mut(name) else { return };
+        if component.installed.previous.take_if(|slot| slot.rollout == id).is_some() {
+            self.keep_installed(name, out);
         }
     }
 
@@ -285,8 +336,14 @@ impl Node {
         for (name, component) in self.components.iter_mut() {
             if component.start_again_at.is_some_and(|at| at <= now) {
                 component.start_again_at = None;
-                if let Some(active) = component.installed.active.as_ref().filter(|_| component.runs.is_none())
-                {
+                let Some(active) = component.installed.active.as_ref().filter(|_| component.runs.is_none())
+                else {
+                    continue;
+                };
+                // It would take the place of a new version that is just starting.
+                if self.rollouts.values().any(|r| r.manifest.component == *name && r.install.is_under_way()) {
+                    component.start_again_at = Some(now + START_RETRY);
+                } else {
                     out.activate(name, active.tree);
                 }
             }

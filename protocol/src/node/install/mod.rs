@@ -209,6 +209,10 @@ impl Node {
     }
 
     fn step(&mut self, id: RolloutId, stage: Stage, now: Time, out: &mut impl Outbox) {
+        if matches!(stage, Stage::Staged | Stage::Freshening) {
+            // Its rank may have been opened before the policy set limits.
+            self.review(id);
+        }
         match stage {
             Stage::Known | Stage::NotMine | Stage::Skipped => self.begin_staging(id, now, out),
             Stage::Fetching | Stage::Staging

@@ -41,7 +41,7 @@ impl Node {
     /// Whether this node may begin the switch, but for fresh news.
     fn may_activate(&self, tracked: &Tracked) -> bool {
         let open = match self.part(tracked) {
-            Part::Member(rank) => rank < tracked.derived.open,
+            Part::Member(rank) => rank < tracked.derived.open && !tracked.is_limited_at(rank),
             Part::Late => tracked.is_done() || mutations::is(Mutation::LateJoinerUngated),
             Part::None => false,
         };

@@ -77,6 +77,8 @@ pub(crate) struct Fleet {
     pub(crate) full: BTreeSet<usize>,
     /// How long fetches take, where that is not 5 ms.
     pub(crate) fetch_ms: BTreeMap<usize, u64>,
+    /// How long a version takes to start.
+    pub(crate) start_ms: u64,
     pub(crate) referee: Referee,
     pub(crate) events: Vec<(Time, usize, Event)>,
     queue: BTreeMap<(Time, u64), (usize, u64, Happening)>,
@@ -153,6 +155,7 @@ impl Fleet {
             deadly: BTreeSet::new(),
             full: BTreeSet::new(),
             fetch_ms: BTreeMap::new(),
+            start_ms: 10,
             referee: Referee::default(),
             events: Vec::new(),
             queue: BTreeMap::new(),

@@ -45,7 +45,7 @@ impl Fleet {
                     let machine = &self.machines[node];
                     let active = installed(machine, &component).active.map(|slot| slot.order);
                     self.referee.activates(fleet, machine, &component, tree, active);
-                    self.later(node, 10, Happening::Activated { component, tree: Some(tree) });
+                    self.later(node, self.start_ms, Happening::Activated { component, tree: Some(tree) });
                 }
                 Effect::Revert(component, tree) => {
                     self.later(node, 10, Happening::Activated { component, tree });
