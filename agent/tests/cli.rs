@@ -198,7 +198,8 @@ fn locked_keys_sign_with_their_passphrase_alone() {
     let bench = Bench::ready();
     write(&bench.path("right"), "two words\r\n");
     write(&bench.path("wrong"), "other words\n");
-    bench.json("fleet passphrase fleet/keys/release.key --new-passphrase-file right");
+    std::os::unix::fs::symlink("fleet/keys/release.key", bench.path("link.key")).expect("a link");
+    bench.json("fleet passphrase link.key --new-passphrase-file right");
     bench.json("release build --component web --release-version 1 --tree one --out r");
     let sign = "release sign r --key fleet/keys/release.key";
     assert!(!bench.swell(sign).status.success());

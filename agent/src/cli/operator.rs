@@ -1,7 +1,7 @@
 //! Who gives orders for rollouts: the keys they sign with, and the documents they go by.
 
 use std::cell::Cell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use clap::Args;
@@ -16,12 +16,27 @@ use crate::release::bundle::Bundle;
 use crate::release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
 use crate::release::problem::Problem;
 
-const DEFAULT_KEY: &str = "fleet/keys/operator.key";
+const DEFAULT_KEYS: &str = "fleet/keys";
+
+/// `operator.key`, and `operator-2.key` and so on, as rotations make them.
+fn default_keys(folder: &Path) -> Vec<PathBuf> {
+    let is_operators = |name: &str| {
+        let number = name.strip_prefix("operator-").and_then(|rest| rest.strip_suffix(".key"));
+        name == "operator.key" || number.is_some_and(|number| number.parse::<u32>().is_ok())
+    };
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut found: Vec<PathBuf> = entries
+        .filter(|entry| entry.file_name().to_str().is_some_and(is_operators))
+        .map(|entry| entry.path())
+        .collect();
+    found.sort();
+    if found.is_empty() { vec![folder.join("operator.key")] } else { found }
+}
 
 /// An operator's keys and fleet bundle.
 #[derive(Args, Clone, Debug)]
 pub(super) struct OperatorArgs {
-    /// Key files of the operator role [default: fleet/keys/operator.key]
+    /// Key files of the operator role [default: fleet/keys/operator.key, operator-2.key and so on]
     #[arg(long, value_name = "FILE")]
     key: Vec<PathBuf>,
     #[command(flatten)]
@@ -38,7 +53,7 @@ impl OperatorArgs {
 
     fn files(&self) -> Vec<PathBuf> {
         match self.key.is_empty() && !self.signers.has_program() {
-            true => vec![PathBuf::from(DEFAULT_KEY)],
+            true => default_keys(Path::new(DEFAULT_KEYS)),
             false => self.key.clone(),
         }
     }

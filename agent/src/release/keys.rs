@@ -80,7 +80,13 @@ pub fn write_locked(path: &Path, key: &KeyPair, passphrase: Option<&str>) -> Res
 /// # Errors
 /// When the disk refuses; nothing is changed then.
 pub fn replace(path: &Path, key: &KeyPair, passphrase: Option<&str>) -> Result<(), Problem> {
-    write_atomic(path, locked_text(key, passphrase)?.as_bytes(), MODE)
+    // Replacing a symbolic link would leave the key behind it as it was.
+    let path = path.canonicalize().map_err(|error| Problem::reading(path, &error))?;
+    let before = path.metadata().map_err(|error| Problem::reading(&path, &error))?;
+    write_atomic(&path, locked_text(key, passphrase)?.as_bytes(), MODE)?;
+    // It stays its owner's when root changes it. Anybody else is its owner, and some media know no owners.
+    let _ = std::os::unix::fs::chown(&path, Some(before.uid()), Some(before.gid()));
+    Ok(())
 }
 
 fn locked_text(key: &KeyPair, passphrase: Option<&str>) -> Result<String, Problem> {

@@ -2,10 +2,13 @@
 
 use std::path::Path;
 
-use groundswell_protocol::bounds::{APPROVALS_MAX, ROLE_KEYS_MAX, SIGNATURES_MAX};
+use groundswell_protocol::bounds::{
+    APPROVALS_MAX, KINDS_MAX, LIMITED_USERS_MAX, ROLE_KEYS_MAX, SIGNATURES_MAX,
+};
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
 use groundswell_protocol::trust::manifest::{Kind, Manifest};
+use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::Policy;
 use toml::Table;
@@ -48,10 +51,15 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
         return Err(format!("it limits nothing: write at least one of {}", FIELDS.join(", ")));
     }
     check_approvals(&limits.approvals)?;
+    let mut names = limits.users.iter().chain(limits.approvals.iter().map(|approval| &approval.name));
+    if let Some(name) = names.find(|name| !is_label(name)) {
+        return Err(format!("{name:?} is no name: write 1 to 64 bytes without spaces"));
+    }
+    if limits.users.len() > LIMITED_USERS_MAX || limits.kinds.len() > KINDS_MAX {
+        return Err(format!("it may name up to {LIMITED_USERS_MAX} users and {KINDS_MAX} kinds"));
+    }
     if !limits.is_valid() {
-        return Err("its ladder needs up to 32 sizes, none of them zero or above 1000 permille, and users and approvals have \
-                    names without spaces"
-            .to_owned());
+        return Err("its ladder needs up to 32 sizes, none of them zero or above 1000 permille".to_owned());
     }
     Ok(limits)
 }
@@ -128,7 +136,7 @@ pub fn check_pace(policy: &Policy, kind: Kind, plan: &Plan, members: u32, what: 
         Problem::refused(
             what,
             format!("it is outside the limits of policy {}: {why}", policy.version),
-            "see the limits with `swell fleet show`, and choose a plan within them with --plan",
+            "see the limits with `swell fleet show`, and choose --plan and --kind within them",
         )
     })
 }

@@ -181,7 +181,7 @@ pub fn policy_of<'a>(release: &ReleaseDirectory, bundle: &'a Bundle) -> Result<&
                 release.manifest().policy,
                 bundle.newest_policy().version
             ),
-            "get the newest fleet bundle first",
+            "get the newest fleet bundle first, with `swell fleet sync --socket SOCKET`",
         )
     })
 }

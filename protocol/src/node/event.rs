@@ -105,7 +105,7 @@ impl Refusal {
             Self::Collected => "its rollout ended and was put away",
             Self::BrokenChain => "it does not follow from the policy or census before it",
             Self::StalePolicy => {
-                "it names a policy older than its rollout's: sign it anew under the newest policy"
+                "its keys were removed, or it names a policy older than its rollout's: sign it anew under the newest policy"
             }
             Self::Full => "there is no room for another one of its sort",
             Self::NewerFrame => "the frame is of a later version than this agent speaks: update this agent",

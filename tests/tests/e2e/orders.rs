@@ -49,6 +49,26 @@ async fn an_order_names_who_vouches_for_the_release() {
     }
     assert_eq!(named, [[signer], [operator]]);
 
+    let colleague = tempfile::tempdir().expect("a directory");
+    let copy = colleague.path().join("fleet.bundle");
+    std::fs::copy(fleet.bundle_path(), &copy).expect("copied");
+
+    // After a rotation the new key is found as the old one was.
+    let rotate =
+        ["fleet", "rotate", "--new", "operator", "--remove", &format!("operator={operator}"), "--socket"];
+    let rotated = Command::new(swell()).args(rotate).arg(&socket).current_dir(field.path()).output();
+    assert!(rotated.expect("swell runs").status.success());
+    assert!(order(field.path(), "pause", &[]).status.success());
+    let key = fleet.key_path(RoleName::Operator, 2);
+
+    let synced = Command::new(swell())
+        .args(["fleet", "sync", "--dir", ".", "--socket"])
+        .arg(&socket)
+        .current_dir(&colleague)
+        .output();
+    assert!(synced.expect("swell runs").status.success());
+    assert_eq!(std::fs::read(copy).ok(), std::fs::read(fleet.bundle_path()).ok());
+
     // The key alone, as scripts may have it.
     let elsewhere = tempfile::tempdir().expect("a directory");
     std::fs::copy(&key, elsewhere.path().join("operator.key")).expect("copied");

@@ -31,7 +31,8 @@ impl Handover {
                 Code::Refused,
                 "the fleet directory and the agent disagree",
                 why,
-                "find out which of the two is right before anything is signed",
+                "find out which of the two is right before anything is signed; to drop what no agent has seen, put an earlier copy \
+                 of fleet.bundle back and run `swell fleet sync`",
             )
         })
     }
@@ -41,7 +42,7 @@ impl Handover {
         let Some(daemon) = &self.daemon else { return Ok(false) };
         daemon.hand_over_bundle(bundle).map_err(|mut failure| {
             failure.todo = format!(
-                "{}; the fleet bundle on disk has the change: run the command again to hand it over",
+                "{}; the fleet bundle on disk has the change: `swell fleet sync` hands it over",
                 failure.todo
             );
             failure

@@ -6,12 +6,14 @@ mod handover;
 mod init;
 mod key;
 mod least_agent;
+mod notes;
 mod passphrase;
 mod questions;
 mod retire;
 mod rotate;
 mod settled;
 mod show;
+mod sync;
 
 use clap::Subcommand;
 
@@ -26,6 +28,7 @@ pub(super) enum FleetVerb {
     Retire(retire::RetireArgs),
     Rotate(rotate::RotateArgs),
     Show(show::ShowArgs),
+    Sync(sync::SyncArgs),
     Key(key::KeyArgs),
     Passphrase(passphrase::LockArgs),
 }
@@ -37,6 +40,7 @@ pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<Answer, Failure> {
         FleetVerb::Retire(args) => retire::run(&args),
         FleetVerb::Rotate(args) => rotate::run(&args, screen),
         FleetVerb::Show(args) => show::run(&args, screen),
+        FleetVerb::Sync(args) => sync::run(&args),
         FleetVerb::Key(args) => key::run(&args, screen),
         FleetVerb::Passphrase(args) => passphrase::run(&args),
     }

@@ -11,14 +11,13 @@ use serde::Serialize;
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
 use super::handover::Handover;
 use super::least_agent::LeastAgent;
+use super::notes;
 use super::questions::{NewKeyArgs, storage_of_new};
 use super::settled::Settled;
-use crate::cli::agents::members;
 use crate::cli::clock;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::signers::SignerArgs;
-use crate::release::bundle::Bundle;
 use crate::release::fleet::{FleetDirectory, NewKeys};
 use crate::release::keys::AnySigner;
 use crate::release::policy::{Rotation, rotate};
@@ -55,7 +54,7 @@ EXAMPLES:
       --socket data/agent.sock
   swell fleet rotate --needs-agent 0.2.0 --socket data/agent.sock
   swell fleet rotate --new root --remove root=9c04... \\
-      --key /media/usb/root.key --socket data/agent.sock"
+      --root-keys /media/usb --socket data/agent.sock"
 )]
 pub(in crate::cli) struct RotateArgs {
     /// The fleet directory
@@ -157,7 +156,12 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
         );
         false
     });
-    advice.extend(unfamiliar(&own, &bundle));
+    advice.extend(notes::of_census(&own, &bundle));
+    advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
+    if args.new.contains(&RoleName::Root) && args.places.root_keys.is_none() {
+        advice
+            .push("the new root key lies with the others: move it to a medium that you lock away".to_owned());
+    }
     bundle.write(&directory.bundle_path())?;
     let new_keys = new_keys.keep();
     let handed_over = handover.hand_over(&bundle)?;
@@ -172,20 +176,6 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
         advice,
     };
     Ok(Answer::new(words(&rotated), &rotated))
-}
-
-/// Members that the fleet directory had not heard of: a stolen enrol key may have enrolled them.
-fn unfamiliar(own: &Bundle, bundle: &Bundle) -> Option<String> {
-    let (own, census) = (own.census()?, bundle.census()?);
-    let new: Vec<_> =
-        census.members.iter().map(|one| one.node).filter(|one| own.member(one).is_none()).collect();
-    (!new.is_empty()).then(|| {
-        format!(
-            "the census has {} that this fleet directory had not: if you did not enrol them, `swell fleet retire` takes \
-             them out",
-            members(&new)
-        )
-    })
 }
 
 fn words(rotated: &Rotated) -> String {

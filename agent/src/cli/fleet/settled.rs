@@ -41,15 +41,16 @@ impl Settled {
         without_old_agents: bool,
     ) -> Self {
         let before = bundle.newest_policy().ended.clone();
-        let removes = remove.iter().any(|(role, _)| SPEAKING.contains(role)) || has_removed(bundle);
+        let removes =
+            remove.iter().any(|(role, _)| SPEAKING.contains(role)) || before.is_none() && has_removed(bundle);
         let keeps = |advice: &str| Self {
             ended: before.clone(),
             advice: removes.then(|| advice.to_owned()).into_iter().collect(),
         };
         let Some(status) = status else {
             return keeps(
-                "removed keys can still stop what runs: rotate again with --socket, so that the policy can say what had \
-                 ended",
+                "removed keys can still stop what runs: run `swell fleet rotate --socket SOCKET`, so that the policy can \
+                 say what had ended",
             );
         };
         let agents = Agents::of(status, AgentVersion::EXTENSIBLE);

@@ -150,6 +150,11 @@ fn words(shown: &Shown, screen: Screen) -> String {
             keys.join(", ")
         );
     }
+    for Approval { name, keys, threshold } in shown.limits.iter().flat_map(|limits| &limits.approvals) {
+        let keys: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
+        let _ =
+            writeln!(text, "  approval {name}, {threshold} of {} must sign: {}", keys.len(), keys.join(", "));
+    }
     let Some(census) = shown.census else {
         text.push_str("census  none: enrol nodes with `swell fleet enrol`\n");
         return text;

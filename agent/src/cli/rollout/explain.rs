@@ -45,8 +45,12 @@ pub(super) fn run(args: &ExplainArgs) -> Result<Answer, Failure> {
     };
     let mut explanation = explain(&status, rollout);
     let of_rollout = transfers.iter().filter(|transfer| transfer.rollout == rollout.rollout);
-    for line in of_rollout.flat_map(missing_lines) {
-        explanation.push_str(&format!("\nThis node cannot fetch it: {line}."));
+    let missing: Vec<String> = of_rollout.flat_map(missing_lines).collect();
+    if !missing.is_empty() {
+        explanation.push_str(&format!(
+            "\nThis node cannot fetch it: {}.\nIf no machine has them any more, `swell release publish` it again.",
+            missing.join(";\n")
+        ));
     }
     let text = format!("{explanation}\n");
     let explained = Explained { rollout: rollout.rollout, hold: rollout.hold, explanation };

@@ -93,7 +93,7 @@ fn times(record: &RolloutRecord) -> String {
 }
 
 /// Who stopped it, behind the reason.
-fn stoppers(record: &RolloutRecord) -> String {
+pub(super) fn stoppers(record: &RolloutRecord) -> String {
     let names: Vec<String> = record
         .stopped_by
         .iter()

@@ -33,7 +33,15 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
     let stopped = Some(Ending::Stopped);
     Ok(match args.which.find(&status, || past::records(&args.which.socket))? {
         Found::Kept(rollout) => {
-            Answer::new(words(rollout, screen), rollout).judged(rollout.ending != stopped)
+            let mut text = words(rollout, screen);
+            // An agent before 0.2.0 has no records.
+            let records =
+                (rollout.ending == stopped).then(|| past::records(&args.which.socket).ok()).flatten();
+            if let Some(record) = records.iter().flatten().find(|record| record.rollout == rollout.rollout) {
+                let why = record.stopped_why.as_deref().unwrap_or_default();
+                let _ = writeln!(text, "\nstopped: {why}{}", past::stoppers(record));
+            }
+            Answer::new(text, rollout).judged(rollout.ending != stopped)
         }
         Found::Past(record) => {
             Answer::new(past::show(&record, screen), &record).judged(record.ending != stopped)

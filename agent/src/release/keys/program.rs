@@ -21,6 +21,8 @@ use crate::release::problem::Problem;
 
 /// How long a program may take, with a person who looks for the token and touches it.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// How long its output is still read after it has ended.
+const LAST_OUTPUT: Duration = Duration::from_millis(200);
 /// Bytes that are read of each of its outputs.
 const OUTPUT_MAX: u64 = 64 * 1024;
 /// Letters of its standard error that are quoted.
@@ -82,7 +84,7 @@ impl ProgramSigner {
         let stderr = if self.is_seen { Stdio::inherit() } else { Stdio::piped() };
         let mut child = Command::new("sh")
             // Without a shell in between that would outlive the program, or it the shell.
-            .args(["-c", &format!("exec {} \"$@\"", self.command), "sh", verb])
+            .args(["-c", &format!("exec env {} \"$@\"", self.command), "sh", verb])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(stderr)
@@ -95,8 +97,19 @@ impl ProgramSigner {
                 let _ = stdin.write_all(input).await;
             }
         };
-        let ((), output, said) = tokio::join!(write, read(stdout), read(stderr));
-        Ok((child.wait().await?, output?, said?))
+        let (mut output, mut said) = (Vec::new(), Vec::new());
+        let talk = async { tokio::join!(write, read(stdout, &mut output), read(stderr, &mut said)) };
+        // A helper that it leaves in the background, as gpg does, keeps the pipes open.
+        let ended = async {
+            let _ = child.wait().await;
+            tokio::time::sleep(LAST_OUTPUT).await;
+        };
+        tokio::select! {
+            biased;
+            ((), output, said) = talk => output.and(said)?,
+            () = ended => {}
+        }
+        Ok((child.wait().await?, output, said))
     }
 
     fn problem(&self, verb: &str, why: String) -> Problem {
@@ -108,12 +121,10 @@ impl ProgramSigner {
     }
 }
 
-async fn read(from: Option<impl tokio::io::AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if let Some(from) = from {
-        from.take(OUTPUT_MAX).read_to_end(&mut bytes).await?;
-    }
-    Ok(bytes)
+async fn read(from: Option<impl tokio::io::AsyncRead + Unpin>, bytes: &mut Vec<u8>) -> io::Result<()> {
+    let Some(mut from) = from.map(|from| from.take(OUTPUT_MAX)) else { return Ok(()) };
+    while from.read_buf(bytes).await? > 0 {}
+    Ok(())
 }
 
 /// The line of so many hexadecimal digits; or all that was printed, where tools have wrapped it.
@@ -163,6 +174,13 @@ mod tests {
         std::fs::write(&script, text).expect("written");
         let command = format!("sh '{}'", script.display());
         ProgramSigner::find_within(&command, Duration::from_secs(20), false)?.sign(b"message")
+    }
+
+    #[test]
+    fn a_helper_that_stays_in_the_background_is_not_waited_for() {
+        let command = format!("KEY={} sh -c 'sleep 12 & echo $KEY'", "ab".repeat(32));
+        let signer = ProgramSigner::find_within(&command, Duration::from_secs(10), false).expect("an answer");
+        assert_eq!(signer.public, PublicKey([0xab; 32]));
     }
 
     #[test]

@@ -1,0 +1,82 @@
+//! What an operator should know after the fleet's documents have changed.
+
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::policy::{Policy, Role};
+
+use crate::release::bundle::Bundle;
+
+/// Members named in one note.
+const NAMED_MAX: usize = 32;
+
+/// Members that came or went without the `own` fleet directory: a stolen enrol key may have done it.
+pub(super) fn of_census(own: &Bundle, newest: &Bundle) -> Vec<String> {
+    let (Some(own), Some(newest)) = (own.census(), newest.census()) else { return Vec::new() };
+    let note = |has: &Census, lacks: &Census, done: &str, undo: &str| {
+        let mut nodes = has.members.iter().map(|one| one.node).filter(|node| lacks.member(node).is_none());
+        let named: Vec<String> = nodes.by_ref().take(NAMED_MAX).map(|node| node.to_string()).collect();
+        let more = match nodes.count() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        (!named.is_empty()).then(|| {
+            format!(
+                "{done} from elsewhere: {}{more}. If none of you did that, `swell fleet {undo}` undoes it",
+                named.join(" ")
+            )
+        })
+    };
+    note(newest, own, "enrolled", "retire").into_iter().chain(note(own, newest, "retired", "enrol")).collect()
+}
+
+/// Releases under way that the new policy stops or holds.
+pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
+    let note = |rollout: &RolloutStatus| {
+        let is_signed = |role: &Role| {
+            rollout.signed_by.iter().filter(|signer| role.keys.contains(&signer.key)).count()
+                >= usize::from(role.threshold)
+        };
+        let name = format!("{} {}", rollout.component, rollout.version);
+        if !is_signed(&policy.roles.release) {
+            return Some(format!(
+                "{name} goes no further: too few of its signatures count. If it is good, release it anew"
+            ));
+        }
+        let limits = policy.limits.as_ref()?;
+        let ladder = rollout.targets.iter().copied().map(Rung::Nodes).collect();
+        let plan =
+            Plan { ladder, trial_s: rollout.plan.trial_s, bake_s: rollout.plan.bake_s, ..Plan::default() };
+        let why = limits
+            .check(rollout.kind, &plan, rollout.members)
+            .and_then(|()| limits.check_approvals(is_signed))
+            .err()?;
+        Some(format!("{name} is held: {why}. Machines that run it go back with `swell rollout abort`"))
+    };
+    // Agents before 0.2.0 name no signers.
+    status
+        .rollouts
+        .iter()
+        .filter(|one| one.ending.is_none() && !one.signed_by.is_empty())
+        .filter_map(note)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::node::SignedBy;
+
+    use super::*;
+    use crate::cli::sample;
+    use crate::release::testing::small_fleet;
+
+    #[test]
+    fn a_release_that_a_higher_threshold_ends_is_named() {
+        let mut policy = Policy::clone(small_fleet().1.newest_policy());
+        let signed_by = vec![SignedBy { key: policy.roles.release.keys[0], role: "release".to_owned() }];
+        let status = sample::status(vec![RolloutStatus { signed_by, ..sample::rollout("web", 1) }]);
+        assert!(of_rollouts(&status, &policy).is_empty());
+        policy.roles.release.threshold = 2;
+        assert!(of_rollouts(&status, &policy)[0].starts_with("web 1.1.0 goes no further"));
+    }
+}

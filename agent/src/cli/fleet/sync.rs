@@ -1,0 +1,50 @@
+//! `swell fleet sync`: one operator's fleet directory catches up with what others signed.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde::Serialize;
+
+use super::handover::Handover;
+use super::notes;
+use crate::cli::daemon::SocketArgs;
+use crate::cli::failure::Failure;
+use crate::cli::screen::Answer;
+use crate::release::fleet::FleetDirectory;
+
+/// Takes newer policies and the census from an agent, and hands over those that it lacks
+#[derive(Args, Debug)]
+#[command(after_help = "Needs no key. Takes only what follows from the bundle here by valid signatures.
+
+EXAMPLES:
+  swell fleet sync --socket data/agent.sock")]
+pub(in crate::cli) struct SyncArgs {
+    /// The fleet directory
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+#[derive(Serialize)]
+struct Synced {
+    policy: u32,
+    census: Option<u32>,
+    advice: Vec<String>,
+}
+
+pub(super) fn run(args: &SyncArgs) -> Result<Answer, Failure> {
+    let directory = FleetDirectory::at(&args.dir);
+    let handover = Handover::to(Some(&args.socket.path()))?;
+    let _lock = directory.lock()?;
+    let own = directory.read_bundle()?;
+    let bundle = handover.newest(own.clone())?;
+    bundle.write(&directory.bundle_path())?;
+    handover.hand_over(&bundle)?;
+    let (policy, census) = (bundle.newest_policy().version, bundle.census().map(|census| census.version));
+    let advice = notes::of_census(&own, &bundle);
+    let mut text =
+        format!("this directory and the agent have policy {policy}, census {}\n", census.unwrap_or(0));
+    text.extend(advice.iter().map(|line| format!("note: {line}\n")));
+    Ok(Answer::new(text, &Synced { policy, census, advice }))
+}
