@@ -38,10 +38,11 @@ struct Identity {
 }
 
 pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<Answer, Failure> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&args.data)
+    // Folders above it stay open: services of other users pass through them.
+    args.data
+        .parent()
+        .map_or(Ok(()), std::fs::create_dir_all)
+        .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&args.data))
         .map_err(|error| Problem::writing(&args.data, &error))?;
     let key_file = args.data.join(KEY_FILE);
     let (key, made) = keys::read_or_make(&key_file)?;

@@ -33,6 +33,8 @@ mod words;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use rustix::fs::Mode;
+use rustix::process::umask;
 
 use crate::service::SHIM_COMMAND;
 pub use failure::{Code, Failure};
@@ -103,6 +105,9 @@ pub fn main() -> ExitCode {
         return run::exec_service(words);
     }
     let cli = Cli::parse();
+    // Whatever umask was inherited: nothing is made that everybody can change. Operators may share a group; agents do not.
+    let closed = if matches!(cli.verb, Verb::Agent(_)) { Mode::WGRP | Mode::WOTH } else { Mode::WOTH };
+    umask(umask(closed) | closed);
     let screen = Screen::new(cli.json);
     match run(cli.verb, screen) {
         Ok(code) => code,

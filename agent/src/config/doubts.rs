@@ -77,7 +77,11 @@ fn no_home(text: &str) -> String {
 pub(super) fn of_addresses(all: &[Listens]) -> Vec<String> {
     let mut doubts = Vec::new();
     for (place, (setting, address)) in all.iter().enumerate() {
-        if let Some((other, taken)) = all[..place].iter().find(|(_, other)| collide(*other, *address)) {
+        // One setting may name a port for IPv4 and for IPv6: each gets a socket of its own.
+        let is_pair = |(of, other): &&Listens| of == setting && other.is_ipv4() != address.is_ipv4();
+        if let Some((other, taken)) =
+            all[..place].iter().find(|one| !is_pair(one) && collide(one.1, *address))
+        {
             let taken = if taken == address { String::new() } else { format!(" as {taken}") };
             doubts.push(format!(
                 "{address} in {setting} is taken by {other}{taken}: choose another port for one of them"
@@ -117,6 +121,13 @@ mod tests {
         let text = format!("fleet='f'\n{text}");
         let config = Config::parse(&text, Path::new("/etc/swell")).expect("an agent starts from it");
         config.doubts.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn one_port_may_be_named_for_both_ip_versions() {
+        let peers = "data='d'\nlisten=['/ip4/0.0.0.0/tcp/7946', '/ip6/::/tcp/7946']\n";
+        let web = "[[component]]\nname='web'\nrun=['./a']\nlisten=['0.0.0.0:80', '[::]:80']\n";
+        assert_eq!(doubts(&format!("{peers}{web}")), [""; 0]);
     }
 
     fn of_run(run: &str) -> Vec<String> {

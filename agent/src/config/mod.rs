@@ -255,7 +255,7 @@ trials_at_once: file.trials_at_once,
 /// What is said of programs that run as root.
 pub(crate) fn all_rights_words(components: &[&ComponentName]) -> String {
     let names = components.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    format!("{names} run as root: say another `user` in the component, as in user = \"www-data\"")
+    format!("programs of {names} run as root: say another `user` in the component, as in user = \"www-data\"")
 }
 
 fn log(file: LogFile, mistakes: &mut Mistakes<'_>) -> LogConfig {

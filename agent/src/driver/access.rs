@@ -23,8 +23,14 @@ pub(super) fn make_data(data: &Path) -> io::Result<()> {
     }
     match DirBuilder::new().mode(0o700).create(data) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && data.is_dir() => {
-            let own = OWN.map(|name| data.join(name));
-            let inside = [data].into_iter().chain(own.iter().map(PathBuf::as_path)).flat_map(entries);
+            // Down to the folders of versions and the records of processes.
+            let mut level = OWN.map(|name| data.join(name)).to_vec();
+            let mut inside = entries(data);
+            for _ in 0..3 {
+                level =
+                    level.iter().filter(|path| !path.is_symlink()).flat_map(|path| entries(path)).collect();
+                inside.extend_from_slice(&level);
+            }
             let tightened = [data.to_owned()].into_iter().chain(inside).filter(|path| tighten(path)).count();
             if tightened > 0 {
                 tracing::warn!(
@@ -40,6 +46,14 @@ pub(super) fn make_data(data: &Path) -> io::Result<()> {
 
 /// Opens the way to a component's folders for programs that run as another user, and closes all else.
 pub(super) fn let_others_enter(data: &Path, component: &str) {
+    // Made later, they would get a umask that may keep others out. Who needs one that cannot be made says so.
+    for folder in OF_COMPONENTS
+        .map(|name| data.join(name))
+        .iter()
+        .chain([&data.join("services").join(component).join("output")])
+    {
+        let _ = fs::create_dir_all(folder);
+    }
     let is_of_components = |path: &&PathBuf| OF_COMPONENTS.iter().any(|name| data.join(name) == **path);
     let (passages, rest): (Vec<PathBuf>, Vec<PathBuf>) =
         entries(data).into_iter().partition(|path| is_of_components(&path));

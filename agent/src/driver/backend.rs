@@ -178,6 +178,11 @@ impl Backend for AgentBackend {
             Ok::<_, String>(Box::new(config))
         });
         let config = read.await.map_err(|panic| format!("BUG: reading it ended early: {panic}"))??;
+        for component in &config.components {
+            if let Some(user) = component.run_as() {
+                user.look_up().await.map_err(|error| format!("component {}: {error}", component.name))?;
+            }
+        }
         let answer = self.ask(|answer| Request::Reload(config, answer)).await;
         answer.ok_or_else(|| "the agent is ending".to_owned())
     }

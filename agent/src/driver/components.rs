@@ -10,6 +10,7 @@ use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 
 use super::feedback::Feedback;
 use super::worker::{Job, Standing, Worker};
@@ -26,6 +27,7 @@ struct Handle {
     jobs: mpsc::Sender<Job>,
     standing: watch::Receiver<Standing>,
     config: ComponentConfig,
+    ending: CancellationToken,
 }
 
 /// Ends services that an earlier agent left running and that are configured no more: nobody would watch them.
@@ -65,10 +67,17 @@ impl Components {
         let open = |config: &ComponentConfig| {
             let (jobs, queue) = mpsc::channel(JOBS_MAX);
             let (stands, standing) = watch::channel(Standing::default());
-            let worker =
-                Worker::new(config.clone(), data.to_owned(), Arc::clone(slots), feedback.clone(), stands);
+            let ending = CancellationToken::new();
+            let worker = Worker::new(
+                config.clone(),
+                data.to_owned(),
+                Arc::clone(slots),
+                feedback.clone(),
+                stands,
+                ending.clone(),
+            );
             tokio::spawn(worker.run(queue));
-            (config.name.clone(), Handle { jobs, standing, config: config.clone() })
+            (config.name.clone(), Handle { jobs, standing, config: config.clone(), ending })
         };
         let handles: BTreeMap<_, _> = configured.iter().map(open).collect();
         tokio::spawn(end_unconfigured(configured.to_vec(), data.join("services")));
@@ -124,6 +133,7 @@ impl Components {
     pub(super) async fn end(self, leave: bool) {
         let mut ends = Vec::new();
         for handle in self.handles.into_values() {
+            handle.ending.cancel();
             let (done, ended) = oneshot::channel();
             if handle.jobs.send(Job::End { leave, done }).await.is_ok() {
                 ends.push(ended);

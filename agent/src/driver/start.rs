@@ -278,17 +278,17 @@ fn prepare_data(config: &Config, fleet: FleetId) -> Result<(), AgentError> {
     let named = fleet.0.to_string();
     match fs::read_to_string(&mark) {
         Ok(held) if held.trim() == named => Ok(()),
-        Ok(held) => {
+        Ok(held) if !held.trim().is_empty() => {
             Err(AgentError::OtherFleet { data: config.data.clone(), held: held.trim().to_owned(), named })
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
+        _ => {
             crate::release::disk::write_atomic(&mark, named.as_bytes(), 0o644)?;
             tracing::info!(
                 "This machine belongs to fleet {named} from now on, and trusts what its keys sign."
             );
             Ok(())
         }
-        Err(error) => Err(failed(error)),
     }
 }
 

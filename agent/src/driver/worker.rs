@@ -1,7 +1,7 @@
 //! One component at work: its task owns its slots, its process and its probes, and does one job after the other, so
 //! that a revert never overtakes the switch it undoes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::access;
 use super::feedback::Feedback;
@@ -30,6 +31,8 @@ const OPEN_AGAIN: Duration = Duration::from_secs(2);
 /// How long a release waits for what this machine lacks, such as a port that another program has, before it counts as
 /// failed here. The core waits longer for the answer.
 const LACK_PATIENCE: Duration = Duration::from_secs(30);
+/// How long an agent that ends still waits for an old version to start.
+const LAST_START: Duration = Duration::from_secs(2);
 
 /// One thing to do with a component.
 pub(super) enum Job {
@@ -57,6 +60,22 @@ struct Hold {
     account: Option<Account>,
     /// None for a component without a process.
     supervisor: Option<Supervisor>,
+    ending: CancellationToken,
+}
+
+impl Hold {
+    /// See [`Supervisor::keep`]. An agent that ends does not wait out the pause before the next start.
+    async fn keep(&self, slot: &Path) -> Result<(), ServiceError> {
+        let Some(supervisor) = &self.supervisor else { return Ok(()) };
+        let ended = async {
+            self.ending.cancelled().await;
+            tokio::time::sleep(LAST_START).await;
+        };
+        tokio::select! {
+            started = supervisor.keep(slot) => started.map(drop),
+            () = ended => Err(ServiceError::Closed),
+        }
+    }
 }
 
 /// One component's task.
@@ -70,6 +89,7 @@ pub(super) struct Worker {
     probed: Option<(Digest, Vec<Probe>)>,
     feedback: mpsc::Sender<Feedback>,
     stands: watch::Sender<Standing>,
+    ending: CancellationToken,
 }
 
 impl Worker {
@@ -79,8 +99,9 @@ impl Worker {
         all_slots: Arc<Slots>,
         feedback: mpsc::Sender<Feedback>,
         stands: watch::Sender<Standing>,
+        ending: CancellationToken,
     ) -> Self {
-        Self { config, data, all_slots, hold: None, monitor: None, probed: None, feedback, stands }
+        Self { config, data, all_slots, hold: None, monitor: None, probed: None, feedback, stands, ending }
     }
 
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
@@ -178,7 +199,7 @@ impl Worker {
             }
             false => None,
         };
-        Ok(Hold { slots, account, supervisor })
+        Ok(Hold { slots, account, supervisor, ending: self.ending.clone() })
     }
 
     fn settings(&self, account: Option<Account>) -> ServiceSettings {
@@ -251,10 +272,7 @@ impl Worker {
             return on_disk(&hold.slots, Component::deactivate).await;
         };
         let path = on_disk(&hold.slots, move |slots| slots.revert_to(&tree)).await?;
-        if let Some(supervisor) = &hold.supervisor {
-            supervisor.keep(&path).await.map_err(|error| local(&error))?;
-        }
-        Ok(())
+        hold.keep(&path).await.map_err(|error| local(&error))
     }
 
     async fn confirm(&mut self, tree: Digest, keep: Vec<Digest>, asked: Instant) {
@@ -311,12 +329,8 @@ impl Worker {
         }
         let started = async {
             let hold = self.hold().await?;
-            match (&hold.supervisor, hold.slots.active()) {
-                (Some(supervisor), Some(slot)) => {
-                    supervisor.keep(&slot.path).await.map(drop).map_err(|error| local(&error))
-                }
-                _ => Ok(()),
-            }
+            let Some(slot) = hold.slots.active() else { return Ok(()) };
+            hold.keep(&slot.path).await.map_err(|error| local(&error))
         };
         if let Err(trouble) = started.await {
             tracing::warn!(component = %self.config.name, "The component does not run with its new settings yet: {}.", trouble.words());
@@ -380,7 +394,7 @@ async fn switch(hold: &Hold, tree: Digest) -> Result<(), Unswitched> {
     let path = on_disk(&hold.slots, move |slots| slots.activate(&tree)).await.map_err(Unswitched::Slots)?;
     let Some(supervisor) = &hold.supervisor else { return Ok(()) };
     if before == Some(tree) {
-        return supervisor.keep(&path).await.map(drop).map_err(Unswitched::Service);
+        return hold.keep(&path).await.map_err(Unswitched::Service);
     }
     if let Err(error) = supervisor.switch_to(&path).await {
         let back = match before {

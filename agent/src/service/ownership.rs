@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, chownat, fstat, openat};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, chownat, fchmod, fstat, openat};
 use rustix::process::{Gid, Uid};
 
 use super::account::Account;
@@ -32,6 +32,10 @@ pub(super) fn give_folder(folder: &Path, account: &Account) -> io::Result<()> {
 /// Gives the files of a version that are not for everybody to the account, so that its programs can read them.
 pub(super) fn give_private(slot: &Path, account: &Account) -> io::Result<()> {
     let slot = openat(CWD, slot, FOLDER, Mode::empty())?;
+    // The version's own folder was made under the agent's umask.
+    if fstat(&slot)?.st_mode & OTHERS_READ == 0 {
+        fchmod(&slot, Mode::from_raw_mode(0o755))?;
+    }
     // A file with another name may be anybody's.
     let is_of_the_version =
         |found: &Stat| found.st_nlink == 1 || FileType::from_raw_mode(found.st_mode) == FileType::Directory;

@@ -7,7 +7,7 @@ use super::record::Records;
 use super::settings::{ServiceSettings, Succession};
 use command_fds::FdMapping;
 use rustix::io::Errno;
-use rustix::net::sockopt::{set_socket_reuseaddr, socket_acceptconn};
+use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseaddr, socket_acceptconn};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -132,8 +132,11 @@ async fn bind_patiently(
 ) -> Result<TcpListener, ServiceError> {
     let mut deadline = Instant::now() + STRANGER_PATIENCE;
     let mut dealt_with: Vec<u32> = Vec::new();
+    // `[::]` takes IPv4 too, unless that has a socket of its own.
+    let v6_only = address.is_ipv6()
+        && settings.listen.iter().any(|other| other.is_ipv4() && other.port() == address.port());
     loop {
-        match bind(address) {
+        match bind(address, v6_only) {
             Ok(listener) => return Ok(listener),
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
                 return Err(ServiceError::Bind { address, source: error });
@@ -161,24 +164,30 @@ fn may_be_held_by(address: SocketAddr, orphans: &[Held]) -> bool {
 
 async fn end_all(orphans: Vec<Held>, grace: Duration) {
     for orphan in &orphans {
-        tracing::info!(pid = orphan.service(), "ending a service process that an earlier agent left running");
+        tracing::info!(
+            pid = orphan.service(),
+            "ending a service process that an earlier agent left running: its socket cannot be taken over"
+        );
     }
     let patient = CancellationToken::new();
     futures::future::join_all(orphans.iter().map(|orphan| orphan.end(grace, &patient))).await;
 }
 
 /// Binds the address without listening on it.
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind(address: SocketAddr, v6_only: bool) -> io::Result<TcpListener> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     // Connections of an earlier agent's service that linger in TIME_WAIT must not block the address.
     set_socket_reuseaddr(&socket, true)?;
+    if v6_only {
+        set_ipv6_v6only(&socket, true)?;
+    }
     rustix::net::bind(&socket, &address)?;
     let listener = TcpListener::from(socket);
     if address.port() == 0 {
         // A port that the kernel chose is lost when listening ends, one that was asked for is not. Two sockets may be
         // bound to it for as long as neither listens.
-        return bind(listener.local_addr()?);
+        return bind(listener.local_addr()?, v6_only);
     }
     Ok(listener)
 }
@@ -196,7 +205,7 @@ mod tests {
     #[tokio::test]
     async fn versions_in_turn_get_blocking_sockets_and_overlapping_ones_do_not() {
         for nonblocking in [false, true] {
-            let listener = bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a free port");
+            let listener = bind(SocketAddr::from(([127, 0, 0, 1], 0)), false).expect("a free port");
             listener.set_nonblocking(!nonblocking).expect("as the version before left it");
             let handed = one(listener, nonblocking).mappings().expect("mappings");
             let mode = fcntl_getfl(&handed[0].parent_fd).expect("its mode");
@@ -206,7 +215,7 @@ mod tests {
 
     #[test]
     fn an_address_refuses_connections_while_there_is_no_version() {
-        let listener = bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a free port");
+        let listener = bind(SocketAddr::from(([127, 0, 0, 1], 0)), false).expect("a free port");
         let address = listener.local_addr().expect("address");
         let mut sockets = one(listener, false);
         for _ in 0..3 {

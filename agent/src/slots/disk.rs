@@ -65,21 +65,43 @@ pub(super) fn point(link: &Path, temporary: &Path, target: &Path) -> io::Result<
 
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     step(Step::Rename, to)?;
-    fs::rename(from, to)
+    move_to(from, to)
+}
+
+/// Overlayfs renames no directory of a lower layer, as in a container whose image has `data`.
+fn move_to(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error)
+            if error.kind() == io::ErrorKind::CrossesDevices && fs::symlink_metadata(from)?.is_dir() =>
+        {
+            move_entries(from, to)
+        }
+        done => done,
+    }
+}
+
+fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        move_to(&entry.path(), &to.join(entry.file_name()))?;
+    }
+    fs::set_permissions(to, fs::metadata(from)?.permissions())?;
+    fs::remove_dir(from)
 }
 
 /// Swaps two names in one moment: at none is either missing. Where the file system cannot, as NFS, `other` is for a moment.
 pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     step(Step::Rename, other)?;
     match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => exchange_in_turn(one, other),
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::XDEV) => exchange_in_turn(one, other),
         done => Ok(done?),
     }
 }
 
 fn exchange_in_turn(one: &Path, other: &Path) -> io::Result<()> {
     let aside = one.with_extension("aside");
-    fs::rename(other, &aside)?;
+    move_to(other, &aside)?;
     fs::rename(one, other)?;
     fs::rename(&aside, one)
 }
@@ -147,6 +169,17 @@ mod tests {
         assert_eq!(found("/data/web/slots/1"), Some(PathBuf::from("/data/web/slots/1/up loads")));
         assert_eq!(found("/data/web/slots/10"), None);
         assert_eq!(found("/data/web/slots/1/up loads"), None);
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_renamed_is_moved_entry_by_entry() {
+        let room = tempfile::tempdir().unwrap();
+        let (from, to) = (room.path().join("1"), room.path().join("trash-1"));
+        fs::create_dir_all(from.join("bin")).unwrap();
+        fs::write(from.join("bin/server"), "x").unwrap();
+        symlink("bin", from.join("link")).unwrap();
+        move_entries(&from, &to).unwrap();
+        assert!(!from.exists() && to.join("link").is_symlink() && to.join("link/server").is_file());
     }
 
     #[test]

@@ -111,7 +111,7 @@ pub enum StageError {
     Build(ApplyError),
     /// Found before anything was written.
     #[error(
-        "the version needs {needed} bytes, and {} has {free} free: free some space, it will be tried again",
+        "the version needs {needed} bytes, and {} has {free} free: free some space",
         path.display()
     )]
     NoRoom {

@@ -232,7 +232,7 @@ pub fn sentence(event: &Event) -> String {
         Event::Commanded { instruction, note, .. } => {
             format!("An operator ordered: {}{}.", instruction_words(*instruction), aside(note))
         }
-        Event::Holding { hold, .. } => format!("Holding: {}.", hold_words(*hold)),
+        Event::Holding { hold, .. } => format!("This rollout: {}.", hold_words(*hold)),
         Event::Stage { from, to, note, .. } => {
             format!("This node: {} (before: {}){}.", stage_words(*to), stage_words(*from), aside(note))
         }
@@ -274,7 +274,7 @@ fn vote_sentence(node: &str, state: VoteState, attempt: u8, numbers: &HealthNumb
 }
 
 fn aside(note: &str) -> String {
-    let note = note.trim_end_matches('.');
+    let note = note.trim_end_matches(['.', '?']);
     if note.is_empty() { String::new() } else { format!(": {note}") }
 }
 

@@ -27,7 +27,7 @@ pub enum JournalError {
     },
     /// It is not what was written. Its records are left as they are.
     #[error(
-        "the journal {} is damaged: {reason}. No record was changed. If it cannot be restored, enrol the node anew with another identity and an empty data directory: what this one has signed is not known any more",
+        "the journal {} is damaged: {reason}. No record was changed. Move it away and start again: the agent then asks its peers what it had signed, and fetches what is to run",
         path.display()
     )]
     Damaged {
