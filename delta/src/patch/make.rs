@@ -78,6 +78,7 @@ fn make_formed(
     let opened = make_opened(old, new, options, meter)?;
     if let Some(Formed { body, told_bytes }) = &opened
         && *told_bytes <= (body.len() / TOLD_PART).max(TOLD_BYTES_SMALL)
+        && (body.len() > TINY_BODY_BYTES || new.size() > QUICKLY_COMPARED_BYTES)
     {
         return Ok(opened.map(|formed| formed.body).unwrap_or_default());
     }
@@ -99,6 +100,9 @@ struct Formed {
 /// Telling of containers is cheap up to here, or up to this part of a body; beyond, the files are compared closed as well.
 const TOLD_BYTES_SMALL: usize = 4 << 10;
 const TOLD_PART: usize = 64;
+/// So are small files with a tiny change: telling of containers may be most of its body.
+const TINY_BODY_BYTES: usize = 1 << 10;
+const QUICKLY_COMPARED_BYTES: u64 = 4 << 20;
 
 /// The packed file, unless it cannot be smaller than the body that is there.
 fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>> {
