@@ -208,6 +208,17 @@ fn locked_keys_sign_with_their_passphrase_alone() {
 }
 
 #[test]
+fn a_delta_without_time_is_left_out_and_leaves_nothing() {
+    let bench = Bench::ready();
+    let built = bench.json(
+        "release build --component web --release-version 2 --tree two --from one --out r --delta-seconds 0",
+    );
+    assert!(text(&built["deltas"][0]["why_none"]).contains("--delta-seconds"), "{built}");
+    assert!(!bench.path("r/delta.part").exists());
+    assert_eq!(bench.json("release sign r --key fleet/keys/release.key")["enough"], true);
+}
+
+#[test]
 fn nodes_come_move_and_go() {
     let bench = Bench::ready();
     let node = text(&bench.json("identity --data node")["node"]);

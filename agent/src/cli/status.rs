@@ -16,10 +16,13 @@ use super::explain::missing_lines;
 use super::failure::Failure;
 use super::screen::{Answer, Screen, table};
 use super::words::{bar, bytes, count, span, thousandths, when};
-use crate::control::api::{AgentStatus, SwarmView, WrittenView};
+use crate::control::api::{AgentStatus, Method, SwarmView, WrittenView};
 use crate::telemetry::standing::Standing;
 use crate::telemetry::words::hold_words;
 use crate::transfer::Caps;
+
+/// Components of which it is said how their version came; `--json` has all.
+const CHOICES_SHOWN: usize = 3;
 
 /// Members shown without --all.
 const MEMBERS_SHOWN: usize = 32;
@@ -138,6 +141,10 @@ fn head(agent: &AgentStatus, screen: Screen, now: u64) -> String {
 /// What the swarm's rules come to here.
 fn swarm(swarm: &SwarmView, screen: Screen) -> String {
     let mut text = String::new();
+    for choice in swarm.choices.iter().rev().take(CHOICES_SHOWN) {
+        let method = if choice.method == Method::Delta { "a delta" } else { "chunks" };
+        let _ = writeln!(text, "built   {} from {method}: {}", choice.component, choice.why);
+    }
     if swarm.caps != Caps::default() {
         let _ = writeln!(text, "caps    {}", swarm.caps.words());
     }

@@ -232,7 +232,7 @@ impl Config {
                 mistakes,
             ),
             store_bytes_max: file.store_bytes_max,
-trials_at_once: file.trials_at_once,
+            trials_at_once: file.trials_at_once,
             log: log(file.log, mistakes),
             components: file.component.into_iter().map(Spanned::into_inner).collect(),
             written,

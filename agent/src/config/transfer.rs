@@ -25,6 +25,7 @@ pub struct TransferConfig {
     minutes: Vec<Option<u8>>,
     zone: Option<TimeZone>,
     yields: Option<Yields>,
+    metered: bool,
 }
 
 /// Other programs of the machine come first.
@@ -42,6 +43,7 @@ pub(super) struct TransferFile {
     download: Option<Rate>,
     link_upload: Option<Rate>,
     yield_to_others: bool,
+    metered: bool,
     interface: Option<String>,
     clock: ScheduleClock,
     schedule: Vec<Window>,
@@ -104,6 +106,11 @@ impl TransferConfig {
         self.yields.as_ref()
     }
 
+    /// Whether bytes are paid for, so that none are spent to save time.
+    pub fn is_metered(&self) -> bool {
+        self.metered
+    }
+
     pub(super) fn check(file: TransferFile) -> Result<Self, String> {
         let yields = match (file.yield_to_others, file.interface.clone()) {
             (true, interface) => Some(Yields { interface }),
@@ -115,7 +122,8 @@ impl TransferConfig {
                 ));
             }
         };
-        Self::check_caps(file).map(|caps| Self { yields, ..caps })
+        let metered = file.metered;
+        Self::check_caps(file).map(|caps| Self { yields, metered, ..caps })
     }
 
     fn check_caps(file: TransferFile) -> Result<Self, String> {
@@ -151,7 +159,7 @@ impl TransferConfig {
                 format!("the machine's time zone is not known ({error}): say transfer.clock = \"utc\"")
             })?,
         };
-        Ok(Self { usual, windows: file.schedule, minutes, zone: Some(zone), yields: None })
+        Ok(Self { usual, windows: file.schedule, minutes, zone: Some(zone), ..Self::default() })
     }
 
     /// The caps at a moment, in milliseconds since 1970-01-01 UTC.

@@ -182,6 +182,31 @@ pub struct SwarmView {
     pub egress: Vec<EgressReport>,
     /// What is wrong with the network, and what to do about it.
     pub notices: Vec<Notice>,
+    /// How the newest version of each component came since the agent started, the newest last.
+    pub choices: Vec<ChoiceView>,
+}
+
+/// How a version came to this machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChoiceView {
+    /// The component.
+    pub component: ComponentName,
+    /// The version's rollout.
+    pub rollout: RolloutId,
+    /// What it was built from.
+    pub method: Method,
+    /// Why, in words.
+    pub why: String,
+}
+
+/// What a version is built from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Method {
+    /// One delta or several.
+    Delta,
+    /// The chunks of its files.
+    Chunks,
 }
 
 /// What the agent has used since it started. All but `links`, `gossip_mesh`,

@@ -13,7 +13,7 @@ use groundswell_delta::{
 };
 
 use super::output::NewFile;
-use crate::release::build::processors;
+use crate::release::delta::processors;
 use crate::release::disk::open_regular;
 use crate::release::files::Watched;
 use crate::release::problem::Problem;

@@ -33,12 +33,8 @@ pub struct AgentFile {
     pub bootstrap: Vec<String>,
     /// The control API's socket.
     pub socket: PathBuf,
-    /// A cap on what is sent to peers.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub upload_bytes_per_second: Option<u64>,
-    /// A cap on what is received from peers.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub download_bytes_per_second: Option<u64>,
+    /// What pieces may take of the line.
+    pub transfer: TransferSection,
     /// How much is logged.
     pub log: LogSection,
     /// What the node runs.
@@ -51,6 +47,19 @@ pub struct AgentFile {
 pub struct LogSection {
     /// A filter such as `info`.
     pub level: String,
+}
+
+/// The `[transfer]` section.
+#[derive(Clone, Debug, Serialize)]
+pub struct TransferSection {
+    /// A cap on what is sent, like `200 kB/s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upload: Option<String>,
+    /// A cap on what is received.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub download: Option<String>,
+    /// Whether the fewest bytes decide.
+    pub metered: bool,
 }
 
 /// A `[[component]]` section.
@@ -204,8 +213,8 @@ impl Machine {
             listen: vec![self.listen_address()],
             bootstrap,
             socket: self.socket(),
-            upload_bytes_per_second: None,
-            download_bytes_per_second: None,
+            // Machines that share their processors must not take each other's load for a slow delta.
+            transfer: TransferSection { upload: None, download: None, metered: true },
             log: LogSection { level: "info".to_owned() },
             components,
         }

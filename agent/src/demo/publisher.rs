@@ -89,6 +89,7 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
         left_out: &[],
         expires: valid_until(),
         note: String::new(),
+        delta_time: Duration::MAX,
         out: &draft.out,
     };
     Ok(build(&request, &|_| {})?.release)

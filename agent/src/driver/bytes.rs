@@ -13,6 +13,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{Recipe, Trouble, Work};
 
+use super::choice::LineMeter;
 use super::keeping::Releases;
 use super::perform::cleaning::CleanUp;
 use super::perform::watching::Watch;
@@ -35,6 +36,8 @@ pub(super) type Fetched = (RolloutId, Result<(), Trouble>);
 struct Job {
     work: Work,
     holders: Vec<NodeId>,
+    /// When it first had somebody to ask.
+    began: Instant,
     /// Blobs that have not come yet, with their sizes.
     missing: Wanted,
     /// Bytes asked for so far, and of them those that were here from the start.
@@ -60,12 +63,22 @@ pub(super) struct Bytes {
     pub(super) releases: Releases,
     pub(super) clean_up: CleanUp,
     pub(super) watch: Watch,
+    pub(super) line: LineMeter,
 }
 
 impl Bytes {
     pub(super) fn new(store: BlobStore, slots: Arc<Slots>, transfer: Transfer) -> Self {
         let (releases, clean_up) = (Releases::default(), CleanUp::at_start());
-        Self { store, slots, transfer, jobs: BTreeMap::new(), releases, clean_up, watch: Watch::default() }
+        Self {
+            store,
+            slots,
+            transfer,
+            jobs: BTreeMap::new(),
+            releases,
+            clean_up,
+            watch: Watch::default(),
+            line: LineMeter::default(),
+        }
     }
 
     /// Begins a job, or names new holders to one that is under way. Returns its end if there is nothing to fetch.
@@ -73,6 +86,9 @@ impl Bytes {
         if let Some(job) = self.jobs.get_mut(&work.rollout)
             && job.work == *work
         {
+            if job.holders.is_empty() {
+                job.began = Instant::now();
+            }
             holders.clone_into(&mut job.holders);
             ask(&self.transfer, job.missing.asked(), holders);
             return None;
@@ -94,6 +110,7 @@ impl Bytes {
             bytes: 0,
             has_index: false,
             has_room: false,
+            began: Instant::now(),
             came: 0,
             came_at: Instant::now(),
             receives: false,
@@ -164,6 +181,7 @@ impl Bytes {
             }
         }
         if job.missing.is_empty() {
+            self.line.note(job.bytes, job.began.elapsed());
             self.jobs.remove(&rollout);
             return Some((rollout, Ok(())));
         }

@@ -12,6 +12,7 @@
 //! | `recorder` | writes all of it down, if that is wanted |
 //! | `perform` | hands each effect to the room that does it |
 //! | `bytes`, `wanted` | fetch jobs: which blobs a recipe still needs |
+//! | `choice` | delta or chunks: which brings a version sooner |
 //! | `keeping` | what the store must not let go of yet |
 //! | `ledger` | the budgets of releases, kept over restarts |
 //! | `stock` | the history of rollouts, and metrics of what holds |
@@ -25,6 +26,7 @@
 mod access;
 mod backend;
 mod bytes;
+mod choice;
 mod clock;
 mod components;
 mod feedback;
@@ -47,7 +49,7 @@ use std::time::Duration;
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
-use groundswell_protocol::node::{Input, Node, Refusal, Verdict, Via, Work, WriteId};
+use groundswell_protocol::node::{Input, Node, Refusal, Verdict, Via, WriteId};
 use groundswell_protocol::recording::Effects;
 use groundswell_protocol::trust::policy::FleetId;
 use tokio::sync::{mpsc, oneshot};
@@ -55,6 +57,7 @@ use tokio::time::{Instant, interval, sleep_until};
 
 use self::backend::Request;
 use self::bytes::{Bytes, Fetched};
+use self::choice::Choices;
 use self::clock::{Clock, wall_clock};
 use self::components::Components;
 use self::feedback::Feedback;
@@ -102,6 +105,7 @@ struct Agent {
     link: Link,
     journal: Writer,
     bytes: Bytes,
+    choices: Choices,
     slots: Arc<Slots>,
     store: BlobStore,
     transfer: Transfer,
@@ -357,7 +361,15 @@ impl Agent {
             bytes_per_second: standing.bytes_per_second,
         });
         let (egress, notices) = (self.transfer.budgets(), self.link.notices());
-        SwarmView { caps: self.caps, courtesy, site, offences, egress, notices }
+        SwarmView {
+            caps: self.caps,
+            courtesy,
+            site,
+            offences,
+            egress,
+            notices,
+            choices: self.choices.views(),
+        }
     }
 
     /// Members of the site come and go.
@@ -414,20 +426,5 @@ impl Agent {
             resident_bytes: usage.resident_bytes,
             cpu_ms: u64::try_from(usage.cpu.as_millis()).unwrap_or(u64::MAX),
         }
-    }
-
-    /// Builds a tree where blocking is allowed.
-    fn stage(&self, work: Work) {
-        let (slots, store, feedback) = (self.slots.clone(), self.store.clone(), self.feedback.clone());
-        tokio::task::spawn_blocking(move || {
-            let rollout = work.rollout;
-            let outcome = perform::build(&slots, &store, &work)
-                .and_then(|()| perform::offer_index(&slots, &store, &work));
-            if let Err(trouble) = &outcome {
-                tracing::warn!(rollout = rollout.0.short(), "The tree was not built: {}.", trouble.words());
-            }
-            // The loop has ended if this fails.
-            let _ = feedback.blocking_send(Feedback::Staged { rollout, outcome });
-        });
     }
 }

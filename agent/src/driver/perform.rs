@@ -1,11 +1,10 @@
 //! Hands each effect to the room that does it.
 
 pub(super) mod cleaning;
-mod restoring;
+mod staging;
 pub(super) mod watching;
 
 use std::io;
-use std::ops::ControlFlow;
 
 use groundswell_delta::OpenFile;
 use groundswell_protocol::digest::Digest;
@@ -18,7 +17,7 @@ use super::Agent;
 use super::bytes::Fetched;
 use super::stock::is_worth_a_look;
 use crate::link;
-use crate::slots::{DeltaSource, Slots, Source};
+use crate::slots::{DeltaSource, Progress, Slots, Source};
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::store::journal::{Write, Writer};
 use crate::telemetry::logs::log_event;
@@ -50,7 +49,6 @@ impl Agent {
                     self.journal.forget(key);
                 }
                 Effect::Fetch { work, holders } => ended.extend(self.bytes.fetch(&work, &holders)),
-                Effect::Stage(work) if work.recipe == Recipe::Present => self.stage_present(work),
                 Effect::Stage(work) => self.stage(work),
                 Effect::Cancel(rollout) => {
                     self.bytes.cancel(rollout);
@@ -114,7 +112,7 @@ impl Batch {
 }
 
 /// Builds a tree by its recipe, or makes it what it was if it is here: complete, verified and durable on return.
-pub(super) fn build(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(), Trouble> {
+fn build(slots: &Slots, store: &BlobStore, work: &Work, progress: &Progress<'_>) -> Result<(), Trouble> {
     let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
     if component.has(&work.tree) {
         let blobs = |digest: &Digest| store.read_chunk(digest).map_err(io::Error::other);
@@ -122,7 +120,6 @@ pub(super) fn build(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(),
     }
     let unstored = |error: StoreError| Trouble::Local(error.to_string());
     let gone = |what: &str| Trouble::Local(format!("{what} is gone from the store"));
-    let go_on = |_| ControlFlow::Continue(());
     let built = match &work.recipe {
         Recipe::Present => return Err(Trouble::Local("the slot that held the tree is gone".to_owned())),
         Recipe::Deltas { from, steps } => {
@@ -135,13 +132,13 @@ pub(super) fn build(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(),
             let steps: Vec<_> =
                 steps.iter().zip(&deltas).map(|(step, delta)| source_of(step, delta)).collect();
             let source = Source::Deltas { old: *from, steps: &steps };
-            component.stage(&work.tree, work.bytes, source, &go_on)
+            component.stage(&work.tree, work.bytes, source, progress)
         }
         Recipe::Chunks => {
             let index = store.read(&work.tree).map_err(unstored)?.ok_or_else(|| gone("the tree's index"))?;
             let blobs = |digest: &Digest| store.read_chunk(digest).map_err(io::Error::other);
             let source = Source::Chunks { index: &index, blobs: &blobs };
-            component.stage(&work.tree, work.bytes, source, &go_on)
+            component.stage(&work.tree, work.bytes, source, progress)
         }
     };
     built.map(|_| ()).map_err(|error| error.trouble())
@@ -152,7 +149,7 @@ fn source_of<'a>(step: &DeltaStep, delta: &'a OpenFile) -> DeltaSource<'a> {
 }
 
 /// Puts the tree's index into the store: peers that build from chunks ask for it, however it came here.
-pub(super) fn offer_index(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(), Trouble> {
+fn offer_index(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(), Trouble> {
     if store.is_whole(&work.tree) {
         return Ok(());
     }

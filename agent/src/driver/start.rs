@@ -236,6 +236,7 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         metrics: Metrics::new(),
         feedback,
         addresses: Vec::new(),
+        choices: super::Choices::default(),
         unanswered: VecDeque::new(),
     };
     agent.take_stock(true);

@@ -9,7 +9,7 @@ use groundswell_protocol::digest::Digest;
 use crate::transfer::{WANTS_MAX, Want};
 
 /// Blobs of one job that the transfer knows of at a time: eight times what it fetches at once.
-pub(super) const WINDOW: usize = 256;
+const WINDOW: usize = 256;
 const _: () = assert!(WINDOW * groundswell_protocol::bounds::COMPONENTS_MAX <= WANTS_MAX);
 
 #[derive(Default)]

@@ -4,14 +4,13 @@
 //! What is on disk afterwards is unsigned: [`super::sign`] adds signatures.
 
 use std::cell::Cell;
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use groundswell_delta::{
-    DiffError, EntryKind, Options, ReadTree, Reading, ScanError, Tree, chunks, diff_trees, scan,
-};
+use groundswell_delta::{EntryKind, ReadTree, Reading, ScanError, Tree, chunks, scan};
 use groundswell_protocol::bounds::{CENSUS_MAX, MANIFEST_LIST_MAX, MANIFEST_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
@@ -26,9 +25,10 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use super::bundle::Bundle;
+use super::delta::{self, Made, OldFiles, Pair};
 use super::directory::{Places, ReleaseDirectory};
 use super::disk::NewDirectory;
-use super::files::{ChunkedFiles, Watched};
+use super::files::Watched;
 use super::problem::Problem;
 use super::review::members_of;
 use super::{limits, size};
@@ -67,6 +67,8 @@ pub struct BuildRequest<'a> {
     pub expires: UnixSeconds,
     /// For people.
     pub note: String,
+    /// How long one delta may take before a quicker kind is made, and that one before there is none.
+    pub delta_time: Duration,
     /// Where to put it.
     pub out: &'a Path,
 }
@@ -106,6 +108,8 @@ pub struct BuiltDelta {
     pub bytes: Option<u64>,
     /// Why none is offered, in words.
     pub why_none: Option<String>,
+    /// Whether the smallest kind took too long.
+    pub quick: bool,
 }
 
 /// What was built.
@@ -125,22 +129,8 @@ pub struct Built {
 struct Earlier {
     path: PathBuf,
     tree: Tree,
-    files: EarlierFiles,
-}
-
-/// Where an earlier version's bytes are.
-enum EarlierFiles {
-    Plain(Directory),
-    Release(Box<ReleaseDirectory>),
-}
-
-impl Earlier {
-    fn release(&self) -> Option<&ReleaseDirectory> {
-        match &self.files {
-            EarlierFiles::Release(release) => Some(release),
-            EarlierFiles::Plain(_) => None,
-        }
-    }
+    /// None for a plain directory.
+    release: Option<ReleaseDirectory>,
 }
 
 type Tell<'a> = &'a dyn Fn(BuildProgress);
@@ -198,7 +188,7 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
     let tree = Digest::of(&index);
     put(&places.blob(&tree), &index)?;
     let chunks = write_chunks(&places, &new, request.tree, &new_files, tell)?;
-    let (offers, deltas) = write_deltas(&places, &earlier, &new, &new_files, tell)?;
+    let (offers, deltas) = write_deltas(&places, &earlier, &new, &new_files, request.delta_time, tell)?;
 
     let manifest = Manifest {
         component: request.component.clone(),
@@ -339,7 +329,7 @@ fn open_earlier(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Vec<Earlie
         if !ReleaseDirectory::is_at(path) {
             let files = open_directory(path)?;
             let tree = scan_watched(&files, BuildStep::ScanFrom, number, tell)?;
-            earlier.push(Earlier { path: path.clone(), tree, files: EarlierFiles::Plain(files) });
+            earlier.push(Earlier { path: path.clone(), tree, release: None });
             continue;
         }
         let release = ReleaseDirectory::open(path)?;
@@ -359,13 +349,13 @@ fn open_earlier(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Vec<Earlie
             ));
         }
         let tree = release.read_tree()?;
-        earlier.push(Earlier { path: path.clone(), tree, files: EarlierFiles::Release(Box::new(release)) });
+        earlier.push(Earlier { path: path.clone(), tree, release: Some(release) });
     }
     Ok(earlier)
 }
 
 fn choose_order(request: &BuildRequest<'_>, earlier: &[Earlier]) -> Result<ReleaseOrder, Problem> {
-    let releases = earlier.iter().filter_map(Earlier::release);
+    let releases = earlier.iter().filter_map(|one| one.release.as_ref());
     let highest =
         releases.map(|release| release.manifest().order.sequence).chain(request.known_sequence).max();
     let epoch = request.fleet.newest_policy().epoch;
@@ -443,6 +433,7 @@ fn write_deltas(
     earlier: &[Earlier],
     new: &Tree,
     new_files: &Directory,
+    time: Duration,
     tell: Tell<'_>,
 ) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
     let mut offers: Vec<DeltaOffer> = Vec::new();
@@ -453,6 +444,7 @@ fn write_deltas(
             from: version.path.clone(),
             bytes: None,
             why_none: Some(why.to_owned()),
+            quick: false,
         };
         if version.tree == *new {
             deltas.push(none("it is the same version"));
@@ -464,76 +456,30 @@ fn write_deltas(
         }
         let tell =
             |done| tell(BuildProgress { step: BuildStep::Diff, number, done, total: Some(new.bytes()) });
-        let (blob, bytes) = match &version.files {
-            EarlierFiles::Release(release) => {
-                let files = ChunkedFiles::new(&version.tree, &release.blobs_path());
-                write_delta(places, version, &files, new, new_files, &tell)?
-            }
-            EarlierFiles::Plain(files) => write_delta(places, version, files, new, new_files, &tell)?,
+        let old = version.release.as_ref().map_or_else(
+            || OldFiles::Plain(version.path.clone()),
+            |release| OldFiles::Chunks(release.blobs_path()),
+        );
+        let pair = Pair {
+            old_tree: version.tree.clone(),
+            old,
+            new_tree: new.clone(),
+            new: new_files.path().to_owned(),
+        };
+        let Some(Made { blob, bytes, quick }) = delta::make(pair, places, time, &tell)? else {
+            deltas.push(none("it takes longer than --delta-seconds allows"));
+            continue;
         };
         if bytes >= new.bytes() {
             let path = places.blob(&blob);
             fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
-            deltas.push(none("it would be no smaller than the files themselves"));
+            deltas.push(BuiltDelta { quick, ..none("it would be no smaller than the files themselves") });
             continue;
         }
         offers.push(DeltaOffer { from, blob, bytes });
-        deltas.push(BuiltDelta { from: version.path.clone(), bytes: Some(bytes), why_none: None });
+        deltas.push(BuiltDelta { from: version.path.clone(), bytes: Some(bytes), why_none: None, quick });
     }
     Ok((offers, deltas))
-}
-
-/// How many threads may work at a time: as many as this machine has processors.
-pub(crate) fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
-fn write_delta(
-    places: &Places<'_>,
-    version: &Earlier,
-    old_files: &impl ReadTree,
-    new: &Tree,
-    new_files: &Directory,
-    tell: &dyn Fn(u64),
-) -> Result<(Digest, u64), Problem> {
-    let making = places.0.join("delta.part");
-    let file = File::create(&making).map_err(|error| Problem::writing(&making, &error))?;
-    let mut out = Named { out: BufWriter::new(file), hasher: blake3::Hasher::new(), bytes: 0 };
-    let options = Options { threads: processors(), ..Options::default() };
-    diff_trees(&version.tree, old_files, new, new_files, &options, &mut out, &mut |done| tell(done))
-        .map_err(|error| match error {
-            DiffError::Write(error) => Problem::writing(&making, &error),
-            error => Problem::bad_input(
-                format!("cannot make the delta from {}", version.path.display()),
-                error.to_string(),
-                "leave the files alone until the release is built; if one is damaged, get an undamaged copy",
-            ),
-        })?;
-    out.out.flush().map_err(|error| Problem::writing(&making, &error))?;
-    let digest = Digest(*out.hasher.finalize().as_bytes());
-    let path = places.blob(&digest);
-    fs::rename(&making, &path).map_err(|error| Problem::writing(&path, &error))?;
-    Ok((digest, out.bytes))
-}
-
-/// Counts and hashes what passes through.
-struct Named<W> {
-    out: W,
-    hasher: blake3::Hasher,
-    bytes: u64,
-}
-
-impl<W: Write> Write for Named<W> {
-    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        let written = self.out.write(buffer)?;
-        self.hasher.update(&buffer[..written]);
-        self.bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
-    }
 }
 
 fn write_documents(
@@ -557,7 +503,8 @@ fn write_documents(
     put(&places.manifest(), &codec::encode(&SignedFact { body, signatures: Vec::new().into() }))?;
     debug_assert!(census.signed.body.len() <= CENSUS_MAX);
     put(&places.census(), &codec::encode(&census.signed))?;
-    let newest = earlier.iter().filter_map(Earlier::release).max_by_key(|release| release.manifest().order);
+    let newest =
+        earlier.iter().filter_map(|one| one.release.as_ref()).max_by_key(|release| release.manifest().order);
     // Only to show what changed: a release of before that has lost its census is no reason to fail.
     if let Some(before) = newest.and_then(|release| release.pinned_census().ok()) {
         put(&places.census_before(), &codec::encode(&before.signed))?;

@@ -13,6 +13,7 @@
 pub mod build;
 pub mod bundle;
 pub mod census;
+pub(crate) mod delta;
 pub mod directory;
 pub mod disk;
 pub mod files;

@@ -53,6 +53,7 @@ impl Place {
 
     fn request<'a>(&'a self, tree: &'a Path, from: &'a [PathBuf], out: &'a Path) -> BuildRequest<'a> {
         BuildRequest {
+            delta_time: std::time::Duration::MAX,
             fleet: &self.fleet,
             component: ComponentName::new("web").expect("name"),
             kind: Kind::Service,

@@ -119,6 +119,6 @@ fn slow_download(field: &Field, place: usize, bytes_per_second: u64) {
     let machine = &field.fleet.machines()[place];
     let bundle = field.fleet.directory().bundle_path();
     let mut file = machine.agent_file(&bundle, field.fleet.bootstrap(), vec![component()]);
-    file.download_bytes_per_second = Some(bytes_per_second);
+    file.transfer.download = Some(format!("{bytes_per_second} B/s"));
     machine.configure(&file).expect("a configuration");
 }

@@ -12,7 +12,7 @@ async fn damaged_pieces_are_noticed_and_fetched_elsewhere() {
     let publisher = &field.fleet.machines()[0];
     let bundle = field.fleet.directory().bundle_path();
     let mut file = publisher.agent_file(&bundle, field.fleet.bootstrap(), vec![component()]);
-    file.upload_bytes_per_second = Some(200_000);
+    file.transfer.upload = Some("200 kB/s".to_owned());
     publisher.configure(&file).expect("a configuration");
     for place in 0..3 {
         field.fleet.start(place).expect("an agent");

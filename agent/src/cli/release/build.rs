@@ -92,6 +92,9 @@ pub(in crate::cli) struct BuildArgs {
     /// Only for agents of at least this version: members with older ones take no part, and keep what they run
     #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
     needs_agent: Option<AgentVersion>,
+    /// How long one delta may take; then a larger, quicker one gets as long, and then there is none
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    delta_seconds: u32,
     /// With --needs-agent: a member whose agent is older, beside those that the agent behind --socket names
     #[arg(long, value_name = "NODE", value_parser = parse_node, requires = "needs_agent")]
     leave_out: Vec<NodeId>,
@@ -254,11 +257,19 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
         left_out: &left_out,
         expires: clock::in_days(args.expires_days),
         note: args.note.clone(),
+        delta_time: std::time::Duration::from_secs(args.delta_seconds.into()),
         out: &out,
     };
     let progress = Progress::new(screen);
     let built = build(&request, &|at| tell(&progress, at))?;
     drop(progress);
+    for delta in built.deltas.iter().filter(|delta| delta.quick) {
+        warnings.push(format!(
+            "the smallest delta from {} takes more than {} s, so a quicker one was tried: --delta-seconds gives it longer",
+            delta.from.display(),
+            args.delta_seconds
+        ));
+    }
     Ok(answer(&out, &built, agents.as_ref(), &warnings, screen))
 }
 

@@ -1,9 +1,10 @@
-//! A release whose files are here already: whatever its program has changed since is made right before it runs again.
-//!
-//! What no slot has any more is fetched first. The core asked for a tree that is here and knows of no fetch, so that this is
-//! one step for it, however long it takes.
+//! Builds a release's tree beside the loop. That may take further fetches, of which the core knows nothing: what a program
+//! has changed in files that are here already, or chunks that come sooner than a delta is applied.
 
+use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
@@ -13,55 +14,84 @@ use tokio::time::sleep;
 
 use super::super::Agent;
 use super::super::bytes::missing_chunks;
+use super::super::choice::{Choices, Estimate};
 use super::super::feedback::Feedback;
-use super::super::wanted::WINDOW;
+use super::super::wanted::Wanted;
 use super::{build, offer_index};
+use crate::control::api::Method;
 use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
-use crate::transfer::{Transfer, Want};
+use crate::transfer::Transfer;
 
 /// How long peers are waited for while nothing comes. The core tries again later.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between two looks at what has come.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 impl Agent {
-    /// Sees to it that a tree that is here is as it was released, and reports back.
-    pub(super) fn stage_present(&self, work: Work) {
-        let restoring = Restoring {
+    /// Builds the tree, and reports back.
+    pub(super) fn stage(&self, work: Work) {
+        let stager = Stager {
             slots: self.slots.clone(),
             store: self.store.clone(),
             transfer: self.transfer.clone(),
             holders: self.link.connected(),
         };
-        let feedback = self.feedback.clone();
+        let line = self.bytes.line.speed(self.caps, &self.schedule);
+        let (feedback, choices) = (self.feedback.clone(), self.choices.clone());
         tokio::spawn(async move {
-            let rollout = work.rollout;
-            let outcome = restoring.restore(work).await;
+            let outcome = match work.recipe {
+                Recipe::Present => stager.restore(work.clone()).await,
+                Recipe::Deltas { .. } => stager.apply_or_fetch(&work, line, &choices).await,
+                Recipe::Chunks => {
+                    choices.note(&work, Method::Chunks, "no delta can be used here".to_owned());
+                    stager.build(&work, Arc::default()).await
+                }
+            };
             if let Err(trouble) = &outcome {
                 tracing::warn!(
-                    rollout = rollout.0.short(),
-                    "The tree is here, and not as it was released: {}.",
+                    rollout = work.rollout.0.short(),
+                    "The tree was not built: {}.",
                     trouble.words()
                 );
             }
             // The loop has ended if this fails.
-            let _ = feedback.send(Feedback::Staged { rollout, outcome }).await;
+            let _ = feedback.send(Feedback::Staged { rollout: work.rollout, outcome }).await;
         });
     }
 }
 
+/// How far a build has come, and a way to end it.
+#[derive(Default)]
+struct BuildState {
+    written: AtomicU64,
+    cancelled: AtomicBool,
+}
+
+/// Blobs that were asked for and have not come; cancelled when nobody waits for them any more.
+struct Asked<'a> {
+    transfer: &'a Transfer,
+    blobs: Vec<Digest>,
+}
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        // The transfer has ended if this fails.
+        let _ = self.transfer.cancel(std::mem::take(&mut self.blobs));
+    }
+}
+
 #[derive(Clone)]
-struct Restoring {
+struct Stager {
     slots: Arc<Slots>,
     store: BlobStore,
     transfer: Transfer,
     holders: Vec<NodeId>,
 }
 
-impl Restoring {
+impl Stager {
     async fn restore(self, work: Work) -> Result<(), Trouble> {
-        let work = match self.on_disk(&work, Restoring::is_here).await? {
+        let work = match self.on_disk(&work, Stager::is_here).await? {
             true => work,
             // Somebody removed the slot.
             false => {
@@ -69,15 +99,80 @@ impl Restoring {
                 Work { recipe: Recipe::Chunks, ..work }
             }
         };
-        let lost = self.on_disk(&work, Restoring::lost).await?;
-        for some in lost.chunks(16 * WINDOW) {
-            self.fetch(some.to_vec()).await?;
-        }
-        self.on_disk(&work, |here, work| {
-            build(&here.slots, &here.store, work)?;
+        let lost = self.on_disk(&work, Stager::lost).await?;
+        self.fetch(lost).await?;
+        self.build(&work, Arc::default()).await
+    }
+
+    async fn build(&self, work: &Work, state: Arc<BuildState>) -> Result<(), Trouble> {
+        self.on_disk(work, move |here, work| {
+            let progress = |written| {
+                state.written.store(written, Ordering::Relaxed);
+                if state.cancelled.load(Ordering::Relaxed) {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            };
+            build(&here.slots, &here.store, work, &progress)?;
             offer_index(&here.slots, &here.store, work)
         })
         .await
+    }
+
+    /// Applies the deltas. If that proves slower than the line, chunks are fetched beside it, and the first to end counts.
+    async fn apply_or_fetch(
+        &self,
+        work: &Work,
+        line: Result<u64, &str>,
+        choices: &Choices,
+    ) -> Result<(), Trouble> {
+        let state = Arc::new(BuildState::default());
+        let mut applying = pin!(self.build(work, Arc::clone(&state)));
+        let speed = match line {
+            Ok(speed) => speed,
+            Err(why) => {
+                choices.note(work, Method::Delta, why.to_owned());
+                return applying.await;
+            }
+        };
+        let estimate = Estimate::new(work, speed);
+        choices.note(work, Method::Delta, estimate.to_string());
+        let (began, chunks) = (Instant::now(), Work { recipe: Recipe::Chunks, ..work.clone() });
+        let fetching = async {
+            while !estimate.beats_delta(began.elapsed(), state.written.load(Ordering::Relaxed)) {
+                sleep(LOOK_EVERY).await;
+            }
+            self.fetch_chunks(&chunks).await
+        };
+        tokio::select! {
+            outcome = &mut applying => return outcome,
+            Ok(()) = fetching => state.cancelled.store(true, Ordering::Relaxed),
+        }
+        let percent = state.written.load(Ordering::Relaxed) * 100 / work.bytes.max(1);
+        let why = format!(
+            "they were here after {:.1} s, and the delta {percent} % applied",
+            began.elapsed().as_secs_f64()
+        );
+        if applying.await.is_ok() {
+            return Ok(());
+        }
+        choices.note(work, Method::Chunks, why);
+        self.build(&chunks, Arc::default()).await
+    }
+
+    /// Fetches the index and all chunks that are missing, if they have room beside the version.
+    async fn fetch_chunks(&self, work: &Work) -> Result<(), Trouble> {
+        self.fetch(vec![(work.tree, work.index_bytes)]).await?;
+        let missing = self.on_disk(work, |here, work| {
+            let missing = here.lost(work)?;
+            let bytes: u64 = missing.iter().map(|(_, bytes)| bytes).sum();
+            let component = here.slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
+            component.check_room(bytes.saturating_add(work.bytes)).map_err(|error| error.trouble())?;
+            here.store.check_room(bytes).map_err(|error| Trouble::NoSpace(error.to_string()))?;
+            Ok(missing)
+        });
+        self.fetch(missing.await?).await
     }
 
     fn is_here(&self, work: &Work) -> Result<bool, Trouble> {
@@ -96,36 +191,28 @@ impl Restoring {
     }
 
     async fn fetch(&self, blobs: Vec<(Digest, u64)>) -> Result<(), Trouble> {
-        let missing = |blobs: &[(Digest, u64)]| -> Vec<(Digest, u64)> {
-            blobs.iter().filter(|(blob, _)| !self.store.is_whole(blob)).copied().collect()
-        };
-        let mut left = missing(&blobs);
-        if left.is_empty() {
-            return Ok(());
-        }
-        let wants = left.iter().map(|(blob, bytes)| Want { blob: *blob, bytes: *bytes }).collect();
-        if self.transfer.fetch_many(wants, self.holders.clone()).is_err() {
-            return Err(Trouble::Local("the transfer takes no calls just now".to_owned()));
-        }
+        let mut wanted = Wanted::new(blobs.into_iter().filter(|(blob, _)| !self.store.is_whole(blob)));
+        let mut asked = Asked { transfer: &self.transfer, blobs: Vec::new() };
         let (mut came, mut came_at) = (0, Instant::now());
-        while !left.is_empty() && came_at.elapsed() < PATIENCE {
+        while !wanted.is_empty() {
+            let wants = wanted.refill();
+            asked.blobs.extend(wants.iter().map(|want| want.blob));
+            if !wants.is_empty() && self.transfer.fetch_many(wants, self.holders.clone()).is_err() {
+                return Err(Trouble::Local("the transfer's queue is full".to_owned()));
+            }
             sleep(LOOK_EVERY).await;
-            left = missing(&left);
-            let under_way = self.transfer.progress().iter().map(|one| one.done_bytes).sum::<u64>();
-            let now = under_way + blobs.len() as u64 - left.len() as u64;
+            asked.blobs.retain(|blob| !(self.store.is_whole(blob) && wanted.remove(blob)));
+            let now = self.transfer.counters().downloaded_bytes;
             if now != came {
                 (came, came_at) = (now, Instant::now());
+            } else if came_at.elapsed() >= PATIENCE {
+                return Err(Trouble::Unreachable(format!(
+                    "{} bytes of its files as they were released are neither here nor with a peer: publish it again",
+                    wanted.bytes()
+                )));
             }
         }
-        // The transfer has ended if this fails.
-        let _ = self.transfer.cancel(left.iter().map(|(blob, _)| *blob).collect());
-        if left.is_empty() {
-            return Ok(());
-        }
-        Err(Trouble::Unreachable(format!(
-            "its program has changed files of it, and no peer has {} pieces of how they were: publish the release again",
-            left.len()
-        )))
+        Ok(())
     }
 
     /// Does work where blocking is allowed.
