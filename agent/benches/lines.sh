@@ -26,6 +26,7 @@ has_switched() { [ "$(readlink "m$1/components/web/active")" != "$2" ]; }
 # The publisher, machine 0, is here. The receivers share the other end of its line.
 unshare --net sleep infinity &
 far=(nsenter --net --target $!)
+disown
 wait_for test ! /proc/$!/ns/net -ef /proc/self/ns/net
 ip link add near type veth peer name far netns $!
 ip address add 10.0.0.1/24 dev near && ip link set near up

@@ -32,6 +32,11 @@ const SLOW: Span = Span::milliseconds(50);
 /// A copy more weighs as one in so many.
 const WEIGHT: u64 = 8;
 
+/// A piece that is under way for so long waits for the line; for longer, its receiver may never say that it came.
+const QUEUED: std::ops::Range<Span> = Span::seconds(1)..Span::seconds(20);
+/// Several pieces that came within [`ROOM`] show for so long that the line is not the narrow part.
+const WIDE_FOR: Span = Span::seconds(60);
+
 /// Pieces under way that are noted, at most: more than any line has room for.
 const NOTED_MAX: usize = 1024;
 
@@ -45,6 +50,8 @@ pub(super) struct Flight {
     begun: BTreeMap<Digest, usize>,
     /// How long copies take to come, in units of 1/[`WEIGHT`] ms; none before the first came.
     takes: Option<u64>,
+    /// When the last pieces came that were quick, at most [`ROOM_MIN`].
+    quick: VecDeque<Time>,
 }
 
 impl Flight {
@@ -64,6 +71,10 @@ impl Flight {
             let took = now.since(left).0;
             self.takes =
                 Some(self.takes.map_or(took * WEIGHT, |takes| takes - takes.div_ceil(WEIGHT) + took));
+            if took <= ROOM.0 {
+                self.quick.push_front(now);
+                self.quick.truncate(ROOM_MIN);
+            }
             self.note_begun(piece.0, 1);
             self.came.push_back(now);
             if self.came.len() > ROOM_MAX {
@@ -95,6 +106,12 @@ impl Flight {
         let until = of_it.map(|(_, left)| *left + UNDER_WAY_MAX).filter(|until| *until > now);
         let under_way: Vec<Time> = until.collect();
         under_way.iter().min().copied().filter(|_| under_way.len() >= FIRST + 2 * begun)
+    }
+
+    /// Whether pieces queue up before this node's own line, and not just before some receiver's.
+    pub(super) fn is_backlogged(&self, now: Time) -> bool {
+        let is_wide = self.quick.get(ROOM_MIN - 1).is_some_and(|at| now.since(*at) < WIDE_FOR);
+        !is_wide && self.pieces.values().any(|left| QUEUED.contains(&now.since(*left)))
     }
 
     /// Whether copies are known to take long to come.

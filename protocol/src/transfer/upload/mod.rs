@@ -189,7 +189,9 @@ impl Upload {
         let spent = self.egress.judge(wanted.piece, wanted.bytes) == Purse::Spent;
         let has_room = self.allowance.as_mut().is_none_or(|cap| cap.is_open(now));
         let is_small = wanted.of <= SMALL_BYTES_MAX && has_room && !spent;
-        let is_small = is_small && wanted.standing == Standing::Origin;
+        let is_origin = wanted.standing == Standing::Origin;
+        let is_backlogged = is_origin && self.flight.is_backlogged(now);
+        let is_small = is_small && is_origin && !is_backlogged;
         let haste = if is_small { self.spread.haste(now, wanted.piece) } else { Haste::None };
         if haste == Haste::Soon && !wanted.insist {
             return Verdict::Busy;
@@ -215,7 +217,10 @@ impl Upload {
         {
             return Verdict::Busy;
         }
-        let is_origin = wanted.standing == Standing::Origin;
+        // A second copy would only queue up behind the first ones.
+        if is_backlogged && self.grants.get(&wanted.piece).is_some_and(|granted| !granted.contains(&peer)) {
+            return Verdict::Busy;
+        }
         if is_origin && haste != Haste::Now && !wanted.insist && !self.spread.may_have(now, peer) {
             return Verdict::Busy;
         }

@@ -160,3 +160,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn no_second_copy_leaves_while_first_ones_wait_for_a_narrow_line() {
+    let mut upload = Upload::new(None);
+    let small = Wanted { of: SMALL_BYTES_MAX, insist: true, ..wanted(0, &[], Standing::Origin) };
+    assert_eq!(upload.request(Time(0), peer(1), small), Verdict::Wait);
+    let serve = upload.next(Time(0)).unwrap();
+    upload.sent(serve, true);
+    assert_eq!(upload.request(Time(3_000), peer(2), small), Verdict::Busy);
+    upload.has(Time(4_000), peer(1), small.piece.0, &[0]);
+    assert_eq!(upload.request(Time(4_000), peer(2), small), Verdict::Wait, "the line is idle");
+}
