@@ -50,6 +50,7 @@ mod restraint;
 mod room;
 mod settings;
 mod start;
+mod starvation;
 mod streams;
 mod swarm;
 #[cfg(test)]

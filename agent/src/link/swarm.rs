@@ -36,6 +36,7 @@ use super::notices::{NoticeKind, Notices};
 use super::outgoing::{Outgoing, Queued};
 use super::peers::Introduction;
 use super::settings::{ADDRESSES_MAX, GOSSIP_FRAME_BYTES_MAX, ip_of};
+use super::starvation::Starvation;
 use super::topics::{Audience, Topics};
 use super::traffic::Counters;
 use super::unpublished::Unpublished;
@@ -114,6 +115,7 @@ pub(super) struct SwarmTask {
     upkeep_at: Instant,
     /// When it was last done.
     kept_up: Instant,
+    starvation: Starvation,
     trouble_due: Instant,
 }
 
@@ -165,6 +167,7 @@ impl SwarmTask {
             helpers: JoinSet::new(),
             upkeep_at: now,
             kept_up: now,
+            starvation: Starvation::default(),
             trouble_due: now,
             channels,
         }
@@ -449,6 +452,8 @@ impl SwarmTask {
             Opened::Surplus(surplus) => {
                 self.surplus.insert(surplus, (node, now + LINGER));
             }
+            // Calls that cross take longer then. If it has restarted, the first connection ends by itself.
+            Opened::Restarted if self.starvation.is_starved() => {}
             Opened::Restarted => {
                 tracing::debug!(node = %node.short(), "the peer restarted: linking anew");
                 self.disconnect(node);

@@ -15,6 +15,7 @@ use super::SwarmTask;
 
 /// Dials under way at one time.
 const DIALS_MAX: usize = 16;
+const STARVED_DIALS_MAX: usize = 2;
 /// A linked peer that has not said by then that it listens to the fleet's gossip is linked anew: what it
 /// said was lost with a connection, and gossipsub never repeats it.
 const SUBSCRIBED_WITHIN: Duration = Duration::from_secs(8);
@@ -29,6 +30,7 @@ impl SwarmTask {
     /// Does what is due now and says when to come again.
     pub(super) fn upkeep(&mut self) {
         let now = Instant::now();
+        self.starvation.note(now.saturating_duration_since(self.upkeep_at));
         let expired = self.outgoing.expire(now);
         (0..expired).for_each(|_| self.counters.frames_dropped.add_one());
         if self.unpublished.iter().any(|waiting| !waiting.is_empty()) {
@@ -57,7 +59,8 @@ impl SwarmTask {
     /// Dials nodes that should be linked; says when the next is due.
     fn dial_due(&mut self, now: Instant) -> Option<Instant> {
         let links = self.connections.count() + self.dialling.len();
-        let free = self.target.saturating_sub(links).min(DIALS_MAX.saturating_sub(self.dialling.len()));
+        let most = if self.starvation.is_starved() { STARVED_DIALS_MAX } else { DIALS_MAX };
+        let free = self.target.saturating_sub(links).min(most.saturating_sub(self.dialling.len()));
         let random = self.random.next();
         let gate = &self.swarm.behaviour().gate;
         let wanted = |node: &NodeId| {
@@ -79,6 +82,9 @@ impl SwarmTask {
         }
         let may = self.swarm.behaviour().gate.allows(&node, Direction::Outbound);
         if !may || self.book.addresses(&node).is_empty() {
+            return false;
+        }
+        if self.starvation.is_starved() && self.dialling.len() >= STARVED_DIALS_MAX {
             return false;
         }
         let now = Instant::now();
@@ -117,7 +123,7 @@ impl SwarmTask {
         if now.duration_since(std::mem::replace(&mut self.kept_up, now)) > UPKEEP_EVERY * 2 {
             self.connections.begin_again(now);
         }
-        for connection in self.connections.unanswered(now, PING_EVERY + PING_FOR) {
+        for connection in self.connections.unanswered(now, PING_EVERY + self.starvation.patience(PING_FOR)) {
             self.counters.peers_unresponsive.add_one();
             self.swarm.close_connection(connection);
         }
@@ -155,7 +161,7 @@ impl SwarmTask {
     }
 
     fn close_spare(&mut self, now: Instant) {
-        if self.connections.count() <= self.target {
+        if self.connections.count() <= self.target || self.starvation.is_starved() {
             return;
         }
         let idle: Vec<_> = self
@@ -189,9 +195,9 @@ impl SwarmTask {
             .iter()
             .filter(|(node, connections)| {
                 !subscribed.contains(node)
-                    && connections
-                        .iter()
-                        .all(|connection| now.duration_since(connection.since) >= SUBSCRIBED_WITHIN)
+                    && connections.iter().all(|connection| {
+                        now.duration_since(connection.since) >= self.starvation.patience(SUBSCRIBED_WITHIN)
+                    })
             })
             .map(|(node, _)| *node)
             .collect();
