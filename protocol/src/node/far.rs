@@ -62,7 +62,10 @@ impl Tracked {
         if self.is_far() {
             !self.view.is_replaced(rank) || open.saturating_sub(self.tally.lost) < wave
         } else {
-            self.view.has_room(rank, open, wave)
+            let retrying = if self.view.has_tried(rank) { 0 } else { self.view.retrying() };
+            let is_undecided =
+                retrying > 0 && self.tally.bad + self.tally.doubt + retrying >= self.tally.hold_at;
+            !is_undecided && self.view.has_room(rank, open, wave)
         }
     }
 

@@ -332,12 +332,23 @@ impl View {
                     return false;
                 }
                 (_, Counted::Lost | Counted::Bad | Counted::Silent | Counted::Doubt) => false,
-                // It is about to begin.
-                (Some(VoteState::Staged), _) => other > rank,
+                // It is about to begin. Who tries again goes first, since new ones may wait for its outcome.
+                (Some(VoteState::Staged), _) => (self.has_tried(other), other) > (self.has_tried(rank), rank),
                 (state, _) => !matches!(state, None | Some(VoteState::Skip(_))),
             });
         }
         others < allowed
+    }
+
+    /// How many members have failed in doubt, and are at their next try: their failure is as undecided as before.
+    pub fn retrying(&self) -> u32 {
+        let members = self.seen.iter().zip(&self.votes).filter_map(|(seen, vote)| seen.zip(*vote));
+        let retries = |(seen, (attempt, state)): (Seen, (u8, VoteState))| {
+            attempt > 1
+                && matches!(state, VoteState::Staged | VoteState::Trying)
+                && matches!(seen.counted, Counted::Open | Counted::Waiting)
+        };
+        members.map(retries).map(u32::from).sum()
     }
 
     /// Whether the member of `rank` has been through a trial.

@@ -253,3 +253,13 @@ fn a_broken_version_is_not_started_again_over_a_fix_that_starts_slowly() {
     fleet.advance(MINUTE);
     assert_eq!(fleet.machines[0].slot.get(&named("web")), Some(&Digest::of(b"1.0")));
 }
+
+#[test]
+fn a_machine_that_was_suspended_through_its_trial_waits_for_its_probes() {
+    let mut fleet = with_components(1, &[]);
+    let rollout = fleet.publish(0, 1, "1.0");
+    assert!(fleet.run_until(MINUTE, |f| f.all_at(rollout, Stage::Trial)));
+    fleet.now = fleet.now + Span::seconds(2 * u64::from(fleet.papers.manifest(1, "1.0").plan.trial_s) + 1);
+    fleet.input(0, Input::Wake);
+    assert!(fleet.all_at(rollout, Stage::Trial));
+}

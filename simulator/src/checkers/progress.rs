@@ -29,6 +29,8 @@ pub struct Sight<'a> {
     pub on: &'a [bool],
     /// Whether news of one machine can come to another, over others too.
     pub linked: &'a dyn Fn(u32, u32) -> bool,
+    /// Whether it may come although their frames differ in version: who replays the wire speaks both.
+    pub overheard: &'a dyn Fn(u32, u32) -> bool,
     /// Whether what a machine asks of another, and of it alone, is answered.
     pub meet: &'a dyn Fn(u32, u32) -> bool,
     /// How much slower than with gossip news may travel.
@@ -117,7 +119,11 @@ impl Referees {
                 let truthful = || jurors.iter().filter(|o| sight.reaches(*juror, **o) && willing(o)).count();
                 let (hold, since) = part.hold;
                 if there < known.quorum {
-                    breaches.extend(unsaid(known, sight, *juror, hold, part.since, there));
+                    let overheard =
+                        jurors.iter().filter(|o| sight.is_on(**o) && (sight.overheard)(*juror, **o));
+                    if overheard.count() < known.quorum {
+                        breaches.extend(unsaid(known, sight, *juror, hold, part.since, there));
+                    }
                 } else if hold == Hold::WaitingForLeader {
                     let truthful = truthful();
                     if truthful < known.quorum {

@@ -139,6 +139,7 @@ impl Bench {
             calm_since: Moment(0),
             on,
             linked: &|_, _| true,
+            overheard: &|_, _| false,
             meet: &|_, _| true,
             patience: 1,
         });

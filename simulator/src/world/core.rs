@@ -10,6 +10,7 @@ use crate::checkers::progress::Sight;
 use crate::fleet::Release;
 use crate::machine::Machine;
 use crate::machine::parts::Parts;
+use crate::scenario::Lie;
 use crate::scenario::Scenario;
 use groundswell_protocol::facts::RolloutId;
 
@@ -73,6 +74,10 @@ impl World {
             on: &on,
             linked: &|one, other| {
                 islands[one as usize] == islands[other as usize] && self.faults.speak_alike(one, other)
+            },
+            overheard: &|one, other| {
+                islands[one as usize] == islands[other as usize]
+                    && self.liars.iter().any(|(_, lie)| *lie == Lie::Replays)
             },
             meet: &|one, other| may_hear(&self.scenario, &self.links, one, other),
             patience: if self.scenario.gossip { 1 } else { PATIENCE_WITHOUT_GOSSIP },

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::facts::SignedFact;
+use groundswell_protocol::facts::{Fact, SignedFact, Statement};
 use groundswell_protocol::node::Input;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::command::Instruction;
@@ -85,7 +85,7 @@ impl World {
 
     /// Hands a fact to the first machine that is on, beginning with `first`, or as soon as one is.
     pub(super) fn hand_over(&mut self, first: u32, fact: SignedFact, bytes_of: Option<RolloutId>) {
-        let Some(node) = self.somebody_on(first) else {
+        let Some(node) = self.who_takes_command(first, &fact).or_else(|| self.somebody_on(first)) else {
             self.handed.push(Handed { at: self.now, node: first, life: None, fact, bytes_of });
             return;
         };
@@ -115,6 +115,15 @@ impl World {
                 self.handed.push(handed);
             }
         }
+    }
+
+    /// A machine refuses a command for a rollout that it does not know, and the operator goes to another.
+    fn who_takes_command(&self, first: u32, fact: &SignedFact) -> Option<u32> {
+        let Ok((_, Statement::Command(command))) = Fact::read_body(&fact.body, None) else { return None };
+        let count = self.scenario.nodes;
+        (0..count)
+            .map(|n| (n + first) % count)
+            .find(|n| self.machines[*n as usize].standing(command.rollout).is_some())
     }
 
     fn somebody_on(&self, first: u32) -> Option<u32> {

@@ -201,6 +201,19 @@ impl World {
             .all(|machine| others().all(|other| !goes_on(machine, other)))
     }
 
+    /// Whether a release that the goal's had taken the place of goes on, now that that is stopped.
+    fn superseded_goes_on(&self) -> bool {
+        let goal = &self.releases[self.scenario.goal.release()];
+        let older = |one: &&Release| one.law.component == goal.law.component && one.order < goal.order;
+        let goes_on = |release: &Release| {
+            self.machines.iter().filter(|machine| self.counts(machine.place)).any(|machine| {
+                machine.standing(release.rollout).is_some()
+                    && !self.endings.contains_key(&(machine.place, release.rollout))
+            })
+        };
+        self.ending() == Some(Ending::Stopped) && self.releases.iter().skip(1).filter(older).any(goes_on)
+    }
+
     /// Those that are not where this ending should have led them.
     fn not_at(&self, ending: Ending) -> impl Iterator<Item = u32> {
         let wanted = self.wanted(ending);
@@ -268,7 +281,11 @@ impl World {
     pub(super) fn look(&mut self) {
         self.look_around();
         self.hand_over_again();
-        let settled = self.steps_over() && self.faults.are_over() && self.is_settled() && self.others_ended();
+        let settled = self.steps_over()
+            && self.faults.are_over()
+            && self.is_settled()
+            && self.others_ended()
+            && !self.superseded_goes_on();
         match self.settled_at {
             None if settled => self.settled_at = Some(self.now),
             Some(_) if !settled => self.settled_at = None,

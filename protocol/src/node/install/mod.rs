@@ -101,6 +101,8 @@ pub(super) struct Install {
     stopped_at: Option<Time>,
     /// When the trial ends.
     trial_ends: Option<Time>,
+    /// Until when probes are waited for that had no verdict by then.
+    verdict_by: Option<Time>,
     /// Since when it runs here and is healthy.
     healthy_since: Option<Time>,
     /// The slot that this node goes back to.
@@ -130,6 +132,7 @@ impl Default for Install {
             failure: Failure::Unknown,
             stopped_at: None,
             trial_ends: None,
+            verdict_by: None,
             healthy_since: None,
             target: None,
         }

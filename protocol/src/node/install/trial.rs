@@ -429,6 +429,7 @@ impl Node {
         let ends = now + self.trial_span(id);
         if let Some(install) = self.install(id) {
             install.trial_ends = Some(ends);
+            install.verdict_by = None;
             install.acknowledged.clear();
         }
         self.enter(id, Stage::Trial, Some(ends), "", out);
@@ -475,8 +476,9 @@ impl Node {
             (_, false) => {}
             (Health::Healthy, true) => self.pass(id, report, out),
             (Health::Unknown, true) => {
-                // No data means hold, never pass; but not for ever.
-                let last = self.install(id).and_then(|i| i.trial_ends).unwrap_or(now) + self.trial_span(id);
+                // No data means hold, never pass; but not for ever. Counted from now: the machine may have been suspended.
+                let last = now + self.trial_span(id);
+                let last = self.install(id).map_or(last, |install| *install.verdict_by.get_or_insert(last));
                 if now >= last {
                     self.fail(id, now, report, "the probes gave no verdict in twice the trial time", out);
                 } else {
