@@ -3,7 +3,7 @@
 //! ```text
 //! whole/ab/<hex>-<bytes>    complete blobs, fanned out by the first byte of their digest
 //! partial/<hex>-<bytes>     blobs under way, sparse
-//! outlines/<hex>-<bytes>    outlines of blobs that are not small; only a cache, checked when read
+//! outlines/<hex>-<bytes>    outlines of blobs of several pieces; only a cache, checked when read
 //! incoming/                 what is being written; emptied when the store opens
 //! ```
 //! The size in the name tells a truncated file without reading it. Files that the store did not name are
@@ -150,11 +150,14 @@ impl Folder {
         file.write_all(content).inspect_err(|_| drop(fs::remove_file(&path)))
     }
 
-    /// Makes a filled partial file a complete blob, in the same order.
+    /// Makes a filled partial file a complete blob, in the same order unless it is small.
     pub(super) fn promote(&self, file: &File, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
         let from = self.partial_path(digest, bytes);
-        file.sync_all().during("sync", &from)?;
         let path = self.whole_path(digest, bytes);
+        if bytes <= SMALL_BYTES_MAX {
+            return in_folder(&path, || fs::rename(&from, &path)).during("rename to", &path);
+        }
+        file.sync_all().during("sync", &from)?;
         let room = self.make_room(&path)?;
         fs::rename(&from, &path).during("rename to", &path)?;
         sync_folder(&room)
@@ -175,7 +178,7 @@ impl Folder {
 
     /// Keeps an outline for later runs. It is checked when read, so it is neither synced nor required.
     pub(super) fn save_outline(&self, outline: &Outline) -> Result<(), StoreError> {
-        if outline.bytes() <= SMALL_BYTES_MAX {
+        if outline.values().is_empty() {
             return Ok(());
         }
         let path = self.outline_path(&outline.blob(), outline.bytes());

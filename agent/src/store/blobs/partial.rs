@@ -1,7 +1,7 @@
 //! A blob under way: written piece by piece, readable by piece at once, resumable after any death.
 //!
 //! There is no journal of pieces: on resuming, each piece on disk is verified against the outline, which
-//! costs a reading of what is there and cannot be fooled by a torn write. A small blob is
+//! costs a reading of what is there and cannot be fooled by a torn write. A blob of a single piece is
 //! kept in memory until it is finished, so that many small chunks cost one file write each.
 
 use std::fs::{File, OpenOptions};
@@ -33,8 +33,8 @@ struct State {
 }
 
 enum Place {
-    /// The pieces of a small blob, by their numbers.
-    Memory(Vec<Vec<u8>>),
+    /// A single piece, in memory.
+    Memory(Option<Vec<u8>>),
     Disk {
         file: Arc<File>,
         path: PathBuf,
@@ -108,7 +108,7 @@ impl PartialBlob {
         }
         let mut state = self.state();
         if let Place::Memory(memory) = &mut state.place {
-            memory[piece as usize] = data;
+            *memory = Some(data);
             state.held.insert(piece);
         }
         Ok(())
@@ -123,7 +123,7 @@ impl PartialBlob {
                 return Ok(None);
             }
             match (&state.place, &state.outline) {
-                (Place::Memory(pieces), _) => return Ok(pieces.get(piece as usize).cloned()),
+                (Place::Memory(data), _) => return Ok(data.clone()),
                 (Place::Disk { file, .. }, Some(outline)) => (file.clone(), outline.clone()),
                 (Place::Disk { .. }, None) => return Ok(None),
                 (Place::Stored, _) => {
@@ -151,8 +151,9 @@ impl PartialBlob {
         }
         match &mut state.place {
             Place::Stored => return Ok(()),
-            Place::Memory(pieces) => {
-                BlobStore { inner: self.store.clone() }.insert_unsynced(self.digest, &pieces.concat())?;
+            Place::Memory(data) => {
+                BlobStore { inner: self.store.clone() }
+                    .insert_unsynced(self.digest, data.as_deref().unwrap_or_default())?;
             }
             Place::Disk { file, .. } => {
                 self.store.folder.promote(file, &self.digest, self.bytes)?;
@@ -179,13 +180,14 @@ impl Drop for PartialBlob {
 impl State {
     fn open(store: &Inner, digest: Digest, bytes: u64) -> Result<Self, StoreError> {
         let held = PieceSet::none(piece_count(bytes));
-        if bytes <= SMALL_BYTES_MAX {
-            let place = Place::Memory(vec![Vec::new(); piece_count(bytes).max(1) as usize]);
-            return Ok(Self { outline: Outline::single(digest, bytes).map(Arc::new), held, place });
+        if let Some(outline) = Outline::single(digest, bytes) {
+            return Ok(Self { outline: Some(Arc::new(outline)), held, place: Place::Memory(None) });
         }
         let path = store.folder.partial_path(&digest, bytes);
         if !store.index().has_partial(digest, bytes) {
-            store.folder.check_room(bytes)?;
+            if bytes > SMALL_BYTES_MAX {
+                store.folder.check_room(bytes)?;
+            }
             store.index().reserve(bytes)?;
             store.index().enter_partial(digest, bytes);
         }

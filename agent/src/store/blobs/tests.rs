@@ -113,7 +113,7 @@ fn a_full_quota_is_said_and_leaves_what_was_there() {
     let kept = store.insert(&content(60_000, 1)).unwrap();
     let refused = store.insert(&content(60_000, 2)).unwrap_err();
     assert!(refused.to_string().contains("60000 of its limit of 100000"), "{refused}");
-    let large = content(5 * PIECE, 3);
+    let large = content(2 * PIECE, 3);
     assert!(matches!(store.partial(Digest::of(&large), large.len() as u64), Err(StoreError::Quota { .. })));
     assert_eq!(store.total_bytes(), 60_000);
     assert!(store.read(&kept).unwrap().is_some());
@@ -174,7 +174,7 @@ fn a_blob_changed_on_disk_is_never_handed_out() {
 #[test]
 fn a_spoilt_outline_file_is_made_anew() {
     let folder = TempDir::new().unwrap();
-    let blob = content(5 * PIECE, 1);
+    let blob = content(4 * PIECE, 1);
     let digest = store(&folder).insert(&blob).unwrap();
     for outline in files_below(&folder.path().join("outlines")) {
         let mut values = fs::read(&outline).unwrap();
@@ -262,7 +262,7 @@ fn retain_keeps_what_is_wanted_and_what_is_being_written() {
     let store = store(&folder);
     let kept = store.insert(&content(10, 1)).unwrap();
     let dropped = store.insert(&content(3 * PIECE, 2)).unwrap();
-    let (writing, left) = (content(5 * PIECE, 3), content(5 * PIECE, 4));
+    let (writing, left) = (content(2 * PIECE, 3), content(2 * PIECE, 4));
     let open = store.partial(Digest::of(&writing), writing.len() as u64).unwrap();
     drop(store.partial(Digest::of(&left), left.len() as u64).unwrap());
     store.retain(&BTreeSet::from([kept])).unwrap();
