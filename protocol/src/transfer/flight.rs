@@ -33,7 +33,7 @@ const SLOW: Span = Span::milliseconds(50);
 const WEIGHT: u64 = 8;
 
 /// A piece that is under way for so long waits for the line; for longer, its receiver may never say that it came.
-const QUEUED: std::ops::Range<Span> = Span::seconds(1)..Span::seconds(20);
+const QUEUED: std::ops::Range<Span> = Span::milliseconds(400)..Span::seconds(20);
 /// Several pieces that came within [`ROOM`] show for so long that the line is not the narrow part.
 const WIDE_FOR: Span = Span::seconds(60);
 

@@ -218,7 +218,7 @@ impl Upload {
             return Verdict::Busy;
         }
         // A second copy would only queue up behind the first ones.
-        if is_backlogged && self.grants.get(&wanted.piece).is_some_and(|granted| !granted.contains(&peer)) {
+        if is_backlogged && self.grants.contains_key(&wanted.piece) {
             return Verdict::Busy;
         }
         if is_origin && haste != Haste::Now && !wanted.insist && !self.spread.may_have(now, peer) {
