@@ -219,6 +219,21 @@ fn a_delta_without_time_is_left_out_and_leaves_nothing() {
 }
 
 #[test]
+fn nothing_is_writable_for_everybody_under_umask_0() {
+    let bench = Bench::ready();
+    let script = "umask 0; \"$0\" release build --component web --release-version 1 --tree one --out r";
+    let built = Command::new("sh")
+        .args(["-c", script, env!("CARGO_BIN_EXE_swell")])
+        .env_remove("SWELL_SOCKET")
+        .current_dir(&bench.dir)
+        .output();
+    assert!(built.expect("sh runs").status.success());
+    for (path, _) in bench.listing().iter().filter(|(path, _)| path.starts_with(bench.path("r"))) {
+        assert_eq!(path.metadata().expect("it is there").permissions().mode() & 0o002, 0, "{path:?}");
+    }
+}
+
+#[test]
 fn nodes_come_move_and_go() {
     let bench = Bench::ready();
     let node = text(&bench.json("identity --data node")["node"]);

@@ -197,3 +197,17 @@ async fn services_go_on_under_the_next_agent_and_take_other_settings_without_one
     assert_eq!(colour.trim(), "green");
     assert_eq!(place.until("shop", "it runs on", |view| view.running).await, before[1]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_that_only_another_components_version_has_are_found() {
+    let mut place = Place::start(free_address()).await;
+    place.release("web").await;
+    place.until("web", "it runs", |view| view.running).await;
+    place.fleet.machine(0).kill();
+    // As an hour after publishing.
+    std::fs::remove_dir_all(place.file("data/blobs")).expect("removed");
+    place.fleet.start(0).expect("the next agent");
+    place.until("web", "it runs on", |view| view.running).await;
+    place.release("shop").await;
+    place.until("shop", "it is built from the same files", |view| view.running).await;
+}

@@ -314,5 +314,6 @@ pub(super) fn missing_chunks(
     let component = slots.component(work.component.as_str()).map_err(|error| error.to_string())?;
     let chunks = component.missing_chunks(&tree).into_iter();
     let named = chunks.map(|chunk| (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes)));
-    Ok(named.filter(|(digest, _)| !store.is_whole(digest)).collect())
+    // Also those of other components: a publisher leaves out what any slot here has.
+    Ok(named.filter(|(digest, _)| !store.is_whole(digest) && slots.locate_chunk(digest).is_none()).collect())
 }

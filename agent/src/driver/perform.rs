@@ -114,8 +114,10 @@ impl Batch {
 /// Builds a tree by its recipe, or makes it what it was if it is here: complete, verified and durable on return.
 fn build(slots: &Slots, store: &BlobStore, work: &Work, progress: &Progress<'_>) -> Result<(), Trouble> {
     let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
+    let blobs = |digest: &Digest| {
+        Ok(store.read_chunk(digest).map_err(io::Error::other)?.or_else(|| slots.read_chunk(digest)))
+    };
     if component.has(&work.tree) {
-        let blobs = |digest: &Digest| store.read_chunk(digest).map_err(io::Error::other);
         return component.restore(&work.tree, &blobs).map_err(|error| error.trouble());
     }
     let unstored = |error: StoreError| Trouble::Local(error.to_string());
@@ -136,7 +138,6 @@ fn build(slots: &Slots, store: &BlobStore, work: &Work, progress: &Progress<'_>)
         }
         Recipe::Chunks => {
             let index = store.read(&work.tree).map_err(unstored)?.ok_or_else(|| gone("the tree's index"))?;
-            let blobs = |digest: &Digest| store.read_chunk(digest).map_err(io::Error::other);
             let source = Source::Chunks { index: &index, blobs: &blobs };
             component.stage(&work.tree, work.bytes, source, progress)
         }

@@ -187,7 +187,8 @@ impl Stager {
         }
         let component = self.slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
         let lost = component.lost_chunks(&work.tree).map_err(|error| error.trouble())?;
-        Ok(lost.iter().map(|chunk| (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes))).collect())
+        let lost = lost.iter().map(|chunk| (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes)));
+        Ok(lost.filter(|(digest, _)| self.slots.read_chunk(digest).is_none()).collect())
     }
 
     async fn fetch(&self, blobs: Vec<(Digest, u64)>) -> Result<(), Trouble> {
