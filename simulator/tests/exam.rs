@@ -90,6 +90,8 @@ fn the_honest_core_passes_the_stories_of_the_exam() {
     the_honest_core_passes(1..=15);
     // An older release comes when one that needs a later agent is done.
     the_honest_core_passes([51]);
+    // A canary dies, then all others lose their power, one of them for good.
+    the_honest_core_passes([297]);
 }
 
 #[test]

@@ -113,6 +113,8 @@ pub struct Referees {
     liars: BTreeSet<u32>,
     /// Machines whose clocks count otherwise.
     bent: BTreeSet<u32>,
+    /// Machines without power.
+    off: BTreeSet<u32>,
     /// When each machine last started, and when it last sent a beacon that rose.
     started: BTreeMap<u32, Moment>,
     beacons: BTreeMap<(u32, AgentVersion), Moment>,
@@ -156,6 +158,7 @@ impl Referees {
             nodes: fleet.nodes.clone(),
             liars,
             bent: BTreeSet::new(),
+            off: BTreeSet::new(),
             started: BTreeMap::new(),
             beacons: BTreeMap::new(),
             forgiven: BTreeSet::new(),
@@ -540,8 +543,14 @@ impl Referees {
         shown
     }
 
+    /// A machine loses its power, and what it held in memory.
+    pub fn crashed(&mut self, place: u32) {
+        self.off.insert(place);
+    }
+
     /// A machine starts on these records: what it knew and did not keep, it knows no more.
     pub fn restarted(&mut self, now: Moment, place: u32, records: &[Record]) {
+        self.off.remove(&place);
         self.started.insert(place, now);
         self.listening[place as usize] = false;
         self.unsaved.remove(&place);

@@ -88,11 +88,15 @@ impl Referees {
         let lies = |node: &NodeId| !liars.is_empty() && super::lies(nodes, liars, node);
         // Who tried it and was gone before all others lost their power is remembered by nobody.
         let last_off = |node: &NodeId| {
-            let others = started.iter().filter(|(other, _)| nodes.get(**other as usize) != Some(node));
+            let running = started.iter().filter(|(other, _)| !self.off.contains(other));
+            let others = running.filter(|(other, _)| nodes.get(**other as usize) != Some(node));
             others.map(|(_, at)| *at).min().unwrap_or_default()
         };
         let begun = self.releases.get_mut(&id)?.begins(now, nodes[place as usize], lies, last_off)?;
-        Some((Property::S4, format!("is the {begun}th to switch to the release, more than its wave has")))
+        Some((
+            Property::S4,
+            format!("switches to the release: {begun} machines have, more than its wave allows"),
+        ))
     }
 
     /// What a machine must have heard and kept before it switches to a release for the first time.

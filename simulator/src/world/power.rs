@@ -49,6 +49,7 @@ impl World {
         self.overlay.forget(node);
         self.forget_what_waits(node);
         self.tear_flows_of(node);
+        self.referees.crashed(node);
         self.story.crashed(self.now, node, back_after);
         self.recorder.power(self.now, node, false);
         self.recorder.began(self.now, "power", Some(node), format_args!("machine {node} loses its power"));
