@@ -62,8 +62,22 @@ impl Settled {
                 members(&doubtful)
             ));
         }
-        Self { ended: Some(ended(status, before.unwrap_or_default())), advice: Vec::new() }
+        let ended = ended(status, before.unwrap_or_default());
+        Self { advice: advice_on_omitted(status, &ended).into_iter().collect(), ended: Some(ended) }
     }
+}
+
+/// Names the components whose completed release did not fit in the policy.
+fn advice_on_omitted(status: &Status, ended: &[EndedRollout]) -> Option<String> {
+    let done = status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done));
+    let omitted = done.filter(|rollout| ended.iter().all(|named| named.rollout != rollout.rollout.0));
+    let names: Vec<&str> = omitted.map(|rollout| rollout.component.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "a policy names at most {ENDED_MAX} rollouts. Release these again if a removed key signed them: {}",
+            names.join(", ")
+        )
+    })
 }
 
 /// How rollouts ended, the newest first, as many as a policy names.
@@ -90,6 +104,19 @@ mod tests {
     use super::*;
     use crate::cli::sample;
     use crate::release::testing::small_fleet;
+
+    #[test]
+    fn components_that_do_not_fit_in_the_policy_are_named() {
+        let done = |number: usize| {
+            let mut rollout = sample::rollout(&format!("c{number}"), 1);
+            rollout.rollout.0 = groundswell_protocol::digest::Digest::of(&number.to_le_bytes());
+            rollout.ending = Some(Ending::Done);
+            rollout
+        };
+        let status = sample::status((0..ENDED_MAX + 2).map(done).collect());
+        let advice = advice_on_omitted(&status, &ended(&status, Vec::new())).unwrap();
+        assert!(advice.ends_with(": c128, c129"), "{advice}");
+    }
 
     #[test]
     fn a_member_that_is_away_does_not_keep_a_stolen_key_in_power() {
