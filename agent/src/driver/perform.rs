@@ -5,6 +5,8 @@ mod staging;
 pub(super) mod watching;
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use groundswell_delta::OpenFile;
 use groundswell_protocol::digest::Digest;
@@ -112,7 +114,13 @@ impl Batch {
 }
 
 /// Builds a tree by its recipe, or makes it what it was if it is here: complete, verified and durable on return.
-fn build(slots: &Slots, store: &BlobStore, work: &Work, progress: &Progress<'_>) -> Result<(), Trouble> {
+fn build(
+    slots: &Slots,
+    store: &BlobStore,
+    work: &Work,
+    progress: &Progress<'_>,
+    cancelled: &Arc<AtomicBool>,
+) -> Result<(), Trouble> {
     let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
     let blobs = |digest: &Digest| {
         Ok(store.read_chunk(digest).map_err(io::Error::other)?.or_else(|| slots.read_chunk(digest)))
@@ -133,7 +141,7 @@ fn build(slots: &Slots, store: &BlobStore, work: &Work, progress: &Progress<'_>)
             }
             let steps: Vec<_> =
                 steps.iter().zip(&deltas).map(|(step, delta)| source_of(step, delta)).collect();
-            let source = Source::Deltas { old: *from, steps: &steps };
+            let source = Source::Deltas { old: *from, steps: &steps, cancelled: Some(cancelled) };
             component.stage(&work.tree, work.bytes, source, progress)
         }
         Recipe::Chunks => {

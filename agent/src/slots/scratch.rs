@@ -5,21 +5,30 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use groundswell_delta::{ReadAt, Scratch, ScratchFile};
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
+use super::building::BrokenOff;
 use super::disk::{Step, step};
 use super::layout::STAGING_PREFIX;
 
 /// The disk of a directory.
 pub(crate) struct ScratchSpace {
     directory: PathBuf,
+    cancelled: Arc<AtomicBool>,
 }
 
 impl ScratchSpace {
     pub(crate) fn in_directory(directory: &Path) -> Self {
-        Self { directory: directory.to_owned() }
+        Self { directory: directory.to_owned(), cancelled: Arc::default() }
+    }
+
+    /// Its files fail once the flag is set. That interrupts work on a container, which has no other output for seconds.
+    pub(super) fn cancelled_by(self, cancelled: Arc<AtomicBool>) -> Self {
+        Self { cancelled, ..self }
     }
 }
 
@@ -28,7 +37,7 @@ impl Scratch for ScratchSpace {
         step(Step::Create, &self.directory)?;
         // NFS, FUSE and overlays of older kernels know no files that never had a name.
         let file = nameless(&self.directory).or_else(|_| unlinked(&self.directory))?;
-        Ok(Box::new(Unnamed { file, bytes: 0 }))
+        Ok(Box::new(Unnamed { file, bytes: 0, cancelled: Arc::clone(&self.cancelled) }))
     }
 }
 
@@ -48,10 +57,18 @@ fn unlinked(directory: &Path) -> io::Result<File> {
 struct Unnamed {
     file: File,
     bytes: u64,
+    cancelled: Arc<AtomicBool>,
+}
+
+impl Unnamed {
+    fn check_cancelled(&self) -> io::Result<()> {
+        if self.cancelled.load(Ordering::Relaxed) { Err(io::Error::other(BrokenOff)) } else { Ok(()) }
+    }
 }
 
 impl Write for Unnamed {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.check_cancelled()?;
         let written = self.file.write(bytes)?;
         self.bytes += written as u64;
         Ok(written)
@@ -68,6 +85,7 @@ impl ReadAt for Unnamed {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.check_cancelled()?;
         self.file.read_exact_at(buffer, offset)
     }
 }
@@ -77,9 +95,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn cancelling_fails_reads_and_writes() {
+        let (folder, cancelled) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+        let mut file =
+            ScratchSpace::in_directory(folder.path()).cancelled_by(cancelled.clone()).file().unwrap();
+        file.write_all(b"x").unwrap();
+        cancelled.store(true, Ordering::Relaxed);
+        assert!(file.write_all(b"y").is_err() && file.read_exact_at(&mut [0], 0).is_err());
+    }
+
+    #[test]
     fn what_was_written_can_be_read_and_leaves_nothing_whatever_the_file_system_knows() {
         let room = tempfile::tempdir().unwrap();
-        let by_hand = Unnamed { file: unlinked(room.path()).unwrap(), bytes: 0 };
+        let by_hand = Unnamed { file: unlinked(room.path()).unwrap(), bytes: 0, cancelled: Arc::default() };
         let made: [Box<dyn ScratchFile>; 2] =
             [ScratchSpace::in_directory(room.path()).file().unwrap(), Box::new(by_hand)];
         for mut file in made {

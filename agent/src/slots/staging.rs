@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError};
 
 use groundswell_delta::{
@@ -35,6 +36,8 @@ pub enum Source<'a> {
         old: Digest,
         /// The deltas.
         steps: &'a [DeltaSource<'a>],
+        /// Interrupts work that reports no progress.
+        cancelled: Option<&'a Arc<AtomicBool>>,
     },
     /// Its chunks: those in slots here are found without help.
     Chunks {
@@ -141,8 +144,10 @@ impl Component {
         disk::ensure_directory(&path).map_err(failed())?;
         let mut files = NewFiles::new(Directory::open(&path).map_err(failed())?, progress);
         let built = match source {
-            Source::Deltas { old, steps } => {
-                self.using(&old, || self.build_from_deltas(tree, bytes, &old, steps, &mut files))?
+            Source::Deltas { old, steps, cancelled } => {
+                let scratch = ScratchSpace::in_directory(&self.0.layout.slots)
+                    .cancelled_by(cancelled.cloned().unwrap_or_default());
+                self.using(&old, || self.build_from_deltas(tree, bytes, &old, steps, &scratch, &mut files))?
             }
             Source::Chunks { index, blobs } => {
                 self.build_from_blobs(tree, bytes, index, blobs, &mut files)?
@@ -166,6 +171,7 @@ impl Component {
         bytes: u64,
         old: &Digest,
         steps: &[DeltaSource<'_>],
+        scratch: &ScratchSpace,
         files: &mut NewFiles<'_>,
     ) -> Result<Tree, StageError> {
         let inventory = self.inventory(old).ok_or(StageError::OldNotHere(*old))?;
@@ -176,8 +182,7 @@ impl Component {
             last.to = Hash::from_bytes(tree.0);
             last.limits.new_bytes = bytes;
         }
-        let scratch = ScratchSpace::in_directory(&self.0.layout.slots);
-        Ok(apply_chain(&old_tree, &old_files, &chain, files, &scratch)?)
+        Ok(apply_chain(&old_tree, &old_files, &chain, files, scratch)?)
     }
 
     fn build_from_blobs(

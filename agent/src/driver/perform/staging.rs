@@ -65,7 +65,7 @@ impl Agent {
 #[derive(Default)]
 struct BuildState {
     written: AtomicU64,
-    cancelled: AtomicBool,
+    cancelled: Arc<AtomicBool>,
 }
 
 /// Blobs that were asked for and have not come; cancelled when nobody waits for them any more.
@@ -114,7 +114,7 @@ impl Stager {
                     ControlFlow::Continue(())
                 }
             };
-            build(&here.slots, &here.store, work, &progress)?;
+            build(&here.slots, &here.store, work, &progress, &state.cancelled)?;
             offer_index(&here.slots, &here.store, work)
         })
         .await
@@ -194,7 +194,7 @@ impl Stager {
     async fn fetch(&self, blobs: Vec<(Digest, u64)>) -> Result<(), Trouble> {
         let mut wanted = Wanted::new(blobs.into_iter().filter(|(blob, _)| !self.store.is_whole(blob)));
         let mut asked = Asked { transfer: &self.transfer, blobs: Vec::new() };
-        let (mut came, mut came_at) = (0, Instant::now());
+        let (mut came, mut came_at) = ((wanted.bytes(), 0), Instant::now());
         while !wanted.is_empty() {
             let wants = wanted.refill();
             asked.blobs.extend(wants.iter().map(|want| want.blob));
@@ -203,7 +203,8 @@ impl Stager {
             }
             sleep(LOOK_EVERY).await;
             asked.blobs.retain(|blob| !(self.store.is_whole(blob) && wanted.remove(blob)));
-            let now = self.transfer.counters().downloaded_bytes;
+            let own = self.transfer.progress().into_iter().filter(|progress| wanted.is_asked(&progress.blob));
+            let now = (wanted.bytes(), own.map(|progress| progress.done_bytes).sum::<u64>());
             if now != came {
                 (came, came_at) = (now, Instant::now());
             } else if came_at.elapsed() >= PATIENCE {

@@ -150,7 +150,7 @@ impl Version {
                 delta_bytes: delta.len() as u64,
             })
             .collect();
-        let source = Source::Deltas { old: *old, steps: &steps };
+        let source = Source::Deltas { old: *old, steps: &steps, cancelled: None };
         let last = Cell::new(0);
         let progress = |bytes| {
             assert!(bytes > last.replace(bytes), "progress goes forward");
