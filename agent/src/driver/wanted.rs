@@ -8,8 +8,8 @@ use groundswell_protocol::digest::Digest;
 
 use crate::transfer::{WANTS_MAX, Want};
 
-/// Blobs of one job that the transfer knows of at a time: eight times what it fetches at once.
-const WINDOW: usize = 256;
+/// Blobs of one job that the transfer knows of at a time: four times the most that it fetches at once.
+const WINDOW: usize = 1024;
 const _: () = assert!(WINDOW * groundswell_protocol::bounds::COMPONENTS_MAX <= WANTS_MAX);
 
 #[derive(Default)]

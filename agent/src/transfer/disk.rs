@@ -59,6 +59,12 @@ impl Disk {
         self.pending >= JOBS_MAX
     }
 
+    /// Queues the outcome of a job that needed no disk, and so no thread.
+    pub(super) fn report(&mut self, outcome: Done) {
+        self.pending += 1;
+        let _ = self.done.send(outcome);
+    }
+
     /// Runs `job` on a thread that may block.
     pub(super) fn run(&mut self, job: impl FnOnce() -> Done + Send + 'static) {
         self.pending += 1;

@@ -18,7 +18,9 @@ use super::fetches::Fetches;
 use super::offences::{CORRUPTIONS_MAX, Conduct, Offence, UNASKED_MAX};
 use super::pacing::Pacing;
 use super::serves::Serves;
-use super::sessions::{Gate, Note, Outgoing, SessionId, WRITE_QUEUE_MAX, run_answering, run_asking};
+use super::sessions::{
+    ASK_QUEUE_MAX, Gate, Note, Outgoing, SessionId, WRITE_QUEUE_MAX, run_answering, run_asking,
+};
 use super::sources::Sources;
 use super::stream::{PieceStream, Streams};
 use super::{Caps, Command, TransferEvent, TransferLimits};
@@ -410,7 +412,7 @@ impl<S: Streams> Ways<S> {
 
     fn open(&mut self, peer: NodeId) {
         let id = self.next_session();
-        let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
+        let (queue, waiting) = mpsc::channel(ASK_QUEUE_MAX);
         let (streams, notes) = (self.streams.clone(), self.notes.clone());
         let task = self.tasks.spawn(async move {
             let opening = tokio::time::timeout(OPENING_PATIENCE, streams.open(peer));

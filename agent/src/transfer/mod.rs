@@ -50,7 +50,7 @@ const COMMANDS_MAX: usize = 1024;
 const EVENTS_MAX: usize = 256;
 
 /// Blobs wanted at once, at most: those under way and those that wait for their turn.
-pub const WANTS_MAX: usize = 65_536;
+pub const WANTS_MAX: usize = 262_144;
 
 /// A blob to fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +98,7 @@ pub struct TransferLimits {
     /// The caps at the start.
     pub caps: Caps,
     /// Blobs fetched at the same time; more wait for their turn. 1 to 64; fewer under a
-    /// low cap.
+    /// low cap. Up to eight small ones count as one.
     pub fetches_at_once: usize,
     /// Streams to peers, and again as many from peers, at most. At least 1.
     pub streams: usize,

@@ -19,8 +19,11 @@ use super::offences::Offence;
 use super::pacing::LinkPacing;
 use super::stream::{PieceStream, flush, offence_of, read_message, write_message};
 
-/// Messages that wait to be written on one stream.
+/// Answers that wait to be written on one stream.
 pub(super) const WRITE_QUEUE_MAX: usize = 1024;
+
+/// Asks that wait to be written on one stream: several for each of hundreds of small blobs.
+pub(super) const ASK_QUEUE_MAX: usize = 4096;
 
 /// How often the engine hears that some of an answer came, or waits for its turn.
 const ALIVE_EVERY: Duration = Duration::from_millis(50);

@@ -18,6 +18,8 @@ use tokio::time::{Instant, timeout};
 mod hostile;
 #[path = "passing_tests.rs"]
 mod passing;
+#[path = "small_tests.rs"]
+mod small;
 
 use super::stream::{flush, read_message, write_message};
 use super::*;

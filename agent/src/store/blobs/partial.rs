@@ -58,6 +58,11 @@ impl PartialBlob {
         }
     }
 
+    /// Whether a blob of this size touches the disk only when it is finished.
+    pub fn stays_in_memory(bytes: u64) -> bool {
+        bytes <= u64::from(PIECE_BYTES)
+    }
+
     /// The blob's name.
     pub fn digest(&self) -> Digest {
         self.digest

@@ -42,7 +42,7 @@ pub const GRANT_MEMORY: Span = Span::seconds(600);
 /// Pieces whose receivers are remembered, at most; the oldest are forgotten and may be copied again.
 pub const GRANTS_MAX: usize = 16_384;
 
-/// Requests of one peer that wait, at most; an honest asker has fewer under way.
+/// Requests of one peer that wait, at most, counted in full pieces; an honest asker has fewer under way.
 pub const WAITING_PER_PEER_MAX: usize = 32;
 
 /// Peers with requests, at most.
@@ -53,6 +53,16 @@ pub const SENDING_PER_PEER_MAX: usize = 2;
 
 /// The same for all peers: 2 MiB of memory.
 pub const SENDING_MAX: usize = 32;
+
+/// The [`weight`] of a full piece.
+pub const PIECE_WEIGHT: usize = 8;
+
+/// What a piece of a blob of this size counts against limits on work in progress. Up to eight small blobs count as one
+/// piece, so they share round trips and packets.
+pub fn weight(blob_bytes: u64) -> usize {
+    let eighths = blob_bytes.div_ceil(u64::from(super::PIECE_BYTES) / PIECE_WEIGHT as u64);
+    usize::try_from(eighths).unwrap_or(PIECE_WEIGHT).clamp(1, PIECE_WEIGHT)
+}
 
 /// How a holder came by a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +125,11 @@ struct Granted {
     piece: PieceName,
     share: Share,
     bytes: u32,
+    weight: usize,
+}
+
+fn total_weight<'a>(requests: impl IntoIterator<Item = &'a Granted>) -> usize {
+    requests.into_iter().map(|granted| granted.weight).sum()
 }
 
 #[derive(Default)]
@@ -140,6 +155,7 @@ pub struct Upload {
     askers: BTreeMap<NodeId, Asker>,
     /// Askers with something waiting, in turn.
     turns: VecDeque<NodeId>,
+    /// The weight of all that is being sent.
     sending: usize,
     spread: Spread,
     flight: Flight,
@@ -228,14 +244,14 @@ impl Upload {
             return Verdict::Busy;
         }
         let asker = self.askers.entry(peer).or_default();
-        if asker.waiting.len() >= WAITING_PER_PEER_MAX {
+        if total_weight(&asker.waiting) >= WAITING_PER_PEER_MAX * PIECE_WEIGHT {
             return Verdict::Busy;
         }
         if asker.waiting.is_empty() {
             self.turns.push_back(peer);
         }
         let Wanted { piece, share, bytes, .. } = wanted;
-        asker.waiting.push_back(Granted { piece, share, bytes });
+        asker.waiting.push_back(Granted { piece, share, bytes, weight: weight(wanted.of) });
         self.egress.charge(wanted.piece, wanted.bytes);
         self.grant(now, peer, wanted.piece);
         if haste == Haste::Now {
@@ -251,7 +267,7 @@ impl Upload {
     /// each with [`Upload::sent`] when it has left or failed.
     pub fn next(&mut self, now: Time) -> Option<Serve> {
         self.waits = None;
-        if self.sending >= SENDING_MAX || !self.allowance.as_mut().is_none_or(|cap| cap.is_open(now)) {
+        if self.is_full() || !self.allowance.as_mut().is_none_or(|cap| cap.is_open(now)) {
             return None;
         }
         let (flight, mut waits) = (&self.flight, None::<Time>);
@@ -273,7 +289,7 @@ impl Upload {
         if !asker.waiting.is_empty() {
             self.turns.push_back(peer);
         }
-        self.sending += 1;
+        self.sending += granted.weight;
         if let Some(cap) = &mut self.allowance {
             cap.spend(now, u64::from(granted.bytes));
         }
@@ -285,9 +301,15 @@ impl Upload {
         Some(Serve { peer, piece, share, apart })
     }
 
+    fn is_full(&self) -> bool {
+        self.sending >= SENDING_MAX * PIECE_WEIGHT
+    }
+
     /// The requests of a peer to which one piece more may leave.
     fn free_asker(&self, peer: &NodeId) -> Option<&Asker> {
-        self.askers.get(peer).filter(|asker| asker.sending.len() < SENDING_PER_PEER_MAX)
+        self.askers
+            .get(peer)
+            .filter(|asker| total_weight(&asker.sending) < SENDING_PER_PEER_MAX * PIECE_WEIGHT)
     }
 
     /// A piece has left for its peer, or could not be read (`delivered` false: others are not referred
@@ -297,8 +319,8 @@ impl Upload {
         let Some(at) = asker.sending.iter().position(|granted| granted.piece == serve.piece) else {
             return;
         };
-        let Granted { bytes, .. } = asker.sending.swap_remove(at);
-        self.sending -= 1;
+        let Granted { bytes, weight, .. } = asker.sending.swap_remove(at);
+        self.sending -= weight;
         if asker.sending.is_empty() && asker.waiting.is_empty() {
             self.askers.remove(&serve.peer);
         }
@@ -333,7 +355,7 @@ impl Upload {
     pub fn lost(&mut self, peer: NodeId) {
         self.drop_waiting(peer, |_| true);
         if let Some(asker) = self.askers.remove(&peer) {
-            self.sending -= asker.sending.len();
+            self.sending -= total_weight(&asker.sending);
             for Granted { piece, bytes, .. } in asker.sending {
                 self.revoke(peer, piece, bytes, true);
             }
@@ -345,7 +367,7 @@ impl Upload {
 
     /// When [`Upload::next`] may have something again because of time alone: not while all who wait have enough under way.
     pub fn next_deadline(&self) -> Option<Time> {
-        if self.sending >= SENDING_MAX || !self.turns.iter().any(|peer| self.free_asker(peer).is_some()) {
+        if self.is_full() || !self.turns.iter().any(|peer| self.free_asker(peer).is_some()) {
             return None;
         }
         self.allowance.iter().map(Allowance::opens_at).chain(self.waits).max()

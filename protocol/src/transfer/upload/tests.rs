@@ -89,6 +89,19 @@ fn a_promise_to_a_peer_that_goes_away_is_void_unless_it_was_kept() {
 }
 
 #[test]
+fn small_blobs_are_queued_and_sent_together() {
+    let mut upload = Upload::new(None);
+    for number in 0..1_000_u32 {
+        let piece = (Digest::of(&number.to_le_bytes()), 0);
+        upload.request(Time(0), peer(1), Wanted { piece, of: 1_000, ..wanted(0, &[], Standing::Origin) });
+    }
+    assert_eq!(upload.waiting(), 256);
+    assert_eq!(std::iter::from_fn(|| upload.next(Time(0))).count(), 16);
+    upload.lost(peer(1));
+    assert_eq!(upload.sending, 0);
+}
+
+#[test]
 fn one_greedy_peer_does_not_delay_a_modest_one() {
     let mut upload = Upload::new(None);
     for piece in 0..100 {
@@ -152,7 +165,7 @@ proptest! {
                 6 => upload.forget(peer(from), name.0),
                 _ => upload.lost(peer(from)),
             }
-            prop_assert!(upload.sending <= SENDING_MAX && upload.askers.len() <= ASKERS_MAX);
+            prop_assert!(upload.sending <= SENDING_MAX * PIECE_WEIGHT && upload.askers.len() <= ASKERS_MAX);
             prop_assert_eq!(upload.sending, upload.askers.values().map(|a| a.sending.len()).sum::<usize>());
             prop_assert_eq!(upload.grants.len(), upload.grant_order.len());
             let with_work = upload.askers.values().filter(|asker| !asker.waiting.is_empty()).count();

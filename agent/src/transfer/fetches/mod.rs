@@ -1,5 +1,8 @@
 //! The blobs under way: which are fetched now, which wait, and what becomes of each.
 
+mod active;
+mod servable;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,15 +11,10 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::transfer::download::{Action, Download, Event};
-use groundswell_protocol::transfer::groups::GroupSet;
 use groundswell_protocol::transfer::locality::SITE_ASKED_MAX;
-use groundswell_protocol::transfer::news::News;
 use groundswell_protocol::transfer::shortage::ShortageWatch;
-use groundswell_protocol::transfer::upload::Serve;
 use groundswell_protocol::transfer::wire::{Answer, Ask};
-use groundswell_protocol::transfer::{
-    BLOB_BYTES_MAX, Outline, OutlineError, PIECE_BYTES, PieceSet, piece_count,
-};
+use groundswell_protocol::transfer::{BLOB_BYTES_MAX, OutlineError, PIECE_BYTES, PieceSet, piece_count};
 
 use super::board::Progress;
 use super::disk::{Done, JOBS_MAX, Prepared};
@@ -26,6 +24,7 @@ use super::sessions::outgoing;
 use super::stream::Streams;
 use super::{FetchError, TransferEvent, TransferLimits, WANTS_MAX, Want};
 use crate::store::blobs::{BlobStore, PartialBlob, StoreError};
+use active::ActiveBlobs;
 
 /// Holders kept for a blob that waits for its turn.
 const HOLDERS_MAX: usize = 64;
@@ -72,22 +71,12 @@ enum Stage {
 
 struct Running {
     download: Download,
-    deadline: Option<Time>,
     partial: Arc<PartialBlob>,
     written: PieceSet,
     writing: usize,
     finishing: bool,
     /// How much was here when that last changed, and since when it is so much.
     came: (u64, Time),
-}
-
-/// What a fetch can serve meanwhile.
-pub(super) struct Fetching<'a> {
-    pub(super) bytes: u64,
-    /// None before the disk was looked at.
-    pub(super) written: Option<&'a PieceSet>,
-    pub(super) partial: Option<&'a Arc<PartialBlob>>,
-    pub(super) outline: Option<&'a Arc<Outline>>,
 }
 
 pub(super) struct Fetches {
@@ -100,7 +89,7 @@ pub(super) struct Fetches {
     site: Vec<NodeId>,
     fetches: BTreeMap<Digest, Fetch>,
     waiting: VecDeque<Digest>,
-    active: BTreeSet<Digest>,
+    active: ActiveBlobs,
     numbers: u64,
     entropy: u64,
     fetched: BTreeSet<Digest>,
@@ -119,7 +108,7 @@ impl Fetches {
             site: Vec::new(),
             fetches: BTreeMap::new(),
             waiting: VecDeque::new(),
-            active: BTreeSet::new(),
+            active: ActiveBlobs::default(),
             numbers: 0,
             // Ties between pieces are all it breaks; without a random source the key does.
             entropy: getrandom::u64().unwrap_or(u64::from_le_bytes(std::array::from_fn(|at| me.0[at]))),
@@ -144,53 +133,6 @@ impl Fetches {
         });
         self.at_once = self.at_once_max.min(window);
         self.requests_max = window / self.at_once;
-    }
-
-    /// What there is of a wanted blob, for those who ask for it.
-    pub(super) fn fetching(&self, blob: &Digest) -> Option<Fetching<'_>> {
-        let fetch = self.fetches.get(blob)?;
-        Some(match &fetch.stage {
-            Stage::Running(running) => Fetching {
-                bytes: fetch.bytes,
-                written: Some(&running.written),
-                partial: Some(&running.partial),
-                outline: running.download.outline(),
-            },
-            Stage::Waiting | Stage::Preparing => {
-                Fetching { bytes: fetch.bytes, written: None, partial: None, outline: None }
-            }
-        })
-    }
-
-    /// Whether a peer is known to have a piece that we fetched, so that it need not hear of ours.
-    pub(super) fn knows_to_have(&self, blob: &Digest, peer: &NodeId, piece: u32) -> bool {
-        self.running(blob).is_some_and(|running| running.download.knows_to_have(peer, piece))
-    }
-
-    /// Which groups of a piece are here that did not come whole.
-    pub(super) fn part(&self, blob: &Digest, piece: u32) -> GroupSet {
-        self.running(blob).map_or(GroupSet::NONE, |running| running.download.part(piece))
-    }
-
-    /// Pieces of which some is here and that hardly anybody has.
-    pub(super) fn begun_pieces(&self, blob: &Digest) -> News {
-        self.running(blob).map(|running| running.download.begun_pieces()).unwrap_or_default()
-    }
-
-    /// Whether a piece came and is not on the disk yet.
-    pub(super) fn is_being_written(&self, blob: &Digest, piece: u32) -> bool {
-        self.is_not_written(blob, piece)
-            && self.running(blob).is_some_and(|running| running.download.held().contains(piece))
-    }
-
-    /// Whether the blob is under way and a piece of it not on the disk.
-    pub(super) fn is_not_written(&self, blob: &Digest, piece: u32) -> bool {
-        self.running(blob).is_some_and(|running| !running.written.contains(piece))
-    }
-
-    /// What goes out of a piece that is not here whole; `None` if it is, or nothing of it.
-    pub(super) fn pass_on(&self, serve: &Serve) -> Option<Vec<Answer>> {
-        self.running(&serve.piece.0)?.download.pass_on(serve)
     }
 
     fn running(&self, blob: &Digest) -> Option<&Running> {
@@ -311,37 +253,27 @@ impl Fetches {
 
     /// Some of an answer came from a peer.
     pub(super) fn alive<S: Streams>(&mut self, peer: NodeId, ways: &mut Ways<S>) {
-        for blob in self.active.clone() {
+        for blob in self.active.all() {
             self.handle(blob, Event::Alive { peer }, ways);
         }
     }
 
     /// Our stream to a peer could not be opened, or ended.
     pub(super) fn lost<S: Streams>(&mut self, peer: NodeId, ways: &mut Ways<S>) {
-        for blob in self.active.clone() {
+        for blob in self.active.all() {
             self.handle(blob, Event::Lost { peer }, ways);
         }
     }
 
     /// Wakes the downloads whose time has come.
     pub(super) fn wake<S: Streams>(&mut self, ways: &mut Ways<S>) {
-        let now = ways.clock.now();
-        let is_due = |blob: &&Digest| self.deadline(blob).is_some_and(|deadline| deadline <= now);
-        let due: Vec<Digest> = self.active.iter().filter(is_due).copied().collect();
-        for blob in due {
+        for blob in self.active.due(ways.clock.now()) {
             self.handle(blob, Event::Wake, ways);
         }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
-        self.active.iter().filter_map(|blob| self.deadline(blob)).min()
-    }
-
-    fn deadline(&self, blob: &Digest) -> Option<Time> {
-        match self.fetches.get(blob)?.stage {
-            Stage::Running(ref running) => running.deadline,
-            Stage::Waiting | Stage::Preparing => None,
-        }
+        self.active.next_deadline()
     }
 
     /// The disk has looked for what an earlier run left of the blob.
@@ -366,7 +298,6 @@ impl Fetches {
         let came = (download.held_bytes(), ways.clock.now());
         let running = Running {
             download,
-            deadline: None,
             partial: Arc::new(prepared.partial),
             written: held,
             writing: 0,
@@ -430,7 +361,7 @@ impl Fetches {
     /// Looks which blobs nobody who can be reached has whole, says so, and lets others have their turn.
     pub(super) fn look_for_shortages<S: Streams>(&mut self, ways: &mut Ways<S>) {
         let now = ways.clock.now();
-        for blob in self.active.clone() {
+        for blob in self.active.all() {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
             let Stage::Running(running) = &mut fetch.stage else { continue };
             let shortage = fetch.shortage.look(now, &running.download);
@@ -475,21 +406,25 @@ impl Fetches {
 
     /// Begins as many fetches as may run at once.
     fn fill<S: Streams>(&mut self, ways: &mut Ways<S>) {
-        while self.active.len() < self.at_once
+        while self.active.is_below(self.at_once)
             && let Some(blob) = self.waiting.pop_front()
         {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
             fetch.stage = Stage::Preparing;
-            self.active.insert(blob);
+            self.active.insert(blob, fetch.bytes);
             let (number, bytes, store) = (fetch.number, fetch.bytes, ways.sources.store.clone());
             ways.board.set_progress(Progress { blob, bytes, done_bytes: 0, peers: 0 });
-            ways.disk.run(move || {
-                let outcome = open_partial(&store, blob, bytes).map(|partial| {
+            let prepared = move |opened: Result<PartialBlob, StoreError>| {
+                let outcome = opened.map(|partial| {
                     let (held, outline) = (partial.held(), partial.outline());
                     Box::new(Prepared { partial, held, outline })
                 });
                 Done::Prepared { blob, fetch: number, outcome }
-            });
+            };
+            match PartialBlob::stays_in_memory(bytes).then(|| store.partial(blob, bytes)) {
+                Some(opened @ Ok(_)) => ways.disk.report(prepared(opened)),
+                _ => ways.disk.run(move || prepared(open_partial(&store, blob, bytes))),
+            }
         }
     }
 
@@ -513,10 +448,17 @@ impl Fetches {
                 Action::Keep { piece, data, .. } => {
                     running.writing += 1;
                     let partial = running.partial.clone();
-                    ways.disk.run(move || {
-                        let outcome = partial.write(piece, data);
-                        Done::Written { blob, fetch: number, piece, outcome }
-                    });
+                    let write = move || Done::Written {
+                        blob,
+                        fetch: number,
+                        piece,
+                        outcome: partial.write(piece, data),
+                    };
+                    if PartialBlob::stays_in_memory(running.partial.bytes()) {
+                        ways.disk.report(write());
+                    } else {
+                        ways.disk.run(write);
+                    }
                 }
                 Action::Begun(begun) => ways.begun.push((blob, begun)),
                 Action::Wasted { bytes, .. } => ways.board.wasted(bytes),
@@ -529,8 +471,9 @@ impl Fetches {
                 Action::Complete => {}
             }
         }
-        running.deadline = running.download.next_deadline();
-        if running.download.held().held() != held_before || running.deadline.is_none() {
+        let deadline = running.download.next_deadline();
+        self.active.set_deadline(blob, deadline);
+        if running.download.held().held() != held_before || deadline.is_none() {
             ways.board.set_progress(Progress {
                 blob,
                 bytes: running.download.bytes(),

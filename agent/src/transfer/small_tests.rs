@@ -1,0 +1,21 @@
+//! Many small blobs, as in a tree of source files.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hundreds_of_small_blobs_share_one_round_trip() {
+    let fleet = Fleet::new();
+    let mut incoming = fleet.net.join(id(9));
+    let receiver = fleet.node(2);
+    let wants = (0..1_000).map(|seed| want(&content(2_000, seed))).collect();
+    receiver.transfer.fetch_many(wants, vec![id(9)]).unwrap();
+    let (_, mut stream) = incoming.recv().await.unwrap();
+    // Nothing is answered.
+    let mut asked = BTreeSet::new();
+    while asked.len() < 256 {
+        let ask = timeout(PATIENCE, read_message::<Ask>(&mut stream, || {})).await.unwrap().unwrap().unwrap();
+        if let Ask::Ask { blob } = ask {
+            assert!(asked.insert(blob), "asked again after only {} blobs", asked.len());
+        }
+    }
+}
