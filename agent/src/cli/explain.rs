@@ -3,14 +3,16 @@
 //! The sentences follow one order: where the rollout stands, what that means for this node, what it waits
 //! for, what the jurors and the open nodes say, what would stop it, what an operator can do.
 
+mod causes;
+
 use std::collections::BTreeMap;
 
 use groundswell_protocol::bounds::JURY_MAX;
-use groundswell_protocol::facts::{Failure as VoteFailure, VoteState};
+use groundswell_protocol::facts::{Failure as VoteFailure, SkipReason, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{RolloutStatus, Status, WaitReason};
+use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, WaitReason};
 
 use super::words::{bytes, count, seconds, some_of, span};
 use crate::control::api::{MissingView, TransferView};
@@ -21,23 +23,32 @@ const NODES_SHOWN: usize = 6;
 
 /// Says why `rollout` is where it is on the node whose status this is. One thought a line.
 pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
-    let sentences = if rollout.ending.is_some() {
-        [Some(ended(rollout)), Some(this_node(status, rollout)), votes(rollout), Some(after_the_end(rollout))]
+    let mut lines = vec![if rollout.ending.is_some() { ended(rollout) } else { place(rollout) }];
+    lines.push(this_node(status, rollout));
+    lines.extend(rollout.local_error.iter().map(|error| format!("It {}", error_words(error))));
+    if rollout.ending.is_none() {
+        lines.push(format!("{} {}", waits_for(status, rollout), ballots(rollout)));
+    }
+    lines.extend(causes::requirements(status, rollout));
+    lines.extend(votes(rollout));
+    if rollout.ending.is_some() {
+        lines.push(after_the_end(rollout));
     } else {
-        [
-            Some(place(rollout)),
-            Some(this_node(status, rollout)),
-            Some(format!("{} {}", waits_for(status, rollout), ballots(rollout))),
-            Some(
-                [votes(rollout), Some(would_stop(rollout)), Some(operator_can(rollout))]
-                    .into_iter()
-                    .flatten()
-                    .collect::<Vec<_>>()
-                    .join("\n"),
-            ),
-        ]
+        lines.extend(causes::not_begun(status, rollout));
+        lines.extend(causes::doubt(rollout));
+        lines.extend([would_stop(rollout), operator_can(rollout)]);
+    }
+    lines.join("\n")
+}
+
+/// What went wrong on this node and what comes next; follows the release's name.
+pub(super) fn error_words(error: &LocalError) -> String {
+    let next = match error.retry_in_ms {
+        None => "not retried".to_owned(),
+        Some(0) => "being retried now".to_owned(),
+        Some(ms) => format!("retried in {}", span(ms)),
     };
-    sentences.into_iter().flatten().collect::<Vec<_>>().join("\n")
+    format!("could not be fetched or built here: {}. It is {next}.", error.what.trim_end_matches('.'))
 }
 
 /// What nobody who can be reached has of a fetch, a line a blob.
@@ -136,6 +147,10 @@ fn own_rank(status: &Status, rollout: &RolloutStatus) -> String {
         if rollout.left_out.contains(&status.node) {
             return "It leaves this node out, whose agent was too old when it was built: the node takes it once it is done."
                 .to_owned();
+        }
+        if rollout.ending == Some(Ending::Done) && rollout.my_stage != Stage::NotMine {
+            let stage = stage_words(rollout.my_stage);
+            return format!("This node was enrolled later, and takes it outside the waves: {stage}.");
         }
         return "This node is not among its members.".to_owned();
     };
@@ -371,7 +386,9 @@ fn weight(state: Option<VoteState>) -> u8 {
 
 fn voter(node: NodeId, state: Option<VoteState>, note: &str) -> String {
     match state {
-        Some(VoteState::Failed(_)) if !note.is_empty() => format!("{} ({note})", node.short()),
+        Some(VoteState::Failed(_) | VoteState::Skip(SkipReason::NoSpace)) if !note.is_empty() => {
+            format!("{} ({note})", node.short())
+        }
         _ => node.short(),
     }
 }
@@ -423,6 +440,12 @@ fn after_the_end(rollout: &RolloutStatus) -> String {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
         }
         Some(Ending::Superseded) => "Nodes go on to the later release.",
+        _ if rollout.local_error.is_some() => {
+            "This node does not run it yet: remove the cause of the error, and the next try installs it."
+        }
+        _ if !matches!(rollout.my_stage, Stage::NotMine | Stage::Skipped | Stage::Healthy | Stage::Confirmed) => {
+            "It is done in the fleet, but has not passed a trial on this node: `swell status` shows what runs here."
+        }
         _ => "Nothing is left to do; going back to an older version means releasing it again with a higher sequence.",
     }
     .to_owned()

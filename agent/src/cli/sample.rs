@@ -61,6 +61,8 @@ pub(crate) fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         signed_by: Vec::new(),
         outside_limits: None,
         trial_wait: None,
+        local_error: None,
+        requires: Vec::new(),
         hold_left_ms: Some(3_000_000),
         my_rank: Some(5),
         my_stage: Stage::Staged,

@@ -12,7 +12,7 @@ use groundswell_protocol::rollout::quorum::Quorum;
 
 use super::clock;
 use super::daemon::SocketArgs;
-use super::explain::missing_lines;
+use super::explain::{error_words, missing_lines};
 use super::failure::Failure;
 use super::screen::{Answer, Screen, table};
 use super::words::{bar, bytes, count, span, thousandths, when};
@@ -53,6 +53,7 @@ fn words(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) -> 
     if !status.components.is_empty() {
         text.push('\n');
         text.push_str(&components(&status.components, screen));
+        text.push_str(&errors(status, screen));
         text.push_str(&lacks(agent, screen));
     }
     let live: Vec<&RolloutStatus> =
@@ -144,6 +145,10 @@ fn swarm(swarm: &SwarmView, screen: Screen) -> String {
     for choice in swarm.choices.iter().rev().take(CHOICES_SHOWN) {
         let method = if choice.method == Method::Delta { "a delta" } else { "chunks" };
         let _ = writeln!(text, "built   {} from {method}: {}", choice.component, choice.why);
+    }
+    let more = swarm.choices.len().saturating_sub(CHOICES_SHOWN);
+    if more > 0 {
+        let _ = writeln!(text, "built   {}", screen.faint(&format!("and {more} more: --json shows them")));
     }
     if swarm.caps != Caps::default() {
         let _ = writeln!(text, "caps    {}", swarm.caps.words());
@@ -243,6 +248,18 @@ fn components(components: &[ComponentStatus], screen: Screen) -> String {
         })
         .collect();
     table(screen, ["COMPONENT", "ACTIVE", "TRIAL", "PREVIOUS", "ANCHOR", "HEALTH"], &rows)
+}
+
+/// Releases that this node still tries to get, also those that are done in the fleet.
+fn errors(status: &Status, screen: Screen) -> String {
+    let mut text = String::new();
+    for rollout in &status.rollouts {
+        if let Some(error) = rollout.local_error.as_ref().filter(|error| error.retry_in_ms.is_some()) {
+            let line = format!("{} {} {}", rollout.component, rollout.version, error_words(error));
+            let _ = writeln!(text, "error   {}", screen.bad(&line));
+        }
+    }
+    text
 }
 
 /// What components wait for, and what their programs keep where it does not last.
@@ -370,10 +387,11 @@ fn members(status: &Status, most: usize, screen: Screen) -> String {
 mod tests {
     use super::*;
     use groundswell_protocol::digest::Digest;
+    use groundswell_protocol::node::status::LocalError;
     use groundswell_protocol::transfer::egress::EgressReport;
 
     use crate::cli::sample;
-    use crate::control::api::CourtesyView;
+    use crate::control::api::{ChoiceView, CourtesyView};
 
     #[test]
     fn budgets_are_said_with_what_is_left_or_what_went_beyond() {
@@ -446,5 +464,24 @@ mod tests {
         assert_eq!(say(3), "3 jurors, 2 must agree: one crash is borne, no liar");
         assert_eq!(say(5), "5 jurors, 4 must agree: one liar or crash is borne");
         assert_eq!(say(12), "12 jurors, 8 must agree: 3 may lie, 4 may be gone");
+    }
+
+    #[test]
+    fn a_local_error_is_shown_although_the_rollout_is_done() {
+        let mut rollout = sample::rollout("py", 1);
+        rollout.ending = Some(Ending::Done);
+        rollout.local_error = Some(LocalError { what: "disk full".to_owned(), retry_in_ms: Some(20_000) });
+        assert_eq!(
+            errors(&sample::status(vec![rollout]), Screen::new(true)),
+            "error   py 1.1.0 could not be fetched or built here: disk full. It is retried in 20 s.\n"
+        );
+    }
+
+    #[test]
+    fn builds_that_are_not_shown_are_counted() {
+        let RolloutStatus { component, rollout, .. } = sample::rollout("py", 1);
+        let choices = vec![ChoiceView { component, rollout, method: Method::Chunks, why: String::new() }; 5];
+        let words = swarm(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
+        assert!(words.ends_with("and 2 more: --json shows them\n"), "{words}");
     }
 }

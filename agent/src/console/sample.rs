@@ -145,6 +145,8 @@ impl Story {
             signed_by: Vec::new(),
             outside_limits: None,
             trial_wait: None,
+            local_error: None,
+            requires: Vec::new(),
             hold_left_ms: Some(3_540_000),
             my_rank,
             my_stage: Stage::Fetching,

@@ -114,6 +114,8 @@ pub(crate) fn rollout() -> RolloutStatus {
         signed_by: Vec::new(),
         outside_limits: None,
         trial_wait: None,
+        local_error: None,
+        requires: Vec::new(),
         hold_left_ms: None,
         my_rank: Some(0),
         my_stage: Stage::Known,

@@ -12,6 +12,7 @@ use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::io::SyncIoBridge;
 
+use super::choice::was_built;
 use super::keeping::Arrivals;
 use crate::config::{ComponentConfig, Config};
 use crate::control::api::{AgentStatus, EgressRequest, Reloaded};
@@ -105,7 +106,10 @@ fn has_program(component: &ComponentConfig, data: &Path) -> Result<(), String> {
 impl Backend for AgentBackend {
     async fn status(&self) -> AgentStatus {
         match self.ask(Request::Status).await {
-            Some(status) => status,
+            Some(mut status) => {
+                status.swarm.choices.retain(|choice| was_built(choice, &status.node));
+                status
+            }
             None => self.last.as_ref().clone(),
         }
     }

@@ -7,7 +7,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use groundswell_protocol::node::Work;
+use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::{Status, Work};
 
 use crate::config::TransferConfig;
 use crate::control::api::{ChoiceView, Method};
@@ -102,9 +103,22 @@ impl Choices {
     }
 }
 
+/// Whether the build has succeeded: a choice is noted when it begins.
+pub(super) fn was_built(choice: &ChoiceView, node: &Status) -> bool {
+    if let Some(rollout) = node.rollouts.iter().find(|rollout| rollout.rollout == choice.rollout) {
+        return !matches!(
+            rollout.my_stage,
+            Stage::Known | Stage::NotMine | Stage::Skipped | Stage::Fetching | Stage::Staging
+        );
+    }
+    let mut active = node.components.iter().filter_map(|component| component.installed.active.as_ref());
+    active.any(|slot| slot.rollout == choice.rollout)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::console::sample::Story;
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -129,5 +143,25 @@ mod tests {
         assert_eq!(line.speed(caps, &config), Err("the line is capped"));
         line.note(2_000_000, 16 * SECOND);
         assert_eq!(line.speed(Caps::default(), &config), Err("the line is slow"));
+    }
+
+    #[test]
+    fn a_build_that_runs_or_failed_is_not_called_built() {
+        let mut story = Story::idle(3);
+        story.publish("1.2.0", 3, true);
+        let mut node = story.status;
+        let mut rollout = node.rollouts.pop().unwrap();
+        let choice = ChoiceView {
+            component: rollout.component.clone(),
+            rollout: rollout.rollout,
+            method: Method::Chunks,
+            why: String::new(),
+        };
+        assert!(!was_built(&choice, &node), "forgotten, and not installed");
+        for stage in [Stage::Staging, Stage::Skipped, Stage::Known, Stage::Staged] {
+            rollout.my_stage = stage;
+            node.rollouts = vec![rollout.clone()];
+            assert_eq!(was_built(&choice, &node), stage == Stage::Staged);
+        }
     }
 }

@@ -15,12 +15,13 @@ pub fn vote_words(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",
         VoteState::Skip(SkipReason::NoComponent) => "skips: does not have the component",
-        VoteState::Skip(SkipReason::NoSpace) => "skips: has no room",
+        VoteState::Skip(SkipReason::NoSpace) => "skips: cannot fetch or build it",
         VoteState::Skip(SkipReason::Newer) => "skips: runs a newer release",
         VoteState::Trying => "trying",
         VoteState::Healthy => "healthy",
         VoteState::Failed(Failure::Unknown) => "failed",
-        VoteState::Failed(Failure::Doubt) => "failed, and so does the old version",
+        // The vote does not say whether the old version fails too, or there is none.
+        VoteState::Failed(Failure::Doubt) => "failed, and no old version proved healthy",
         VoteState::Failed(Failure::Recovered) => "failed, and the old version is healthy",
     }
 }

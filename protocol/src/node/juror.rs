@@ -93,7 +93,7 @@ impl Node {
     }
 
     /// What a release requires and is not done.
-    fn missing<'a>(&self, manifest: &'a Manifest) -> impl Iterator<Item = &'a Requirement> {
+    pub(super) fn missing<'a>(&self, manifest: &'a Manifest) -> impl Iterator<Item = &'a Requirement> {
         manifest.requires.iter().filter(|required| {
             self.done_order(&required.component).is_none_or(|done| done.sequence < required.min_sequence)
         })

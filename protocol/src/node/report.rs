@@ -6,8 +6,8 @@ use super::Node;
 use super::event::Hold;
 use super::record::Ending;
 use super::status::{
-    BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RolloutStatus, Standing, Status,
-    VoteStatus,
+    BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutStatus,
+    Standing, Status, VoteStatus,
 };
 use super::tracked::Tracked;
 use crate::bounds::{COPIES_ENOUGH, SITE_SILENCE};
@@ -19,7 +19,7 @@ use crate::rollout::derived::{Derived, Stop, said};
 use crate::time::{Span, Time};
 use crate::transfer::locality::SITE_MEMBERS_MAX;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
-use crate::trust::manifest::Manifest;
+use crate::trust::manifest::{Manifest, Requirement};
 
 impl Node {
     /// What the node knows, at `now`.
@@ -225,6 +225,8 @@ impl Node {
             my_rank: tracked.my_rank,
             my_stage: tracked.install.stage,
             trial_wait: self.trial_wait(tracked),
+            local_error: tracked.install.local_error(tracked.is_stopped(), now),
+            requires: self.requirement_statuses(manifest),
             trial_left_ms: tracked.install.trial_ends().map(|at| at.since(now).0),
             votes: roster
                 .members
@@ -242,6 +244,15 @@ impl Node {
             needs_agent: tracked.needs,
             left_out: self.left_out(manifest),
         }
+    }
+
+    fn requirement_statuses(&self, manifest: &Manifest) -> Vec<RequirementStatus> {
+        let status = |required: &Requirement| RequirementStatus {
+            component: required.component.clone(),
+            min_sequence: required.min_sequence,
+            done: self.missing(manifest).all(|missing| missing != required),
+        };
+        manifest.requires.iter().map(status).collect()
     }
 
     fn left_out(&self, manifest: &Manifest) -> Vec<NodeId> {

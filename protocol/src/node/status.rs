@@ -175,6 +175,12 @@ pub struct RolloutStatus {
     /// Other trials on this node that it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trial_wait: Option<TrialWait>,
+    /// Why this node could not fetch or build it, until a try succeeds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_error: Option<LocalError>,
+    /// Releases of other components that must be done first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub requires: Vec<RequirementStatus>,
     /// Milliseconds until this node's trial ends.
     pub trial_left_ms: Option<u64>,
     /// Every vote, by rank.
@@ -189,6 +195,26 @@ pub struct RolloutStatus {
     /// Members of the census that the release leaves out, because their agents are too old.
     #[serde(default)]
     pub left_out: Vec<NodeId>,
+}
+
+/// The last failure to fetch or build a release on this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalError {
+    /// The error's text.
+    pub what: String,
+    /// Milliseconds until the next try: 0 while one runs, `None` if the rollout was stopped.
+    pub retry_in_ms: Option<u64>,
+}
+
+/// What a release requires of another component.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequirementStatus {
+    /// That component.
+    pub component: ComponentName,
+    /// The least sequence of it that will do.
+    pub min_sequence: u64,
+    /// Whether such a release is done in the fleet.
+    pub done: bool,
 }
 
 /// The times of a plan that explain a wait.

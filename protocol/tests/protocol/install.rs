@@ -167,11 +167,15 @@ fn nodes_that_take_no_part_say_why_and_are_replaced() {
     assert!(fleet.run_until(MINUTE.times(2), ends));
     assert_eq!(voted(&fleet, 1, VoteState::Skip(SkipReason::NoComponent)), 1);
     assert_eq!(voted(&fleet, 2, VoteState::Skip(SkipReason::NoSpace)), 1);
+    let error = fleet.rollout(2, rollout).unwrap().local_error.unwrap();
+    assert!(error.what == "the disk is full" && error.retry_in_ms.is_some(), "{error:?}");
+    assert_eq!(fleet.rollout(1, rollout).unwrap().local_error, None);
     fleet.full.clear();
     assert!(
         fleet.run_until(MINUTE.times(6), |f| f.stage(2, rollout) == Some(Stage::Confirmed)),
         "room was made, and the release done"
     );
+    assert_eq!(fleet.rollout(2, rollout).unwrap().local_error, None);
 }
 
 #[test]

@@ -3,11 +3,11 @@
 use groundswell_protocol::facts::{Failure, StopReason, VoteState};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{LocalError, RequirementStatus, RolloutStatus};
 use groundswell_protocol::rollout::view::Tally;
 
 use super::explain;
-use crate::cli::sample::{node, opened, rollout, status};
+use crate::cli::sample::{component, node, opened, rollout, status};
 
 const HEALTHY: VoteState = VoteState::Healthy;
 const BAD: VoteState = VoteState::Failed(Failure::Recovered);
@@ -70,7 +70,7 @@ fn failures_are_named_with_their_words() {
     assert_eq!(
         said(&rollout).lines().nth(3),
         Some(
-            "Votes of the open nodes: 1 failed, and the old version is healthy: 01010101 (GET /health answered 500 three times); 1 failed, and so does the old version: 02020202; 1 healthy: 00000000."
+            "Votes of the open nodes: 1 failed, and the old version is healthy: 01010101 (GET /health answered 500 three times); 1 failed, and no old version proved healthy: 02020202; 1 healthy: 00000000."
         )
     );
 }
@@ -209,4 +209,48 @@ fn a_large_step_waits_for_what_the_quorum_can_spare() {
     rollout.tally.good = 3;
     assert!(waits(&rollout).contains("of the 7 open 3 count as good"), "{}", waits(&rollout));
     assert!(waits(&rollout).contains("and 4 are needed to go on"), "{}", waits(&rollout));
+}
+
+#[test]
+fn a_local_error_is_told_to_members_and_to_nodes_enrolled_later() {
+    let mut done = opened(rollout("py", 1), 13, &[]);
+    (done.ending, done.my_stage) = (Some(Ending::Done), Stage::Fetching);
+    assert!(!said(&done).contains("Nothing is left"));
+    done.local_error = Some(LocalError { what: "no inodes".to_owned(), retry_in_ms: Some(0) });
+    for rank in [Some(5), None] {
+        done.my_rank = rank;
+        let said = said(&done);
+        assert!(said.contains("here: no inodes. It is being retried now."), "{said}");
+        assert!(!said.contains("Nothing is left") && !said.contains("not among"), "{said}");
+    }
+}
+
+#[test]
+fn a_first_release_that_fails_is_told_with_the_way_out() {
+    let said = said(&opened(rollout("web", 1), 1, &[VoteState::Failed(Failure::Doubt)]));
+    assert!(said.contains("first release") && said.contains("swell rollout abort"), "{said}");
+}
+
+#[test]
+fn a_requirement_is_named_with_what_became_of_it() {
+    let (mut web, mut db) = (held(Hold::RequirementNotDone), rollout("db", 1));
+    web.requires = vec![RequirementStatus { component: db.component.clone(), min_sequence: 1, done: false }];
+    assert!(said(&web).contains("requires db with sequence 1 or higher: no such release"));
+    db.ending = Some(Ending::Stopped);
+    let mut status = status(vec![db]);
+    assert!(explain(&status, &web).contains("db 1.1.0 (sequence 1) was stopped"));
+    status.rollouts.push(rollout("db", 2));
+    assert!(explain(&status, &web).contains("db 1.2.0 (sequence 2) has not ended"));
+    web.requires[0].done = true;
+    assert!(!explain(&status, &web).contains("requires db"));
+    status.components.push(component("db", "0.9"));
+    assert!(explain(&status, &web).contains("not confirmed on this node"));
+}
+
+#[test]
+fn a_canary_that_does_not_begin_is_the_machine_to_ask() {
+    let mut rollout = opened(rollout("web", 2), 1, &[VoteState::Staged; 12]);
+    rollout.hold = Hold::WaitingForHealth;
+    let said = said(&rollout);
+    assert!(said.contains("begun on 00000000:") && said.contains("on that machine"), "{said}");
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{LocalError, RequirementStatus};
 use serde::Serialize;
 
 use super::find::{Found, Which};
@@ -29,6 +30,10 @@ struct Explained {
     rollout: RolloutId,
     hold: Hold,
     explanation: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    local_error: Option<LocalError>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    requires: Vec<RequirementStatus>,
 }
 
 pub(super) fn run(args: &ExplainArgs) -> Result<Answer, Failure> {
@@ -53,6 +58,12 @@ pub(super) fn run(args: &ExplainArgs) -> Result<Answer, Failure> {
         ));
     }
     let text = format!("{explanation}\n");
-    let explained = Explained { rollout: rollout.rollout, hold: rollout.hold, explanation };
+    let explained = Explained {
+        rollout: rollout.rollout,
+        hold: rollout.hold,
+        explanation,
+        local_error: rollout.local_error.clone(),
+        requires: rollout.requires.clone(),
+    };
     Ok(Answer::new(text, &explained).judged(rollout.ending != Some(Ending::Stopped)))
 }

@@ -18,7 +18,7 @@ use crate::cli::words::when;
 use crate::history::RolloutRecord;
 use crate::telemetry::words::{ending_words, hold_words, state_words};
 
-/// Rollouts shown without --all.
+/// Rollouts shown without --all, unless more have not ended.
 const SHOWN: usize = 20;
 
 /// Lists rollouts, the newest first
@@ -113,18 +113,26 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<Row> {
     rows
 }
 
+/// All that have not ended, since they may need an operator, and the newest others up to `most` rows.
+fn shown(rows: &[Row], most: usize) -> Vec<&Row> {
+    let live = rows.iter().filter(|row| row.goes_on).count();
+    let mut places = live..most;
+    rows.iter().filter(|row| row.goes_on || places.next().is_some()).collect()
+}
+
 fn words(rows: &[Row], most: usize, screen: Screen, now: u64) -> String {
     if rows.is_empty() {
         return "no rollouts yet\n".to_owned();
     }
-    let cells = rows.iter().take(most).map(|row| {
+    let shown = shown(rows, most);
+    let cells = shown.iter().map(|row| {
         let began = row.began.map_or_else(|| "-".to_owned(), |ms| when(ms / 1000, now));
         let Row { release, state, open, why, .. } = row;
         [row.rollout.0.short(), release.clone(), (*state).to_owned(), open.clone(), began, why.clone()]
     });
     let cells: Vec<[String; 6]> = cells.collect();
     let mut text = table(screen, ["ROLLOUT", "RELEASE", "STATE", "OPEN", "BEGAN", "WHY"], &cells);
-    let more = rows.len().saturating_sub(most);
+    let more = rows.len() - shown.len();
     if more > 0 {
         let _ = writeln!(text, "{}", screen.faint(&format!("and {more} earlier: --all shows them")));
     }
@@ -172,5 +180,15 @@ mod tests {
                 "ier: --all shows them",
             ]
         );
+    }
+
+    #[test]
+    fn only_rollouts_that_ended_are_hidden() {
+        let mut rows = rows(&status((1..=5).map(|sequence| rollout("web", sequence)).collect()), &[]);
+        rows[..3].iter_mut().for_each(|row| row.goes_on = false);
+        let sequences = |most| shown(&rows, most).iter().map(|row| row.sequence).collect::<Vec<_>>();
+        assert_eq!(sequences(3), [5, 2, 1]);
+        assert_eq!(sequences(1), [2, 1]);
+        assert!(words(&rows, 1, Screen::new(true), 0).contains("and 3 earlier"));
     }
 }

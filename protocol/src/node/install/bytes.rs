@@ -80,6 +80,7 @@ impl Node {
 
     pub(super) fn skip(&mut self, id: RolloutId, reason: SkipReason, note: &str, out: &mut impl Outbox) {
         self.set_words(id, note);
+        self.install(id).into_iter().for_each(|install| install.last_error = None);
         self.ensure_vote(id, VoteState::Skip(reason), out);
         self.enter(id, Stage::Skipped, None, note, out);
     }
@@ -168,6 +169,7 @@ impl Node {
                     install.note.clear();
                     install.retries = 0;
                     install.trouble_since = None;
+                    install.last_error = None;
                 }
                 self.enter(id, Stage::Staged, None, "", out);
             }
@@ -182,6 +184,7 @@ impl Node {
         self.set_words(id, trouble.words());
         let patience = self.rollouts.get(&id).map(|r| Span::seconds(u64::from(r.manifest.plan.stage_s)));
         let (Some(install), Some(patience)) = (self.install(id), patience) else { return };
+        install.last_error = Some(trouble.words().into());
         let at = now + pause(install);
         let in_vain = now >= *install.trouble_since.get_or_insert(now) + patience;
         if matches!(trouble, Trouble::NoSpace(_)) {

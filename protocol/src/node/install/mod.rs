@@ -20,6 +20,7 @@ use super::Node;
 use super::event::{Event, Stage};
 use super::outbox::{Outbox, Work};
 use super::record::{Installed, Record, SlotRecord};
+use super::status::LocalError;
 use super::tracked::Tracked;
 use super::writes::Then;
 use crate::digest::Digest;
@@ -76,6 +77,8 @@ pub(super) struct Install {
     retries: u32,
     /// Since when it could not be fetched or built.
     trouble_since: Option<Time>,
+    /// Why, the last time.
+    last_error: Option<Box<str>>,
     /// Which trial this is, from 1.
     attempt: u8,
     /// How far the jurors' beacons had come when this node learnt that it is open; `None`: it had heard none.
@@ -119,6 +122,7 @@ impl Default for Install {
             choice: 0,
             retries: 0,
             trouble_since: None,
+            last_error: None,
             attempt: 1,
             base: Sorted::default(),
             asks_since: None,
@@ -169,6 +173,17 @@ impl Install {
             Stage::Known | Stage::Fetching | Stage::Staging | Stage::Staged => stopped,
             _ => false,
         }
+    }
+
+    /// Stays during the next try, which may take long and end the same way.
+    pub(super) fn local_error(&self, stopped: bool, now: Time) -> Option<LocalError> {
+        let pause = match self.stage {
+            Stage::Known | Stage::Skipped => self.deadline.map_or(0, |at| at.since(now).0),
+            Stage::Fetching | Stage::Staging => 0,
+            _ => return None,
+        };
+        let what = self.last_error.as_deref()?.to_owned();
+        Some(LocalError { what, retry_in_ms: (!stopped).then_some(pause) })
     }
 
     pub(super) fn trial_ends(&self) -> Option<Time> {

@@ -1,0 +1,89 @@
+//! Causes that a rollout's own numbers do not show: other components, other machines, no old version.
+
+use groundswell_protocol::bounds::ATTEMPTS_MAX;
+use groundswell_protocol::facts::{Failure, VoteState};
+use groundswell_protocol::node::event::{Hold, Stage};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status};
+
+use super::{NODES_SHOWN, name};
+use crate::cli::words::some_of;
+use crate::telemetry::words::{ending_words, hold_words};
+
+/// A line for each requirement that is not met, in the fleet or on this node.
+pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
+    let waits_here = rollout.my_stage == Stage::Staged && rollout.ending != Some(Ending::Stopped);
+    let line = |required: &RequirementStatus| {
+        let RequirementStatus { component, min_sequence, done } = required;
+        let state = if !done {
+            state_in_fleet(status, required)
+        } else if waits_here && is_unconfirmed_here(status, required) {
+            format!("that is done, but not confirmed on this node; see `swell rollout explain {component}`")
+        } else {
+            return None;
+        };
+        Some(format!("It requires {component} with sequence {min_sequence} or higher: {state}."))
+    };
+    rollout.requires.iter().filter_map(line).collect()
+}
+
+fn is_unconfirmed_here(status: &Status, required: &RequirementStatus) -> bool {
+    status.components.iter().filter(|here| here.component == required.component).any(|here| {
+        here.installed.anchor.as_ref().is_none_or(|slot| slot.order.sequence < required.min_sequence)
+    })
+}
+
+/// What became of the releases that would do; one that goes on matters most.
+fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
+    let RequirementStatus { component, min_sequence, .. } = required;
+    let kept = status
+        .rollouts
+        .iter()
+        .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
+        .max_by_key(|other| (other.ending.is_none(), other.order));
+    let past = status
+        .ended
+        .iter()
+        .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
+        .max_by_key(|other| other.order);
+    let (release, ending, why) = match (kept, past) {
+        (Some(other), _) => match other.ending {
+            None => return format!("{} has not ended ({})", name(other), hold_words(other.hold)),
+            Some(ending) => (name(other), ending, other.stopped_why.as_deref()),
+        },
+        (None, Some(other)) => (format!("sequence {}", other.order.sequence), other.ending, None),
+        (None, None) => return "no such release is known here".to_owned(),
+    };
+    let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
+    format!("{release} was {}{why}, so a new release of {component} is needed", ending_words(ending))
+}
+
+/// Other open nodes that have not begun. Their votes do not say why.
+pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<String> {
+    let nodes: Vec<String> = rollout
+        .votes
+        .iter()
+        .filter(|vote| vote.rank < rollout.open && vote.node != status.node)
+        .filter(|vote| matches!(vote.state, None | Some(VoteState::Staged)))
+        .map(|vote| vote.node.short())
+        .collect();
+    (rollout.hold == Hold::WaitingForHealth && !nodes.is_empty()).then(|| {
+        format!(
+            "No trial is known to have begun on {}: a node may still be fetching, or be queued behind other \
+             trials (`trials_at_once`). Run `swell rollout explain {}` on that machine.",
+            some_of(&nodes, NODES_SHOWN),
+            rollout.rollout.0.short()
+        )
+    })
+}
+
+/// Why failures that nothing can be compared with do not stop it.
+pub(super) fn doubt(rollout: &RolloutStatus) -> Option<String> {
+    rollout.votes.iter().any(|vote| vote.state == Some(VoteState::Failed(Failure::Doubt))).then(|| {
+format!(
+            "A failure is doubtful where there is no old version, as with a first release, or that fails too: \
+             the machine may be the cause. Such a node tries up to {ATTEMPTS_MAX} times and does not count as bad. \
+             If the release is at fault, run `swell rollout abort {}` and release a fix.",
+rollout.rollout.0.short())
+})
+}
