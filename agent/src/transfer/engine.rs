@@ -211,6 +211,7 @@ impl<S: Streams> Engine<S> {
             }
             Command::Cancel { blobs } => self.fetches.cancel(&blobs, &mut self.ways),
             Command::Announce { blobs } => {
+                self.fetches.end_stored(&blobs, &mut self.ways);
                 for blob in blobs {
                     self.serves.announce(blob, &mut self.ways, &self.fetches);
                 }

@@ -206,6 +206,16 @@ impl Fetches {
         }
     }
 
+    /// Ends fetches of blobs that reached the store another way. Peers would be told that they are still missing.
+    pub(super) fn end_stored<S: Streams>(&mut self, blobs: &[Digest], ways: &mut Ways<S>) {
+        let is_stored = |blob: &Digest| self.fetches.contains_key(blob) && ways.sources.store.is_whole(blob);
+        let stored: Vec<Digest> = blobs.iter().copied().filter(is_stored).collect();
+        self.cancel(&stored, ways);
+        for blob in stored {
+            ways.report(TransferEvent::Stored { blob });
+        }
+    }
+
     /// A peer answered. True for a piece of a blob that is not fetched, as may be on its way when one is cancelled.
     pub(super) fn answered<S: Streams>(&mut self, peer: NodeId, answer: Answer, ways: &mut Ways<S>) -> bool {
         let (blob, payload) = (answer.blob(), answer.payload_bytes());

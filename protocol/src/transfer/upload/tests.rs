@@ -166,7 +166,7 @@ proptest! {
                 _ => upload.lost(peer(from)),
             }
             prop_assert!(upload.sending <= SENDING_MAX * PIECE_WEIGHT && upload.askers.len() <= ASKERS_MAX);
-            prop_assert_eq!(upload.sending, upload.askers.values().map(|a| a.sending.len()).sum::<usize>());
+            prop_assert_eq!(upload.sending, upload.askers.values().map(|a| a.sending.len() * PIECE_WEIGHT).sum::<usize>());
             prop_assert_eq!(upload.grants.len(), upload.grant_order.len());
             let with_work = upload.askers.values().filter(|asker| !asker.waiting.is_empty()).count();
             prop_assert_eq!(with_work, upload.turns.len());
