@@ -19,7 +19,7 @@ use super::perform::cleaning::CleanUp;
 use super::perform::watching::Watch;
 use super::wanted::Wanted;
 use crate::control::api::{MissingView, SHORTAGES_SHOWN, TransferView};
-use crate::slots::Slots;
+use crate::slots::{Component, Slots, StageError};
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::transfer::{FetchError, Progress, Transfer, Want};
 
@@ -176,7 +176,7 @@ impl Bytes {
                 Ok(chunks) => job.want(chunks, &self.store),
                 Err(why) => {
                     self.jobs.remove(&rollout);
-                    return Some((rollout, Err(Trouble::BadBytes(why))));
+                    return Some((rollout, Err(why)));
                 }
             }
         }
@@ -290,11 +290,13 @@ fn trouble(error: &StoreError) -> Trouble {
 /// Whether the version will have room in a slot beside what is fetched for it.
 fn check_slot_room(slots: &Slots, work: &Work, fetched: u64) -> Result<(), Trouble> {
     let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
-    component.check_room(work.bytes.saturating_add(fetched)).map_err(|error| {
-        // What programs left beside old versions makes room; that may take a while, and this is tried again.
-        tokio::task::spawn_blocking(move || component.make_room());
-        error.trouble()
-    })
+    component.check_room(work.bytes.saturating_add(fetched)).map_err(|error| make_room(component, &error))
+}
+
+/// Removes what programs left beside old versions. That may take a while; the fetch is tried again later.
+fn make_room(component: Component, error: &StageError) -> Trouble {
+    tokio::task::spawn_blocking(move || component.make_room());
+    error.trouble()
 }
 
 /// Whether a slot has the tree already.
@@ -302,18 +304,24 @@ fn is_here(slots: &Slots, work: &Work) -> bool {
     slots.component(work.component.as_str()).is_ok_and(|component| component.has(&work.tree))
 }
 
-/// The chunks of a tree that neither the store nor a slot has.
+/// The chunks of a tree that neither the store nor a slot has, if the disk has room for them and the tree.
 pub(super) fn missing_chunks(
     store: &BlobStore,
     slots: &Slots,
     work: &Work,
-) -> Result<Vec<(Digest, u64)>, String> {
-    let index = store.read(&work.tree).map_err(|error| error.to_string())?;
-    let index = index.ok_or("the tree's index is gone from the store")?;
-    let tree = Tree::decode(&index).map_err(|error| format!("the tree's index is damaged: {error}"))?;
-    let component = slots.component(work.component.as_str()).map_err(|error| error.to_string())?;
+) -> Result<Vec<(Digest, u64)>, Trouble> {
+    let index = store.read(&work.tree).map_err(|error| trouble(&error))?;
+    let index = index.ok_or_else(|| Trouble::Local("the tree's index is gone from the store".to_owned()))?;
+    let tree = Tree::decode(&index)
+        .map_err(|error| Trouble::BadBytes(format!("the tree's index is damaged: {error}")))?;
+    let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
     let chunks = component.missing_chunks(&tree).into_iter();
     let named = chunks.map(|chunk| (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes)));
     // Also those of other components: a publisher leaves out what any slot here has.
-    Ok(named.filter(|(digest, _)| !store.is_whole(digest) && slots.locate_chunk(digest).is_none()).collect())
+    let missing: Vec<_> =
+        named.filter(|(digest, _)| !store.is_whole(digest) && slots.locate_chunk(digest).is_none()).collect();
+    component
+        .check_room_for(&tree, missing.iter().map(|(_, bytes)| *bytes))
+        .map_err(|error| make_room(component, &error))?;
+    Ok(missing)
 }

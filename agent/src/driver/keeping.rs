@@ -16,7 +16,7 @@ use groundswell_protocol::digest::Digest;
 use self::publications::Publications;
 pub(super) use self::releases::{Needs, Releases};
 use crate::slots::{Component, Slots};
-use crate::store::blobs::BlobStore;
+use crate::store::blobs::{BlobStore, StoreError};
 
 /// How long what was handed in waits for a manifest that names it: publishing a large release over a slow line takes
 /// its time.
@@ -96,8 +96,13 @@ fn kept(
 ) -> BTreeSet<Digest> {
     let mut kept = arrivals.recent(now);
     for tree in scarce {
-        // Without its index a tree cannot be built from chunks by anybody.
-        let Ok(Some(index)) = store.read(tree) else { continue };
+        let index = match store.read(tree) {
+            Ok(Some(index)) => index,
+            // Unreadable for now, so any blob may belong to it.
+            Err(StoreError::Disk { .. }) => return store.digests().into_iter().collect(),
+            // Without its index a tree cannot be built from chunks by anybody.
+            _ => continue,
+        };
         let Ok(tree) = Tree::decode(&index) else { continue };
         kept.extend(chunks_of(&tree).filter(|chunk| !in_slot(chunk)));
     }

@@ -226,6 +226,8 @@ impl Agent {
             LinkEvent::Up { node } => {
                 self.tell_addresses();
                 self.feed(Input::LinkUp(node));
+                // After a start, fetches begin before housekeeping has seen any member of the site.
+                self.mind_the_site();
             }
             LinkEvent::Runs { node, version } => self.feed(Input::PeerRuns { peer: node, version }),
             LinkEvent::Down { node } => self.feed(Input::LinkDown(node)),

@@ -20,7 +20,7 @@ use super::disk::{Step, step};
 use super::files::Directory;
 
 /// Most files that are open and wait to be synced.
-const UNSYNCED_FILES_MAX: usize = 128;
+const UNSYNCED_FILES_MAX: usize = 32;
 /// Bytes of finished files after which they are synced.
 const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 /// From so many files or directories on the file system is synced as a whole. That also waits for what other programs

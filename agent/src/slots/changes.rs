@@ -17,6 +17,7 @@ use groundswell_delta::{Entry, EntryKind, Private, ReadTree, Reading, Tree, Tree
 use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 
 use super::files::{Directory, is_executable};
+use crate::store::is_out_of_resources;
 
 /// Additions that are counted; of more it is said that there are at least so many.
 const COUNTED_MAX: u64 = 20_000;
@@ -140,7 +141,11 @@ pub(super) fn look(slot: &Path, index: &Path, tree: &Tree, proven: &mut Proven) 
     let mut unread = vec![None];
     while let Some(within) = unread.pop() {
         // A directory that goes while it is looked at is found to be missing by the next look.
-        let Ok(directory) = look.files.directory(within.as_ref().map(TreePath::as_str)) else { continue };
+        let directory = match look.files.directory(within.as_ref().map(TreePath::as_str)) {
+            Ok(directory) => directory,
+            Err(error) if is_out_of_resources(&error) => return Err(error),
+            Err(_) => continue,
+        };
         for name in Dir::read_from(&directory)?.filter_map(Result::ok) {
             let name = name.file_name();
             if matches!(name.to_bytes(), b"." | b"..") {
@@ -152,7 +157,7 @@ pub(super) fn look(slot: &Path, index: &Path, tree: &Tree, proven: &mut Proven) 
                 changes.add(slot, below.join(std::ffi::OsStr::from_bytes(name.to_bytes())));
                 continue;
             };
-            is_right[at] = look.is_right(at, entry, &directory, &found, proven);
+            is_right[at] = look.is_right(at, entry, &directory, &found, proven)?;
             if is_right[at] && entry.kind == EntryKind::Directory {
                 unread.push(Some(entry.path.clone()));
             }
@@ -186,9 +191,9 @@ impl Look<'_> {
         directory: &OwnedFd,
         found: &Stat,
         proven: &mut Proven,
-    ) -> bool {
+    ) -> io::Result<bool> {
         let sort = FileType::from_raw_mode(found.st_mode);
-        match &entry.kind {
+        Ok(match &entry.kind {
             EntryKind::Directory => {
                 sort == FileType::Directory && is_closed(entry.private, Private::of_directory(found.st_mode))
             }
@@ -202,22 +207,29 @@ impl Look<'_> {
                     && is_executable(found.st_mode) == *executable
                     && is_closed(entry.private, Private::of_file(found.st_mode))
                     && u64::try_from(found.st_size) == Ok(*bytes)
-                    && self.has_content(at, entry, *digest, found, proven)
+                    && self.has_content(at, entry, *digest, found, proven)?
             }
-        }
+        })
     }
 
     /// Whether a file of the right size has the right content.
-    fn has_content(&self, at: usize, entry: &Entry, digest: Hash, found: &Stat, proven: &mut Proven) -> bool {
+    fn has_content(
+        &self,
+        at: usize,
+        entry: &Entry,
+        digest: Hash,
+        found: &Stat,
+        proven: &mut Proven,
+    ) -> io::Result<bool> {
         let changed_at = (found.st_ctime, i64::try_from(found.st_ctime_nsec).unwrap_or(i64::MAX));
         if self.built.covers(changed_at) {
-            return true;
+            return Ok(true);
         }
         let inode = found.st_ino;
         // What a program writes to, it mostly writes to again: read once, it counts as changed until it is restored.
         match proven.0.get(&at) {
-            Some(known) if !known.is_right => return false,
-            Some(known) if (known.changed_at, known.inode) == (changed_at, inode) => return true,
+            Some(known) if !known.is_right => return Ok(false),
+            Some(known) if (known.changed_at, known.inode) == (changed_at, inode) => return Ok(true),
             _ => {}
         }
         let mut hasher = blake3::Hasher::new();
@@ -225,9 +237,12 @@ impl Look<'_> {
             hasher.update_reader(Reading::new(file))?;
             Ok(hasher.finalize())
         });
-        let is_right = read.is_ok_and(|found| found == digest);
+        let is_right = match read {
+            Err(error) if is_out_of_resources(&error) => return Err(error),
+            read => read.is_ok_and(|found| found == digest),
+        };
         proven.0.insert(at, Proof { changed_at, inode, is_right });
-        is_right
+        Ok(is_right)
     }
 }
 

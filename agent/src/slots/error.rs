@@ -122,6 +122,16 @@ pub enum StageError {
         /// A directory on the disk in question.
         path: PathBuf,
     },
+    /// Found before anything was written.
+    #[error("the version needs {needed} inodes, and {} has {free} free (`df -i`): remove some files", path.display())]
+    NoInodes {
+        /// Its files and folders, and the chunks to fetch.
+        needed: u64,
+        /// Inodes that are free.
+        free: u64,
+        /// A directory on the disk in question.
+        path: PathBuf,
+    },
     /// Another version here shares the first digits of its digest.
     #[error(
         "another version here has the same short name {short}: release this one with any change to its files (the publisher is at fault)"
@@ -167,10 +177,10 @@ impl StageError {
     pub fn trouble(&self) -> Trouble {
         let words = self.to_string();
         match self {
-            Self::NoRoom { .. } => Trouble::NoSpace(words),
+            Self::NoRoom { .. } | Self::NoInodes { .. } => Trouble::NoSpace(words),
             Self::Slot(error) => error.trouble(),
             Self::Build(ApplyError { reason: Reason::Write(error), .. }) if disk::is_full(error) => {
-                Trouble::NoSpace(words)
+                Trouble::NoSpace(format!("{words}; the disk ran out of space or inodes"))
             }
             Self::Build(ApplyError { reason: Reason::Write(_), .. }) | Self::BrokenOff => {
                 Trouble::Local(words)

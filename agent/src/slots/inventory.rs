@@ -12,6 +12,7 @@ use groundswell_protocol::digest::Digest;
 use super::changes::{Built, Changes, Moment, Proven, changed_at, look};
 use super::files::Directory;
 use super::layout::INDEX_EXTENSION;
+use crate::store::is_out_of_resources;
 
 /// A complete slot: its tree's name, its size, and its chunks. Some 48 bytes a chunk; the tree's encoding has 36.
 #[derive(Debug)]
@@ -141,7 +142,11 @@ impl Inventory {
     /// The chunk's bytes, verified. One that is not what it should be is not offered again.
     pub(super) fn read(&self, digest: &Digest) -> Option<Vec<u8>> {
         let (place, file) = self.find(digest)?;
-        let bytes = read_at(&self.path, file, place).ok().filter(|bytes| Digest::of(bytes) == *digest);
+        let read = read_at(&self.path, file, place);
+        if read.as_ref().is_err_and(is_out_of_resources) {
+            return None;
+        }
+        let bytes = read.ok().filter(|bytes| Digest::of(bytes) == *digest);
         if bytes.is_none() {
             self.rotten.lock().unwrap_or_else(PoisonError::into_inner).insert(*digest);
         }

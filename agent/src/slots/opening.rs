@@ -92,7 +92,10 @@ fn find_complete(
             Err(error) => {
                 let is_linked = linked.contains(short);
                 tracing::warn!(component = %component.name(), slot = short, %error, kept = is_linked, "A slot is not complete and will not be used.");
-                if !is_linked && let Ok(trash) = component.discard(short) {
+                if !is_linked
+                    && !crate::store::is_out_of_resources(&error)
+                    && let Ok(trash) = component.discard(short)
+                {
                     sweep(&[trash]);
                 }
             }

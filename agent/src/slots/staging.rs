@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError};
 
 use groundswell_delta::{
-    ChainStep, ChunkRef, Hash, Limits, ReadAt, TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX, Tree, TreeError,
-    apply_chain, build_from_chunks,
+    ChainStep, ChunkRef, EntryKind, Hash, Limits, ReadAt, TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX, Tree,
+    TreeError, apply_chain, build_from_chunks,
 };
 use groundswell_protocol::digest::Digest;
 use rustix::fs::statvfs;
@@ -26,6 +26,9 @@ use super::scratch::ScratchSpace;
 const FREE_AFTER_BYTES: u64 = 64 << 20;
 /// What a file system takes beside the bytes of files, as their part: 1/32, for blocks that are not full.
 const OVERHEAD_PART: u64 = 32;
+
+/// Assumed for every file system: ZFS and NFS report far larger blocks than a small file takes.
+const BLOCK_BYTES: u64 = 4096;
 
 /// What a version is built from.
 #[derive(Clone, Copy)]
@@ -108,6 +111,27 @@ impl Component {
     /// [`StageError::NoRoom`], or that the disk cannot be measured.
     pub fn check_room(&self, bytes: u64) -> Result<(), StageError> {
         check_room(&self.0.layout.slots, bytes)
+    }
+
+    /// The same for a tree and the chunks to fetch for it, by blocks and inodes: small files take more than their bytes.
+    ///
+    /// # Errors
+    /// [`StageError::NoRoom`], [`StageError::NoInodes`], or that the disk cannot be measured.
+    pub fn check_room_for(
+        &self,
+        tree: &Tree,
+        chunk_sizes: impl Iterator<Item = u64>,
+    ) -> Result<(), StageError> {
+        let (needed, bytes) = inodes_and_bytes(tree, chunk_sizes);
+        let path = &self.0.layout.slots;
+        check_room(path, bytes.min(TREE_BYTES_MAX))?;
+        match statvfs(path) {
+            // File systems without a fixed number of inodes report none at all.
+            Ok(disk) if disk.f_files > 0 && disk.f_favail < needed => {
+                Err(StageError::NoInodes { needed, free: disk.f_favail, path: path.clone() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Removes the oldest of what programs wrote beside versions that are gone.
@@ -259,6 +283,17 @@ impl<'a> DeltaSource<'a> {
     }
 }
 
+fn inodes_and_bytes(tree: &Tree, chunk_sizes: impl Iterator<Item = u64>) -> (u64, u64) {
+    let sizes = tree.entries().iter().map(|entry| match entry.kind {
+        EntryKind::File { bytes, .. } => bytes,
+        EntryKind::Directory => BLOCK_BYTES,
+        EntryKind::Symlink { .. } => 0,
+    });
+    sizes
+        .chain(chunk_sizes)
+        .fold((0, 0), |(inodes, bytes), size| (inodes + 1, bytes + size.next_multiple_of(BLOCK_BYTES)))
+}
+
 fn check_index_bytes(index: &[u8]) -> Result<(), StageError> {
     if index.len() > TREE_ENCODING_BYTES_MAX {
         let (found, limit) = (index.len() as u64, TREE_ENCODING_BYTES_MAX as u64);
@@ -283,4 +318,18 @@ pub(super) fn check_room(directory: &Path, bytes: u64) -> Result<(), StageError>
         return Err(StageError::NoRoom { needed, free, path: directory.to_owned() });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_small_file_and_chunk_takes_a_block_and_an_inode() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("lib")).unwrap();
+        std::fs::write(folder.path().join("lib/a"), "a").unwrap();
+        let tree = groundswell_delta::scan(&Directory::open(folder.path()).unwrap()).unwrap();
+        assert_eq!(inodes_and_bytes(&tree, [1, 4_097].into_iter()), (4, 5 * 4_096));
+    }
 }

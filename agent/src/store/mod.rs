@@ -5,3 +5,9 @@ mod content;
 pub mod journal;
 
 pub use content::{Content, Located};
+
+/// Whether the process ran out of descriptors or memory. That says nothing about the file, so it is never damage.
+pub(crate) fn is_out_of_resources(error: &std::io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
+}

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{Recipe, Trouble, Work};
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::super::Agent;
@@ -27,6 +28,9 @@ use crate::transfer::Transfer;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between two looks at what has come.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
+
+/// Trees that are built at once. Each holds some 40 descriptors, and the usual limit is 1,024.
+static BUILDS: Semaphore = Semaphore::const_new(8);
 
 impl Agent {
     /// Builds the tree, and reports back.
@@ -105,6 +109,7 @@ impl Stager {
     }
 
     async fn build(&self, work: &Work, state: Arc<BuildState>) -> Result<(), Trouble> {
+        let _permit = BUILDS.acquire().await;
         self.on_disk(work, move |here, work| {
             let progress = |written| {
                 state.written.store(written, Ordering::Relaxed);
@@ -167,8 +172,6 @@ impl Stager {
         let missing = self.on_disk(work, |here, work| {
             let missing = here.lost(work)?;
             let bytes: u64 = missing.iter().map(|(_, bytes)| bytes).sum();
-            let component = here.slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
-            component.check_room(bytes.saturating_add(work.bytes)).map_err(|error| error.trouble())?;
             here.store.check_room(bytes).map_err(|error| Trouble::NoSpace(error.to_string()))?;
             Ok(missing)
         });
@@ -183,7 +186,7 @@ impl Stager {
     /// The chunks that neither a slot nor the store has.
     fn lost(&self, work: &Work) -> Result<Vec<(Digest, u64)>, Trouble> {
         if work.recipe == Recipe::Chunks {
-            return missing_chunks(&self.store, &self.slots, work).map_err(Trouble::BadBytes);
+            return missing_chunks(&self.store, &self.slots, work);
         }
         let component = self.slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
         let lost = component.lost_chunks(&work.tree).map_err(|error| error.trouble())?;

@@ -12,7 +12,7 @@ use groundswell_protocol::transfer::OutlineError;
 pub enum StoreError {
     /// The operator's limit would be passed. Fault: the operator's limit, or too much kept.
     #[error(
-        "the store needs {needed} more bytes, but holds {total} of its limit of {limit}: raise the limit or let old versions go"
+        "the store needs {needed} more bytes, but holds {total} of its limit of {limit}: raise `store_bytes_max` in agent.toml"
     )]
     Quota {
         /// Bytes asked for.
@@ -23,7 +23,9 @@ pub enum StoreError {
         limit: u64,
     },
     /// The file system is full, or the user's quota on it. Fault: the disk.
-    #[error("the disk is full while writing {path}: free some space; nothing was kept of this write")]
+    #[error(
+        "the disk is full while writing {path}: free some space or inodes; nothing was kept of this write"
+    )]
     DiskFull {
         /// The file that was being written.
         path: PathBuf,

@@ -142,9 +142,8 @@ impl BlobStore {
         if bytes > READ_BYTES_MAX {
             return Err(StoreError::TooLargeToRead { digest: *digest, bytes });
         }
-        let path = self.inner.folder.whole_path(digest, bytes);
         let mut content = Vec::with_capacity(usize::try_from(bytes + 1).unwrap_or(0));
-        let read = File::open(&path).and_then(|file| file.take(bytes + 1).read_to_end(&mut content));
+        let read = self.open_file(digest, bytes)?.take(bytes + 1).read_to_end(&mut content);
         if read.is_err() || Digest::of(&content) != *digest {
             return Err(self.damaged(digest, bytes));
         }
@@ -155,8 +154,7 @@ impl BlobStore {
     /// The file of a blob, read through once per run before it is handed out; `None` if it is not here.
     pub fn open_blob(&self, digest: &Digest) -> Result<Option<File>, StoreError> {
         let Some(bytes) = self.bytes(digest) else { return Ok(None) };
-        let path = self.inner.folder.whole_path(digest, bytes);
-        let Ok(file) = File::open(&path) else { return Err(self.damaged(digest, bytes)) };
+        let file = self.open_file(digest, bytes)?;
         if !self.inner.index().is_checked(digest) {
             self.read_through(&file, digest, bytes)?;
         }
@@ -167,9 +165,8 @@ impl BlobStore {
     pub fn read_piece(&self, digest: &Digest, piece: u32) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(outline) = self.outline(digest)? else { return Ok(None) };
         let Some((offset, length)) = piece_range(outline.bytes(), piece) else { return Ok(None) };
-        let path = self.inner.folder.whole_path(digest, outline.bytes());
         let mut data = vec![0; length as usize];
-        let read = File::open(&path).and_then(|file| file.read_exact_at(&mut data, offset));
+        let read = self.open_file(digest, outline.bytes())?.read_exact_at(&mut data, offset);
         if read.is_err() || !outline.verify(piece, &data) {
             return Err(self.damaged(digest, outline.bytes()));
         }
@@ -189,8 +186,7 @@ impl BlobStore {
         let outline = match self.inner.folder.load_outline(digest, bytes) {
             Some(outline) => Arc::new(outline),
             None => {
-                let path = self.inner.folder.whole_path(digest, bytes);
-                let Ok(file) = File::open(&path) else { return Err(self.damaged(digest, bytes)) };
+                let file = self.open_file(digest, bytes)?;
                 self.read_through(&file, digest, bytes)?
             }
         };
@@ -251,6 +247,14 @@ impl BlobStore {
                 self.inner.index().release(bytes);
                 Err(refused)
             }
+        }
+    }
+
+    fn open_file(&self, digest: &Digest, bytes: u64) -> Result<File, StoreError> {
+        let path = self.inner.folder.whole_path(digest, bytes);
+        match File::open(&path) {
+            Err(error) if !super::is_out_of_resources(&error) => Err(self.damaged(digest, bytes)),
+            opened => opened.during("open", &path),
         }
     }
 

@@ -72,7 +72,10 @@ impl BlobStore {
     /// As [`Self::read`]. A power cut damages many chunks at once, so the first that is found has all others of earlier
     /// runs checked: one more fetch then brings them all.
     pub fn read_chunk(&self, digest: &Digest) -> Result<Option<Vec<u8>>, StoreError> {
-        self.read(digest).inspect_err(|_| {
+        self.read(digest).inspect_err(|error| {
+            if !matches!(error, StoreError::Damaged { .. }) {
+                return;
+            }
             for other in self.digests() {
                 let is_small = self.bytes(&other).is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
                 if is_small && !self.inner.index().is_checked(&other) {
