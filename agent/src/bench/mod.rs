@@ -42,6 +42,13 @@ pub use scale::{Cost, Workload, cost_of};
 use contender::Places;
 use race::Race;
 
+use crate::release::problem::Problem;
+
+/// What every bench says when a signal ends it.
+pub(crate) fn interrupted() -> Problem {
+    Problem::local("the measurement was not finished", "it was interrupted", "run it again for a result")
+}
+
 /// What to measure.
 pub struct Options {
     /// The situations.

@@ -38,6 +38,17 @@ pub struct Workload {
     pub file_bytes: u64,
 }
 
+impl Workload {
+    /// About how much disk it takes: the tree and the release, and on each machine the pieces and the files.
+    #[must_use]
+    pub fn disk_bytes(self) -> u64 {
+        /// Agents fetch nothing unless 64 MiB stay free.
+        const SPARE_BYTES: u64 = 64 << 20;
+        let copy = self.components as u64 * self.files * self.file_bytes.next_multiple_of(4096);
+        copy * (2 + 2 * self.machines as u64) + SPARE_BYTES
+    }
+}
+
 /// What it cost.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Cost {
@@ -74,12 +85,14 @@ pub async fn cost_of(
     let drafts: Vec<Draft> = names.iter().map(|name| draft(name, place.path())).collect();
     drafts.iter().try_for_each(|draft| write_tree(draft, load)).map_err(unwritten)?;
 
+    check_stop(stop)?;
     let own_cpu = || process::usage().unwrap_or_default().cpu;
     let before = own_cpu();
     let releases: Result<Vec<_>, _> =
         drafts.iter().map(|draft| build_and_sign(fleet.directory(), draft)).collect();
     let (releases, build_cpu_ms) = (releases?, own_cpu().saturating_sub(before).as_millis());
 
+    check_stop(stop)?;
     fleet.start_all()?;
     fleet.until_ready(PATIENCE, |_| {}).await?;
     let receiver = fleet.client(load.machines - 1);
@@ -103,6 +116,10 @@ pub async fn cost_of(
     })
 }
 
+fn check_stop(stop: &AtomicBool) -> Result<(), Problem> {
+    if stop.load(Ordering::Relaxed) { Err(super::interrupted()) } else { Ok(()) }
+}
+
 /// Looks at the disk: asking the agents would add to what is measured.
 async fn until_running(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -> Result<(), Problem> {
     let began = Instant::now();
@@ -111,7 +128,8 @@ async fn until_running(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -
         folders.flat_map(|folder| names.iter().map(move |name| folder.join(name).join("active"))).collect();
     while !links.is_empty() {
         fleet.all_run()?;
-        if stop.load(Ordering::Relaxed) || began.elapsed() > PATIENCE {
+        check_stop(stop)?;
+        if began.elapsed() > PATIENCE {
             let why = format!("{} switches were missing after {} s", links.len(), began.elapsed().as_secs());
             return Err(Problem::local("the measurement was ended", why, "try a smaller one with --percent"));
         }

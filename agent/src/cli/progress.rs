@@ -4,14 +4,14 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 
 use super::screen::Screen;
 
 /// Work shorter than this shows nothing.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-const BYTES_OF: &str = "{msg} [{bar:24}] {bytes}/{total_bytes} {eta}";
+const BYTES_OF: &str = "{msg} [{bar:24}] {bytes}/{total_bytes} {left}";
 const BYTES: &str = "{msg} {spinner} {bytes}";
 const STEPS: &str = "[{bar:24}] {pos}/{len} {msg} {elapsed}";
 
@@ -26,12 +26,14 @@ struct State {
     label: String,
     began: Instant,
     visible: bool,
+    deadline: Option<Instant>,
 }
 
 impl Progress {
     pub(super) fn new(screen: Screen) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
-        let state = State { bar, label: String::new(), began: Instant::now(), visible: false };
+        let state =
+            State { bar, label: String::new(), began: Instant::now(), visible: false, deadline: None };
         Self { shows: screen.shows_progress(), state: RefCell::new(state) }
     }
 
@@ -45,6 +47,11 @@ impl Progress {
     /// Says how far the work called `label` has come, in bytes.
     pub(super) fn tell(&self, label: &str, done: u64, total: Option<u64>) {
         self.show(label, done, total, if total.is_some() { BYTES_OF } else { BYTES });
+    }
+
+    /// Says that the work told of next is given up after `left`, so that no estimate goes beyond.
+    pub(super) fn ends_within(&self, left: Duration) {
+        self.state.borrow_mut().deadline = Instant::now().checked_add(left);
     }
 
     /// Says which of so many steps is being done.
@@ -62,6 +69,7 @@ impl Progress {
             return;
         }
         let state = &mut *self.state.borrow_mut();
+        let deadline = state.deadline.take();
         if !state.visible && state.began.elapsed() < PATIENCE {
             return;
         }
@@ -70,7 +78,7 @@ impl Progress {
             label.clone_into(&mut state.label);
             state.bar.finish_and_clear();
             state.bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr());
-            state.bar.set_style(style(template));
+            state.bar.set_style(style(template, deadline));
             state.bar.set_message(label.to_owned());
         }
         state.bar.set_position(done);
@@ -83,8 +91,37 @@ impl Drop for Progress {
     }
 }
 
-fn style(template: &str) -> ProgressStyle {
+fn style(template: &str, deadline: Option<Instant>) -> ProgressStyle {
     ProgressStyle::with_template(template)
         .expect("BUG: the template is a constant that parses")
         .progress_chars("##.")
+        .with_key("left", move |state: &ProgressState, out: &mut dyn std::fmt::Write| {
+            let bound = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            let _ = out.write_str(&time_left(state.eta(), bound));
+        })
+}
+
+/// An estimate of zero means that there is none yet.
+fn time_left(estimate: Duration, bound: Option<Duration>) -> String {
+    match bound {
+        Some(bound) if estimate.is_zero() || estimate > bound => format!("at most {}s", bound.as_secs()),
+        _ => format!("{:#}", HumanDuration(estimate)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_estimate_goes_beyond_the_bound() {
+        for (estimate, bound, words) in [
+            (1680, Some(40), "at most 40s"),
+            (0, Some(40), "at most 40s"),
+            (9, Some(40), "9s"),
+            (1680, None, "28m"),
+        ] {
+            assert_eq!(time_left(Duration::from_secs(estimate), bound.map(Duration::from_secs)), words);
+        }
+    }
 }

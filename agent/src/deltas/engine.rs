@@ -12,8 +12,8 @@ use groundswell_delta::{
     ReadAt, Reason, ScanError, TREE_BYTES_MAX, Tree, scan,
 };
 
+use super::memory::{self, Load};
 use super::output::NewFile;
-use crate::release::delta::processors;
 use crate::release::disk::open_regular;
 use crate::release::files::Watched;
 use crate::release::problem::Problem;
@@ -50,7 +50,7 @@ impl Making {
                 Effort::Fast => groundswell_delta::Effort::Fast,
                 Effort::Best => groundswell_delta::Effort::Best,
             },
-            threads: self.threads.unwrap_or_else(processors),
+            threads: self.threads.unwrap_or_else(memory::threads),
             container_memory_bytes: self.apply_memory_bytes.unwrap_or(defaults.container_memory_bytes),
         }
     }
@@ -107,10 +107,25 @@ pub fn diff_files(
     tell: Tell<'_>,
 ) -> Result<Made, Problem> {
     let (old, new) = (open(old)?, open(new)?);
+    check_memory(Load::of_file(old.size(), &new), &making.options())?;
     let mut progress = |progress: Progress| tell("making the delta", progress.done, Some(progress.total));
     let delta_bytes = groundswell_delta::diff(&old, &new, &making.options(), &mut progress, out)
         .map_err(|error| Problem::writing(delta, &error))?;
     Ok(Made { old_bytes: old.size(), new_bytes: new.size(), delta_bytes })
+}
+
+fn check_memory(load: Load, options: &Options) -> Result<(), Problem> {
+    let (need, free) = (load.need(options), memory::available());
+    if need <= free {
+        return Ok(());
+    }
+    let fast = Options { effort: groundswell_delta::Effort::Fast, ..*options };
+    let todo = if load.need(&fast) <= free {
+        "use --fast, which needs less"
+    } else {
+        "free some memory, or raise the limit (`ulimit -v`, or the container's)"
+    };
+    Err(Problem::local("cannot make the delta", memory::shortage(need, free), todo))
 }
 
 /// Opens a file to read it in places.
@@ -136,6 +151,7 @@ pub fn diff_directories(
     let total = new_tree.bytes();
     let mut progress = |done| tell("making the delta", done, Some(total));
     let options = making.options();
+    check_memory(Load::of_trees(&old_tree, &new_tree, &new_files), &options)?;
     let summary = groundswell_delta::diff_trees(
         &old_tree,
         &old_files,
@@ -166,11 +182,9 @@ fn scan_directory(directory: &Directory, label: &str, tell: Tell<'_>) -> Result<
     scan(&Watched { files: directory, read: &Cell::new(0), tell: &tell_read }).map_err(|error| match error {
         ScanError::List(error) => Problem::reading(path, &error),
         ScanError::Read { file, error } => Problem::reading(&path.join(file.as_str()), &error),
-        ScanError::Tree(error) => Problem::bad_input(
-            format!("cannot make a delta of {}", path.display()),
-            error.to_string(),
-            "remove or replace what is named",
-        ),
+        ScanError::Tree(error) => {
+            Problem::of_tree(format!("cannot make a delta of {}", path.display()), &error)
+        }
     })
 }
 

@@ -3,6 +3,7 @@
 //! | file | its job |
 //! |---|---|
 //! | `engine` | the one place that calls the delta crate |
+//! | `memory` | what making a delta needs, and what is available |
 //! | `output` | a file that appears whole or not at all |
 //! | `bench` | our deltas against other tools' on real releases |
 //!
@@ -12,4 +13,5 @@
 
 pub mod bench;
 pub mod engine;
+pub(crate) mod memory;
 pub mod output;

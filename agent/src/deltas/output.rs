@@ -110,9 +110,7 @@ fn nameless(directory: &Path, mode: u32) -> io::Result<File> {
 }
 
 fn named(directory: &Path, mode: u32) -> io::Result<(File, TempPath)> {
-    let permissions = Permissions::from_mode(mode);
-    let file = tempfile::Builder::new().prefix(PREFIX).permissions(permissions).tempfile_in(directory)?;
-    Ok(file.into_parts())
+    Ok(crate::release::unfinished::file(directory, mode)?.into_parts())
 }
 
 fn give_name(file: &File, target: &Path, replaces: bool) -> io::Result<()> {

@@ -25,7 +25,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use super::bundle::Bundle;
-use super::delta::{self, Made, OldFiles, Pair};
+use super::delta::{self, Budget, Made, OldFiles, Pair};
 use super::directory::{Places, ReleaseDirectory};
 use super::disk::NewDirectory;
 use super::files::Watched;
@@ -83,7 +83,12 @@ pub enum BuildStep {
     /// Writing the new version's chunks.
     Chunk,
     /// Making the delta from an earlier version.
-    Diff,
+    Diff {
+        /// Whether it is the fallback from the smallest kind.
+        quick: bool,
+        /// How long until it is given up.
+        left: Duration,
+    },
 }
 
 /// How far it has come: bytes done of the step, and bytes in all where they are known.
@@ -108,8 +113,8 @@ pub struct BuiltDelta {
     pub bytes: Option<u64>,
     /// Why none is offered, in words.
     pub why_none: Option<String>,
-    /// Whether the smallest kind took too long.
-    pub quick: bool,
+    /// Why a quick one was made in place of the smallest kind, in words.
+    pub why_quick: Option<String>,
 }
 
 /// What was built.
@@ -315,11 +320,9 @@ fn scan_watched(
     scan(&files).map_err(|error| match error {
         ScanError::List(error) => Problem::reading(path, &error),
         ScanError::Read { file, error } => Problem::reading(&path.join(file.as_str()), &error),
-        ScanError::Tree(error) => Problem::bad_input(
-            format!("cannot make a version of {}", path.display()),
-            error.to_string(),
-            "remove or replace what is named",
-        ),
+        ScanError::Tree(error) => {
+            Problem::of_tree(format!("cannot make a version of {}", path.display()), &error)
+        }
     })
 }
 
@@ -438,13 +441,14 @@ fn write_deltas(
 ) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
     let mut offers: Vec<DeltaOffer> = Vec::new();
     let mut deltas = Vec::new();
+    let mut budget = Budget::new(time, crate::deltas::memory::available());
     for (version, number) in earlier.iter().zip(1..) {
         let from = Digest(*version.tree.digest().as_bytes());
         let none = |why: &str| BuiltDelta {
             from: version.path.clone(),
             bytes: None,
             why_none: Some(why.to_owned()),
-            quick: false,
+            why_quick: None,
         };
         if version.tree == *new {
             deltas.push(none("it is the same version"));
@@ -454,8 +458,10 @@ fn write_deltas(
             deltas.push(none("the same version was named twice"));
             continue;
         }
-        let tell =
-            |done| tell(BuildProgress { step: BuildStep::Diff, number, done, total: Some(new.bytes()) });
+        let tell = |quick, done, left| {
+            let step = BuildStep::Diff { quick, left };
+            tell(BuildProgress { step, number, done, total: Some(new.bytes()) });
+        };
         let old = version.release.as_ref().map_or_else(
             || OldFiles::Plain(version.path.clone()),
             |release| OldFiles::Chunks(release.blobs_path()),
@@ -466,18 +472,21 @@ fn write_deltas(
             new_tree: new.clone(),
             new: new_files.path().to_owned(),
         };
-        let Some(Made { blob, bytes, quick }) = delta::make(pair, places, time, &tell)? else {
-            deltas.push(none("it takes longer than --delta-seconds allows"));
+        let Made { blob, mut why_not } = delta::make(pair, places, &mut budget, &tell)?;
+        let Some((blob, bytes)) = blob else {
+            why_not.dedup();
+            deltas.push(none(&why_not.join("; as a quicker one, ")));
             continue;
         };
+        let why_quick = why_not.pop();
         if bytes >= new.bytes() {
             let path = places.blob(&blob);
             fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
-            deltas.push(BuiltDelta { quick, ..none("it would be no smaller than the files themselves") });
+            deltas.push(BuiltDelta { why_quick, ..none("it would be no smaller than the files themselves") });
             continue;
         }
         offers.push(DeltaOffer { from, blob, bytes });
-        deltas.push(BuiltDelta { from: version.path.clone(), bytes: Some(bytes), why_none: None, quick });
+        deltas.push(BuiltDelta { from: version.path.clone(), bytes: Some(bytes), why_none: None, why_quick });
     }
     Ok((offers, deltas))
 }

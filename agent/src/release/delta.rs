@@ -1,4 +1,4 @@
-//! One delta of a release, within a bound of time.
+//! One delta of a release, within bounds of time and memory.
 //!
 //! Compressors cannot be interrupted, so it is made on a thread that can be left behind. That ends with its next write, or
 //! with the process.
@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use groundswell_delta::{DiffError, Effort, Options, Tree, diff_trees};
@@ -17,6 +18,7 @@ use groundswell_protocol::digest::Digest;
 use super::directory::Places;
 use super::files::ChunkedFiles;
 use super::problem::Problem;
+use crate::deltas::memory::{self, Load};
 use crate::slots::files::Directory;
 
 const TELL_EVERY: Duration = Duration::from_millis(200);
@@ -37,12 +39,32 @@ pub(super) enum OldFiles {
     Chunks(PathBuf),
 }
 
-/// A delta among the release's blobs.
+/// What came of trying.
+#[derive(Debug)]
 pub(super) struct Made {
-    pub(super) blob: Digest,
-    pub(super) bytes: u64,
-    /// Whether the smallest kind took too long.
-    pub(super) quick: bool,
+    /// The delta among the release's blobs, and its size.
+    pub(super) blob: Option<(Digest, u64)>,
+    /// Why a kind was not made: first the smallest, then the quick one.
+    pub(super) why_not: Vec<String>,
+}
+
+/// What the deltas of one build may take.
+pub(super) struct Budget {
+    /// For each attempt.
+    time: Duration,
+    memory: u64,
+    /// With what each needs: one that was left behind keeps its memory until it ends.
+    threads: Vec<(JoinHandle<()>, u64)>,
+}
+
+impl Budget {
+    pub(super) fn new(time: Duration, memory: u64) -> Self {
+        Self { time, memory, threads: Vec::new() }
+    }
+
+    fn held(&self) -> u64 {
+        self.threads.iter().filter(|(thread, _)| !thread.is_finished()).map(|(_, need)| need).sum()
+    }
 }
 
 /// How many threads may work at a time: as many as this machine has processors.
@@ -50,42 +72,59 @@ pub(crate) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The smallest delta, else a quick one, else none: each has `time`. `tell` hears the new bytes that are done.
+/// The smallest delta, else a quick one, else none. `tell` hears whether it is the quick one, the new bytes that are done, and
+/// the time that the attempt has left.
 pub(super) fn make(
     pair: Pair,
     places: &Places<'_>,
-    time: Duration,
-    tell: &dyn Fn(u64),
-) -> Result<Option<Made>, Problem> {
-    let best = Options { threads: processors(), ..Options::default() };
+    budget: &mut Budget,
+    tell: &dyn Fn(bool, u64, Duration),
+) -> Result<Made, Problem> {
+    let files = Directory::open(&pair.new).map_err(|error| Problem::reading(&pair.new, &error))?;
+    let load = Load::of_trees(&pair.old_tree, &pair.new_tree, &files);
+    let best = Options { threads: memory::threads(), ..Options::default() };
     let quick = Options { effort: Effort::Fast, container_memory_bytes: QUICK_CONTAINER_BYTES, ..best };
     let (pair, part) = (Arc::new(pair), places.0.join("delta.part"));
     let unwritten = |error: io::Error| Problem::writing(&part, &error);
+    let mut why_not = Vec::new();
     for options in [best, quick] {
-        let file = File::create_new(&part).map_err(unwritten)?;
-        if let Some((blob, bytes)) = within(time, Arc::clone(&pair), options, (file, part.clone()), tell)? {
+        let (need, free) = (load.need(&options), budget.memory.saturating_sub(budget.held()));
+        if need > free {
+            let beside =
+                if free < budget.memory { " beside an attempt that ran out of --delta-seconds" } else { "" };
+            why_not.push(memory::shortage(need, free) + beside);
+            continue;
+        }
+        let out = (File::create_new(&part).map_err(unwritten)?, part.clone());
+        let tell = |done, left| tell(options == quick, done, left);
+        if let Some((blob, bytes)) = within(budget, need, Arc::clone(&pair), options, out, &tell)? {
             std::fs::rename(&part, places.blob(&blob)).map_err(unwritten)?;
-            return Ok(Some(Made { blob, bytes, quick: options == quick }));
+            return Ok(Made { blob: Some((blob, bytes)), why_not });
         }
         std::fs::remove_file(&part).map_err(unwritten)?;
+        why_not.push(format!(
+            "it takes longer than the {} s that --delta-seconds allows",
+            budget.time.as_secs()
+        ));
     }
-    Ok(None)
+    Ok(Made { blob: None, why_not })
 }
 
 fn within(
-    time: Duration,
+    budget: &mut Budget,
+    need: u64,
     pair: Arc<Pair>,
     options: Options,
     out: (File, PathBuf),
-    tell: &dyn Fn(u64),
+    tell: &dyn Fn(u64, Duration),
 ) -> Result<Option<(Digest, u64)>, Problem> {
     let (began, done) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let ((ended, outcome), progress) = (channel(), Arc::downgrade(&done));
-    std::thread::spawn(move || ended.send(pair.write(&options, out, &progress)));
-    while let Some(left) = time.checked_sub(began.elapsed()) {
+    let thread = std::thread::spawn(move || drop(ended.send(pair.write(&options, out, &progress))));
+    while let Some(left) = budget.time.checked_sub(began.elapsed()) {
         match outcome.recv_timeout(left.min(TELL_EVERY)) {
             Ok(outcome) => return outcome.map(Some),
-            Err(RecvTimeoutError::Timeout) => tell(done.load(Ordering::Relaxed)),
+            Err(RecvTimeoutError::Timeout) => tell(done.load(Ordering::Relaxed), left),
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(Problem::local(
                     "cannot make a delta",
@@ -95,6 +134,7 @@ fn within(
             }
         }
     }
+    budget.threads.push((thread, need));
     Ok(None)
 }
 
@@ -149,5 +189,39 @@ impl Write for Output<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.file.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_little_memory_a_delta_is_quick_or_none() {
+        let [old, new, out] = [1, 2, 3].map(|byte| {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::write(dir.path().join("file"), [byte; 1000]).unwrap();
+            dir
+        });
+        let files = [&old, &new].map(|dir| Directory::open(dir.path()).unwrap());
+        let [old_tree, new_tree] = files.each_ref().map(|files| groundswell_delta::scan(files).unwrap());
+        let need = Load::of_trees(&old_tree, &new_tree, &files[1]).need(&Options::default());
+        assert!(Load::of_trees(&new_tree, &new_tree, &files[1]).need(&Options::default()) < need);
+        let places = Places(out.path());
+        std::fs::create_dir(places.blobs()).unwrap();
+        for (memory, held, refused) in [(need, 0, 0), (need - 1, 0, 1), (0, 0, 2), (need, need, 2)] {
+            let pair = Pair {
+                old_tree: old_tree.clone(),
+                old: OldFiles::Plain(old.path().into()),
+                new_tree: new_tree.clone(),
+                new: new.path().into(),
+            };
+            let (_running, ended) = channel::<()>();
+            let mut budget = Budget::new(Duration::MAX, memory);
+            budget.threads.push((std::thread::spawn(move || ended.recv().unwrap_or_default()), held));
+            let made = make(pair, &places, &mut budget, &|_, _, _| {}).unwrap();
+            assert_eq!((made.why_not.len(), made.blob.is_some()), (refused, refused < 2));
+            assert!(made.why_not.iter().all(|why| why.contains("MiB of memory")));
+        }
     }
 }

@@ -111,6 +111,8 @@ pub fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
 pub struct NewDirectory {
     making: TempDir,
     target: PathBuf,
+    /// Tells later commands that it is not abandoned.
+    lock: File,
 }
 
 impl NewDirectory {
@@ -122,12 +124,9 @@ impl NewDirectory {
         if !is_vacant(target).map_err(|error| Problem::writing(target, &error))? {
             return Err(Problem::writing(target, &io::ErrorKind::AlreadyExists.into()));
         }
-        let making = tempfile::Builder::new()
-            .prefix(".groundswell-")
-            .permissions(Permissions::from_mode(0o755))
-            .tempdir_in(parent(target))
-            .map_err(|error| Problem::writing(target, &error))?;
-        Ok(Self { making, target: target.to_owned() })
+        let (making, lock) =
+            super::unfinished::folder(parent(target)).map_err(|error| Problem::writing(target, &error))?;
+        Ok(Self { making, target: target.to_owned(), lock })
     }
 
     /// Where to write meanwhile.
@@ -142,7 +141,7 @@ impl NewDirectory {
     pub fn finish(self) -> Result<(), Problem> {
         let finish = || {
             // One call for thousands of small files, where an fsync of each would take seconds.
-            rustix::fs::syncfs(File::open(self.making.path())?)?;
+            rustix::fs::syncfs(&self.lock)?;
             fs::rename(self.making.path(), &self.target)?;
             sync_directory(parent(&self.target))
         };

@@ -30,6 +30,7 @@ pub mod sign;
 pub mod signers;
 mod size;
 pub mod text;
+pub(crate) mod unfinished;
 pub mod vouched;
 
 #[cfg(test)]

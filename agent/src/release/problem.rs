@@ -7,6 +7,8 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
+use groundswell_delta::TreeError;
+
 /// Of which kind a failure is: who has to act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
@@ -61,6 +63,20 @@ impl Problem {
         Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::Local }
     }
 
+    /// Files break a rule of trees.
+    pub(crate) fn of_tree(what: String, error: &TreeError) -> Self {
+        let todo = match error {
+            TreeError::Target { path, .. } if path.name().starts_with("python") => {
+                "make the virtual environment anew with `python3 -m venv --copies`, or replace the link by a copy"
+            }
+            TreeError::Target { .. } => {
+                "make it a relative link within the tree, or replace it by a copy (`cp -L`)"
+            }
+            _ => "remove or replace what is named",
+        };
+        Self::bad_input(what, error.to_string(), todo)
+    }
+
     /// `path` could not be read.
     pub fn reading(path: &Path, error: &io::Error) -> Self {
         let what = format!("cannot read {}", path.display());
@@ -82,9 +98,11 @@ impl Problem {
     pub fn writing(path: &Path, error: &io::Error) -> Self {
         let what = format!("cannot write {}", path.display());
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                Self::local(what, "the disk is full", "make room and run the command again")
-            }
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::local(
+                what,
+                "the disk is full: no space or no inodes are left",
+                "see which with `df -h` and `df -i`, make room and run the command again",
+            ),
             io::ErrorKind::AlreadyExists => Self::usage(
                 what,
                 "something of that name exists, and it is never overwritten",
@@ -107,3 +125,13 @@ impl fmt::Display for Problem {
 }
 
 impl std::error::Error for Problem {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_may_lack_inodes() {
+        assert!(Problem::writing(Path::new("x"), &io::ErrorKind::StorageFull.into()).todo.contains("df -i"));
+    }
+}

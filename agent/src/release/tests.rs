@@ -347,3 +347,14 @@ fn keys_of_other_roles_and_other_fleets_are_refused() {
     assert!(problem.why.contains("belongs to fleet"), "{problem}");
     assert!(release.signed().signatures.is_empty(), "unchanged");
 }
+
+#[test]
+fn a_refused_link_comes_with_its_remedy() {
+    let place = Place::new();
+    for (name, remedy) in [("python3", "--copies"), ("node", "cp -L")] {
+        let tree = place.tree(name);
+        std::os::unix::fs::symlink(format!("/usr/bin/{name}"), tree.join("bin").join(name)).expect("link");
+        let refused = build(&place.request(&tree, &[], &place.path("out")), &|_| {}).expect_err("absolute");
+        assert!(refused.todo.contains(remedy), "{refused}");
+    }
+}

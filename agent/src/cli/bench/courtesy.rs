@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::ground::{blob_directory, needs_root, stop_on_signal, this_program};
+use super::ground::{blob_directory, needs_root, stop_on_signal, this_program, unless_interrupted};
 use crate::bench::{Courtesies, CourtesyOptions, Shared, courtesies};
 use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
@@ -51,12 +51,8 @@ pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<Answer, Failure
     let options =
         CourtesyOptions { swell: &swell, directory: &directory, seconds: args.seconds, stop: &stop };
     let measured = courtesies(&options, &tell).map_err(|why| {
-        Failure::new(
-            Code::Local,
-            "cannot measure",
-            why,
-            "see `swell bench courtesy --help` for what it needs",
-        )
+        let todo = "see `swell bench courtesy --help` for what it needs";
+        unless_interrupted(&stop, Failure::new(Code::Local, "cannot measure", why, todo))
     })?;
     drop(progress);
     let good = measured.growth_permille() <= GOAL_PERMILLE;

@@ -35,6 +35,11 @@ pub(super) fn blob_directory(said: Option<&PathBuf>) -> PathBuf {
     said.cloned().unwrap_or_else(|| if memory.is_dir() { memory } else { std::env::temp_dir() })
 }
 
+/// Ctrl-C also ends the processes that are measured, so whatever failed after it is not the cause.
+pub(super) fn unless_interrupted(stop: &AtomicBool, failure: Failure) -> Failure {
+    if stop.load(Ordering::Relaxed) { crate::bench::interrupted().into() } else { failure }
+}
+
 /// Set when the run is to end early.
 pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, Failure> {
     use tokio::signal::unix::{SignalKind, signal};
@@ -53,4 +58,17 @@ pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, Failure> {
         });
     });
     Ok(stop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interruption_hides_what_it_caused() {
+        for (stop, words) in [(true, "interrupted"), (false, "an agent ended")] {
+            let failure = Failure::new(Code::Local, "cannot measure", "an agent ended", "try again");
+            assert!(format!("{:?}", unless_interrupted(&AtomicBool::new(stop), failure)).contains(words));
+        }
+    }
 }

@@ -1,13 +1,13 @@
 //! `swell bench scale`: whether cost grows faster than the job.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::ground::{stop_on_signal, this_program};
+use super::ground::{stop_on_signal, this_program, unless_interrupted};
 use crate::bench::{Cost, Workload, cost_of};
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::{bytes, count};
@@ -65,16 +65,39 @@ struct Row {
 pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<Answer, Failure> {
     let all = if args.only.is_empty() { Grows::value_variants() } else { &args.only };
     let directory = args.directory.clone().unwrap_or_else(std::env::temp_dir);
+    if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
+        check_room(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
+    }
     let (swell, stop, progress) = (this_program()?, stop_on_signal()?, Progress::new(screen));
     let runtime = crate::cli::run::runtime("measure")?;
     let mut rows = Vec::new();
     for &grows in all {
         for load in [1, 10].map(|times| grows.workload(args.percent, times)) {
             progress.step(&name(grows, load), rows.len() as u64, 2 * all.len() as u64);
-            rows.push(Row { grows, load, cost: runtime.block_on(cost_of(load, &swell, &directory, &stop))? });
+            let cost = runtime.block_on(cost_of(load, &swell, &directory, &stop));
+            let cost = cost.map_err(|problem| unless_interrupted(&stop, problem.into()))?;
+            rows.push(Row { grows, load, cost });
         }
     }
     Ok(Answer::new(words(&rows, screen), &rows))
+}
+
+/// Refuses at once what would fill the disk after minutes.
+fn check_room(all: &[Grows], percent: u8, directory: &Path, free: u64) -> Result<(), Failure> {
+    let need = |percent| all.iter().map(|grows| grows.workload(percent, 10).disk_bytes()).max().unwrap_or(0);
+    if need(percent) <= free {
+        return Ok(());
+    }
+    let smaller = match (1..percent).rfind(|percent| need(*percent) <= free) {
+        Some(percent) => format!("use --percent {percent} or less"),
+        None => format!("make room (--percent 1 needs {})", bytes(need(1))),
+    };
+    Err(Failure::new(
+        Code::Local,
+        format!("cannot measure in {}", directory.display()),
+        format!("it needs about {} of disk, and {} are free", bytes(need(percent)), bytes(free)),
+        format!("{smaller}, or name another disk with --directory"),
+    ))
 }
 
 fn name(grows: Grows, load: Workload) -> String {
@@ -112,4 +135,17 @@ fn words(rows: &[Row], screen: Screen) -> String {
         ["RELEASE", "BUILD CPU", "PUBLISH", "UNTIL RUNNING", "AGENT CPU", "PEAK", "AFTERWARDS"],
         &lines,
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_disk_is_told_the_need_and_a_percent_that_fits() {
+        let check = |percent| check_room(Grows::value_variants(), percent, Path::new("x"), 1_000_000_000);
+        let said = format!("{:?}", check(100).unwrap_err());
+        assert!(said.contains("about 12.") && said.contains("--percent 7 "), "{said}");
+        assert!(check(7).is_ok());
+    }
 }

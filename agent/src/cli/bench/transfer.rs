@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use super::ground::{blob_directory, needs_root, stop_on_signal, this_program};
+use super::ground::{blob_directory, needs_root, stop_on_signal, this_program, unless_interrupted};
 use crate::bench::{CAP, Case, Contender, Measured, Options, Spread, draw, run as measure};
 use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
@@ -88,12 +88,8 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<Answer, Failure
         done.set(done.get() + 1);
     };
     let measured = measure(&options, &stop, &tell).map_err(|why| {
-        Failure::new(
-            Code::Local,
-            "cannot measure",
-            why,
-            "see `swell bench transfer --help` for what it needs",
-        )
+        let todo = "see `swell bench transfer --help` for what it needs";
+        unless_interrupted(&stop, Failure::new(Code::Local, "cannot measure", why, todo))
     })?;
     drop(progress);
     if let Some(path) = &args.picture {

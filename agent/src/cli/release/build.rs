@@ -263,13 +263,10 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
     let progress = Progress::new(screen);
     let built = build(&request, &|at| tell(&progress, at))?;
     drop(progress);
-    for delta in built.deltas.iter().filter(|delta| delta.quick) {
-        warnings.push(format!(
-            "the smallest delta from {} takes more than {} s, so a quicker one was tried: --delta-seconds gives it longer",
-            delta.from.display(),
-            args.delta_seconds
-        ));
-    }
+    warnings.extend(built.deltas.iter().filter_map(|delta| {
+        let (from, why) = (delta.from.display(), delta.why_quick.as_ref()?);
+        Some(format!("the smallest delta from {from} was not made, so a quicker one was tried: {why}"))
+    }));
     Ok(answer(&out, &built, agents.as_ref(), &warnings, screen))
 }
 
@@ -320,13 +317,20 @@ fn least_agent(asked: Option<AgentVersion>, fleet: &Bundle) -> AgentVersion {
 }
 
 fn tell(progress: &Progress, at: BuildProgress) {
-    let label = match at.step {
+    if let BuildStep::Diff { left, .. } = at.step {
+        progress.ends_within(left);
+    }
+    progress.tell(&label(at), at.done, at.total);
+}
+
+fn label(at: BuildProgress) -> String {
+    match at.step {
         BuildStep::Scan => "reading the new files".to_owned(),
         BuildStep::ScanFrom => format!("reading earlier version {}", at.number),
         BuildStep::Chunk => "writing chunks".to_owned(),
-        BuildStep::Diff => format!("making delta {}", at.number),
-    };
-    progress.tell(&label, at.done, at.total);
+        BuildStep::Diff { quick: false, .. } => format!("making delta {}", at.number),
+        BuildStep::Diff { quick: true, .. } => format!("making a quicker delta {} instead", at.number),
+    }
 }
 
 fn answer(out: &Path, built: &Built, agents: Option<&Agents>, warnings: &[String], screen: Screen) -> Answer {
@@ -380,4 +384,16 @@ fn answer(out: &Path, built: &Built, agents: Option<&Agents>, warnings: &[String
     let next = format!("next: swell release sign {} --key FILE", out.display());
     let _ = writeln!(text, "{}", screen.faint(&next));
     Answer::new(text, &answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fallback_has_its_own_label() {
+        let steps = [false, true].map(|quick| BuildStep::Diff { quick, left: std::time::Duration::ZERO });
+        let [best, quick] = steps.map(|step| label(BuildProgress { step, number: 1, done: 0, total: None }));
+        assert_ne!(best, quick);
+    }
 }

@@ -56,9 +56,7 @@ pub(super) fn fetch(cache: &Path, wanted: &Wanted, tell: &dyn Fn(&str)) -> Resul
         .as_ref()
         .map_err(|why| format!("{why}; with {} in {} it would be measured", wanted.name, cache.display()))?;
     tell(&format!("fetching {} {}", origin.package, origin.version));
-    let work = tempfile::Builder::new()
-        .prefix(".fetching-")
-        .tempdir_in(cache)
+    let (work, _lock) = crate::release::unfinished::folder(cache)
         .map_err(|error| format!("no directory in {}: {error}", cache.display()))?;
     let package = download(work.path(), origin)?;
     tell(&format!("unpacking {}", wanted.name));

@@ -168,9 +168,7 @@ pub fn run(options: &BenchOptions, tell: &dyn Fn(BenchEvent<'_>)) -> Result<Benc
     let corpus = if options.corpus { corpus::pairs(&options.only)? } else { Vec::new() };
     let given = options.pairs.iter().map(|(old, new)| given(old, new)).collect::<Result<Vec<_>, _>>()?;
     fs::create_dir_all(&options.cache).map_err(|error| Problem::writing(&options.cache, &error))?;
-    let work = tempfile::Builder::new()
-        .prefix(".measuring-")
-        .tempdir_in(&options.cache)
+    let (work, _lock) = crate::release::unfinished::folder(&options.cache)
         .map_err(|error| Problem::writing(&options.cache, &error))?;
     let (tools, missing) = find_tools(options);
     let of = corpus.len() + given.len();
