@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    groundswell_agent::cli::main()
+    groundswell_cli::cli::main()
 }

@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use groundswell_agent::control::api::ServiceView;
-use groundswell_agent::demo::fleet::Fleet;
-use groundswell_agent::demo::machine::ComponentSection;
-use groundswell_agent::demo::publisher::{Draft, blocking, build_and_sign, hand_over};
+use groundswell_lab::demo::fleet::Fleet;
+use groundswell_lab::demo::machine::ComponentSection;
+use groundswell_lab::demo::publisher::{Draft, blocking, build_and_sign, hand_over};
 use groundswell_protocol::trust::manifest::Kind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::{Plan, Rung};

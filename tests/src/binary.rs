@@ -34,7 +34,9 @@ fn beside_the_tests() -> PathBuf {
 fn is_older_than_its_sources(binary: &Path) -> bool {
     let Ok(built) = binary.metadata().and_then(|meta| meta.modified()) else { return true };
     let mut pending: Vec<PathBuf> =
-        ["agent", "protocol", "delta"].map(|part| workspace().join(part).join("src")).to_vec();
+        ["agent", "agent/daemon", "agent/lab", "agent/release", "protocol", "delta"]
+            .map(|part| workspace().join(part).join("src"))
+            .to_vec();
     while let Some(directory) = pending.pop() {
         for entry in std::fs::read_dir(directory).expect("the sources are here").flatten() {
             let meta = entry.metadata().expect("an entry that was just listed");

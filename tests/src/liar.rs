@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use groundswell_agent::control::Client;
-use groundswell_agent::demo::machine::Machine;
 use groundswell_agent::link::{Link, LinkSettings, PieceStream, parse_address};
-use groundswell_agent::release::directory::ReleaseDirectory;
+use groundswell_lab::demo::machine::Machine;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{Fact, Statement, Vote, VoteState};
@@ -17,6 +16,7 @@ use groundswell_protocol::transfer::wire::{
     Answer, Ask, FRAME_BYTES_MAX, Have, Message, OUTLINE_PAGE_VALUES,
 };
 use groundswell_protocol::transfer::{Outline, PieceSet, piece_count, piece_range};
+use groundswell_release::directory::ReleaseDirectory;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 

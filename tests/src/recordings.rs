@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use groundswell_agent::demo::machine::Machine;
+use groundswell_lab::demo::machine::Machine;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Recipe;
 use groundswell_protocol::recording::{Effect, replay};

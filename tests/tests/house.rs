@@ -32,20 +32,22 @@ fn check(problems: &[String]) {
 }
 
 #[test]
-fn delta_and_protocol_know_no_sibling_and_the_simulator_not_the_agent() {
-    for section in SECTIONS {
-        for package in ["delta", "protocol"] {
-            assert_eq!(siblings(package, section), Vec::<String>::new(), "{package}, {section}");
+fn crates_depend_on_each_other_in_one_direction() {
+    let allowed: [(&str, &[&str]); 7] = [
+        ("protocol", &[]),
+        ("delta", &[]),
+        ("simulator", &["protocol", "delta"]),
+        ("agent/release", &["protocol", "delta"]),
+        ("agent/daemon", &["protocol", "delta", "release"]),
+        ("agent/lab", &["protocol", "delta", "release", "daemon"]),
+        ("agent", &["protocol", "delta", "release", "daemon", "lab"]),
+    ];
+    for (package, allowed) in allowed {
+        for used in SECTIONS.iter().flat_map(|section| siblings(package, section)) {
+            assert!(allowed.contains(&used.as_str()), "{package} depends on {used}");
         }
-        let of_agent = siblings("agent", section);
-        assert!(of_agent.iter().all(|name| ["protocol", "delta"].contains(&name.as_str())), "{of_agent:?}");
-        let of_simulator = siblings("simulator", section);
-        assert!(
-            of_simulator.iter().all(|name| ["protocol", "delta"].contains(&name.as_str())),
-            "{of_simulator:?}"
-        );
     }
-    assert_eq!(siblings("agent", "dependencies"), ["delta", "protocol"]);
+    assert_eq!(siblings("agent/release", "dependencies"), ["delta", "protocol"]);
 }
 
 #[test]
@@ -78,8 +80,9 @@ fn nothing_half_made_is_left() {
     let mut problems = Vec::new();
     for source in PACKAGES.iter().flat_map(|package| sources(package)) {
         for (number, line) in source.code() {
-            // The list of these words is no use of them.
-            for word in LEFTOVERS.iter().filter(|word| line.contains(*word) && !line.contains('"')) {
+            for word in
+                LEFTOVERS.iter().filter(|word| line.contains(*word) && !line.starts_with("const LEFTOVERS"))
+            {
                 problems.push(format!("{}:{number}: {word}", source.path.display()));
             }
         }

@@ -58,7 +58,7 @@ pub(super) fn parse_agent(text: &str) -> Result<AgentVersion, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::sample;
+    use groundswell_release::sample;
 
     #[test]
     fn members_are_told_apart_by_what_they_run() {

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use console::Term;
 
 use super::screen::harmless;
-use crate::release::problem::Problem;
+use groundswell_release::problem::Problem;
 
 /// How often two answers that should be the same may differ.
 const TRIES_MAX: u32 = 3;

@@ -18,11 +18,11 @@ use super::daemon::Daemon;
 use super::failure::Failure;
 use super::screen::{Answer, Screen};
 use super::words::count;
-use crate::config::{ComponentConfig, Config, ConfigError, Mistake, all_rights_words};
-use crate::control::check_socket_path;
-use crate::link::Multiaddr;
-use crate::release::bundle::Bundle;
-use crate::release::keys;
+use groundswell_agent::config::{ComponentConfig, Config, ConfigError, Mistake, all_rights_words};
+use groundswell_agent::control::check_socket_path;
+use groundswell_agent::link::Multiaddr;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::keys;
 
 /// What was found.
 #[derive(Debug, Default, Serialize)]
@@ -281,7 +281,7 @@ fn peer_port(address: &Multiaddr) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::journal::Journal;
+    use groundswell_agent::store::journal::Journal;
 
     #[test]
     fn a_data_folder_that_another_agent_uses_is_told() {

@@ -9,13 +9,13 @@ use groundswell_protocol::node::status::RolloutStatus;
 use tokio::runtime::Runtime;
 
 use super::failure::{Code, Failure};
-use crate::control::Client;
-use crate::control::api::{AgentStatus, Reloaded, Submitted};
-use crate::control::command::Subject;
-use crate::release::bundle::Bundle;
-use crate::release::directory::NamedBlob;
-use crate::release::problem::Problem;
-use crate::release::publish::Recipient;
+use groundswell_agent::control::Client;
+use groundswell_agent::control::api::{AgentStatus, Reloaded, Submitted};
+use groundswell_agent::control::command::Subject;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::directory::NamedBlob;
+use groundswell_release::problem::Problem;
+use groundswell_release::publish::Recipient;
 
 const SOCKET_VARIABLE: &str = "SWELL_SOCKET";
 const LOCAL_SOCKET: &str = "data/agent.sock";

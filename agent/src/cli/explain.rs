@@ -15,8 +15,8 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, WaitReason};
 
 use super::words::{bytes, count, seconds, some_of, span};
-use crate::control::api::{MissingView, TransferView};
-use crate::telemetry::words::{stage_words, stop_words, vote_words};
+use groundswell_agent::control::api::{MissingView, TransferView};
+use groundswell_agent::telemetry::words::{stage_words, stop_words, vote_words};
 
 /// Nodes named in one sentence.
 const NODES_SHOWN: usize = 6;

@@ -6,8 +6,8 @@ use std::io::Write;
 use serde::Serialize;
 
 use super::screen::harmless;
-use crate::control::client::{ClientError, ClientErrorKind};
-use crate::release::problem::{Problem, ProblemKind};
+use groundswell_agent::control::client::{ClientError, ClientErrorKind};
+use groundswell_release::problem::{Problem, ProblemKind};
 
 /// The exit codes, as `swell --help` documents them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use super::failure::Failure;
 use super::screen::{Answer, Screen};
-use crate::release::keys;
-use crate::release::problem::Problem;
+use groundswell_release::keys;
+use groundswell_release::problem::Problem;
 
 const KEY_FILE: &str = "identity.key";
 

@@ -23,8 +23,6 @@ mod release;
 mod reload;
 mod rollout;
 mod run;
-#[cfg(test)]
-pub(crate) mod sample;
 mod screen;
 mod signers;
 mod status;
@@ -36,8 +34,8 @@ use clap::{Parser, Subcommand};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::service::SHIM_COMMAND;
 pub use failure::{Code, Failure};
+use groundswell_agent::service::SHIM_COMMAND;
 use screen::Screen;
 
 const ABOUT: &str = "Server-less software updates for fleets.

@@ -12,9 +12,9 @@ use super::ask;
 use super::own_bundle::{Own, OwnBundle};
 use super::signers::SignerArgs;
 use crate::console::orders::Operator;
-use crate::release::bundle::Bundle;
-use crate::release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
-use crate::release::problem::Problem;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
+use groundswell_release::problem::Problem;
 
 const DEFAULT_KEYS: &str = "fleet/keys";
 

@@ -7,9 +7,9 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
 
-use crate::release::bundle::Bundle;
-use crate::release::fleet::FleetDirectory;
-use crate::release::problem::Problem;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::problem::Problem;
 
 const DEFAULT_DIRECTORY: &str = "fleet";
 

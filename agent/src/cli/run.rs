@@ -19,13 +19,13 @@ use super::explain::explain;
 use super::failure::{Code, Failure};
 use super::operator::{AtConsole, OperatorArgs};
 use super::screen::Screen;
-use crate::config::{Config, ConfigError};
 use crate::console::{self, ConsoleOptions};
-use crate::control::server::BindError;
-use crate::demo::{self, DemoOptions, OwnVersions};
-use crate::driver::{self, AgentError};
-use crate::service;
-use crate::store::journal::JournalError;
+use groundswell_agent::config::{Config, ConfigError};
+use groundswell_agent::control::server::BindError;
+use groundswell_agent::driver::{self, AgentError};
+use groundswell_agent::service;
+use groundswell_agent::store::journal::JournalError;
+use groundswell_lab::demo::{self, DemoOptions, OwnVersions};
 
 /// What shells answer when a program cannot be executed.
 const NOT_EXECUTED: u8 = 127;
@@ -248,7 +248,7 @@ impl DemoArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::journal::Journal;
+    use groundswell_agent::store::journal::Journal;
 
     #[test]
     fn a_second_agent_on_the_same_data_is_told_so_whatever_it_finds_first() {

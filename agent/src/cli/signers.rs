@@ -9,10 +9,10 @@ use std::rc::Rc;
 use clap::Args;
 
 use super::ask;
-use crate::release::fleet::FleetDirectory;
-use crate::release::keys::{self, AnySigner, Ask, Passphrases, ProgramSigner};
-use crate::release::problem::{Problem, ProblemKind};
-use crate::release::text;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::keys::{self, AnySigner, Ask, Passphrases, ProgramSigner};
+use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_release::text;
 
 const PASSPHRASE_VARIABLE: &str = "SWELL_PASSPHRASE_FILE";
 /// Bytes of a file with a passphrase.

@@ -16,10 +16,10 @@ use super::explain::{error_words, missing_lines};
 use super::failure::Failure;
 use super::screen::{Answer, Screen, table};
 use super::words::{bar, bytes, count, span, thousandths, when};
-use crate::control::api::{AgentStatus, Method, SwarmView, WrittenView};
-use crate::telemetry::standing::Standing;
-use crate::telemetry::words::hold_words;
-use crate::transfer::Caps;
+use groundswell_agent::control::api::{AgentStatus, Method, SwarmView, WrittenView};
+use groundswell_agent::telemetry::standing::Standing;
+use groundswell_agent::telemetry::words::hold_words;
+use groundswell_agent::transfer::Caps;
 
 /// Components of which it is said how their version came; `--json` has all.
 const CHOICES_SHOWN: usize = 3;
@@ -390,8 +390,8 @@ mod tests {
     use groundswell_protocol::node::status::LocalError;
     use groundswell_protocol::transfer::egress::EgressReport;
 
-    use crate::cli::sample;
-    use crate::control::api::{ChoiceView, CourtesyView};
+    use groundswell_agent::control::api::{ChoiceView, CourtesyView};
+    use groundswell_release::sample;
 
     #[test]
     fn budgets_are_said_with_what_is_left_or_what_went_beyond() {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::control::Client;
-use crate::control::api::{AgentStatus, StreamLine};
-use crate::control::client::{ClientError, EventReader};
+use groundswell_agent::control::Client;
+use groundswell_agent::control::api::{AgentStatus, StreamLine};
+use groundswell_agent::control::client::{ClientError, EventReader};
 
 /// Pause between two statuses while nothing happens.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
@@ -185,7 +185,7 @@ mod tests {
     use groundswell_protocol::node::Event;
 
     use super::*;
-    use crate::control::testing::{House, PATIENCE};
+    use groundswell_agent::control::testing::{House, PATIENCE};
 
     async fn next(news: &mut mpsc::Receiver<News>) -> News {
         timeout(PATIENCE, news.recv()).await.unwrap().unwrap()

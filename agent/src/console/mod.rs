@@ -21,8 +21,8 @@ use std::path::PathBuf;
 use groundswell_protocol::facts::RolloutId;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::control::Client;
 use feed::News;
+use groundswell_agent::control::Client;
 use model::{Action, Explain, Model, Order};
 use orders::{Operator, Orders, Step};
 use terminal::{Hand, Screen};

@@ -7,7 +7,7 @@ use groundswell_protocol::node::Event;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
 
-use crate::control::api::{AgentStatus, EventLine, StreamLine};
+use groundswell_agent::control::api::{AgentStatus, EventLine, StreamLine};
 
 /// Says in sentences why a rollout is where it is.
 pub type Explain = fn(&Status, &RolloutStatus) -> String;

@@ -10,12 +10,12 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::FleetId;
 
 use super::model::Order;
-use crate::control::Client;
-use crate::control::api::Submitted;
-use crate::control::command::{self, Subject};
-use crate::release::bundle::Bundle;
-use crate::release::keys::AnySigner;
-use crate::release::problem::Problem;
+use groundswell_agent::control::Client;
+use groundswell_agent::control::api::Submitted;
+use groundswell_agent::control::command::{self, Subject};
+use groundswell_release::bundle::Bundle;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::problem::Problem;
 
 /// What orders from here say for people.
 const NOTE: &str = "from the console";

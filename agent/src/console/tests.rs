@@ -13,7 +13,7 @@ use ratatui::backend::TestBackend;
 use super::model::{Action, Key, Model, Order, Overlay, TAIL_MAX};
 use super::sample::Story;
 use super::screen;
-use crate::control::api::{AgentStatus, Counters, EventLine, ServiceView, StreamLine, SwarmView};
+use groundswell_agent::control::api::{AgentStatus, Counters, EventLine, ServiceView, StreamLine, SwarmView};
 
 const NOON: u64 = 1_800_000_000_000;
 
@@ -277,4 +277,15 @@ fn tails_are_bounded() {
     watch.model.take_lines(vec![StreamLine::Missed { missed: 7 }]);
     assert_eq!(watch.model.gossip.len(), TAIL_MAX);
     assert!(picture(&watch.model, 80, 24).contains("7 events went by unseen"));
+}
+
+#[test]
+fn a_status_survives_json() {
+    let mut story = Story::idle(5);
+    story.publish("1.2.0", 3, true);
+    for _ in 0..6 {
+        story.step();
+    }
+    let text = serde_json::to_string(&story.status).unwrap();
+    assert_eq!(serde_json::from_str::<Status>(&text).unwrap(), story.status);
 }

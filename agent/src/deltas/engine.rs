@@ -12,14 +12,14 @@ use groundswell_delta::{
     ReadAt, Reason, ScanError, TREE_BYTES_MAX, Tree, scan,
 };
 
-use super::memory::{self, Load};
 use super::output::NewFile;
-use crate::release::disk::open_regular;
-use crate::release::files::Watched;
-use crate::release::problem::Problem;
-use crate::slots::NewFiles;
-use crate::slots::files::Directory;
-use crate::slots::scratch::ScratchSpace;
+use groundswell_agent::slots::NewFiles;
+use groundswell_agent::slots::scratch::ScratchSpace;
+use groundswell_release::disk::open_regular;
+use groundswell_release::files::Watched;
+use groundswell_release::memory::{self, Load};
+use groundswell_release::problem::Problem;
+use groundswell_release::tree_files::Directory;
 
 /// How hard to try for a small delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, OFlags, linkat};
 use tempfile::TempPath;
 
-use crate::release::disk::{parent, sync_directory};
-use crate::release::problem::Problem;
+use groundswell_release::disk::{parent, sync_directory};
+use groundswell_release::problem::Problem;
 
 const BUFFER_BYTES: usize = 128 << 10;
 /// How a hidden name begins.
@@ -110,7 +110,7 @@ fn nameless(directory: &Path, mode: u32) -> io::Result<File> {
 }
 
 fn named(directory: &Path, mode: u32) -> io::Result<(File, TempPath)> {
-    Ok(crate::release::unfinished::file(directory, mode)?.into_parts())
+    Ok(groundswell_release::unfinished::file(directory, mode)?.into_parts())
 }
 
 fn give_name(file: &File, target: &Path, replaces: bool) -> io::Result<()> {
@@ -127,7 +127,7 @@ fn give_name(file: &File, target: &Path, replaces: bool) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::release::problem::ProblemKind;
+    use groundswell_release::problem::ProblemKind;
 
     fn names(directory: &Path) -> Vec<String> {
         let names = fs::read_dir(directory).expect("list").map(|entry| entry.expect("entry").file_name());

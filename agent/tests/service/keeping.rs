@@ -1,10 +1,10 @@
 //! Everything that a version started ends with it, and what it needs lasts as long as it does.
 
 use crate::place::{DEADLINE, Place, read_when_there, runs, until, until_gone};
-use groundswell_agent::demo::process::end_services;
 use groundswell_agent::service::{
     Readiness, ServiceError, ServiceSettings, ServiceState, Succession, Supervisor,
 };
+use groundswell_lab::demo::process::end_services;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use groundswell_agent::demo::publisher::Draft;
-use groundswell_agent::release::directory::ReleaseDirectory;
 use groundswell_delta::chunks;
+use groundswell_lab::demo::publisher::Draft;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::Recipe;
+use groundswell_release::directory::ReleaseDirectory;
 use groundswell_tests::field::{Field, PAYLOAD_BYTES};
 use groundswell_tests::recordings::recipes;
 use groundswell_tests::trees;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use groundswell_agent::demo::publisher::Draft;
-use groundswell_agent::release::directory::ReleaseDirectory;
+use groundswell_lab::demo::publisher::Draft;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_release::directory::ReleaseDirectory;
 use groundswell_tests::field::{Field, PAYLOAD_BYTES, component};
 use groundswell_tests::trees;
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use groundswell_agent::demo::machine::ComponentSection;
+use groundswell_lab::demo::machine::ComponentSection;
 use groundswell_protocol::node::event::Stage;
 use groundswell_tests::field::{Field, component};
 use groundswell_tests::trees::{self, BAD_FILE};

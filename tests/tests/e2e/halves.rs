@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use groundswell_agent::demo::machine::Machine;
+use groundswell_lab::demo::machine::Machine;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::Signing;
 use groundswell_tests::field::{Field, component};

@@ -1,6 +1,6 @@
 //! A member that serves damaged bytes.
 
-use groundswell_agent::demo::machine::Machine;
+use groundswell_lab::demo::machine::Machine;
 use groundswell_protocol::identity::NodeId;
 use groundswell_tests::field::{Field, component};
 use groundswell_tests::liar::Liar;

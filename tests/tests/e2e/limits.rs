@@ -5,13 +5,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_agent::demo::publisher::build_unsigned;
-use groundswell_agent::release::keys;
+use groundswell_lab::demo::publisher::build_unsigned;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::keys;
 use groundswell_tests::binary::swell;
 use groundswell_tests::field::Field;
 use groundswell_tests::trees;

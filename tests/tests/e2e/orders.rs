@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use groundswell_agent::control::api::StreamLine;
-use groundswell_agent::release::keys;
 use groundswell_protocol::node::Event;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::keys;
 use groundswell_tests::binary::swell;
 use groundswell_tests::field::Field;
 use groundswell_tests::trees;

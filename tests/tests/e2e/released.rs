@@ -7,14 +7,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use groundswell_agent::demo::machine::{ComponentSection, Machine, end_all};
-use groundswell_agent::demo::publisher::{Draft, blocking, build_and_sign, hand_over};
-use groundswell_agent::release::fleet::FleetDirectory;
+use groundswell_lab::demo::machine::{ComponentSection, Machine, end_all};
+use groundswell_lab::demo::publisher::{Draft, blocking, build_and_sign, hand_over};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::manifest::Kind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::fleet::FleetDirectory;
 use groundswell_tests::binary::{swell, workspace};
 use groundswell_tests::trees;
 use groundswell_tests::turn::Turn;

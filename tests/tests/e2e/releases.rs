@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::process::Command;
 
-use groundswell_agent::demo::publisher::Draft;
+use groundswell_lab::demo::publisher::Draft;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_tests::binary::swell;

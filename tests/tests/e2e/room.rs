@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use groundswell_agent::demo::publisher::hand_over;
-use groundswell_agent::release::directory::ReleaseDirectory;
+use groundswell_lab::demo::publisher::hand_over;
 use groundswell_protocol::node::event::Stage;
+use groundswell_release::directory::ReleaseDirectory;
 use groundswell_tests::field::Field;
 use groundswell_tests::trees::{self, BAD_FILE};
 

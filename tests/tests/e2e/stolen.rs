@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_agent::control::client::ClientErrorKind;
-use groundswell_agent::release::keys;
 use groundswell_protocol::facts::{Fact, Statement};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::keys;
 use groundswell_tests::binary::swell;
 use groundswell_tests::field::Field;
 use groundswell_tests::trees;

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_agent::control::client::ClientErrorKind;
-use groundswell_agent::demo::publisher::{Draft, build_unsigned};
-use groundswell_agent::release::keys;
+use groundswell_lab::demo::publisher::{Draft, build_unsigned};
 use groundswell_protocol::facts::fact::sign_body;
 use groundswell_protocol::facts::{Beacon, Fact, Heads, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::KeyPair;
@@ -15,6 +14,7 @@ use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::keys;
 use groundswell_tests::field::Field;
 use groundswell_tests::trees;
 

@@ -2,11 +2,11 @@
 
 use clap::Args;
 
-use crate::bench::{CapHeld, caps_held, size};
 use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::bytes;
+use groundswell_lab::bench::{CapHeld, caps_held, size};
 
 /// What the goal is about: caps down to the smallest that a thin line needs.
 const CAPS: [&str; 4] = ["16KiB", "64KiB", "1MiB", "8MiB"];

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::ground::{blob_directory, needs_root, stop_on_signal, this_program, unless_interrupted};
-use crate::bench::{Courtesies, CourtesyOptions, Shared, courtesies};
 use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::bytes;
+use groundswell_lab::bench::{Courtesies, CourtesyOptions, Shared, courtesies};
 
 /// The goal: the slowest requests take no more than this longer.
 const GOAL_PERMILLE: u64 = 100;

@@ -37,7 +37,7 @@ pub(super) fn blob_directory(said: Option<&PathBuf>) -> PathBuf {
 
 /// Ctrl-C also ends the processes that are measured, so whatever failed after it is not the cause.
 pub(super) fn unless_interrupted(stop: &AtomicBool, failure: Failure) -> Failure {
-    if stop.load(Ordering::Relaxed) { crate::bench::interrupted().into() } else { failure }
+    if stop.load(Ordering::Relaxed) { groundswell_lab::bench::interrupted().into() } else { failure }
 }
 
 /// Set when the run is to end early.

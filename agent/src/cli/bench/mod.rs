@@ -43,7 +43,8 @@ pub(super) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, Failure> 
 }
 
 fn node(args: &NodeArgs) -> Result<ExitCode, Failure> {
-    match super::run::runtime("run a node of a bench")?.block_on(crate::bench::run_node(&args.task)) {
+    match super::run::runtime("run a node of a bench")?.block_on(groundswell_lab::bench::run_node(&args.task))
+    {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(why) => {
             // The bench may have gone away.

@@ -6,11 +6,11 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use super::ground::{stop_on_signal, this_program, unless_interrupted};
-use crate::bench::{Cost, Workload, cost_of};
 use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::{bytes, count};
+use groundswell_lab::bench::{Cost, Workload, cost_of};
 
 /// Measures a release at one size and at ten times that: files, bytes, components, machines
 #[derive(Args, Debug)]

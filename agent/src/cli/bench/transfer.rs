@@ -7,12 +7,12 @@ use clap::Args;
 use serde::Serialize;
 
 use super::ground::{blob_directory, needs_root, stop_on_signal, this_program, unless_interrupted};
-use crate::bench::{CAP, Case, Contender, Measured, Options, Spread, draw, run as measure};
 use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::bytes;
-use crate::release::nearest::nearest;
+use groundswell_lab::bench::{CAP, Case, Contender, Measured, Options, Spread, draw, run as measure};
+use groundswell_release::nearest::nearest;
 
 /// What the goals are about.
 const CASES: [&str; 4] = ["8x64MiB", "16x32MiB", "8x16MiB", "8x64MiB:publisher=1MiB"];

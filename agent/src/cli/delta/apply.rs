@@ -12,8 +12,8 @@ use crate::cli::screen::{Answer, Screen};
 use crate::cli::words::{bytes, span};
 use crate::deltas::engine::{self, Ends, Tell};
 use crate::deltas::output::NewFile;
-use crate::release::disk::NewDirectory;
-use crate::release::problem::Problem;
+use groundswell_release::disk::NewDirectory;
+use groundswell_release::problem::Problem;
 
 /// What `swell delta diff` adds to a name.
 const SUFFIX: &str = "delta";

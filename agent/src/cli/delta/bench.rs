@@ -10,10 +10,10 @@ use crate::cli::failure::{Code, Failure};
 use crate::cli::progress::Progress;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::bytes;
-use crate::deltas::bench::{
+use groundswell_lab::delta_bench::{
     BenchEvent, BenchOptions, BenchReport, Figures, Goal, PairReport, Tool, run as measure,
 };
-use crate::release::nearest::nearest;
+use groundswell_release::nearest::nearest;
 
 /// Where the corpus is kept, below the user's cache.
 const CACHE: &str = "groundswell/corpus";

@@ -105,7 +105,7 @@ fn are_directories(old: &Path, new: &Path) -> Result<bool, Failure> {
         (old_is, _) => {
             let (directory, other) = if old_is { (old, new) } else { (new, old) };
             if !other.exists() {
-                return Err(crate::release::problem::Problem::reading(
+                return Err(groundswell_release::problem::Problem::reading(
                     other,
                     &std::io::ErrorKind::NotFound.into(),
                 )

@@ -15,7 +15,7 @@ use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::{bytes, count};
 use crate::deltas::engine;
 use crate::deltas::output::NewFile;
-use crate::release::problem::Problem;
+use groundswell_release::problem::Problem;
 
 const MODE: u32 = 0o644;
 

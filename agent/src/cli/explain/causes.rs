@@ -8,7 +8,7 @@ use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Statu
 
 use super::{NODES_SHOWN, name};
 use crate::cli::words::some_of;
-use crate::telemetry::words::{ending_words, hold_words};
+use groundswell_agent::telemetry::words::{ending_words, hold_words};
 
 /// A line for each requirement that is not met, in the fleet or on this node.
 pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<String> {

@@ -7,7 +7,7 @@ use groundswell_protocol::node::status::{LocalError, RequirementStatus, RolloutS
 use groundswell_protocol::rollout::view::Tally;
 
 use super::explain;
-use crate::cli::sample::{component, node, opened, rollout, status};
+use groundswell_release::sample::{component, node, opened, rollout, status};
 
 const HEALTHY: VoteState = VoteState::Healthy;
 const BAD: VoteState = VoteState::Failed(Failure::Recovered);

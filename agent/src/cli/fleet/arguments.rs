@@ -3,7 +3,7 @@
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::RoleName;
 
-use crate::release::nearest::nearest;
+use groundswell_release::nearest::nearest;
 
 /// A role by its name.
 pub(super) fn parse_role(text: &str) -> Result<RoleName, String> {

@@ -14,9 +14,9 @@ use crate::cli::identity::parse_node;
 use crate::cli::screen::Answer;
 use crate::cli::signers::SignerArgs;
 use crate::cli::words::count;
-use crate::release::bundle::Bundle;
-use crate::release::census::{CensusChange, enrol};
-use crate::release::fleet::FleetDirectory;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::census::{CensusChange, enrol};
+use groundswell_release::fleet::FleetDirectory;
 
 const DEFAULT_LABEL: &str = "default";
 

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use crate::cli::daemon::Daemon;
 use crate::cli::failure::{Code, Failure};
-use crate::control::api::AgentStatus;
-use crate::release::bundle::Bundle;
+use groundswell_agent::control::api::AgentStatus;
+use groundswell_release::bundle::Bundle;
 
 /// An agent that is to hear of a change.
 pub(super) struct Handover {

@@ -14,7 +14,7 @@ use crate::cli::clock;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::signers::PassphraseArgs;
-use crate::release::fleet::{FleetDirectory, NewRole};
+use groundswell_release::fleet::{FleetDirectory, NewRole};
 
 /// Makes the fleet's keys and its first policy
 #[derive(Args, Debug)]

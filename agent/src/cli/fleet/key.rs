@@ -10,7 +10,7 @@ use super::questions::{NewKeyArgs, storage_of_new};
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::signers::PassphraseArgs;
-use crate::release::keys::{self, ProgramSigner, Signer};
+use groundswell_release::keys::{self, ProgramSigner, Signer};
 
 /// Makes a key file, or prints the public half of a key
 #[derive(Args, Debug)]

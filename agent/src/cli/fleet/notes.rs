@@ -5,7 +5,7 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 
-use crate::release::bundle::Bundle;
+use groundswell_release::bundle::Bundle;
 
 /// Members named in one note.
 const NAMED_MAX: usize = 32;
@@ -67,8 +67,8 @@ mod tests {
     use groundswell_protocol::node::SignedBy;
 
     use super::*;
-    use crate::cli::sample;
-    use crate::release::testing::small_fleet;
+    use groundswell_release::sample;
+    use groundswell_release::testing::small_fleet;
 
     #[test]
     fn a_release_that_a_higher_threshold_ends_is_named() {

@@ -10,7 +10,7 @@ use crate::cli::ask;
 use crate::cli::failure::{Code, Failure};
 use crate::cli::screen::Answer;
 use crate::cli::signers::{PassphraseArgs, read_passphrase};
-use crate::release::keys;
+use groundswell_release::keys;
 
 /// What an agent calls its key.
 const IDENTITY: &str = "identity.key";

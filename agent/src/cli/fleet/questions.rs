@@ -8,8 +8,8 @@ use groundswell_protocol::trust::policy::RoleName;
 use crate::cli::ask;
 use crate::cli::failure::{Code, Failure};
 use crate::cli::signers::PassphraseArgs;
-use crate::release::fleet::{FleetDirectory, KeyStorage};
-use crate::release::problem::Problem;
+use groundswell_release::fleet::{FleetDirectory, KeyStorage};
+use groundswell_release::problem::Problem;
 
 /// Where new keys go, and how they are locked.
 #[derive(Args, Debug, Default)]

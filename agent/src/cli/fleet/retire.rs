@@ -12,8 +12,8 @@ use crate::cli::failure::Failure;
 use crate::cli::identity::parse_node;
 use crate::cli::screen::Answer;
 use crate::cli::signers::SignerArgs;
-use crate::release::census::retire;
-use crate::release::fleet::FleetDirectory;
+use groundswell_release::census::retire;
+use groundswell_release::fleet::FleetDirectory;
 
 /// Retires nodes: links to them are refused from then on
 #[derive(Args, Debug)]

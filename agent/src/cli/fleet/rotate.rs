@@ -18,10 +18,10 @@ use crate::cli::clock;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::signers::SignerArgs;
-use crate::release::fleet::{FleetDirectory, NewKeys};
-use crate::release::keys::AnySigner;
-use crate::release::policy::{Rotation, rotate};
-use crate::release::{census, limits};
+use groundswell_release::fleet::{FleetDirectory, NewKeys};
+use groundswell_release::keys::AnySigner;
+use groundswell_release::policy::{Rotation, rotate};
+use groundswell_release::{census, limits};
 
 /// Makes the next policy: other keys, thresholds, a later expiry
 #[derive(Args, Debug)]

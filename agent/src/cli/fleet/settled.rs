@@ -8,7 +8,7 @@ use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
 use groundswell_protocol::version::AgentVersion;
 
 use crate::cli::agents::{Agents, members};
-use crate::release::bundle::Bundle;
+use groundswell_release::bundle::Bundle;
 
 /// Roles whose keys sign what stops or starts a release.
 const SPEAKING: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
@@ -102,8 +102,8 @@ fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::sample;
-    use crate::release::testing::small_fleet;
+    use groundswell_release::sample;
+    use groundswell_release::testing::small_fleet;
 
     #[test]
     fn components_that_do_not_fit_in_the_policy_are_named() {

@@ -17,10 +17,10 @@ use crate::cli::clock;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::{KINDS, count, seconds, thousandths, when};
-use crate::release::bundle::Bundle;
-use crate::release::fleet::FleetDirectory;
-use crate::release::keys;
-use crate::release::problem::ProblemKind;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::keys;
+use groundswell_release::problem::ProblemKind;
 
 /// Shows who may sign what, and who belongs to the fleet
 #[derive(Args, Debug)]

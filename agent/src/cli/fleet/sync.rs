@@ -10,7 +10,7 @@ use super::notes;
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::Failure;
 use crate::cli::screen::Answer;
-use crate::release::fleet::FleetDirectory;
+use groundswell_release::fleet::FleetDirectory;
 
 /// Takes newer policies and the census from an agent, and hands over those that it lacks
 #[derive(Args, Debug)]

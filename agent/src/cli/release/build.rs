@@ -25,11 +25,11 @@ use crate::cli::release::known::{check_component, check_required, check_written}
 use crate::cli::release::{check_knows_all, known_releases};
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::words::{KINDS, bytes, count};
-use crate::release::build::{BuildProgress, BuildRequest, BuildStep, Built, build, needs_of_tree};
-use crate::release::bundle::Bundle;
-use crate::release::fleet::FleetDirectory;
-use crate::release::nearest::nearest;
-use crate::release::plan_file;
+use groundswell_release::build::{BuildProgress, BuildRequest, BuildStep, Built, build, needs_of_tree};
+use groundswell_release::bundle::Bundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::nearest::nearest;
+use groundswell_release::plan_file;
 
 /// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
 #[derive(Args, Debug)]

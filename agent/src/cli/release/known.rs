@@ -10,8 +10,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use super::known_releases;
 use crate::cli::failure::{Code, Failure};
 use crate::cli::status::written_words;
-use crate::control::api::AgentStatus;
-use crate::release::nearest::nearest;
+use groundswell_agent::control::api::AgentStatus;
+use groundswell_release::nearest::nearest;
 
 /// Refuses a component of which the agent has never heard if the name looks like a mistake, unless `force` says that it is
 /// meant. Otherwise gives a warning, or nothing where the component is known: it may run on machines that this one was not
@@ -120,7 +120,7 @@ fn differ_in_number(one: &str, other: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::sample;
+    use groundswell_release::sample;
 
     #[test]
     fn a_mistyped_component_is_refused_and_a_new_one_is_not() {

@@ -20,7 +20,7 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::failure::{Code, Failure};
 use super::screen::{Answer, Screen};
-use crate::control::api::AgentStatus;
+use groundswell_agent::control::api::AgentStatus;
 
 /// Builds, shows, signs and publishes releases
 #[derive(Subcommand, Debug)]

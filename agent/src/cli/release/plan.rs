@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::cli::failure::Failure;
 use crate::cli::screen::Answer;
 use crate::cli::words::span;
-use crate::release::plan_file::{DEFAULT_PLAN, read};
+use groundswell_release::plan_file::{DEFAULT_PLAN, read};
 
 /// Prints the default plan with every field explained, or checks one
 #[derive(Args, Debug)]

@@ -16,9 +16,9 @@ use crate::cli::release::known::{check_component, check_written};
 use crate::cli::release::{check_knows_all, known_releases};
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::words::{bytes, count};
-use crate::release::directory::ReleaseDirectory;
-use crate::release::limits;
-use crate::release::publish::{Published, publish};
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::limits;
+use groundswell_release::publish::{Published, publish};
 
 /// Hands a signed release to an agent, which spreads it; this machine may go away then
 #[derive(Args, Debug)]

@@ -9,7 +9,7 @@ use crate::cli::agents::members;
 use crate::cli::clock;
 use crate::cli::screen::Screen;
 use crate::cli::words::{bytes, count, when};
-use crate::release::review::{ApprovalReview, CensusReview, Review, SignatureReview};
+use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview};
 
 /// The review in lines.
 pub(super) fn words(review: &Review, screen: Screen) -> String {

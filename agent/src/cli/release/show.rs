@@ -8,9 +8,9 @@ use super::review::words;
 use crate::cli::clock;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen};
-use crate::release::directory::ReleaseDirectory;
-use crate::release::fleet::FleetDirectory;
-use crate::release::review::review;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::review::review;
 
 /// Shows a release: bytes, plan, census, who has signed
 #[derive(Args, Debug)]

@@ -12,10 +12,10 @@ use crate::cli::clock;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen};
 use crate::cli::signers::SignerArgs;
-use crate::release::directory::ReleaseDirectory;
-use crate::release::fleet::FleetDirectory;
-use crate::release::review::{Review, review};
-use crate::release::sign::sign;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::review::{Review, review};
+use groundswell_release::sign::sign;
 
 /// Shows what a release changes, and adds signatures to it
 #[derive(Args, Debug)]

@@ -19,8 +19,8 @@ use crate::cli::operator::OperatorArgs;
 use crate::cli::screen::{Answer, Screen, harmless};
 use crate::cli::status::rollout_line;
 use crate::cli::words::count;
-use crate::control::command;
-use crate::telemetry::words::instruction_words;
+use groundswell_agent::control::command;
+use groundswell_agent::telemetry::words::instruction_words;
 
 /// Which rollout, with which keys, and why.
 #[derive(Args, Debug)]
@@ -266,8 +266,8 @@ fn confirm(question: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::sample::rollout;
     use groundswell_protocol::node::record::Ending;
+    use groundswell_release::sample::rollout;
 
     #[test]
     fn a_promotion_goes_to_the_next_wave_or_further() {

@@ -8,7 +8,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{Code, Failure};
 use crate::cli::words::some_of;
-use crate::history::RolloutRecord;
+use groundswell_agent::history::RolloutRecord;
 
 /// Candidates named in an error.
 const CANDIDATES_SHOWN: usize = 6;
@@ -184,9 +184,9 @@ fn list(rollouts: &[Found<'_>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::sample::{rollout, status};
     use groundswell_protocol::digest::Digest;
     use groundswell_protocol::node::record::Ending;
+    use groundswell_release::sample::{rollout, status};
 
     fn which(id: Option<&str>) -> Which {
         Which { id: id.map(ToOwned::to_owned), socket: SocketArgs::default() }

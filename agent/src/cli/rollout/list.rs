@@ -15,8 +15,8 @@ use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::when;
-use crate::history::RolloutRecord;
-use crate::telemetry::words::{ending_words, hold_words, state_words};
+use groundswell_agent::history::RolloutRecord;
+use groundswell_agent::telemetry::words::{ending_words, hold_words, state_words};
 
 /// Rollouts shown without --all, unless more have not ended.
 const SHOWN: usize = 20;
@@ -142,8 +142,8 @@ fn words(rows: &[Row], most: usize, screen: Screen, now: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::sample::{rollout, status};
     use groundswell_protocol::node::record::Ending;
+    use groundswell_release::sample::{rollout, status};
 
     #[test]
     fn the_newest_rollout_comes_first_whatever_its_component_is_called() {

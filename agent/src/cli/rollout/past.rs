@@ -12,9 +12,9 @@ use crate::cli::failure::Failure;
 use crate::cli::run::runtime;
 use crate::cli::screen::Screen;
 use crate::cli::words::{count, span, when};
-use crate::control::Client;
-use crate::history::{RolloutRecord, Stopper};
-use crate::telemetry::words::{ending_words, signer_words};
+use groundswell_agent::control::Client;
+use groundswell_agent::history::{RolloutRecord, Stopper};
+use groundswell_agent::telemetry::words::{ending_words, signer_words};
 
 /// What the agent behind the socket recorded, the newest first.
 pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, Failure> {

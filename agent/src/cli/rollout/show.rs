@@ -12,7 +12,7 @@ use crate::cli::failure::Failure;
 use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::status::rollout_line;
 use crate::cli::words::{bytes, seconds};
-use crate::telemetry::words::{signer_words, stage_words, stop_words};
+use groundswell_agent::telemetry::words::{signer_words, stage_words, stop_words};
 
 /// Shows one rollout: waves, votes with their numbers, jurors
 #[derive(Args, Debug)]

@@ -3,7 +3,7 @@
 use groundswell_protocol::node::status::VoteStatus;
 
 use crate::cli::screen::{Screen, table};
-use crate::telemetry::words::{numbers_words, vote_words};
+use groundswell_agent::telemetry::words::{numbers_words, vote_words};
 
 /// Who voted what, with the numbers behind it. Ranks below `open` are open.
 pub(super) fn table_of(votes: &[VoteStatus], open: u32, screen: Screen) -> String {

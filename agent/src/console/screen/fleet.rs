@@ -13,8 +13,8 @@ use super::palette::Palette;
 use super::text::{bytes, fit, fit_name};
 use super::{heading, panel};
 use crate::console::model::Model;
-use crate::control::api::{AgentStatus, ServiceView};
-use crate::telemetry::standing::Standing;
+use groundswell_agent::control::api::{AgentStatus, ServiceView};
+use groundswell_agent::telemetry::standing::Standing;
 
 /// A member that was silent for longer counts as silent: three of the slowest beacons.
 const SILENT_AFTER_MS: u64 = 180_000;

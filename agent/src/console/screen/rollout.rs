@@ -12,7 +12,7 @@ use super::palette::Palette;
 use super::text::{bytes, cut, fit_name, span};
 use super::{heading, panel, waves};
 use crate::console::model::Model;
-use crate::telemetry::words::{hold_words, stage_words, state_words};
+use groundswell_agent::telemetry::words::{hold_words, stage_words, state_words};
 
 /// Lists of at least so many columns have room for the wave.
 const WIDE_COLUMNS: usize = 50;

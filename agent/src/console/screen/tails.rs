@@ -14,8 +14,8 @@ use super::palette::Palette;
 use super::text::{clock, cut, wrap};
 use super::{heading, panel};
 use crate::console::model::{Model, TailLine};
-use crate::control::api::EventLine;
-use crate::telemetry::words::{hold_words, instruction_words, rollout_of, sentence};
+use groundswell_agent::control::api::EventLine;
+use groundswell_agent::telemetry::words::{hold_words, instruction_words, rollout_of, sentence};
 
 /// Lines that one vote's reason or one event may take.
 const WRAP_LINES: usize = 3;

@@ -1,0 +1,304 @@
+//! Everything that is wrong with a TOML file at once, each with its line and the nearest known word.
+//!
+//! serde stops at the first mistake. So what it refuses is noted, taken out, and the rest is read again.
+
+use std::fmt;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use toml::Spanned;
+use toml::de::{DeArray, DeTable, DeValue, Error};
+
+use super::component::elsewhere;
+use groundswell_release::nearest::nearest;
+
+/// Mistakes that are told at once.
+const MISTAKES_MAX: usize = 50;
+
+/// How serde begins to refuse a table that stands for one choice of several.
+const ONE_ENTRY: &str = "wanted exactly 1 element";
+/// Settings that stand above all headings.
+const OF_FILE: [&str; 10] = [
+    "data",
+    "fleet",
+    "fleet_id",
+    "listen",
+    "announce",
+    "bootstrap",
+    "socket",
+    "metrics",
+    "store_bytes_max",
+    "trials_at_once",
+];
+/// Settings that a component alone has.
+const OF_COMPONENT: [&str; 6] = ["name", "run", "environment", "grace_ms", "ready", "switch"];
+
+/// One thing that is wrong with a file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Mistake {
+    /// Its line, from 1; none if no line is to blame.
+    pub line: Option<usize>,
+    /// What is wrong, and what to write instead.
+    pub what: String,
+}
+
+impl fmt::Display for Mistake {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            Some(line) => write!(f, "line {line}: {}", self.what),
+            None => f.write_str(&self.what),
+        }
+    }
+}
+
+/// The mistakes that were found in a text.
+pub(super) struct Mistakes<'t> {
+    text: &'t str,
+    found: Vec<Mistake>,
+    doubts: Vec<Mistake>,
+}
+
+impl<'t> Mistakes<'t> {
+    pub(super) fn new(text: &'t str) -> Self {
+        Self { text, found: Vec::new(), doubts: Vec::new() }
+    }
+
+    /// The text as a table, as far as it is one.
+    pub(super) fn table(&self) -> toml::Table {
+        toml::from_str(self.text).unwrap_or_default()
+    }
+
+    /// Notes what is wrong at a place of the text.
+    pub(super) fn add(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
+        let line = self.line(span);
+        self.found.push(Mistake { line, what: what.into() });
+    }
+
+    /// Notes what can hardly be meant, though the text can be used.
+    pub(super) fn doubt(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
+        let line = self.line(span);
+        self.doubts.push(Mistake { line, what: what.into() });
+    }
+
+    /// What can hardly be meant, by line.
+    pub(super) fn doubts(&mut self) -> Vec<Mistake> {
+        let mut doubts = std::mem::take(&mut self.doubts);
+        doubts.sort();
+        doubts
+    }
+
+    fn line(&self, span: Option<Range<usize>>) -> Option<usize> {
+        let before = span.and_then(|span| self.text.get(..span.start));
+        before.map(|before| before.matches('\n').count() + 1)
+    }
+
+    /// Word processors and web pages put other quotes and spaces in place of those of the keyboard.
+    fn typography(&self, span: Option<Range<usize>>) -> &'static str {
+        let Some((before, after)) = span.and_then(|span| self.text.split_at_checked(span.start)) else {
+            return "";
+        };
+        let line = before.rsplit('\n').next().into_iter().chain(after.lines().next());
+        match line.flat_map(str::chars).find(|letter| "“”„‘’«»\u{a0}\u{2003}\u{3000}".contains(*letter))
+        {
+            Some(letter) if letter.is_whitespace() => {
+                " (the line holds a space that is none of the keyboard's)"
+            }
+            Some(_) => " (the line holds a quote that is none of the keyboard's: write \")",
+            None => "",
+        }
+    }
+
+    /// All of them, by line; those of the whole file first.
+    pub(super) fn all(mut self) -> Vec<Mistake> {
+        self.found.sort();
+        self.found.dedup();
+        self.found
+    }
+
+    /// Reads the text as far as it is right. `needed` are the names that it must have, each with a value that
+    /// stands for it while the rest is read.
+    pub(super) fn read<T: for<'de> Deserialize<'de>>(
+        &mut self,
+        needed: &[(&'static str, &'static str)],
+    ) -> Option<T> {
+        let (mut root, errors) = DeTable::parse_recoverable(self.text);
+        if !errors.is_empty() {
+            // What else seems wrong may follow from these.
+            for error in errors.iter().take(MISTAKES_MAX) {
+                let hint = self.typography(error.span());
+                self.add(error.span(), format!("this is no TOML: {}{hint}", error.message()));
+            }
+            return None;
+        }
+        let mut absent = Vec::new();
+        for (name, stand_in) in needed {
+            if !root.get_ref().contains_key(*name) {
+                absent.push(*name);
+                self.add(None, format!("`{name}` is missing"));
+                let value = Spanned::new(0..0, DeValue::String((*stand_in).into()));
+                root.get_mut().insert(Spanned::new(0..0, (*name).into()), value);
+            }
+        }
+        let mut taken_out: Vec<(String, usize)> = Vec::new();
+        for _ in 0..MISTAKES_MAX {
+            match T::deserialize(toml::Deserializer::from(root.clone())) {
+                Ok(read) => return Some(read),
+                Err(error) => {
+                    let Some(span) = error.span() else {
+                        self.add(None, words(&error, "", &absent));
+                        return None;
+                    };
+                    // What was wrong and is gone is not missing as well.
+                    let missing = error
+                        .message()
+                        .strip_prefix("missing field")
+                        .map(|name| name.trim_matches([' ', '`']));
+                    let chooses = error.message().starts_with(ONE_ENTRY);
+                    let gone = taken_out.iter().position(|(name, at)| {
+                        (missing == Some(name.as_str()) && *at >= span.start)
+                            || (chooses && span.contains(at))
+                    });
+                    let written = self.text.get(span.clone()).unwrap_or_default();
+                    match gone {
+                        Some(gone) => drop(taken_out.remove(gone)),
+                        None => self.add(Some(span.clone()), words(&error, written, &absent)),
+                    }
+                    taken_out.push((take_out(root.get_mut(), &span)?, span.start));
+                }
+            }
+        }
+        None
+    }
+}
+
+/// Takes out the innermost entry that holds this place, and gives its name: empty for an item of a list.
+fn take_out(table: &mut DeTable<'_>, place: &Range<usize>) -> Option<String> {
+    for (_, value) in table.iter_mut() {
+        // A heading like `[[component]]` is all that a table's own place covers, so all of them are looked into.
+        let inside = match value.get_mut() {
+            DeValue::Table(inner) => take_out(inner, place),
+            DeValue::Array(items) => take_out_of_list(items, place),
+            _ => None,
+        };
+        if inside.is_some() {
+            return inside;
+        }
+    }
+    let is_it =
+        |(key, value): (&Spanned<_>, &Spanned<_>)| holds(&key.span(), place) || holds(&value.span(), place);
+    let key = table.iter().find(|entry| is_it(*entry)).map(|(key, _)| key.clone())?;
+    table.remove(&key);
+    Some(key.into_inner().into_owned())
+}
+
+fn take_out_of_list(items: &mut DeArray<'_>, place: &Range<usize>) -> Option<String> {
+    for item in items.iter_mut() {
+        let inside = match item.get_mut() {
+            DeValue::Table(inner) => take_out(inner, place),
+            DeValue::Array(inner) => take_out_of_list(inner, place),
+            _ => None,
+        };
+        if inside.is_some() {
+            return inside;
+        }
+    }
+    let at = items.iter().position(|item| holds(&item.span(), place))?;
+    let all = std::mem::replace(items, DeArray::new());
+    for (_, item) in all.into_iter().enumerate().filter(|(place, _)| *place != at) {
+        items.push(item);
+    }
+    Some(String::new())
+}
+
+fn holds(span: &Range<usize>, place: &Range<usize>) -> bool {
+    span.start <= place.start && place.end <= span.end
+}
+
+/// serde's words for people who have not seen the types behind them. `written` is what stands at the place, and `absent`
+/// are the names that the file must have and has not.
+fn words(error: &Error, written: &str, absent: &[&str]) -> String {
+    let message = error.message();
+    let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
+    if let (true, Some((unknown, known))) = (message.starts_with("unknown "), quoted.split_first()) {
+        if let Some(todo) = other_place(unknown, known, absent) {
+            return format!("`{unknown}` is not known here: {todo}");
+        }
+        let hint = match nearest(unknown, known) {
+            Some(near) => format!("did you mean `{near}`?"),
+            None if known.is_empty() => "nothing is expected here".to_owned(),
+            None => format!("known are {}", known.join(", ")),
+        };
+        return format!("`{unknown}` is not known here: {hint}");
+    }
+    if message.starts_with("missing field") {
+        return format!("`{}` is missing", quoted.first().copied().unwrap_or_default());
+    }
+    match message {
+        "invalid type: map, expected a sequence" => {
+            "this is a list of tables: write its heading with two brackets, like [[component]]".to_owned()
+        }
+        _ if message.starts_with(ONE_ENTRY) => {
+            "exactly one setting belongs between these braces, as in ready = { settle_ms = 200 }".to_owned()
+        }
+        _ if message.contains("socket address") => no_socket_address(written),
+        _ => other_type(message).unwrap_or_else(|| message.to_owned()),
+    }
+}
+
+/// Where a setting belongs that is not known where it stands.
+fn other_place(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String> {
+    let (in_file, in_component) = (known.contains(&"fleet_id"), known.contains(&"run"));
+    // Fields of a component are known by the one that no other part has.
+    if let Some(todo) = elsewhere(unknown).filter(|_| in_component && !absent.contains(&unknown)) {
+        return Some(todo.to_owned());
+    }
+    if in_file {
+        let of_component = OF_COMPONENT.contains(&unknown);
+        return of_component.then(|| "it belongs below a heading [[component]]".to_owned());
+    }
+    OF_FILE.contains(&unknown).then(|| {
+        "it belongs above the first heading in brackets, since whatever follows a heading is part of it"
+            .to_owned()
+    })
+}
+
+fn no_socket_address(written: &str) -> String {
+    if written.contains("/ip") || written.contains("/dns") {
+        return "this is an address for peers, which belongs in the `listen` above the first heading in brackets: here write \
+                one like \"0.0.0.0:8080\""
+            .to_owned();
+    }
+    let quoted = written.starts_with(['"', '\'']);
+    let todo = if quoted { "an IP address and a port" } else { "one in quotes" };
+    let name = if written.contains("localhost") { " (localhost is 127.0.0.1)" } else { "" };
+    format!("this is no address with a port: write {todo}, like \"127.0.0.1:9746\"{name}")
+}
+
+/// What is expected instead of a value of another type.
+fn other_type(message: &str) -> Option<String> {
+    let types = message.strip_prefix("invalid type: ").or_else(|| message.strip_prefix("invalid value: "))?;
+    let (found, expected) = types.rsplit_once(", expected ")?;
+    let found = match found {
+        "sequence" => "a list".to_owned(),
+        "map" => "a table".to_owned(),
+        value => {
+            let kinds = ["string ", "integer ", "floating point ", "boolean "];
+            let value = kinds.iter().find_map(|kind| value.strip_prefix(kind)).unwrap_or(value);
+            value.trim_matches('`').to_owned()
+        }
+    };
+    let expected = match expected {
+        "a nonzero u16" => "a whole number from 1 to 65535, without quotes".to_owned(),
+        "u8" | "u16" | "u32" | "u64" | "usize" | "i64" => {
+            "a whole number without quotes, like 200".to_owned()
+        }
+        "a string" | "path string" => "a text in quotes".to_owned(),
+        "a boolean" => "true or false, without quotes".to_owned(),
+        "a map" => "a table, like { NAME = \"value\" }".to_owned(),
+        "a sequence" if found.starts_with('"') => format!("a list in brackets, like [{found}]"),
+        "a sequence" => "a list in brackets".to_owned(),
+        other if other.starts_with("struct ") => "a table of settings".to_owned(),
+        other => other.to_owned(),
+    };
+    Some(format!("expected {expected}, and found {found}"))
+}

@@ -1,0 +1,164 @@
+//! Delta or chunks: which brings a version sooner on this machine.
+//!
+//! A manifest does not say what its deltas cost to apply, and that differs a thousandfold. So the delta is always begun,
+//! and its pace is compared with that of the last fetches.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::{Status, Work};
+
+use crate::config::TransferConfig;
+use crate::control::api::{ChoiceView, Method};
+use crate::transfer::Caps;
+
+/// Below 5 Mbit/s others are likely to need the line, too.
+const SLOW_BYTES_PER_SECOND: u64 = 625_000;
+/// A smaller fetch measures round trips: it shows only that the line is at least so fast.
+const SAMPLE_BYTES_MIN: u64 = 1 << 20;
+/// Most deltas are applied by then.
+const DELTA_HEAD_START: Duration = Duration::from_secs(2);
+/// What is left of a delta is put at no more than so many times what it took so far: it writes nothing while it opens
+/// containers.
+const LEFT_TIMES_MAX: f64 = 4.0;
+/// Chunks are fetched if they promise to be so many times quicker.
+const GAIN_MIN: f64 = 1.5;
+
+/// How fast fetches were of late.
+#[derive(Default)]
+pub(super) struct LineMeter {
+    bytes_per_second: Option<u64>,
+}
+
+impl LineMeter {
+    /// A fetch has ended.
+    pub(super) fn note(&mut self, bytes: u64, took: Duration) {
+        let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX).max(1);
+        let speed = bytes.saturating_mul(1_000) / millis;
+        if bytes >= SAMPLE_BYTES_MIN || speed > self.bytes_per_second.unwrap_or(SLOW_BYTES_PER_SECOND) {
+            self.bytes_per_second = Some(speed);
+        }
+    }
+
+    /// Bytes a second, or why the fewest bytes decide.
+    pub(super) fn speed(&self, caps: Caps, config: &TransferConfig) -> Result<u64, &'static str> {
+        match self.bytes_per_second {
+            _ if config.is_metered() => Err("the line is metered"),
+            _ if caps != Caps::default() || config.yields().is_some() => Err("the line is capped"),
+            None => Err("the line's speed is not known yet"),
+            Some(..SLOW_BYTES_PER_SECOND) => Err("the line is slow"),
+            Some(speed) => Ok(speed),
+        }
+    }
+}
+
+/// What fetching all of a version would take.
+pub(super) struct Estimate {
+    bytes: u64,
+    bytes_per_second: u64,
+}
+
+impl Estimate {
+    pub(super) fn new(work: &Work, bytes_per_second: u64) -> Self {
+        Self { bytes: work.bytes, bytes_per_second }
+    }
+
+    fn seconds(&self) -> f64 {
+        self.bytes as f64 / self.bytes_per_second as f64
+    }
+
+    /// Whether it is quicker than the rest of a delta that has `written` so much in the time that it `took`.
+    pub(super) fn beats_delta(&self, took: Duration, written: u64) -> bool {
+        let left = self.bytes.saturating_sub(written) as f64 / written.max(1) as f64;
+        took >= DELTA_HEAD_START && took.as_secs_f64() * left.min(LEFT_TIMES_MAX) > self.seconds() * GAIN_MIN
+    }
+}
+
+impl fmt::Display for Estimate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let megabits = self.bytes_per_second / 125_000;
+        write!(
+            f,
+            "fetching everything would gain little or nothing ({:.1} s at {megabits} Mbit/s)",
+            self.seconds()
+        )
+    }
+}
+
+/// How the newest version of each component came, the newest last. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct Choices(Arc<Mutex<Vec<ChoiceView>>>);
+
+impl Choices {
+    pub(super) fn note(&self, work: &Work, method: Method, why: String) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|choice| choice.component != work.component);
+        all.push(ChoiceView { component: work.component.clone(), rollout: work.rollout, method, why });
+    }
+
+    pub(super) fn views(&self) -> Vec<ChoiceView> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Whether the build has succeeded: a choice is noted when it begins.
+pub(super) fn was_built(choice: &ChoiceView, node: &Status) -> bool {
+    if let Some(rollout) = node.rollouts.iter().find(|rollout| rollout.rollout == choice.rollout) {
+        return !matches!(
+            rollout.my_stage,
+            Stage::Known | Stage::NotMine | Stage::Skipped | Stage::Fetching | Stage::Staging
+        );
+    }
+    let mut active = node.components.iter().filter_map(|component| component.installed.active.as_ref());
+    active.any(|slot| slot.rollout == choice.rollout)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_release::sample;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn chunks_are_fetched_only_while_much_of_a_slow_delta_is_left() {
+        let at = |megabits: u64| Estimate { bytes: 17_000_000, bytes_per_second: megabits * 125_000 };
+        assert!(at(100).beats_delta(2 * SECOND, 0));
+        assert!(!at(1_000).beats_delta(SECOND, 0), "it may be done in a moment");
+        assert!(!at(100).beats_delta(10 * SECOND, 16_000_000), "nearly done");
+        assert!(!at(10).beats_delta(2 * SECOND, 0) && at(10).beats_delta(6 * SECOND, 2_000_000));
+    }
+
+    #[test]
+    fn bytes_decide_on_lines_that_are_unknown_slow_or_capped() {
+        let (mut line, config) = (LineMeter::default(), TransferConfig::default());
+        line.note(500, SECOND);
+        assert_eq!(line.speed(Caps::default(), &config), Err("the line's speed is not known yet"));
+        line.note(50_000_000, SECOND);
+        line.note(500, SECOND);
+        assert_eq!(line.speed(Caps::default(), &config), Ok(50_000_000));
+        let caps = Caps { download_bytes_per_second: Some(1 << 30), ..Caps::default() };
+        assert_eq!(line.speed(caps, &config), Err("the line is capped"));
+        line.note(2_000_000, 16 * SECOND);
+        assert_eq!(line.speed(Caps::default(), &config), Err("the line is slow"));
+    }
+
+    #[test]
+    fn a_build_that_runs_or_failed_is_not_called_built() {
+        let (mut node, mut rollout) = (sample::status(Vec::new()), sample::rollout("web", 3));
+        let choice = ChoiceView {
+            component: rollout.component.clone(),
+            rollout: rollout.rollout,
+            method: Method::Chunks,
+            why: String::new(),
+        };
+        assert!(!was_built(&choice, &node), "forgotten, and not installed");
+        for stage in [Stage::Staging, Stage::Skipped, Stage::Known, Stage::Staged] {
+            rollout.my_stage = stage;
+            node.rollouts = vec![rollout.clone()];
+            assert_eq!(was_built(&choice, &node), stage == Stage::Staged);
+        }
+    }
+}

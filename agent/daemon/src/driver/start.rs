@@ -1,0 +1,406 @@
+//! From a configuration to a running agent, and its orderly end.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::SignedFact;
+use groundswell_protocol::identity::KeyPair;
+use groundswell_protocol::node::{self, Entropy, Node, Record};
+use groundswell_protocol::recording::Head;
+use groundswell_protocol::trust::policy::FleetId;
+use groundswell_protocol::version::AgentVersion;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::access;
+use super::backend::{AgentBackend, REQUESTS_MAX, Request};
+use super::bytes::Bytes;
+use super::clock::Clock;
+use super::components::Components;
+use super::feedback::FEEDBACK_MAX;
+use super::keeping::Arrivals;
+use super::ledger::Ledger;
+use super::recorder::Recorder;
+use super::stock::{History, history_path};
+use super::streams::{LinkStreams, opened_by_peers};
+use super::{About, Agent, Ears, manager};
+use crate::config::{Config, ConfigError, all_rights_words};
+use crate::control::events::unix_ms;
+use crate::control::server::{BindError, Server};
+use crate::control::{EventLog, api::AgentStatus};
+use crate::courtesy::{Courtesy, Line, Own};
+use crate::link::{IncomingPieces, Link, LinkError, LinkSettings};
+use crate::slots::{SlotError, Slots};
+use crate::store::blobs::{BlobStore, StoreError, StoreLimits};
+use crate::store::journal::{Journal, JournalError, Writer};
+use crate::store::{Content, Located};
+use crate::telemetry::logs::{self, LogSetupError};
+use crate::telemetry::metrics::Metrics;
+use crate::transfer::{Caps, Transfer, TransferLimits};
+use groundswell_release::bundle::Bundle;
+use groundswell_release::keys;
+use groundswell_release::problem::Problem;
+
+/// Why an agent cannot start, or had to end.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentError {
+    /// The configuration.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The log settings.
+    #[error(transparent)]
+    Logs(#[from] LogSetupError),
+    /// The fleet bundle, or the node's key.
+    #[error("{}: {}", .0.what, .0.why)]
+    Documents(Problem),
+    /// The journal belongs to another fleet.
+    #[error(
+        "{data} belongs to the fleet {held}, the bundle to the fleet {named}: give this agent a data directory of its own"
+    )]
+    OtherFleet {
+        /// The data directory.
+        data: PathBuf,
+        /// The fleet that it belongs to.
+        held: String,
+        /// The fleet of the bundle.
+        named: String,
+    },
+    /// The bundle is another fleet's.
+    #[error("{bundle} belongs to fleet {named}, which is not the `fleet_id` of the configuration")]
+    OtherBundle {
+        /// The bundle.
+        bundle: PathBuf,
+        /// Its fleet.
+        named: String,
+    },
+    /// The data directory.
+    #[error("the data directory {path} cannot be used: {source}")]
+    Data {
+        /// Where it is.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// The journal.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// A later agent ran on this data.
+    #[error(
+        "the journal holds records that agent {writer} wrote and this one, {own}, does not understand: run agent {writer} or a later one (nothing was changed)",
+        own = AgentVersion::OWN
+    )]
+    LaterAgent {
+        /// Its version.
+        writer: AgentVersion,
+    },
+    /// The blob store.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The slots.
+    #[error(transparent)]
+    Slots(#[from] SlotError),
+    /// The network.
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    /// The control API's socket or the metrics' address.
+    #[error(transparent)]
+    Control(#[from] BindError),
+    /// The recording.
+    #[error("cannot record to {path}: {source}")]
+    Recording {
+        /// Where.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// The operating system.
+    #[error("{what}: {source}")]
+    System {
+        /// What was tried.
+        what: &'static str,
+        /// Why it failed.
+        source: io::Error,
+    },
+}
+
+impl From<Problem> for AgentError {
+    fn from(problem: Problem) -> Self {
+        Self::Documents(problem)
+    }
+}
+
+/// Runs an agent until it is told to end. What its core is told and decides is recorded in `record`, a new file or
+/// a directory.
+///
+/// SIGTERM and SIGINT end it and the components' processes, with grace. SIGHUP ends it and lets the
+/// processes run on, for the agent that takes its place; so does its own death.
+///
+/// # Errors
+/// Why it could not start; nothing is left running that did not run before.
+pub async fn run(file: &Path, record: Option<&Path>) -> Result<(), AgentError> {
+    let config = Config::read(file)?;
+    logs::init(config.log.format, &config.log.level)?;
+    let stop = stop_signals()?;
+    let (mut agent, ears, served, server_stop) = assemble(file, &config, record).await?;
+    manager::tell(manager::READY);
+    let leave = agent.live(ears, stop).await;
+    tracing::info!(leave, "The agent ends.");
+    manager::tell(manager::STOPPING);
+    server_stop.cancel();
+    let Agent { components, journal, recorder, ledger, history, .. } = agent;
+    if let Some(recorder) = recorder {
+        recorder.end();
+    }
+    ledger.end().await;
+    history.end().await;
+    components.end(leave).await;
+    // Its thread finishes what is queued.
+    drop(journal);
+    if let Err(panic) = served.await {
+        tracing::error!("BUG: the control API ended early: {panic}.");
+    }
+    Ok(())
+}
+
+type Assembled = (Agent, Ears, tokio::task::JoinHandle<()>, CancellationToken);
+
+async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result<Assembled, AgentError> {
+    let (bundle, later) = Bundle::read_understood(&config.fleet)?;
+    let fleet = bundle.fleet();
+    prepare_data(config, fleet)?;
+    let (key, made) = keys::read_or_make(&config.data.join("identity.key"))?;
+    if made {
+        tracing::info!(node = %key.public(), "This node has a new identity: enrol it.");
+    }
+    // The socket first: a second agent on the same data directory is told so in plain words.
+    let server = Server::bind(&config.socket, config.metrics).await?;
+    let journal = Journal::open(&config.data.join("journal"))?;
+    let (node, head) = restore(config, &bundle, later, &key, &journal)?;
+    let (journal, outcomes) = Writer::start(journal)
+        .map_err(|source| AgentError::System { what: "cannot start the journal's thread", source })?;
+    let store =
+        BlobStore::open(&config.data.join("blobs"), StoreLimits { total_bytes: config.store_bytes_max })?;
+    let slots = Arc::new(Slots::open(&config.data.join("components"))?);
+    let (feedback, fed_back) = mpsc::channel(FEEDBACK_MAX);
+    let with_all_rights = config.run_with_all_rights();
+    if !with_all_rights.is_empty() && rustix::process::geteuid().is_root() {
+        tracing::warn!("{}.", all_rights_words(&with_all_rights));
+    }
+    let components = Components::open(&config.components, &config.data, &slots, &feedback);
+    let (link, link_events, incoming) = Link::start(link_settings(config, &key, fleet)).await?;
+    let (transfer, transfer_events) = start_transfer(config, &key, &store, &slots, &link, incoming);
+    let yields = config.transfer.yields();
+    let courtesy = yields.map(|on| yield_on(Line::new(on.interface.clone()), &link, &transfer));
+    let (requests, requested) = mpsc::channel(REQUESTS_MAX);
+    let (clock, origin_unix_ms) = (Clock::start(), unix_ms());
+    let arrivals = Arrivals::new(store.digests().into_iter());
+    let mut bytes = Bytes::new(store.clone(), slots.clone(), transfer.clone());
+    // After the arrivals: what is here came for these releases, and goes with those that are over.
+    for record in &head.restored {
+        bytes.releases.learn(record);
+    }
+    let recorder = record.map(|place| Recorder::begin(place, Head { origin_unix_ms, ..head })).transpose();
+    let recorder = recorder.map_err(|(path, source)| AgentError::Recording { path, source })?;
+    let mut agent = Agent {
+        config: config.clone(),
+        about: About {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            pid: std::process::id(),
+            started_unix_ms: unix_ms(),
+        },
+        fleet,
+        node,
+        clock,
+        recorder,
+        link,
+        journal,
+        bytes,
+        slots,
+        caps: Caps::default(),
+        schedule: config.transfer.clone(),
+        site: (String::new(), Vec::new()),
+        arrivals,
+        store,
+        ledger: Ledger::open(config.data.join("egress.json"), transfer.clone()),
+        history: History::open(&config.data)
+            .map_err(|source| AgentError::System { what: "cannot start the history's thread", source })?,
+        courtesy,
+        transfer,
+        components,
+        events: EventLog::new(),
+        metrics: Metrics::new(),
+        feedback,
+        addresses: Vec::new(),
+        choices: super::Choices::default(),
+        unanswered: VecDeque::new(),
+    };
+    agent.take_stock(true);
+    let stop = CancellationToken::new();
+    let served = tokio::spawn(server.serve(backend(&agent, file.to_owned(), requests), stop.clone()));
+    let ears = Ears {
+        link: link_events,
+        journal: outcomes,
+        transfer: transfer_events,
+        feedback: fed_back,
+        requests: requested,
+    };
+    Ok((agent, ears, served, stop))
+}
+
+fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> AgentBackend {
+    let last: AgentStatus = agent.status();
+    AgentBackend {
+        requests,
+        events: agent.events.clone(),
+        metrics: agent.metrics.clone(),
+        store: agent.store.clone(),
+        slots: agent.slots.clone(),
+        transfer: agent.transfer.clone(),
+        arrivals: agent.arrivals.clone(),
+        config,
+        history: history_path(&agent.config.data),
+        last: Arc::new(last),
+    }
+}
+
+/// Makes the data directory, and sees that it belongs to this fleet.
+fn prepare_data(config: &Config, fleet: FleetId) -> Result<(), AgentError> {
+    if config.fleet_id.is_some_and(|wanted| wanted != fleet) {
+        return Err(AgentError::OtherBundle { bundle: config.fleet.clone(), named: fleet.0.to_string() });
+    }
+    let failed = |source| AgentError::Data { path: config.data.clone(), source };
+    access::make_data(&config.data).map_err(failed)?;
+    let mark = config.data.join("fleet");
+    let named = fleet.0.to_string();
+    match fs::read_to_string(&mark) {
+        Ok(held) if held.trim() == named => Ok(()),
+        Ok(held) if !held.trim().is_empty() => {
+            Err(AgentError::OtherFleet { data: config.data.clone(), held: held.trim().to_owned(), named })
+        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
+        _ => {
+            groundswell_release::disk::write_atomic(&mark, named.as_bytes(), 0o644)?;
+            tracing::info!(
+                "This machine belongs to fleet {named} from now on, and trusts what its keys sign."
+            );
+            Ok(())
+        }
+    }
+}
+
+/// The node as it was, and whatever the bundle has that is newer; and how a recording of it begins.
+fn restore(
+    config: &Config,
+    bundle: &Bundle,
+    later: Vec<SignedFact>,
+    key: &KeyPair,
+    journal: &Journal,
+) -> Result<(Node, Head), AgentError> {
+    let mut records = Vec::new();
+    for (_, value) in journal.read_all()? {
+        // The journal's own digests hold, so a later agent wrote it. To go on without it would be to write over it.
+        let record = Record::decode(&value)
+            .map_err(|_| journal.latest_writer().map_or_else(AgentError::from, later_agent_wrote))?;
+        records.push(record);
+    }
+    journal.note_writer(version_number(AgentVersion::OWN))?;
+    // The core names those that need a later agent.
+    records.extend(bundle.facts().into_iter().chain(later).map(Record::Fact));
+    let mut entropy = [0; 32];
+    getrandom::fill(&mut entropy).map_err(|error| AgentError::System {
+        what: "the system gives no randomness",
+        source: io::Error::other(error.to_string()),
+    })?;
+    let components = config.component_names();
+    let head = Head {
+        fleet: bundle.fleet(),
+        node: key.public(),
+        components: components.iter().cloned().collect(),
+        program: env!("CARGO_PKG_VERSION").to_owned(),
+        origin_unix_ms: 0,
+        entropy,
+        restored: records.clone(),
+    };
+    let config = node::Config { fleet: bundle.fleet(), key: key.clone(), components };
+    Ok((Node::new(config, records, Entropy(entropy)), head))
+}
+
+/// A version as the journal keeps it: later ones are greater.
+fn version_number(version: AgentVersion) -> u64 {
+    [version.major, version.minor, version.patch]
+        .into_iter()
+        .fold(0, |number, part| number << 16 | u64::from(part))
+}
+
+fn later_agent_wrote(writer: u64) -> AgentError {
+    let part = |place: u32| u16::try_from(writer >> (16 * place) & 0xFFFF).unwrap_or(u16::MAX);
+    AgentError::LaterAgent { writer: AgentVersion::new(part(2), part(1), part(0)) }
+}
+
+fn link_settings(config: &Config, key: &KeyPair, fleet: FleetId) -> LinkSettings {
+    let mut settings = LinkSettings::new(key.seed(), fleet.0.to_string());
+    settings.listen.clone_from(&config.listen);
+    settings.announce.clone_from(&config.announce);
+    settings.bootstrap.clone_from(&config.bootstrap);
+    settings.neighbours = Some(config.data.join("neighbours"));
+    settings
+}
+
+fn start_transfer(
+    config: &Config,
+    key: &KeyPair,
+    store: &BlobStore,
+    slots: &Arc<Slots>,
+    link: &Link,
+    incoming: IncomingPieces,
+) -> (Transfer, mpsc::Receiver<crate::transfer::TransferEvent>) {
+    let limits = TransferLimits { caps: config.transfer.caps_at(unix_ms()), ..TransferLimits::default() };
+    let contents: Vec<Arc<dyn Content>> = vec![Arc::new(InSlots(Arc::clone(slots)))];
+    let streams = LinkStreams(link.clone());
+    Transfer::start(key.public(), store.clone(), contents, streams, opened_by_peers(incoming), limits)
+}
+
+/// Lets other programs on `line` come first: pieces take what they leave.
+pub fn yield_on(line: Line, link: &Link, transfer: &Transfer) -> Courtesy {
+    let (link, moved, told) = (link.clone(), transfer.clone(), transfer.clone());
+    let own = move || {
+        let (traffic, uploaded_bytes) = (link.traffic(), moved.counters().uploaded_bytes);
+        Own { sent_bytes: traffic.sent_bytes, received_bytes: traffic.received_bytes, uploaded_bytes }
+    };
+    Courtesy::begin(line, own, move |left| told.leave_room(left).is_ok())
+}
+
+/// Chunks of installed versions.
+struct InSlots(Arc<Slots>);
+
+impl Content for InSlots {
+    fn locate(&self, digest: &Digest) -> Option<Located> {
+        let place = self.0.locate_chunk(digest)?;
+        Some(Located { path: place.path, offset: place.offset, bytes: u64::from(place.bytes) })
+    }
+}
+
+/// Says `false` when the agent is to end with its processes, `true` when it is to leave them running.
+fn stop_signals() -> Result<mpsc::Receiver<bool>, AgentError> {
+    let failed = |source| AgentError::System { what: "cannot listen for signals", source };
+    let (say, heard) = mpsc::channel(1);
+    for (kind, leave) in
+        [(SignalKind::terminate(), false), (SignalKind::interrupt(), false), (SignalKind::hangup(), true)]
+    {
+        let mut signals = signal(kind).map_err(failed)?;
+        let say = say.clone();
+        tokio::spawn(async move {
+            while signals.recv().await.is_some() {
+                if say.send(leave).await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+    Ok(heard)
+}

@@ -1,0 +1,177 @@
+//! The file behind the history: a record a line as JSON, only ever appended to, and shortened when it is long.
+//!
+//! A crash can cut off the last line alone. It is passed over, and the next record begins a line of its own.
+
+use std::collections::BTreeSet;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use groundswell_protocol::facts::RolloutId;
+use serde::Deserialize;
+
+use super::RolloutRecord;
+use groundswell_release::disk::{parent, sync_directory, write_atomic};
+
+/// Rollouts that are kept.
+pub const ROLLOUTS_MAX: usize = 500;
+/// Lines at which the file is shortened: a rollout has one for its beginning and one for its end.
+const LINES_MAX: usize = 4 * ROLLOUTS_MAX;
+/// Bytes that are read at most; the largest records of all lines fit.
+const FILE_BYTES_MAX: u64 = 128 << 20;
+const MODE: u32 = 0o600;
+
+/// The history of one agent.
+#[derive(Debug)]
+pub struct HistoryFile {
+    path: PathBuf,
+    lines: usize,
+}
+
+impl HistoryFile {
+    /// Takes up the file at `path`, which need not exist, and gives the last record of each rollout.
+    ///
+    /// # Errors
+    /// When it exists and cannot be read.
+    pub fn open(path: &Path) -> io::Result<(Self, Vec<RolloutRecord>)> {
+        let text = read_text(path)?;
+        Ok((Self { path: path.to_owned(), lines: text.lines().count() }, newest(&text)))
+    }
+
+    /// The file at `path`, whose lines nobody has read.
+    pub(super) fn unread(path: PathBuf) -> Self {
+        Self { path, lines: 0 }
+    }
+
+    /// Adds records. They are on disk on return.
+    ///
+    /// # Errors
+    /// When the disk refuses; the file is as before then.
+    pub fn append(&mut self, records: &[RolloutRecord]) -> io::Result<()> {
+        let mut lines = Vec::new();
+        for record in records {
+            serde_json::to_writer(&mut lines, record)?;
+            lines.push(b'\n');
+        }
+        let is_new = !self.path.exists();
+        let mut file = OpenOptions::new().read(true).append(true).create(true).mode(MODE).open(&self.path)?;
+        let before = file.seek(SeekFrom::End(0))?;
+        if before > 0 && !ends_a_line(&mut file)? {
+            lines.insert(0, b'\n');
+        }
+        if let Err(error) = file.write_all(&lines).and_then(|()| file.sync_data()) {
+            // Half a record is passed over by readers, and only takes room.
+            let _ = file.set_len(before);
+            return Err(error);
+        }
+        if is_new {
+            sync_directory(parent(&self.path))?;
+        }
+        self.lines += records.len();
+        if self.lines > LINES_MAX { self.shorten() } else { Ok(()) }
+    }
+
+    /// Keeps the last line of each of the newest rollouts, as it is. Lines of a later agent, which cannot be read
+    /// here, stay as long as others of their age.
+    fn shorten(&mut self) -> io::Result<()> {
+        let text = read_text(&self.path)?;
+        let mut seen = BTreeSet::new();
+        let is_last = |line: &&str| line_of(line).is_none_or(|rollout| seen.insert(rollout));
+        let mut kept: Vec<&str> = text.lines().rev().filter(is_last).take(ROLLOUTS_MAX).collect();
+        kept.reverse();
+        let shorter: String = kept.iter().flat_map(|line| [*line, "\n"]).collect();
+        write_atomic(&self.path, shorter.as_bytes(), MODE)
+            .map_err(|problem| io::Error::other(problem.why))?;
+        self.lines = kept.len();
+        Ok(())
+    }
+}
+
+/// The last record of each rollout, the newest first; none if there is no file.
+///
+/// # Errors
+/// When it exists and cannot be read.
+pub fn read(path: &Path) -> io::Result<Vec<RolloutRecord>> {
+    Ok(newest(&read_text(path)?))
+}
+
+fn newest(text: &str) -> Vec<RolloutRecord> {
+    let records = text.lines().rev().filter_map(|line| serde_json::from_str::<RolloutRecord>(line).ok());
+    let mut seen = BTreeSet::new();
+    records.filter(|record| seen.insert(record.rollout)).take(ROLLOUTS_MAX).collect()
+}
+
+fn line_of(line: &str) -> Option<RolloutId> {
+    #[derive(Deserialize)]
+    struct Line {
+        rollout: RolloutId,
+    }
+    serde_json::from_str::<Line>(line).ok().map(|line| line.rollout)
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let file = match File::open(path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
+        Err(error) => return Err(error),
+    };
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn ends_a_line(file: &mut File) -> io::Result<bool> {
+    let mut last = [0];
+    file.seek(SeekFrom::End(-1))?;
+    file.read_exact(&mut last)?;
+    Ok(last == *b"\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_release::sample::rollout;
+
+    fn record(sequence: u64) -> RolloutRecord {
+        RolloutRecord { number: sequence, ..RolloutRecord::of(&rollout("web", sequence)) }
+    }
+
+    fn sequences(records: &[RolloutRecord]) -> Vec<u64> {
+        records.iter().map(|record| record.order.sequence).collect()
+    }
+
+    #[test]
+    fn a_line_that_was_cut_off_costs_no_other_record() {
+        let place = tempfile::tempdir().expect("a place");
+        let path = place.path().join("history.jsonl");
+        let (mut file, before) = HistoryFile::open(&path).expect("none yet");
+        assert!(before.is_empty());
+        file.append(&[record(1), record(2)]).expect("written");
+        let whole = std::fs::read(&path).expect("read");
+        for cut in 0..whole.len() {
+            std::fs::write(&path, &whole[..cut]).expect("cut");
+            let (mut file, before) = HistoryFile::open(&path).expect("opened");
+            file.append(&[record(3)]).expect("written");
+            let expected = [vec![3], sequences(&before)].concat();
+            assert_eq!(sequences(&read(&path).expect("read")), expected, "cut after {cut} bytes");
+        }
+    }
+
+    #[test]
+    fn the_file_is_bounded_and_keeps_the_newest() {
+        let place = tempfile::tempdir().expect("a place");
+        let path = place.path().join("history.jsonl");
+        let (mut file, _) = HistoryFile::open(&path).expect("none yet");
+        let all: Vec<RolloutRecord> = (1..=LINES_MAX as u64).map(record).collect();
+        file.append(&all).expect("written");
+        std::fs::write(&path, [std::fs::read(&path).expect("read"), b"{\"later\": 1}\n".to_vec()].concat())
+            .expect("w");
+        file.append(&[record(5_000)]).expect("shortened");
+        let text = std::fs::read_to_string(&path).expect("read");
+        assert_eq!(text.lines().count(), ROLLOUTS_MAX);
+        assert!(text.contains("{\"later\": 1}"), "what a later agent wrote stays");
+        let kept = sequences(&read(&path).expect("read"));
+        assert_eq!((kept[0], kept[1]), (5_000, LINES_MAX as u64));
+    }
+}

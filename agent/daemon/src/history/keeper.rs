@@ -1,0 +1,150 @@
+//! Finds in a node's status what has begun and ended since the last look.
+//!
+//! It compares states and counts no events, so whatever was missed in a crash is found at the next start.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::Status;
+
+use super::{RolloutRecord, Stopper};
+
+/// What is recorded already.
+#[derive(Debug)]
+pub struct Keeper {
+    /// Rollouts that go on, as they last stood.
+    live: BTreeMap<RolloutId, RolloutRecord>,
+    ended: BTreeSet<RolloutId>,
+    /// Operators' keys behind a stop that was not recorded yet.
+    operators: BTreeMap<RolloutId, Vec<PublicKey>>,
+    next_number: u64,
+}
+
+impl Keeper {
+    /// Goes on from what an earlier run recorded, the last record of each rollout.
+    pub fn new(recorded: Vec<RolloutRecord>) -> Self {
+        let next_number = recorded.iter().map(|record| record.number).max().unwrap_or(0) + 1;
+        let (ended, live): (Vec<_>, Vec<_>) =
+            recorded.into_iter().partition(|record| record.ending.is_some());
+        Self {
+            live: live.into_iter().map(|record| (record.rollout, record)).collect(),
+            ended: ended.into_iter().map(|record| record.rollout).collect(),
+            operators: BTreeMap::new(),
+            next_number,
+        }
+    }
+
+    /// Notes whose keys signed the command that stops a rollout.
+    pub fn stopped_by(&mut self, rollout: RolloutId, keys: Vec<PublicKey>) {
+        self.operators.insert(rollout, keys);
+    }
+
+    /// What is to be recorded now, at `unix_ms`. At an agent's start nobody knows when what is new to this history began
+    /// or ended: then `starting` is true.
+    pub fn look(&mut self, status: &Status, unix_ms: u64, starting: bool) -> Vec<RolloutRecord> {
+        let mut news = Vec::new();
+        for rollout in status.rollouts.iter().filter(|rollout| !self.ended.contains(&rollout.rollout)) {
+            let before = self.live.get(&rollout.rollout);
+            let began = match before {
+                Some(before) => before.began_unix_ms,
+                None => (!starting).then_some(unix_ms),
+            };
+            let mut record = RolloutRecord { began_unix_ms: began, ..RolloutRecord::of(rollout) };
+            let is_news = before.is_none();
+            if record.ending.is_some() {
+                record.ended_unix_ms = (!is_news || !starting).then_some(unix_ms);
+                news.push(record);
+            } else {
+                if is_news {
+                    news.push(record.clone());
+                }
+                self.live.insert(record.rollout, record);
+            }
+        }
+        news.extend(self.put_away(status, unix_ms));
+        for record in &mut news {
+            if record.ending.is_some() {
+                self.live.remove(&record.rollout);
+                self.ended.insert(record.rollout);
+                let keys = self.operators.remove(&record.rollout).unwrap_or_default();
+                record.stopped_by.extend(keys.into_iter().map(Stopper::Operator));
+            }
+            record.number = self.next_number;
+            self.next_number += 1;
+        }
+        news
+    }
+
+    /// Rollouts that the node has put away since, as they last stood.
+    fn put_away(&self, status: &Status, unix_ms: u64) -> Vec<RolloutRecord> {
+        let kept: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
+        let gone = self.live.values().filter(|record| !kept.contains(&record.rollout));
+        gone.map(|record| {
+            let ending = status.ended.iter().find(|ended| ended.rollout == record.rollout);
+            let ending = ending.map_or(Ending::Superseded, |ended| ended.ending);
+            RolloutRecord { ending: Some(ending), ended_unix_ms: Some(unix_ms), ..record.clone() }
+        })
+        .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_protocol::facts::{Failure, StopReason, VoteState};
+    use groundswell_release::sample::{node, opened, rollout, status};
+
+    #[test]
+    fn a_rollout_is_recorded_when_it_begins_and_when_it_ends_and_never_again() {
+        let mut keeper = Keeper::new(Vec::new());
+        let begun = rollout("web", 1);
+        let news = keeper.look(&status(vec![begun.clone()]), 1_000, false);
+        assert_eq!(news.len(), 1);
+        assert_eq!((news[0].began_unix_ms, news[0].ending), (Some(1_000), None));
+        assert!(keeper.look(&status(vec![begun.clone()]), 2_000, false).is_empty());
+
+        let failed = VoteState::Failed(Failure::Recovered);
+        let mut stopped = opened(begun, 2, &[VoteState::Healthy, failed]);
+        stopped.ending = Some(Ending::Stopped);
+        stopped.ballots[3].stop = Some(StopReason::Evidence);
+        keeper.stopped_by(stopped.rollout, vec![node(77)]);
+        let news = keeper.look(&status(vec![stopped.clone()]), 3_000, false);
+        assert_eq!(news.len(), 1);
+        let record = &news[0];
+        assert_eq!((record.began_unix_ms, record.ended_unix_ms), (Some(1_000), Some(3_000)));
+        assert_eq!(record.stopped_by, [Stopper::Juror(node(3)), Stopper::Operator(node(77))]);
+        assert_eq!((record.counts["healthy"], record.counts["failed"]), (1, 1));
+        assert_eq!(record.number, 2);
+        assert!(keeper.look(&status(vec![stopped]), 4_000, false).is_empty());
+    }
+
+    #[test]
+    fn what_was_put_away_before_anybody_looked_is_recorded_as_it_last_stood() {
+        let (older, newer) = (rollout("web", 1), rollout("web", 2));
+        let mut keeper = Keeper::new(Vec::new());
+        keeper.look(&status(vec![older.clone(), newer.clone()]), 1_000, false);
+        let mut done = newer;
+        done.ending = Some(Ending::Done);
+        let news = keeper.look(&status(vec![done]), 2_000, false);
+        let endings: Vec<_> = news.iter().map(|record| (record.version.as_str(), record.ending)).collect();
+        assert_eq!(endings, [("1.2.0", Some(Ending::Done)), ("1.1.0", Some(Ending::Superseded))]);
+    }
+
+    #[test]
+    fn an_end_that_a_crash_kept_from_being_written_is_found_at_the_next_start() {
+        let mut first = Keeper::new(Vec::new());
+        let begun = first.look(&status(vec![rollout("web", 1)]), 1_000, false);
+        let mut done = rollout("web", 1);
+        done.ending = Some(Ending::Done);
+        let mut second = Keeper::new(begun);
+        let news = second.look(&status(vec![done.clone()]), 9_000, true);
+        assert_eq!((news[0].began_unix_ms, news[0].ended_unix_ms), (Some(1_000), Some(9_000)));
+        assert_eq!(news[0].number, 2);
+
+        let mut upgraded = Keeper::new(Vec::new());
+        let news = upgraded.look(&status(vec![done]), 9_000, true);
+        assert_eq!((news[0].began_unix_ms, news[0].ended_unix_ms), (None, None), "nobody knows when");
+    }
+}

@@ -1,0 +1,35 @@
+//! The part of Groundswell that runs on every machine.
+//!
+//! [`driver::run`] is one loop around `groundswell_protocol::node::Node`. It feeds inputs from the modules below to the
+//! core and hands each effect to the module that performs it.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`config`] | parses `agent.toml` |
+//! | [`link`] | frames and streams between nodes; hides libp2p |
+//! | [`store`] | content-addressed blobs, and the journal of the core's records |
+//! | [`transfer`] | moves pieces; the core chooses which, and from whom |
+//! | [`courtesy`] | limits uploads to the bandwidth that other programs leave |
+//! | [`slots`] | a directory for each version, and the switch between them |
+//! | [`service`], [`health`] | a component's process and its probes |
+//! | [`control`] | HTTP and JSON on a Unix socket, server and client |
+//! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
+//! | [`telemetry`] | logs and metrics, derived from the core's events |
+//!
+//! Decisions about rollouts belong to the core. The agent holds no operator's key; it only verifies commands.
+
+// It panics where standard error is closed or full, and a service would end with that.
+#![warn(clippy::print_stderr)]
+
+pub mod config;
+pub mod control;
+pub mod courtesy;
+pub mod driver;
+pub mod health;
+pub mod history;
+pub mod link;
+pub mod service;
+pub mod slots;
+pub mod store;
+pub mod telemetry;
+pub mod transfer;

@@ -1,0 +1,146 @@
+//! Where other nodes are, kept on disk: after a power cut machines find each other again, even if those that they start
+//! from are gone.
+//!
+//! A text file of one address a line, each with the key of its node, the best ones first. It is only a hint: what
+//! cannot be read is passed over, and a wrong address costs a dial.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use groundswell_protocol::identity::NodeId;
+use libp2p::Multiaddr;
+use libp2p::multiaddr::Protocol;
+
+use super::identity::peer_of;
+use super::settings::split_bootstrap;
+use groundswell_release::disk::{read_bounded, write_atomic};
+
+/// Nodes that are kept: any one of them leads to the others.
+pub(super) const KEPT_MAX: usize = 64;
+/// Bytes of the file that are read.
+const FILE_BYTES_MAX: usize = 256 * 1024;
+/// Between two times that it is written: links change often while a fleet starts.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The file, and when it is due.
+pub(super) struct Neighbours {
+    path: PathBuf,
+    written: String,
+    due: Instant,
+}
+
+impl Neighbours {
+    pub(super) fn new(path: PathBuf, now: Instant) -> Self {
+        Self { path, written: String::new(), due: now }
+    }
+
+    /// Whether it may be written again.
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.due <= now
+    }
+
+    /// When it may be written again, if that is yet to come.
+    pub(super) fn next(&self, now: Instant) -> Option<Instant> {
+        Some(self.due).filter(|due| *due > now)
+    }
+
+    /// Keeps these nodes, if they are others than before. Blocks nobody.
+    pub(super) fn keep(&mut self, nodes: &[(NodeId, Vec<Multiaddr>)], now: Instant) {
+        let text = write(nodes);
+        if text.is_empty() || text == self.written {
+            return;
+        }
+        self.written.clone_from(&text);
+        self.due = now + WRITE_PAUSE;
+        let path = self.path.clone();
+        tokio::task::spawn_blocking(move || {
+            if let Err(problem) = write_atomic(&path, text.as_bytes(), 0o600) {
+                tracing::warn!(
+                    "The addresses of other nodes are not kept: {}: {}.",
+                    problem.what,
+                    problem.why
+                );
+            }
+        });
+    }
+}
+
+/// What was kept. Empty if there is no such file; what is damaged is passed over.
+pub(super) fn read(path: &Path) -> Vec<(NodeId, Vec<Multiaddr>)> {
+    let bytes = match read_bounded(path, FILE_BYTES_MAX) {
+        Ok(bytes) => bytes,
+        Err(problem) => {
+            if path.exists() {
+                tracing::warn!(
+                    "The addresses kept of other nodes are passed over: {}: {}.",
+                    problem.what,
+                    problem.why
+                );
+            }
+            return Vec::new();
+        }
+    };
+    let mut nodes: Vec<(NodeId, Vec<Multiaddr>)> = Vec::new();
+    let text = String::from_utf8_lossy(&bytes);
+    for (node, address) in text.lines().filter_map(|line| split_bootstrap(&line.trim().parse().ok()?)) {
+        if let Some((_, addresses)) = nodes.iter_mut().find(|(known, _)| *known == node) {
+            addresses.push(address);
+        } else if nodes.len() < KEPT_MAX {
+            nodes.push((node, vec![address]));
+        }
+    }
+    nodes
+}
+
+fn write(nodes: &[(NodeId, Vec<Multiaddr>)]) -> String {
+    let lines = nodes.iter().take(KEPT_MAX).flat_map(|(node, addresses)| {
+        addresses.iter().map(|address| format!("{}\n", address.clone().with(Protocol::P2p(peer_of(*node)))))
+    });
+    lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_protocol::identity::PublicKey;
+
+    fn nodes(count: usize) -> Vec<(NodeId, Vec<Multiaddr>)> {
+        let addresses = ["/ip4/10.0.0.1/udp/1/quic-v1", "/dns4/one.example/tcp/1"];
+        let addresses = addresses.map(|text| text.parse().unwrap()).to_vec();
+        (0..count).map(|number| (PublicKey([u8::try_from(number).unwrap(); 32]), addresses.clone())).collect()
+    }
+
+    #[tokio::test]
+    async fn what_is_kept_is_read_again_and_bounded() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("neighbours");
+        assert!(read(&path).is_empty(), "there is none yet");
+        let now = Instant::now();
+        let mut neighbours = Neighbours::new(path.clone(), now);
+        assert!(neighbours.is_due(now));
+        neighbours.keep(&nodes(KEPT_MAX + 9), now);
+        assert!(!neighbours.is_due(now));
+        while !path.exists() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert_eq!(read(&path), nodes(KEPT_MAX));
+    }
+
+    #[test]
+    fn what_is_damaged_is_passed_over() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("neighbours");
+        let mut bytes = write(&nodes(3)).into_bytes();
+        bytes.truncate(bytes.len() - 70);
+        bytes.extend(b"\xff\xfe\0 not an address\r\n\r\n/ip4/10.0.0.1/tcp/1\r\n");
+        std::fs::write(&path, &bytes).unwrap();
+        let read_again = read(&path);
+        assert_eq!(read_again[..2], nodes(2));
+        assert_eq!(read_again.len(), 3, "the first address of the third is whole");
+        std::fs::write(&path, vec![b'x'; FILE_BYTES_MAX + 1]).unwrap();
+        assert!(read(&path).is_empty());
+        std::fs::remove_file(&path).unwrap();
+        std::fs::create_dir(&path).unwrap();
+        assert!(read(&path).is_empty(), "a directory is in its place");
+    }
+}

@@ -1,0 +1,274 @@
+//! The user that a component's programs run as.
+//!
+//! Looked up by the agent, and taken on by the service's own process just before it becomes the program: its keeper stays
+//! the agent's, so that the service cannot stop or outlive it.
+
+use std::ffi::{CString, OsStr, OsString};
+use std::fmt;
+use std::fs;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use nix::unistd::{Group, User, getgrouplist};
+use rustix::fs::{FileType, fchown, fstat, getxattr};
+use rustix::process::{Gid, Uid, getegid, geteuid};
+use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+
+use super::error::ServiceError;
+
+/// Names the account to the service's own process; not passed on.
+pub(super) const ACCOUNT_VARIABLE: &str = "SWELL_ACCOUNT";
+/// How long a directory of users may take, which can lie on another machine.
+const LOOK_UP_MAX: Duration = Duration::from_secs(10);
+/// The right to enter a folder, for others than its owner and group.
+const OTHERS_ENTER: u32 = 0o001;
+
+/// Whom a component's programs run as, by names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunAs {
+    /// Name or number of the user; none: the agent's.
+    pub user: Option<String>,
+    /// Name or number of a group; none: the user's own.
+    pub group: Option<String>,
+    /// Whether nothing gives a program more rights than the user has, not even `sudo`.
+    pub no_new_privileges: bool,
+}
+
+/// A user of this machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Account {
+    name: String,
+    home: PathBuf,
+    shell: PathBuf,
+    rights: Rights,
+}
+
+/// What the kernel knows of an account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Rights {
+    user: u32,
+    group: u32,
+    groups: Vec<u32>,
+    no_new_privileges: bool,
+}
+
+impl RunAs {
+    /// As the agent itself.
+    pub const AGENT: Self = Self { user: None, group: None, no_new_privileges: false };
+
+    /// Finds the account.
+    ///
+    /// # Errors
+    /// When there is none, or the agent may not start programs for it.
+    pub async fn look_up(&self) -> Result<Account, ServiceError> {
+        let wanted = self.clone();
+        let found = tokio::task::spawn_blocking(move || wanted.find());
+        let found = tokio::time::timeout(LOOK_UP_MAX, found).await.unwrap_or_else(|_| {
+            Ok(Err(format!("the user {} was not found within {LOOK_UP_MAX:?}", self.shown())))
+        });
+        found
+            .unwrap_or_else(|panic| Err(format!("BUG: {panic}")))
+            .map_err(|what| ServiceError::Account { what })
+    }
+
+    /// The user as configured.
+    fn shown(&self) -> String {
+        self.user.clone().unwrap_or_else(|| geteuid().as_raw().to_string())
+    }
+
+    /// The same, for those who can wait.
+    pub fn find(&self) -> Result<Account, String> {
+        let wanted = self.shown();
+        let failed = |error: nix::Error| format!("the user {wanted} cannot be looked up: {error}");
+        let by_number = || wanted.parse().ok().map(nix::unistd::Uid::from_raw).map(User::from_uid);
+        let user = match User::from_name(&wanted).map_err(failed)? {
+            None => by_number().transpose().map_err(failed)?.flatten(),
+            found => found,
+        };
+        let user =
+            user.ok_or_else(|| format!("this machine has no user {wanted}: create it, or change `user`"))?;
+        let group = self.group.as_deref().map(find_group).transpose()?.unwrap_or(user.gid);
+        let (own_user, own_group) = (geteuid().as_raw(), getegid().as_raw());
+        let is_own = user.uid.as_raw() == own_user && group.as_raw() == own_group;
+        if !is_own && own_user != 0 {
+            return Err(format!("only an agent that runs as root can start programs as {}", user.name));
+        }
+        let name = CString::new(user.name.as_str()).map_err(|error| error.to_string())?;
+        let groups = getgrouplist(&name, group).map_err(failed)?;
+        let rights = Rights {
+            user: user.uid.as_raw(),
+            group: group.as_raw(),
+            groups: groups.into_iter().map(nix::unistd::Gid::as_raw).collect(),
+            no_new_privileges: self.no_new_privileges,
+        };
+        Ok(Account { name: user.name, home: user.dir, shell: user.shell, rights })
+    }
+}
+
+fn find_group(name: &str) -> Result<nix::unistd::Gid, String> {
+    let failed = |error: nix::Error| format!("the group {name} cannot be looked up: {error}");
+    let by_number = || name.parse().ok().map(nix::unistd::Gid::from_raw).map(Group::from_gid);
+    let group = match Group::from_name(name).map_err(failed)? {
+        None => by_number().transpose().map_err(failed)?.flatten(),
+        found => found,
+    };
+    group
+        .map(|group| group.gid)
+        .ok_or_else(|| format!("this machine has no group {name}: create it, or change `group`"))
+}
+
+impl Account {
+    /// Its name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Its number.
+    pub(super) fn user(&self) -> u32 {
+        self.rights.user
+    }
+
+    /// The number of its group.
+    pub(super) fn group(&self) -> u32 {
+        self.rights.group
+    }
+
+    /// What a login would set.
+    pub(crate) fn variables(&self) -> [(&'static str, OsString); 4] {
+        [
+            ("USER", self.name.clone().into()),
+            ("LOGNAME", self.name.clone().into()),
+            ("HOME", self.home.clone().into()),
+            ("SHELL", self.shell.clone().into()),
+        ]
+    }
+
+    /// Has the program of a keeper's command run as this account; as the agent's own user without one.
+    pub(crate) fn apply(account: Option<&Self>, command: &mut Command) {
+        match account {
+            Some(account) => command.env(ACCOUNT_VARIABLE, account.rights.to_string()),
+            None => command.env_remove(ACCOUNT_VARIABLE),
+        };
+    }
+
+    /// The first folder above `path` that the account may not enter.
+    pub(super) fn kept_out_by(&self, path: &Path) -> Option<PathBuf> {
+        let above: Vec<&Path> = path.ancestors().skip(1).collect();
+        above.into_iter().rev().find(|folder| !self.rights.may_enter(folder)).map(Path::to_owned)
+    }
+}
+
+impl Rights {
+    fn may_enter(&self, folder: &Path) -> bool {
+        let Ok(found) = fs::metadata(folder) else { return true };
+        let bit = match () {
+            () if self.user == 0 => return true,
+            () if found.uid() == self.user => OTHERS_ENTER << 6,
+            () if found.gid() == self.group || self.groups.contains(&found.gid()) => OTHERS_ENTER << 3,
+            () => OTHERS_ENTER,
+        };
+        // An access control list can say more than the mode.
+        found.mode() & bit != 0 || getxattr(folder, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok()
+    }
+
+    /// Reads what [`Account::apply`] says.
+    pub(super) fn parse(text: &OsStr) -> Option<Self> {
+        let mut parts = text.to_str()?.split(' ');
+        let mut number = || parts.next()?.parse::<u32>().ok();
+        let (user, group, no_new_privileges) = (number()?, number()?, number()? == 1);
+        let groups = parts.map(str::parse).collect::<Result<_, _>>().ok()?;
+        Some(Self { user, group, groups, no_new_privileges })
+    }
+
+    /// Takes the account on, for good.
+    pub(super) fn take_on(&self) -> io::Result<()> {
+        // Programs open /dev/stdout anew, which is possible for the owner of a file or pipe alone.
+        give_output(io::stdout().as_fd(), self);
+        give_output(io::stderr().as_fd(), self);
+        let (user, group) = (Uid::from_raw(self.user), Gid::from_raw(self.group));
+        if (user, group) != (geteuid(), getegid()) {
+            let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
+            set_thread_groups(&groups)?;
+            set_thread_res_gid(group, group, group)?;
+            set_thread_res_uid(user, user, user)?;
+        }
+        if self.no_new_privileges {
+            set_no_new_privs(true)?;
+        }
+        Ok(())
+    }
+}
+
+fn give_output(output: impl AsFd, rights: &Rights) {
+    let owned = fstat(&output).is_ok_and(|found| {
+        matches!(FileType::from_raw_mode(found.st_mode), FileType::RegularFile | FileType::Fifo)
+    });
+    if owned {
+        // Without it the program can still write to what it was given.
+        let _ = fchown(output, Some(Uid::from_raw(rights.user)), Some(Gid::from_raw(rights.group)));
+    }
+}
+
+impl fmt::Display for Rights {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {} {}", self.user, self.group, u32::from(self.no_new_privileges))?;
+        self.groups.iter().try_for_each(|group| write!(out, " {group}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run_as(user: &str) -> RunAs {
+        RunAs { user: Some(user.to_owned()), group: None, no_new_privileges: true }
+    }
+
+    #[test]
+    fn rights_are_read_as_they_were_written() {
+        let rights = Rights { user: 33, group: 7, groups: vec![7, 100], no_new_privileges: true };
+        assert_eq!(Rights::parse(OsStr::new(&rights.to_string())), Some(rights));
+        for wrong in ["", "1", "1 2", "1 2 x", "1 2 0 x", "-1 2 0"] {
+            assert_eq!(Rights::parse(OsStr::new(wrong)), None, "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn users_are_found_by_name_and_by_number() {
+        let own = geteuid().as_raw().to_string();
+        let found = run_as(&own).find().expect("the agent's own user");
+        assert_eq!(found, run_as(found.name()).find().expect("by its name"));
+        assert_eq!(found, RunAs { user: None, ..run_as("") }.find().expect("as configured by nobody"));
+        for (wanted, words) in [
+            (run_as("nobody-of-that-name"), "has no user nobody-of-that-name"),
+            (RunAs { group: Some("no-such-group".to_owned()), ..run_as(&own) }, "has no group no-such-group"),
+        ] {
+            let why = wanted.find().expect_err(words);
+            assert!(why.contains(words), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_folder_that_keeps_an_account_out_is_named() {
+        use std::os::unix::fs::PermissionsExt;
+        let place = tempfile::tempdir().expect("a directory");
+        let closed = place.path().join("closed");
+        fs::create_dir_all(closed.join("open")).expect("made");
+        let stranger = Account {
+            name: "stranger".to_owned(),
+            home: PathBuf::new(),
+            shell: PathBuf::new(),
+            rights: Rights { user: 4_000_000, group: 4_000_000, groups: Vec::new(), no_new_privileges: true },
+        };
+        fs::set_permissions(place.path(), fs::Permissions::from_mode(0o711)).expect("opened");
+        fs::set_permissions(&closed, fs::Permissions::from_mode(0o700)).expect("closed");
+        assert_eq!(stranger.kept_out_by(&closed.join("open/slot")), Some(closed.clone()));
+        fs::set_permissions(&closed, fs::Permissions::from_mode(0o701)).expect("opened");
+        assert_eq!(stranger.kept_out_by(&closed.join("open/slot")), None);
+    }
+}

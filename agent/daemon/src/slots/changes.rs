@@ -1,0 +1,278 @@
+//! What a program changed in its version's folder.
+//!
+//! A look reads the sizes and times of all files, and the content of those alone whose times do not tell: whatever was
+//! written to while the version was built has a time between the making of its slot and that of its index, which is
+//! written last. The kernel sets that time (`ctime`), and no program can set it back.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use blake3::Hash;
+use groundswell_delta::{Entry, EntryKind, Private, ReadTree, Reading, Tree, TreePath};
+use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
+
+use crate::store::is_out_of_resources;
+use groundswell_release::tree_files::{Directory, is_executable};
+
+/// Additions that are counted; of more it is said that there are at least so many.
+const COUNTED_MAX: u64 = 20_000;
+/// Marks a directory as a cache, by the convention of <https://bford.info/cachedir/>.
+const CACHE_TAG: &str = "CACHEDIR.TAG";
+/// Python keeps compiled modules there.
+const PYTHON_CACHE: &[u8] = b"__pycache__";
+
+/// How a slot's files differ from its version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// Files, links and directories of the version that are different or gone, in its order.
+    pub altered: Vec<TreePath>,
+    /// What was added, relative to the slot: of a whole directory, only that.
+    pub added: Vec<PathBuf>,
+    /// Files in all that was added; at most a little more than `COUNTED_MAX`.
+    pub added_files: u64,
+    /// Their bytes.
+    pub added_bytes: u64,
+    /// Added caches, which any program makes again: nobody is told of them.
+    pub caches: Vec<PathBuf>,
+}
+
+impl Changes {
+    /// Whether all that the version has is as it should be, and nothing was added but caches.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.altered.is_empty() && self.added.is_empty()
+    }
+
+    /// What was changed, in a few words.
+    #[must_use]
+    pub fn words(&self) -> String {
+        let names = |names: &mut dyn Iterator<Item = String>, count: usize| {
+            let more = if count > NAMED_MAX { ", …" } else { "" };
+            format!("{}{more}", names.take(NAMED_MAX).collect::<Vec<_>>().join(", "))
+        };
+        let mut parts = Vec::new();
+        if !self.altered.is_empty() {
+            let changed = names(&mut self.altered.iter().map(ToString::to_string), self.altered.len());
+            parts.push(format!("changed {changed}"));
+        }
+        if !self.added.is_empty() {
+            let added =
+                names(&mut self.added.iter().map(|path| path.display().to_string()), self.added.len());
+            parts.push(format!("added {added} ({} files, {} bytes)", self.added_files, self.added_bytes));
+        }
+        parts.join("; ")
+    }
+}
+
+/// Names that are said of each sort.
+const NAMED_MAX: usize = 4;
+
+/// A moment as the kernel keeps it: seconds and nanoseconds.
+pub(super) type Moment = (i64, i64);
+
+/// When a file last changed, by its content or otherwise.
+pub(super) fn changed_at(file: &Path) -> io::Result<Moment> {
+    let found = file.symlink_metadata()?;
+    Ok((found.ctime(), found.ctime_nsec()))
+}
+
+/// What was found out by reading files whose times do not tell: by their place in the tree.
+#[derive(Debug, Default)]
+pub(super) struct Proven(BTreeMap<usize, Proof>);
+
+#[derive(Clone, Copy, Debug)]
+struct Proof {
+    changed_at: Moment,
+    inode: u64,
+    is_right: bool,
+}
+
+impl Proven {
+    /// The files that were read and found right, and when they had last changed.
+    pub(super) fn right_files(&self, tree: &Tree) -> BTreeMap<TreePath, Moment> {
+        let right = self.0.iter().filter(|(_, proof)| proof.is_right);
+        right
+            .filter_map(|(at, proof)| Some((tree.entries().get(*at)?.path.clone(), proof.changed_at)))
+            .collect()
+    }
+}
+
+/// When a slot was built.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Built {
+    /// Not every file system tells.
+    begun: Option<Moment>,
+    complete: Moment,
+}
+
+impl Built {
+    pub(super) fn of(slot: &Path, index: &Path) -> io::Result<Self> {
+        let begun = slot.symlink_metadata()?.created().ok();
+        let begun = begun.and_then(|begun| begun.duration_since(UNIX_EPOCH).ok());
+        Ok(Self {
+            begun: begun.and_then(|at| Some((i64::try_from(at.as_secs()).ok()?, at.subsec_nanos().into()))),
+            complete: changed_at(index)?,
+        })
+    }
+
+    /// Whether a file that last changed at a moment was most likely not touched since its slot was built: for whoever looks
+    /// at its bytes anyway.
+    pub(super) fn may_cover(&self, moment: Moment) -> bool {
+        self.covers(moment) || moment == self.complete
+    }
+
+    /// Whether a file that last changed at a moment did so while its slot was built. What changed in the moment that is the
+    /// index's own may have done so just after it: the kernel's clock for files ticks every few milliseconds.
+    fn covers(&self, moment: Moment) -> bool {
+        self.begun.is_none_or(|begun| begun <= moment) && moment < self.complete
+    }
+}
+
+/// Compares a slot with its tree. `index` is the file that marks it complete.
+pub(super) fn look(slot: &Path, index: &Path, tree: &Tree, proven: &mut Proven) -> io::Result<Changes> {
+    let look = Look { files: Directory::open(slot)?, built: Built::of(slot, index)?, tree };
+    let mut changes = Changes::default();
+    let mut is_right = vec![false; tree.entries().len()];
+    let mut unread = vec![None];
+    while let Some(within) = unread.pop() {
+        // A directory that goes while it is looked at is found to be missing by the next look.
+        let directory = match look.files.directory(within.as_ref().map(TreePath::as_str)) {
+            Ok(directory) => directory,
+            Err(error) if is_out_of_resources(&error) => return Err(error),
+            Err(_) => continue,
+        };
+        for name in Dir::read_from(&directory)?.filter_map(Result::ok) {
+            let name = name.file_name();
+            if matches!(name.to_bytes(), b"." | b"..") {
+                continue;
+            }
+            let Ok(found) = statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
+            let Some((at, entry)) = look.expected(within.as_ref(), name.to_bytes()) else {
+                let below = Path::new(within.as_ref().map_or("", TreePath::as_str));
+                changes.add(slot, below.join(std::ffi::OsStr::from_bytes(name.to_bytes())));
+                continue;
+            };
+            is_right[at] = look.is_right(at, entry, &directory, &found, proven)?;
+            if is_right[at] && entry.kind == EntryKind::Directory {
+                unread.push(Some(entry.path.clone()));
+            }
+        }
+    }
+    let wrong = tree.entries().iter().zip(&is_right).filter(|(_, is_right)| !**is_right);
+    changes.altered = wrong.map(|(entry, _)| entry.path.clone()).collect();
+    changes.added.sort();
+    Ok(changes)
+}
+
+struct Look<'a> {
+    files: Directory,
+    built: Built,
+    tree: &'a Tree,
+}
+
+impl Look<'_> {
+    fn expected(&self, within: Option<&TreePath>, name: &[u8]) -> Option<(usize, &Entry)> {
+        let name = str::from_utf8(name).ok()?;
+        let path = within.map_or_else(|| name.to_owned(), |within| format!("{}/{name}", within.as_str()));
+        let entries = self.tree.entries();
+        let at = entries.binary_search_by(|entry| entry.path.as_str().cmp(&path)).ok()?;
+        Some((at, &entries[at]))
+    }
+
+    fn is_right(
+        &self,
+        at: usize,
+        entry: &Entry,
+        directory: &OwnedFd,
+        found: &Stat,
+        proven: &mut Proven,
+    ) -> io::Result<bool> {
+        let sort = FileType::from_raw_mode(found.st_mode);
+        Ok(match &entry.kind {
+            EntryKind::Directory => {
+                sort == FileType::Directory && is_closed(entry.private, Private::of_directory(found.st_mode))
+            }
+            EntryKind::Symlink { target } => {
+                sort == FileType::Symlink
+                    && readlinkat(directory, entry.path.name(), Vec::new())
+                        .is_ok_and(|found| found.to_bytes() == target.as_bytes())
+            }
+            EntryKind::File { executable, bytes, digest, .. } => {
+                sort == FileType::RegularFile
+                    && is_executable(found.st_mode) == *executable
+                    && is_closed(entry.private, Private::of_file(found.st_mode))
+                    && u64::try_from(found.st_size) == Ok(*bytes)
+                    && self.has_content(at, entry, *digest, found, proven)?
+            }
+        })
+    }
+
+    /// Whether a file of the right size has the right content.
+    fn has_content(
+        &self,
+        at: usize,
+        entry: &Entry,
+        digest: Hash,
+        found: &Stat,
+        proven: &mut Proven,
+    ) -> io::Result<bool> {
+        let changed_at = (found.st_ctime, i64::try_from(found.st_ctime_nsec).unwrap_or(i64::MAX));
+        if self.built.covers(changed_at) {
+            return Ok(true);
+        }
+        let inode = found.st_ino;
+        // What a program writes to, it mostly writes to again: read once, it counts as changed until it is restored.
+        match proven.0.get(&at) {
+            Some(known) if !known.is_right => return Ok(false),
+            Some(known) if (known.changed_at, known.inode) == (changed_at, inode) => return Ok(true),
+            _ => {}
+        }
+        let mut hasher = blake3::Hasher::new();
+        let read = self.files.open(&entry.path).and_then(|file| {
+            hasher.update_reader(Reading::new(file))?;
+            Ok(hasher.finalize())
+        });
+        let is_right = match read {
+            Err(error) if is_out_of_resources(&error) => return Err(error),
+            read => read.is_ok_and(|found| found == digest),
+        };
+        proven.0.insert(at, Proof { changed_at, inode, is_right });
+        Ok(is_right)
+    }
+}
+
+/// Whether what is not for everybody still is not. A program may close more.
+fn is_closed(private: Option<Private>, found: Option<Private>) -> bool {
+    private.is_none() || private == found
+}
+
+impl Changes {
+    /// Takes note of something that is in no version.
+    fn add(&mut self, slot: &Path, path: PathBuf) {
+        let place = slot.join(&path);
+        let is_python = path.file_name().is_some_and(|name| name.as_bytes() == PYTHON_CACHE)
+            || path.extension().is_some_and(|ending| ending == "pyc");
+        if is_python || place.join(CACHE_TAG).is_file() {
+            return self.caches.push(path);
+        }
+        let mut unread = vec![place];
+        while let Some(place) = unread.pop().filter(|_| self.added_files < COUNTED_MAX) {
+            let Ok(found) = place.symlink_metadata() else { continue };
+            if found.is_dir() {
+                let inside = std::fs::read_dir(&place).into_iter().flatten().filter_map(Result::ok);
+                unread.extend(
+                    inside.map(|entry| entry.path()).take(usize::try_from(COUNTED_MAX).unwrap_or(usize::MAX)),
+                );
+            } else {
+                self.added_files += 1;
+                self.added_bytes = self.added_bytes.saturating_add(found.len());
+            }
+        }
+        self.added.push(path);
+    }
+}

@@ -1,0 +1,268 @@
+//! Making a slot what its version says again, after a program has changed its own files.
+//!
+//! Only what differs is built anew. What was there instead is kept aside, never deleted without a word. In the slot that runs
+//! nothing changes before the version is switched to again: until then the new files wait beside it.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::io;
+use std::ops::ControlFlow;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError};
+
+use groundswell_delta::{ChunkRef, Entry, EntryKind, Private, Tree, TreePath, build_from_chunks};
+use groundswell_protocol::digest::Digest;
+
+use super::building::NewFiles;
+use super::changes::Changes;
+use super::component::Component;
+use super::disk::{self, Step, step};
+use super::error::{SlotError, StageError};
+use super::inventory::Inventory;
+use super::kept::{self, Keeping};
+use super::layout::short;
+use super::staging::check_room;
+use groundswell_release::tree_files::Directory;
+
+impl Component {
+    /// Looks at all complete slots for what programs changed there, and gives what was found.
+    pub fn review(&self) -> Vec<(Digest, Arc<Changes>)> {
+        let look = |inventory: Arc<Inventory>| match self.look(&inventory) {
+            Ok(changes) => Some((inventory.tree, changes)),
+            Err(error) => {
+                tracing::debug!(component = %self.0.name, slot = %inventory.path.display(), %error, "A slot could not be looked at.");
+                None
+            }
+        };
+        self.inventories().into_iter().filter_map(look).collect()
+    }
+
+    /// What programs changed in the active slot, as of the last look.
+    #[must_use]
+    pub fn active_changes(&self) -> Option<(Digest, Arc<Changes>)> {
+        let active = self.active()?;
+        let inventory = self.inventory(&active.tree)?;
+        Some((active.tree, inventory.changes()))
+    }
+
+    fn look(&self, inventory: &Inventory) -> Result<Arc<Changes>, SlotError> {
+        let tree = self.tree(&inventory.tree)?;
+        let index = self.0.layout.index(&short(&inventory.tree));
+        inventory.look(&index, &tree).map_err(SlotError::disk("read", &inventory.path))
+    }
+
+    /// The chunks without which a slot cannot be made what its version says: those of changed files that are in no slot.
+    ///
+    /// # Errors
+    /// When the tree is in no complete slot, or its files cannot be listed.
+    pub fn lost_chunks(&self, tree: &Digest) -> Result<Vec<ChunkRef>, SlotError> {
+        let inventory = self.require_inventory(tree)?;
+        let changes = self.look(&inventory)?;
+        let index = self.tree(tree)?;
+        let mut seen = BTreeSet::new();
+        let chunks = changes.altered.iter().filter_map(|path| match &index.get(path)?.kind {
+            EntryKind::File { chunks, .. } => Some(chunks),
+            _ => None,
+        });
+        let is_lost = |chunk: &&ChunkRef| {
+            let digest = Digest(*chunk.digest.as_bytes());
+            seen.insert(digest) && self.read_chunk(&digest).is_none()
+        };
+        Ok(chunks.flatten().filter(is_lost).copied().collect())
+    }
+
+    /// Sees to it that a version that is here runs with its own files when it is next activated. `blobs` gives chunks that
+    /// are in no slot; `None` for one that it has not.
+    ///
+    /// # Errors
+    /// When the tree is in no complete slot, a chunk is missing, or the disk fails.
+    pub fn restore(
+        &self,
+        tree: &Digest,
+        blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
+    ) -> Result<(), StageError> {
+        let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
+        let inventory = self.require_inventory(tree)?;
+        let changes = self.look(&inventory)?;
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let prepared = self.prepare(&inventory, &changes, blobs);
+        if prepared.is_err() {
+            // What resists is swept at the next start; the error says more.
+            let _ = disk::remove(&self.0.layout.staging(&short(tree)));
+        }
+        prepared?;
+        if self.active().is_some_and(|active| active.tree == *tree) {
+            self.lock().prepared = Some(*tree);
+            return Ok(());
+        }
+        Ok(self.put_in_place(&inventory)?)
+    }
+
+    /// Builds the right versions of changed files beside the slot.
+    fn prepare(
+        &self,
+        inventory: &Inventory,
+        changes: &Changes,
+        blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
+    ) -> Result<(), StageError> {
+        let part = part_of(&self.tree(&inventory.tree)?, &changes.altered)?;
+        check_room(&self.0.layout.slots, part.bytes())?;
+        let place = self.0.layout.staging(&short(&inventory.tree));
+        let failed = || SlotError::disk("make", &place);
+        disk::remove(&place).and_then(|()| disk::ensure_directory(&place)).map_err(failed())?;
+        let go_on = |_| ControlFlow::Continue(());
+        let mut files = NewFiles::new(Directory::open(&place).map_err(failed())?, &go_on);
+        build_from_chunks(&part, &mut self.chunks_or(blobs), &mut files)?;
+        files.complete().map_err(SlotError::disk("sync", &place))?;
+        Ok(())
+    }
+
+    /// Whether the next activation gives the version other files than it runs with now.
+    pub fn is_prepared(&self, tree: &Digest) -> bool {
+        self.lock().prepared == Some(*tree)
+    }
+
+    /// Puts what was prepared for a slot into it, if anything was.
+    pub(super) fn put_prepared(&self, tree: &Digest) -> Result<(), SlotError> {
+        let is_prepared = self.lock().prepared.take_if(|prepared| prepared == tree).is_some();
+        match self.inventory(tree).filter(|_| is_prepared) {
+            Some(inventory) => self.put_in_place(&inventory),
+            None => Ok(()),
+        }
+    }
+
+    fn put_in_place(&self, inventory: &Inventory) -> Result<(), SlotError> {
+        let slot = &inventory.path;
+        let changes = self.look(inventory)?;
+        let tree = self.tree(&inventory.tree)?;
+        let short = short(&inventory.tree);
+        let mut exchange = Exchange {
+            slot,
+            prepared: &self.0.layout.staging(&short),
+            keeping: Keeping::of(&self.0.layout.kept(), &short),
+        };
+        let done = exchange.clear(&changes).and_then(|()| {
+            let altered = changes.altered.iter().filter_map(|path| tree.get(path));
+            altered.into_iter().try_for_each(|entry| exchange.put(entry))
+        });
+        done.and_then(|()| exchange.sync(&changes)).map_err(SlotError::disk("restore", slot))?;
+        let kept = exchange.keeping.folder().map(|folder| folder.display().to_string());
+        tracing::warn!(
+            component = %self.0.name,
+            version = inventory.tree.short(),
+            kept,
+            "A program had changed the files of its version, which begins again with those of its release: {}.",
+            changes.words()
+        );
+        // Swept at the next start if it resists.
+        let _ = disk::remove(exchange.prepared);
+        inventory.forget_proofs();
+        self.look(inventory)?;
+        kept::bound(&self.0.layout.kept());
+        Ok(())
+    }
+
+    /// Keeps what a program wrote into a slot that is about to be removed.
+    pub(super) fn keep_additions(&self, inventory: &Inventory) {
+        let Ok(changes) = self.look(inventory) else { return };
+        let gone = |path: &TreePath| inventory.path.join(path).symlink_metadata().is_err();
+        let changed = changes.altered.iter().filter(|path| !gone(path)).map(|path| Path::new(path.as_str()));
+        let written: Vec<&Path> = changed.chain(changes.added.iter().map(PathBuf::as_path)).collect();
+        if written.is_empty() {
+            return;
+        }
+        let mut keeping = Keeping::of(&self.0.layout.kept(), &short(&inventory.tree));
+        for path in written {
+            // A changed directory takes with it what is in it.
+            if let Err(error) = keeping.take(&inventory.path, path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!(component = %self.0.name, path = %inventory.path.join(path).display(), %error, "This cannot be kept, and goes with its version.");
+            }
+        }
+        if let Some(folder) = keeping.folder() {
+            tracing::warn!(
+                component = %self.0.name,
+                version = inventory.tree.short(),
+                kept = %folder.display(),
+                "An old version is removed; what its program wrote into its folder is kept for a while: {}.",
+                changes.words()
+            );
+        }
+        kept::bound(&self.0.layout.kept());
+    }
+}
+
+/// The files among `paths` with the directories that they are in, as a tree of its own.
+fn part_of(tree: &Tree, paths: &[TreePath]) -> Result<Tree, StageError> {
+    let mut wanted: BTreeSet<&str> = BTreeSet::new();
+    for path in paths {
+        if matches!(tree.get(path).map(|entry| &entry.kind), Some(EntryKind::File { .. })) {
+            let text = path.as_str();
+            wanted.insert(text);
+            wanted.extend(text.match_indices('/').filter_map(|(at, _)| text.get(..at)));
+        }
+    }
+    let part = tree.entries().iter().filter(|entry| wanted.contains(entry.path.as_str())).cloned();
+    Ok(Tree::new(part.collect())?)
+}
+
+/// Files on their way into a slot, and out of it.
+struct Exchange<'a> {
+    slot: &'a Path,
+    prepared: &'a Path,
+    keeping: Keeping,
+}
+
+impl Exchange<'_> {
+    /// Takes out what is in no version.
+    fn clear(&mut self, changes: &Changes) -> io::Result<()> {
+        changes.caches.iter().try_for_each(|path| disk::remove(&self.slot.join(path)))?;
+        changes.added.iter().try_for_each(|path| self.keeping.take(self.slot, path))
+    }
+
+    /// Puts one thing in its place, and keeps what was there.
+    fn put(&mut self, entry: &Entry) -> io::Result<()> {
+        let place = self.slot.join(&entry.path);
+        let found = disk::existing(&place)?;
+        match &entry.kind {
+            EntryKind::File { .. } => {
+                let prepared = self.prepared.join(&entry.path);
+                if disk::existing(&prepared)?.is_none() {
+                    // It was changed after the others were prepared: the look that follows finds it.
+                    return Ok(());
+                }
+                if found.is_none() {
+                    return disk::rename(&prepared, &place);
+                }
+                // At no moment is it missing.
+                disk::exchange(&prepared, &place)?;
+                self.keeping.take(self.prepared, Path::new(entry.path.as_str()))
+            }
+            EntryKind::Directory => {
+                if found.is_some() {
+                    self.keeping.take(self.slot, Path::new(entry.path.as_str()))?;
+                }
+                disk::ensure_directory(&place)?;
+                let mode = entry.private.map_or(0o755, Private::mode);
+                fs::set_permissions(&place, Permissions::from_mode(mode))
+            }
+            EntryKind::Symlink { target } => {
+                if found.is_some() {
+                    self.keeping.take(self.slot, Path::new(entry.path.as_str()))?;
+                }
+                step(Step::Link, &place)?;
+                symlink(target, &place)
+            }
+        }
+    }
+
+    fn sync(&self, changes: &Changes) -> io::Result<()> {
+        let parents: BTreeSet<&str> =
+            changes.altered.iter().map(|path| path.parent().unwrap_or_default()).collect();
+        parents.into_iter().try_for_each(|parent| disk::sync_directory(&self.slot.join(parent)))
+    }
+}

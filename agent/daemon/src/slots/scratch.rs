@@ -1,0 +1,124 @@
+//! Room for files that are needed only while a version is built: without a name, gone when they are closed or the
+//! process ends.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use groundswell_delta::{ReadAt, Scratch, ScratchFile};
+use rustix::fs::{CWD, Mode, OFlags, openat};
+
+use super::building::BrokenOff;
+use super::disk::{Step, step};
+use super::layout::STAGING_PREFIX;
+
+/// The disk of a directory.
+pub struct ScratchSpace {
+    directory: PathBuf,
+    cancelled: Arc<AtomicBool>,
+}
+
+impl ScratchSpace {
+    pub fn in_directory(directory: &Path) -> Self {
+        Self { directory: directory.to_owned(), cancelled: Arc::default() }
+    }
+
+    /// Its files fail once the flag is set. That interrupts work on a container, which has no other output for seconds.
+    pub(super) fn cancelled_by(self, cancelled: Arc<AtomicBool>) -> Self {
+        Self { cancelled, ..self }
+    }
+}
+
+impl Scratch for ScratchSpace {
+    fn file(&self) -> io::Result<Box<dyn ScratchFile>> {
+        step(Step::Create, &self.directory)?;
+        // NFS, FUSE and overlays of older kernels know no files that never had a name.
+        let file = nameless(&self.directory).or_else(|_| unlinked(&self.directory))?;
+        Ok(Box::new(Unnamed { file, bytes: 0, cancelled: Arc::clone(&self.cancelled) }))
+    }
+}
+
+fn nameless(directory: &Path) -> io::Result<File> {
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::EXCL | OFlags::CLOEXEC;
+    Ok(openat(CWD, directory, flags, Mode::RUSR | Mode::WUSR)?.into())
+}
+
+/// A file whose name is removed at once. Should the process end in between, the slots sweep a name that begins so.
+fn unlinked(directory: &Path) -> io::Result<File> {
+    let (file, name) = tempfile::Builder::new().prefix(STAGING_PREFIX).tempfile_in(directory)?.into_parts();
+    name.close()?;
+    Ok(file)
+}
+
+/// A file without a name.
+struct Unnamed {
+    file: File,
+    bytes: u64,
+    cancelled: Arc<AtomicBool>,
+}
+
+impl Unnamed {
+    fn check_cancelled(&self) -> io::Result<()> {
+        if self.cancelled.load(Ordering::Relaxed) { Err(io::Error::other(BrokenOff)) } else { Ok(()) }
+    }
+}
+
+impl Write for Unnamed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.check_cancelled()?;
+        let written = self.file.write(bytes)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl ReadAt for Unnamed {
+    fn size(&self) -> u64 {
+        self.bytes
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.check_cancelled()?;
+        self.file.read_exact_at(buffer, offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cancelling_fails_reads_and_writes() {
+        let (folder, cancelled) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+        let mut file =
+            ScratchSpace::in_directory(folder.path()).cancelled_by(cancelled.clone()).file().unwrap();
+        file.write_all(b"x").unwrap();
+        cancelled.store(true, Ordering::Relaxed);
+        assert!(file.write_all(b"y").is_err() && file.read_exact_at(&mut [0], 0).is_err());
+    }
+
+    #[test]
+    fn what_was_written_can_be_read_and_leaves_nothing_whatever_the_file_system_knows() {
+        let room = tempfile::tempdir().unwrap();
+        let by_hand = Unnamed { file: unlinked(room.path()).unwrap(), bytes: 0, cancelled: Arc::default() };
+        let made: [Box<dyn ScratchFile>; 2] =
+            [ScratchSpace::in_directory(room.path()).file().unwrap(), Box::new(by_hand)];
+        for mut file in made {
+            file.write_all(b"on the ").unwrap();
+            file.write_all(b"way").unwrap();
+            let mut end = [0; 5];
+            file.read_exact_at(&mut end, 5).unwrap();
+            assert_eq!((file.size(), &end), (10, b"e way"));
+            assert!(file.read_exact_at(&mut end, 6).is_err());
+            assert_eq!(std::fs::read_dir(room.path()).unwrap().count(), 0);
+        }
+        assert!(ScratchSpace::in_directory(&room.path().join("missing")).file().is_err());
+    }
+}

@@ -1,0 +1,335 @@
+//! Staging: building a version in a slot of its own, verified and durable before it is seen.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, PoisonError};
+
+use groundswell_delta::{
+    ChainStep, ChunkRef, EntryKind, Hash, Limits, ReadAt, TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX, Tree,
+    TreeError, apply_chain, build_from_chunks,
+};
+use groundswell_protocol::digest::Digest;
+use rustix::fs::statvfs;
+
+use super::building::{NewFiles, Progress};
+use super::component::Component;
+use super::disk;
+use super::error::{SlotError, StageError};
+use super::inventory::Inventory;
+use super::kept;
+use super::layout::{Link, short};
+use super::scratch::ScratchSpace;
+use groundswell_release::tree_files::Directory;
+
+/// Bytes that must stay free beside a new version: for the journal, logs, and what else runs here.
+const FREE_AFTER_BYTES: u64 = 64 << 20;
+/// What a file system takes beside the bytes of files, as their part: 1/32, for blocks that are not full.
+const OVERHEAD_PART: u64 = 32;
+
+/// Assumed for every file system: ZFS and NFS report far larger blocks than a small file takes.
+const BLOCK_BYTES: u64 = 4096;
+
+/// What a version is built from.
+#[derive(Clone, Copy)]
+pub enum Source<'a> {
+    /// Deltas in turn, from a version in a slot here.
+    Deltas {
+        /// The tree that the first one begins at.
+        old: Digest,
+        /// The deltas.
+        steps: &'a [DeltaSource<'a>],
+        /// Interrupts work that reports no progress.
+        cancelled: Option<&'a Arc<AtomicBool>>,
+    },
+    /// Its chunks: those in slots here are found without help.
+    Chunks {
+        /// The tree's encoding. Its digest need not have been verified.
+        index: &'a [u8],
+        /// Gives the other chunks; `None` for one that it has not.
+        blobs: &'a dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
+    },
+}
+
+/// A delta on the way to a version.
+#[derive(Clone, Copy)]
+pub struct DeltaSource<'a> {
+    /// The tree that it leads to.
+    pub tree: Digest,
+    /// Most bytes of that tree's files.
+    pub tree_bytes: u64,
+    /// The delta. Its digest need not have been verified.
+    pub delta: &'a dyn ReadAt,
+    /// Most bytes of it.
+    pub delta_bytes: u64,
+}
+
+/// A version that is in a slot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Staged {
+    /// The slot's directory.
+    pub path: PathBuf,
+    /// Whether it was here before.
+    pub was_here: bool,
+}
+
+impl Component {
+    /// Builds a tree in a slot, unless a complete one has it. `bytes` is the size of its files in the manifest: more
+    /// are not written. On return the slot is verified and durable. `progress` is told the bytes written so far.
+    ///
+    /// # Errors
+    /// No slot became visible, and what was built was removed; see [`StageError`] for whose fault it is.
+    pub fn stage(
+        &self,
+        tree: &Digest,
+        bytes: u64,
+        source: Source<'_>,
+        progress: &Progress<'_>,
+    ) -> Result<Staged, StageError> {
+        let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(inventory) = self.inventory(tree) {
+            return Ok(Staged { path: inventory.path.clone(), was_here: true });
+        }
+        if self.lock().complete.contains_key(&short(tree)) {
+            return Err(StageError::NameTaken { short: short(tree) });
+        }
+        while let Err(no_room) = check_room(&self.0.layout.slots, bytes) {
+            if !matches!(no_room, StageError::NoRoom { .. }) || !kept::make_room(&self.0.layout.kept()) {
+                return Err(no_room);
+            }
+        }
+        let staged = self.build(tree, bytes, source, progress).and_then(|index| self.publish(tree, &index));
+        if staged.is_err() {
+            self.clean_up(&short(tree));
+        }
+        staged
+    }
+
+    /// Whether so many bytes have room on the disk of the slots. Sets nothing aside.
+    ///
+    /// # Errors
+    /// [`StageError::NoRoom`], or that the disk cannot be measured.
+    pub fn check_room(&self, bytes: u64) -> Result<(), StageError> {
+        check_room(&self.0.layout.slots, bytes)
+    }
+
+    /// The same for a tree and the chunks to fetch for it, by blocks and inodes: small files take more than their bytes.
+    ///
+    /// # Errors
+    /// [`StageError::NoRoom`], [`StageError::NoInodes`], or that the disk cannot be measured.
+    pub fn check_room_for(
+        &self,
+        tree: &Tree,
+        chunk_sizes: impl Iterator<Item = u64>,
+    ) -> Result<(), StageError> {
+        let (needed, bytes) = inodes_and_bytes(tree, chunk_sizes);
+        let path = &self.0.layout.slots;
+        check_room(path, bytes.min(TREE_BYTES_MAX))?;
+        match statvfs(path) {
+            // File systems without a fixed number of inodes report none at all.
+            Ok(disk) if disk.f_files > 0 && disk.f_favail < needed => {
+                Err(StageError::NoInodes { needed, free: disk.f_favail, path: path.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes the oldest of what programs wrote beside versions that are gone.
+    pub fn make_room(&self) {
+        kept::make_room(&self.0.layout.kept());
+    }
+
+    /// Removes what a failed staging left. What resists is swept at the next start; the error that brought us here says
+    /// more.
+    fn clean_up(&self, short: &str) {
+        let layout = &self.0.layout;
+        let _ = disk::remove(&layout.staging(short));
+        let _ = disk::remove(&layout.staging_index(short));
+        let is_linked = Link::ALL.into_iter().any(|link| layout.read_link(link).as_deref() == Some(short));
+        if !is_linked
+            && layout.slot(short).is_dir()
+            && let Ok(trash) = self.discard(short)
+        {
+            let _ = disk::remove(&trash);
+        }
+    }
+
+    /// Builds the tree in the staging directory and syncs it.
+    fn build(
+        &self,
+        tree: &Digest,
+        bytes: u64,
+        source: Source<'_>,
+        progress: &Progress<'_>,
+    ) -> Result<Tree, StageError> {
+        let path = self.0.layout.staging(&short(tree));
+        let failed = || SlotError::disk("make", &path);
+        disk::remove(&path).map_err(failed())?;
+        disk::ensure_directory(&path).map_err(failed())?;
+        let mut files = NewFiles::new(Directory::open(&path).map_err(failed())?, progress);
+        let built = match source {
+            Source::Deltas { old, steps, cancelled } => {
+                let scratch = ScratchSpace::in_directory(&self.0.layout.slots)
+                    .cancelled_by(cancelled.cloned().unwrap_or_default());
+                self.using(&old, || self.build_from_deltas(tree, bytes, &old, steps, &scratch, &mut files))?
+            }
+            Source::Chunks { index, blobs } => {
+                self.build_from_blobs(tree, bytes, index, blobs, &mut files)?
+            }
+        };
+        files.complete().map_err(SlotError::disk("sync", &path))?;
+        Ok(built)
+    }
+
+    /// Keeps a slot from being collected while `work` reads it.
+    fn using<T>(&self, old: &Digest, work: impl FnOnce() -> T) -> T {
+        self.lock().in_use = Some(*old);
+        let done = work();
+        self.lock().in_use = None;
+        done
+    }
+
+    fn build_from_deltas(
+        &self,
+        tree: &Digest,
+        bytes: u64,
+        old: &Digest,
+        steps: &[DeltaSource<'_>],
+        scratch: &ScratchSpace,
+        files: &mut NewFiles<'_>,
+    ) -> Result<Tree, StageError> {
+        let inventory = self.inventory(old).ok_or(StageError::OldNotHere(*old))?;
+        let old_tree = self.tree(old)?;
+        let old_files = Directory::open(&inventory.path).map_err(SlotError::disk("open", &inventory.path))?;
+        let mut chain: Vec<_> = steps.iter().map(DeltaSource::step).collect();
+        if let Some(last) = chain.last_mut() {
+            last.to = Hash::from_bytes(tree.0);
+            last.limits.new_bytes = bytes;
+        }
+        Ok(apply_chain(&old_tree, &old_files, &chain, files, scratch)?)
+    }
+
+    fn build_from_blobs(
+        &self,
+        tree: &Digest,
+        bytes: u64,
+        index: &[u8],
+        blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
+        files: &mut NewFiles<'_>,
+    ) -> Result<Tree, StageError> {
+        check_index_bytes(index)?;
+        let found = Digest::of(index);
+        if found != *tree {
+            return Err(StageError::OtherIndex { found, expected: *tree });
+        }
+        let new = Tree::decode(index)?;
+        if new.bytes() > bytes {
+            return Err(StageError::Size { found: new.bytes(), promised: bytes });
+        }
+        build_from_chunks(&new, &mut self.chunks_or(blobs), files)?;
+        Ok(new)
+    }
+
+    /// Gives chunks: from a slot here, else from `blobs`.
+    pub(super) fn chunks_or(
+        &self,
+        blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
+    ) -> impl FnMut(&ChunkRef) -> io::Result<Vec<u8>> {
+        |wanted| {
+            let digest = Digest(*wanted.digest.as_bytes());
+            if let Some(bytes) = self.read_chunk(&digest) {
+                return Ok(bytes);
+            }
+            blobs(&digest)?.ok_or_else(|| {
+                io::Error::new(io::ErrorKind::NotFound, "no slot here has it, and it was not fetched")
+            })
+        }
+    }
+
+    /// Gives the finished directory its name, then the mark that makes it complete.
+    fn publish(&self, tree: &Digest, index: &Tree) -> Result<Staged, StageError> {
+        let layout = &self.0.layout;
+        let short = short(tree);
+        let (path, staging) = (layout.slot(&short), layout.staging(&short));
+        let mut state = self.lock();
+        let failed = || SlotError::disk("complete", &path);
+        if disk::existing(&path).map_err(failed())?.is_some() {
+            // A slot whose files or index were damaged, and perhaps a link points to it: at no moment may it be missing.
+            disk::remove(&layout.index(&short))
+                .and_then(|()| disk::exchange(&staging, &path))
+                .map_err(failed())?;
+        } else {
+            disk::rename(&staging, &path).map_err(failed())?;
+        }
+        disk::sync_directory(&layout.slots)
+            .and_then(|()| {
+                disk::write_whole(&layout.index(&short), &layout.staging_index(&short), &index.encode())
+            })
+            .map_err(failed())?;
+        let inventory = Inventory::new(index, *tree, path.clone());
+        state.complete.insert(short, Arc::new(inventory));
+        drop(state);
+        // Only after an exchange something is left here.
+        let _ = disk::remove(&staging);
+        Ok(Staged { path, was_here: false })
+    }
+}
+
+impl<'a> DeltaSource<'a> {
+    fn step(&self) -> ChainStep<'a, dyn ReadAt + 'a> {
+        let limits =
+            Limits { delta_bytes: self.delta_bytes, new_bytes: self.tree_bytes, ..Limits::default() };
+        ChainStep { delta: self.delta, to: Hash::from_bytes(self.tree.0), limits }
+    }
+}
+
+fn inodes_and_bytes(tree: &Tree, chunk_sizes: impl Iterator<Item = u64>) -> (u64, u64) {
+    let sizes = tree.entries().iter().map(|entry| match entry.kind {
+        EntryKind::File { bytes, .. } => bytes,
+        EntryKind::Directory => BLOCK_BYTES,
+        EntryKind::Symlink { .. } => 0,
+    });
+    sizes
+        .chain(chunk_sizes)
+        .fold((0, 0), |(inodes, bytes), size| (inodes + 1, bytes + size.next_multiple_of(BLOCK_BYTES)))
+}
+
+fn check_index_bytes(index: &[u8]) -> Result<(), StageError> {
+    if index.len() > TREE_ENCODING_BYTES_MAX {
+        let (found, limit) = (index.len() as u64, TREE_ENCODING_BYTES_MAX as u64);
+        return Err(TreeError::TooLarge { what: "bytes of encoding", found, limit }.into());
+    }
+    Ok(())
+}
+
+/// Whether the disk has room for a version, before anything is written.
+pub(super) fn check_room(directory: &Path, bytes: u64) -> Result<(), StageError> {
+    if bytes > TREE_BYTES_MAX {
+        return Err(StageError::Size { found: bytes, promised: TREE_BYTES_MAX });
+    }
+    let disk = statvfs(directory).map_err(|error| SlotError::Disk {
+        doing: "measure",
+        path: directory.to_owned(),
+        error: error.into(),
+    })?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let needed = bytes + bytes / OVERHEAD_PART + FREE_AFTER_BYTES;
+    if free < needed {
+        return Err(StageError::NoRoom { needed, free, path: directory.to_owned() });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_small_file_and_chunk_takes_a_block_and_an_inode() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("lib")).unwrap();
+        std::fs::write(folder.path().join("lib/a"), "a").unwrap();
+        let tree = groundswell_delta::scan(&Directory::open(folder.path()).unwrap()).unwrap();
+        assert_eq!(inodes_and_bytes(&tree, [1, 4_097].into_iter()), (4, 5 * 4_096));
+    }
+}

@@ -1,0 +1,250 @@
+//! Logs: to standard error, as text or JSON, one line per event, a full sentence each.
+//!
+//! State changes are `info`, alarms `warn`, and what a busy or hostile peer can cause at will is `debug`.
+//! Every line about a rollout carries it in the field `rollout`, shortened like everywhere.
+
+use std::io::IsTerminal;
+
+use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::{Event, SignedBy};
+use serde::Deserialize;
+use tracing::Level;
+use tracing_subscriber::EnvFilter;
+
+use super::words::{rollout_of, sentence, signer_words};
+use groundswell_release::nearest::nearest;
+
+/// How a log line is written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// One JSON object a line.
+    Json,
+}
+
+/// Logging cannot be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum LogSetupError {
+    /// The level does not parse: the operator's configuration.
+    #[error(
+        "the log level {level:?} is not understood: {why}; use one such as \"info\" or \"info,groundswell=debug\""
+    )]
+    Level {
+        /// As configured.
+        level: String,
+        /// What the parser says.
+        why: String,
+    },
+    /// Something set up logging in this process before.
+    #[error("logging was set up before in this process")]
+    Twice,
+}
+
+/// Sets up logging for this process. `level` is in `tracing`'s env-filter syntax.
+///
+/// # Errors
+/// See [`LogSetupError`]; nothing is logged then.
+pub fn init(format: LogFormat, level: &str) -> Result<(), LogSetupError> {
+    let filter = filter(level)?;
+    let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let lines = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr)
+        // It would say on the same standard error that a line could not be written there, and panic if that fails too.
+        .log_internal_errors(false);
+    let set = match format {
+        LogFormat::Text => lines.with_ansi(colour).with_target(false).try_init(),
+        LogFormat::Json => lines.json().flatten_event(true).with_current_span(false).try_init(),
+    };
+    set.map_err(|_| LogSetupError::Twice)
+}
+
+/// Whether logging can be set up with such a level.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn check_level(level: &str) -> Result<(), LogSetupError> {
+    filter(level).map(drop)
+}
+
+fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
+    let bad = |why: String| LogSetupError::Level { level: level.to_owned(), why };
+    if level.trim().is_empty() {
+        return Err(bad("it is empty".to_owned()));
+    }
+    let directives = usual_words(level).map_err(bad)?;
+    // The overlay warns of each fact that is gossiped a second time, which the core does on purpose.
+    EnvFilter::try_new(format!("libp2p_gossipsub=error,{directives}")).map_err(|error| bad(error.to_string()))
+}
+
+/// The filter with the names of levels that `tracing` knows. It takes any other word for a module, of which all is logged,
+/// and of everything else nothing.
+fn usual_words(filter: &str) -> Result<String, String> {
+    // Within brackets a comma separates fields.
+    if filter.contains('[') {
+        return Ok(filter.to_owned());
+    }
+    let directive = |text: &str| match text.trim().split_once('=') {
+        Some((module, level)) => {
+            let level = level_named(level).ok_or_else(|| unknown(level))?;
+            Ok(format!("{}={level}", module.trim()))
+        }
+        None => match level_named(text) {
+            Some(level) => Ok(level.to_owned()),
+            None if is_module(text.trim()) => Ok(text.trim().to_owned()),
+            None => Err(unknown(text)),
+        },
+    };
+    let directives = filter.split(',').filter(|text| !text.trim().is_empty()).map(directive);
+    Ok(directives.collect::<Result<Vec<_>, String>>()?.join(","))
+}
+
+/// The level that a word means, whichever program somebody knows it from.
+fn level_named(word: &str) -> Option<&'static str> {
+    Some(match word.trim().to_ascii_lowercase().as_str() {
+        "off" | "none" | "0" => "off",
+        "error" | "err" | "fatal" | "critical" | "crit" | "alert" | "emergency" | "1" => "error",
+        "warn" | "warning" | "2" => "warn",
+        "info" | "information" | "informational" | "notice" | "default" | "3" => "info",
+        "debug" | "verbose" | "4" => "debug",
+        "trace" | "all" | "5" => "trace",
+        _ => return None,
+    })
+}
+
+/// Whether a word can only be a module of this program or of a library.
+fn is_module(word: &str) -> bool {
+    word.starts_with("groundswell") || word.contains("::") || word.contains('_')
+}
+
+fn unknown(word: &str) -> String {
+    let levels = ["off", "error", "warn", "info", "debug", "trace"];
+    let near = nearest(&word.trim().to_ascii_lowercase(), &levels);
+    let hint = near.map(|near| format!(" (did you mean {near:?}?)")).unwrap_or_default();
+    format!("{:?} is no level{hint}; the levels are {}", word.trim(), levels.join(", "))
+}
+
+/// Writes an event to the log.
+pub fn log_event(event: &Event, signed_by: &[SignedBy]) {
+    let signed_by = (!signed_by.is_empty()).then(|| signer_words(signed_by));
+    let signed_by = signed_by.as_deref();
+    let message = sentence(event);
+    let rollout = rollout_of(event).map(|rollout| rollout.0.short());
+    let rollout = rollout.as_deref();
+    match level_of(event) {
+        Level::WARN => tracing::warn!(target: "groundswell", rollout, signed_by, "{message}"),
+        Level::INFO => tracing::info!(target: "groundswell", rollout, signed_by, "{message}"),
+        _ => tracing::debug!(target: "groundswell", rollout, signed_by, "{message}"),
+    }
+}
+
+fn level_of(event: &Event) -> Level {
+    match event {
+        Event::Conflict { .. }
+        | Event::Cloned
+        | Event::PersistFailed
+        | Event::FreezeSuspected { .. }
+        | Event::Trouble { .. }
+        | Event::Stopped { .. }
+        | Event::StopTakenBack { .. }
+        | Event::NeedsAgent { .. }
+        | Event::Stage { to: Stage::Stuck, .. } => Level::WARN,
+        Event::Vote { state: VoteState::Failed(_), .. } => Level::INFO,
+        // Each node of a large fleet votes several times on each release.
+        Event::Vote { .. } => Level::DEBUG,
+        // A peer can cause as many of these as it likes; the metrics count them.
+        Event::Refused { .. } | Event::Synced { .. } | Event::Proposed { .. } => Level::DEBUG,
+        _ => Level::INFO,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_protocol::digest::Digest;
+    use groundswell_protocol::facts::RolloutId;
+    use std::io::Write;
+    use std::sync::{Arc, Mutex};
+
+    #[derive(Clone, Default)]
+    struct Page(Arc<Mutex<Vec<u8>>>);
+
+    impl Write for Page {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0.lock().unwrap().write(bytes)
+        }
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn logged(level: &str, events: &[Event]) -> String {
+        let page = Page::default();
+        let writer = page.clone();
+        let subscriber = tracing_subscriber::fmt()
+            .json()
+            .flatten_event(true)
+            .with_env_filter(filter(level).unwrap())
+            .with_writer(move || writer.clone())
+            .finish();
+        tracing::subscriber::with_default(subscriber, || {
+            events.iter().for_each(|event| log_event(event, &[]));
+        });
+        let bytes = page.0.lock().unwrap().clone();
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn a_line_about_a_rollout_names_it_in_a_field() {
+        let rollout = RolloutId(Digest([0xcd; 32]));
+        let text = logged("info", &[Event::Opened { rollout, from: 1, to: 3 }, Event::Policy { version: 2 }]);
+        let lines: Vec<serde_json::Value> =
+            text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert_eq!(lines[0]["rollout"], "cdcdcdcd");
+        assert_eq!(lines[0]["message"], "Opened 3 nodes; 1 were open.");
+        assert_eq!(lines[1].get("rollout"), None);
+    }
+
+    #[test]
+    fn refusals_are_details() {
+        use groundswell_protocol::node::event::Refusal;
+        let refused = Event::Refused { from: None, why: Refusal::Unsigned };
+        assert_eq!(logged("info", std::slice::from_ref(&refused)), "");
+        assert!(logged("debug", &[refused]).contains("this machine"));
+    }
+
+    #[test]
+    fn a_bad_level_is_refused_with_an_example() {
+        let error = filter("info,=?").unwrap_err().to_string();
+        assert!(error.contains("groundswell=debug"), "{error}");
+        assert!(filter("").is_err());
+    }
+
+    #[test]
+    fn a_level_has_the_names_that_other_programs_give_it() {
+        for (written, meant) in [
+            ("warning", "warn"),
+            ("VERBOSE", "debug"),
+            ("Info, groundswell_agent::link=Warning", "info,groundswell_agent::link=warn"),
+            ("info,groundswell", "info,groundswell"),
+            ("3", "info"),
+            ("info,[span{a=1}]=debug", "info,[span{a=1}]=debug"),
+        ] {
+            assert_eq!(usual_words(written).as_deref(), Ok(meant), "{written}");
+            filter(written).unwrap();
+        }
+        let stopped = Event::Conflict { what: "a test".to_owned() };
+        assert!(!logged("warning", &[stopped]).is_empty());
+    }
+
+    #[test]
+    fn a_word_that_is_no_level_is_refused_with_the_nearest_one() {
+        assert!(filter("inof").unwrap_err().to_string().contains("did you mean \"info\""));
+        assert!(filter("info,loud").unwrap_err().to_string().contains("\"loud\" is no level"));
+        assert!(filter("groundswell=loud").is_err());
+    }
+}

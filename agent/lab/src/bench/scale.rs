@@ -1,0 +1,167 @@
+//! What a release costs at one size and at ten times that: real agents on loopback, from building to running.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use groundswell_protocol::trust::manifest::Kind;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::version::AgentVersion;
+use serde::Serialize;
+
+use crate::demo::fleet::Fleet;
+use crate::demo::machine::ComponentSection;
+use crate::demo::process::peak_resident_bytes;
+use crate::demo::publisher::{Draft, build_and_sign, hand_over, problem};
+use groundswell_agent::telemetry::process;
+use groundswell_release::problem::Problem;
+
+const PATIENCE: Duration = Duration::from_secs(900);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// After the last switch: the trial, the end of the rollout and the clean-up belong to its cost.
+const SETTLING: Duration = Duration::from_secs(12);
+const FILES_PER_FOLDER: u64 = 100;
+
+/// What is released, and to how many.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Workload {
+    /// Machines, at least two: the first is handed the releases, the last is measured.
+    pub machines: usize,
+    /// Components, all released at once.
+    pub components: usize,
+    /// Files of each.
+    pub files: u64,
+    /// Bytes of each file.
+    pub file_bytes: u64,
+}
+
+impl Workload {
+    /// About how much disk it takes: the tree and the release, and on each machine the pieces and the files.
+    #[must_use]
+    pub fn disk_bytes(self) -> u64 {
+        /// Agents fetch nothing unless 64 MiB stay free.
+        const SPARE_BYTES: u64 = 64 << 20;
+        let copy = self.components as u64 * self.files * self.file_bytes.next_multiple_of(4096);
+        copy * (2 + 2 * self.machines as u64) + SPARE_BYTES
+    }
+}
+
+/// What it cost.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Cost {
+    /// Processor time of building.
+    pub build_cpu_ms: u128,
+    /// Time of publishing.
+    pub publish_ms: u128,
+    /// From then until every machine has switched.
+    pub running_ms: u128,
+    /// Processor time of a receiving agent.
+    pub agent_cpu_ms: u64,
+    /// Its resident memory at most.
+    pub agent_peak_bytes: u64,
+    /// Its resident memory afterwards.
+    pub agent_after_bytes: u64,
+}
+
+/// Founds a fleet of `swell` agents below `directory`, releases the workload to it, and removes everything.
+///
+/// # Errors
+/// When the disk refuses, an agent ends, it takes too long, or `stop` is set.
+pub async fn cost_of(
+    load: Workload,
+    swell: &Path,
+    directory: &Path,
+    stop: &AtomicBool,
+) -> Result<Cost, Problem> {
+    let unwritten = |error: io::Error| Problem::writing(directory, &error);
+    let place = tempfile::Builder::new().prefix("gsw-").tempdir_in(directory).map_err(unwritten)?;
+    let names: Vec<String> = (0..load.components).map(|number| format!("c{number}")).collect();
+    let section = |name: &String| ComponentSection { name: name.clone(), ..ComponentSection::default() };
+    let mut fleet =
+        Fleet::found(place.path(), swell, load.machines, |_| names.iter().map(section).collect())?;
+    let drafts: Vec<Draft> = names.iter().map(|name| draft(name, place.path())).collect();
+    drafts.iter().try_for_each(|draft| write_tree(draft, load)).map_err(unwritten)?;
+
+    check_stop(stop)?;
+    let own_cpu = || process::usage().unwrap_or_default().cpu;
+    let before = own_cpu();
+    let releases: Result<Vec<_>, _> =
+        drafts.iter().map(|draft| build_and_sign(fleet.directory(), draft)).collect();
+    let (releases, build_cpu_ms) = (releases?, own_cpu().saturating_sub(before).as_millis());
+
+    check_stop(stop)?;
+    fleet.start_all()?;
+    fleet.until_ready(PATIENCE, |_| {}).await?;
+    let receiver = fleet.client(load.machines - 1);
+    let idle = receiver.status().await.map_err(problem)?;
+    let began = Instant::now();
+    for release in &releases {
+        hand_over(release, &fleet.client(0)).await?;
+    }
+    let published = Instant::now();
+    until_running(&mut fleet, &names, stop).await?;
+    let running_ms = published.elapsed().as_millis();
+    tokio::time::sleep(SETTLING).await;
+    let after = receiver.status().await.map_err(problem)?;
+    Ok(Cost {
+        build_cpu_ms,
+        publish_ms: (published - began).as_millis(),
+        running_ms,
+        agent_cpu_ms: after.counters.cpu_ms.saturating_sub(idle.counters.cpu_ms),
+        agent_peak_bytes: peak_resident_bytes(after.pid).unwrap_or(0),
+        agent_after_bytes: after.counters.resident_bytes,
+    })
+}
+
+fn check_stop(stop: &AtomicBool) -> Result<(), Problem> {
+    if stop.load(Ordering::Relaxed) { Err(super::interrupted()) } else { Ok(()) }
+}
+
+/// Looks at the disk: asking the agents would add to what is measured.
+async fn until_running(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -> Result<(), Problem> {
+    let began = Instant::now();
+    let folders = fleet.machines().iter().map(|machine| machine.data().join("components"));
+    let mut links: Vec<_> =
+        folders.flat_map(|folder| names.iter().map(move |name| folder.join(name).join("active"))).collect();
+    while !links.is_empty() {
+        fleet.all_run()?;
+        check_stop(stop)?;
+        if began.elapsed() > PATIENCE {
+            let why = format!("{} switches were missing after {} s", links.len(), began.elapsed().as_secs());
+            return Err(Problem::local("the measurement was ended", why, "try a smaller one with --percent"));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+        links.retain(|link| !link.exists());
+    }
+    Ok(())
+}
+
+fn draft(name: &str, place: &Path) -> Draft {
+    Draft {
+        component: ComponentName::new(name).expect("BUG: a letter and digits are a name"),
+        kind: Kind::Application,
+        version: "1".to_owned(),
+        tree: place.join(format!("tree-{name}")),
+        from: Vec::new(),
+        sequence: 1,
+        plan: Plan { ladder: vec![Rung::Permille(1_000)], trial_s: 1, bake_s: 0, ..Plan::default() },
+        needs_agent: AgentVersion::FIRST,
+        out: place.join(format!("release-{name}")),
+    }
+}
+
+/// Files of noise, so that nothing is saved by chance.
+fn write_tree(draft: &Draft, load: Workload) -> io::Result<()> {
+    let mut noise = blake3::Hasher::new().update(draft.component.as_str().as_bytes()).finalize_xof();
+    for number in 0..load.files {
+        let folder = draft.tree.join((number / FILES_PER_FOLDER).to_string());
+        fs::create_dir_all(&folder)?;
+        let mut file = BufWriter::with_capacity(64 << 10, File::create(folder.join(number.to_string()))?);
+        io::copy(&mut (&mut noise).take(load.file_bytes), &mut file)?;
+        file.flush()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! Tries the user's health check before any agent starts: it must pass on the good versions, and fail on the bad one.
+//!
+//! Without a bad version of the user's, one is made of the new one: files are damaged, the likeliest first, until the
+//! check notices. It runs as on the machines, inside copies, so that nothing of the user's changes.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::process::Command;
+use tokio::time::{Instant, timeout};
+
+use super::publisher::blocking;
+use super::tree::copy_tree;
+use super::{OwnVersions, narrator::Narrator};
+use groundswell_agent::service::base_environment;
+use groundswell_release::problem::Problem;
+
+/// How long bad versions are looked for; each takes as long as the check does.
+const SEARCH_FOR: Duration = Duration::from_secs(60);
+/// How long one check may take, as on the machines.
+const CHECK_FOR: Duration = Duration::from_secs(30);
+/// Files that are damaged one by one.
+const FILES_MAX: usize = 32;
+/// What stands in place of a program that was damaged beyond its first half.
+const BROKEN_PROGRAM: &[u8] = b"#!/bin/false\n";
+
+/// Finds the bad version, below `place`.
+///
+/// # Errors
+/// When the check fails where it should pass, or passes where it should fail.
+pub(super) async fn find_bad(
+    own: &OwnVersions,
+    place: &Path,
+    narrator: &mut Narrator,
+) -> Result<PathBuf, Problem> {
+    narrator.live("the health check is tried on each version");
+    for (tree, name) in [(&own.old, "--old"), (&own.new, "--new")] {
+        if let Err(why) = try_check(own, tree, place).await? {
+            return Err(Problem::bad_input(
+                format!("the health check fails on the good version {name}"),
+                why,
+                format!("it is run by a shell inside {}: try it there until it succeeds", tree.display()),
+            ));
+        }
+    }
+    if let Some(bad) = &own.bad {
+        return match try_check(own, bad, place).await? {
+            Err(_) => Ok(bad.clone()),
+            Ok(()) => Err(Problem::bad_input(
+                "the health check passes on the bad version",
+                format!("`{}` succeeds inside {}", own.trial, bad.display()),
+                "give a --trial that fails there, or another --bad",
+            )),
+        };
+    }
+    let files = likeliest_first(&own.new, &own.trial)?;
+    let deadline = Instant::now() + SEARCH_FOR;
+    for file in files.iter().take(FILES_MAX).map(std::slice::from_ref).chain([files.as_slice()]) {
+        for damage in [Damage::Half, Damage::Replaced] {
+            let bad = place.join("bad");
+            remake(&own.new, &bad).await?;
+            file.iter().try_for_each(|file| damage.apply(&bad.join(file)))?;
+            if try_check(own, &bad, place).await?.is_err() {
+                let what = if let [one] = file { one.display().to_string() } else { "every file".to_owned() };
+                narrator.line(&format!("3.0 will be the new version with {what} {}", damage.words()));
+                return Ok(bad);
+            }
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    Err(Problem::bad_input(
+        "the health check would notice no bad release",
+        format!("`{}` succeeds whichever file of the new version is damaged", own.trial),
+        "give a --trial that runs or reads the release's files, like './bin/tool --version', or name a version on which \
+         it fails with --bad",
+    ))
+}
+
+/// Whether the check passes inside a copy of `tree`; if not, in its words. It finds what exec probes find.
+async fn try_check(own: &OwnVersions, tree: &Path, place: &Path) -> Result<Result<(), String>, Problem> {
+    let copy = place.join("tried");
+    remake(tree, &copy).await?;
+    let mut check = Command::new("/bin/sh");
+    check.arg("-c").arg(&own.trial).current_dir(&copy);
+    check.env_clear().envs(base_environment()).env("SWELL_SLOT", &copy);
+    check.stdin(Stdio::null()).kill_on_drop(true);
+    Ok(match timeout(CHECK_FOR, check.output()).await {
+        Err(_) => Err(format!("`{}` did not end within {} s", own.trial, CHECK_FOR.as_secs())),
+        Ok(Err(error)) => Err(format!("`{}` cannot be run: {error}", own.trial)),
+        Ok(Ok(output)) if output.status.success() => Ok(()),
+        Ok(Ok(output)) => {
+            let said = String::from_utf8_lossy(&output.stderr);
+            let last = said.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
+            Err(format!("`{}` failed, {}{last}", own.trial, output.status))
+        }
+    })
+}
+
+async fn remake(from: &Path, to: &Path) -> Result<(), Problem> {
+    let (from, to) = (from.to_owned(), to.to_owned());
+    blocking(move || {
+        if to.exists() {
+            fs::remove_dir_all(&to).map_err(|error| Problem::writing(&to, &error))?;
+        }
+        copy_tree(&from, &to)
+    })
+    .await
+}
+
+/// The files of a tree, by their paths inside: those that the check names, then the largest.
+fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
+    let mut files: Vec<(bool, u64, PathBuf)> = Vec::new();
+    let mut pending = vec![tree.to_owned()];
+    while let Some(directory) = pending.pop() {
+        for entry in fs::read_dir(&directory).map_err(|error| Problem::reading(&directory, &error))? {
+            let entry = entry.map_err(|error| Problem::reading(&directory, &error))?;
+            let (path, meta) = (entry.path(), entry.metadata());
+            let meta = meta.map_err(|error| Problem::reading(&path, &error))?;
+            if meta.is_dir() {
+                pending.push(path);
+            } else if meta.is_file() && meta.len() > 0 {
+                let inside = path.strip_prefix(tree).unwrap_or(&path).to_owned();
+                files.push((trial.contains(&*entry.file_name().to_string_lossy()), meta.len(), inside));
+            }
+        }
+    }
+    files.sort_by(|one, other| (other.0, other.1, &one.2).cmp(&(one.0, one.1, &other.2)));
+    Ok(files.into_iter().map(|(_, _, path)| path).collect())
+}
+
+/// What is done to a file.
+#[derive(Clone, Copy)]
+enum Damage {
+    Half,
+    Replaced,
+}
+
+impl Damage {
+    fn words(self) -> &'static str {
+        match self {
+            Self::Half => "cut in half",
+            Self::Replaced => "broken",
+        }
+    }
+
+    fn apply(self, path: &Path) -> Result<(), Problem> {
+        let damage = || -> std::io::Result<()> {
+            let meta = fs::metadata(path)?;
+            fs::set_permissions(path, fs::Permissions::from_mode(meta.permissions().mode() | 0o200))?;
+            match self {
+                Self::Half => fs::OpenOptions::new().write(true).open(path)?.set_len(meta.len() / 2),
+                Self::Replaced => fs::write(path, BROKEN_PROGRAM),
+            }
+        };
+        damage().map_err(|error| Problem::writing(path, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two versions of a tool with a large file that no check reads.
+    fn versions(trial: &str) -> (tempfile::TempDir, OwnVersions) {
+        let place = tempfile::tempdir().expect("a place");
+        for (name, version) in [("old", "1"), ("new", "2")] {
+            let tree = place.path().join(name);
+            fs::create_dir_all(tree.join("bin")).expect("a directory");
+            fs::write(tree.join("manual"), [b'x'; 100_000]).expect("a file");
+            let tool = tree.join("bin/tool");
+            fs::write(&tool, format!("#!/bin/sh\necho {version}\n")).expect("a file");
+            fs::set_permissions(&tool, fs::Permissions::from_mode(0o755)).expect("a mode");
+        }
+        let tree = |name: &str| place.path().join(name);
+        let own = OwnVersions { old: tree("old"), new: tree("new"), bad: None, trial: trial.to_owned() };
+        (place, own)
+    }
+
+    async fn found(trial: &str, bad: Option<&str>) -> Result<PathBuf, Problem> {
+        let (place, mut own) = versions(trial);
+        own.bad = bad.map(|bad| place.path().join(bad));
+        let scratch = place.path().join("scratch");
+        fs::create_dir(&scratch).expect("a directory");
+        let found = find_bad(&own, &scratch, &mut Narrator::new()).await;
+        assert_eq!(
+            fs::read(own.new.join("manual")).expect("read").len(),
+            100_000,
+            "nothing of theirs changes"
+        );
+        found
+    }
+
+    #[tokio::test]
+    async fn a_release_is_damaged_where_the_check_notices() {
+        assert!(found("./bin/tool --version", None).await.is_ok());
+        assert!(found("test $(wc -c < manual) = 100000", None).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_check_that_cannot_tell_is_refused_before_anything_starts() {
+        let why = |problem: Problem| problem.what;
+        assert!(found("true", None).await.map_err(why).expect_err("blind").contains("no bad release"));
+        assert!(found("false", None).await.map_err(why).expect_err("strict").contains("--old"));
+        assert!(
+            found("./bin/tool", Some("old")).await.map_err(why).expect_err("good").contains("bad version")
+        );
+    }
+}

@@ -1,0 +1,287 @@
+//! Making censuses: enrolling nodes and retiring them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use groundswell_protocol::bounds::{CENSUS_MAX, LABELS_MAX, MEMBERS_MAX};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::Statement;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::census::{Census, Enrolment};
+use groundswell_protocol::trust::names::is_label;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::version::AgentVersion;
+
+use crate::bundle::Bundle;
+use crate::keys::{self, Signer};
+use crate::problem::Problem;
+use crate::signers::choose_signers;
+
+/// What a new census changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CensusChange {
+    /// Nodes that were not in the census before.
+    pub added: usize,
+    /// Nodes that have other labels now.
+    pub changed: usize,
+    /// Nodes that are in the census no more.
+    pub removed: usize,
+}
+
+impl CensusChange {
+    /// Whether anything differs.
+    pub fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+
+    /// What leads from one census to another.
+    pub fn between(before: Option<&Census>, after: &Census) -> Self {
+        let list = |census: &Census| -> BTreeMap<NodeId, Enrolment> {
+            census.enrolments().into_iter().map(|node| (node.node, node)).collect()
+        };
+        let (before, after) = (before.map(list).unwrap_or_default(), list(after));
+        let mut change = Self::default();
+        for (node, enrolment) in &after {
+            match before.get(node) {
+                None => change.added += 1,
+                Some(old) if old != enrolment => change.changed += 1,
+                Some(_) => {}
+            }
+        }
+        change.removed = before.keys().filter(|node| !after.contains_key(node)).count();
+        change
+    }
+}
+
+/// Enrols `nodes`, giving those that are enrolled already their new labels, and keeps everybody else as
+/// they are. Older agents than `needs` cannot follow the new census. Without a change the bundle stays as it is.
+///
+/// # Errors
+/// When a label is out of bounds or too few enrol keys are among `signers`; the bundle is unchanged then.
+pub fn enrol<S: Signer>(
+    bundle: &mut Bundle,
+    nodes: &[Enrolment],
+    needs: AgentVersion,
+    signers: &[S],
+) -> Result<CensusChange, Problem> {
+    for label in nodes.iter().flat_map(|node| [&node.zone, &node.ring, &node.class]) {
+        if !is_label(label) {
+            return Err(Problem::usage(
+                format!("cannot use the label {label:?}"),
+                "a label is 1 to 64 bytes without spaces and control characters",
+                "choose another label, such as `rack-7`",
+            ));
+        }
+    }
+    let mut enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
+    enrolments.extend_from_slice(nodes);
+    replace(bundle, &enrolments, needs, signers)
+}
+
+/// Retires `nodes`: they leave with the new census, and links to them are refused from then on.
+///
+/// # Errors
+/// When one is not enrolled, nobody would be left, or too few enrol keys are among `signers`; the bundle is
+/// unchanged then.
+pub fn retire<S: Signer>(
+    bundle: &mut Bundle,
+    nodes: &[NodeId],
+    needs: AgentVersion,
+    signers: &[S],
+) -> Result<CensusChange, Problem> {
+    let what = "cannot retire";
+    let Some(census) = bundle.census() else {
+        return Err(Problem::not_found(
+            what,
+            "no node is enrolled yet",
+            "enrol nodes with `swell fleet enrol`",
+        ));
+    };
+    let leaving: BTreeSet<NodeId> = nodes.iter().copied().collect();
+    if let Some(stranger) = leaving.iter().find(|node| census.member(node).is_none()) {
+        return Err(Problem::not_found(
+            format!("{what} {}", stranger.short()),
+            format!("it is not among the {} nodes of census {}", census.members.len(), census.version),
+            "see who is enrolled with `swell fleet show`",
+        ));
+    }
+    let staying: Vec<Enrolment> =
+        census.enrolments().into_iter().filter(|node| !leaving.contains(&node.node)).collect();
+    if staying.is_empty() {
+        return Err(Problem::refused(what, "nobody would be left in the fleet", "enrol another node first"));
+    }
+    replace(bundle, &staying, needs, signers)
+}
+
+/// Signs the census anew if the newest policy no longer accepts its signers. Returns whether it did.
+///
+/// # Errors
+/// When none of `signers` may enrol nodes.
+pub fn renew<S: Signer>(bundle: &mut Bundle, signers: &[S]) -> Result<bool, Problem> {
+    let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {
+        return Ok(false);
+    };
+    replace(bundle, &census.enrolments(), census.needs_agent, signers)?;
+    Ok(true)
+}
+
+fn has_valid_signers(bundle: &Bundle) -> bool {
+    let role = bundle.newest_policy().role(RoleName::Enrol);
+    bundle.census_fact().is_some_and(|fact| fact.role_signed(role))
+}
+
+fn replace<S: Signer>(
+    bundle: &mut Bundle,
+    nodes: &[Enrolment],
+    needs_agent: AgentVersion,
+    signers: &[S],
+) -> Result<CensusChange, Problem> {
+    let what = "cannot sign the new census";
+    let policy = bundle.newest_policy().clone();
+    let (version, previous) = match (bundle.census(), bundle.census_fact()) {
+        (Some(census), Some(fact)) => match next_version(census, policy.version, what)? {
+            FIRST_VERSION => (FIRST_VERSION, Digest([0; 32])),
+            next => (next, fact.id),
+        },
+        _ => (FIRST_VERSION, Digest([0; 32])),
+    };
+    let census = Census { needs_agent, ..Census::new(version, policy.version, previous, nodes) };
+    let change = CensusChange::between(bundle.census().map(Arc::as_ref), &census);
+    let is_same = bundle.census().is_some_and(|before| before.needs_agent == needs_agent);
+    if change.is_empty() && is_same && has_valid_signers(bundle) {
+        return Ok(change);
+    }
+    if !census.is_valid() {
+        return Err(Problem::refused(
+            what,
+            format!(
+                "a census has 1 to {MEMBERS_MAX} nodes and at most {LABELS_MAX} different zones, rings and classes"
+            ),
+            "use fewer labels, or found a second fleet",
+        ));
+    }
+    let chosen = choose_signers(&policy, RoleName::Enrol, signers, what)?;
+    let fact = keys::state(bundle.fleet(), Statement::Census(Arc::new(census)), &chosen)?;
+    if fact.signed.body.len() > CENSUS_MAX {
+        return Err(Problem::refused(
+            what,
+            format!("it would need {} bytes, more than the {CENSUS_MAX} of a census", fact.signed.body.len()),
+            "use fewer and shorter labels, or found a second fleet",
+        ));
+    }
+    bundle
+        .add(fact)
+        .map_err(|why| Problem::refused(what, why, "get the newest fleet bundle and try again"))?;
+    Ok(change)
+}
+
+const FIRST_VERSION: u32 = 1;
+
+/// Versions that no fleet reaches by itself: whoever signs one wants to leave none for others.
+const VERSIONS_USED_UP: u32 = u32::MAX / 2;
+
+/// A census under a newer policy counts as newer whatever its version is, so that versions can begin anew there.
+fn next_version(before: &Census, policy: u32, what: &str) -> Result<u32, Problem> {
+    match before.version.checked_add(1) {
+        Some(next) if next <= VERSIONS_USED_UP => Ok(next),
+        _ if policy > before.policy => Ok(FIRST_VERSION),
+        Some(next) => Ok(next),
+        None => Err(Problem::refused(
+            what,
+            format!(
+                "census {} has the last version that there is: somebody else must have signed it",
+                before.version
+            ),
+            "replace the enrol key with `swell fleet rotate --new enrol --remove enrol=KEY`, then enrol again",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::facts::Fact;
+    use groundswell_protocol::identity::KeyPair;
+
+    use super::*;
+    use crate::problem::ProblemKind;
+    use crate::testing::{Keys, enrolment, next_policy, small_fleet};
+
+    #[test]
+    fn enrolling_keeps_the_labels_of_the_others() {
+        let (keys, mut bundle) = small_fleet();
+        let before = bundle.census().expect("census").enrolments();
+        let mut moved = enrolment(2);
+        moved.zone = "b".to_owned();
+        let signers = [keys.enrol];
+        let change = enrol(&mut bundle, &[enrolment(9), moved.clone()], AgentVersion::FIRST, &signers)
+            .expect("enrolled");
+        assert_eq!(change, CensusChange { added: 1, changed: 1, removed: 0 });
+        let census = bundle.census().expect("census");
+        assert_eq!((census.version, census.members.len()), (2, 4));
+        for node in census.enrolments() {
+            let old = before.iter().find(|old| old.node == node.node);
+            assert!(node == moved || node == enrolment(9) || Some(&node) == old);
+        }
+        let again = enrol(&mut bundle, &[moved], AgentVersion::FIRST, &signers).expect("no change");
+        assert!(again.is_empty());
+        assert_eq!(bundle.census().expect("census").version, 2, "nothing was signed");
+    }
+
+    #[test]
+    fn the_first_enrolment_makes_the_first_census() {
+        let (keys, bundle) = small_fleet();
+        let policies = bundle.facts().into_iter().take(1).collect();
+        let mut bundle = Bundle::from_facts(policies).expect("policy alone");
+        enrol(&mut bundle, &[enrolment(1)], AgentVersion::FIRST, &[keys.enrol]).expect("enrolled");
+        assert_eq!(bundle.census().expect("census").version, 1);
+    }
+
+    #[test]
+    fn retiring_needs_an_enrolled_node_and_leaves_somebody() {
+        let (keys, mut bundle) = small_fleet();
+        let signers = [keys.enrol];
+        let stranger = retire(&mut bundle, &[enrolment(9).node], AgentVersion::FIRST, &signers)
+            .expect_err("not enrolled");
+        assert_eq!(stranger.kind, ProblemKind::NotFound);
+        let all: Vec<_> = (1..=3).map(|number| enrolment(number).node).collect();
+        assert_eq!(
+            retire(&mut bundle, &all, AgentVersion::FIRST, &signers).expect_err("all").kind,
+            ProblemKind::Refused
+        );
+        let change = retire(&mut bundle, &all[..1], AgentVersion::FIRST, &signers).expect("retired");
+        assert_eq!(change, CensusChange { removed: 1, ..CensusChange::default() });
+        assert!(bundle.census().expect("census").member(&all[0]).is_none());
+    }
+
+    #[test]
+    fn the_wrong_key_is_told_which_role_it_has() {
+        let (keys, mut bundle) = small_fleet();
+        let wrong = keys.operator.public().short();
+        let problem = enrol(&mut bundle, &[enrolment(9)], AgentVersion::FIRST, &[keys.operator])
+            .expect_err("wrong role");
+        assert!(problem.why.contains(&wrong) && problem.why.contains("operator"), "{problem}");
+        assert_eq!(bundle.census().expect("census").version, 1, "unchanged");
+    }
+
+    /// TUF's recovery from a fast-forward attack: the new keys begin anew.
+    #[test]
+    fn a_stolen_enrol_key_that_used_up_all_versions_is_outlived() {
+        let (keys, mut bundle) = small_fleet();
+        let thief = KeyPair::from_seed(&[77; 32]).public();
+        let stolen = Census::new(u32::MAX, 1, Digest([7; 32]), &[Enrolment { node: thief, ..enrolment(1) }]);
+        let stolen = Fact::sign(bundle.fleet(), Statement::Census(Arc::new(stolen)), &[&keys.enrol]);
+        bundle.add(stolen).expect("the key counts still");
+        let nodes: Vec<_> = (1..=3).map(enrolment).collect();
+        let signers = [keys.enrol.clone()];
+        let problem =
+            enrol(&mut bundle, &nodes, AgentVersion::FIRST, &signers).expect_err("no version is left");
+        assert!(problem.todo.contains("rotate --new enrol"), "{problem}");
+        let new = Keys { enrol: KeyPair::from_seed(&[78; 32]), ..keys.clone() };
+        bundle.add(next_policy(&bundle, &new, &[&keys.root])).expect("policy 2");
+        enrol(&mut bundle, &nodes, AgentVersion::FIRST, std::slice::from_ref(&new.enrol)).expect("enrolled");
+        retire(&mut bundle, &[thief], AgentVersion::FIRST, &[new.enrol]).expect("retired");
+        let census = bundle.census().expect("census");
+        assert_eq!((census.policy, census.version, census.members.len()), (2, 2, 3));
+        assert_eq!(Bundle::decode(&bundle.encode()).expect("decodes").census(), Some(census));
+    }
+}

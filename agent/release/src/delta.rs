@@ -1,0 +1,227 @@
+//! One delta of a release, within bounds of time and memory.
+//!
+//! Compressors cannot be interrupted, so it is made on a thread that can be left behind. That ends with its next write, or
+//! with the process.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use groundswell_delta::{DiffError, Effort, Options, Tree, diff_trees};
+use groundswell_protocol::digest::Digest;
+
+use crate::directory::Places;
+use crate::files::ChunkedFiles;
+use crate::memory::{self, Load};
+use crate::problem::Problem;
+use crate::tree_files::Directory;
+
+const TELL_EVERY: Duration = Duration::from_millis(200);
+/// Enough for deflate, and too little for xz, which takes longest to pack again.
+const QUICK_CONTAINER_BYTES: u64 = 16 << 20;
+
+/// Two versions.
+pub(super) struct Pair {
+    pub(super) old_tree: Tree,
+    pub(super) old: OldFiles,
+    pub(super) new_tree: Tree,
+    pub(super) new: PathBuf,
+}
+
+/// The folder with an earlier version's bytes.
+pub(super) enum OldFiles {
+    Plain(PathBuf),
+    Chunks(PathBuf),
+}
+
+/// What came of trying.
+#[derive(Debug)]
+pub(super) struct Made {
+    /// The delta among the release's blobs, and its size.
+    pub(super) blob: Option<(Digest, u64)>,
+    /// Why a kind was not made: first the smallest, then the quick one.
+    pub(super) why_not: Vec<String>,
+}
+
+/// What the deltas of one build may take.
+pub(super) struct Budget {
+    /// For each attempt.
+    time: Duration,
+    memory: u64,
+    /// With what each needs: one that was left behind keeps its memory until it ends.
+    threads: Vec<(JoinHandle<()>, u64)>,
+}
+
+impl Budget {
+    pub(super) fn new(time: Duration, memory: u64) -> Self {
+        Self { time, memory, threads: Vec::new() }
+    }
+
+    fn held(&self) -> u64 {
+        self.threads.iter().filter(|(thread, _)| !thread.is_finished()).map(|(_, need)| need).sum()
+    }
+}
+
+/// How many threads may work at a time: as many as this machine has processors.
+pub(crate) fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// The smallest delta, else a quick one, else none. `tell` hears whether it is the quick one, the new bytes that are done, and
+/// the time that the attempt has left.
+pub(super) fn make(
+    pair: Pair,
+    places: &Places<'_>,
+    budget: &mut Budget,
+    tell: &dyn Fn(bool, u64, Duration),
+) -> Result<Made, Problem> {
+    let files = Directory::open(&pair.new).map_err(|error| Problem::reading(&pair.new, &error))?;
+    let load = Load::of_trees(&pair.old_tree, &pair.new_tree, &files);
+    let best = Options { threads: memory::threads(), ..Options::default() };
+    let quick = Options { effort: Effort::Fast, container_memory_bytes: QUICK_CONTAINER_BYTES, ..best };
+    let (pair, part) = (Arc::new(pair), places.0.join("delta.part"));
+    let unwritten = |error: io::Error| Problem::writing(&part, &error);
+    let mut why_not = Vec::new();
+    for options in [best, quick] {
+        let (need, free) = (load.need(&options), budget.memory.saturating_sub(budget.held()));
+        if need > free {
+            let beside =
+                if free < budget.memory { " beside an attempt that ran out of --delta-seconds" } else { "" };
+            why_not.push(memory::shortage(need, free) + beside);
+            continue;
+        }
+        let out = (File::create_new(&part).map_err(unwritten)?, part.clone());
+        let tell = |done, left| tell(options == quick, done, left);
+        if let Some((blob, bytes)) = within(budget, need, Arc::clone(&pair), options, out, &tell)? {
+            std::fs::rename(&part, places.blob(&blob)).map_err(unwritten)?;
+            return Ok(Made { blob: Some((blob, bytes)), why_not });
+        }
+        std::fs::remove_file(&part).map_err(unwritten)?;
+        why_not.push(format!(
+            "it takes longer than the {} s that --delta-seconds allows",
+            budget.time.as_secs()
+        ));
+    }
+    Ok(Made { blob: None, why_not })
+}
+
+fn within(
+    budget: &mut Budget,
+    need: u64,
+    pair: Arc<Pair>,
+    options: Options,
+    out: (File, PathBuf),
+    tell: &dyn Fn(u64, Duration),
+) -> Result<Option<(Digest, u64)>, Problem> {
+    let (began, done) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+    let ((ended, outcome), progress) = (channel(), Arc::downgrade(&done));
+    let thread = std::thread::spawn(move || drop(ended.send(pair.write(&options, out, &progress))));
+    while let Some(left) = budget.time.checked_sub(began.elapsed()) {
+        match outcome.recv_timeout(left.min(TELL_EVERY)) {
+            Ok(outcome) => return outcome.map(Some),
+            Err(RecvTimeoutError::Timeout) => tell(done.load(Ordering::Relaxed), left),
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(Problem::local(
+                    "cannot make a delta",
+                    "BUG: it ended early",
+                    "build without --from",
+                ));
+            }
+        }
+    }
+    budget.threads.push((thread, need));
+    Ok(None)
+}
+
+impl Pair {
+    fn write(
+        &self,
+        options: &Options,
+        (file, path): (File, PathBuf),
+        progress: &Weak<AtomicU64>,
+    ) -> Result<(Digest, u64), Problem> {
+        let open = |path: &PathBuf| Directory::open(path).map_err(|error| Problem::reading(path, &error));
+        let (old, new, files) = (&self.old_tree, &self.new_tree, open(&self.new)?);
+        let mut out = Output { file: BufWriter::new(file), hasher: blake3::Hasher::new(), progress };
+        let tell =
+            &mut |bytes| progress.upgrade().iter().for_each(|done| done.store(bytes, Ordering::Relaxed));
+        let (from, made) = match &self.old {
+            OldFiles::Plain(from) => {
+                (from, diff_trees(old, &open(from)?, new, &files, options, &mut out, tell))
+            }
+            OldFiles::Chunks(from) => {
+                (from, diff_trees(old, &ChunkedFiles::new(old, from), new, &files, options, &mut out, tell))
+            }
+        };
+        match made {
+            Ok(summary) => Ok((Digest(*out.hasher.finalize().as_bytes()), summary.bytes)),
+            Err(DiffError::Write(error)) => Err(Problem::writing(&path, &error)),
+            Err(error) => Err(Problem::bad_input(
+                format!("cannot make the delta from {}", from.display()),
+                error.to_string(),
+                "leave the files alone until the release is built; if one is damaged, get an undamaged copy",
+            )),
+        }
+    }
+}
+
+/// Hashes what is written, for as long as somebody watches the progress.
+struct Output<'a> {
+    file: BufWriter<File>,
+    hasher: blake3::Hasher,
+    progress: &'a Weak<AtomicU64>,
+}
+
+impl Write for Output<'_> {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        if self.progress.strong_count() == 0 {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        let written = self.file.write(buffer)?;
+        self.hasher.update(&buffer[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_little_memory_a_delta_is_quick_or_none() {
+        let [old, new, out] = [1, 2, 3].map(|byte| {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::write(dir.path().join("file"), [byte; 1000]).unwrap();
+            dir
+        });
+        let files = [&old, &new].map(|dir| Directory::open(dir.path()).unwrap());
+        let [old_tree, new_tree] = files.each_ref().map(|files| groundswell_delta::scan(files).unwrap());
+        let need = Load::of_trees(&old_tree, &new_tree, &files[1]).need(&Options::default());
+        assert!(Load::of_trees(&new_tree, &new_tree, &files[1]).need(&Options::default()) < need);
+        let places = Places(out.path());
+        std::fs::create_dir(places.blobs()).unwrap();
+        for (memory, held, refused) in [(need, 0, 0), (need - 1, 0, 1), (0, 0, 2), (need, need, 2)] {
+            let pair = Pair {
+                old_tree: old_tree.clone(),
+                old: OldFiles::Plain(old.path().into()),
+                new_tree: new_tree.clone(),
+                new: new.path().into(),
+            };
+            let (_running, ended) = channel::<()>();
+            let mut budget = Budget::new(Duration::MAX, memory);
+            budget.threads.push((std::thread::spawn(move || ended.recv().unwrap_or_default()), held));
+            let made = make(pair, &places, &mut budget, &|_, _, _| {}).unwrap();
+            assert_eq!((made.why_not.len(), made.blob.is_some()), (refused, refused < 2));
+            assert!(made.why_not.iter().all(|why| why.contains("MiB of memory")));
+        }
+    }
+}

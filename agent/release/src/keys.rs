@@ -1,0 +1,319 @@
+//! Key files: the secret halves of roles and nodes.
+//!
+//! | line | what |
+//! |---|---|
+//! | 1 | `groundswell secret key 1` |
+//! | 2 | the ed25519 seed, 64 hexadecimal digits |
+//! | 3 | `# public key ` and the public half, 64 hexadecimal digits |
+//!
+//! A key file is for its owner alone (mode 0600), and is refused when others could have read it. It may be locked with a
+//! passphrase (`locked`). Keys may lie behind a program instead (`program`).
+
+mod locked;
+mod program;
+mod signer;
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+
+pub use locked::{Ask, LockedKey, LockedSigner, Passphrases};
+pub use program::ProgramSigner;
+pub use signer::{AnySigner, Signer, signatures, state};
+
+use crate::disk::{open_regular, read_open, write_atomic, write_new};
+use crate::problem::{Problem, ProblemKind};
+
+const FIRST_LINE: &str = "groundswell secret key 1";
+const PUBLIC_PREFIX: &str = "# public key ";
+/// Bytes of a key file at most.
+const KEY_FILE_MAX: usize = 1024;
+const MODE: u32 = 0o600;
+/// Key files looked at in one directory.
+const KEY_FILES_MAX: usize = 256;
+
+/// A new key from the operating system's randomness.
+///
+/// # Errors
+/// When the system has none to give.
+pub fn generate() -> Result<KeyPair, Problem> {
+    let mut seed = [0; 32];
+    fill_with_randomness(&mut seed)?;
+    Ok(KeyPair::from_seed(&seed))
+}
+
+fn fill_with_randomness(bytes: &mut [u8]) -> Result<(), Problem> {
+    getrandom::fill(bytes).map_err(|error| {
+        Problem::local(
+            "cannot make a key",
+            error.to_string(),
+            "the system gives no randomness: check /dev/urandom",
+        )
+    })
+}
+
+/// The text of a key file.
+pub(super) fn text(key: &KeyPair) -> String {
+    format!("{FIRST_LINE}\n{}\n{PUBLIC_PREFIX}{}\n", hex::encode(key.seed()), key.public())
+}
+
+/// Writes `key` to a new file.
+///
+/// # Errors
+/// When the file exists, or the disk refuses; nothing is changed then.
+pub fn write(path: &Path, key: &KeyPair) -> Result<(), Problem> {
+    write_new(path, text(key).as_bytes(), MODE)
+}
+
+/// Writes `key` to a new file, locked if there is a passphrase.
+///
+/// # Errors
+/// As [`write()`].
+pub fn write_locked(path: &Path, key: &KeyPair, passphrase: Option<&str>) -> Result<(), Problem> {
+    write_new(path, locked_text(key, passphrase)?.as_bytes(), MODE)
+}
+
+/// Writes `key` in the place of an old file, locked if there is a passphrase.
+///
+/// # Errors
+/// When the disk refuses; nothing is changed then.
+pub fn replace(path: &Path, key: &KeyPair, passphrase: Option<&str>) -> Result<(), Problem> {
+    // Replacing a symbolic link would leave the key behind it as it was.
+    let path = path.canonicalize().map_err(|error| Problem::reading(path, &error))?;
+    let before = path.metadata().map_err(|error| Problem::reading(&path, &error))?;
+    write_atomic(&path, locked_text(key, passphrase)?.as_bytes(), MODE)?;
+    // It stays its owner's when root changes it. Anybody else is its owner, and some media know no owners.
+    let _ = std::os::unix::fs::chown(&path, Some(before.uid()), Some(before.gid()));
+    Ok(())
+}
+
+fn locked_text(key: &KeyPair, passphrase: Option<&str>) -> Result<String, Problem> {
+    match passphrase {
+        Some(passphrase) => Ok(LockedKey::lock(key, passphrase)?.text()),
+        None => Ok(text(key)),
+    }
+}
+
+/// What is in a key file.
+pub enum KeyFile {
+    /// The key.
+    Open(KeyPair),
+    /// The key under a passphrase.
+    Locked(LockedKey),
+}
+
+impl KeyFile {
+    /// The public half.
+    pub fn public(&self) -> PublicKey {
+        match self {
+            Self::Open(key) => key.public(),
+            Self::Locked(locked) => locked.public(),
+        }
+    }
+
+    /// What signs with it; `path` is where it lies. A passphrase is asked for when something is signed.
+    pub fn signer(self, path: &Path, passphrases: &Rc<Passphrases>) -> AnySigner {
+        match self {
+            Self::Open(key) => Box::new(key),
+            Self::Locked(locked) => Box::new(LockedSigner::new(path, locked, passphrases)),
+        }
+    }
+}
+
+/// Reads a key file that is not locked, such as an agent's.
+///
+/// # Errors
+/// When there is none, others may read it, or it is not a whole key file.
+pub fn read(path: &Path) -> Result<KeyPair, Problem> {
+    match read_file(path)? {
+        KeyFile::Open(key) => Ok(key),
+        KeyFile::Locked(_) => Err(Problem::bad_input(
+            format!("cannot use the key {}", path.display()),
+            "it is locked with a passphrase, and nobody can be asked for it here",
+            format!("take the passphrase away with `swell fleet passphrase --remove {}`", path.display()),
+        )),
+    }
+}
+
+/// What signs with the key in a file. A passphrase is asked for when something is signed.
+///
+/// # Errors
+/// As [`read`].
+pub fn open(path: &Path, passphrases: &Rc<Passphrases>) -> Result<AnySigner, Problem> {
+    Ok(read_file(path)?.signer(path, passphrases))
+}
+
+/// The key in a file, whether it is locked or not.
+///
+/// # Errors
+/// As [`read`], and when no passphrase opens it.
+pub fn unlock(path: &Path, passphrases: &Passphrases) -> Result<KeyPair, Problem> {
+    match read_file(path)? {
+        KeyFile::Open(key) => Ok(key),
+        KeyFile::Locked(locked) => passphrases.unlock(path, &locked),
+    }
+}
+
+/// Reads a key file.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_file(path: &Path) -> Result<KeyFile, Problem> {
+    let what = || format!("cannot use the key {}", path.display());
+    let file = open_regular(path)?;
+    let mode = file.metadata().map_err(|error| Problem::reading(path, &error))?.mode() & 0o777;
+    if mode & 0o077 != 0 {
+        return Err(Problem::bad_input(
+            what(),
+            format!("its mode is {mode:03o}, so others on this machine may have read it"),
+            format!(
+                "if nobody did, run `chmod 600 {}`; else make a new key and rotate this one out",
+                path.display()
+            ),
+        ));
+    }
+    let bytes = read_open(path, &file, KEY_FILE_MAX)?;
+    parse(&bytes).map_err(|why| {
+        Problem::bad_input(what(), why, "name a file that `swell fleet` or `swell identity` made")
+    })
+}
+
+fn parse(bytes: &[u8]) -> Result<KeyFile, &'static str> {
+    let text = std::str::from_utf8(bytes).map_err(|_| "it is not a text file")?;
+    let mut lines = text.lines();
+    match lines.next() {
+        Some(FIRST_LINE) => {}
+        Some(locked::FIRST_LINE) => return LockedKey::parse(lines).map(KeyFile::Locked),
+        Some(other) if other.starts_with("groundswell secret key ") => {
+            return Err("its format is newer than this program");
+        }
+        _ => return Err("it does not begin like a key file"),
+    }
+    let seed = lines.next().ok_or("it ends before the key")?;
+    let mut bytes = [0; 32];
+    hex::decode_to_slice(seed.trim_end(), &mut bytes)
+        .map_err(|_| "its second line is not 64 hexadecimal digits")?;
+    let key = KeyPair::from_seed(&bytes);
+    // A flipped digit would be another valid key: the comment tells them apart.
+    if let Some(public) = lines.find_map(|line| line.strip_prefix(PUBLIC_PREFIX))
+        && public.trim() != key.public().to_string()
+    {
+        return Err("it is damaged: its secret and its public half do not belong together");
+    }
+    Ok(KeyFile::Open(key))
+}
+
+/// Reads the key at `path`, or makes one there. Says whether it was made.
+///
+/// # Errors
+/// As [`read`] and [`write()`].
+pub fn read_or_make(path: &Path) -> Result<(KeyPair, bool), Problem> {
+    match read(path) {
+        Err(problem) if problem.kind == ProblemKind::NotFound => {
+            let key = generate()?;
+            match write(path, &key) {
+                Ok(()) => Ok((key, true)),
+                // Somebody else made it between the two looks.
+                Err(_) if path.exists() => Ok((read(path)?, false)),
+                Err(problem) => Err(problem),
+            }
+        }
+        other => other.map(|key| (key, false)),
+    }
+}
+
+/// All key files (`*.key`) in a directory, by name.
+///
+/// # Errors
+/// When the directory cannot be listed, or one of the files cannot be used.
+pub fn read_all(directory: &Path) -> Result<Vec<(PathBuf, KeyFile)>, Problem> {
+    let entries = std::fs::read_dir(directory).map_err(|error| Problem::reading(directory, &error))?;
+    let mut paths = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(|error| Problem::reading(directory, &error))?.path();
+        if path.extension().is_some_and(|extension| extension == "key") {
+            paths.push(path);
+        }
+        if paths.len() > KEY_FILES_MAX {
+            return Err(Problem::bad_input(
+                format!("cannot look for keys in {}", directory.display()),
+                format!("there are more than {KEY_FILES_MAX} key files"),
+                "name the keys with --key",
+            ));
+        }
+    }
+    paths.sort();
+    paths.into_iter().map(|path| read_file(&path).map(|key| (path, key))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    fn place() -> (tempfile::TempDir, PathBuf) {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = dir.path().join("a.key");
+        (dir, path)
+    }
+
+    fn put(path: &Path, bytes: &[u8]) {
+        fs::write(path, bytes).expect("write");
+        fs::set_permissions(path, Permissions::from_mode(0o600)).expect("chmod");
+    }
+
+    #[test]
+    fn what_is_written_is_read_and_never_overwritten() {
+        let (_dir, path) = place();
+        let key = generate().expect("random");
+        write(&path, &key).expect("write");
+        assert_eq!(fs::metadata(&path).expect("metadata").mode() & 0o777, 0o600);
+        assert_eq!(read(&path).expect("read").public(), key.public());
+        let again = write(&path, &generate().expect("random")).expect_err("it exists");
+        assert!(again.why.contains("never overwritten"), "{again}");
+        assert_eq!(read(&path).expect("read").public(), key.public());
+    }
+
+    #[test]
+    fn a_key_that_others_may_read_is_refused() {
+        let (_dir, path) = place();
+        write(&path, &generate().expect("random")).expect("write");
+        fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("chmod");
+        let problem = read(&path).expect_err("readable by the group");
+        assert!(problem.why.contains("640") && problem.todo.contains("chmod 600"), "{problem}");
+    }
+
+    #[test]
+    fn damaged_keys_are_refused_with_the_reason() {
+        let (_dir, path) = place();
+        let good = text(&KeyPair::from_seed(&[7; 32]));
+        for (bytes, word) in [
+            (b"".to_vec(), "begin"),
+            (b"\xff\xfe".to_vec(), "text"),
+            (b"groundswell secret key 3\nx".to_vec(), "newer"),
+            (b"groundswell secret key 2\nx".to_vec(), "locked"),
+            (b"groundswell secret key 1".to_vec(), "ends"),
+            (good.as_bytes()[..60].to_vec(), "64"),
+            (good.replacen("07", "08", 1).into_bytes(), "damaged"),
+            (vec![b'x'; KEY_FILE_MAX + 1], "larger"),
+        ] {
+            put(&path, &bytes);
+            let problem = read(&path).expect_err("damaged");
+            assert_eq!(problem.kind, ProblemKind::BadInput);
+            assert!(problem.why.contains(word), "{problem} should say {word}");
+        }
+    }
+
+    #[test]
+    fn a_missing_key_is_made_once() {
+        let (_dir, path) = place();
+        let (first, made) = read_or_make(&path).expect("made");
+        assert!(made);
+        let (second, made) = read_or_make(&path).expect("read");
+        assert!(!made);
+        assert_eq!(first.public(), second.public());
+    }
+}

@@ -1,0 +1,293 @@
+//! Key files that are locked with a passphrase.
+//!
+//! | line | what |
+//! |---|---|
+//! | 1 | `groundswell secret key 2` |
+//! | 2 | `argon2id`, its memory in KiB, passes and lanes, and the salt in hexadecimal digits |
+//! | 3 | the ed25519 seed under ChaCha20-Poly1305 with that key, a nonce of zeros and the public half beside it |
+//! | 4 | `# public key ` and the public half, 64 hexadecimal digits |
+//!
+//! Each file that is written has a salt of its own, so no key encrypts twice.
+
+use std::cell::{OnceCell, RefCell};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use argon2::{Algorithm, Argon2, Params, Version};
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use groundswell_protocol::identity::{KeyPair, PublicKey, Signature};
+
+use super::{PUBLIC_PREFIX, Signer};
+use crate::problem::Problem;
+
+pub(super) const FIRST_LINE: &str = "groundswell secret key 2";
+const FUNCTION: &str = "argon2id";
+const SALT_BYTES: usize = 16;
+/// What a passphrase costs to try: 64 MiB of memory, a fraction of a second.
+const COST: Cost = Cost { memory_kib: 64 * 1024, passes: 3, lanes: 4 };
+/// What a file may ask for: 256 MiB, a few seconds.
+const COST_MAX: Cost = Cost { memory_kib: 256 * 1024, passes: 16, lanes: 16 };
+/// Wrong answers before the question is given up.
+const TRIES_MAX: u32 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Cost {
+    memory_kib: u32,
+    passes: u32,
+    lanes: u32,
+}
+
+/// A key whose secret half takes a passphrase to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockedKey {
+    public: PublicKey,
+    cost: Cost,
+    salt: [u8; SALT_BYTES],
+    sealed: Vec<u8>,
+}
+
+impl LockedKey {
+    /// Locks `key` with `passphrase`.
+    ///
+    /// # Errors
+    /// When the system has no randomness, or too little memory.
+    pub fn lock(key: &KeyPair, passphrase: &str) -> Result<Self, Problem> {
+        let mut salt = [0; SALT_BYTES];
+        super::fill_with_randomness(&mut salt)?;
+        let mut locked = Self { public: key.public(), cost: COST, salt, sealed: key.seed().to_vec() };
+        let (nonce, beside) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(locked.public.0));
+        let cipher = locked.cipher(passphrase)?;
+        cipher
+            .seal_in_place_append_tag(nonce, beside, &mut locked.sealed)
+            .expect("BUG: 32 bytes can be encrypted");
+        Ok(locked)
+    }
+
+    /// The key, if this is its passphrase.
+    ///
+    /// # Errors
+    /// When there is too little memory.
+    pub fn unlock(&self, passphrase: &str) -> Result<Option<KeyPair>, Problem> {
+        let (nonce, beside) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(self.public.0));
+        let mut sealed = self.sealed.clone();
+        let opened = self.cipher(passphrase)?.open_in_place(nonce, beside, &mut sealed).ok();
+        let seed = opened.and_then(|seed| <[u8; 32]>::try_from(&*seed).ok());
+        Ok(seed.map(|seed| KeyPair::from_seed(&seed)).filter(|key| key.public() == self.public))
+    }
+
+    fn cipher(&self, passphrase: &str) -> Result<LessSafeKey, Problem> {
+        let Cost { memory_kib, passes, lanes } = self.cost;
+        let mut key = [0; 32];
+        let params = Params::new(memory_kib, passes, lanes, Some(key.len()));
+        let argon2 = params.map(|params| Argon2::new(Algorithm::Argon2id, Version::V0x13, params));
+        let made =
+            argon2.and_then(|argon2| argon2.hash_password_into(passphrase.as_bytes(), &self.salt, &mut key));
+        made.map_err(|error| {
+            Problem::local("cannot use a passphrase", error.to_string(), "make room in this machine's memory")
+        })?;
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("BUG: a key of 32 bytes");
+        Ok(LessSafeKey::new(key))
+    }
+
+    /// The public half.
+    pub fn public(&self) -> PublicKey {
+        self.public
+    }
+
+    /// The text of its file.
+    pub(super) fn text(&self) -> String {
+        let Cost { memory_kib, passes, lanes } = self.cost;
+        format!(
+            "{FIRST_LINE}\n{FUNCTION} {memory_kib} {passes} {lanes} {}\n{}\n{PUBLIC_PREFIX}{}\n",
+            hex::encode(self.salt),
+            hex::encode(&self.sealed),
+            self.public
+        )
+    }
+
+    /// Reads what follows the first line.
+    pub(super) fn parse<'a>(mut lines: impl Iterator<Item = &'a str>) -> Result<Self, &'static str> {
+        let short = "it ends before the key";
+        let words: Vec<&str> = lines.next().ok_or(short)?.split_whitespace().collect();
+        let [FUNCTION, memory_kib, passes, lanes, salt] = words[..] else {
+            return Err("its second line does not say how it is locked");
+        };
+        let number = |word: &str, most: u32| word.parse().ok().filter(|number| (1..=most).contains(number));
+        let cost = (|| {
+            Some(Cost {
+                memory_kib: number(memory_kib, COST_MAX.memory_kib)?,
+                passes: number(passes, COST_MAX.passes)?,
+                lanes: number(lanes, COST_MAX.lanes)?,
+            })
+        })();
+        let cost = cost.ok_or("a passphrase would take more memory or time than it may")?;
+        let mut read = Self { public: PublicKey([0; 32]), cost, salt: [0; SALT_BYTES], sealed: Vec::new() };
+        hex::decode_to_slice(salt, &mut read.salt).map_err(|_| "its second line has no whole salt")?;
+        read.sealed = hex::decode(lines.next().ok_or(short)?.trim())
+            .map_err(|_| "its third line is not in hexadecimal digits")?;
+        let public =
+            lines.find_map(|line| line.strip_prefix(PUBLIC_PREFIX)).ok_or("it names no public key")?;
+        read.public = public.trim().parse().map_err(|_| "its public key is not 64 hexadecimal digits")?;
+        Ok(read)
+    }
+}
+
+/// Asks for the passphrase of a key file. The second time it says that the answer before was wrong.
+pub type Ask = Box<dyn Fn(&Path, u32) -> Result<String, Problem>>;
+
+/// Where passphrases come from.
+#[derive(Default)]
+pub struct Passphrases {
+    /// Those that are given, and those that have opened a key.
+    known: RefCell<Vec<String>>,
+    /// Nobody can be asked without it.
+    ask: Option<Ask>,
+}
+
+impl Passphrases {
+    /// First `known` ones, then those that `ask` gives.
+    pub fn new(known: Vec<String>, ask: Option<Ask>) -> Self {
+        Self { known: RefCell::new(known), ask }
+    }
+
+    /// Opens the key in the file at `path`.
+    ///
+    /// # Errors
+    /// When none of them opens it.
+    pub fn unlock(&self, path: &Path, key: &LockedKey) -> Result<KeyPair, Problem> {
+        let known = self.known.borrow().clone();
+        for passphrase in &known {
+            if let Some(key) = key.unlock(passphrase)? {
+                return Ok(key);
+            }
+        }
+        let what = format!("cannot use the key {}", path.display());
+        let Some(ask) = &self.ask else {
+            let (why, todo) = match known.is_empty() {
+                true => (
+                    "it is locked with a passphrase, and there is no terminal to ask for it",
+                    "name a file that holds it with --passphrase-file FILE or SWELL_PASSPHRASE_FILE",
+                ),
+                false => (
+                    "the passphrase is wrong, or the file is damaged",
+                    "check what the passphrase file holds",
+                ),
+            };
+            return Err(Problem::bad_input(what, why, todo));
+        };
+        for tried in 0..TRIES_MAX {
+            let passphrase = ask(path, tried)?;
+            if let Some(key) = key.unlock(&passphrase)? {
+                self.known.borrow_mut().push(passphrase);
+                return Ok(key);
+            }
+        }
+        let why = format!("{TRIES_MAX} passphrases were wrong, or the file is damaged");
+        Err(Problem::bad_input(what, why, "try again, or take the key from your backup"))
+    }
+}
+
+/// Signs with a locked key, which is opened when it is first needed.
+pub struct LockedSigner {
+    path: PathBuf,
+    locked: LockedKey,
+    passphrases: Rc<Passphrases>,
+    opened: OnceCell<KeyPair>,
+}
+
+impl LockedSigner {
+    /// For the key in the file at `path`.
+    pub fn new(path: &Path, locked: LockedKey, passphrases: &Rc<Passphrases>) -> Self {
+        Self { path: path.to_owned(), locked, passphrases: Rc::clone(passphrases), opened: OnceCell::new() }
+    }
+}
+
+impl Signer for LockedSigner {
+    fn public(&self) -> PublicKey {
+        self.locked.public
+    }
+
+    fn sign(&self, message: &[u8]) -> Result<Signature, Problem> {
+        if self.opened.get().is_none() {
+            let key = self.passphrases.unlock(&self.path, &self.locked)?;
+            let _ = self.opened.set(key);
+        }
+        Ok(self.opened.get().expect("BUG: it was just opened").sign(message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn locked() -> (KeyPair, LockedKey) {
+        let key = KeyPair::from_seed(&[7; 32]);
+        let locked = LockedKey::lock(&key, "correct horse").expect("locked");
+        (key, locked)
+    }
+
+    fn parse(text: &str) -> Result<LockedKey, &'static str> {
+        LockedKey::parse(text.lines().skip(1))
+    }
+
+    #[test]
+    fn only_its_passphrase_opens_a_key() {
+        let (key, locked) = locked();
+        let read = parse(&locked.text()).expect("read");
+        assert_eq!(read, locked);
+        assert!(!locked.text().contains(&hex::encode(key.seed())));
+        assert_eq!(read.unlock("correct horse").expect("memory").expect("opens").seed(), key.seed());
+        for wrong in ["", "Correct horse", "correct horse "] {
+            assert!(read.unlock(wrong).expect("memory").is_none(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_file_cannot_ask_for_all_memory_or_for_ever() {
+        let (_, locked) = locked();
+        let text = locked.text();
+        let cost = "argon2id 65536 3 4";
+        for (other, why) in [
+            ("argon2id 4294967295 3 4", "more memory"),
+            ("argon2id 65536 4294967295 4", "more memory"),
+            ("argon2id 65536 0 4", "more memory"),
+            ("scrypt 1 2 3", "how it is locked"),
+            ("", "how it is locked"),
+        ] {
+            let said = parse(&text.replace(cost, other)).expect_err("refused");
+            assert!(said.contains(why), "{said}");
+        }
+        for end in 0..text.len() - 1 {
+            assert!(parse(&text[..end]).is_err(), "cut at {end}");
+        }
+    }
+
+    #[test]
+    fn a_passphrase_is_asked_for_once_and_opens_all_that_it_fits() {
+        let (key, locked) = locked();
+        let asked = Rc::new(RefCell::new(Vec::new()));
+        let seen = Rc::clone(&asked);
+        let ask: Ask = Box::new(move |_, tried| {
+            seen.borrow_mut().push(tried);
+            Ok(if tried == 0 { "a typing error" } else { "correct horse" }.to_owned())
+        });
+        let passphrases = Rc::new(Passphrases::new(vec!["of another key".to_owned()], Some(ask)));
+        for name in ["a.key", "b.key"] {
+            let signer = LockedSigner::new(Path::new(name), locked.clone(), &passphrases);
+            for _ in 0..2 {
+                assert_eq!(signer.sign(b"x").expect("signed"), key.sign(b"x"));
+            }
+        }
+        assert_eq!(*asked.borrow(), [0, 1]);
+    }
+
+    #[test]
+    fn without_anybody_to_ask_the_way_out_is_named() {
+        let (_, locked) = locked();
+        let problem = Passphrases::default().unlock(Path::new("a.key"), &locked).expect_err("locked");
+        assert!(problem.todo.contains("--passphrase-file"), "{problem}");
+        let wrong = Passphrases::new(vec!["wrong".to_owned()], None);
+        let problem = wrong.unlock(Path::new("a.key"), &locked).expect_err("locked");
+        assert!(problem.why.contains("passphrase is wrong"), "{problem}");
+    }
+}

@@ -1,0 +1,226 @@
+//! Keys behind a program: in a hardware token, or at a key service.
+//!
+//! | run with | standard input | standard output |
+//! |---|---|---|
+//! | `public-key` | | the ed25519 public key, 64 hexadecimal digits |
+//! | `sign` | the message | its ed25519 signature, 128 hexadecimal digits |
+//!
+//! It is named by its path and arguments, as one writes them in a shell. Other lines are passed over.
+//! What it writes to standard error is for people, and it may ask them on the terminal.
+
+use std::io::{self, IsTerminal};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use groundswell_protocol::identity::{PublicKey, Signature};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Command;
+
+use super::Signer;
+use crate::problem::Problem;
+
+/// How long a program may take, with a person who looks for the token and touches it.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// How long its output is still read after it has ended.
+const LAST_OUTPUT: Duration = Duration::from_millis(200);
+/// Bytes that are read of each of its outputs.
+const OUTPUT_MAX: u64 = 64 * 1024;
+/// Letters of its standard error that are quoted.
+const QUOTED_MAX: usize = 500;
+
+/// A key that a program signs with.
+#[derive(Clone, Debug)]
+pub struct ProgramSigner {
+    command: String,
+    public: PublicKey,
+    patience: Duration,
+    /// Whether people see what it says while it runs.
+    is_seen: bool,
+}
+
+impl ProgramSigner {
+    /// Asks the program for its public key. `command` is its path and arguments, quoted as for a shell. What it says while
+    /// it runs `is_seen` where a terminal is free for that.
+    ///
+    /// # Errors
+    /// When it cannot be run, fails, or answers something else.
+    pub fn find(command: &str, is_seen: bool) -> Result<Self, Problem> {
+        Self::find_within(command, PATIENCE, is_seen && io::stderr().is_terminal())
+    }
+
+    fn find_within(command: &str, patience: Duration, is_seen: bool) -> Result<Self, Problem> {
+        let mut signer = Self { command: command.to_owned(), public: PublicKey([0; 32]), patience, is_seen };
+        signer.public = PublicKey(signer.ask("public-key", b"")?);
+        Ok(signer)
+    }
+
+    /// Runs it, and reads the digits that it prints.
+    fn ask<const BYTES: usize>(&self, verb: &str, input: &[u8]) -> Result<[u8; BYTES], Problem> {
+        // In a thread of its own: who signs may run a runtime already.
+        let talked = std::thread::scope(|scope| {
+            let talk = scope.spawn(|| {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+                runtime.block_on(async { tokio::time::timeout(self.patience, self.talk(verb, input)).await? })
+            });
+            talk.join().unwrap_or_else(|_| Err(io::Error::other("BUG: the talk ended early")))
+        });
+        let (status, output, said) = talked.map_err(|error| match error.kind() {
+            io::ErrorKind::TimedOut => {
+                let seconds = self.patience.as_secs();
+                self.problem(verb, format!("it did not answer within {seconds} seconds, and was ended"))
+            }
+            _ => self.problem(verb, error.to_string()),
+        })?;
+        if !status.success() {
+            return Err(self.problem(verb, format!("it failed ({status}){}", quoted(&said))));
+        }
+        digits(&output).ok_or_else(|| {
+            let digits = 2 * BYTES;
+            self.problem(verb, format!("it did not print {digits} hexadecimal digits{}", quoted(&said)))
+        })
+    }
+
+    async fn talk(&self, verb: &str, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
+        let stderr = if self.is_seen { Stdio::inherit() } else { Stdio::piped() };
+        let mut child = Command::new("sh")
+            // Without a shell in between that would outlive the program, or it the shell.
+            .args(["-c", &format!("exec env {} \"$@\"", self.command), "sh", verb])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(stderr)
+            .kill_on_drop(true)
+            .spawn()?;
+        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let write = async {
+            // It need not read what it does not want.
+            if let Some(mut stdin) = stdin {
+                let _ = stdin.write_all(input).await;
+            }
+        };
+        let (mut output, mut said) = (Vec::new(), Vec::new());
+        let talk = async { tokio::join!(write, read(stdout, &mut output), read(stderr, &mut said)) };
+        // A helper that it leaves in the background, as gpg does, keeps the pipes open.
+        let ended = async {
+            let _ = child.wait().await;
+            tokio::time::sleep(LAST_OUTPUT).await;
+        };
+        tokio::select! {
+            biased;
+            ((), output, said) = talk => output.and(said)?,
+            () = ended => {}
+        }
+        Ok((child.wait().await?, output, said))
+    }
+
+    fn problem(&self, verb: &str, why: String) -> Problem {
+        Problem::bad_input(
+            format!("cannot use the signer `{}`", self.command),
+            why,
+            format!("try it yourself: {} {verb}", self.command),
+        )
+    }
+}
+
+async fn read(from: Option<impl tokio::io::AsyncRead + Unpin>, bytes: &mut Vec<u8>) -> io::Result<()> {
+    let Some(mut from) = from.map(|from| from.take(OUTPUT_MAX)) else { return Ok(()) };
+    while from.read_buf(bytes).await? > 0 {}
+    Ok(())
+}
+
+/// The line of so many hexadecimal digits; or all that was printed, where tools have wrapped it.
+fn digits<const BYTES: usize>(output: &[u8]) -> Option<[u8; BYTES]> {
+    let text = String::from_utf8_lossy(output);
+    let whole: String = text.split_whitespace().collect();
+    let mut bytes = [0; BYTES];
+    let candidates = std::iter::once(whole.as_str()).chain(text.lines().map(str::trim));
+    candidates.into_iter().find_map(|line| hex::decode_to_slice(line, &mut bytes).ok())?;
+    Some(bytes)
+}
+
+fn quoted(said: &[u8]) -> String {
+    let said = String::from_utf8_lossy(said);
+    let said: String = said.trim().chars().take(QUOTED_MAX).collect();
+    if said.is_empty() { String::new() } else { format!(": {said}") }
+}
+
+impl Signer for ProgramSigner {
+    fn public(&self) -> PublicKey {
+        self.public
+    }
+
+    fn sign(&self, message: &[u8]) -> Result<Signature, Problem> {
+        let signature = Signature(self.ask("sign", message)?);
+        if self.public.verify(message, &signature) {
+            return Ok(signature);
+        }
+        let why = format!(
+            "its signature does not fit the message and the public key {}: it signs with another key, or a digest of the message",
+            self.public.short()
+        );
+        Err(self.problem("sign", why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_protocol::identity::KeyPair;
+
+    /// Signs with a script that does for each verb what is given.
+    fn sign(public: &str, signature: &str) -> Result<Signature, Problem> {
+        let place = tempfile::tempdir().expect("a directory");
+        let script = place.path().join("my signer");
+        let text = format!("case $1 in\npublic-key) {public};;\nsign) {signature};;\nesac\n");
+        std::fs::write(&script, text).expect("written");
+        let command = format!("sh '{}'", script.display());
+        ProgramSigner::find_within(&command, Duration::from_secs(20), false)?.sign(b"message")
+    }
+
+    #[test]
+    fn a_helper_that_stays_in_the_background_is_not_waited_for() {
+        let command = format!("KEY={} sh -c 'sleep 12 & echo $KEY'", "ab".repeat(32));
+        let signer = ProgramSigner::find_within(&command, Duration::from_secs(10), false).expect("an answer");
+        assert_eq!(signer.public, PublicKey([0xab; 32]));
+    }
+
+    #[test]
+    fn digits_are_found_however_they_are_printed() {
+        let key = KeyPair::from_seed(&[7; 32]);
+        let (public, signature) = (key.public().to_string(), hex::encode(key.sign(b"message").0));
+        let (left, right) = signature.split_at(60);
+        for (public, printed) in [
+            (format!("echo {public}"), format!("cat > /dev/null; echo {signature}")),
+            (format!("echo 'My signer 1.0'; echo {}", public.to_uppercase()), format!("printf {signature}")),
+            (format!("printf '{public}\\r\\n'"), format!("echo {left}; echo {right}")),
+        ] {
+            assert_eq!(sign(&public, &printed).expect("signed"), key.sign(b"message"), "{public}; {printed}");
+        }
+    }
+
+    #[test]
+    fn what_goes_wrong_is_told_with_the_programs_words() {
+        let key = KeyPair::from_seed(&[7; 32]);
+        let public = format!("echo {}", key.public());
+        let other = format!("echo {}", hex::encode(key.sign(b"another message").0));
+        for (public, signature, why) in [
+            ("echo no token >&2; exit 3", "true", "exit status: 3): no token"),
+            ("echo hello", "true", "did not print 64"),
+            (&public, "echo PIN is wrong >&2; exit 1", "PIN is wrong"),
+            (&public, "true", "did not print 128"),
+            (&public, &other, "does not fit"),
+        ] {
+            let problem = sign(public, signature).expect_err("fails");
+            assert!(problem.why.contains(why), "{problem}");
+        }
+        let missing = ProgramSigner::find("/no/such/signer", false).expect_err("fails");
+        assert!(missing.why.contains("exit status: 127"), "{missing}");
+    }
+
+    #[test]
+    fn a_program_that_hangs_is_ended() {
+        let hangs = "sh -c 'exec sleep 600'";
+        let problem =
+            ProgramSigner::find_within(hangs, Duration::from_millis(300), false).expect_err("hangs");
+        assert!(problem.why.contains("did not answer"), "{problem}");
+    }
+}

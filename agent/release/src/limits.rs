@@ -1,0 +1,174 @@
+//! The limits for releases that a policy sets: written in a file, and looked up before anything is built or handed over.
+
+use std::path::Path;
+
+use groundswell_protocol::bounds::{
+    APPROVALS_MAX, KINDS_MAX, LIMITED_USERS_MAX, ROLE_KEYS_MAX, SIGNATURES_MAX,
+};
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
+use groundswell_protocol::trust::manifest::{Kind, Manifest};
+use groundswell_protocol::trust::names::is_label;
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::policy::Policy;
+use toml::Table;
+
+use crate::disk::read_bounded;
+use crate::plan_file::{check_fields, check_ladder_fields, one_line};
+use crate::problem::Problem;
+use crate::review::members_of;
+use crate::text;
+
+/// Bytes of a file with limits at most.
+const FILE_MAX: usize = 64 << 10;
+/// Keys of all approvals together: a policy must keep room for what a later rotation has to say.
+const APPROVERS_MAX: usize = 32;
+const FIELDS: [&str; 6] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals"];
+
+/// Reads and checks a file with limits.
+///
+/// # Errors
+/// When it cannot be read, is not TOML, names an unknown field, or breaks a bound.
+pub fn read(path: &Path) -> Result<ReleaseLimits, Problem> {
+    let refuse = |why: String| {
+        Problem::bad_input(
+            format!("cannot use the limits in {}", path.display()),
+            why,
+            "see the example in `swell fleet rotate --help`",
+        )
+    };
+    let bytes = read_bounded(path, FILE_MAX)?;
+    let text = text::decode(bytes).map_err(|why| refuse(why.to_string()))?;
+    parse(&text).map_err(refuse)
+}
+
+fn parse(text: &str) -> Result<ReleaseLimits, String> {
+    let table: Table = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+    check_fields(&table, "a file with limits", &FIELDS)?;
+    check_ladder_fields(&table)?;
+    let limits: ReleaseLimits = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+    if limits == ReleaseLimits::default() {
+        return Err(format!("it limits nothing: write at least one of {}", FIELDS.join(", ")));
+    }
+    check_approvals(&limits.approvals)?;
+    let mut names = limits.users.iter().chain(limits.approvals.iter().map(|approval| &approval.name));
+    if let Some(name) = names.find(|name| !is_label(name)) {
+        return Err(format!("{name:?} is no name: write 1 to 64 bytes without spaces"));
+    }
+    if limits.users.len() > LIMITED_USERS_MAX || limits.kinds.len() > KINDS_MAX {
+        return Err(format!("it may name up to {LIMITED_USERS_MAX} users and {KINDS_MAX} kinds"));
+    }
+    if !limits.is_valid() {
+        return Err("its ladder needs up to 32 sizes, none of them zero or above 1000 permille".to_owned());
+    }
+    Ok(limits)
+}
+
+fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
+    if approvals.len() > APPROVALS_MAX {
+        return Err(format!("it has {} approvals, and {APPROVALS_MAX} is the most", approvals.len()));
+    }
+    let keys: usize = approvals.iter().map(|approval| approval.keys.len()).sum();
+    if keys > APPROVERS_MAX {
+        return Err(format!("its approvals have {keys} keys together, and {APPROVERS_MAX} is the most"));
+    }
+    for (place, approval) in approvals.iter().enumerate() {
+        let (name, role) = (&approval.name, approval.role());
+        if approvals[..place].iter().any(|earlier| earlier.name == *name) {
+            return Err(format!("two approvals are called `{name}`"));
+        }
+        if !role.is_valid() {
+            return Err(format!(
+                "the approval `{name}` asks for {} of {} different keys: it needs 1 to {ROLE_KEYS_MAX} keys, of which \
+                 `threshold` must sign, at least one",
+                role.threshold,
+                role.keys.len()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a policy whose approvals add nothing, or that no release could satisfy.
+///
+/// # Errors
+/// When a key stands in two places, or a release has no room for all signatures.
+pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
+    let refuse = |why: String, todo: &str| Err(Problem::usage("cannot rotate the policy", why, todo));
+    let mut seen = policy.roles.release.keys.clone();
+    let mut signatures = usize::from(policy.roles.release.threshold);
+    for approval in policy.approvals() {
+        if let Some(key) = approval.keys.iter().find(|key| seen.contains(key)) {
+            let why = format!(
+                "the key {} of the approval `{}` also signs releases or another approval, so one signature would count \
+                 for both",
+                key.short(),
+                approval.name
+            );
+            return refuse(why, "make a key for this approval alone with `swell fleet key --new FILE`");
+        }
+        seen.extend(&approval.keys);
+        signatures += usize::from(approval.threshold);
+    }
+    if signatures > SIGNATURES_MAX {
+        let why = format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the most");
+        return refuse(why, "lower the thresholds");
+    }
+    Ok(())
+}
+
+/// Whether a release keeps to a policy's limits: jurors would open nothing of one that does not.
+///
+/// # Errors
+/// Which limit it breaks.
+pub fn check(policy: &Policy, manifest: &Manifest, census: &Census, what: &str) -> Result<(), Problem> {
+    let members = members_of(census, &manifest.select, &manifest.left_out);
+    check_pace(policy, manifest.kind, &manifest.plan, members, what)
+}
+
+/// The same for a release to so many members that is not built yet.
+///
+/// # Errors
+/// Which limit it breaks.
+pub fn check_pace(policy: &Policy, kind: Kind, plan: &Plan, members: u32, what: &str) -> Result<(), Problem> {
+    let Some(limits) = &policy.limits else { return Ok(()) };
+    limits.check(kind, plan, members).map_err(|why| {
+        Problem::refused(
+            what,
+            format!("it is outside the limits of policy {}: {why}", policy.version),
+            "see the limits with `swell fleet show`, and choose --plan and --kind within them",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_protocol::trust::plan::Rung;
+
+    #[test]
+    fn limits_are_written_like_a_plan() {
+        let text =
+            "ladder = [{ nodes = 1 }, { permille = 100 }]\r\ntrial_s = 60\r\nkinds = [\"ai-model\"]\r\n";
+        let limits = parse(text).expect("parses");
+        assert_eq!(limits.ladder, [Rung::Nodes(1), Rung::Permille(100)]);
+        assert_eq!((limits.trial_s, limits.bake_s, &limits.kinds[..]), (60, 0, &[Kind::AiModel][..]));
+    }
+
+    #[test]
+    fn mistakes_in_limits_are_named() {
+        for (text, words) in [
+            ("trial = 3", "did you mean `trial_s`?"),
+            ("ladder = [{ node = 1 }]", "did you mean `nodes`?"),
+            ("ladder = [{ nodes = 0 }]", "none of them zero"),
+            ("kinds = [\"app\"]", "unknown variant"),
+            ("", "limits nothing"),
+            ("users = [\"a b\"]", "without spaces"),
+            ("users = ", "TOML"),
+            ("[[approvals]]\nname = \"scan\"\nkeys = []", "`threshold` must sign"),
+        ] {
+            let why = parse(text).expect_err(text);
+            assert!(why.contains(words), "{text:?} gave {why:?}, which should contain {words:?}");
+        }
+    }
+}

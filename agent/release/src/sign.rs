@@ -1,0 +1,65 @@
+//! Adding signatures to a release: any number of signers, one after the other, offline.
+
+use groundswell_protocol::bounds::SIGNATURES_MAX;
+use groundswell_protocol::facts::SignedFact;
+use groundswell_protocol::facts::fact::signed_message;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::policy::RoleName;
+
+use crate::bundle::Bundle;
+use crate::directory::ReleaseDirectory;
+use crate::keys::{self, Signer};
+use crate::problem::Problem;
+use crate::review::{SignatureReview, needed_approvals, policy_of};
+use crate::signers::check_signer;
+
+/// What signing came to.
+#[derive(Clone, Debug)]
+pub struct Signing {
+    /// Keys that had not signed before.
+    pub added: Vec<PublicKey>,
+    /// Who has signed now.
+    pub signatures: SignatureReview,
+}
+
+/// Adds `keys`' signatures to the manifest on disk. Signatures that count for nothing are dropped.
+///
+/// # Errors
+/// When a key may neither sign nor approve the release, or the disk refuses; the
+/// manifest is unchanged then.
+pub fn sign<S: Signer>(
+    release: &mut ReleaseDirectory,
+    bundle: &Bundle,
+    keys: &[S],
+) -> Result<Signing, Problem> {
+    let policy = policy_of(release, bundle)?;
+    let approves = |key: &PublicKey| {
+        needed_approvals(policy, bundle.newest_policy()).any(|approval| approval.keys.contains(key))
+    };
+    for key in keys.iter().filter(|key| !approves(&key.public())) {
+        check_signer(policy, RoleName::Release, &key.public(), "cannot sign the release")?;
+    }
+    let before = SignatureReview::of(release, policy, bundle.newest_policy());
+    let body = release.signed().body.clone();
+    let mut signatures = release.signed().signatures.clone();
+    signatures.retain(|signature| before.counts(&signature.key));
+    let mut added = Vec::new();
+    for key in keys {
+        if signatures.iter().all(|signature| signature.key != key.public()) {
+            signatures.extend(keys::signatures(&signed_message(&body), &[key])?);
+            added.push(key.public());
+        }
+    }
+    signatures.sort_unstable();
+    if signatures.len() > SIGNATURES_MAX {
+        return Err(Problem::refused(
+            "cannot sign the release",
+            format!("it would have {} signatures, and {SIGNATURES_MAX} is the most", signatures.len()),
+            "let no more people sign than must",
+        ));
+    }
+    if !added.is_empty() || !before.worthless.is_empty() {
+        release.write_signatures(SignedFact { body, signatures })?;
+    }
+    Ok(Signing { added, signatures: SignatureReview::of(release, policy, bundle.newest_policy()) })
+}

@@ -1,0 +1,59 @@
+//! Releases that are too large, refused before the long work begins.
+
+use std::io;
+use std::path::Path;
+
+use groundswell_delta::{CHUNK_BYTES_MAX, TREE_ENCODING_BYTES_MAX, Tree};
+
+use crate::directory::chunks_of;
+use crate::problem::Problem;
+use crate::tree_files::Directory;
+
+/// What an index can name at best: 36 bytes for each chunk, all of the largest size.
+const INDEXED_BYTES_MAX: u64 = (TREE_ENCODING_BYTES_MAX / 36) as u64 * CHUNK_BYTES_MAX as u64;
+
+/// The bytes of the files, if a version can have so many, and so many files.
+pub(super) fn measure(files: &Directory) -> Result<u64, Problem> {
+    let refuse = |why: String| {
+        let todo = "leave out what machines do not need, or split it into several components";
+        Problem::bad_input(format!("cannot make a version of {}", files.path().display()), why, todo)
+    };
+    match files.bytes() {
+        Ok(bytes) if bytes > INDEXED_BYTES_MAX => Err(refuse(format!(
+            "its files have {} GiB, and a version has room for about 60 GiB, or {} GiB of zeros",
+            bytes >> 30,
+            INDEXED_BYTES_MAX >> 30
+        ))),
+        Ok(bytes) => Ok(bytes),
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(refuse(error.to_string())),
+        Err(error) => Err(Problem::reading(files.path(), &error)),
+    }
+}
+
+/// Whether the disk of `folder` takes the tree's chunks. One that does not tell its size is tried.
+pub(super) fn check_room(tree: &Tree, folder: &Path) -> Result<(), Problem> {
+    let Some(disk) = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
+    let needed: u64 = chunks_of(tree).values().sum();
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    if needed <= free {
+        return Ok(());
+    }
+    Err(Problem::local(
+        "cannot build the release",
+        format!("it needs {} MiB, and its disk has {} MiB free", needed.div_ceil(1 << 20), free >> 20),
+        "make room, or name a folder on another disk with --out",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_beyond_any_index_is_refused_unread() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::File::create(folder.path().join("disk.img")).unwrap().set_len(500 << 30).unwrap();
+        let refused = measure(&Directory::open(folder.path()).unwrap()).unwrap_err();
+        assert!(refused.why.contains("500 GiB"), "{refused}");
+    }
+}
