@@ -15,10 +15,10 @@
 //!
 //! # How a delta comes to be small
 //! 1. Containers are opened and what is in them is compared: a wheel, tarball, package or kernel image is packed again to the
-//!    very same bytes, and the numbers of a WebAssembly module are given fixed sizes (`forms/`). Tensors of models are coded by what training does to weights (`tensors/`).
+//!    very same bytes, and the numbers of a WebAssembly module are given fixed sizes (`formats/`). Tensors of models are coded by what training does to weights (`formats/tensors/`).
 //! 2. Stretches of the new file are found that resemble stretches of the old one (`matching/`): bsdiff's idea, on a suffix
 //!    array, with all stretches priced together.
-//! 3. Fields that name addresses, or follow from others, are predicted from where everything else went (`references/` for
+//! 3. Fields that name addresses, or follow from others, are predicted from where everything else went (`formats/executables/` for
 //!    executables, `models/`). Both sides predict alike; only what was mispredicted travels.
 //! 4. What is left is parted into streams of one kind each, and each packed by whichever method makes it smallest
 //!    (`patch/`, `codec/`).
@@ -57,8 +57,8 @@
 //!
 //! # The rooms
 //! `tree/` the index and its rules · `blob/` deltas between trees · `route/` several of them · `patch/` one file against
-//! another · `matching/` what resembles what · `references/`, `models/` fields that are predicted · `forms/` containers ·
-//! `tensors/` weights · `codec/` packed streams · `chunk`, `scan`, `gather` · `inspect` what is in a delta · `access` the
+//! another · `matching/` what resembles what · `formats/executables/`, `models/` fields that are predicted · `formats/` containers ·
+//! `formats/tensors/` weights · `codec/` packed streams · `chunk`, `scan`, `gather` · `inspect` what is in a delta · `access` the
 //! traits, `reading` what is read in order, `numbers` integers · `limits` every bound.
 
 mod access;
@@ -67,7 +67,7 @@ mod blocks;
 mod chunk;
 mod codec;
 mod error;
-mod forms;
+mod formats;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -82,10 +82,8 @@ mod numbers;
 mod patch;
 mod progress;
 mod reading;
-mod references;
 mod route;
 mod scan;
-mod tensors;
 mod tree;
 mod witness;
 

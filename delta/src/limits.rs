@@ -3,7 +3,7 @@
 //! Sizes in files and deltas are read from strangers: every one of them is compared with a bound
 //! from here before anything is allocated for it.
 
-use crate::tensors::TENSORS_MEMORY_BYTES;
+use crate::formats::tensors::TENSORS_MEMORY_BYTES;
 
 /// Most bytes of a [`TreePath`](crate::TreePath), and of a symbolic link's target (Linux: `PATH_MAX` is 4,096 for
 /// the whole path, of which the slot's own directory needs a part).

@@ -4,8 +4,8 @@ use std::io::{self, Read, Write};
 
 use super::script::{NEW_BYTES_MAX, edit, sample, take, take_part};
 use crate::access::{ReadAt, load};
-use crate::forms::bitcode::{self, Narrower, Widened, samples};
-use crate::forms::container::{Chain, Closed, Method, Options, open, unpack};
+use crate::formats::bitcode::{self, Narrower, Widened, samples};
+use crate::formats::containers::{Chain, Closed, Method, Options, open, unpack};
 
 /// Most memory that shells may take: a caller asks before it follows them.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;

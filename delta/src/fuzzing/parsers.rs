@@ -2,7 +2,7 @@
 
 use super::script::{edit, sample, take, take_part};
 use crate::codec::{Section, Stream};
-use crate::references::{Layout, References};
+use crate::formats::executables::{Layout, References};
 use crate::{CHUNK_BYTES_MAX, ReadAt, Tree};
 
 /// What decodes as a tree is its own only encoding.

@@ -6,8 +6,8 @@ use super::pairs::KINDS;
 use super::script::{choices, sample};
 use crate::access::{ReadAt, load};
 use crate::codec::{self, Strength};
-use crate::forms::bitcode::{self, Widened, samples};
-use crate::forms::container::{Options, open};
+use crate::formats::bitcode::{self, Widened, samples};
+use crate::formats::containers::{Options, open};
 use crate::memory::Memory;
 use crate::scan;
 

@@ -6,14 +6,12 @@
 
 mod both;
 mod changes;
-mod elf;
 mod nothing;
 mod tar;
 
 use std::ops::Range;
 
 pub(crate) use both::Both;
-pub(crate) use elf::{ElfModel, Ground};
 pub(crate) use nothing::Nothing;
 pub(crate) use tar::TarModel;
 

@@ -5,9 +5,9 @@
 //! | 1 | 0 whole; 1 windows; 2 opened; 3 weights; 4 module |
 //! | whole | a stream: the new file |
 //! | windows | number of windows; each window, in the new file's order (`window.rs`) |
-//! | opened | two streams: the containers of the old and of the new file (`forms/container/shells.rs`); windows, which make the new file's plain form of the old one's |
-//! | weights | a stream: pairs of tensors (`tensors/pair.rs`); number: size of their differences, those; windows, which make what is around them (`weights.rs`) |
-//! | module | number: size of the new module's wide form (`forms/wasm/`); windows, which make it of the old one's |
+//! | opened | two streams: the containers of the old and of the new file (`formats/containers/shells.rs`); windows, which make the new file's plain form of the old one's |
+//! | weights | a stream: pairs of tensors (`formats/tensors/pair.rs`); number: size of their differences, those; windows, which make what is around them (`weights.rs`) |
+//! | module | number: size of the new module's wide form (`formats/wasm/`); windows, which make it of the old one's |
 
 use std::cell::Cell;
 use std::io::{Read, Write};
@@ -18,15 +18,15 @@ use super::window::Located;
 use crate::access::{ReadAt, Scratch, ScratchFile};
 use crate::codec::{Section, Stream};
 use crate::error::Reason;
-use crate::forms::container::{Chain, Closed, Method, unpack};
-use crate::forms::wasm::{self, Map, Narrowed, NotWasm};
+use crate::formats::containers::{Chain, Closed, Method, unpack};
+use crate::formats::tensors;
+use crate::formats::wasm::{self, Map, Narrowed, NotWasm};
 use crate::limits::{
     BUFFER_BYTES, CHAIN_BYTES_MAX, NUMBERS_WINDOW_LOG, PAIRS_BYTES_MAX, PLAIN_BYTES_MAX, WHOLE_WINDOW_LOG,
     WINDOW_BYTES_MIN, WINDOWS_MAX,
 };
 use crate::models::Counts;
 use crate::reading::Reading;
-use crate::tensors;
 
 pub(super) const WHOLE: u8 = 0;
 pub(super) const WINDOWS: u8 = 1;

@@ -16,7 +16,7 @@ use super::window::Located;
 use crate::access::ReadAt;
 use crate::codec::Unpacker;
 use crate::error::Reason;
-use crate::forms::wasm::Map;
+use crate::formats::wasm::Map;
 use crate::limits::BUFFER_BYTES;
 use crate::matching::Region;
 use crate::models::Counts;

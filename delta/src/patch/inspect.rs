@@ -11,7 +11,7 @@ use super::window::Located;
 use crate::access::{ReadAt, ScratchMemory};
 use crate::codec::{Section, Stream as PackedStream};
 use crate::error::Reason;
-use crate::forms::container::{Chain, Method};
+use crate::formats::containers::{Chain, Method};
 use crate::inspect::{Containers, Inspection, Map, NEAR_BYTES, Origin, References, Stream, Subject, Window};
 use crate::limits::APPLY_MEMORY_BYTES;
 use crate::models::Counts;

@@ -18,13 +18,13 @@ use super::{Options, primer};
 use crate::access::{ReadAt, view};
 use crate::codec;
 use crate::error::Reason;
-use crate::forms::container;
-use crate::forms::wasm::{self, Map};
+use crate::formats::containers;
+use crate::formats::tensors;
+use crate::formats::wasm::{self, Map};
 use crate::limits::{NUMBERS_WINDOW_LOG, REGIONS_MAX, WHOLE_WINDOW_LOG};
 use crate::matching::{self, Region, Window};
 use crate::numbers;
 use crate::progress::{Meter, Progress};
-use crate::tensors;
 
 /// A file larger than this that is made from nothing is packed in one way only: all ways would take minutes.
 const ALONE_BYTES_MAX: u64 = 16 << 20;
@@ -193,11 +193,11 @@ fn make_opened(
     if old.size().max(new.size()) > OPENED_FILE_BYTES_MAX {
         return Ok(None);
     }
-    let may = container::Options {
+    let may = containers::Options {
         plain_bytes_max: OPENED_PLAIN_BYTES_MAX,
         memory_bytes_max: options.container_memory_bytes,
     };
-    let opened = container::open(&view(old, 0..old.size())?, &view(new, 0..new.size())?, may)?;
+    let opened = containers::open(&view(old, 0..old.size())?, &view(new, 0..new.size())?, may)?;
     let Some((old, new)) = opened else { return Ok(None) };
     let mut body = vec![OPENED];
     for chain in [&old.chain, &new.chain] {

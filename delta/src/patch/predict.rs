@@ -9,10 +9,10 @@ use super::old::OldWindow;
 use super::walk::Walk;
 use crate::access::ReadAt;
 use crate::error::Reason;
-use crate::forms::wasm::{Hints, Index, Indices, Map};
+use crate::formats::executables::{ElfModel, Ground, Layout, References};
+use crate::formats::wasm::{Hints, Index, Indices, Map};
 use crate::matching::Region;
-use crate::models::{Both, Counts, ElfModel, Ground, Nothing, TarModel};
-use crate::references::{Layout, References};
+use crate::models::{Both, Counts, Nothing, TarModel};
 
 /// The stretches of the two files that a window compares.
 #[derive(Clone, Debug)]

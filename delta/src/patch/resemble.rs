@@ -7,9 +7,9 @@ use std::io;
 use super::Options;
 use super::predict::Windows;
 use crate::access::{ReadAt, view};
-use crate::forms::wasm::{Index, Map, Survey};
+use crate::formats::executables::{Layout, Projection, References, blank, comparable_new, comparable_old};
+use crate::formats::wasm::{Index, Map, Survey};
 use crate::matching::{self, Region};
-use crate::references::{Layout, Projection, References, blank, comparable_new, comparable_old};
 
 /// What a window's regions were found on.
 pub(super) struct Resemblance<'a> {

@@ -10,7 +10,7 @@ use super::follow::Follower;
 use super::window::Located;
 use crate::access::ReadAt;
 use crate::error::Reason;
-use crate::tensors::{Decoder, Pair};
+use crate::formats::tensors::{Decoder, Pair};
 
 /// What is made of tensors and of what is around them.
 pub(crate) struct Weights {

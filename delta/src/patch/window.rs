@@ -6,7 +6,7 @@
 //! | number | size of the new stretch |
 //! | number | number of regions |
 //! | 1 | flags: 1 the streams are joined in one, else they stand apart; 2 a layout comes first |
-//! | layout | a stream: where the new stretch lives in memory (`references/told.rs`) |
+//! | layout | a stream: where the new stretch lives in memory (`formats/executables/told.rs`) |
 //! | apart | eight streams: lengths, gaps, turns, shifts, rights, runs, values, literals |
 //! | joined | seven numbers, the sizes of all but the last; one stream of all eight in a row |
 

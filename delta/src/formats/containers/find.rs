@@ -10,7 +10,7 @@ use super::headers;
 use super::method::{Check, Lzma, Method};
 use super::packer::Sum;
 use super::{DEPTH_MAX, SHELLS_MAX};
-use crate::forms::bitcode;
+use crate::formats::bitcode;
 
 /// A packed stretch, and what it holds.
 pub(crate) struct Found {

@@ -5,7 +5,7 @@
 
 use super::{TENSORS_MAX, Tensor, numpy};
 use crate::access::{ReadAt, load};
-use crate::tensors::element::Element;
+use crate::formats::tensors::element::Element;
 
 const END_BYTES: u64 = 22;
 const COMMENT_BYTES_MAX: u64 = 1 << 16;

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::{ReadAt, load};
-use crate::forms::bitcode;
+use crate::formats::bitcode;
 
 /// Text-like bytes: words of a small vocabulary, some of them random.
 pub(super) fn text(seed: u64, bytes: usize) -> Vec<u8> {

@@ -7,7 +7,7 @@ use std::io::Read;
 use super::{NAME_BYTES_MAX, TENSORS_MAX, Tensor};
 use crate::access::ReadAt;
 use crate::codec::Section;
-use crate::tensors::element::Element;
+use crate::formats::tensors::element::Element;
 
 /// The tag of the first field, the format's version.
 pub(super) const FIRST_BYTE: u8 = 0x08;

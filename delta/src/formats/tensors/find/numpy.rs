@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{Tensor, bytes_of};
 use crate::access::{ReadAt, load};
-use crate::tensors::element::Element;
+use crate::formats::tensors::element::Element;
 
 /// Most bytes of the head; those of arrays of numbers have 118.
 const HEAD_BYTES_MAX: u64 = 64 << 10;

@@ -4,14 +4,14 @@
 use std::io;
 
 use super::module::Module;
-use crate::references::elf::Section;
-use crate::references::find::File;
-use crate::references::kind::Kind;
-use crate::references::prepared::Prepared;
-use crate::references::store::Writer;
+use crate::formats::executables::elf::Section;
+use crate::formats::executables::find::File;
+use crate::formats::executables::kind::Kind;
+use crate::formats::executables::prepared::Prepared;
+use crate::formats::executables::store::Writer;
 
 /// The sections that it may be in.
-pub(in crate::references) const SECTIONS: [&[u8]; 2] = [b".gopclntab", b".data.rel.ro.gopclntab"];
+pub(in crate::formats::executables) const SECTIONS: [&[u8]; 2] = [b".gopclntab", b".data.rel.ro.gopclntab"];
 
 const MAGIC_1_18: u32 = 0xffff_fff0;
 const MAGIC_1_20: u32 = 0xffff_fff1;

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::{Tensor, bytes_of};
 use crate::access::{ReadAt, load};
-use crate::tensors::element::Element;
+use crate::formats::tensors::element::Element;
 
 /// Most bytes of the index. The format allows 100 MB; the largest models have some 100 kB.
 const INDEX_BYTES_MAX: u64 = 16 << 20;

@@ -7,7 +7,7 @@
 //! | 2, dictionary, properties, preset | LZMA as in `.lzma`, with an end mark |
 //! | 3, level | bzip2 |
 //! | 4, level, flags, window | a zstd frame; flags: bit 0 checksum, bit 1 size in its head; the window as a power of two |
-//! | 5, blocks | LLVM bitcode, whose plain form is a wide one (`forms/bitcode/`); how many outermost blocks it has |
+//! | 5, blocks | LLVM bitcode, whose plain form is a wide one (`formats/bitcode/`); how many outermost blocks it has |
 
 use std::io::{self, BufRead, Read};
 
@@ -18,7 +18,7 @@ use liblzma::stream::{Filters, LzmaOptions, PRESET_EXTREME, Stream};
 
 use super::deflate::{self, Habits};
 use crate::error::Reason;
-use crate::forms::bitcode;
+use crate::formats::bitcode;
 
 /// Windows and dictionaries are never larger, as a power of two: what old containers may ask for.
 pub(crate) const WINDOW_LOG_MAX: u8 = 27;

@@ -11,7 +11,7 @@ use zstd::stream::write::Encoder as ZstdEncoder;
 use super::deflate::{Encoder, Notes};
 use super::method::{Check, Method};
 use crate::error::Reason;
-use crate::forms::bitcode;
+use crate::formats::bitcode;
 
 /// Takes plain bytes and gives packed ones.
 pub(crate) enum Packer {

@@ -5,7 +5,7 @@ use std::io::Read;
 use super::{DIMENSIONS_MAX, NAME_BYTES_MAX, TENSORS_MAX, Tensor, bytes_of};
 use crate::access::ReadAt;
 use crate::codec::Section;
-use crate::tensors::element::Element;
+use crate::formats::tensors::element::Element;
 
 /// Most settings; models have some dozens.
 const SETTINGS_MAX: u64 = 1 << 16;

@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use self_cell::self_cell;
 
-use super::{Field, Model, Piece};
+use super::{Layout, Name, Predictor, Reference, References};
 use crate::matching::Region;
-use crate::references::{Layout, Name, Predictor, Reference, References};
+use crate::models::{Field, Model, Piece};
 
 /// What a predictor leans on.
 pub(crate) struct Ground {

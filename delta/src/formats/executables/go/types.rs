@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::io;
 
 use super::module::Module;
-use crate::references::find::File;
-use crate::references::kind::Kind;
-use crate::references::prepared::Prepared;
+use crate::formats::executables::find::File;
+use crate::formats::executables::kind::Kind;
+use crate::formats::executables::prepared::Prepared;
 
 /// Most descriptions that are followed.
 const TYPES_MAX: usize = 1 << 18;

@@ -3,9 +3,9 @@
 use std::io;
 
 use super::functions::Table;
-use crate::references::dynamic::long;
-use crate::references::elf::Section;
-use crate::references::find::File;
+use crate::formats::executables::dynamic::long;
+use crate::formats::executables::elf::Section;
+use crate::formats::executables::find::File;
 
 /// Words of it, by their number.
 const FUNCTION_BUCKETS: usize = 19;

@@ -4,16 +4,20 @@
 use std::io;
 use std::ops::Range;
 
-use crate::references::elf::Section;
-use crate::references::find::File;
-use crate::references::kind::signed;
-use crate::references::tables::Tables;
+use crate::formats::executables::elf::Section;
+use crate::formats::executables::find::File;
+use crate::formats::executables::kind::signed;
+use crate::formats::executables::tables::Tables;
 
 /// LEA with REX.W, its ModRM byte and four bytes of distance.
 const BYTES: usize = 7;
 
 /// Marks what the code of a section loads the address of.
-pub(in crate::references) fn mark(file: &File<'_>, section: &Section, tables: &mut Tables) -> io::Result<()> {
+pub(in crate::formats::executables) fn mark(
+    file: &File<'_>,
+    section: &Section,
+    tables: &mut Tables,
+) -> io::Result<()> {
     let constants = constants_of(file);
     if constants.is_empty() {
         return Ok(());

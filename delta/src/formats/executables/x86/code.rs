@@ -7,16 +7,16 @@ use super::decode::{INSTRUCTION_BYTES_MAX, decode};
 use super::fields::{Fields, Surroundings};
 use super::lanes::{Found, LEAD_BYTES, Lanes, size_at};
 use super::steps::{Names, Steps};
+use crate::formats::executables::elf::Section;
+use crate::formats::executables::find::File;
+use crate::formats::executables::kind::{Kind, Reference};
 use crate::models::Piece;
-use crate::references::elf::Section;
-use crate::references::find::File;
-use crate::references::kind::{Kind, Reference};
 
 const _: () = assert!(LEAD_BYTES <= crate::models::BEFORE_BYTES_MAX);
 
 /// A section of code.
 #[derive(Debug)]
-pub(in crate::references) struct Code {
+pub(in crate::formats::executables) struct Code {
     /// Where it is in the window.
     range: Range<u32>,
     /// The address of its first byte.
@@ -28,7 +28,7 @@ pub(in crate::references) struct Code {
 
 impl Code {
     /// What of a section is in the window, if anything.
-    pub(in crate::references) fn new(
+    pub(in crate::formats::executables) fn new(
         file: &File<'_>,
         section: &Section,
         surroundings: &Rc<Surroundings>,
@@ -44,13 +44,13 @@ impl Code {
         })
     }
 
-    pub(in crate::references) fn range(&self) -> &Range<u32> {
+    pub(in crate::formats::executables) fn range(&self) -> &Range<u32> {
         &self.range
     }
 
     /// Visits the references that lie wholly within a piece, in order, but for those that lead to somewhere else in the piece's
     /// region: as both move together, they stay as they are.
-    pub(in crate::references) fn visit(
+    pub(in crate::formats::executables) fn visit(
         &self,
         piece: &Piece<'_>,
         lanes: &mut Lanes,

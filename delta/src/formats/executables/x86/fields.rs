@@ -7,8 +7,8 @@ use super::decode::{
     SHORT_BRANCH, SLOT, STACK,
 };
 use super::lanes::Interest;
-use crate::references::find::File;
-use crate::references::kind::{Kind, Reference, signed};
+use crate::formats::executables::find::File;
+use crate::formats::executables::kind::{Kind, Reference, signed};
 
 /// Where in a structure something may be, if it takes four bytes to say so.
 const MEMBERS: Range<u32> = 128..65_536;
@@ -17,7 +17,7 @@ const NUMBERS: Range<u32> = 16..100_000;
 
 /// What is known of a file that code is in.
 #[derive(Debug)]
-pub(in crate::references) struct Surroundings {
+pub(in crate::formats::executables) struct Surroundings {
     bounds: Range<u64>,
     /// How addresses stand in immediates, if they do.
     high: Option<Kind>,
@@ -26,7 +26,7 @@ pub(in crate::references) struct Surroundings {
 }
 
 impl Surroundings {
-    pub(in crate::references) fn new(file: &File<'_>) -> Self {
+    pub(in crate::formats::executables) fn new(file: &File<'_>) -> Self {
         let kind = if file.is_kernel() { Kind::SignedPointer } else { Kind::ShortPointer };
         Self {
             bounds: file.bounds.clone(),

@@ -2,11 +2,11 @@
 //! learned if that were not known, but most of it is nothing.
 
 use super::{Before, Predicted, Predictor, STREAK_BYTES, Target, is_plausible_length};
+use crate::formats::executables::kind::{Kind, Name, Reference, Sort, signed};
+use crate::formats::executables::projection::Projected;
+use crate::formats::executables::shifts::{self, Shifted};
+use crate::formats::executables::target::exactly;
 use crate::models::{Field, cut, read, write};
-use crate::references::kind::{Kind, Name, Reference, Sort, signed};
-use crate::references::projection::Projected;
-use crate::references::shifts::{self, Shifted};
-use crate::references::target::exactly;
 
 impl Predictor<'_> {
     /// Makes all these fields of a piece of a region what they are predicted to be, and learns that. The piece begins at a place

@@ -1,7 +1,7 @@
 //! Modules of LLVM bitcode in a wide form: whole bytes in place of bits, so that a number that grows does not move all that
 //! follows by a few bits.
 //!
-//! A module is packed in the sense of [`container`](super::container): its bits are made again from the wide form. What could
+//! A module is packed in the sense of [`containers`](super::containers): its bits are made again from the wide form. What could
 //! not come back is not opened: numbers in more pieces than they need, bits that should be zero, sizes of blocks that are
 //! not theirs.
 //!
