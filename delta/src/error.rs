@@ -38,6 +38,9 @@ pub enum Reason {
     /// A later format.
     #[error("the delta has format {0}, and this program reads an earlier one: update it first")]
     Version(u16),
+    /// The delta uses a file format that this build leaves out; holds the name of its cargo feature.
+    #[error("the delta needs the cargo feature `{0}` of groundswell-delta: use a build that has it")]
+    MissingFeature(&'static str),
     /// The delta was made from another old tree or file. Nothing was written.
     #[error("the delta begins at {}, and what is here is {}", found.to_hex(), here.to_hex())]
     OtherOld {
@@ -185,6 +188,8 @@ impl fmt::Display for ApplyError {
         }
         write!(out, "{}", self.reason)?;
         out.write_str(match self.fault() {
+            // Another peer would send the same delta.
+            Fault::Delta if matches!(self.reason, Reason::MissingFeature(_)) => "",
             Fault::Delta => " (whoever sent or made it is at fault; fetch it from another peer)",
             Fault::Old => " (this disk is at fault; build the version from its chunks)",
             Fault::New => " (this disk is at fault; see that it is writable and has room)",

@@ -23,6 +23,11 @@
 //! 4. What is left is parted into streams of one kind each, and each packed by whichever method makes it smallest
 //!    (`patch/`, `codec/`).
 //!
+//! # Cargo features
+//! Each file format is a feature: `executables`, `containers`, `bitcode` (which needs `containers`), `wasm` and `tensors`.
+//! The default, `all-formats`, has them all. A build without a format makes generic deltas of such files, which every
+//! build applies, and refuses a delta that needs it with [`Reason::MissingFeature`].
+//!
 //! # What holds
 //! - **Everything read is hostile until verified.** Every size is compared with a bound ([`Limits`], or a constant
 //!   named in this crate) before memory is taken for it; arbitrary bytes give an error that says whose [`Fault`] it
@@ -34,7 +39,8 @@
 //! - **Making one takes at most some ten times the larger file in memory**, and no more than for files of
 //!   [`WINDOW_BYTES_MAX`]: larger ones are made window by window.
 //! - **A delta is never much larger than the packed file**, at most 64 bytes more than `zstd -19` leaves of it.
-//! - **Equal inputs give equal bytes**: trees, chunks and deltas depend on nothing else, threads included.
+//! - **Equal inputs give equal bytes**: trees, chunks and deltas depend on nothing else, threads included. Deltas do
+//!   depend on the cargo features.
 //!
 //! # The formats
 //! All integers are little-endian; each format has a magic and a version. A tree, format 1, or 2 if anything in it is
@@ -57,9 +63,12 @@
 //!
 //! # The rooms
 //! `tree/` the index and its rules · `blob/` deltas between trees · `route/` several of them · `patch/` one file against
-//! another · `matching/` what resembles what · `formats/executables/`, `models/` fields that are predicted · `formats/` containers ·
-//! `formats/tensors/` weights · `codec/` packed streams · `chunk`, `scan`, `gather` · `inspect` what is in a delta · `access` the
+//! another · `matching/` what resembles what · `models/` fields that are predicted · `formats/` file formats ·
+//! `codec/` packed streams · `chunk`, `scan`, `gather` · `inspect` what is in a delta · `access` the
 //! traits, `reading` what is read in order, `numbers` integers · `limits` every bound.
+
+// Shared code has helpers that only some formats call, and must not name those formats. The full build finds dead code.
+#![cfg_attr(not(feature = "all-formats"), allow(dead_code))]
 
 mod access;
 mod blob;
@@ -68,7 +77,7 @@ mod chunk;
 mod codec;
 mod error;
 mod formats;
-#[cfg(any(test, feature = "fuzzing"))]
+#[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod gather;

@@ -3,8 +3,6 @@
 //! Sizes in files and deltas are read from strangers: every one of them is compared with a bound
 //! from here before anything is allocated for it.
 
-use crate::formats::tensors::TENSORS_MEMORY_BYTES;
-
 /// Most bytes of a [`TreePath`](crate::TreePath), and of a symbolic link's target (Linux: `PATH_MAX` is 4,096 for
 /// the whole path, of which the slot's own directory needs a part).
 pub const PATH_BYTES_MAX: usize = 1024;
@@ -55,8 +53,6 @@ const _: () = assert!(
         <= APPLY_MEMORY_BYTES
 );
 const _: () = assert!((1 << WHOLE_WINDOW_LOG) + 16 * BUFFER_BYTES <= APPLY_MEMORY_BYTES);
-// What is around tensors has neither references nor many literals.
-const _: () = assert!(TENSORS_MEMORY_BYTES <= REFERENCES_BYTES_MAX);
 
 /// Most bytes of one window of a patch, old or new: larger files are made window by window.
 pub const WINDOW_BYTES_MAX: u32 = 256 << 20;
@@ -75,6 +71,8 @@ pub(crate) const WINDOWS_MAX: u64 = 1 << 16;
 pub(crate) const PRIMER_BYTES_MAX: usize = 2 << 20;
 /// The window of a file that is sent whole, as a power of two.
 pub(crate) const WHOLE_WINDOW_LOG: u32 = 25;
+/// Larger files are not looked through for containers: they would have to be in memory.
+pub(crate) const OPENED_FILE_BYTES_MAX: u64 = 256 << 20;
 /// Most bytes of a file with its containers open: what it takes in scratch space.
 pub(crate) const PLAIN_BYTES_MAX: u64 = 4 << 30;
 /// Most bytes of what tells of the pairs of tensors of two files.

@@ -8,19 +8,18 @@
 //! deltas there are entries that take a delta's parts one by one, as they are once unpacked.
 
 mod files;
-mod forms;
 mod parsers;
 mod parts;
-mod script;
+pub(crate) mod script;
 mod seeds;
 mod trees;
 
 #[path = "../../tests/support/pairs.rs"]
 mod pairs;
 
+pub use crate::formats::fuzzing::{bitcode, containers, references, shells};
 pub use files::{changed_patch, round_trip, round_trip_edited, round_trip_pair};
-pub use forms::{bitcode, containers, shells};
-pub use parsers::{chunks, references, streams, tree};
+pub use parsers::{chunks, streams, tree};
 pub use parts::{body, windows};
 pub use seeds::seeds;
 pub use trees::{changed_delta, delta_parts};

@@ -1,8 +1,7 @@
 //! What reads bytes of strangers, one reader at a time.
 
-use super::script::{edit, sample, take, take_part};
+use super::script::{sample, take, take_part};
 use crate::codec::{Section, Stream};
-use crate::formats::executables::{Layout, References};
 use crate::{CHUNK_BYTES_MAX, ReadAt, Tree};
 
 /// What decodes as a tree is its own only encoding.
@@ -32,31 +31,6 @@ pub fn streams(mut data: &[u8]) {
         Ok::<_, crate::Reason>(())
     };
     let _ = unpack();
-}
-
-/// Executables in which anything may be wrong: references are found within them, in order, and a layout that was told
-/// is read.
-///
-/// # Panics
-/// When they lie elsewhere.
-pub fn references(mut data: &[u8]) {
-    let mut old = sample(take(&mut data)).pair.old.clone();
-    edit(&mut old, take_part(&mut data));
-    let skip = u64::from(take(&mut data)).min(old.size());
-    let window = skip..old.size();
-    let layout = Layout::read(&old, window.clone()).expect("memory can be read");
-    let Some(layout) = layout else { return };
-    let _ = Layout::decode(data, &layout, window.clone());
-    let told = layout.encode(&layout);
-    assert!(told.is_empty(), "something is told of a layout that is as before");
-    let found = References::find(&layout, &old).expect("memory can be read");
-    let bytes = u32::try_from(window.end - window.start).expect("BUG: samples are small");
-    let mut end = 0;
-    for reference in found.within(0..bytes) {
-        assert!(reference.at >= end, "references overlap");
-        end = reference.at + u32::from(reference.bytes());
-        assert!(end <= bytes, "a reference lies outside");
-    }
 }
 
 /// A stream, however it is read, is cut in the same places; its chunks are all of it.

@@ -9,13 +9,13 @@ use crate::{Effort, Options, ScratchMemory, apply, diff};
 const VARIANTS: usize = 2;
 
 /// A pair and the patch between.
-pub(super) struct Sample {
-    pub(super) pair: Pair,
-    pub(super) patch: Vec<u8>,
+pub(crate) struct Sample {
+    pub(crate) pair: Pair,
+    pub(crate) patch: Vec<u8>,
 }
 
 /// One of a few samples; all kinds of pairs are among them.
-pub(super) fn sample(which: u8) -> &'static Sample {
+pub(crate) fn sample(which: u8) -> &'static Sample {
     static SAMPLES: [OnceLock<Sample>; VARIANTS * KINDS.len()] =
         [const { OnceLock::new() }; VARIANTS * KINDS.len()];
     let which = usize::from(which) % SAMPLES.len();
@@ -27,14 +27,14 @@ pub(super) fn sample(which: u8) -> &'static Sample {
 }
 
 /// Choices of which the first is the kind of pair.
-pub(super) fn choices(which: usize) -> Vec<u8> {
+pub(crate) fn choices(which: usize) -> Vec<u8> {
     let mut choices = vec![0; 400];
     blake3::Hasher::new().update(&which.to_le_bytes()).finalize_xof().fill(&mut choices);
     choices[0] = u8::try_from(which % KINDS.len()).expect("BUG: more kinds than a byte can name");
     choices
 }
 
-pub(super) fn patch(old: &[u8], new: &[u8], effort: Effort) -> Vec<u8> {
+pub(crate) fn patch(old: &[u8], new: &[u8], effort: Effort) -> Vec<u8> {
     let mut patch = Vec::new();
     let options = Options { effort, ..Options::default() };
     diff(&old, &new, &options, &mut |_| {}, &mut patch).expect("memory can be read and written");
@@ -42,24 +42,24 @@ pub(super) fn patch(old: &[u8], new: &[u8], effort: Effort) -> Vec<u8> {
 }
 
 /// The file that a patch makes, if it makes one.
-pub(super) fn applied(old: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn applied(old: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
     let mut new = Vec::new();
     let limits = crate::Limits { new_bytes: NEW_BYTES_MAX, ..crate::Limits::default() };
     apply(&old, &patch, &mut new, &ScratchMemory, &limits).is_ok().then_some(new)
 }
 
 /// No new file is larger: a fuzzer should not wait for gigabytes of zeros.
-pub(super) const NEW_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const NEW_BYTES_MAX: u64 = 1 << 20;
 
 /// Takes the first byte, or zero.
-pub(super) fn take(data: &mut &[u8]) -> u8 {
+pub(crate) fn take(data: &mut &[u8]) -> u8 {
     let Some((byte, rest)) = data.split_first() else { return 0 };
     *data = rest;
     *byte
 }
 
 /// Takes a stretch whose length comes first.
-pub(super) fn take_part<'a>(data: &mut &'a [u8]) -> &'a [u8] {
+pub(crate) fn take_part<'a>(data: &mut &'a [u8]) -> &'a [u8] {
     let length = u16::from_le_bytes([take(data), take(data)]);
     let (part, rest) = data.split_at(usize::from(length).min(data.len()));
     *data = rest;
@@ -70,7 +70,7 @@ pub(super) fn take_part<'a>(data: &mut &'a [u8]) -> &'a [u8] {
 const STEP_BYTES: usize = 4;
 
 /// Changes bytes as a script says: each step is a place (two bytes), what to do there, and a value.
-pub(super) fn edit(bytes: &mut Vec<u8>, script: &[u8]) {
+pub(crate) fn edit(bytes: &mut Vec<u8>, script: &[u8]) {
     for step in script.chunks_exact(STEP_BYTES) {
         let (what, value) = (step[2], step[3]);
         let at = usize::from(u16::from_le_bytes([step[0], step[1]])) % (bytes.len() + 1);

@@ -1,13 +1,9 @@
 //! What fuzzers begin with: a few inputs for each entry, small and of every kind. `examples/seeds.rs` writes them.
 
-use std::io::Read;
-
 use super::pairs::KINDS;
 use super::script::{choices, sample};
-use crate::access::{ReadAt, load};
 use crate::codec::{self, Strength};
-use crate::formats::bitcode::{self, Widened, samples};
-use crate::formats::containers::{Options, open};
+use crate::formats::fuzzing::{shells_seed, wide};
 use crate::memory::Memory;
 use crate::scan;
 
@@ -32,7 +28,7 @@ pub fn seeds(entry: &str) -> Vec<Vec<u8>> {
             kinds().map(edited).collect()
         }
         "round_trip_pair" => kinds().map(|which| [&[which][..], &choices(which.into())].concat()).collect(),
-        "shells" => kinds().filter_map(shells).collect(),
+        "shells" => kinds().filter_map(shells_seed).collect(),
         "streams" => (0..6).map(stream).collect(),
         "tree" => (0..3).map(tree).collect(),
         "windows" => kinds().map(window).collect(),
@@ -83,27 +79,6 @@ fn window(which: u8) -> Vec<u8> {
     let streams: [&[u8]; 8] = [&[100, 20], &[5, 7], &[16, 1], &[60], &[30], &[2], &[1, 255], &[9; 12]];
     let streams: Vec<u8> = streams.into_iter().flat_map(part).collect();
     [&[which, 132, 0, 2 * (which % 2), 0][..], &layout, &streams].concat()
-}
-
-/// Another module's wide form.
-fn wide(lot: u8) -> Vec<u8> {
-    let module = samples::any(lot + 8);
-    let blocks = bitcode::blocks(&module).expect("BUG: a sample is no module");
-    let mut wide = Vec::new();
-    Widened::new(&module[..], blocks).read_to_end(&mut wide).expect("BUG: a sample does not widen");
-    wide
-}
-
-/// The shells of a sample's old file, and what it holds.
-fn shells(which: u8) -> Option<Vec<u8>> {
-    let pair = &sample(which).pair;
-    let options = Options { plain_bytes_max: 1 << 20, memory_bytes_max: 64 << 20 };
-    let (old, _) = open(&pair.old, &pair.new, options).expect("what is opened can be held")?;
-    let mut out = vec![which];
-    old.chain.put(&mut out);
-    let plain = load(&old.plain, 0..old.plain.size().min(3000)).expect("what is held can be read");
-    out.extend(plain);
-    Some(out)
 }
 
 fn stream(which: u8) -> Vec<u8> {

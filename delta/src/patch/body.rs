@@ -2,54 +2,49 @@
 //!
 //! | bytes | what |
 //! |---|---|
-//! | 1 | 0 whole; 1 windows; 2 opened; 3 weights; 4 module |
+//! | 1 | 0 whole; 1 windows; else a format's tag (`formats/registry.rs`) |
 //! | whole | a stream: the new file |
 //! | windows | number of windows; each window, in the new file's order (`window.rs`) |
-//! | opened | two streams: the containers of the old and of the new file (`formats/containers/shells.rs`); windows, which make the new file's plain form of the old one's |
-//! | weights | a stream: pairs of tensors (`formats/tensors/pair.rs`); number: size of their differences, those; windows, which make what is around them (`weights.rs`) |
-//! | module | number: size of the new module's wide form (`formats/wasm/`); windows, which make it of the old one's |
+//! | a format's | its header (`format.rs` in its folder); windows |
 
 use std::cell::Cell;
-use std::io::{Read, Write};
+use std::io::Write;
 
 use super::follow::Follower;
-use super::weights::Weights;
 use super::window::Located;
-use crate::access::{ReadAt, Scratch, ScratchFile};
+use crate::access::{ReadAt, Scratch};
 use crate::codec::{Section, Stream};
 use crate::error::Reason;
-use crate::formats::containers::{Chain, Closed, Method, unpack};
-use crate::formats::tensors;
-use crate::formats::wasm::{self, Map, Narrowed, NotWasm};
-use crate::limits::{
-    BUFFER_BYTES, CHAIN_BYTES_MAX, NUMBERS_WINDOW_LOG, PAIRS_BYTES_MAX, PLAIN_BYTES_MAX, WHOLE_WINDOW_LOG,
-    WINDOW_BYTES_MIN, WINDOWS_MAX,
-};
+use crate::formats::interface::BodyHeader;
+use crate::formats::registry;
+use crate::limits::{BUFFER_BYTES, WHOLE_WINDOW_LOG, WINDOW_BYTES_MIN, WINDOWS_MAX};
 use crate::models::Counts;
-use crate::reading::Reading;
 
 pub(super) const WHOLE: u8 = 0;
 pub(super) const WINDOWS: u8 = 1;
-pub(super) const OPENED: u8 = 2;
-pub(super) const WEIGHTS: u8 = 3;
-pub(super) const MODULE: u8 = 4;
 
 /// A body's parts, located in its delta.
 pub(crate) enum Body {
     Whole(Stream),
     Windows(Vec<Located>),
-    Opened(Box<Opened>),
-    Weights(Weights),
-    Module { windows: Vec<Located>, new_bytes: u64 },
+    Format { header: Box<dyn BodyHeader>, windows: Vec<Located> },
 }
 
-/// What is made of opened containers.
-pub(crate) struct Opened {
-    pub(super) old: Chain,
-    pub(super) new: Chain,
-    pub(super) streams: [Stream; 2],
-    pub(super) windows: Vec<Located>,
-    new_bytes: u64,
+/// What a format needs to apply its body.
+pub(crate) struct BodyApplier<'a> {
+    pub(crate) old: &'a dyn ReadAt,
+    pub(crate) delta: &'a dyn ReadAt,
+    pub(crate) scratch: &'a dyn Scratch,
+    pub(crate) container_memory_bytes: u64,
+    windows: Vec<Located>,
+    counts: Option<&'a Cell<Counts>>,
+}
+
+impl<'a> BodyApplier<'a> {
+    /// A reader of what the body's windows make from the transformed old file.
+    pub(crate) fn follower(self, transformed: &'a dyn ReadAt) -> Follower<'a> {
+        Follower::new(transformed, self.delta, self.windows).counted(self.counts)
+    }
 }
 
 impl Body {
@@ -76,37 +71,19 @@ impl Body {
                 Ok(Self::Whole(stream))
             }
             WINDOWS => read_windows(section, new_bytes).map(Self::Windows),
-            OPENED => {
-                let (old, old_stream) = read_chain(section, delta)?;
-                let (new, new_stream) = read_chain(section, delta)?;
-                let plain = new.plain_bytes().filter(|bytes| *bytes <= PLAIN_BYTES_MAX);
-                let plain = plain.ok_or(Reason::Malformed("a plain form is too large"))?;
-                let windows = read_windows(section, plain)?;
-                Ok(Self::Opened(Box::new(Opened {
-                    old,
-                    new,
-                    streams: [old_stream, new_stream],
-                    windows,
-                    new_bytes,
-                })))
+            tag => {
+                let header = registry::body_codec(tag)?.read(section, delta, old_bytes, new_bytes)?;
+                let windows = read_windows(section, header.window_bytes())?;
+                Ok(Self::Format { header, windows })
             }
-            MODULE => {
-                let wide_bytes = section.number_at_most(PLAIN_BYTES_MAX, "bytes of a module's wide form")?;
-                Ok(Self::Module { windows: read_windows(section, wide_bytes)?, new_bytes })
-            }
-            WEIGHTS => read_weights(section, delta, old_bytes, new_bytes).map(Self::Weights),
-            _ => Err(Reason::Malformed("a body has an unknown kind")),
         }
     }
 
     /// The bytes of both plain forms that following it makes, beside the two files.
     pub(crate) fn plain_bytes(&self) -> u64 {
         match self {
-            Self::Whole(_) | Self::Windows(_) | Self::Weights(_) => 0,
-            Self::Module { windows, .. } => made_bytes(windows),
-            Self::Opened(opened) => {
-                opened.old.plain_bytes().unwrap_or(u64::MAX).saturating_add(made_bytes(&opened.windows))
-            }
+            Self::Whole(_) | Self::Windows(_) => 0,
+            Self::Format { header, .. } => header.plain_bytes(),
         }
     }
 
@@ -136,72 +113,10 @@ impl Body {
         match self {
             Self::Whole(stream) => write_stream(&stream, delta, new),
             Self::Windows(windows) => Follower::new(old, delta, windows).counted(counts).write_all(new),
-            Self::Weights(weights) => weights.follow(old, delta, new),
-            Self::Module { windows, new_bytes } => {
-                let (wide, map) = widen_old(old, scratch)?;
-                let follower = Follower::new(&*wide, delta, windows).with_module(&map).counted(counts);
-                pump(Narrowed::new(follower), new, new_bytes)
-            }
-            Self::Opened(opened) => {
-                let plain = opened.unpack_old(old, scratch, container_memory_bytes)?;
-                let follower = Follower::new(&*plain, delta, opened.windows).counted(counts);
-                pump(Closed::new(opened.new, follower), new, opened.new_bytes)
-            }
+            Self::Format { header, windows } => header
+                .follow(BodyApplier { old, delta, scratch, container_memory_bytes, windows, counts }, new),
         }
     }
-}
-
-impl Opened {
-    /// Writes the plain form of the old file to scratch space.
-    pub(super) fn unpack_old(
-        &self,
-        old: &dyn ReadAt,
-        scratch: &dyn Scratch,
-        memory_bytes: u64,
-    ) -> Result<Box<dyn ScratchFile>, Reason> {
-        let unpacking = self.old.memory_bytes(Method::unpacking_bytes);
-        let found = unpacking.max(self.new.memory_bytes(Method::packing_bytes));
-        if found > memory_bytes {
-            return Err(Reason::Limit { what: "bytes of memory for containers", found, limit: memory_bytes });
-        }
-        if self.old.plain_bytes().is_none_or(|bytes| bytes > PLAIN_BYTES_MAX) {
-            return Err(Reason::Malformed("a plain form is too large"));
-        }
-        let mut plain = scratch.file().map_err(Reason::Write)?;
-        unpack(old, &self.old, &mut *plain)?;
-        plain.flush().map_err(Reason::Write)?;
-        Ok(plain)
-    }
-}
-
-/// Reads the containers of a file.
-fn read_chain(section: &mut Section<'_>, delta: &dyn ReadAt) -> Result<(Chain, Stream), Reason> {
-    let stream = Stream::locate(section, CHAIN_BYTES_MAX)?;
-    let encoded = stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)?;
-    let mut rest = &encoded[..];
-    let chain = Chain::take(&mut rest)?;
-    if rest.is_empty() { Ok((chain, stream)) } else { Err(Reason::Malformed("bytes follow the containers")) }
-}
-
-fn read_weights(
-    section: &mut Section<'_>,
-    delta: &dyn ReadAt,
-    old_bytes: u64,
-    new_bytes: u64,
-) -> Result<Weights, Reason> {
-    let stream = Stream::locate(section, PAIRS_BYTES_MAX)?;
-    let encoded = stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)?;
-    let mut rest = &encoded[..];
-    let pairs = tensors::take_pairs(&mut rest, old_bytes, new_bytes)?;
-    if !rest.is_empty() {
-        return Err(Reason::Malformed("bytes follow the pairs of tensors"));
-    }
-    let coded_bytes = section.number()?;
-    let start = section.at();
-    section.pass(coded_bytes)?;
-    let in_tensors = pairs.iter().map(|pair| pair.bytes).sum::<u64>();
-    let windows = read_windows(section, new_bytes - in_tensors)?;
-    Ok(Weights { pairs, coded: start..start + coded_bytes, windows, new_bytes })
 }
 
 fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<Located>, Reason> {
@@ -224,42 +139,6 @@ fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<Located
         return Err(Reason::Malformed("the windows end before the new file does"));
     }
     Ok(windows)
-}
-
-/// The bytes that windows make, which were summed up when they were read.
-fn made_bytes(windows: &[Located]) -> u64 {
-    windows.iter().map(|window| u64::from(window.span.new_bytes)).sum()
-}
-
-/// Writes the wide form of the old module to scratch space. That it is a module was known when the patch was made.
-fn widen_old(old: &dyn ReadAt, scratch: &dyn Scratch) -> Result<(Box<dyn ScratchFile>, Map), Reason> {
-    let mut wide = scratch.file().map_err(Reason::Write)?;
-    // It reads and writes in large pieces.
-    let widened =
-        wasm::widen(&mut Reading::new(old), old.size(), &mut *wide).map_err(|error| match error {
-            NotWasm::Write(error) => Reason::Write(error),
-            NotWasm::Read(error) => Reason::from_old(error),
-            _ => Reason::Malformed("the old file is no module, and it was taken for one"),
-        })?;
-    wide.flush().map_err(Reason::Write)?;
-    Ok((wide, widened.map))
-}
-
-/// Writes exactly so many bytes, which must be all that a reader gives.
-fn pump(mut from: impl Read, to: &mut impl Write, bytes: u64) -> Result<(), Reason> {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    let mut left = bytes;
-    loop {
-        let read = from.read(&mut buffer).map_err(Reason::from_io)?;
-        if read == 0 && left == 0 {
-            return Ok(());
-        }
-        left = left
-            .checked_sub(read as u64)
-            .filter(|_| read > 0)
-            .ok_or(Reason::Malformed("what is in its containers is not the new file"))?;
-        to.write_all(buffer.get(..read).unwrap_or_default()).map_err(Reason::Write)?;
-    }
 }
 
 fn write_stream(stream: &Stream, delta: &dyn ReadAt, new: &mut impl Write) -> Result<(), Reason> {

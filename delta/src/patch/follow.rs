@@ -16,7 +16,7 @@ use super::window::Located;
 use crate::access::ReadAt;
 use crate::codec::Unpacker;
 use crate::error::Reason;
-use crate::formats::wasm::Map;
+use crate::formats::interface::FieldPredictor;
 use crate::limits::BUFFER_BYTES;
 use crate::matching::Region;
 use crate::models::Counts;
@@ -25,13 +25,13 @@ use crate::models::Counts;
 const LITERALS_BYTES: u32 = 64 << 10;
 
 /// Makes the new file's plain form, piece by piece.
-pub(super) struct Follower<'a> {
+pub(crate) struct Follower<'a> {
     old: &'a dyn ReadAt,
     delta: &'a dyn ReadAt,
     windows: std::vec::IntoIter<Located>,
     window: Option<OpenWindow<'a>>,
-    /// If the old file is the wide form of a WebAssembly module: where its fields are.
-    module: Option<&'a Map>,
+    /// The body's own predictor, which replaces the registry's.
+    predictor: Option<&'a dyn FieldPredictor>,
     /// Where the next window begins in the new file.
     new_at: u64,
     /// How predictions came out, for whoever wants to know.
@@ -49,7 +49,7 @@ impl<'a> Follower<'a> {
             delta,
             windows,
             window: None,
-            module: None,
+            predictor: None,
             new_at: 0,
             counts: None,
             block: Made::default(),
@@ -57,13 +57,13 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// The old file is the wide form of a module.
-    pub(super) fn with_module(self, map: &'a Map) -> Self {
-        Self { module: Some(map), ..self }
+    /// Uses the predictor that the windows were made with.
+    pub(crate) fn with_predictor(self, predictor: &'a dyn FieldPredictor) -> Self {
+        Self { predictor: Some(predictor), ..self }
     }
 
     /// Adds up how predictions came out.
-    pub(super) fn counted(self, counts: Option<&'a Cell<Counts>>) -> Self {
+    pub(crate) fn counted(self, counts: Option<&'a Cell<Counts>>) -> Self {
         Self { counts, ..self }
     }
 
@@ -76,7 +76,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Ends it: everything must have been made and read.
-    pub(super) fn end(mut self) -> Result<(), Reason> {
+    pub(crate) fn end(mut self) -> Result<(), Reason> {
         if self.given < self.block.bytes().len() || self.make_block()? {
             return Err(Reason::Malformed("windows make more than is used"));
         }
@@ -94,7 +94,7 @@ impl<'a> Follower<'a> {
                 }
                 if let Some(window) = self.window.take() {
                     if let Some(counts) = self.counts {
-                        counts.set(counts.get().plus(window.rebuilder.counts()));
+                        counts.set(counts.get().plus(window.rebuilder.walk.counts()));
                     }
                     window.end()?;
                 }
@@ -102,7 +102,7 @@ impl<'a> Follower<'a> {
             match self.windows.next() {
                 Some(next) => {
                     self.window =
-                        Some(OpenWindow::new(self.old, self.delta, &next, self.new_at, self.module)?);
+                        Some(OpenWindow::new(self.old, self.delta, &next, self.new_at, self.predictor)?);
                     self.new_at += u64::from(next.span.new_bytes);
                 }
                 None => break,
@@ -145,7 +145,7 @@ impl<'a> OpenWindow<'a> {
         delta: &'a dyn ReadAt,
         located: &Located,
         new_at: u64,
-        module: Option<&'a Map>,
+        predictor: Option<&'a dyn FieldPredictor>,
     ) -> Result<Self, Reason> {
         let span = located.span;
         let end = span.old_at.saturating_add(u64::from(span.old_bytes));
@@ -157,7 +157,7 @@ impl<'a> OpenWindow<'a> {
         drop(control);
         let windows = Windows { old: span.old_at..end, new: new_at..new_at + u64::from(span.new_bytes) };
         let layout = located.layout(delta)?;
-        let rebuilder = Rebuilder::new(source, windows, module, layout.as_deref(), &regions)?;
+        let rebuilder = Rebuilder::new(source, windows, predictor, layout.as_deref(), &regions)?;
         let primer = primer::gather(&regions, span.old_bytes, span.new_bytes, &mut old)?;
         let [rights, runs, values, literals] = rest.unpack(&primer)?;
         Ok(Self {
@@ -186,7 +186,7 @@ impl<'a> OpenWindow<'a> {
         }
         let Some(region) = region else { return Ok(false) };
         let (old, corrections) = (&mut self.old, &mut self.corrections);
-        let made = self.rebuilder.piece(region, self.done_bytes, old, corrections, out)?;
+        let made = self.rebuilder.walk.follow(region, self.done_bytes, old, corrections, out)?;
         self.made += made;
         self.done_bytes += made;
         if self.done_bytes == region.bytes {

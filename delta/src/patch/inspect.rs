@@ -11,7 +11,6 @@ use super::window::Located;
 use crate::access::{ReadAt, ScratchMemory};
 use crate::codec::{Section, Stream as PackedStream};
 use crate::error::Reason;
-use crate::formats::containers::{Chain, Method};
 use crate::inspect::{Containers, Inspection, Map, NEAR_BYTES, Origin, References, Stream, Subject, Window};
 use crate::limits::APPLY_MEMORY_BYTES;
 use crate::models::Counts;
@@ -33,13 +32,9 @@ pub(crate) fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<In
 
 /// How many bytes a body makes as they are mapped: in plain and wide forms, and without tensors.
 pub(crate) fn mapped_bytes(body: &Body, new_bytes: u64) -> u64 {
-    let in_windows =
-        |windows: &[Located]| windows.iter().map(|window| u64::from(window.span.new_bytes)).sum();
     match body {
-        Body::Whole(_) => new_bytes,
-        Body::Windows(windows) | Body::Module { windows, .. } => in_windows(windows),
-        Body::Weights(weights) => in_windows(&weights.windows),
-        Body::Opened(opened) => in_windows(&opened.windows),
+        Body::Whole(_) | Body::Windows(_) => new_bytes,
+        Body::Format { header, .. } => header.window_bytes(),
     }
 }
 
@@ -76,28 +71,10 @@ impl Seen {
                 self.map.add(Origin::Literal, new_bytes);
                 return Ok(());
             }
-            Body::Windows(windows) | Body::Module { windows, .. } => windows,
-            Body::Weights(weights) => {
-                let raw_bytes = weights.pairs.iter().map(|pair| pair.bytes).sum::<u64>();
-                self.part("tensors", raw_bytes, weights.coded.end - weights.coded.start, "range coder");
-                &weights.windows
-            }
-            Body::Opened(opened) => {
-                for (name, stream) in ["old containers", "new containers"].into_iter().zip(&opened.streams) {
-                    self.stream(name, stream);
-                }
-                self.containers(&opened.new);
-                let mut at = self.map.filled();
-                for shell in &opened.new.shells {
-                    at = at.saturating_add(shell.gap);
-                    let bytes = shell.chain.plain_bytes().unwrap_or_default();
-                    self.map.open(at, bytes);
-                    at = at.saturating_add(bytes);
-                }
-                let packing = opened.new.memory_bytes(Method::packing_bytes);
-                let memory_bytes = packing.max(opened.old.memory_bytes(Method::unpacking_bytes));
-                self.container_memory_bytes = self.container_memory_bytes.max(memory_bytes);
-                &opened.windows
+            Body::Windows(windows) => windows,
+            Body::Format { header, windows } => {
+                header.inspect(self);
+                windows
             }
         };
         windows.iter().try_for_each(|window| self.window(window, delta))
@@ -146,24 +123,28 @@ impl Seen {
         .balanced()
     }
 
-    /// Counts containers by kind.
-    fn containers(&mut self, chain: &Chain) {
-        for shell in &chain.shells {
-            let kind = shell.method.name();
-            match self.containers.iter_mut().find(|known| known.kind == kind) {
-                Some(known) => {
-                    known.count += 1;
-                    known.bytes = known.bytes.saturating_add(shell.size);
-                }
-                None => {
-                    self.containers.push(Containers { kind: kind.to_owned(), count: 1, bytes: shell.size });
-                }
+    /// Counts a container that holds so many bytes.
+    pub(crate) fn container(&mut self, kind: &str, bytes: u64) {
+        match self.containers.iter_mut().find(|known| known.kind == kind) {
+            Some(known) => {
+                known.count += 1;
+                known.bytes = known.bytes.saturating_add(bytes);
             }
-            self.containers(&shell.chain);
+            None => self.containers.push(Containers { kind: kind.to_owned(), count: 1, bytes }),
         }
     }
 
-    fn stream(&mut self, name: &str, stream: &PackedStream) {
+    /// Marks bytes as lying in an opened container; `at` counts from the start of what the current body makes.
+    pub(crate) fn mark_opened(&mut self, at: u64, bytes: u64) {
+        self.map.open(self.map.filled().saturating_add(at), bytes);
+    }
+
+    /// Records the memory that the current body's containers need.
+    pub(crate) fn container_memory(&mut self, bytes: u64) {
+        self.container_memory_bytes = self.container_memory_bytes.max(bytes);
+    }
+
+    pub(crate) fn stream(&mut self, name: &str, stream: &PackedStream) {
         self.part(name, stream.raw_bytes, stream.packed_bytes, stream.method.name());
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
-use super::body::{MODULE, OPENED, WEIGHTS, WHOLE, WINDOWS};
+use super::body::{WHOLE, WINDOWS};
 use super::control::Control;
 use super::differences::Recorder;
 
@@ -12,15 +12,13 @@ use super::old::OldWindow;
 use super::predict::{Rebuilder, Windows};
 use super::prices::prices;
 use super::resemble::{self, Pair};
-use super::weights::Without;
 use super::window::{self, Span};
 use super::{Options, primer};
-use crate::access::{ReadAt, view};
+use crate::access::ReadAt;
 use crate::codec;
 use crate::error::Reason;
-use crate::formats::containers;
-use crate::formats::tensors;
-use crate::formats::wasm::{self, Map};
+use crate::formats::interface::{Candidate, FieldPredictor};
+use crate::formats::registry;
 use crate::limits::{NUMBERS_WINDOW_LOG, REGIONS_MAX, WHOLE_WINDOW_LOG};
 use crate::matching::{self, Region, Window};
 use crate::numbers;
@@ -28,11 +26,6 @@ use crate::progress::{Meter, Progress};
 
 /// A file larger than this that is made from nothing is packed in one way only: all ways would take minutes.
 const ALONE_BYTES_MAX: u64 = 16 << 20;
-
-/// Larger files are not looked through for containers: they would have to be in memory.
-const OPENED_FILE_BYTES_MAX: u64 = 256 << 20;
-/// Most bytes of either plain form while a patch is made.
-const OPENED_PLAIN_BYTES_MAX: u64 = 768 << 20;
 
 /// About how long the parts of the work take: finding regions, up to three times; weighing, predicting and packing them.
 const WORK_FIND: u64 = 1;
@@ -69,40 +62,17 @@ fn make_formed(
     options: &Options,
     meter: &mut Meter<'_>,
 ) -> io::Result<Vec<u8>> {
-    if let Some(weights) = make_weights(old, new, options, meter)? {
-        return Ok(weights);
+    let mut candidates = Vec::new();
+    for (tag, codec) in registry::body_codecs() {
+        match codec.make(old, new, BodyWriter { bytes: vec![tag], options, meter })? {
+            Some(Candidate::Final(body)) => return Ok(body),
+            Some(Candidate::IfSmaller(body)) => candidates.push(body),
+            None => {}
+        }
     }
-    if let Some(module) = make_module(old, new, options, meter)? {
-        return Ok(module);
-    }
-    let opened = make_opened(old, new, options, meter)?;
-    if let Some(Formed { body, told_bytes }) = &opened
-        && *told_bytes <= (body.len() / TOLD_PART).max(TOLD_BYTES_SMALL)
-        && (body.len() > TINY_BODY_BYTES || new.size() > QUICKLY_COMPARED_BYTES)
-    {
-        return Ok(opened.map(|formed| formed.body).unwrap_or_default());
-    }
-    let mut closed = vec![WINDOWS];
-    make_windows(old, new, options, meter, None, &mut closed)?;
-    Ok(match opened {
-        Some(opened) if opened.body.len() < closed.len() => opened.body,
-        _ => closed,
-    })
+    let generic = BodyWriter { bytes: vec![WINDOWS], options, meter }.finish(old, new, None)?;
+    Ok(candidates.into_iter().fold(generic, |best, body| if body.len() < best.len() { body } else { best }))
 }
-
-/// A body on what is in containers.
-struct Formed {
-    body: Vec<u8>,
-    /// How much of it tells how to open and close them.
-    told_bytes: usize,
-}
-
-/// Telling of containers is cheap up to here, or up to this part of a body; beyond, the files are compared closed as well.
-const TOLD_BYTES_SMALL: usize = 4 << 10;
-const TOLD_PART: usize = 64;
-/// So are small files with a tiny change: telling of containers may be most of its body.
-const TINY_BODY_BYTES: usize = 1 << 10;
-const QUICKLY_COMPARED_BYTES: u64 = 4 << 20;
 
 /// The packed file, unless it cannot be smaller than the body that is there.
 fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>> {
@@ -127,106 +97,37 @@ fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>
     Ok(Some(body))
 }
 
-/// A body of tensors and what is around them, if both files have some and their coding pays.
-fn make_weights(
-    old: &dyn ReadAt,
-    new: &dyn ReadAt,
-    options: &Options,
-    meter: &mut Meter<'_>,
-) -> io::Result<Option<Vec<u8>>> {
-    /// Repetitive weights, or such as were only moved, are better off as any other bytes.
-    const PAYS_PART: u64 = 10;
-    let pairs = tensors::pairs(&tensors::find(old), &tensors::find(new));
-    let in_tensors = pairs.iter().map(|pair| pair.bytes).sum::<u64>();
-    if in_tensors < new.size() / 2 {
-        return Ok(None);
-    }
-    let coded = tensors::encode(old, new, &pairs)?;
-    if coded.len() as u64 > in_tensors - in_tensors / PAYS_PART {
-        return Ok(None);
-    }
-    let mut body = vec![WEIGHTS];
-    let mut encoded = Vec::new();
-    tensors::write_pairs(&pairs, &mut encoded);
-    codec::pack(&encoded, &[], NUMBERS_WINDOW_LOG, options.strength())?.write(&mut body);
-    numbers::put(&mut body, coded.len() as u64);
-    body.extend_from_slice(&coded);
-    drop(coded);
-    let old_rest = Without::new(old, pairs.iter().map(tensors::Pair::old_range).collect());
-    let new_rest = Without::new(new, pairs.iter().map(tensors::Pair::new_range).collect());
-    make_windows(&old_rest, &new_rest, options, meter, None, &mut body)?;
-    Ok(Some(body))
+/// A body being made: a format appends its header, and finishes it with windows.
+pub(crate) struct BodyWriter<'a, 'm> {
+    /// The body so far, starting with its tag.
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) options: &'a Options,
+    meter: &'a mut Meter<'m>,
 }
 
-/// A body on the wide forms of two WebAssembly modules, if the files are such.
-fn make_module(
-    old: &dyn ReadAt,
-    new: &dyn ReadAt,
-    options: &Options,
-    meter: &mut Meter<'_>,
-) -> io::Result<Option<Vec<u8>>> {
-    if old.size().max(new.size()) > OPENED_FILE_BYTES_MAX {
-        return Ok(None);
+impl BodyWriter<'_, '_> {
+    /// Appends a packed stream with a window of [`NUMBERS_WINDOW_LOG`].
+    pub(crate) fn put_stream(&mut self, raw: &[u8]) -> io::Result<()> {
+        codec::pack(raw, &[], NUMBERS_WINDOW_LOG, self.options.strength())?.write(&mut self.bytes);
+        Ok(())
     }
-    let widen = |file: &dyn ReadAt| {
-        let mut wide = Vec::new();
-        let bytes = view(file, 0..file.size())?;
-        let widened = wasm::widen(&mut &bytes[..], file.size(), &mut wide);
-        io::Result::Ok(widened.ok().map(|widened| (wide, widened)))
-    };
-    let Some((old, widened)) = widen(old)? else { return Ok(None) };
-    let map = widened.map;
-    let Some((new, widened)) = widen(new)? else { return Ok(None) };
-    let mut body = vec![MODULE];
-    numbers::put(&mut body, widened.bytes);
-    make_windows(&old, &new, options, meter, Some(&map), &mut body)?;
-    Ok(Some(body))
-}
 
-/// A body on what is in containers, if both files have some that can be opened and closed again.
-fn make_opened(
-    old: &dyn ReadAt,
-    new: &dyn ReadAt,
-    options: &Options,
-    meter: &mut Meter<'_>,
-) -> io::Result<Option<Formed>> {
-    if old.size().max(new.size()) > OPENED_FILE_BYTES_MAX {
-        return Ok(None);
+    /// Appends the windows that lead from one file, or its plain form, to another.
+    pub(crate) fn finish(
+        mut self,
+        old: &dyn ReadAt,
+        new: &dyn ReadAt,
+        predictor: Option<&dyn FieldPredictor>,
+    ) -> io::Result<Vec<u8>> {
+        let windows = matching::windows(old, new)?;
+        numbers::put(&mut self.bytes, windows.len() as u64);
+        for Window { old: old_range, new: new_range } in windows {
+            let windows = Windows { old: old_range, new: new_range };
+            let pair = Pair { old_file: old, new_file: new, windows, predictor };
+            self.bytes.extend_from_slice(&make_window(&pair, self.options, self.meter)?);
+        }
+        Ok(self.bytes)
     }
-    let may = containers::Options {
-        plain_bytes_max: OPENED_PLAIN_BYTES_MAX,
-        memory_bytes_max: options.container_memory_bytes,
-    };
-    let opened = containers::open(&view(old, 0..old.size())?, &view(new, 0..new.size())?, may)?;
-    let Some((old, new)) = opened else { return Ok(None) };
-    let mut body = vec![OPENED];
-    for chain in [&old.chain, &new.chain] {
-        let mut encoded = Vec::new();
-        chain.put(&mut encoded);
-        codec::pack(&encoded, &[], NUMBERS_WINDOW_LOG, options.strength())?.write(&mut body);
-    }
-    let told_bytes = body.len();
-    make_windows(&old.plain, &new.plain, options, meter, None, &mut body)?;
-    Ok(Some(Formed { body, told_bytes }))
-}
-
-/// Appends the windows that lead from one file, or its plain form, to another.
-fn make_windows(
-    old: &dyn ReadAt,
-    new: &dyn ReadAt,
-    options: &Options,
-    meter: &mut Meter<'_>,
-    module: Option<&Map>,
-    body: &mut Vec<u8>,
-) -> io::Result<()> {
-    let windows = matching::windows(old, new)?;
-    numbers::put(body, windows.len() as u64);
-    for Window { old: old_range, new: new_range } in windows {
-        let windows = Windows { old: old_range, new: new_range };
-        let pair = Pair { old_file: old, new_file: new, windows, module };
-        body.extend_from_slice(&make_window(&pair, options, meter)?);
-    }
-    Ok(())
 }
 
 /// So many bytes of literals are not packed again for prices that change less than one part in [`ALIKE_PART`] of them.
@@ -286,7 +187,7 @@ fn make_window_of(
     let mut old = OldWindow::new(pair.old_file, pair.windows.old.clone()).map_err(Reason::into_io)?;
     let primer =
         primer::gather(regions, span.old_bytes, span.new_bytes, &mut old).map_err(Reason::into_io)?;
-    let rebuilder = Rebuilder::new(pair.old_file, pair.windows.clone(), pair.module, layout, regions)
+    let rebuilder = Rebuilder::new(pair.old_file, pair.windows.clone(), pair.predictor, layout, regions)
         .map_err(Reason::into_io)?;
     let new = pair.new_bytes()?;
     let recorded = record(&mut old, &new, regions, rebuilder).map_err(Reason::into_io)?;
@@ -330,7 +231,7 @@ fn record(
         let mut done = 0;
         while done < region.bytes {
             made.clear();
-            done += rebuilder.piece(region, done, old, &mut recorder, &mut made)?;
+            done += rebuilder.walk.record(region, done, old, &mut recorder, &mut made)?;
         }
     }
     Ok(recorder.finish())

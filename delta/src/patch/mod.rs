@@ -30,7 +30,6 @@ mod prices;
 mod primer;
 mod resemble;
 mod walk;
-mod weights;
 mod window;
 
 use std::io::{self, Write};
@@ -45,9 +44,11 @@ use crate::matching;
 use crate::progress::Progress;
 use crate::witness::Witness;
 
-pub(crate) use body::Body;
+pub(crate) use body::{Body, BodyApplier};
 pub(crate) use inspect::{Seen, inspect, mapped_bytes};
-pub(crate) use make::make;
+pub(crate) use make::{BodyWriter, make};
+pub(crate) use predict::{Rebuilder, Windows};
+pub(crate) use resemble::{Pair, Resemblance};
 
 use header::Header;
 
@@ -87,14 +88,14 @@ impl Default for Options {
 
 impl Options {
     /// How often the regions of executables are sought again with what the regions before have taught.
-    fn passes(&self) -> u32 {
+    pub(crate) fn passes(&self) -> u32 {
         match self.effort {
             Effort::Fast => 1,
             Effort::Best => 2,
         }
     }
 
-    fn matching(&self) -> matching::Effort {
+    pub(crate) fn matching(&self) -> matching::Effort {
         match self.effort {
             Effort::Fast => matching::Effort::Fast,
             Effort::Best => matching::Effort::Best,

@@ -23,6 +23,9 @@
 
 mod bits;
 mod codes;
+mod format;
+#[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
+pub(super) mod fuzzing;
 mod index;
 mod known;
 mod meaning;
@@ -33,6 +36,8 @@ mod symbols;
 mod tests;
 mod walk;
 mod way;
+
+pub(super) use format::Bitcode;
 
 use std::io::{self, BufRead, Cursor, Read};
 

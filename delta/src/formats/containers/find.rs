@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use super::deflate::{self, Habits, Refused};
 use super::headers;
-use super::method::{Check, Lzma, Method};
+use super::method::{Check, Embedded, Lzma, Method};
 use super::packer::Sum;
 use super::{DEPTH_MAX, SHELLS_MAX};
-use crate::formats::bitcode;
+use crate::formats::registry;
 
 /// A packed stretch, and what it holds.
 pub(crate) struct Found {
@@ -58,10 +58,11 @@ impl Budget {
 
 /// Finds all packed stretches in some bytes, and in what they hold, down to a depth.
 pub(crate) fn find(bytes: &[u8], depth: usize, budget: &mut Budget) -> Vec<Found> {
+    let starts = starts();
     let mut all = Vec::new();
     let mut at = 0;
     while at + PACKED_BYTES_MIN <= bytes.len() && budget.shells > 0 {
-        if !STARTS[usize::from(bytes[at])] {
+        if !starts[usize::from(bytes[at])] {
             at += 1;
             continue;
         }
@@ -85,16 +86,14 @@ pub(crate) fn find(bytes: &[u8], depth: usize, budget: &mut Budget) -> Vec<Found
 }
 
 /// The first bytes of what can be unpacked, and of what must stay as it is.
-const STARTS: [bool; 256] = {
+fn starts() -> [bool; 256] {
     let mut starts = [false; 256];
-    let mut at = 0;
-    let firsts = [b'P', 0x1f, 0x78, 0xfd, b'B', 0x28, 0x5d, 0x7f];
-    while at < firsts.len() {
-        starts[firsts[at] as usize] = true;
-        at += 1;
+    let embedded = registry::embedded_codecs().map(|(_, codec)| codec.first_byte());
+    for first in [b'P', 0x1f, 0x78, 0xfd, b'B', 0x28, 0x5d, 0x7f].into_iter().chain(embedded) {
+        starts[usize::from(first)] = true;
     }
     starts
-};
+}
 
 /// What begins at a place: nothing, one packed stretch, or as many as an xz file has blocks.
 fn candidates(bytes: &[u8], at: usize, budget: &mut Budget) -> Vec<Found> {
@@ -103,16 +102,13 @@ fn candidates(bytes: &[u8], at: usize, budget: &mut Budget) -> Vec<Found> {
         b'P' => headers::zip(rest).and_then(|head| deflated(bytes, at + head, Check::None, budget)),
         0x1f => headers::gzip(rest).and_then(|head| deflated(bytes, at + head, Check::Crc, budget)),
         0x78 => headers::zlib(rest).and_then(|head| deflated(bytes, at + head, Check::Adler, budget)),
-        b'B' => {
-            let method = headers::bzip2(rest).map(Method::Bzip2);
-            let method = method.or_else(|| bitcode::blocks(rest).map(Method::Bitcode));
-            method.and_then(|method| other(bytes, at, method, budget))
-        }
+        b'B' => headers::bzip2(rest).and_then(|level| other(bytes, at, Method::Bzip2(level), budget)),
         0x28 => headers::zstd(rest).and_then(|method| other(bytes, at, method, budget)),
         0x5d => headers::lzma_alone(rest).and_then(|(head, method)| other(bytes, at + head, method, budget)),
         0xfd => return blocks(bytes, at, budget),
         _ => None,
     };
+    let one = one.or_else(|| other(bytes, at, Method::Embedded(Embedded::detect(rest)?), budget));
     one.into_iter().collect()
 }
 

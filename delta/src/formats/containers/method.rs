@@ -7,7 +7,7 @@
 //! | 2, dictionary, properties, preset | LZMA as in `.lzma`, with an end mark |
 //! | 3, level | bzip2 |
 //! | 4, level, flags, window | a zstd frame; flags: bit 0 checksum, bit 1 size in its head; the window as a power of two |
-//! | 5, blocks | LLVM bitcode, whose plain form is a wide one (`formats/bitcode/`); how many outermost blocks it has |
+//! | tag from 5 on, parameter | a stream of another format (`formats/registry.rs`) |
 
 use std::io::{self, BufRead, Read};
 
@@ -18,7 +18,8 @@ use liblzma::stream::{Filters, LzmaOptions, PRESET_EXTREME, Stream};
 
 use super::deflate::{self, Habits};
 use crate::error::Reason;
-use crate::formats::bitcode;
+use crate::formats::interface::EmbeddedCodec;
+use crate::formats::registry;
 
 /// Windows and dictionaries are never larger, as a power of two: what old containers may ask for.
 pub(crate) const WINDOW_LOG_MAX: u8 = 27;
@@ -55,8 +56,30 @@ pub(crate) enum Method {
         /// How much of what it holds must be in memory while it is unpacked, as a power of two.
         window: u8,
     },
-    /// A module of LLVM bitcode with so many outermost blocks.
-    Bitcode(u8),
+    /// A stream of another format.
+    Embedded(Embedded),
+}
+
+/// Lower tags are compressors.
+const FIRST_EMBEDDED_TAG: u8 = 5;
+
+/// A stream of a format that this build has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Embedded {
+    tag: u8,
+    parameter: u8,
+}
+
+impl Embedded {
+    /// The stream that starts here, if any does.
+    pub(crate) fn detect(bytes: &[u8]) -> Option<Self> {
+        registry::embedded_codecs()
+            .find_map(|(tag, codec)| Some(Self { tag, parameter: codec.detect(bytes)? }))
+    }
+
+    pub(crate) fn codec(self) -> &'static dyn EmbeddedCodec {
+        registry::embedded_codec(self.tag).expect("BUG: the tag was checked when it was read")
+    }
 }
 
 /// What follows a deflate stream and can be computed.
@@ -143,7 +166,7 @@ impl Method {
             Self::Zstd { level, checksum, sized, window } => {
                 out.extend([4, level, u8::from(checksum) | u8::from(sized) << 1, window]);
             }
-            Self::Bitcode(blocks) => out.extend([5, blocks]),
+            Self::Embedded(Embedded { tag, parameter }) => out.extend([tag, parameter]),
         }
     }
 
@@ -155,12 +178,17 @@ impl Method {
             Self::Lzma(_) => "lzma",
             Self::Bzip2(_) => "bzip2",
             Self::Zstd { .. } => "zstd",
-            Self::Bitcode(_) => "bitcode",
+            Self::Embedded(embedded) => embedded.codec().name(),
         }
     }
 
     /// Takes a method off the bytes.
     pub(crate) fn take(bytes: &mut &[u8]) -> Result<Self, Reason> {
+        if let [tag @ FIRST_EMBEDDED_TAG..=u8::MAX, parameter, ref rest @ ..] = **bytes {
+            registry::embedded_codec(tag)?;
+            *bytes = rest;
+            return Ok(Self::Embedded(Embedded { tag, parameter }));
+        }
         let mut byte = || {
             let (first, rest) = bytes.split_first()?;
             *bytes = rest;
@@ -192,7 +220,6 @@ impl Method {
                     let window = byte().filter(|window| (10..=WINDOW_LOG_MAX).contains(window))?;
                     Self::Zstd { level, checksum: flags & 1 == 1, sized: flags & 2 == 2, window }
                 }
-                5 => Self::Bitcode(byte()?),
                 _ => return None,
             })
         };
@@ -234,7 +261,7 @@ impl Method {
             }
             Self::Bzip2(_) => Box::new(BzDecoder::new(packed)),
             Self::Zstd { window, .. } => Box::new(zstd_decoder(packed, window).map_err(Reason::from_delta)?),
-            Self::Bitcode(blocks) => Box::new(bitcode::Widened::new(packed, blocks)),
+            Self::Embedded(embedded) => embedded.codec().decoder(packed, embedded.parameter),
         })
     }
 
@@ -265,7 +292,7 @@ impl Method {
             Self::Lzma2 { lzma, .. } | Self::Lzma(lzma) => lzma.dictionary_bytes() + (1 << 20),
             Self::Bzip2(_) => 5 << 20,
             Self::Zstd { window, .. } => (1 << window) + (1 << 20),
-            Self::Bitcode(_) => bitcode::MEMORY_BYTES,
+            Self::Embedded(embedded) => embedded.codec().memory_bytes(),
         }
     }
 
@@ -286,7 +313,7 @@ impl Method {
                 21 => 512 << 20,
                 _ => 1 << 30,
             },
-            Self::Bitcode(_) => bitcode::MEMORY_BYTES,
+            Self::Embedded(embedded) => embedded.codec().memory_bytes(),
         }
     }
 }

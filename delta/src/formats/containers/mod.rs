@@ -17,6 +17,9 @@
 mod close;
 mod deflate;
 mod find;
+mod format;
+#[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
+pub(super) mod fuzzing;
 mod headers;
 mod held;
 mod method;
@@ -28,7 +31,9 @@ mod study;
 mod tests;
 mod unpack;
 
-pub(crate) use self::{
+pub(super) use format::Containers;
+
+use self::{
     close::Closed,
     method::Method,
     open::{Options, open},

@@ -11,7 +11,7 @@ use zstd::stream::write::Encoder as ZstdEncoder;
 use super::deflate::{Encoder, Notes};
 use super::method::{Check, Method};
 use crate::error::Reason;
-use crate::formats::bitcode;
+use crate::formats::interface::EmbeddedEncoder;
 
 /// Takes plain bytes and gives packed ones.
 pub(crate) enum Packer {
@@ -23,8 +23,8 @@ pub(crate) enum Packer {
     Bzip2(BzEncoder<Vec<u8>>),
     /// zstd.
     Zstd(ZstdEncoder<'static, Vec<u8>>),
-    /// LLVM bitcode.
-    Bitcode(bitcode::Narrower),
+    /// A stream of another format.
+    Embedded(Box<dyn EmbeddedEncoder>),
 }
 
 impl Packer {
@@ -50,7 +50,7 @@ impl Packer {
             Method::Zstd { level, checksum, sized, .. } => {
                 Self::Zstd(zstd_encoder(level, checksum, sized, plain_bytes).map_err(Reason::from_delta)?)
             }
-            Method::Bitcode(_) => Self::Bitcode(bitcode::Narrower::default()),
+            Method::Embedded(embedded) => Self::Embedded(embedded.codec().encoder()),
         })
     }
 
@@ -64,7 +64,7 @@ impl Packer {
             Self::Lzma(encoder) => write(encoder, plain).map(|()| out.append(encoder.get_mut())),
             Self::Bzip2(encoder) => write(encoder, plain).map(|()| out.append(encoder.get_mut())),
             Self::Zstd(encoder) => write(encoder, plain).map(|()| out.append(encoder.get_mut())),
-            Self::Bitcode(narrower) => narrower.feed(plain).then_some(()).ok_or(NOT_WIDE),
+            Self::Embedded(encoder) => encoder.feed(plain),
         }
     }
 
@@ -79,14 +79,12 @@ impl Packer {
             Self::Lzma(encoder) => encoder.finish(),
             Self::Bzip2(encoder) => encoder.finish(),
             Self::Zstd(encoder) => encoder.finish(),
-            Self::Bitcode(narrower) => Ok(narrower.finish().ok_or(NOT_WIDE)?),
+            Self::Embedded(encoder) => Ok(encoder.finish()?),
         };
         out.append(&mut rest.map_err(Reason::from_delta)?);
         Ok(())
     }
 }
-
-const NOT_WIDE: Reason = Reason::Malformed("bytes are no wide form of bitcode");
 
 fn write(encoder: &mut impl Write, plain: &[u8]) -> Result<(), Reason> {
     encoder.write_all(plain).map_err(Reason::from_delta)

@@ -8,7 +8,6 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::{ReadAt, load};
-use crate::formats::bitcode;
 
 /// Text-like bytes: words of a small vocabulary, some of them random.
 pub(super) fn text(seed: u64, bytes: usize) -> Vec<u8> {
@@ -129,7 +128,10 @@ fn every_kind_opens_and_closes() {
 }
 
 #[test]
+#[cfg(feature = "bitcode")]
 fn bitcode_opens_wherever_it_is() {
+    use crate::formats::bitcode;
+
     let around = |lot: u64| {
         let module = bitcode::samples::module(lot);
         (gzip(&[&b"member"[..], &module, &[0; 500], &text(lot, 5_000)].concat(), 6), module)

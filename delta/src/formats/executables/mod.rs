@@ -28,8 +28,11 @@ mod data;
 mod dynamic;
 mod elf;
 mod find;
+mod format;
 mod found;
 mod frames;
+#[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
+pub(super) mod fuzzing;
 mod go;
 mod kallsyms;
 mod kernel;
@@ -60,10 +63,12 @@ mod told;
 mod unwind;
 mod x86;
 
-pub(crate) use comparable::{blank, comparable_new, comparable_old};
-pub(crate) use found::References;
-pub(crate) use kind::{Name, Reference};
-pub(crate) use layout::Layout;
-pub(crate) use model::{ElfModel, Ground};
-pub(crate) use predictor::Predictor;
-pub(crate) use projection::Projection;
+pub(super) use format::Executables;
+
+use comparable::{blank, comparable_new, comparable_old};
+use found::References;
+use kind::{Name, Reference};
+use layout::Layout;
+use model::{ElfModel, Ground};
+use predictor::Predictor;
+use projection::Projection;

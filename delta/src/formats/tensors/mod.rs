@@ -21,16 +21,21 @@ mod decode;
 mod element;
 mod encode;
 mod find;
+mod format;
 mod model;
 mod pair;
 mod range;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decode::Decoder;
-pub(crate) use encode::encode;
-pub(crate) use find::find;
-pub(crate) use pair::{Pair, pairs, take_pairs, write_pairs};
+pub(super) use format::Tensors;
+
+use decode::Decoder;
+use encode::encode;
+use find::find;
+use pair::{Pair, pairs, take_pairs, write_pairs};
 
 /// Most memory that a [`Decoder`] holds.
-pub(crate) const TENSORS_MEMORY_BYTES: usize = 2 << 20;
+const TENSORS_MEMORY_BYTES: usize = 2 << 20;
+// What is around tensors has neither references nor many literals.
+const _: () = assert!(TENSORS_MEMORY_BYTES <= crate::limits::REFERENCES_BYTES_MAX);

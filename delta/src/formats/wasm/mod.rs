@@ -25,6 +25,7 @@
 //! specification says, or has a body of more than [`BODY_BYTES_MAX`](module::BODY_BYTES_MAX), is not opened.
 
 mod buffered;
+mod format;
 mod hints;
 mod index;
 mod indices;
@@ -44,9 +45,11 @@ mod tape;
 mod tests;
 mod widen;
 
-pub(crate) use hints::Hints;
-pub(crate) use index::{Index, Map};
-pub(crate) use indices::Indices;
-pub(crate) use narrow::Narrowed;
-pub(crate) use survey::Survey;
-pub(crate) use widen::{NotWasm, widen};
+pub(super) use format::Wasm;
+
+use hints::Hints;
+use index::{Index, Map};
+use indices::Indices;
+use narrow::Narrowed;
+use survey::Survey;
+use widen::{NotWasm, widen};

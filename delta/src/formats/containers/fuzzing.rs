@@ -1,11 +1,10 @@
-//! Plain forms: files taken apart and made again.
+//! The fuzz entries and seeds for containers.
 
 use std::io::{self, Read, Write};
 
-use super::script::{NEW_BYTES_MAX, edit, sample, take, take_part};
+use super::{Chain, Closed, Method, Options, open, unpack};
 use crate::access::{ReadAt, load};
-use crate::formats::bitcode::{self, Narrower, Widened, samples};
-use crate::formats::containers::{Chain, Closed, Method, Options, open, unpack};
+use crate::fuzzing::script::{NEW_BYTES_MAX, edit, sample, take, take_part};
 
 /// Most memory that shells may take: a caller asks before it follows them.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
@@ -58,33 +57,6 @@ pub fn shells(mut data: &[u8]) {
     let _ = io::copy(&mut reader.take(NEW_BYTES_MAX), &mut io::sink());
 }
 
-/// Modules of bitcode in which anything may be wrong, and any bytes as the wide form of one: what widens comes back.
-///
-/// # Panics
-/// When it does not.
-pub fn bitcode(mut data: &[u8]) {
-    let mut module = samples::any(take(&mut data));
-    edit(&mut module, take_part(&mut data));
-    comes_back(&module);
-    if let Some(module) = narrowed(data) {
-        comes_back(&module);
-    }
-}
-
-fn comes_back(module: &[u8]) {
-    let Some(blocks) = bitcode::blocks(module) else { return };
-    let (mut wide, mut rest) = (Vec::new(), module);
-    if Widened::new(&mut rest, blocks).read_to_end(&mut wide).is_ok() {
-        let packed = &module[..module.len() - rest.len()];
-        assert_eq!(narrowed(&wide).as_deref(), Some(packed), "a module comes back as another");
-    }
-}
-
-fn narrowed(wide: &[u8]) -> Option<Vec<u8>> {
-    let mut narrower = Narrower::default();
-    narrower.feed(wide).then(|| narrower.finish())?
-}
-
 /// Takes so many bytes and no more.
 struct Room(u64);
 
@@ -97,4 +69,16 @@ impl Write for Room {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// The shells of a sample's old file, and what it holds.
+pub(crate) fn shells_seed(which: u8) -> Option<Vec<u8>> {
+    let pair = &sample(which).pair;
+    let options = Options { plain_bytes_max: 1 << 20, memory_bytes_max: 64 << 20 };
+    let (old, _) = open(&pair.old, &pair.new, options).expect("what is opened can be held")?;
+    let mut out = vec![which];
+    old.chain.put(&mut out);
+    let plain = load(&old.plain, 0..old.plain.size().min(3000)).expect("what is held can be read");
+    out.extend(plain);
+    Some(out)
 }

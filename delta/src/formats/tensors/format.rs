@@ -2,39 +2,118 @@
 //!
 //! What is around the tensors is compared as if the tensors were not there: both files without the stretches that the
 //! pairs name.
+//!
+//! The body, after its tag:
+//! a stream: pairs of tensors (`pair.rs`); number: size of their differences, those;
+//! windows, which make what is around them.
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
-use super::follow::Follower;
-use super::window::Located;
+use super::{Decoder, Pair};
 use crate::access::ReadAt;
+use crate::codec::{Section, Stream};
 use crate::error::Reason;
-use crate::formats::tensors::{Decoder, Pair};
+use crate::formats::Format;
+use crate::formats::interface::{BodyCodec, BodyHeader, Candidate};
+use crate::limits::{NUMBERS_WINDOW_LOG, PAIRS_BYTES_MAX};
+use crate::numbers;
+use crate::patch::{BodyApplier, BodyWriter, Seen};
+
+pub(crate) struct Tensors;
+
+impl Format for Tensors {
+    fn body_codec(&self) -> Option<&dyn BodyCodec> {
+        Some(self)
+    }
+}
+
+impl BodyCodec for Tensors {
+    /// A body of tensors and what is around them, if both files have some and their coding pays.
+    fn make(
+        &self,
+        old: &dyn ReadAt,
+        new: &dyn ReadAt,
+        mut body: BodyWriter<'_, '_>,
+    ) -> io::Result<Option<Candidate>> {
+        /// Repetitive weights, or such as were only moved, are better off as any other bytes.
+        const PAYS_PART: u64 = 10;
+        let pairs = super::pairs(&super::find(old), &super::find(new));
+        let in_tensors = pairs.iter().map(|pair| pair.bytes).sum::<u64>();
+        if in_tensors < new.size() / 2 {
+            return Ok(None);
+        }
+        let coded = super::encode(old, new, &pairs)?;
+        if coded.len() as u64 > in_tensors - in_tensors / PAYS_PART {
+            return Ok(None);
+        }
+        let mut encoded = Vec::new();
+        super::write_pairs(&pairs, &mut encoded);
+        body.put_stream(&encoded)?;
+        numbers::put(&mut body.bytes, coded.len() as u64);
+        body.bytes.extend_from_slice(&coded);
+        drop(coded);
+        let old_rest = Without::new(old, pairs.iter().map(Pair::old_range).collect());
+        let new_rest = Without::new(new, pairs.iter().map(Pair::new_range).collect());
+        let body = body.finish(&old_rest, &new_rest, None)?;
+        Ok(Some(Candidate::Final(body)))
+    }
+
+    fn read(
+        &self,
+        section: &mut Section<'_>,
+        delta: &dyn ReadAt,
+        old_bytes: u64,
+        new_bytes: u64,
+    ) -> Result<Box<dyn BodyHeader>, Reason> {
+        let stream = Stream::locate(section, PAIRS_BYTES_MAX)?;
+        let encoded = stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)?;
+        let mut rest = &encoded[..];
+        let pairs = super::take_pairs(&mut rest, old_bytes, new_bytes)?;
+        if !rest.is_empty() {
+            return Err(Reason::Malformed("bytes follow the pairs of tensors"));
+        }
+        let coded_bytes = section.number()?;
+        let start = section.at();
+        section.pass(coded_bytes)?;
+        Ok(Box::new(Weights { pairs, coded: start..start + coded_bytes, new_bytes }))
+    }
+}
 
 /// What is made of tensors and of what is around them.
-pub(crate) struct Weights {
-    pub(super) pairs: Vec<Pair>,
+struct Weights {
+    pairs: Vec<Pair>,
     /// Where in the delta the tensors' differences are.
-    pub(super) coded: Range<u64>,
-    /// What makes the rest of the new file of the rest of the old one.
-    pub(super) windows: Vec<Located>,
-    pub(super) new_bytes: u64,
+    coded: Range<u64>,
+    new_bytes: u64,
 }
 
 /// What is decoded at one time: whole elements of every type.
 const BLOCK_BYTES: usize = 64 << 10;
 
 impl Weights {
-    /// Writes the new file.
-    pub(super) fn follow(
-        self,
-        old: &dyn ReadAt,
-        delta: &dyn ReadAt,
-        new: &mut impl Write,
-    ) -> Result<(), Reason> {
+    fn tensor_bytes(&self) -> u64 {
+        self.pairs.iter().map(|pair| pair.bytes).sum()
+    }
+}
+
+impl BodyHeader for Weights {
+    fn window_bytes(&self) -> u64 {
+        self.new_bytes - self.tensor_bytes()
+    }
+
+    fn plain_bytes(&self) -> u64 {
+        0
+    }
+
+    fn inspect(&self, seen: &mut Seen) {
+        seen.part("tensors", self.tensor_bytes(), self.coded.end - self.coded.start, "range coder");
+    }
+
+    fn follow(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
+        let BodyApplier { old, delta, .. } = applier;
         let rest = Without::new(old, self.pairs.iter().map(Pair::old_range).collect());
-        let mut around = Follower::new(&rest, delta, self.windows);
+        let mut around = applier.follower(&rest).counted(None);
         let mut decoder = Decoder::new(delta, self.coded)?;
         let (mut was, mut is) = (vec![0; BLOCK_BYTES], vec![0; BLOCK_BYTES]);
         let mut done = 0;
@@ -58,7 +137,7 @@ impl Weights {
     }
 }
 
-fn copy(from: &mut Follower<'_>, to: &mut impl Write, bytes: u64) -> Result<(), Reason> {
+fn copy(from: &mut impl Read, to: &mut dyn Write, bytes: u64) -> Result<(), Reason> {
     let mut left = bytes;
     let mut buffer = vec![0; BLOCK_BYTES];
     while left > 0 {
@@ -72,7 +151,7 @@ fn copy(from: &mut Follower<'_>, to: &mut impl Write, bytes: u64) -> Result<(), 
 }
 
 /// A file without some stretches of it.
-pub(super) struct Without<'a> {
+struct Without<'a> {
     file: &'a dyn ReadAt,
     /// What is left: where it begins without the stretches, and where it is in the file.
     kept: Vec<(u64, Range<u64>)>,
@@ -81,7 +160,7 @@ pub(super) struct Without<'a> {
 
 impl<'a> Without<'a> {
     /// The stretches lie within the file, in any order.
-    pub(super) fn new(file: &'a dyn ReadAt, mut stretches: Vec<Range<u64>>) -> Self {
+    fn new(file: &'a dyn ReadAt, mut stretches: Vec<Range<u64>>) -> Self {
         stretches.sort_unstable_by_key(|stretch| (stretch.start, stretch.end));
         let mut without = Self { file, kept: Vec::new(), size: 0 };
         let mut at = 0;

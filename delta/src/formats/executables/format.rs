@@ -1,0 +1,70 @@
+//! Executables as a [`Format`]: they have no body of their own, and are predicted in any window that holds them.
+
+use std::io;
+use std::rc::Rc;
+
+use super::{ElfModel, Ground, Layout, Projection, References, blank, comparable_new, comparable_old};
+use crate::access::ReadAt;
+use crate::error::Reason;
+use crate::formats::Format;
+use crate::formats::interface::FieldPredictor;
+use crate::matching::{self, Region};
+use crate::patch::{Options, Pair, Rebuilder, Resemblance, Windows};
+
+pub(crate) struct Executables;
+
+impl Format for Executables {
+    fn field_predictor(&self) -> Option<&dyn FieldPredictor> {
+        Some(self)
+    }
+}
+
+impl FieldPredictor for Executables {
+    /// Finds the regions of executables: first with nothing in the fields that name addresses, then with where the regions found
+    /// so far say that their targets went.
+    fn find_regions<'a>(
+        &self,
+        pair: &Pair<'a>,
+        options: &Options,
+        looked: &mut dyn FnMut(),
+    ) -> io::Result<Option<Resemblance<'a>>> {
+        let old = Layout::read(pair.old_file, pair.windows.old.clone())?;
+        let new = Layout::read(pair.new_file, pair.windows.new.clone())?;
+        let (Some(old), Some(new)) = (&old, &new) else { return Ok(None) };
+        let old_references = References::find(old, pair.old_file)?;
+        let new_references = References::find(new, pair.new_file)?;
+        let find = |old: &[u8], new: &[u8]| matching::find(old, new, options.matching(), options.threads);
+        let old_blank = blank(pair.old_bytes()?.into_owned(), &old_references);
+        let new_blank = blank(pair.new_bytes()?.into_owned(), &new_references);
+        let mut regions = find(&old_blank, &new_blank);
+        drop((old_blank, new_blank));
+        looked();
+        let new_image = comparable_new(&pair.new_bytes()?, new, &new_references);
+        drop(new_references);
+        let mut old_image = Vec::new();
+        for _ in 0..options.passes() {
+            drop(old_image);
+            old_image = comparable_old(&pair.old_bytes()?, old, &old_references, &Projection::new(&regions));
+            regions = find(&old_image, &new_image);
+            looked();
+        }
+        let layout = Some(new.encode(old));
+        Ok(Some(Resemblance { regions, old_image: old_image.into(), new_image: new_image.into(), layout }))
+    }
+
+    fn rebuilder<'a>(
+        &'a self,
+        old: &'a dyn ReadAt,
+        windows: Windows,
+        told: Option<&[u8]>,
+        regions: &Rc<[Region]>,
+    ) -> Result<Rebuilder<'a>, Reason> {
+        let told = told.ok_or(Reason::Malformed("a window of executables has no layout"))?;
+        let layout = Layout::read(old, windows.old.clone()).map_err(Reason::from_old)?;
+        let layout = layout.ok_or(Reason::Malformed("a layout is told where the old file has none"))?;
+        let new = Layout::decode(told, &layout, windows.new)?;
+        let references = References::find_but_code(&layout, old).map_err(Reason::from_old)?;
+        let model = ElfModel::new(references, Ground { old: layout, new, regions: Rc::clone(regions) });
+        Rebuilder::with_model_and_tar(model, old, windows.old)
+    }
+}

@@ -1,0 +1,121 @@
+//! The hooks of a [`Format`](super::Format). They are called per file, window or stream, never per field.
+
+use std::io::{self, BufRead, Read, Write};
+use std::rc::Rc;
+
+use crate::access::ReadAt;
+use crate::codec::Section;
+use crate::error::Reason;
+use crate::limits::BUFFER_BYTES;
+use crate::matching::Region;
+use crate::patch::{BodyApplier, BodyWriter, Options, Pair, Rebuilder, Resemblance, Seen, Windows};
+
+/// Transforms both files before they are compared. Its body is a header of its own, then windows between the transformed files.
+pub(crate) trait BodyCodec {
+    /// Makes a body. None if the files are not of this format, or it gains nothing.
+    fn make(
+        &self,
+        old: &dyn ReadAt,
+        new: &dyn ReadAt,
+        body: BodyWriter<'_, '_>,
+    ) -> io::Result<Option<Candidate>>;
+
+    /// Reads the header, which is untrusted, and leaves `section` at the windows.
+    fn read(
+        &self,
+        section: &mut Section<'_>,
+        delta: &dyn ReadAt,
+        old_bytes: u64,
+        new_bytes: u64,
+    ) -> Result<Box<dyn BodyHeader>, Reason>;
+}
+
+/// A body that a format has made.
+pub(crate) enum Candidate {
+    /// Use it without trying other formats or generic windows.
+    Final(Vec<u8>),
+    /// Use it only if it is smaller than generic windows.
+    IfSmaller(Vec<u8>),
+}
+
+/// The parsed header of a format's body.
+pub(crate) trait BodyHeader {
+    /// How many bytes the windows after it must make.
+    fn window_bytes(&self) -> u64;
+
+    /// Bytes of transformed files that count against the work budget of a delta between trees.
+    fn plain_bytes(&self) -> u64;
+
+    /// Reports its streams and containers, if it has any.
+    fn inspect(&self, _seen: &mut Seen) {}
+
+    /// Writes the new file, of exactly the size given to [`BodyCodec::read`].
+    fn follow(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason>;
+}
+
+/// Predicts the fields of a window, such as addresses, from where its regions moved.
+pub(crate) trait FieldPredictor {
+    /// Finds the regions and the layout to send; calls `looked` after each pass. None if the window is not of this format.
+    fn find_regions<'a>(
+        &self,
+        pair: &Pair<'a>,
+        options: &Options,
+        looked: &mut dyn FnMut(),
+    ) -> io::Result<Option<Resemblance<'a>>>;
+
+    /// Sets up prediction from the layout that was sent (`told`), which is untrusted. Both sides of a patch call it.
+    fn rebuilder<'a>(
+        &'a self,
+        old: &'a dyn ReadAt,
+        windows: Windows,
+        told: Option<&[u8]>,
+        regions: &Rc<[Region]>,
+    ) -> Result<Rebuilder<'a>, Reason>;
+}
+
+/// An encoding that `containers` opens like a compressed stream, wherever it occurs.
+pub(crate) trait EmbeddedCodec {
+    /// Its name in an inspection.
+    fn name(&self) -> &'static str;
+
+    /// The byte that every stream starts with.
+    fn first_byte(&self) -> u8;
+
+    /// If a stream starts here, the parameter that the delta stores for [`decoder`](Self::decoder).
+    fn detect(&self, bytes: &[u8]) -> Option<u8>;
+
+    /// The most memory that decoding or encoding takes.
+    fn memory_bytes(&self) -> u64;
+
+    /// Decodes one stream, and reads nothing past its end.
+    fn decoder<'a>(&self, packed: &'a mut dyn BufRead, parameter: u8) -> Box<dyn Read + 'a>;
+
+    /// Starts to encode one stream.
+    fn encoder(&self) -> Box<dyn EmbeddedEncoder>;
+}
+
+/// Restores a stream from its decoded bytes, which are untrusted.
+pub(crate) trait EmbeddedEncoder {
+    /// Takes the next decoded bytes.
+    fn feed(&mut self, plain: &[u8]) -> Result<(), Reason>;
+
+    /// Returns the whole stream.
+    fn finish(self: Box<Self>) -> Result<Vec<u8>, Reason>;
+}
+
+/// Writes exactly so many bytes, which must be all that a reader gives.
+pub(super) fn pump(mut from: impl Read, to: &mut dyn Write, bytes: u64) -> Result<(), Reason> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut left = bytes;
+    loop {
+        let read = from.read(&mut buffer).map_err(Reason::from_io)?;
+        if read == 0 && left == 0 {
+            return Ok(());
+        }
+        left = left
+            .checked_sub(read as u64)
+            .filter(|_| read > 0)
+            .ok_or(Reason::Malformed("what is in its containers is not the new file"))?;
+        to.write_all(buffer.get(..read).unwrap_or_default()).map_err(Reason::Write)?;
+    }
+}

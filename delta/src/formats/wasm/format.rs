@@ -1,0 +1,144 @@
+//! WebAssembly as a [`Format`]: a body between wide forms, whose indices are predicted.
+//!
+//! The body, after its tag:
+//! number: size of the new module's wide form;
+//! windows, which make it of the old one's.
+
+use std::io::{self, Write};
+use std::rc::Rc;
+
+use super::{Hints, Index, Indices, Map, Narrowed, NotWasm, Survey};
+use crate::access::{ReadAt, Scratch, ScratchFile, view};
+use crate::codec::Section;
+use crate::error::Reason;
+use crate::formats::Format;
+use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, FieldPredictor, pump};
+use crate::limits::{OPENED_FILE_BYTES_MAX, PLAIN_BYTES_MAX};
+use crate::matching::{self, Region};
+use crate::numbers;
+use crate::patch::{BodyApplier, BodyWriter, Options, Pair, Rebuilder, Resemblance, Windows};
+use crate::reading::Reading;
+
+pub(crate) struct Wasm;
+
+impl Format for Wasm {
+    fn body_codec(&self) -> Option<&dyn BodyCodec> {
+        Some(self)
+    }
+}
+
+impl BodyCodec for Wasm {
+    /// A body on the wide forms of two WebAssembly modules, if the files are such.
+    fn make(
+        &self,
+        old: &dyn ReadAt,
+        new: &dyn ReadAt,
+        mut body: BodyWriter<'_, '_>,
+    ) -> io::Result<Option<Candidate>> {
+        if old.size().max(new.size()) > OPENED_FILE_BYTES_MAX {
+            return Ok(None);
+        }
+        let widen = |file: &dyn ReadAt| {
+            let mut wide = Vec::new();
+            let bytes = view(file, 0..file.size())?;
+            let widened = super::widen(&mut &bytes[..], file.size(), &mut wide);
+            io::Result::Ok(widened.ok().map(|widened| (wide, widened)))
+        };
+        let Some((old, widened)) = widen(old)? else { return Ok(None) };
+        let map = widened.map;
+        let Some((new, widened)) = widen(new)? else { return Ok(None) };
+        numbers::put(&mut body.bytes, widened.bytes);
+        let body = body.finish(&old, &new, Some(&map))?;
+        Ok(Some(Candidate::Final(body)))
+    }
+
+    fn read(
+        &self,
+        section: &mut Section<'_>,
+        _: &dyn ReadAt,
+        _: u64,
+        new_bytes: u64,
+    ) -> Result<Box<dyn BodyHeader>, Reason> {
+        let wide_bytes = section.number_at_most(PLAIN_BYTES_MAX, "bytes of a module's wide form")?;
+        Ok(Box::new(ModuleSizes { wide_bytes, new_bytes }))
+    }
+}
+
+struct ModuleSizes {
+    wide_bytes: u64,
+    new_bytes: u64,
+}
+
+impl BodyHeader for ModuleSizes {
+    fn window_bytes(&self) -> u64 {
+        self.wide_bytes
+    }
+
+    fn plain_bytes(&self) -> u64 {
+        self.wide_bytes
+    }
+
+    fn follow(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
+        let (wide, map) = widen_old(applier.old, applier.scratch)?;
+        let follower = applier.follower(&*wide).with_predictor(&map);
+        pump(Narrowed::new(follower), new, self.new_bytes)
+    }
+}
+
+/// Writes the wide form of the old module to scratch space. That it is a module was known when the patch was made.
+fn widen_old(old: &dyn ReadAt, scratch: &dyn Scratch) -> Result<(Box<dyn ScratchFile>, Map), Reason> {
+    let mut wide = scratch.file().map_err(Reason::Write)?;
+    // It reads and writes in large pieces.
+    let widened =
+        super::widen(&mut Reading::new(old), old.size(), &mut *wide).map_err(|error| match error {
+            NotWasm::Write(error) => Reason::Write(error),
+            NotWasm::Read(error) => Reason::from_old(error),
+            _ => Reason::Malformed("the old file is no module, and it was taken for one"),
+        })?;
+    wide.flush().map_err(Reason::Write)?;
+    Ok((wide, widened.map))
+}
+
+impl FieldPredictor for Map {
+    /// Finds the regions of modules: first as they are, then with the numbers of the old one as most of them became.
+    fn find_regions<'a>(
+        &self,
+        pair: &Pair<'a>,
+        options: &Options,
+        looked: &mut dyn FnMut(),
+    ) -> io::Result<Option<Resemblance<'a>>> {
+        let new_image = pair.new_bytes()?;
+        let at = pair.windows.old.start;
+        let find = |old: &[u8]| matching::find(old, &new_image, options.matching(), options.threads);
+        let mut regions = find(&pair.old_bytes()?);
+        looked();
+        let mut image = Vec::new();
+        for _ in 0..options.passes() {
+            drop(image);
+            let mut index = Index::new(pair.old_file, self);
+            let old = pair.old_bytes()?;
+            let survey = Survey::new(&mut index, at, &old, &new_image, &regions)?;
+            image = survey.project(&mut index, at, &old)?;
+            drop((survey, old));
+            regions = find(&image);
+            looked();
+        }
+        let mut index = Index::new(pair.old_file, self);
+        let mut told = Vec::new();
+        Survey::new(&mut index, at, &pair.old_bytes()?, &new_image, &regions)?.hints().encode(&mut told);
+        Ok(Some(Resemblance { regions, old_image: image.into(), new_image, layout: Some(told) }))
+    }
+
+    fn rebuilder<'a>(
+        &'a self,
+        old: &'a dyn ReadAt,
+        windows: Windows,
+        told: Option<&[u8]>,
+        _: &Rc<[Region]>,
+    ) -> Result<Rebuilder<'a>, Reason> {
+        let mut rest = told.ok_or(Reason::Malformed("it does not say how a module's numbers moved"))?;
+        let hints = Hints::decode(&mut rest)?;
+        let indices = Indices::new(Index::new(old, self), windows.old.start, hints);
+        Ok(Rebuilder::with_model(indices))
+    }
+}
