@@ -1,10 +1,10 @@
-//! The console before a made-up fleet, over a real socket: for looking at the screen while working on it.
+//! Runs the console against a fake fleet over a real socket, for work on the screen layout.
 //!
 //! ```text
 //! cargo run -p groundswell-agent --example console_preview -- serve /tmp/preview.sock
 //! cargo run -p groundswell-agent --example console_preview -- show /tmp/preview.sock
 //! ```
-//! The fleet goes through a good release, then a bad one, and so on. Orders given on the console are obeyed.
+//! The fleet alternates between good and bad releases, and accepts commands from the console.
 
 #[path = "../src/console/sample.rs"]
 mod sample;
@@ -232,6 +232,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let options = ConsoleOptions { socket, operator: Box::new(Anybody), no_color, explain };
             Ok(console::run(options).await?)
         }
-        _ => Err("say `serve SOCKET` or `show SOCKET`".into()),
+        _ => Err("usage: `serve SOCKET` or `show SOCKET`".into()),
     }
 }

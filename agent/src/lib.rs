@@ -9,7 +9,7 @@
 //! The agent itself is [`groundswell_agent`]. Keys and releases are in [`groundswell_release`], the demo and the benchmarks
 //! in [`groundswell_lab`].
 
-// It panics where standard error is closed or full, and a service would end with that.
+// `eprintln!` panics if standard error is closed or full, which would kill a service.
 #![warn(clippy::print_stderr)]
 
 pub mod cli;

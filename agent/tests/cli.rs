@@ -1,5 +1,5 @@
-//! The command line as people use it offline: the real binary, real files, and every bad input a clear
-//! sentence with its exit code.
+//! Tests the offline commands with the real binary and real files. Bad input must give a clear error and the right exit
+//! code.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -41,14 +41,14 @@ impl Bench {
             .expect("swell runs")
     }
 
-    /// Runs a command that must succeed, and gives its JSON.
+    /// Runs a command that must succeed and returns its JSON.
     fn json(&self, words: &str) -> Value {
         let output = self.swell(&format!("{words} --json"));
         assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
-    /// Runs a command that must fail, and gives what it says.
+    /// Runs a command that must fail without changing any file. Returns its standard error.
     fn fails(&self, words: &str, code: i32) -> String {
         let before = self.listing();
         let output = self.swell(words);
@@ -60,14 +60,14 @@ impl Bench {
         said
     }
 
-    /// As [`Self::fails`], for failures that are told as what, why and what to do.
+    /// Like [`Self::fails`], and requires the `error:` and `hint:` format.
     fn fails_clearly(&self, words: &str, code: i32) -> String {
         let said = self.fails(words, code);
         assert!(said.starts_with("error: ") && said.contains("\n  hint: "), "{words}: {said}");
         said
     }
 
-    /// Every path below the bench, with its bytes.
+    /// Every path in the workspace, with its contents.
     fn listing(&self) -> Vec<(PathBuf, Option<Vec<u8>>)> {
         let mut found = Vec::new();
         let mut left = vec![self.dir.path().to_owned()];
@@ -239,7 +239,7 @@ fn nodes_come_move_and_go() {
     let node = text(&bench.json("identity --data node")["node"]);
     let other = text(&bench.json("identity --data other")["node"]);
     let same = bench.json(&format!("fleet enrol {node}"));
-    assert_eq!((&same["census"], &same["changed"]), (&1.into(), &0.into()), "what is not said stays");
+    assert_eq!((&same["census"], &same["changed"]), (&1.into(), &0.into()), "omitted labels are kept");
     let moved = bench.json(&format!("fleet enrol {node} {other} --ring test --no-elector"));
     assert_eq!((&moved["census"], &moved["added"], &moved["changed"]), (&2.into(), &1.into(), &1.into()));
     let shown = bench.json("fleet show");

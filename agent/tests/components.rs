@@ -1,4 +1,4 @@
-//! Components under a real agent: one lacks something, agents take each other's place, settings change.
+//! Tests components under a real agent: port conflicts, agent restarts and configuration reloads.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
@@ -78,7 +78,7 @@ impl Place {
         hand_over(&release, &self.fleet.client(0)).await.expect("published");
     }
 
-    /// What the agent says of a component, once that holds.
+    /// Polls until the component's status satisfies `holds`.
     async fn until(&self, component: &str, what: &str, holds: impl Fn(&ServiceView) -> bool) -> ServiceView {
         let deadline = Instant::now() + DEADLINE;
         let mut last = None;
@@ -92,10 +92,10 @@ impl Place {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let log = std::fs::read_to_string(self.fleet.machines()[0].log()).unwrap_or_default();
-        panic!("in vain: {what}: {last:?}\n{log}");
+        panic!("timed out: {what}: {last:?}\n{log}");
     }
 
-    /// Waits until `swell status` prints a line that begins so, and gives it.
+    /// Waits for a line of `swell status` with this prefix.
     async fn printed(&self, start: &str) -> String {
         let deadline = Instant::now() + DEADLINE;
         loop {
@@ -111,7 +111,7 @@ impl Place {
         }
     }
 
-    /// What `swell release build --socket` prints for the next version of a component.
+    /// Builds the component's next version with `--socket` and returns the output.
     fn built_next(&self, component: &str) -> String {
         let place = self.directory.path();
         let bundle = self.fleet.directory().bundle_path();
@@ -173,7 +173,7 @@ async fn services_go_on_under_the_next_agent_and_take_other_settings_without_one
         assert_eq!(after, *view, "the same process, never ended");
     }
 
-    // A mistake changes nothing; then one component has other settings.
+    // An invalid configuration changes nothing; a valid one restarts only the changed component.
     let (config, client) = (place.file("agent.toml"), place.fleet.client(0));
     let written = std::fs::read_to_string(&config).expect("the configuration");
     std::fs::write(&config, format!("{written}\nusre = \"www-data\"\n")).expect("written");
@@ -192,8 +192,8 @@ async fn services_go_on_under_the_next_agent_and_take_other_settings_without_one
         (vec!["component web".to_owned()], vec!["log".to_owned()])
     );
     let other = |view: &ServiceView| view.running && view.pid != before[0].pid;
-    place.until("web", "it is started anew", other).await;
-    let colour = std::fs::read_to_string(place.file("data/components/web/active/colour")).expect("its word");
+    place.until("web", "it is restarted", other).await;
+    let colour = std::fs::read_to_string(place.file("data/components/web/active/colour")).expect("its output");
     assert_eq!(colour.trim(), "green");
     assert_eq!(place.until("shop", "it runs on", |view| view.running).await, before[1]);
 }
@@ -204,7 +204,7 @@ async fn files_that_only_another_components_version_has_are_found() {
     place.release("web").await;
     place.until("web", "it runs", |view| view.running).await;
     place.fleet.machine(0).kill();
-    // As an hour after publishing.
+    // Simulates the blob cleanup an hour after publishing.
     std::fs::remove_dir_all(place.file("data/blobs")).expect("removed");
     place.fleet.start(0).expect("the next agent");
     place.until("web", "it runs on", |view| view.running).await;

@@ -1,5 +1,5 @@
-//! `swell delta` as people use it: the real binary, real files, and every bad input a clear sentence with its exit
-//! code and nothing left behind.
+//! Tests `swell delta` with the real binary and real files. Bad input must give a clear error and the right exit code,
+//! and leave no files behind.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -18,7 +18,7 @@ struct Place {
 }
 
 impl Place {
-    /// With `old` and `new`, two files that are much alike.
+    /// Creates two similar files, `old` and `new`.
     fn new() -> Self {
         let place = Self { dir: tempfile::tempdir().expect("temp dir") };
         let old: Vec<u8> =
@@ -56,7 +56,7 @@ impl Place {
         command.output().expect("swell runs")
     }
 
-    /// Runs a command that must succeed, and gives what it says.
+    /// Runs a command that must succeed and returns its standard output.
     fn says(&self, words: &str) -> String {
         let output = self.swell(words);
         assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
@@ -114,7 +114,7 @@ fn a_file_comes_back_as_it_was() {
     let applied = place.json("apply old new.delta");
     assert_eq!((&applied["new"], &applied["new_bytes"]), (&"new".into(), &190_000.into()));
     assert_eq!(place.read("new"), place.read("wanted"));
-    assert_eq!(mode(&place.path("new")), 0o755, "what could be run still can");
+    assert_eq!(mode(&place.path("new")), 0o755, "the executable bit is kept");
 
     let said = place.says("diff old new -o other.delta --fast --threads 1");
     assert!(said.contains("200 kB to 190 kB in ") && said.contains("next: swell delta apply"), "{said}");
@@ -165,7 +165,7 @@ fn what_is_there_is_replaced_only_by_force() {
     place.says("diff new old -o d --force");
     assert_ne!(place.read("d"), delta);
     place.says("apply new d -o new --force");
-    assert_eq!(place.read("new"), place.read("old"), "even over what it is made from");
+    assert_eq!(place.read("new"), place.read("old"), "the input itself can be replaced");
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn bad_deltas_are_refused_in_clear_words() {
     place.fails("diff old . -o e", USAGE);
 }
 
-/// Streams and framing together are the delta.
+/// Stream and framing bytes must add up to the delta's size.
 #[track_caller]
 fn assert_every_byte_is_accounted_for(found: &Value) {
     let packed: u64 = found["streams"]

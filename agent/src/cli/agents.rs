@@ -1,4 +1,4 @@
-//! Which agents the members run, as far as one agent knows: who could not follow a document that needs a later one.
+//! Finds the members whose agent version is too old for a document, as far as the local agent knows.
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
@@ -6,20 +6,18 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::words::count;
 
-/// Members named one by one; of more only the number is said.
+/// Most members listed by name.
 const NAMED_MAX: usize = 8;
 
-/// The members of a fleet, seen from a document that needs a certain agent.
+/// Members that may not meet a minimum agent version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Agents {
-    /// Members whose agent is older.
     pub(super) older: Vec<NodeId>,
-    /// Members whose agent is not known: the agent that was asked was not linked with them since it started.
+    /// The queried agent has not been linked to these since it started.
     pub(super) unknown: Vec<NodeId>,
 }
 
 impl Agents {
-    /// Compares what the members run with what is needed.
     pub(super) fn of(status: &Status, needs: AgentVersion) -> Self {
         let mut agents = Self::default();
         for member in &status.members {
@@ -40,11 +38,11 @@ pub(super) fn members(nodes: &[NodeId]) -> String {
     format!("{} ({}{more})", count(nodes.len() as u64, "member"), names.join(", "))
 }
 
-/// The version in an argument. This program knows nothing of what later ones understand.
+/// Parses a version argument. Rejects versions newer than this program, whose features it cannot know.
 pub(super) fn parse_agent(text: &str) -> Result<AgentVersion, String> {
     let version: AgentVersion = text.parse().map_err(|error| format!("{error}"))?;
     if text.contains(['-', '+']) {
-        return Err(format!("a build of {version} is not told apart from it: write {version}"));
+        return Err(format!("pre-release and build suffixes are not supported: write {version}"));
     }
     if version > AgentVersion::OWN {
         return Err(format!(

@@ -1,4 +1,4 @@
-//! Questions on the terminal. They go to standard error: standard output is for answers.
+//! Terminal prompts. They use standard error, because standard output carries the command's result.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -7,15 +7,14 @@ use console::Term;
 use super::screen::harmless;
 use groundswell_release::problem::Problem;
 
-/// How often two answers that should be the same may differ.
+/// Attempts at typing the same passphrase twice.
 const TRIES_MAX: u32 = 3;
 
-/// Whether somebody is there who sees questions and can answer.
 pub(super) fn is_possible() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Says something before a question. What cannot be printed is lost.
+/// Prints a line before a prompt, ignoring write errors.
 pub(super) fn tell(text: &str) {
     let _ = writeln!(io::stderr(), "{}", harmless(text));
 }
@@ -25,7 +24,7 @@ fn show(question: &str) -> io::Result<()> {
     write!(out, "{}", harmless(question)).and_then(|()| out.flush())
 }
 
-/// The answer, without spaces around it. None at the end of the input, as Ctrl-D gives it.
+/// Reads a trimmed line. `None` at end of input (Ctrl-D).
 pub(super) fn line(question: &str) -> Result<Option<String>, Problem> {
     let mut answer = String::new();
     let read = show(question).and_then(|()| io::stdin().lock().read_line(&mut answer));
@@ -33,12 +32,12 @@ pub(super) fn line(question: &str) -> Result<Option<String>, Problem> {
     Ok((bytes > 0).then(|| answer.trim().to_owned()))
 }
 
-/// An answer that the terminal does not show.
+/// Reads a line without echo.
 pub(super) fn secret(question: &str) -> Result<String, Problem> {
     show(question).and_then(|()| Term::stderr().read_secure_line()).map_err(|error| unanswered(&error))
 }
 
-/// A new passphrase, typed twice; none if the answer is empty.
+/// Asks for a new passphrase twice. `None` if it is empty.
 pub(super) fn new_passphrase(question: &str) -> Result<Option<String>, Problem> {
     for _ in 0..TRIES_MAX {
         let passphrase = secret(question)?;
@@ -48,12 +47,12 @@ pub(super) fn new_passphrase(question: &str) -> Result<Option<String>, Problem> 
         if secret("Once more: ")? == passphrase {
             return Ok(Some(passphrase));
         }
-        tell("The two differ.");
+        tell("The passphrases do not match.");
     }
     let todo = "run the command again; nothing was changed";
     Err(Problem::usage("there is no new passphrase", "it was typed differently each time", todo))
 }
 
 fn unanswered(error: &io::Error) -> Problem {
-    Problem::local("cannot ask on the terminal", error.to_string(), "say it with the command's options")
+    Problem::local("cannot ask on the terminal", error.to_string(), "use the command's options instead")
 }

@@ -1,6 +1,6 @@
-//! `swell agent --check`: whether an agent could start from a configuration, without starting one.
+//! `swell agent --check`: checks whether an agent could start from a configuration.
 //!
-//! Nothing that exists is changed, and nothing is left behind. Ports are tried with sockets that close at once.
+//! Changes nothing and leaves no files. Ports are tested by binding them briefly.
 
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -24,23 +24,21 @@ use groundswell_agent::link::Multiaddr;
 use groundswell_release::bundle::Bundle;
 use groundswell_release::keys;
 
-/// What was found.
 #[derive(Debug, Default, Serialize)]
 struct Found {
     ok: bool,
     config: PathBuf,
-    /// What is wrong with the file.
+    /// Errors in the configuration file.
     mistakes: Vec<Mistake>,
-    /// What the machine lacks.
+    /// Requirements that this machine does not meet.
     lacks: Vec<Lack>,
-    /// What hinders no start, and is worth knowing.
+    /// Warnings that do not prevent a start.
     notes: Vec<String>,
 }
 
-/// Something that an agent would need.
 #[derive(Debug, Serialize)]
 struct Lack {
-    /// The setting that asks for it.
+    /// The setting that causes the requirement.
     setting: String,
     why: String,
     todo: String,
@@ -82,7 +80,7 @@ impl Found {
                 "set `socket` to a shorter path, like /run/groundswell.sock",
             );
         }
-        // An agent that runs holds the very ports that would be tried.
+        // A running agent already holds these ports.
         match Daemon::at(&config.socket).and_then(|agent| agent.status()) {
             Ok(agent) => self.notes.push(format!(
                 "an agent answers on {} (process {}), so no port was tried",
@@ -96,7 +94,7 @@ impl Found {
         }
     }
 
-    /// An agent with another `socket` may have the data folder.
+    /// An agent with a different `socket` may be using the data folder.
     fn check_unused(&mut self, data: &Path) {
         if is_in_use(data) {
             let why = format!("another agent uses the data folder {}", data.display());
@@ -131,7 +129,7 @@ impl Found {
         let named = bundle.fleet().0.to_string();
         if config.fleet_id.is_some_and(|wanted| wanted != bundle.fleet()) {
             let why = format!("{} belongs to fleet {named}, which is not `fleet_id`", config.fleet.display());
-            self.lack("fleet", why, "get the bundle from who runs the fleet");
+            self.lack("fleet", why, "get the bundle from the fleet's operator");
         }
         if let Ok(held) = fs::read_to_string(config.data.join("fleet"))
             && held.trim() != named
@@ -159,11 +157,11 @@ impl Found {
         }
     }
 
-    /// A program with a whole path, or with none, is no part of a release, so it must be here already.
+    /// A program given by absolute path or bare name is not part of a release, so it must already be installed.
     fn check_program(&mut self, component: &ComponentConfig) {
         let Some(program) = component.run.first().map(Path::new) else { return };
         if program.components().count() == 1 && !program.is_absolute() && !is_on_path(component, program) {
-            // The agent may have another PATH than who checks.
+            // Only a note: the agent may run with a different PATH.
             return self.notes.push(format!(
                 "{program} of the component {name} is not on PATH here: install it, or write ./{program} if it comes with the \
                  release",
@@ -207,7 +205,7 @@ impl Found {
         let Err(error) = tried else { return };
         let todo = match error.kind() {
             io::ErrorKind::AddrInUse => {
-                "`ss -lntup` shows which program has it: end that, or choose another port"
+                "`ss -lntup` shows which program uses it: stop that, or choose another port"
             }
             io::ErrorKind::AddrNotAvailable => {
                 "`ip address` shows the addresses of this machine; 0.0.0.0 stands for all"
@@ -253,17 +251,17 @@ pub(super) fn is_in_use(data: &Path) -> bool {
         .is_ok_and(|journal| flock(&journal, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
 }
 
-/// Whether a program without a folder is found, as the agent looks for it.
+/// Searches PATH the way the agent does.
 fn is_on_path(component: &ComponentConfig, program: &Path) -> bool {
     let path = component.environment.get("PATH").map(OsString::from).or_else(|| std::env::var_os("PATH"));
     let folders = path.iter().flat_map(std::env::split_paths);
     folders.map(|folder| folder.join(program)).any(|file| {
-        // A folder may be entered, which is the same right.
+        // Directories have the execute bit too.
         file.is_file() && rustix::fs::access(&file, Access::EXEC_OK).is_ok()
     })
 }
 
-/// Tries an address for peers, as the link does: with a plain socket, which shares its port with nobody.
+/// Test-binds a peer address as the link does, without port reuse.
 fn peer_port(address: &Multiaddr) -> io::Result<()> {
     let text = address.to_string();
     let parts: Vec<&str> = text.split('/').collect();
@@ -285,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_data_folder_that_another_agent_uses_is_told() {
-        let data = tempfile::tempdir().expect("a place for the test");
+        let data = tempfile::tempdir().expect("a temporary directory");
         let lacks = || {
             let mut found = Found::default();
             found.check_unused(data.path());

@@ -9,7 +9,7 @@ pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// The moment so many days from now.
+/// Unix time `days` from now, in seconds.
 pub(super) fn in_days(days: u32) -> u64 {
     now() + u64::from(days) * SECONDS_A_DAY
 }

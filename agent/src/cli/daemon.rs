@@ -1,4 +1,4 @@
-//! The agent on this machine, asked through its control socket, one question after the other.
+//! Blocking client for the local agent's control socket.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ const SOCKET_VARIABLE: &str = "SWELL_SOCKET";
 const LOCAL_SOCKET: &str = "data/agent.sock";
 const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
 
-/// Where the agent is.
+/// Selects the agent to talk to.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct SocketArgs {
     /// The agent's control socket [default: $SWELL_SOCKET, else data/agent.sock, else
@@ -31,7 +31,6 @@ pub(super) struct SocketArgs {
 }
 
 impl SocketArgs {
-    /// The socket that is meant.
     pub(super) fn path(&self) -> PathBuf {
         if let Some(path) = named_socket(self.socket.as_deref()) {
             return path;
@@ -40,13 +39,12 @@ impl SocketArgs {
         if local.exists() { local.to_owned() } else { SYSTEM_SOCKET.into() }
     }
 
-    /// The agent behind it.
     pub(super) fn daemon(&self) -> Result<Daemon, Failure> {
         Daemon::at(&self.path())
     }
 }
 
-/// The socket that is named: by `--socket`, else by the environment.
+/// The socket from `--socket`, else from `$SWELL_SOCKET`.
 pub(super) fn named_socket(option: Option<&Path>) -> Option<PathBuf> {
     let variable = || std::env::var_os(SOCKET_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
     option.map(Path::to_owned).or_else(variable)
@@ -59,12 +57,11 @@ pub(super) struct Daemon {
 }
 
 impl Daemon {
-    /// The agent that listens on `socket`. Nothing is connected yet.
+    /// Does not connect until the first request.
     pub(super) fn at(socket: &Path) -> Result<Self, Failure> {
         Ok(Self { client: Client::new(socket), runtime: runtime()? })
     }
 
-    /// The agent and its node as they are now.
     pub(super) fn status(&self) -> Result<AgentStatus, Failure> {
         Ok(self.runtime.block_on(self.client.status())?)
     }
@@ -82,22 +79,22 @@ impl Daemon {
         })
     }
 
-    /// What an order for a rollout that the agent names would be about. See [`Subject::look_up`].
+    /// Verifies the rollout that the agent reports, before a command for it is signed. See [`Subject::look_up`].
     pub(super) fn subject(&self, claimed: &RolloutStatus, own: Option<&Bundle>) -> Result<Subject, Failure> {
         Ok(self.runtime.block_on(Subject::look_up(&self.client, claimed, own))?)
     }
 
-    /// Has the agent read its configuration again.
+    /// Makes the agent reload its configuration.
     pub(super) fn reload(&self) -> Result<Reloaded, Failure> {
         Ok(self.runtime.block_on(self.client.reload())?)
     }
 
-    /// Hands over one signed document, and says whether it was news.
+    /// Submits a signed document. Returns whether it was new to the agent.
     pub(super) fn hand_over(&self, fact: &SignedFact) -> Result<bool, Failure> {
         Ok(self.runtime.block_on(self.client.submit(fact))? == Submitted::Accepted)
     }
 
-    /// Hands over the policies and the census that the agent does not know yet.
+    /// Submits the policies and census that the agent lacks.
     pub(super) fn hand_over_bundle(&self, bundle: &Bundle) -> Result<(), Failure> {
         let known = self.bundle()?.facts();
         for fact in bundle.facts() {
@@ -109,7 +106,7 @@ impl Daemon {
     }
 }
 
-/// A runtime for one command: its requests come one after the other.
+/// One thread is enough, because requests are sequential.
 fn runtime() -> Result<Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         Failure::new(

@@ -1,12 +1,12 @@
-//! Every example of the help texts can be typed as it stands.
+//! Tests that every example in the help texts parses and fits a terminal.
 
 use clap::{CommandFactory, Parser};
 
 use super::Cli;
 
-/// Columns of a terminal.
+/// Terminal width.
 const COLUMNS: usize = 80;
-/// Stands for what examples shorten, like `3b1f...`.
+/// Replaces abbreviated keys such as `3b1f...`.
 const KEY: &str = "3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f3b1f";
 
 /// The commands in a help text, each on one line, without its comment.
@@ -16,7 +16,7 @@ fn examples(help: &str) -> Vec<String> {
     commands.map(|line| line.split(" #").next().unwrap_or_default().trim().to_owned()).collect()
 }
 
-/// Words as a shell parts them, as far as examples need it.
+/// Minimal shell word splitting.
 fn words(command: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (place, part) in command.split('\'').enumerate() {
@@ -26,7 +26,7 @@ fn words(command: &str) -> Vec<String> {
             words.extend(part.split_whitespace().map(ToOwned::to_owned));
         }
     }
-    // Where the output goes is the shell's.
+    // Drop output redirection.
     words.truncate(words.iter().position(|word| word == ">").unwrap_or(words.len()));
     let known = |word: String| match word.split_once("...") {
         Some((start, "")) => match start.split_once('=') {
@@ -46,7 +46,7 @@ fn check(command: &clap::Command, checked: &mut usize) {
         assert!(!is_typed || line.chars().count() <= COLUMNS, "too wide for a terminal: {line}");
         assert!(
             !line.starts_with("  swell ") || !line.contains('`'),
-            "a shell runs what stands in backticks: {line}"
+            "a shell would execute the backticks: {line}"
         );
     }
     for example in examples(shown).iter().filter(|example| !example.contains("$(")) {

@@ -1,7 +1,7 @@
-//! Why a rollout is where it is on this node: a pure function from a status to sentences with numbers.
+//! Explains a rollout's state in sentences, as a pure function of the node's status.
 //!
-//! The sentences follow one order: where the rollout stands, what that means for this node, what it waits
-//! for, what the jurors and the open nodes say, what would stop it, what an operator can do.
+//! The order is fixed: progress, this node's part, what it waits for, ballots and votes, what would stop it, and what
+//! an operator can do.
 
 mod causes;
 
@@ -21,7 +21,7 @@ use groundswell_agent::telemetry::words::{stage_words, stop_words, vote_words};
 /// Nodes named in one sentence.
 const NODES_SHOWN: usize = 6;
 
-/// Says why `rollout` is where it is on the node whose status this is. One thought a line.
+/// Explains `rollout` as this node sees it, one topic per line.
 pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
     let mut lines = vec![if rollout.ending.is_some() { ended(rollout) } else { place(rollout) }];
     lines.push(this_node(status, rollout));
@@ -41,7 +41,7 @@ pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
     lines.join("\n")
 }
 
-/// What went wrong on this node and what comes next; follows the release's name.
+/// Describes a local error and its retry. The caller prepends the subject.
 pub(super) fn error_words(error: &LocalError) -> String {
     let next = match error.retry_in_ms {
         None => "not retried".to_owned(),
@@ -51,7 +51,7 @@ pub(super) fn error_words(error: &LocalError) -> String {
     format!("could not be fetched or built here: {}. It is {next}.", error.what.trim_end_matches('.'))
 }
 
-/// What nobody who can be reached has of a fetch, a line a blob.
+/// Lists the pieces that no reachable peer has, one line per blob.
 pub(super) fn missing_lines(transfer: &TransferView) -> Vec<String> {
     let line = |missing: &MissingView| {
         let shortage = &missing.shortage;
@@ -77,7 +77,7 @@ fn name(rollout: &RolloutStatus) -> String {
     format!("{} {} (sequence {})", rollout.component, rollout.version, rollout.order.sequence)
 }
 
-/// Ranks that are open; `done` opens no further one.
+/// Number of open ranks. `rollout.open` exceeds the member count once the rollout is done.
 fn open(rollout: &RolloutStatus) -> u32 {
     rollout.open.min(rollout.members)
 }
@@ -88,7 +88,7 @@ fn ended(rollout: &RolloutStatus) -> String {
         Some(Ending::Stopped) => format!(
             "{name} was stopped with {} of {members} open: {}.",
             open(rollout),
-            rollout.stopped_why.as_deref().unwrap_or("this node was told of the stop and not of its reason")
+            rollout.stopped_why.as_deref().unwrap_or("the reason is not known on this node")
         ),
         Some(Ending::Superseded) => {
             format!("{name} was superseded by a later release with {} of {members} open.", open(rollout))
@@ -109,7 +109,7 @@ fn ended(rollout: &RolloutStatus) -> String {
     }
 }
 
-/// The wave that this rank, or for the rank beyond the last target the last one, belongs to; from 1.
+/// The 1-based wave of a rank. Ranks beyond the last target belong to the last wave.
 fn wave_of(rollout: &RolloutStatus, rank: u32) -> usize {
     let before = rollout.targets.iter().take_while(|target| **target <= rank).count();
     (before + 1).min(rollout.targets.len().max(1))
@@ -171,7 +171,7 @@ fn own_rank(status: &Status, rollout: &RolloutStatus) -> String {
     format!("This node has rank {rank} in wave {wave}, which brings it to {reach}: {turn}, {stage}{left}.")
 }
 
-/// How many good nodes this juror wants before it allows more than is open.
+/// Good nodes that this juror requires before it opens more.
 fn good_needed(status: &Status, rollout: &RolloutStatus) -> u32 {
     let (open, lost) = (open(rollout), rollout.tally.lost);
     if open >= rollout.members {
@@ -224,7 +224,7 @@ fn waits_for(status: &Status, rollout: &RolloutStatus) -> String {
             zone_out(rollout)
         ),
         Hold::Paused => {
-            "An operator paused it: trials under way go on, nothing more is opened, and the timer that stops a rollout without progress is paused.".to_owned()
+            "An operator paused it: running trials continue, nothing more is opened, and the timer that stops a rollout without progress is paused.".to_owned()
         }
         Hold::Superseded => format!("It is held because {} is here; should that one stop, this one goes on.", later(status, rollout)),
         Hold::Bound => format!(
@@ -249,7 +249,7 @@ fn waits_for(status: &Status, rollout: &RolloutStatus) -> String {
             status.census,
             seconds(rollout.plan.hold_s)
         ),
-        Hold::Expired => "It has expired on this juror's clock, which opens nothing of it any more.".to_owned(),
+        Hold::Expired => "It has expired on this juror's clock, so this juror opens no more nodes.".to_owned(),
         Hold::SequenceTooFar => format!(
             "Its sequence {} is too far above the newest one that was done: a mistake, or a stolen release key.",
             rollout.order.sequence
@@ -304,7 +304,6 @@ fn later(status: &Status, rollout: &RolloutStatus) -> String {
         .map_or_else(|| "a later release".to_owned(), name)
 }
 
-/// What an outage has to do with it.
 fn zone_out(rollout: &RolloutStatus) -> String {
     match rollout.tally.zone_out {
         0 => String::new(),
@@ -320,7 +319,7 @@ fn silent_jurors(rollout: &RolloutStatus) -> String {
     if silent.is_empty() { "none".to_owned() } else { some_of(&silent, NODES_SHOWN) }
 }
 
-/// How far the jurors are with the next number.
+/// Describes how close the jury is to opening more ranks, or to stopping.
 fn ballots(rollout: &RolloutStatus) -> String {
     let next = rollout.proposed.into_iter().chain([rollout.allowed]).find(|number| *number > rollout.open);
     let quorum = rollout.quorum.quorum;
@@ -333,7 +332,7 @@ fn ballots(rollout: &RolloutStatus) -> String {
             } else {
                 format!("have opened {next}")
             };
-            format!("{agree} of the {quorum} jurors that it takes {what}.")
+            format!("{agree} of the {quorum} jurors needed {what}.")
         }
     };
     let stops: Vec<String> = rollout
@@ -345,7 +344,7 @@ fn ballots(rollout: &RolloutStatus) -> String {
         .collect();
     if !stops.is_empty() {
         words.push_str(&format!(
-            " {} of the {} that it takes say stop: {}.",
+            " {} of the {} needed say stop: {}.",
             stops.len(),
             rollout.quorum.faulty + 1,
             some_of(&stops, NODES_SHOWN)
@@ -354,7 +353,7 @@ fn ballots(rollout: &RolloutStatus) -> String {
     words
 }
 
-/// Who said what, of the nodes that are open.
+/// Groups the open nodes by vote.
 fn votes(rollout: &RolloutStatus) -> Option<String> {
     let mut groups: BTreeMap<(u8, &str), Vec<String>> = BTreeMap::new();
     for vote in rollout.votes.iter().filter(|vote| vote.rank < rollout.open) {
@@ -371,7 +370,7 @@ fn votes(rollout: &RolloutStatus) -> Option<String> {
     Some(format!("Votes of the open nodes: {}.", groups.join("; ")))
 }
 
-/// What matters most stands first.
+/// Sorts the most important votes first.
 fn weight(state: Option<VoteState>) -> u8 {
     match state {
         Some(VoteState::Failed(VoteFailure::Recovered)) => 0,
@@ -424,7 +423,7 @@ fn operator_can(rollout: &RolloutStatus) -> String {
         Hold::SignersRevoked => "build and sign it again under the newest policy",
         Hold::OutsideLimits => "build and sign it again within the limits that `swell fleet show` lists",
         Hold::CensusOutdated => "build and sign it again, which pins the newest census",
-        Hold::Expired => "build and sign it again, after a look at this machine's clock",
+        Hold::Expired => "build and sign it again, after checking this machine's clock",
         Hold::SequenceTooFar => {
             "release again with the next sequence; if a key was stolen, rotate the policy and raise its epoch"
         }

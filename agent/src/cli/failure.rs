@@ -1,4 +1,4 @@
-//! How a command fails: what, why, what to do, and an exit code by kind.
+//! The error type of all commands: a message, a hint and an exit code.
 
 use std::fmt;
 use std::io::Write;
@@ -12,19 +12,18 @@ use groundswell_release::problem::{Problem, ProblemKind};
 /// The exit codes, as `swell --help` documents them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// The thing that was asked about is bad.
+    /// The command ran, but its result is negative.
     Bad = 1,
-    /// The command line.
+    /// Invalid command line.
     Usage = 2,
-    /// A file or signature.
+    /// Invalid file or signature.
     BadInput = 3,
-    /// Something named is not there.
     NotFound = 4,
     /// No agent answers.
     Unreachable = 5,
-    /// The fleet's rules.
+    /// Forbidden by the fleet's rules.
     Refused = 6,
-    /// The disk, or other local trouble.
+    /// Disk or other local error.
     Local = 7,
 }
 
@@ -33,11 +32,9 @@ pub enum Code {
 pub struct Failure {
     /// What was attempted.
     pub what: String,
-    /// Why it failed.
     pub why: String,
-    /// What to do about it.
+    /// Hint for the user.
     pub todo: String,
-    /// The exit code.
     pub code: Code,
 }
 
@@ -55,12 +52,11 @@ struct FailureView<'a> {
 }
 
 impl Failure {
-    /// A failure of this kind.
     pub fn new(code: Code, what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.into(), todo: todo.into(), code }
     }
 
-    /// Prints it to standard error, for people or as one line of JSON. What cannot be printed is lost.
+    /// Prints to standard error, as text or one line of JSON. Write errors are ignored.
     pub fn print(&self, json: bool) {
         let mut out = std::io::stderr().lock();
         let Self { what, why, todo, code } = self;

@@ -1,4 +1,4 @@
-//! `swell identity`: a node's key, made if it is missing, and its two names.
+//! `swell identity`: prints a node's id and peer id, creating its key if needed.
 
 use std::fmt::Write;
 use std::fs::DirBuilder;
@@ -38,7 +38,7 @@ struct Identity {
 }
 
 pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<Answer, Failure> {
-    // Folders above it stay open: services of other users pass through them.
+    // Parent folders keep the default mode, because services of other users must traverse them.
     args.data
         .parent()
         .map_or(Ok(()), std::fs::create_dir_all)
@@ -56,24 +56,20 @@ pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<Answer, Failure
     Ok(Answer::new(text, &identity))
 }
 
-/// The name of the same key in libp2p's addresses.
 fn peer_id(key: &KeyPair) -> String {
     let public = ed25519::PublicKey::try_from_bytes(&key.public().0);
-    let public = public.expect("BUG: a key that was made here is no point on the curve");
+    let public = public.expect("BUG: our own key is not a valid ed25519 key");
     PeerId::from_public_key(&identity::PublicKey::from(public)).to_string()
 }
 
-/// The node behind either of its names: 64 hexadecimal digits, or a libp2p peer id.
-///
-/// # Errors
-/// The words say what is expected.
+/// Parses a node id given as 64 hexadecimal digits or as a libp2p peer id.
 pub(super) fn parse_node(text: &str) -> Result<NodeId, String> {
     let expected = "a node is 64 hexadecimal digits or a peer id, as `swell identity` prints them";
     if let Ok(node) = text.parse() {
         return Ok(node);
     }
     let peer: PeerId = text.parse().map_err(|_| expected.to_owned())?;
-    // An ed25519 key is short enough to stand in the peer id itself.
+    // An ed25519 key is short enough to be embedded in the peer id.
     let public = identity::PublicKey::try_decode_protobuf(peer.as_ref().digest()).ok();
     let public = public.and_then(|public| public.try_into_ed25519().ok()).ok_or(expected)?;
     Ok(groundswell_protocol::identity::PublicKey(public.to_bytes()))

@@ -1,7 +1,7 @@
-//! The command line: what can be asked of `swell`, one file a verb.
+//! The `swell` command line, one file per subcommand.
 //!
-//! A verb takes its parsed arguments and gives an `screen::Answer` or a [`Failure`]; this file alone
-//! prints and ends the process. Deliberately absent: work. Verbs call the rooms that do it.
+//! A subcommand takes its parsed arguments, calls the crate that does the work, and returns a `screen::CommandOutput`
+//! or a [`Failure`]. This file prints the result and sets the exit code.
 
 mod agents;
 mod ask;
@@ -45,13 +45,13 @@ peer, it goes live in canary waves, and the fleet itself decides, on evidence, t
 
 const AFTER_HELP: &str = "EXIT CODES:
   0  done
-  1  the thing that was asked about is bad (a rollout that was stopped, a demo not as promised)
+  1  the result is negative (a stopped rollout, a demo that failed its checks)
   2  the command line is wrong
   3  a file or signature is bad
   4  something named was not found
   5  the agent cannot be reached
   6  the fleet's rules refuse it
-  7  the disk is full, or other local trouble
+  7  the disk is full, or another local error
 
 EXAMPLES:
   swell demo                                       # a whole fleet right here
@@ -60,11 +60,10 @@ EXAMPLES:
   swell rollout explain                            # why is it where it is?
   swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
 
-/// Everything that `swell` understands.
 #[derive(Parser, Debug)]
 #[command(name = "swell", version, about = ABOUT, after_help = AFTER_HELP, arg_required_else_help = true)]
 struct Cli {
-    /// Answer in JSON
+    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -95,15 +94,15 @@ enum Verb {
     DemoService(run::DemoServiceArgs),
 }
 
-/// Runs the command line of this process.
+/// Entry point of `swell`.
 pub fn main() -> ExitCode {
-    // Before anything is parsed: what follows are another program's words.
+    // Bypass clap: the shim's arguments belong to another program.
     let mut words = std::env::args_os().skip(1);
     if words.next().is_some_and(|verb| verb == SHIM_COMMAND) {
         return run::exec_service(words);
     }
     let cli = Cli::parse();
-    // Whatever umask was inherited: nothing is made that everybody can change. Operators may share a group; agents do not.
+    // Never create world-writable files, whatever the inherited umask. Operators may share a group; agents do not.
     let closed = if matches!(cli.verb, Verb::Agent(_)) { Mode::WGRP | Mode::WOTH } else { Mode::WOTH };
     umask(umask(closed) | closed);
     let screen = Screen::new(cli.json);
@@ -152,7 +151,7 @@ mod tests {
             if verbs.is_empty() {
                 let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
                 assert!(help.contains("EXAMPLES:"), "{} has no examples", command.get_name());
-                assert!(command.get_about().is_some(), "{} says nothing", command.get_name());
+                assert!(command.get_about().is_some(), "{} has no description", command.get_name());
                 for (line, next) in help.lines().zip(help.lines().skip(1)) {
                     let goes_on = next.trim_start().starts_with(char::is_lowercase);
                     let is_example = next.trim_start().starts_with("swell ");

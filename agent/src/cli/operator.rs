@@ -1,4 +1,4 @@
-//! Who gives orders for rollouts: the keys they sign with, and the documents they go by.
+//! Loads the keys and fleet bundle with which an operator signs rollout commands.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use groundswell_release::problem::Problem;
 
 const DEFAULT_KEYS: &str = "fleet/keys";
 
-/// `operator.key`, and `operator-2.key` and so on, as rotations make them.
+/// Finds `operator.key` and the numbered keys that rotations add (`operator-2.key`).
 fn default_keys(folder: &Path) -> Vec<PathBuf> {
     let is_operators = |name: &str| {
         let number = name.strip_prefix("operator-").and_then(|rest| rest.strip_suffix(".key"));
@@ -46,7 +46,6 @@ pub(super) struct OperatorArgs {
 }
 
 impl OperatorArgs {
-    /// The operator's keys.
     pub(super) fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
         self.signers.read(&self.files(), &[])
     }
@@ -58,31 +57,31 @@ impl OperatorArgs {
         }
     }
 
-    /// What the word of an agent of this fleet is checked with; nothing if it is taken as it is.
+    /// The bundle to verify the agent's claims against. `None` means that the agent is trusted.
     pub(super) fn own(&self, keys: &[PublicKey], asked: FleetId) -> Result<Option<Own>, Problem> {
         self.own.read(&self.key, keys, asked)
     }
 
-    /// See [`OwnBundle::tell_of_trust`].
+    /// See [`LocalBundleArgs::warn_unverified`].
     pub(super) fn tell_of_trust(&self, has_bundle: bool) {
         self.own.tell_of_trust(has_bundle);
     }
 }
 
-/// The operator at the console, where nobody can be asked on the terminal any more.
+/// The console's operator. Passphrases are collected up front, because the console takes over the terminal.
 pub(super) struct AtConsole {
     args: OperatorArgs,
     passphrases: Rc<Passphrases>,
-    /// Whether the agent's word was taken for an order.
+    /// Set when a command relied on the agent's unverified claims.
     has_trusted: Rc<Cell<bool>>,
 }
 
 impl AtConsole {
-    /// Asks for the passphrases of locked keys. Who gives none can look, and give no orders.
+    /// Prompts for the passphrases of locked keys. Without them the console is read-only.
     pub(super) fn new(args: &OperatorArgs, has_trusted: &Rc<Cell<bool>>) -> Result<Self, Problem> {
         let mut known = args.signers.passphrases().given()?;
         for path in args.files() {
-            // What is wrong with a file is said when it is needed.
+            // An unreadable key is reported when it is used.
             let Ok(KeyFile::Locked(locked)) = keys::read_file(&path) else { continue };
             while ask::is_possible() && !opens(&locked, &known)? {
                 let question = format!("Passphrase of {}, for orders [none]: ", path.display());

@@ -1,4 +1,4 @@
-//! The operator's own fleet bundle: it decides what is believed of an agent before anything is signed.
+//! Finds the operator's own fleet bundle, against which an agent's claims are verified before signing.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -13,19 +13,18 @@ use groundswell_release::problem::Problem;
 
 const DEFAULT_DIRECTORY: &str = "fleet";
 
-/// Whether and by which documents the agent's words are checked.
+/// Selects how the agent's claims are verified.
 #[derive(Args, Clone, Debug)]
 pub(super) struct OwnBundle {
-    /// Your own fleet bundle: nothing is signed that it does not vouch for [default: the one of the directory where the key
-    /// lies, else fleet/fleet.bundle]
+    /// Your own fleet bundle, used to verify the release before signing [default: the one in the key's fleet directory,
+    /// else fleet/fleet.bundle]
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
-    /// Take the agent's word for what is signed. Agents before 0.2.0 cannot show what people signed
+    /// Sign without verifying the agent's claims. Agents before 0.2.0 cannot supply the signed documents
     #[arg(long, conflicts_with = "bundle")]
     trust_agent: bool,
 }
 
-/// A bundle of the operator's.
 pub(super) struct Own {
     pub(super) path: PathBuf,
     pub(super) bundle: Bundle,
@@ -38,8 +37,8 @@ impl Own {
 }
 
 impl OwnBundle {
-    /// The bundle that is named, or the one that belongs to the keys in the files `named`. None if there is none. `asked` is
-    /// the agent's fleet.
+    /// Reads `--bundle`, else the bundle next to `key_files`, else the default one. `None` if there is none, or with
+    /// `--trust-agent`.
     pub(super) fn read(
         &self,
         named: &[PathBuf],
@@ -61,26 +60,25 @@ impl OwnBundle {
             return Ok(None);
         }
         let own = Own::read(path)?;
-        // A key from elsewhere may be of another fleet than the one that lies here.
+        // A key given by path may belong to a different fleet than the default bundle.
         let operators = &own.bundle.newest_policy().role(RoleName::Operator).keys;
         let is_other = asked != own.bundle.fleet() && !keys.iter().any(|key| operators.contains(key));
         Ok((named.is_empty() || !is_other).then_some(own))
     }
 
-    /// Says that nothing was checked, and how to change that; nothing to who asked for it.
+    /// Warns that nothing was verified, unless `--trust-agent` was given.
     pub(super) fn tell_of_trust(&self, has_bundle: bool) {
         let why = match has_bundle {
             true => "since it is too old to show it: update it",
             false => "since no fleet bundle is here: name yours with --bundle FILE",
         };
         if !self.trust_agent {
-            // What cannot be printed is lost.
             let _ = writeln!(io::stderr(), "note: the agent's word was taken for what was signed, {why}");
         }
     }
 }
 
-/// Where the bundle lies if the key is in a fleet directory: one up from `keys`, or beside the key.
+/// Possible bundle paths for a key: one folder up, or the same folder.
 fn beside(key: &Path) -> [PathBuf; 2] {
     let folder = match key.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,

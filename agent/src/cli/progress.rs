@@ -15,7 +15,7 @@ const BYTES_OF: &str = "{msg} [{bar:24}] {bytes}/{total_bytes} {left}";
 const BYTES: &str = "{msg} {spinner} {bytes}";
 const STEPS: &str = "[{bar:24}] {pos}/{len} {msg} {elapsed}";
 
-/// A bar that appears once the work has taken a second, and leaves no trace.
+/// A progress bar that is cleared on drop.
 pub(super) struct Progress {
     shows: bool,
     state: RefCell<State>,
@@ -37,29 +37,28 @@ impl Progress {
         Self { shows: screen.shows_progress(), state: RefCell::new(state) }
     }
 
-    /// As [`Self::new`], but silent where nothing is to be said.
+    /// Like [`Self::new`], but hidden if `quiet` is set.
     pub(super) fn unless(quiet: bool, screen: Screen) -> Self {
         let mut progress = Self::new(screen);
         progress.shows &= !quiet;
         progress
     }
 
-    /// Says how far the work called `label` has come, in bytes.
     pub(super) fn tell(&self, label: &str, done: u64, total: Option<u64>) {
         self.show(label, done, total, if total.is_some() { BYTES_OF } else { BYTES });
     }
 
-    /// Says that the work told of next is given up after `left`, so that no estimate goes beyond.
+    /// Caps the time estimate of the next task at its timeout, `left`.
     pub(super) fn ends_within(&self, left: Duration) {
         self.state.borrow_mut().deadline = Instant::now().checked_add(left);
     }
 
-    /// Says which of so many steps is being done.
+    /// Shows progress in steps rather than bytes.
     pub(super) fn step(&self, label: &str, done: u64, total: u64) {
         self.show(label, done, Some(total), STEPS);
     }
 
-    /// Says something that stays, above the bar. A line that cannot be written is lost, and the work goes on.
+    /// Prints a permanent line above the bar, ignoring write errors.
     pub(super) fn say(&self, line: &str) {
         self.state.borrow().bar.suspend(|| drop(writeln!(io::stderr(), "{line}")));
     }

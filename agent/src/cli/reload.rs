@@ -8,14 +8,14 @@ use super::daemon::SocketArgs;
 use super::failure::Failure;
 use super::screen::{Answer, Screen};
 
-/// Has the agent read its configuration again, without a restart
+/// Reloads the agent's configuration without a restart
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell reload
   swell reload --socket data/agent.sock
 
-Caps of [transfer] and the settings of components change at once; a component whose settings changed is started anew, \
-as with a new version. What needs a restart of the agent is named. A configuration with mistakes changes nothing.")]
+Caps of [transfer] and the settings of components change at once; a component whose settings changed is restarted, \
+as with a new version. Changes that need an agent restart are listed. A configuration with mistakes changes nothing.")]
 pub(super) struct ReloadArgs {
     #[command(flatten)]
     socket: SocketArgs,

@@ -1,7 +1,5 @@
-//! Verbs that run something instead of answering: the agent, the console, the demo, and the two
-//! programs that the agent and the demo start for themselves.
-//!
-//! Each function here is the one place where the command line meets that room.
+//! Entry points of the long-running subcommands: the agent, the console, the demo, and the hidden service shim and demo
+//! service.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -27,7 +25,7 @@ use groundswell_agent::service;
 use groundswell_agent::store::journal::JournalError;
 use groundswell_lab::demo::{self, DemoOptions, OwnVersions};
 
-/// What shells answer when a program cannot be executed.
+/// The shell's exit code for a program that cannot be executed.
 const NOT_EXECUTED: u8 = 127;
 
 /// Runs the agent of this machine
@@ -38,25 +36,25 @@ const NOT_EXECUTED: u8 = 127;
   swell agent --config agent.toml --record recordings/   # for swell-sim replay
 
 SIGNALS:
-  SIGTERM and SIGINT end it and its services. SIGHUP ends it alone, for the agent that takes its place.
+  SIGTERM and SIGINT end it and its services. SIGHUP leaves the services running for the next agent.
 
 RECORDINGS:
-  Hold everything that the node's rules were told and decided, so that a developer can play it again. They hold no \
-  secret key, but what the node knew: documents, addresses, the words of health reports. Each start makes one of at \
+  Hold all inputs and effects of the node, so that a developer can replay them. They hold no \
+  secret key, but do include documents, addresses and the text of health reports. Each start makes one of at \
   most 256 MiB; a directory keeps a node's newest 8.")]
 pub(super) struct AgentArgs {
     /// The agent's configuration
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Start nothing: say everything that is wrong with the configuration, and what this machine lacks
+    /// Only check the configuration and this machine, and list every problem
     #[arg(long, conflicts_with = "record")]
     check: bool,
-    /// Record what the node is told and decides in this new file, or in a new file in this directory
+    /// Record the node's inputs and effects in this new file, or in a new file in this directory
     #[arg(long, value_name = "FILE|DIR")]
     record: Option<PathBuf>,
 }
 
-/// Watches and steers the fleet on one screen
+/// Monitors and controls the fleet on one screen
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell console
@@ -95,7 +93,7 @@ pub(super) struct DemoArgs {
     trial: Option<String>,
 }
 
-/// Becomes a component's process (started by the agent)
+/// Executes a component's program (started by the agent)
 #[derive(Args, Debug)]
 pub(super) struct ExecServiceArgs {
     /// The program and its arguments.
@@ -111,23 +109,23 @@ pub(super) struct DemoServiceArgs {
     directory: PathBuf,
 }
 
-/// How long reads may take that are under way when the agent ends.
+/// How long shutdown waits for blocking reads.
 const LAST_READS: Duration = Duration::from_secs(5);
 
-/// Runs the agent until it is told to end, or only checks whether it could.
+/// Runs the agent until it is signalled to stop, or performs `--check`.
 pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, Failure> {
     if args.check {
         return screen.print(&check::run(&args.config, screen)?);
     }
     let runtime = runtime("start the agent")?;
     let ended = runtime.block_on(driver::run(&args.config, args.record.as_deref()));
-    // A thread that hangs on a disk must not keep the agent from its end.
+    // A thread stuck on disk I/O must not block the exit.
     runtime.shutdown_timeout(LAST_READS);
     ended.map_err(|error| agent_failure(&error, &args.config))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// A runtime for what runs for long.
+/// A multi-threaded runtime. `what` completes the error message "cannot ...".
 pub(super) fn runtime(what: &str) -> Result<Runtime, Failure> {
     Builder::new_multi_thread().enable_all().build().map_err(|error| {
         Failure::new(
@@ -154,7 +152,7 @@ fn agent_failure(error: &AgentError, config: &Path) -> Failure {
         }
         AgentError::OtherBundle { .. } => (
             Code::Refused,
-            "get the bundle from who runs the fleet, and compare the id with `swell fleet show`",
+            "get the bundle from the fleet's operator, and compare the id with `swell fleet show`",
         ),
         AgentError::OtherFleet { .. } => (Code::Refused, "correct `data` or `fleet` in the configuration"),
         AgentError::Recording { .. } => {
@@ -166,13 +164,13 @@ fn agent_failure(error: &AgentError, config: &Path) -> Failure {
         AgentError::Link(_) | AgentError::Control(_) => {
             (Code::Local, "see what else uses the address or socket, or choose another in the configuration")
         }
-        _ => (Code::Local, "check the disk, its permissions and its room, and start again"),
+        _ => (Code::Local, "check the disk, its permissions and its free space, and start again"),
     };
     Failure::new(code, what, error.to_string(), todo)
 }
 
-/// The data folder, if another agent has it. A second agent first finds that one's port or socket in use, and with others
-/// it would only come as far as the journal.
+/// The data folder, if another agent is using it. A second agent fails on the port or socket first, which hides the
+/// real cause.
 fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
     match error {
         AgentError::Control(_) => {
@@ -184,7 +182,6 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
     }
 }
 
-/// Shows the console until the operator leaves.
 pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, Failure> {
     let has_trusted = Rc::new(Cell::new(false));
     let operator = AtConsole::new(&args.operator, &has_trusted)?;
@@ -204,20 +201,19 @@ pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Plays the demo; its exit code says whether all went as promised.
+/// The exit code reflects whether all of the demo's checks passed.
 pub(super) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, Failure> {
     let promised = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
     Ok(if promised { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
 }
 
-/// Becomes the component's process. Needs no runtime and no thread: it replaces this process.
+/// Replaces this process with the component's program. Returns only on failure.
 pub(super) fn exec_service(program: impl IntoIterator<Item = OsString>) -> ExitCode {
     let error = service::exec_shim(program);
     service::complain(&error);
     ExitCode::from(NOT_EXECUTED)
 }
 
-/// Serves until it is told to end.
 pub(super) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, Failure> {
     demo::service::run(&args.directory).map_err(|error| {
         Failure::new(
@@ -252,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_second_agent_on_the_same_data_is_told_so_whatever_it_finds_first() {
-        let folder = tempfile::tempdir().expect("a place for the test");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let (config, path) = (folder.path().join("agent.toml"), folder.path().join("journal"));
         std::fs::write(&config, "data = '.'\nfleet = 'fleet.bundle'\n").expect("written");
         let by_socket = AgentError::Control(BindError::InUse(folder.path().join("agent.sock")));
@@ -261,8 +257,8 @@ mod tests {
         let by_journal = AgentError::Journal(JournalError::InUse { path: path.clone() });
         let journal = Journal::open(&path).expect("a new journal");
         for error in [&by_socket, &by_port, &by_journal] {
-            let told = agent_failure(error, &config);
-            assert!(told.why.starts_with("another agent uses the data folder"), "{told}");
+            let failure = agent_failure(error, &config);
+            assert!(failure.why.starts_with("another agent uses the data folder"), "{failure}");
         }
         drop(journal);
         assert!(agent_failure(&by_socket, &config).why.contains("answers on"), "an agent with other data");

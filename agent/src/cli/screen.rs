@@ -1,4 +1,4 @@
-//! Where answers go: standard output, for people or as JSON, with colour only where it helps.
+//! Prints command output as text or JSON, with helpers for colour, tables and untrusted text.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
@@ -10,19 +10,17 @@ use serde_json::Value;
 
 use super::failure::{Code, Failure};
 
-/// Every escape code that answers hold.
+/// The only escape codes allowed in output.
 const COLOURS: [&str; 6] = ["\u{1b}[0m", "\u{1b}[1m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
 
-/// How to answer.
+/// Output settings.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Screen {
-    /// As JSON.
     pub(super) json: bool,
-    /// With colour.
     pub(super) colour: bool,
 }
 
-/// What a verb has found or done.
+/// A command's result, as both text and JSON.
 #[derive(Debug)]
 pub(super) struct Answer {
     human: String,
@@ -31,7 +29,7 @@ pub(super) struct Answer {
 }
 
 impl Screen {
-    /// Colour is for terminals alone, and never when `NO_COLOR` is set (no-color.org) or the terminal is dumb.
+    /// Uses colour only on a terminal that is not dumb, and only if `NO_COLOR` is unset (no-color.org).
     pub(super) fn new(json: bool) -> Self {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
@@ -52,36 +50,32 @@ impl Screen {
         self.wrap("1", text)
     }
 
-    /// What matters less.
     pub(super) fn faint(self, text: &str) -> String {
         self.wrap("2", text)
     }
 
-    /// What is well.
     pub(super) fn good(self, text: &str) -> String {
         self.wrap("32", text)
     }
 
-    /// What needs attention.
     pub(super) fn warn(self, text: &str) -> String {
         self.wrap("33", text)
     }
 
-    /// What is wrong.
     pub(super) fn bad(self, text: &str) -> String {
         self.wrap("31", text)
     }
 
-    /// Prints an answer. A reader that closes the pipe early is no failure.
+    /// A closed pipe is not an error.
     pub(super) fn print(self, answer: &Answer) -> Result<ExitCode, Failure> {
         let text = if self.json { format!("{:#}\n", answer.json) } else { harmless(&answer.human) };
         let mut out = io::stdout().lock();
         match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::new(
                 Code::Local,
-                "cannot print the answer",
+                "cannot print the output",
                 error.to_string(),
-                "check where the output goes; what the command did is done",
+                "check where the output goes; the command itself has completed",
             )),
             _ if answer.good => Ok(ExitCode::SUCCESS),
             _ => Ok(ExitCode::from(Code::Bad as u8)),
@@ -90,21 +84,20 @@ impl Screen {
 }
 
 impl Answer {
-    /// The same answer for people and for programs.
     pub(super) fn new(human: String, json: &impl Serialize) -> Self {
-        let json = serde_json::to_value(json).expect("BUG: an answer that is no JSON");
+        let json = serde_json::to_value(json).expect("BUG: output must serialise to JSON");
         Self { human, json, good: true }
     }
 
-    /// Whether the thing that was asked about is good: decides between exit codes 0 and 1.
+    /// Chooses between exit codes 0 and 1.
     pub(super) fn judged(mut self, good: bool) -> Self {
         self.good = good;
         self
     }
 }
 
-/// Text for a terminal, in which names and notes of others stay text: nothing but our own colours moves the cursor,
-/// changes the screen or turns the direction of a line around.
+/// Makes untrusted text safe for a terminal. Replaces control and bidirectional characters, except newlines and our own
+/// colour codes.
 pub(super) fn harmless(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;
@@ -126,7 +119,6 @@ pub(super) fn harmless(text: &str) -> String {
     clean
 }
 
-/// Columns that a text takes.
 fn columns(text: &str) -> usize {
     Span::raw(text).width()
 }

@@ -1,4 +1,4 @@
-//! Where the keys are that a command signs with: in files, which may be locked, or behind programs.
+//! Loads a command's signers: key files, which may need a passphrase, and external signing programs.
 
 use std::cell::OnceCell;
 use std::fs::File;
@@ -15,10 +15,10 @@ use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::text;
 
 const PASSPHRASE_VARIABLE: &str = "SWELL_PASSPHRASE_FILE";
-/// Bytes of a file with a passphrase.
+/// Most bytes read from a passphrase file.
 const PASSPHRASE_MAX: u64 = 64 * 1024;
 
-/// Keys that do not lie open in files.
+/// Options for external signers and locked keys.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct SignerArgs {
     /// A program that signs for a key elsewhere, such as a hardware token: its path and arguments. It is run with
@@ -32,16 +32,16 @@ pub(super) struct SignerArgs {
 /// The passphrases of locked key files.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct PassphraseArgs {
-    /// A file with the passphrase of locked keys [default: $SWELL_PASSPHRASE_FILE, else the terminal is asked]
+    /// A file with the passphrase of locked keys [default: $SWELL_PASSPHRASE_FILE, else prompt]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Vec<PathBuf>,
-    /// What they hold: a pipe can be read once.
+    /// Cached, because a pipe can be read only once.
     #[arg(skip)]
     read: OnceCell<Vec<String>>,
 }
 
 impl PassphraseArgs {
-    /// Those in the files that are named.
+    /// Passphrases from `--passphrase-file`, else from `$SWELL_PASSPHRASE_FILE`.
     pub(super) fn given(&self) -> Result<Vec<String>, Problem> {
         if let Some(read) = self.read.get() {
             return Ok(read.clone());
@@ -55,10 +55,10 @@ impl PassphraseArgs {
         Ok(self.read.get_or_init(|| read).clone())
     }
 
-    /// Those that are given, then what the terminal answers.
+    /// The given passphrases, with a terminal prompt as fallback.
     pub(super) fn all(&self) -> Result<Rc<Passphrases>, Problem> {
         let ask: Ask = Box::new(|path, tried| {
-            let again = if tried > 0 { "That does not open it. " } else { "" };
+            let again = if tried > 0 { "Wrong passphrase. " } else { "" };
             ask::secret(&format!("{again}Passphrase of {}: ", path.display()))
         });
         Ok(Rc::new(Passphrases::new(self.given()?, ask::is_possible().then_some(ask))))
@@ -66,12 +66,10 @@ impl PassphraseArgs {
 }
 
 impl SignerArgs {
-    /// The passphrases of locked key files.
     pub(super) fn passphrases(&self) -> &PassphraseArgs {
         &self.passphrases
     }
 
-    /// Whether a program is named.
     pub(super) fn has_program(&self) -> bool {
         !self.signer.is_empty()
     }
@@ -85,7 +83,7 @@ impl SignerArgs {
         }
         for folder in folders {
             match keys::read_all(folder) {
-                // Who has a program needs no folder of keys.
+                // With a signing program the key folder is optional.
                 Err(problem) if problem.kind == ProblemKind::NotFound && self.has_program() => {}
                 all => signers.extend(all?.into_iter().map(|(path, key)| key.signer(&path, &passphrases))),
             }
@@ -103,7 +101,7 @@ impl SignerArgs {
         self.read(files, &folders)
     }
 
-    /// The programs alone. See [`ProgramSigner::find`].
+    /// Only the signing programs. See [`ProgramSigner::find`].
     pub(super) fn programs(&self, is_seen: bool) -> Result<Vec<AnySigner>, Problem> {
         let find = |command: &String| -> Result<AnySigner, Problem> {
             Ok(Box::new(ProgramSigner::find(command, is_seen)?))
@@ -123,7 +121,7 @@ pub(super) fn read_passphrase(path: &Path) -> Result<String, Problem> {
     })
 }
 
-/// A line end behind it is the editor's.
+/// Strips the trailing newline that editors add.
 fn passphrase_in(bytes: Vec<u8>) -> Result<String, String> {
     let text = text::decode(bytes).map_err(|why| why.to_string())?;
     let line = text.strip_suffix('\n').unwrap_or(&text);

@@ -21,7 +21,7 @@ use groundswell_agent::telemetry::standing::Standing;
 use groundswell_agent::telemetry::words::hold_words;
 use groundswell_agent::transfer::Caps;
 
-/// Components of which it is said how their version came; `--json` has all.
+/// Most `built` lines shown; `--json` has all.
 const CHOICES_SHOWN: usize = 3;
 
 /// Members shown without --all.
@@ -139,7 +139,7 @@ fn head(agent: &AgentStatus, screen: Screen, now: u64) -> String {
     text
 }
 
-/// What the swarm's rules come to here.
+/// Transfer state: build methods, limits, site traffic, offences and egress budgets.
 fn swarm(swarm: &SwarmView, screen: Screen) -> String {
     let mut text = String::new();
     for choice in swarm.choices.iter().rev().take(CHOICES_SHOWN) {
@@ -156,9 +156,9 @@ fn swarm(swarm: &SwarmView, screen: Screen) -> String {
     if let Some(courtesy) = &swarm.courtesy {
         let others = if courtesy.others_send { "other programs send" } else { "no other program sends" };
         let left = match courtesy.bytes_per_second {
-            Some(rate) => format!("{} a second left to pieces", bytes(rate)),
+            Some(rate) => format!("{} a second left for transfers", bytes(rate)),
             None => screen.warn(
-                "the line is not known, so all of it is left to pieces: name it with transfer.interface",
+                "the uplink is unknown, so transfers do not yield: name it with transfer.interface",
             ),
         };
         let _ = writeln!(text, "yields  {others}   {left}");
@@ -180,7 +180,7 @@ fn swarm(swarm: &SwarmView, screen: Screen) -> String {
     if !swarm.offences.is_empty() {
         let kinds: Vec<String> =
             swarm.offences.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
-        let _ = writeln!(text, "refused {}", screen.warn(&format!("pieces' peers: {}", kinds.join(", "))));
+        let _ = writeln!(text, "refused {}", screen.warn(&format!("offences by peers: {}", kinds.join(", "))));
     }
     for budget in &swarm.egress {
         let (copies, permille) = (budget.copies_permille(), budget.permille);
@@ -214,14 +214,14 @@ fn signing(signing: Signing, screen: Screen) -> String {
     }
 }
 
-/// What a jury of this size can bear, in words.
+/// Describes the faults that a jury of this size tolerates.
 fn guarantee(quorum: &Quorum) -> String {
     let Quorum { jurors, faulty, quorum } = *quorum;
     match jurors {
         0 | 1 => "1 juror: local revert only, nobody else judges".to_owned(),
         2 => "2 jurors: both needed".to_owned(),
-        3 => format!("3 jurors, {quorum} must agree: one crash is borne, no liar"),
-        4 | 5 => format!("{jurors} jurors, {quorum} must agree: one liar or crash is borne"),
+        3 => format!("3 jurors, {quorum} must agree: one crash is tolerated, no liar"),
+        4 | 5 => format!("{jurors} jurors, {quorum} must agree: one liar or crash is tolerated"),
         _ => format!(
             "{jurors} jurors, {quorum} must agree: {} may lie, {} may be gone",
             faulty,
@@ -250,7 +250,7 @@ fn components(components: &[ComponentStatus], screen: Screen) -> String {
     table(screen, ["COMPONENT", "ACTIVE", "TRIAL", "PREVIOUS", "ANCHOR", "HEALTH"], &rows)
 }
 
-/// Releases that this node still tries to get, also those that are done in the fleet.
+/// Errors of releases that this node is still retrying, even if they are done in the fleet.
 fn errors(status: &Status, screen: Screen) -> String {
     let mut text = String::new();
     for rollout in &status.rollouts {
@@ -262,7 +262,7 @@ fn errors(status: &Status, screen: Screen) -> String {
     text
 }
 
-/// What components wait for, and what their programs keep where it does not last.
+/// Warns of blocked services, and of programs that write into their version's folder.
 fn lacks(agent: &AgentStatus, screen: Screen) -> String {
     let mut text = String::new();
     for service in &agent.services {
@@ -304,7 +304,7 @@ fn health(component: &ComponentStatus) -> String {
     if report.note.is_empty() { word.to_owned() } else { format!("{word}: {}", report.note) }
 }
 
-/// One line on one rollout, with its waves as a bar.
+/// A one-line summary with a progress bar.
 pub(super) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
     let open = rollout.open.min(rollout.members);
     let name = format!("{} {}", rollout.component, rollout.version);
@@ -326,7 +326,7 @@ pub(super) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
     )
 }
 
-/// What people call each release.
+/// Display names by rollout id.
 fn versions(status: &Status) -> BTreeMap<RolloutId, String> {
     let rollouts = status
         .rollouts
@@ -446,11 +446,11 @@ mod tests {
         };
         assert_eq!(
             say(true, Some(209_000)),
-            "yields  other programs send   209 kB a second left to pieces\n"
+            "yields  other programs send   209 kB a second left for transfers\n"
         );
         assert_eq!(
             say(false, Some(3_900_000)),
-            "yields  no other program sends   3.90 MB a second left to pieces\n"
+            "yields  no other program sends   3.90 MB a second left for transfers\n"
         );
         assert!(say(false, None).contains("name it with transfer.interface"));
         assert_eq!(swarm(&SwarmView::default(), Screen::new(true)), "");
@@ -461,8 +461,8 @@ mod tests {
         let say = |jurors| guarantee(&Quorum::of(jurors));
         assert_eq!(say(1), "1 juror: local revert only, nobody else judges");
         assert_eq!(say(2), "2 jurors: both needed");
-        assert_eq!(say(3), "3 jurors, 2 must agree: one crash is borne, no liar");
-        assert_eq!(say(5), "5 jurors, 4 must agree: one liar or crash is borne");
+        assert_eq!(say(3), "3 jurors, 2 must agree: one crash is tolerated, no liar");
+        assert_eq!(say(5), "5 jurors, 4 must agree: one liar or crash is tolerated");
         assert_eq!(say(12), "12 jurors, 8 must agree: 3 may lie, 4 may be gone");
     }
 

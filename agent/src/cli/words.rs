@@ -1,8 +1,8 @@
-//! Numbers and kinds as people read them.
+//! Formats counts, sizes, durations and lists for display.
 
 use groundswell_protocol::trust::manifest::Kind;
 
-/// The kinds of components by their names.
+/// Component kinds by their command-line names.
 pub(super) const KINDS: [(&str, Kind); 6] = [
     ("service", Kind::Service),
     ("application", Kind::Application),
@@ -59,15 +59,15 @@ pub(super) fn span(ms: u64) -> String {
     }
 }
 
-/// Seconds of a plan.
+/// [`span`] for a duration in seconds.
 pub(super) fn seconds(number: u32) -> String {
     span(u64::from(number) * 1000)
 }
 
-/// A moment as seen from now: `in 30 days`, `5 days ago`.
+/// Relative time: `in 30 days`, `5 days ago`.
 pub(super) fn when(unix_seconds: u64, now: u64) -> String {
     if unix_seconds > now {
-        // What was just made for 365 days has a second less left.
+        // Round, so that a new 365-day policy does not show 364 days.
         let left = match unix_seconds - now {
             left @ TWO_DAYS.. => left.saturating_add(DAY / 2) / DAY * DAY,
             left => left,
@@ -78,7 +78,7 @@ pub(super) fn when(unix_seconds: u64, now: u64) -> String {
     }
 }
 
-/// How far something has come, as a bar of `width` signs that needs no colour.
+/// An ASCII progress bar with `width` cells.
 pub(super) fn bar(done: u32, of: u32, width: u32) -> String {
     let filled = if of == 0 { 0 } else { u64::from(done.min(of)) * u64::from(width) / u64::from(of) };
     let filled = usize::try_from(filled).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! The link to the agent: polls its status, follows its events, and finds it again when it was gone.
+//! The console's connection to the agent: polls its status, streams its events and reconnects.
 
 use std::time::Duration;
 
@@ -9,33 +9,28 @@ use groundswell_agent::control::Client;
 use groundswell_agent::control::api::{AgentStatus, StreamLine};
 use groundswell_agent::control::client::{ClientError, EventReader};
 
-/// Pause between two statuses while nothing happens.
+/// Poll interval while idle.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
-/// Pause between two statuses while events arrive.
+/// Poll interval while events arrive.
 const STATUS_AFTER_EVENT: Duration = Duration::from_millis(200);
 /// How long a status may take before the agent counts as gone.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-/// A status that takes long is asked for less often: at most a tenth of the time goes into it.
+/// The poll interval is at least this multiple of a poll's duration, to limit the load on the agent.
 const STATUS_SHARE: u32 = 10;
-/// Pause before the next try to find an agent that is gone.
+/// Reconnect interval.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// Lines that are handed on at once.
+/// Most event lines per update.
 const BURST_MAX: usize = 256;
-/// Messages that wait for the screen.
+/// Capacity of the channel to the screen.
 const MESSAGES_MAX: usize = 64;
 
-/// News from the agent.
 #[derive(Debug)]
 pub(super) enum News {
-    /// A newer status.
     Status(Box<AgentStatus>),
-    /// Lines of its event stream.
     Lines(Vec<StreamLine>),
-    /// It does not answer.
+    /// The agent is unreachable.
     Gone {
-        /// What happened and why.
         why: String,
-        /// What to do.
         todo: String,
     },
 }
@@ -58,13 +53,13 @@ pub(super) fn follow(client: Client) -> mpsc::Receiver<News> {
 struct Feed {
     client: Client,
     news: mpsc::Sender<News>,
-    /// The last event that was handed on, of the agent's life that began then.
+    /// Number of the last event forwarded. Reset when `started_unix_ms` shows that the agent restarted.
     after: u64,
     started_unix_ms: u64,
 }
 
 impl Feed {
-    /// Follows the agent until it goes away, and says so.
+    /// Follows the agent until the connection is lost, then reports why.
     async fn follow_once(&mut self) -> Result<(), Closed> {
         let lost = match self.poll().await? {
             Err(lost) => lost,
@@ -102,7 +97,7 @@ impl Feed {
         }
     }
 
-    /// Asks for a status and hands it on. Says how long that took.
+    /// Fetches and forwards a status. Returns how long that took.
     async fn poll(&mut self) -> Result<Result<Duration, Lost>, Closed> {
         let began = Instant::now();
         let status = match timeout(STATUS_TIMEOUT, self.client.status()).await {
@@ -132,7 +127,6 @@ impl Feed {
     }
 }
 
-/// Why the agent is gone.
 struct Lost {
     why: String,
     todo: String,
@@ -142,7 +136,7 @@ impl Lost {
     fn silent() -> Self {
         let seconds = STATUS_TIMEOUT.as_secs();
         Self {
-            why: format!("it took the connection and said nothing for {seconds} s"),
+            why: format!("it accepted the connection but did not answer for {seconds} s"),
             todo: "look at its log and its disk".to_owned(),
         }
     }
@@ -158,7 +152,7 @@ impl From<ClientError> for Lost {
     }
 }
 
-/// The first line and those that are here already behind it, and whether the stream ended there.
+/// Collects `first` and the lines already buffered, plus the reason if the stream ended.
 fn burst(
     first: Result<Option<StreamLine>, ClientError>,
     events: &mut EventReader,
@@ -172,7 +166,6 @@ fn burst(
     while lines.len() < BURST_MAX {
         match events.ready() {
             Some(Ok(line)) => lines.push(line),
-            // The stream's end is seen again by whoever asks for the next line.
             Some(Err(error)) => return (lines, Some(error.into())),
             None => break,
         }
@@ -228,7 +221,7 @@ mod tests {
         assert_eq!(
             numbers_up_to(&mut news, 6).await,
             [1, 2, 3, 4, 5, 6],
-            "nothing of the new life is skipped"
+            "no event after the restart is skipped"
         );
         house.stop().await;
     }

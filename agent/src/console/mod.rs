@@ -1,9 +1,7 @@
-//! The console: a terminal screen on the control API's live stream.
+//! The console: a live terminal UI for the agent's control API.
 //!
-//! [`run`] is the one door. A [`model::Model`] is folded from statuses, events and keys; [`screen::draw`]
-//! makes a picture of it; the feed finds the agent again when it goes away; the terminal is given back
-//! at every end. Deliberately absent: any access to the agent beside the control API, and the reading
-//! of key files and the wording of explanations, which the caller hands in.
+//! [`run`] feeds statuses, events and key presses into a [`model::Model`], which [`screen::draw`] renders. The console
+//! reaches the agent only through the control API. The caller supplies signing keys and rollout explanations.
 
 mod feed;
 pub mod model;
@@ -27,19 +25,15 @@ use model::{Action, Explain, Model, Order};
 use orders::{Operator, Orders, Step};
 use terminal::{Hand, Screen};
 
-/// What the console is told.
 pub struct ConsoleOptions {
-    /// The agent's socket.
     pub socket: PathBuf,
-    /// Who gives orders.
+    /// Signs pause, resume and abort commands.
     pub operator: Box<dyn Operator>,
-    /// Use weight and symbols alone.
+    /// Use only bold, dim and symbols.
     pub no_color: bool,
-    /// Explains rollouts.
     pub explain: Explain,
 }
 
-/// Why the console ended.
 #[derive(Debug, thiserror::Error)]
 pub enum ConsoleError {
     /// There is no terminal to draw on, or it is gone.
@@ -47,11 +41,8 @@ pub enum ConsoleError {
     Terminal(#[from] io::Error),
 }
 
-/// Runs the console until the operator leaves or a signal ends it. An agent that is not running is said
-/// on the screen and looked for.
-///
-/// # Errors
-/// When the terminal cannot be used; it is given back in any case.
+/// Runs until the operator quits or a signal arrives. An unreachable agent is shown on screen and retried. The terminal
+/// is restored on every exit.
 pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
     let mut signals = Signals::new()?;
     let client = Client::new(options.socket.clone());

@@ -1,4 +1,4 @@
-//! What the screen shows, folded from statuses, events and keys. Pure: no clock, no terminal, no socket.
+//! The console's state, updated from statuses, events and key presses. It does no I/O and reads no clock.
 
 use std::collections::VecDeque;
 
@@ -9,136 +9,109 @@ use groundswell_protocol::node::status::RolloutStatus;
 
 use groundswell_agent::control::api::{AgentStatus, EventLine, StreamLine};
 
-/// Says in sentences why a rollout is where it is.
+/// Explains a rollout's state in sentences.
 pub type Explain = fn(&Status, &RolloutStatus) -> String;
 
 /// Lines that each tail keeps.
 pub const TAIL_MAX: usize = 512;
 
-/// How it stands with the agent.
+/// State of the connection to the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AgentLink {
-    /// Not reached yet.
     Connecting,
-    /// It answers.
     Live,
-    /// It does not answer; what is shown is old.
+    /// Unreachable; the screen shows stale data.
     Gone {
-        /// What happened and why.
         why: String,
-        /// What to do.
         todo: String,
     },
 }
 
-/// What lies over the screen.
+/// A pop-up over the main screen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Overlay {
-    /// Nothing.
     None,
-    /// The keys and symbols.
     Help,
-    /// Why the chosen rollout is where it is, from this line on.
     Explain {
-        /// Lines scrolled away.
+        /// Lines scrolled off the top.
         scroll: u16,
     },
-    /// Asks whether this rollout shall really be aborted.
     ConfirmAbort {
-        /// The rollout that was chosen when it was asked.
+        /// Fixed when the prompt opens, because the selection can change.
         rollout: RolloutId,
     },
 }
 
-/// How long a word to the operator stands while the agent's clock runs on, in milliseconds.
+/// Measured on the agent's clock.
 const NOTICE_MS: u64 = 8_000;
 
-/// A word to the operator, shown until the next key, or for `NOTICE_MS`.
+/// A message shown until the next key press, or for `NOTICE_MS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// What.
     pub text: String,
-    /// Whether something went wrong.
     pub bad: bool,
-    /// When it was said, on the agent's clock.
+    /// On the agent's clock.
     since_unix_ms: u64,
 }
 
-/// A line of the tail of events.
+/// A line of the event log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailLine {
-    /// An event.
     Event(Box<EventLine>),
-    /// So many events went by unseen.
+    /// Number of events that were dropped.
     Missed(u64),
 }
 
-/// A key that the console knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
-    /// A letter or sign.
+    /// Any printable character.
     Letter(char),
-    /// The rollout before, or a line up.
+    /// Selects the previous rollout, or scrolls up.
     Up,
-    /// The next rollout, or a line down.
+    /// Selects the next rollout, or scrolls down.
     Down,
-    /// Away with what lies over the screen.
+    /// Closes the overlay, or clears the selection.
     Escape,
-    /// At once.
+    /// Ctrl-C: quits even from an overlay.
     Interrupt,
 }
 
-/// What an operator orders from here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Hold the rollout.
     Pause,
-    /// Let it go on.
     Resume,
-    /// End it.
     Abort,
 }
 
-/// What a key asks of the driver of the screen.
+/// What the event loop must do after a key press.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Nothing.
     None,
-    /// Leave.
     Quit,
-    /// Sign and hand in a command.
+    /// Sign and submit a command.
     Command {
-        /// For this rollout, which is in the model's status.
         rollout: RolloutId,
-        /// This one.
         order: Order,
     },
 }
 
-/// All that is shown.
 #[derive(Clone, Debug)]
 pub struct Model {
-    /// The agent.
     pub link: AgentLink,
-    /// Its newest status.
     pub status: Option<AgentStatus>,
-    /// Votes as they arrived.
+    /// Recent votes, oldest first.
     pub votes: VecDeque<EventLine>,
-    /// All other events as they arrived.
+    /// All other recent events, oldest first.
     pub gossip: VecDeque<TailLine>,
-    /// What the operator chose; `None` follows the newest live rollout.
+    /// The operator's selection; `None` follows the newest live rollout.
     pub chosen: Option<RolloutId>,
-    /// What lies over the screen.
     pub overlay: Overlay,
-    /// A word to the operator.
     pub notice: Option<Notice>,
-    /// Whether colours may be used.
     pub colour: bool,
     explain: Explain,
 }
 
 impl Model {
-    /// A screen that knows nothing yet.
     pub fn new(colour: bool, explain: Explain) -> Self {
         Self {
             link: AgentLink::Connecting,
@@ -153,7 +126,6 @@ impl Model {
         }
     }
 
-    /// Takes a newer status.
     pub fn take_status(&mut self, status: AgentStatus) {
         self.link = AgentLink::Live;
         let now = status.now_unix_ms;
@@ -161,7 +133,6 @@ impl Model {
         self.status = Some(status);
     }
 
-    /// Takes lines of the event stream.
     pub fn take_lines(&mut self, lines: Vec<StreamLine>) {
         for line in lines {
             match line {
@@ -176,12 +147,11 @@ impl Model {
         }
     }
 
-    /// The agent does not answer.
     pub fn lose_agent(&mut self, why: String, todo: String) {
         self.link = AgentLink::Gone { why, todo };
     }
 
-    /// The rollouts in the order in which they are listed: live ones first, then by falling order.
+    /// Rollouts in display order: live ones first, then by descending sequence.
     pub fn rollouts(&self) -> Vec<&RolloutStatus> {
         let mut rollouts: Vec<_> = self.status.iter().flat_map(|status| &status.node.rollouts).collect();
         rollouts.sort_by(|a, b| {
@@ -190,14 +160,14 @@ impl Model {
         rollouts
     }
 
-    /// The rollout that details are shown of.
+    /// The rollout shown in the detail pane.
     pub fn selected(&self) -> Option<&RolloutStatus> {
         let rollouts = self.rollouts();
         let chosen = rollouts.iter().find(|rollout| Some(rollout.rollout) == self.chosen);
         chosen.or(rollouts.first()).copied()
     }
 
-    /// The rollout's name for people, if it is still known: component and version.
+    /// `component version`, if the rollout is still known.
     pub fn name_of(&self, id: RolloutId) -> Option<String> {
         let node = &self.status.as_ref()?.node;
         if let Some(rollout) = node.rollouts.iter().find(|rollout| rollout.rollout == id) {
@@ -211,7 +181,6 @@ impl Model {
         })
     }
 
-    /// Why the selected rollout is where it is.
     pub fn explanation(&self) -> String {
         match (&self.status, self.selected()) {
             (Some(status), Some(rollout)) => (self.explain)(&status.node, rollout),
@@ -219,7 +188,6 @@ impl Model {
         }
     }
 
-    /// Takes a key and says what follows from it.
     pub fn take_key(&mut self, key: Key) -> Action {
         self.notice = None;
         if key == Key::Interrupt {
@@ -283,17 +251,17 @@ impl Model {
 
     fn order(&mut self, order: Order) -> Action {
         if self.link != AgentLink::Live {
-            self.say("There is no agent to give this order to.", true);
+            self.say("There is no agent to send this command to.", true);
             return Action::None;
         }
         let Some(selected) = self.selected() else {
-            self.say("There is no rollout to give orders for.", true);
+            self.say("There is no rollout to send a command for.", true);
             return Action::None;
         };
         let (rollout, paused) = (selected.rollout, selected.paused);
         let name = format!("{} {}", selected.component, selected.version);
         if selected.ending.is_some() {
-            self.say(&format!("{name} has ended: there is nothing to order."), true);
+            self.say(&format!("{name} has ended and accepts no commands."), true);
             return Action::None;
         }
         match order {
@@ -305,7 +273,6 @@ impl Model {
         Action::None
     }
 
-    /// Shows a word to the operator.
     pub fn say(&mut self, text: &str, bad: bool) {
         let since_unix_ms = self.status.as_ref().map_or(0, |status| status.now_unix_ms);
         self.notice = Some(Notice { text: text.to_owned(), bad, since_unix_ms });

@@ -1,4 +1,4 @@
-//! Orders: looked up at the agent, signed here, handed in. The screen lives on meanwhile.
+//! Runs the console's operator commands in the background: verify the rollout, sign locally, submit to the agent.
 
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
@@ -17,40 +17,32 @@ use groundswell_release::bundle::Bundle;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 
-/// What orders from here say for people.
+/// Note attached to every command.
 const NOTE: &str = "from the console";
 
-/// What an operator signs with, and by which documents.
+/// Supplies the operator's keys and fleet bundle.
 pub trait Operator {
-    /// The keys: read when an order is given, and not kept.
-    ///
-    /// # Errors
-    /// When one cannot be used.
+    /// Loads the keys. Called for each command, so that they do not stay in memory.
     fn keys(&self) -> Result<Vec<AnySigner>, Problem>;
 
-    /// The operator's own bundle for an agent of this fleet. Without one the agent's word counts for what is signed.
-    ///
-    /// # Errors
-    /// When there is one that cannot be used.
+    /// The bundle to verify the agent's claims against. `None` means that the agent is trusted.
     fn bundle(&self, keys: &[PublicKey], asked: FleetId) -> Result<Option<Bundle>, Problem>;
 }
 
-/// What comes next of an order.
 pub(super) enum Step {
-    /// It is known what it is for.
+    /// The rollout was looked up; the command is ready to sign.
     Sign(Box<Unsigned>),
-    /// It has ended, with these words.
+    /// The success or error message.
     Said(Result<String, String>),
 }
 
-/// An order that only lacks its signatures.
 pub(super) struct Unsigned {
     order: Order,
     subject: Subject,
     keys: Vec<AnySigner>,
 }
 
-/// The orders that are under way.
+/// Commands in flight.
 pub(super) struct Orders {
     client: Client,
     operator: Box<dyn Operator>,
@@ -62,12 +54,12 @@ impl Orders {
         Self { client, operator, steps: FuturesUnordered::new() }
     }
 
-    /// The next step of any order; none while there are no orders.
+    /// `None` if no command is in flight.
     pub(super) async fn next(&mut self) -> Option<Step> {
         self.steps.next().await
     }
 
-    /// Asks the agent who vouches for the release that the order is for.
+    /// Loads the keys and starts verifying the release's signatures.
     pub(super) fn begin(
         &mut self,
         order: Order,
@@ -88,7 +80,7 @@ impl Orders {
         Ok(())
     }
 
-    /// Signs the order and hands it in.
+    /// Signs the command and starts submitting it.
     pub(super) fn sign(&mut self, unsigned: &Unsigned) -> Result<(), Problem> {
         let name = unsigned.name();
         let fact = unsigned.sign()?;
@@ -106,7 +98,7 @@ impl Orders {
 }
 
 impl Unsigned {
-    /// What is signed, and who vouches for it.
+    /// Describes the command and the release's signers.
     fn name(&self) -> String {
         let order = match self.order {
             Order::Pause => "Pause",

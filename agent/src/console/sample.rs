@@ -1,5 +1,5 @@
-//! A made-up fleet that goes through releases step by step: for the screen's tests and its preview.
-//! It imitates what a node reports and none of how a node decides.
+//! A fake fleet that steps through releases, for the console's tests and preview. It imitates a node's status and
+//! events without running the protocol.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +19,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
 
-/// A fleet and what happens to it.
 pub(crate) struct Story {
-    /// What its first node knows.
+    /// The status of node 0.
     pub(crate) status: Status,
     bad: BTreeMap<RolloutId, bool>,
     steps: u32,
@@ -102,7 +101,6 @@ impl Story {
         story
     }
 
-    /// A release is published.
     pub(crate) fn publish(&mut self, version: &str, sequence: u64, bad: bool) -> Vec<Event> {
         let members = u32::try_from(self.status.members.len()).expect("a small fleet");
         let rollout = rollout_id(version);
@@ -162,12 +160,11 @@ impl Story {
         vec![accepted, Event::Term { rollout, term: 1, leader: node(4 % members) }]
     }
 
-    /// Whether every rollout has ended.
     pub(crate) fn is_idle(&self) -> bool {
         self.status.rollouts.iter().all(|rollout| rollout.ending.is_some())
     }
 
-    /// One step of the newest rollout that has not ended.
+    /// Advances the first live rollout by one step.
     pub(crate) fn step(&mut self) -> Vec<Event> {
         let Some(place) = self.status.rollouts.iter().position(|rollout| rollout.ending.is_none()) else {
             return Vec::new();
@@ -205,7 +202,7 @@ impl Story {
         events
     }
 
-    /// What beacons would say of what runs where.
+    /// Updates each member's installed version, as beacons would.
     fn install(&mut self, place: usize) {
         let rollout = &self.status.rollouts[place];
         let stopped = rollout.ending == Some(Ending::Stopped);
@@ -253,7 +250,7 @@ fn advance_votes(rollout: &mut RolloutStatus, bad: bool, step: u32) -> Vec<Event
         vote.state = Some(VoteState::Staged);
     }
     for vote in rollout.votes.iter_mut().take(rollout.open as usize) {
-        // No two nodes are equally fast.
+        // Stagger the nodes.
         if (step + vote.rank * 2) % 3 == 1 {
             continue;
         }
@@ -306,24 +303,24 @@ fn open_next(rollout: &mut RolloutStatus) -> Vec<Event> {
     ]
 }
 
-/// Two jurors more say stop, until enough do.
+/// Adds two stop ballots per call, and stops the rollout once there are enough.
 fn stop(rollout: &mut RolloutStatus) -> Vec<Event> {
     let id = rollout.rollout;
     for ballot in rollout.ballots.iter_mut().filter(|ballot| ballot.stop.is_none()).take(2) {
         ballot.stop = Some(StopReason::Evidence);
     }
-    let said = rollout.ballots.iter().filter(|ballot| ballot.stop.is_some()).count();
+    let stops = rollout.ballots.iter().filter(|ballot| ballot.stop.is_some()).count();
     rollout.hold = Hold::Failures;
-    if said == 2 {
+    if stops == 2 {
         let held = Event::Holding { rollout: id, hold: Hold::Failures };
         return vec![held, Event::StopBallot { rollout: id, reason: StopReason::Evidence }];
     }
-    if said <= rollout.quorum.faulty as usize {
+    if stops <= rollout.quorum.faulty as usize {
         return Vec::new();
     }
     rollout.ending = Some(Ending::Stopped);
     rollout.hold = Hold::Ended;
-    let why = format!("{said} of {} jurors found enough failures", rollout.quorum.jurors);
+    let why = format!("{stops} of {} jurors found enough failures", rollout.quorum.jurors);
     rollout.stopped_why = Some(why.clone());
     vec![Event::Stopped { rollout: id, why }]
 }

@@ -1,4 +1,4 @@
-//! The terminal: taken for the screen, and given back whatever happens.
+//! Sets up and restores the terminal, and reads key presses on a thread.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -11,34 +11,27 @@ use tokio::sync::mpsc;
 
 use super::model::Key;
 
-/// Keys that wait for the screen; what is typed beyond is lost.
+/// Capacity of the input queue; further keys are dropped.
 const KEYS_MAX: usize = 64;
-/// How long the keyboard's thread may take to see that it should end.
+/// How often the keyboard thread checks for shutdown.
 const KEY_PATIENCE: Duration = Duration::from_millis(100);
 
-/// What the keyboard or the window did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hand {
-    /// A key.
     Key(Key),
-    /// Another size: draw again.
     Resized,
-    /// The terminal is gone.
+    /// The terminal can no longer be read.
     Gone,
 }
 
-/// The terminal in our hands; dropping it gives it back. A panic gives it back first, through the hook
-/// that `ratatui` sets.
+/// Holds the terminal in raw mode and restores it on drop. `ratatui`'s hook restores it on panic.
 pub(super) struct Screen {
-    /// What to draw on.
     pub(super) terminal: DefaultTerminal,
-    /// What the keyboard says.
     pub(super) hands: mpsc::Receiver<Hand>,
     closing: Arc<AtomicBool>,
 }
 
 impl Screen {
-    /// Takes the terminal.
     pub(super) fn take() -> io::Result<Self> {
         if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
             return Err(io::Error::other("standard input and output are not a terminal"));
@@ -49,7 +42,7 @@ impl Screen {
         let closing = Arc::new(AtomicBool::new(false));
         let (sender, hands) = mpsc::channel(KEYS_MAX);
         let stop = Arc::clone(&closing);
-        // Reading a terminal blocks, and must not hold up the runtime's end: a thread of its own.
+        // A dedicated thread, because a blocking read must not delay the runtime's shutdown.
         std::thread::Builder::new().name("keyboard".into()).spawn(move || read_keys(&sender, &stop))?;
         Ok(Self { terminal, hands, closing })
     }

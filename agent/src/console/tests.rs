@@ -1,5 +1,5 @@
-//! What the operator sees and may do. Pictures are compared with `snapshots/`;
-//! `UPDATE_SNAPSHOTS=1 cargo test console` rewrites them, to be read before they are kept.
+//! Tests the console's rendering and key handling. Screens are compared with `snapshots/`. Rewrite those with
+//! `UPDATE_SNAPSHOTS=1 cargo test console`, and review the diff.
 
 use std::path::Path;
 
@@ -18,10 +18,10 @@ use groundswell_agent::control::api::{AgentStatus, Counters, EventLine, ServiceV
 const NOON: u64 = 1_800_000_000_000;
 
 fn explain(_: &Status, rollout: &RolloutStatus) -> String {
-    format!("{} {} is at {} of {} nodes.", rollout.component, rollout.version, rollout.open, rollout.members)
+    format!("{} {} is done: all of its {} members were opened.", rollout.component, rollout.version, rollout.members)
 }
 
-/// A model and the story that it follows.
+/// A model fed by a sample fleet.
 struct Watch {
     story: Story,
     model: Model,
@@ -63,7 +63,7 @@ impl Watch {
         }
     }
 
-    /// Compares both sizes with their files.
+    /// Compares the screen with its snapshots at two terminal sizes.
     fn assert_looks_like(&self, name: &str) {
         for (width, height) in [(80, 24), (120, 40)] {
             assert_picture(&format!("{name}-{width}x{height}"), &picture(&self.model, width, height));
@@ -276,7 +276,7 @@ fn tails_are_bounded() {
     }
     watch.model.take_lines(vec![StreamLine::Missed { missed: 7 }]);
     assert_eq!(watch.model.gossip.len(), TAIL_MAX);
-    assert!(picture(&watch.model, 80, 24).contains("7 events went by unseen"));
+    assert!(picture(&watch.model, 80, 24).contains("7 events were missed"));
 }
 
 #[test]

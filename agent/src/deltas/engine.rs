@@ -1,4 +1,4 @@
-//! The one place where people's verbs call the delta crate: paths in, problems out.
+//! Runs the delta crate on file paths for `swell delta`, and turns its errors into [`Problem`]s.
 
 use std::cell::Cell;
 use std::fs;
@@ -24,21 +24,19 @@ use groundswell_release::tree_files::Directory;
 /// How hard to try for a small delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Effort {
-    /// A good delta soon.
+    /// Favour speed.
     Fast,
-    /// The smallest.
+    /// Favour size.
     #[default]
     Best,
 }
 
-/// How to make a delta.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Making {
-    /// How hard to try.
     pub effort: Effort,
-    /// Threads at most; as many as the machine has for `None`.
+    /// `None` uses all processors.
     pub threads: Option<usize>,
-    /// Memory that following it may take; the engine's own bound for `None`.
+    /// Memory limit for applying the delta. `None` uses the engine's default.
     pub apply_memory_bytes: Option<u64>,
 }
 
@@ -56,33 +54,25 @@ impl Making {
     }
 }
 
-/// What a delta leads between.
+/// Whether a delta is between two files or two directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ends {
-    /// Two files.
     Files,
-    /// Two directories.
     Directories,
 }
 
-/// The sizes of a delta that was made.
+/// For directories, the old and new sizes are totals over all files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Made {
-    /// Of the old file or files.
     pub old_bytes: u64,
-    /// Of the new file or files.
     pub new_bytes: u64,
-    /// Of the delta.
     pub delta_bytes: u64,
 }
 
-/// Told what is being done, how many bytes of it are done, and of how many.
+/// Receives a label, the bytes done, and the total if known.
 pub type Tell<'a> = &'a dyn Fn(&str, u64, Option<u64>);
 
-/// What the delta in this file leads between.
-///
-/// # Errors
-/// When it cannot be read or is no delta.
+/// Detects a delta's kind from its magic bytes.
 pub fn ends(delta: &Path) -> Result<Ends, Problem> {
     let mut magic = [0; 6];
     let mut file = open_regular(delta)?;
@@ -94,10 +84,7 @@ pub fn ends(delta: &Path) -> Result<Ends, Problem> {
     }
 }
 
-/// Makes the delta between two files.
-///
-/// # Errors
-/// When a file cannot be read, or the delta cannot be written.
+/// Writes the delta between two files to `out`. `delta` is its path for error messages.
 pub fn diff_files(
     old: &Path,
     new: &Path,
@@ -128,15 +115,12 @@ fn check_memory(load: Load, options: &Options) -> Result<(), Problem> {
     Err(Problem::local("cannot make the delta", memory::shortage(need, free), todo))
 }
 
-/// Opens a file to read it in places.
+/// Opens a regular file for random access.
 fn open(path: &Path) -> Result<OpenFile, Problem> {
     OpenFile::new(open_regular(path)?).map_err(|error| Problem::reading(path, &error))
 }
 
-/// Makes the delta between two directories.
-///
-/// # Errors
-/// When a file cannot be read, or the delta cannot be written.
+/// Writes the delta between two directories to `out`. `delta` is its path for error messages.
 pub fn diff_directories(
     old: &Path,
     new: &Path,
@@ -188,10 +172,7 @@ fn scan_directory(directory: &Directory, label: &str, tell: Tell<'_>) -> Result<
     })
 }
 
-/// Follows a delta between files. Returns the new file's size; what was written is right only then.
-///
-/// # Errors
-/// Says whose fault it is.
+/// Applies a file delta and returns the new size. On error, discard `out`.
 pub fn apply_file(
     old: &Path,
     delta: &Path,
@@ -207,16 +188,12 @@ pub fn apply_file(
         .map_err(|error| following(old, delta, new, &error))
 }
 
-/// The directory that a file is in.
 fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Builds a directory's new version in `place`, which is empty. Returns the size of its files. What is there is right
-/// only then, and on the disk.
-///
-/// # Errors
-/// Says whose fault it is; `new` is what errors name.
+/// Builds the new version in the empty directory `staging`, flushes it, and returns its total size. On error, discard
+/// `staging`. `new` is the path for error messages.
 pub fn apply_directory(
     old: &Path,
     delta: &Path,
@@ -248,9 +225,9 @@ pub fn apply_directory(
     Ok(tree.bytes())
 }
 
-/// The digest of the tree that a delta leads to, as it says itself.
+/// Reads the new tree's digest from the delta's header.
 fn leads_to(old: &Path, delta: &Path, file: &OpenFile) -> Result<Hash, Problem> {
-    /// Magic, format, and the old tree's digest stand before it.
+    /// Skips the magic, the format version and the old tree's digest.
     const OFFSET: u64 = 6 + 2 + 32;
     let mut digest = [0; 32];
     match file.read_exact_at(&mut digest, OFFSET) {
@@ -262,10 +239,7 @@ fn leads_to(old: &Path, delta: &Path, file: &OpenFile) -> Result<Hash, Problem> 
     }
 }
 
-/// What is in a delta. One between directories can only be read with the old directory.
-///
-/// # Errors
-/// When it cannot be read or is no delta.
+/// Describes a delta. A directory delta requires `old`.
 pub fn inspect(delta: &Path, old: Option<&Path>) -> Result<Inspection, Problem> {
     let ends = ends(delta)?;
     let delta_file = open(delta)?;
@@ -279,8 +253,8 @@ pub fn inspect(delta: &Path, old: Option<&Path>) -> Result<Inspection, Problem> 
         }
         (Ends::Directories, None) => {
             return Err(Problem::bad_input(
-                format!("cannot look into {}", delta.display()),
-                "it leads between directories, and can be read only with the old one",
+                format!("cannot inspect {}", delta.display()),
+                "it is a delta between directories, and can be read only with the old one",
                 "name the old directory with `--old`",
             ));
         }
@@ -288,22 +262,18 @@ pub fn inspect(delta: &Path, old: Option<&Path>) -> Result<Inspection, Problem> 
     found.map_err(|error| following(old.unwrap_or(delta), delta, delta, &error))
 }
 
-/// The permission bits of a file, for the one made from it.
-///
-/// # Errors
-/// When it cannot be looked at.
+/// A file's permission bits.
 pub fn mode_of(path: &Path) -> Result<u32, Problem> {
     use std::os::unix::fs::PermissionsExt;
     let metadata = fs::metadata(path).map_err(|error| Problem::reading(path, &error))?;
     Ok(metadata.permissions().mode() & 0o777)
 }
 
-/// Whoever names a delta here wants it whole: the bounds are those of the formats.
+/// The user chose this delta, so only the format's own limits apply.
 fn limits() -> Limits {
     Limits { delta_bytes: TREE_BYTES_MAX, new_bytes: TREE_BYTES_MAX, ..Limits::default() }
 }
 
-/// Counts what passes through.
 struct Told<'a, W: Write> {
     out: BufWriter<W>,
     bytes: u64,
@@ -323,7 +293,7 @@ impl<W: Write> Write for Told<'_, W> {
     }
 }
 
-/// An error of the delta crate, with what to do about it.
+/// Names the file at fault and adds a hint.
 fn following(old: &Path, delta: &Path, new: &Path, error: &ApplyError) -> Problem {
     let file = error.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
     let why = format!("{file}{}", error.reason);
@@ -345,7 +315,7 @@ fn following(old: &Path, delta: &Path, new: &Path, error: &ApplyError) -> Proble
         (Reason::Version(_), _) => {
             Problem::bad_input(what, why, "use the version of swell that made it, or a later one")
         }
-        (Reason::Truncated, _) => Problem::bad_input(what, why, "get a whole copy of it"),
+        (Reason::Truncated, _) => Problem::bad_input(what, why, "get a complete copy of it"),
         _ => Problem::bad_input(what, why, "get an undamaged copy of it"),
     }
 }

@@ -1,7 +1,7 @@
-//! A file that appears whole or not at all.
+//! Atomic file creation.
 //!
-//! It has no name while it is written, so that a process that is killed leaves nothing behind; where the file system
-//! knows no nameless files it has a hidden one. It gets its name after its bytes are on the disk.
+//! The file is written with `O_TMPFILE`, so a killed process leaves nothing behind, and is linked into place after
+//! `fsync`. File systems without `O_TMPFILE` get a hidden temporary name instead.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufWriter, Write};
@@ -16,9 +16,9 @@ use groundswell_release::disk::{parent, sync_directory};
 use groundswell_release::problem::Problem;
 
 const BUFFER_BYTES: usize = 128 << 10;
-/// How a hidden name begins.
+/// Prefix of temporary names.
 const PREFIX: &str = ".groundswell-";
-/// Where the kernel lists this process's open files; through it a nameless file gets its name.
+/// `linkat` reaches an `O_TMPFILE` file through this directory.
 const OPEN_FILES: &str = "/proc/self/fd";
 
 /// A file being written.
@@ -27,16 +27,13 @@ pub struct NewFile {
     target: PathBuf,
     replaces: bool,
     out: BufWriter<File>,
-    /// Its name so far, if it needs one.
+    /// The temporary name, where `O_TMPFILE` is unavailable.
     hidden: Option<TempPath>,
 }
 
 impl NewFile {
-    /// Begins a file that will appear as `target`, with these permission bits. What is there already is replaced only
-    /// if the caller says so, and then at once.
-    ///
-    /// # Errors
-    /// When something is there that may not be replaced, or the disk refuses.
+    /// Starts a file that will appear as `target`. An existing file is an error unless `replaces` is set; it is then
+    /// replaced atomically.
     pub fn begin(target: &Path, replaces: bool, mode: u32) -> Result<Self, Problem> {
         check_vacant(target, replaces)?;
         let made = nameless(parent(target), mode).map(|file| (file, None));
@@ -47,10 +44,8 @@ impl NewFile {
         Ok(Self { target: target.to_owned(), replaces, out, hidden })
     }
 
-    /// Waits until the bytes are on the disk, gives the file its name, and waits for that.
-    ///
-    /// # Errors
-    /// When the disk refuses, or the name was taken meanwhile; nothing is left then.
+    /// Syncs the file, links it into place and syncs the directory. Without `replaces`, fails and leaves nothing behind
+    /// if the name was taken meanwhile.
     pub fn finish(self) -> Result<(), Problem> {
         let Self { target, replaces, out, hidden } = self;
         let finish = || {
@@ -77,10 +72,7 @@ impl Write for NewFile {
     }
 }
 
-/// Refuses a target that is there already, before any work is done for it.
-///
-/// # Errors
-/// When it is there and may not be replaced, or is no regular file.
+/// Fails early if `target` exists and may not be replaced, or is not a regular file.
 pub fn check_vacant(target: &Path, replaces: bool) -> Result<(), Problem> {
     let found = match fs::symlink_metadata(target) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -1,4 +1,4 @@
-//! Services and probes that run as another user than the agent.
+//! Tests services and probes that run as a different user than the agent. They need root.
 
 use super::place::{Place, SWELL, read_when_there};
 use super::probes::{Watched, in_slot, shell};
@@ -10,7 +10,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// A user that every machine has and that owns nothing; none if this test may not start programs for others, which is told.
+/// The `nobody` account. Without root, checks the error and returns `None`, and the caller skips its test.
 async fn nobody() -> Option<Account> {
     let wanted = RunAs { user: Some("nobody".to_owned()), group: None, no_new_privileges: true };
     match wanted.look_up().await {
@@ -40,7 +40,7 @@ async fn a_service_runs_as_its_user_with_its_own_folders_and_private_files() {
                   mv $STATE_DIRECTORY/new $STATE_DIRECTORY/said; touch here; exec sleep 60";
     let settings = ServiceSettings { account: Some(account), ..place.script("sh", script) };
     let state = settings.folders.state.clone();
-    // What an earlier version kept as the agent's own user.
+    // State left by an earlier version that ran as the agent's user.
     fs::create_dir_all(state.join("old")).expect("state");
     fs::write(state.join("old/kept"), "").expect("state");
 
@@ -57,7 +57,7 @@ async fn a_service_runs_as_its_user_with_its_own_folders_and_private_files() {
     assert_eq!(fs::read_to_string(state.join("copy")).expect("read by the service"), "xyz");
     let owner = fs::metadata(state.join("old/kept")).expect("kept").uid();
     assert_eq!(owner, fs::metadata(state.join("said")).expect("said").uid());
-    assert!(!slot.join("here").exists(), "a version is not the service's to change");
+    assert!(!slot.join("here").exists(), "the slot is read-only for the service");
     supervisor.stop().await;
     assert_eq!(place.records(), 0);
 }

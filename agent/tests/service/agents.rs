@@ -1,4 +1,4 @@
-//! Agents end, and others take their place.
+//! Tests that services survive an agent restart and are adopted by the next agent.
 
 use crate::place::{
     DEADLINE, Load, Place, SWELL, read_when_there, runs, served_version, service_in, until, until_gone,
@@ -25,28 +25,28 @@ async fn a_service_that_runs_well_is_taken_over_as_it_is() {
         supervisor.leave().await;
         load.more(20).await;
         supervisor = Supervisor::open(place.settings()).await.expect("the next agent");
-        assert_eq!(supervisor.addresses(), [address], "also where the settings leave the port open");
+        assert_eq!(supervisor.addresses(), [address], "even with port 0 in the settings");
         let status = supervisor.status().borrow().clone();
         assert_eq!((status.pid, status.slot.as_deref()), (Some(pid), Some(slot.as_path())));
         assert_eq!(supervisor.keep(&slot).await.expect("it runs").pid, pid);
         load.more(20).await;
     }
     assert_eq!(load.end().await.1, Vec::<String>::new());
-    // It is watched like one that this agent started.
+    // An adopted process is supervised like any other.
     let process = Pid::from_raw(i32::try_from(pid).expect("small")).expect("not 0");
     rustix::process::kill_process(process, rustix::process::Signal::KILL).expect("killed");
     let again = until(&supervisor, "a new process", |status| status.pid.is_some_and(|new| new != pid)).await;
     assert_eq!((again.restarts, again.slot), (1, Some(slot)));
     assert_eq!(served_version(address).await, "1");
 
-    // With other settings it serves until its successor is ready.
+    // After a settings change it serves until its replacement is ready.
     supervisor.leave().await;
     let colour = BTreeMap::from([("COLOUR".to_owned(), "green".to_owned())]);
     let settings = ServiceSettings { environment: colour, listen: vec![address], ..place.settings() };
     let supervisor = Supervisor::open(settings).await.expect("the next agent");
     let slot = place.directory.path().join("1");
     assert_eq!(supervisor.status().borrow().pid, again.pid);
-    let other = supervisor.keep(&slot).await.expect("started anew").pid;
+    let other = supervisor.keep(&slot).await.expect("restarted").pid;
     assert_ne!(Some(other), again.pid);
     until_gone(again.pid.expect("pid")).await;
     supervisor.stop().await;
@@ -93,7 +93,7 @@ fn an_agent_killed_in_the_middle_of_a_switch_leaves_nothing_behind_for_long() {
         tokio::spawn(async move { supervisor.switch_to(&slow).await });
         (address, good, service_in(&slot).await)
     });
-    // No task gets to say goodbye.
+    // Simulates a crash: no task shuts down cleanly.
     agent.shutdown_background();
     runtime().block_on(async {
         assert_eq!(served_version(address).await, "good");
@@ -206,7 +206,6 @@ async fn an_address_in_use_is_named_with_its_owner_and_harms_no_orphan() {
     assert!(matches!(error, ServiceError::Bind { .. }), "{error}");
 }
 
-/// Whoever takes a component out of the configuration does not expect its program to run on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_configured_no_more_is_ended() {
     let place = Place::new();

@@ -1,10 +1,10 @@
-//! What cannot be printed ends no process.
+//! Tests that the service shim survives an unwritable standard error.
 
 use crate::place::SWELL;
 use std::fs::File;
 use std::process::{Command, Stdio};
 
-/// `swell exec-service WORDS` with a standard error that takes nothing, and the folder of its record missing.
+/// Runs `swell exec-service` with standard error on `/dev/full`. The missing record folder provokes a warning.
 fn exit_code(words: &[&str]) -> Option<i32> {
     let full = File::options().write(true).open("/dev/full").expect("Linux has it");
     let mut command = Command::new(SWELL);

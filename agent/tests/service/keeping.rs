@@ -1,4 +1,4 @@
-//! Everything that a version started ends with it, and what it needs lasts as long as it does.
+//! Tests the keeper: all of a version's processes stop with it, and its sockets and folders last while it runs.
 
 use crate::place::{DEADLINE, Place, read_when_there, runs, until, until_gone};
 use groundswell_agent::service::{
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A shell that says the number of a process that has left its group, its session and its parent.
+/// Starts a daemon in a new session, which writes its pid to the file `daemon`.
 const DAEMON: &str = "setsid sh -c 'echo $$ > daemon.new; mv daemon.new daemon; exec sleep 600' & ";
 
 pub(crate) async fn number_in(path: &Path) -> u32 {
@@ -70,7 +70,7 @@ async fn a_service_can_speak_to_its_notify_socket_for_as_long_as_it_lives() {
     };
     let (switched, socket) = tokio::join!(supervisor.switch_to(&slot), speaks);
     switched.expect("it said that it is ready");
-    // More than a socket's queue holds: somebody listens.
+    // Exceeds the socket's queue, which proves that it is being read.
     let chat = || (0..2_000).for_each(|_| assert!(peer.send_to(b"STATUS=busy", &socket).is_ok()));
     chat();
     supervisor.leave().await;

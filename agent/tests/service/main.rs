@@ -1,4 +1,4 @@
-//! The supervisor against real processes: the `swell` binary is both its shim and the service.
+//! Tests the supervisor with real processes. The `swell` binary is both the shim and the service.
 
 mod accounts;
 mod agents;
@@ -47,7 +47,7 @@ async fn ten_switches_under_load_fail_no_request() {
     assert!(last.resident_bytes().expect("memory") > 0);
     supervisor.stop().await;
     until_gone(last.pid.expect("pid")).await;
-    assert_eq!(place.records(), 0, "whoever was reaped has no record any more");
+    assert_eq!(place.records(), 0, "records of reaped processes are removed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,7 +176,7 @@ async fn a_crashing_service_is_started_again_and_its_callers_wait() {
     assert!(crashed.last_lines.iter().any(|line| line.contains("ends by itself")), "{crashed:?}");
     assert_eq!(served_version(address).await, "frail", "a request in the pause waits for the restart");
     until(&supervisor, "more ends", |status| status.restarts >= 3).await;
-    // Three lives, and between them pauses of 100 and 200 ms.
+    // Three runs of 300 ms, with back-offs of 100 and 200 ms between them.
     assert!(begun.elapsed() >= Duration::from_millis(1200), "the pauses grow: {:?}", begun.elapsed());
     supervisor.switch_to(&place.slot("sound", "")).await.expect("switch");
     let status = supervisor.status().borrow().clone();
@@ -203,7 +203,7 @@ async fn a_stubborn_group_gets_its_grace_and_then_ends() {
     assert_eq!(supervisor.status().borrow().state, ServiceState::Stopped);
 }
 
-/// Whether who started the tests left this descriptor open for all their children, as `flock 9` does.
+/// Whether the test runner passes this descriptor to its children, as `flock 9` does.
 fn is_for_children(descriptor: &str) -> bool {
     const CLOSE_ON_EXEC: u32 = 0o2_000_000;
     let starter = std::os::unix::process::parent_id();

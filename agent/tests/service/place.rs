@@ -1,4 +1,4 @@
-//! A component with its versions, and clients that use it.
+//! Test helpers: a component's slots and settings, an HTTP load generator, and polling functions.
 
 use groundswell_agent::service::{
     Folders, Readiness, ServiceSettings, ServiceStatus, Succession, Supervisor,
@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 pub(crate) const SWELL: &str = env!("CARGO_BIN_EXE_swell");
-/// Everything waited for here comes in well under a second on an idle machine.
+/// Generous: on an idle machine every wait takes under a second.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
 pub(crate) struct Place {
@@ -120,7 +120,7 @@ impl Load {
         let deadline = Instant::now() + DEADLINE;
         while self.served.load(Ordering::Relaxed) < goal && self.clients.iter().any(|one| !one.is_finished())
         {
-            assert!(Instant::now() < deadline, "the load stands still");
+            assert!(Instant::now() < deadline, "the load has stalled");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
@@ -152,7 +152,7 @@ pub(crate) fn runs(pid: u32) -> bool {
     test_kill_process(pid).is_ok() && !stat.contains(") Z ")
 }
 
-/// The demo's service that runs in this slot.
+/// Waits for the demo service in this slot and returns its pid.
 pub(crate) async fn service_in(slot: &Path) -> u32 {
     let runs_there = |pid: &u32| {
         let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -175,7 +175,7 @@ pub(crate) async fn service_in(slot: &Path) -> u32 {
 pub(crate) async fn until_gone(pid: u32) {
     let deadline = Instant::now() + DEADLINE;
     while runs(pid) {
-        assert!(Instant::now() < deadline, "process {pid} lives on");
+        assert!(Instant::now() < deadline, "process {pid} is still running");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -186,7 +186,7 @@ pub(crate) async fn read_when_there(path: &Path) -> String {
         if let Ok(text) = std::fs::read_to_string(path) {
             return text;
         }
-        assert!(Instant::now() < deadline, "{} never came", path.display());
+        assert!(Instant::now() < deadline, "{} never appeared", path.display());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Exec probes: what a command is told, and that nothing of it is left when its time is over.
+//! Tests exec probes: their environment, and that a timeout kills all of their processes.
 
 use crate::keeping::number_in;
 use crate::place::{DEADLINE, SWELL, runs, until_gone};
@@ -124,7 +124,7 @@ async fn a_dropped_monitor_kills_what_it_was_running() {
 #[tokio::test]
 async fn a_command_that_left_its_session_and_its_parent_is_killed_too() {
     let slot = slot();
-    // The shell between the two ends at once, so that nobody but the probe's keeper is its parent.
+    // The subshell exits at once, so the process is reparented to the probe's keeper.
     let hang = "(setsid sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 600' &); exec sleep 600";
     let probe = Probe { timeout_ms: 2_000, failure_threshold: 1, period_ms: 60_000, ..shell(hang) };
     let mut watched = Watched::start(probe, in_slot(slot.path()));

@@ -1,4 +1,4 @@
-//! `swell bench caps`: whether caps hold over any second.
+//! `swell bench caps`: measures the accuracy of upload caps over every one-second window.
 
 use clap::Args;
 
@@ -8,16 +8,16 @@ use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::bytes;
 use groundswell_lab::bench::{CapHeld, caps_held, size};
 
-/// What the goal is about: caps down to the smallest that a thin line needs.
+/// Default caps, down to what a slow uplink needs.
 const CAPS: [&str; 4] = ["16KiB", "64KiB", "1MiB", "8MiB"];
-/// The goal: no second further off than this.
+/// Largest allowed deviation in any second.
 const GOAL_PERMILLE: u64 = 20;
 
-/// Measures how exactly caps on what is sent hold
+/// Measures the accuracy of upload caps
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Four streams share each cap for six seconds, through memory, so that the machine's scheduler is all that \
-disturbs. Fails if any second brought 2 % more or less than the cap.
+    after_help = "Four streams share each cap for six seconds, in memory, so the scheduler is the only source of \
+noise. Fails if any second deviates from the cap by more than 2 %.
 
 EXAMPLES:
   swell bench caps
@@ -33,7 +33,7 @@ fn parse_cap(text: &str) -> Result<u64, String> {
     const CAP_MAX: u64 = 1 << 30;
     size(text)
         .filter(|cap| (1_024..=CAP_MAX).contains(cap))
-        .ok_or_else(|| format!("`{text}` is not a cap between 1KiB and 1GiB, as 64KiB is"))
+        .ok_or_else(|| format!("`{text}` is not a cap between 1KiB and 1GiB, such as 64KiB"))
 }
 
 pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<Answer, Failure> {

@@ -1,4 +1,4 @@
-//! `swell bench courtesy`: what the agent does to other programs on its line.
+//! `swell bench courtesy`: measures how much transfers delay other programs on the same uplink.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -12,28 +12,28 @@ use crate::cli::screen::{Answer, Screen, table};
 use crate::cli::words::bytes;
 use groundswell_lab::bench::{Courtesies, CourtesyOptions, Shared, courtesies};
 
-/// The goal: the slowest requests take no more than this longer.
+/// Largest allowed increase in p99 latency.
 const GOAL_PERMILLE: u64 = 100;
 
 /// Measures how much longer other programs' requests take while a publisher sends
 #[derive(Args, Debug)]
 #[command(
-    after_help = "One publisher on a line of 4 MiB a second sends to three nodes, while a server beside it answers \
-ten requests a second with 64 KiB each: alone, beside a publisher that takes what it can get, and \
+    after_help = "One publisher on an uplink of 4 MiB a second sends to three nodes, while a server beside it answers \
+ten requests a second with 64 KiB each: alone, beside an unlimited publisher, and \
 beside one that yields to others (transfer.yield_to_others). The requests begin in the middle of \
-the transfer, and none is left out: who has no answer at the end counts as having waited until then.
-Fails if 99 of 100 requests take more than a tenth longer beside the one that yields.
-Needs root, Linux, iproute2 and util-linux. All is removed afterwards, also when it is interrupted.
+the transfer, and all count: one still unanswered at the end counts as having waited until then.
+Fails if p99 latency grows by more than 10 % beside the one that yields.
+Needs root, Linux, iproute2 and util-linux. Cleans up afterwards, even when interrupted.
 
 EXAMPLES:
   swell bench courtesy
   swell bench courtesy --seconds 20 --json"
 )]
 pub(in crate::cli) struct CourtesyArgs {
-    /// How long requests are made, in each of the three parts
+    /// Duration of each of the three phases
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(5..=60))]
     seconds: u32,
-    /// Where blobs are kept meanwhile [default: memory]
+    /// Directory for temporary blobs [default: memory]
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
 }
@@ -76,12 +76,12 @@ fn words(measured: &Courtesies, screen: Screen) -> String {
         row("beside a publisher", &measured.greedy),
         row("beside one that yields", &measured.yielding),
     ];
-    let heading = ["REQUESTS", "MEDIAN", "99 OF 100 WITHIN", "LONGER", "THE LINE CARRIED", "AFTER THEM"];
+    let heading = ["REQUESTS", "MEDIAN", "P99", "LONGER", "UPLINK TRAFFIC", "AFTERWARDS"];
     let mut text = table(screen, heading, &rows);
     let permille = measured.growth_permille();
     let growth = format!("{}.{} % longer", permille / 10, permille % 10);
     let growth = if permille <= GOAL_PERMILLE { screen.good(&growth) } else { screen.bad(&growth) };
-    let _ = writeln!(text, "Beside one that yields 99 of 100 requests take {growth}; the goal is 10 %.");
+    let _ = writeln!(text, "Beside a publisher that yields, p99 latency is {growth}; the goal is 10 %.");
     text
 }
 

@@ -1,4 +1,4 @@
-//! What benches in network namespaces need before they begin.
+//! Setup shared by the benchmarks: root check, paths and signal handling.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cli::failure::{Code, Failure};
 
-/// Memory as a folder, so that disks are not measured.
+/// A tmpfs, to keep disk speed out of the results.
 const MEMORY: &str = "/dev/shm";
 
-/// Network namespaces are for root alone.
+/// Network namespaces require root.
 pub(super) fn needs_root() -> Result<(), Failure> {
     if rustix::process::geteuid().is_root() {
         return Ok(());
@@ -17,30 +17,30 @@ pub(super) fn needs_root() -> Result<(), Failure> {
     Err(Failure::new(
         Code::Local,
         "cannot build network namespaces",
-        "that is for root alone",
+        "this requires root",
         "run it with sudo, in a virtual machine if you like",
     ))
 }
 
-/// The file of this program, which nodes of a bench run.
+/// Path of this executable, which the benchmark's nodes run.
 pub(super) fn this_program() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|error| {
         Failure::new(Code::Local, "cannot find this program", error.to_string(), "run it from its file")
     })
 }
 
-/// Where blobs are kept: where it was said, else in memory if that can be.
+/// The given directory, else a tmpfs, else the temporary directory.
 pub(super) fn blob_directory(said: Option<&PathBuf>) -> PathBuf {
     let memory = PathBuf::from(MEMORY);
     said.cloned().unwrap_or_else(|| if memory.is_dir() { memory } else { std::env::temp_dir() })
 }
 
-/// Ctrl-C also ends the processes that are measured, so whatever failed after it is not the cause.
+/// Ctrl-C also kills the measured processes, so report the interruption instead of the failure it caused.
 pub(super) fn unless_interrupted(stop: &AtomicBool, failure: Failure) -> Failure {
     if stop.load(Ordering::Relaxed) { groundswell_lab::bench::interrupted().into() } else { failure }
 }
 
-/// Set when the run is to end early.
+/// Returns a flag that SIGINT or SIGTERM sets.
 pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, Failure> {
     use tokio::signal::unix::{SignalKind, signal};
     let stop = Arc::new(AtomicBool::new(false));

@@ -1,4 +1,4 @@
-//! `swell bench`: how well bytes travel.
+//! `swell bench`: transfer and scaling benchmarks.
 
 mod caps;
 mod courtesy;
@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use super::failure::{Code, Failure};
 use super::screen::Screen;
 
-/// Measures ourselves beside others
+/// Runs transfer and scaling benchmarks
 #[derive(Subcommand, Debug)]
 pub(super) enum BenchVerb {
     Transfer(transfer::TransferArgs),
@@ -25,10 +25,10 @@ pub(super) enum BenchVerb {
     Node(NodeArgs),
 }
 
-/// One node of a bench (started by the bench)
+/// Runs one node of a benchmark (internal)
 #[derive(Args, Debug)]
 pub(super) struct NodeArgs {
-    /// What to be.
+    /// The node's task
     task: String,
 }
 
@@ -47,7 +47,7 @@ fn node(args: &NodeArgs) -> Result<ExitCode, Failure> {
     {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(why) => {
-            // The bench may have gone away.
+            // The parent process may have exited.
             let _ = writeln!(std::io::stdout(), "failed: {why}");
             Ok(ExitCode::from(Code::Local as u8))
         }

@@ -1,4 +1,4 @@
-//! `swell bench scale`: whether cost grows faster than the job.
+//! `swell bench scale`: checks whether cost grows faster than the workload.
 
 use std::path::{Path, PathBuf};
 
@@ -20,13 +20,13 @@ EXAMPLES:
   swell bench scale
   swell bench scale --only files --percent 10 --json")]
 pub(in crate::cli) struct ScaleArgs {
-    /// What grows; may be repeated [default: each in turn]
+    /// The dimension to scale; may be repeated [default: each in turn]
     #[arg(long, value_name = "WHAT", ignore_case = true)]
     only: Vec<Grows>,
-    /// Makes all sizes smaller
+    /// Scale all sizes down to this percentage
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
-    /// Where the fleets are made [default: the temporary directory]
+    /// Directory for the test fleets [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
 }
@@ -82,7 +82,7 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<Answer, Failure> {
     Ok(Answer::new(words(&rows, screen), &rows))
 }
 
-/// Refuses at once what would fill the disk after minutes.
+/// Fails early if the run would fill the disk.
 fn check_room(all: &[Grows], percent: u8, directory: &Path, free: u64) -> Result<(), Failure> {
     let need = |percent| all.iter().map(|grows| grows.workload(percent, 10).disk_bytes()).max().unwrap_or(0);
     if need(percent) <= free {
@@ -90,7 +90,7 @@ fn check_room(all: &[Grows], percent: u8, directory: &Path, free: u64) -> Result
     }
     let smaller = match (1..percent).rfind(|percent| need(*percent) <= free) {
         Some(percent) => format!("use --percent {percent} or less"),
-        None => format!("make room (--percent 1 needs {})", bytes(need(1))),
+        None => format!("free some space (--percent 1 needs {})", bytes(need(1))),
     };
     Err(Failure::new(
         Code::Local,

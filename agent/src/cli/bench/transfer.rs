@@ -1,4 +1,4 @@
-//! `swell bench transfer`: one publisher, many receivers, capped links; ourselves and other clients in turn.
+//! `swell bench transfer`: compares swell with other clients, from one publisher to many receivers on capped links.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -14,18 +14,18 @@ use crate::cli::words::bytes;
 use groundswell_lab::bench::{CAP, Case, Contender, Measured, Options, Spread, draw, run as measure};
 use groundswell_release::nearest::nearest;
 
-/// What the goals are about.
+/// Default cases; the performance goals refer to these.
 const CASES: [&str; 4] = ["8x64MiB", "16x32MiB", "8x16MiB", "8x64MiB:publisher=1MiB"];
 /// Measures the swarm against aria2 and libtorrent, each node in a network namespace of its own
 #[derive(Args, Debug)]
 #[command(
     after_help = "A case is RECEIVERSxSIZE, and after colons: cap=RATE and publisher=RATE (bytes a second that the kernel lets a \
-receiver or the publisher send, 4MiB if not said, or none), kill=COUNT (receivers that are killed half-way), \
+receiver or the publisher send, 4MiB by default, or none), kill=COUNT (receivers that are killed half-way), \
 slow=COUNT (receivers that send at a hundredth of the cap and are not waited for).
 The bound is the time that no swarm can beat: the larger of F/u of the publisher and N·F/Σu of all.
-Beside other clients it can be held against `stream`, one stream of our link to each receiver, and `star`, \
+It can also be compared with `stream`, one stream of our link to each receiver, and `star`, \
 plain TCP to each receiver: neither is a swarm, verifies or keeps anything.
-Needs root, Linux, iproute2 and util-linux. All is removed afterwards, also when it is interrupted.
+Needs root, Linux, iproute2 and util-linux. Cleans up afterwards, even when interrupted.
 
 EXAMPLES:
   swell bench transfer --against aria2,libtorrent
@@ -39,19 +39,19 @@ pub(in crate::cli) struct TransferArgs {
     /// What to measure; may be repeated [default: 8x64MiB, 16x32MiB, 8x16MiB and 8x64MiB:publisher=1MiB]
     #[arg(long, value_name = "CASE")]
     case: Vec<Case>,
-    /// How often each
+    /// Runs per case and client
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
     /// Draw how the blob fills each node over time
     #[arg(long, value_name = "FILE")]
     picture: Option<PathBuf>,
-    /// Where blobs are kept meanwhile [default: memory]
+    /// Directory for temporary blobs [default: memory]
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
-    /// Our link over TCP in place of QUIC
+    /// Run swell over TCP instead of QUIC
     #[arg(long)]
     tcp: bool,
-    /// Our connections are there before the clock starts, as in a fleet that runs
+    /// Connect swell's nodes before timing starts, as in a running fleet
     #[arg(long)]
     warm: bool,
 }
@@ -72,7 +72,7 @@ fn parse_contender(text: &str) -> Result<Contender, String> {
     let names = Contender::OTHERS.map(Contender::name);
     Contender::OTHERS.into_iter().find(|other| other.name() == text).ok_or_else(|| {
         let hint = nearest(text, &names).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-        format!("the others are {}{hint}", names.join(", "))
+        format!("the choices are {}{hint}", names.join(", "))
     })
 }
 
@@ -98,7 +98,7 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<Answer, Failure
                 Code::Local,
                 format!("cannot write {}", path.display()),
                 error.to_string(),
-                "choose another place with --picture",
+                "choose another path with --picture",
             )
         })?;
     }
@@ -121,7 +121,7 @@ impl TransferArgs {
             }
         }
         let default =
-            || CASES.iter().map(|case| case.parse().expect("BUG: our own cases are cases")).collect();
+            || CASES.iter().map(|case| case.parse().expect("BUG: the default cases parse")).collect();
         let cases = if self.case.is_empty() { default() } else { self.case.clone() };
         let directory = blob_directory(self.directory.as_ref());
         let options =
@@ -150,7 +150,7 @@ fn words(report: &Report, screen: Screen) -> String {
         text,
         "{}",
         screen.faint(&format!(
-            "Medians; caps of {} a second unless the case says otherwise. What the publisher sent is in blobs: payload as it says itself, \
+            "Medians; caps of {} a second unless the case says otherwise. What the publisher sent is in blobs: payload as it reports it, \
              and all bytes as the kernel counts them. Uplinks used: of what all nodes could have sent until the end, with headers.",
             bytes(CAP)
         ))

@@ -1,4 +1,4 @@
-//! `swell delta apply`: the new file or directory, from the old one and a delta.
+//! `swell delta apply`: rebuilds the new file or directory from the old one and a delta.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -15,13 +15,13 @@ use crate::deltas::output::NewFile;
 use groundswell_release::disk::NewDirectory;
 use groundswell_release::problem::Problem;
 
-/// What `swell delta diff` adds to a name.
+/// The extension that `swell delta diff` appends.
 const SUFFIX: &str = "delta";
 
 /// Makes the new file or directory from OLD and a delta
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The new version appears under its name when every byte of it was verified and is on the disk, not before.
+    after_help = "The new version appears under its name only after it is verified and flushed to disk.
 
 EXAMPLES:
   swell delta apply app-1.0 app-1.1.delta          # makes app-1.1
@@ -36,10 +36,10 @@ pub(in crate::cli) struct ApplyArgs {
     /// Where to put the new version [default: DELTA's name without .delta, here]
     #[arg(short, long, value_name = "NEW")]
     output: Option<PathBuf>,
-    /// Replace a file that is there (directories are never replaced)
+    /// Replace an existing file (directories are never replaced)
     #[arg(long)]
     force: bool,
-    /// Say nothing when all goes well
+    /// Print nothing on success
     #[arg(short, long)]
     quiet: bool,
 }
@@ -88,7 +88,7 @@ fn directory(args: &ApplyArgs, target: &Path, tell: Tell<'_>) -> Result<u64, Fai
     Ok(new_bytes)
 }
 
-/// Says so when a file is given where a directory is needed, or the other way round.
+/// Rejects a file where the delta needs a directory, and vice versa.
 fn check_old(old: &Path, ends: Ends, delta: &Path) -> Result<(), Failure> {
     if !old.exists() {
         return Err(Problem::reading(old, &std::io::ErrorKind::NotFound.into()).into());
@@ -103,7 +103,7 @@ fn check_old(old: &Path, ends: Ends, delta: &Path) -> Result<(), Failure> {
     Err(Failure::new(
         Code::BadInput,
         format!("cannot use the delta {}", delta.display()),
-        format!("it begins at {wanted}, and {} is none", old.display()),
+        format!("it applies to {wanted}, and {} is not one", old.display()),
         "name the old version that it was made from",
     ))
 }

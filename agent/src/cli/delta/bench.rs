@@ -1,4 +1,4 @@
-//! `swell delta bench`: our deltas against other tools'.
+//! `swell delta bench`: compares our deltas with those of other tools.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use groundswell_lab::delta_bench::{
 };
 use groundswell_release::nearest::nearest;
 
-/// Where the corpus is kept, below the user's cache.
+/// Corpus directory, relative to the user's cache.
 const CACHE: &str = "groundswell/corpus";
 
 /// Measures our deltas against bsdiff, xdelta3, zstd and HDiffPatch: size, time, memory
@@ -23,9 +23,9 @@ const CACHE: &str = "groundswell/corpus";
 #[command(
     after_help = "The corpus is pairs of successive releases of programs, libraries, packages and texts. They are fetched by \
 pip, npm and apt-get, by name and version, and checked against their digests. A file that cannot be \
-fetched is measured all the same once it is in the cache as NAME.old or NAME.new.
-Each tool is run as whole processes, one at a time; times are processor time, sizes are of deltas that gave \
-every byte back. The whole corpus takes hours, most of them for other tools: begin with --only.
+fetched is still measured if it is in the cache as NAME.old or NAME.new.
+Each tool runs as a separate process, one at a time; times are processor time, sizes are of deltas that restored \
+the file exactly. The whole corpus takes hours, most of them for other tools: begin with --only.
 
 EXAMPLES:
   swell delta bench --corpus
@@ -45,10 +45,10 @@ pub(in crate::cli) struct BenchArgs {
     /// Compare with these: bsdiff, xdelta3, zstd, hdiffpatch [default: all that are installed]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_peer)]
     peers: Option<Vec<Tool>>,
-    /// Apply each delta so often; the fastest counts
+    /// Apply each delta this many times; the fastest run counts
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
-    /// Seconds that one program may run at a time
+    /// Timeout for one run of a tool
     #[arg(long, value_name = "SECONDS", default_value_t = 1_800, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     limit: u64,
     /// Where fetched files are kept [default: groundswell/corpus in your cache directory]
@@ -100,14 +100,14 @@ impl BenchArgs {
     }
 }
 
-/// The XDG base directory specification's place for what can be fetched again.
+/// Follows the XDG base directory specification.
 fn default_cache() -> Result<PathBuf, Failure> {
     let from = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = from("XDG_CACHE_HOME").or_else(|| Some(from("HOME")?.join(".cache")));
     cache.map(|cache| cache.join(CACHE)).ok_or_else(|| {
         Failure::new(
             Code::Usage,
-            "cannot choose a place for the corpus",
+            "cannot choose a directory for the corpus",
             "neither XDG_CACHE_HOME nor HOME is set",
             "name a directory with --cache",
         )
@@ -129,7 +129,6 @@ fn tell(progress: &Progress, screen: Screen, event: &BenchEvent<'_>) {
     }
 }
 
-/// The tables.
 fn words(report: &BenchReport, screen: Screen) -> String {
     let mut text = String::new();
     if !report.pairs.is_empty() {
@@ -181,7 +180,7 @@ fn of_make(_: &PairReport, figures: &Figures) -> String {
     format!("{:.2}", figures.make_seconds)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a speed for people")]
+#[expect(clippy::cast_precision_loss, reason = "display only")]
 fn of_apply(pair: &PairReport, figures: &Figures) -> String {
     format!("{:.0}", pair.new_bytes as f64 / 1e6 / figures.apply_seconds.max(1e-6))
 }
@@ -219,7 +218,7 @@ fn goals(goals: &[Goal], screen: Screen) -> String {
     text.replace("✓ reached", &screen.good("✓ reached")).replace("✗ missed", &screen.bad("✗ missed"))
 }
 
-/// What was not measured, and why.
+/// Lists what was not measured, and why.
 fn troubles(report: &BenchReport, screen: Screen, text: &mut String) {
     for missing in &report.missing {
         let _ = writeln!(

@@ -16,9 +16,9 @@ use crate::deltas::output::NewFile;
 
 const MODE: u32 = 0o644;
 
-/// Makes the delta that leads from OLD to NEW: two files, or two directories
+/// Makes a delta from OLD to NEW: two files, or two directories
 #[derive(Args, Debug)]
-#[command(after_help = "The delta appears under its name when it is whole and on the disk, not before.
+#[command(after_help = "The delta appears under its name only after it is complete and flushed to disk.
 
 EXAMPLES:
   swell delta diff app-1.0 app-1.1
@@ -32,22 +32,22 @@ pub(in crate::cli) struct DiffArgs {
     /// Where to put the delta [default: NEW's name and .delta, here]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// A good delta soon
+    /// Favour speed over size
     #[arg(long, conflicts_with = "best")]
     fast: bool,
     /// The smallest delta (the default)
     #[arg(long)]
     best: bool,
-    /// Work in at most so many threads [default: as many as this machine has]
+    /// Maximum number of threads [default: one per processor]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
-    /// Memory that following the delta may take [default: the format's own bound]
+    /// Memory limit for applying the delta [default: the format's own limit]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1 << 20..))]
     apply_memory: Option<u64>,
-    /// Replace what is there
+    /// Replace an existing file
     #[arg(long)]
     force: bool,
-    /// Say nothing when all goes well
+    /// Print nothing on success
     #[arg(short, long)]
     quiet: bool,
 }
@@ -74,7 +74,7 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<Answer, Failure> {
     out.finish()?;
     drop(progress);
     let took = began.elapsed();
-    #[expect(clippy::cast_precision_loss, reason = "a ratio for people")]
+    #[expect(clippy::cast_precision_loss, reason = "display only")]
     let answer = MadeAnswer {
         ratio: made.delta_bytes as f64 / made.new_bytes.max(1) as f64,
         delta: target,
@@ -97,7 +97,7 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<Answer, Failure> {
     Ok(Answer::new(if args.quiet { String::new() } else { text }, &answer))
 }
 
-/// Whether both are directories; neither, and they are files.
+/// True for two directories, false for two files, an error for one of each.
 fn are_directories(old: &Path, new: &Path) -> Result<bool, Failure> {
     match (old.is_dir(), new.is_dir()) {
         (true, true) => Ok(true),
@@ -130,7 +130,7 @@ impl DiffArgs {
             return Err(Failure::new(
                 Code::Usage,
                 "cannot choose a name for the delta",
-                format!("{} has none itself", self.new.display()),
+                format!("{} has no file name", self.new.display()),
                 "name the delta with -o",
             ));
         };

@@ -1,4 +1,4 @@
-//! `swell delta inspect`: what is in a delta.
+//! `swell delta inspect`: describes a delta's contents as text, JSON or SVG.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -29,14 +29,13 @@ const MODE: u32 = 0o644;
 pub(in crate::cli) struct InspectArgs {
     /// The delta
     delta: PathBuf,
-    /// The old file or directory that it was made from, for figures that need it; a delta between directories is
-    /// read with the old one only
+    /// The old file or directory. Some figures need it, and a delta between directories requires it
     #[arg(long, value_name = "OLD")]
     old: Option<PathBuf>,
-    /// Draw it here
+    /// Write an SVG picture to this file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Replace the picture that is there
+    /// Replace an existing picture
     #[arg(long)]
     force: bool,
 }
@@ -62,11 +61,11 @@ fn words(found: &Inspection, screen: Screen) -> String {
     let _ = writeln!(text, "delta       {}, {new_size} of the new size", bytes(found.delta_bytes));
     let _ = writeln!(text, "engine      {}, format {}", found.engine, found.format);
     let old = found.old_bytes.map_or_else(|| "unknown".to_owned(), bytes);
-    let _ = writeln!(text, "leads       from {old} to {}{}", bytes(found.new_bytes), subject(found.subject));
+    let _ = writeln!(text, "size        from {old} to {}{}", bytes(found.new_bytes), subject(found.subject));
     let regions = found.windows.iter().map(|window| window.regions).sum::<u64>();
     let windows = count(found.windows.len() as u64, "window");
     let _ = writeln!(text, "made of     {windows}, {}", count(regions, "region"));
-    let _ = writeln!(text, "memory      {} to follow it", bytes(found.apply_memory_bytes));
+    let _ = writeln!(text, "memory      {} to apply it", bytes(found.apply_memory_bytes));
 
     let mut rows: Vec<[String; 5]> = found
         .streams
@@ -88,10 +87,10 @@ fn words(found: &Inspection, screen: Screen) -> String {
         bytes(found.framing_bytes),
         percent(found.framing_bytes, found.delta_bytes),
     ]);
-    let _ = write!(text, "\n{}", table(screen, ["STREAM", "PACKED BY", "UNPACKED", "BYTES", "SHARE"], &rows));
+    let _ = write!(text, "\n{}", table(screen, ["STREAM", "COMPRESSION", "RAW", "BYTES", "SHARE"], &rows));
 
     if let Some(map) = &found.map {
-        // Containers are open in it: together they may be more than the new file.
+        // The map counts containers decompressed, so the total may exceed the new file's size.
         let all = Origin::ALL.map(|origin| map.of(origin)).iter().sum();
         let row = |words: &str, amount| [words.to_owned(), bytes(amount), percent(amount, all)];
         let mut rows: Vec<[String; 3]> =
@@ -132,7 +131,6 @@ fn subject(subject: Subject) -> String {
     }
 }
 
-/// An inspection, as programs read it.
 #[derive(Serialize)]
 struct View {
     engine: String,

@@ -11,7 +11,7 @@ use clap::Subcommand;
 use super::failure::Failure;
 use super::screen::{Answer, Screen};
 
-/// Makes, follows, explains and measures deltas between files or directories
+/// Makes, applies, inspects and benchmarks deltas between files or directories
 #[derive(Subcommand, Debug)]
 pub(super) enum DeltaVerb {
     Diff(diff::DiffArgs),

@@ -1,4 +1,4 @@
-//! Causes that a rollout's own numbers do not show: other components, other machines, no old version.
+//! Explains delays that the tally does not show: unmet requirements, trials not yet started, doubtful failures.
 
 use groundswell_protocol::bounds::ATTEMPTS_MAX;
 use groundswell_protocol::facts::{Failure, VoteState};
@@ -33,7 +33,7 @@ fn is_unconfirmed_here(status: &Status, required: &RequirementStatus) -> bool {
     })
 }
 
-/// What became of the releases that would do; one that goes on matters most.
+/// Describes the best release that could meet the requirement, preferring one in progress.
 fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
     let RequirementStatus { component, min_sequence, .. } = required;
     let kept = status
@@ -77,7 +77,7 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<Stri
     })
 }
 
-/// Why failures that nothing can be compared with do not stop it.
+/// Explains why failures without a healthy old version do not stop the rollout.
 pub(super) fn doubt(rollout: &RolloutStatus) -> Option<String> {
     rollout.votes.iter().any(|vote| vote.state == Some(VoteState::Failed(Failure::Doubt))).then(|| {
 format!(

@@ -1,4 +1,4 @@
-//! One story for every reason to hold, as people would read it.
+//! Tests the explanation of every hold reason and ending.
 
 use groundswell_protocol::facts::{Failure, StopReason, VoteState};
 use groundswell_protocol::node::event::{Hold, Stage};
@@ -65,7 +65,7 @@ fn failures_are_named_with_their_words() {
     rollout.ballots[0].stop = Some(StopReason::Evidence);
     assert_eq!(
         waits(&rollout),
-        "It is held by failures: 1 bad and 1 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 8 of 12 jurors must agree to open more. 1 of the 4 that it takes say stop: 00000000 (enough nodes failed)."
+        "It is held by failures: 1 bad and 1 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 8 of 12 jurors must agree to open more. 1 of the 4 needed say stop: 00000000 (enough nodes failed)."
     );
     assert_eq!(
         said(&rollout).lines().nth(3),
@@ -102,12 +102,12 @@ fn a_leader_that_waits_is_named_with_its_silence() {
     }
     assert_eq!(
         waits(&rollout),
-        "It waits for its leader: this juror allows 12 nodes open, and 07070707, who leads term 2, was heard 400 ms ago and has proposed nothing; a leader that stays silent is replaced. 5 of the 8 jurors that it takes have opened 12."
+        "It waits for its leader: this juror allows 12 nodes open, and 07070707, who leads term 2, was heard 400 ms ago and has proposed nothing; a leader that stays silent is replaced. 5 of the 8 jurors needed have opened 12."
     );
     rollout.leader = node(5);
     rollout.proposed = Some(13);
     assert!(waits(&rollout).contains("is this node and has proposed 13"), "{}", waits(&rollout));
-    assert!(waits(&rollout).ends_with("0 of the 8 jurors that it takes say that it is done."));
+    assert!(waits(&rollout).ends_with("0 of the 8 jurors needed say that it is done."));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn silent_jurors_are_named() {
 fn every_other_reason_has_its_sentence_and_its_advice() {
     for (hold, sentence, advice) in [
         (Hold::None, "Nothing holds it: this juror allows 0 nodes open.", "wait, pause it"),
-        (Hold::Paused, "An operator paused it: trials under way go on", "resume it"),
+        (Hold::Paused, "An operator paused it: running trials continue", "resume it"),
         (Hold::Superseded, "It is held because a later release is here", "wait for the later release"),
         (Hold::Bound, "This juror opened another release of web with sequence 2 before", "higher sequence"),
         (Hold::Conflict, "Two signed releases of web have sequence 2", "who signed twice"),

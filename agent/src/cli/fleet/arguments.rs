@@ -1,11 +1,10 @@
-//! Arguments about roles, such as `release=2`.
+//! Parsers for role arguments such as `release=2`.
 
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::RoleName;
 
 use groundswell_release::nearest::nearest;
 
-/// A role by its name.
 pub(super) fn parse_role(text: &str) -> Result<RoleName, String> {
     let names = RoleName::ALL.map(RoleName::as_str);
     RoleName::ALL.into_iter().find(|role| role.as_str() == text).ok_or_else(|| {

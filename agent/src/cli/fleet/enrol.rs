@@ -1,4 +1,4 @@
-//! `swell fleet enrol`: nodes join the census, or get other labels.
+//! `swell fleet enrol`: adds nodes to the census or changes their labels.
 
 use std::path::PathBuf;
 
@@ -20,14 +20,14 @@ use groundswell_release::fleet::FleetDirectory;
 
 const DEFAULT_LABEL: &str = "default";
 
-/// Enrols nodes, or gives enrolled ones other labels
+/// Enrols nodes, or changes the labels of enrolled ones
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell fleet enrol 3b1f...                        # as swell identity prints it
   swell fleet enrol 12D3KooW... --zone rack-7 --ring production
   swell fleet enrol 3b1f... --no-elector --socket data/agent.sock
 
-Without --socket no agent hears of it before its bundle is replaced and it starts again.")]
+Without --socket an agent sees the change only after it restarts with the new bundle.")]
 pub(in crate::cli) struct EnrolArgs {
     /// Nodes: 64 hexadecimal digits, or libp2p peer ids
     #[arg(required = true, value_name = "NODE", value_parser = parse_node)]
@@ -41,10 +41,10 @@ pub(in crate::cli) struct EnrolArgs {
     /// Environment: test, staging, production [default: as before, else `default`]
     #[arg(long)]
     ring: Option<String>,
-    /// What sort of machine it is [default: as before, else `default`]
+    /// Machine type [default: as before, else `default`]
     #[arg(long)]
     class: Option<String>,
-    /// May sit on juries: a machine that is always on [default: as before, else so]
+    /// May sit on juries: a machine that is always on [default: as before, else yes]
     #[arg(long, conflicts_with = "no_elector")]
     elector: bool,
     /// May not sit on juries: a machine that is often off
@@ -53,7 +53,7 @@ pub(in crate::cli) struct EnrolArgs {
     /// Key files of the enrol role [default: those in the fleet directory]
     #[arg(long, value_name = "FILE")]
     key: Vec<PathBuf>,
-    /// Hand the new census to the agent behind this socket
+    /// Submit the new census to the agent at this socket
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
     #[command(flatten)]
@@ -62,7 +62,6 @@ pub(in crate::cli) struct EnrolArgs {
     least_agent: LeastAgent,
 }
 
-/// What a change of the census came to.
 #[derive(Serialize)]
 pub(super) struct CensusAnswer {
     census: u32,
@@ -87,7 +86,7 @@ pub(super) fn run(args: &EnrolArgs) -> Result<Answer, Failure> {
     finish(&directory, &bundle, change, &handover)
 }
 
-/// Writes the bundle, hands it over, and says what changed.
+/// Writes the bundle, submits it to the agent and reports the changes.
 pub(super) fn finish(
     directory: &FleetDirectory,
     bundle: &Bundle,
@@ -112,7 +111,7 @@ pub(super) fn finish(
 fn words(answer: &CensusAnswer, change: CensusChange) -> String {
     let nodes = count(answer.nodes as u64, "node");
     let what = if change.is_empty() {
-        format!("census {} of {nodes} says so already: nothing was changed", answer.census)
+        format!("census {} of {nodes} already matches: nothing was changed", answer.census)
     } else {
         format!(
             "census {} has {nodes}: {} new, {} with other labels, {} gone",
@@ -128,7 +127,7 @@ fn words(answer: &CensusAnswer, change: CensusChange) -> String {
 }
 
 impl EnrolArgs {
-    /// What is not said stays as it was.
+    /// Options that were not given keep their previous values.
     fn enrolment(&self, node: NodeId, bundle: &Bundle) -> Enrolment {
         let before = bundle
             .census()

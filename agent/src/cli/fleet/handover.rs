@@ -1,4 +1,4 @@
-//! Taking a running agent's knowledge into account before a change, and handing the change to it after.
+//! Syncs with a running agent around a fleet change: reads its documents before, and submits the result after.
 
 use std::path::Path;
 
@@ -7,23 +7,21 @@ use crate::cli::failure::{Code, Failure};
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::bundle::Bundle;
 
-/// An agent that is to hear of a change.
+/// The agent given with `--socket`, if any.
 pub(super) struct Handover {
     daemon: Option<Daemon>,
 }
 
 impl Handover {
-    /// To the agent behind `socket`, if one is named.
     pub(super) fn to(socket: Option<&Path>) -> Result<Self, Failure> {
         Ok(Self { daemon: socket.map(Daemon::at).transpose()? })
     }
 
-    /// What the agent knows of the fleet, if one is named.
     pub(super) fn status(&self) -> Result<Option<AgentStatus>, Failure> {
         self.daemon.as_ref().map(Daemon::status).transpose()
     }
 
-    /// `bundle`, or what is newer at the agent: a change must follow the newest, or it would fork.
+    /// Returns the newer of `bundle` and the agent's. A change based on an older one would fork the chain.
     pub(super) fn newest(&self, bundle: Bundle) -> Result<Bundle, Failure> {
         let Some(daemon) = &self.daemon else { return Ok(bundle) };
         bundle.newer_of(&daemon.bundle()?).map_err(|why| {
@@ -37,7 +35,7 @@ impl Handover {
         })
     }
 
-    /// Hands the changed bundle over. Says whether there is an agent to hand it to.
+    /// Returns false if no agent was given.
     pub(super) fn hand_over(&self, bundle: &Bundle) -> Result<bool, Failure> {
         let Some(daemon) = &self.daemon else { return Ok(false) };
         daemon.hand_over_bundle(bundle).map_err(|mut failure| {

@@ -1,4 +1,4 @@
-//! `swell fleet init`: keys for all roles, and the policy that founds the fleet.
+//! `swell fleet init`: creates the keys of all roles and the first policy.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use groundswell_release::fleet::{FleetDirectory, NewRole};
 #[derive(Args, Debug)]
 #[command(
     after_help = "Roles: root signs policies, release signs releases, operator signs pause, resume, promote and \
-abort, enrol signs who belongs to the fleet. Take root.key off this machine once the fleet stands.
+abort, enrol signs who belongs to the fleet. Take root.key off this machine once the fleet is set up.
 
 EXAMPLES:
   swell fleet init --name shop
@@ -31,7 +31,7 @@ EXAMPLES:
 On a terminal it asks how many keys must sign, and where root keys go, unless options say so."
 )]
 pub(in crate::cli) struct InitArgs {
-    /// The fleet's name for people
+    /// The fleet's display name
     #[arg(long)]
     name: String,
     /// Where to make the fleet directory
@@ -46,7 +46,7 @@ pub(in crate::cli) struct InitArgs {
     /// A public key that somebody else holds
     #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
     trust: Vec<(RoleName, PublicKey)>,
-    /// When operators should have rotated the policy
+    /// Days until the policy is due for rotation
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     expires_days: u32,
     #[command(flatten)]
@@ -97,7 +97,7 @@ impl InitArgs {
         let trusted: Vec<PublicKey> =
             self.trust.iter().filter(|(of, _)| *of == role).map(|(_, key)| *key).collect();
         let threshold = given(thresholds).unwrap_or(1);
-        // Root signs the first policy here and now: all of its threshold.
+        // The first policy is signed right now, so a full threshold of root keys must be local.
         let elsewhere =
             if role == RoleName::Root { 0 } else { u8::try_from(trusted.len()).unwrap_or(u8::MAX) };
         let keys = given(&self.keys).unwrap_or_else(|| threshold.saturating_sub(elsewhere));

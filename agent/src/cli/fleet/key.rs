@@ -1,4 +1,4 @@
-//! `swell fleet key`: a key for somebody who has no fleet directory, and its public half for the policy.
+//! `swell fleet key`: creates a standalone key or prints a public key.
 
 use std::path::PathBuf;
 
@@ -12,10 +12,10 @@ use crate::cli::screen::{Answer, Screen};
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::keys::{self, ProgramSigner, Signer};
 
-/// Makes a key file, or prints the public half of a key
+/// Makes a key file, or prints a public key
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The public half goes to whoever holds the root key: for `fleet init --trust`, `fleet rotate \
+    after_help = "The public key goes to whoever holds the root key: for `fleet init --trust`, `fleet rotate \
 --add` and `--remove`, or an approval.
 
 EXAMPLES:
@@ -27,10 +27,10 @@ pub(in crate::cli) struct KeyArgs {
     /// The key file
     #[arg(value_name = "FILE", required_unless_present = "signer")]
     file: Option<PathBuf>,
-    /// Make it; a file that exists is never replaced
+    /// Create the key; an existing file is never replaced
     #[arg(long)]
     new: bool,
-    /// Ask a program that signs for a key elsewhere
+    /// Get the public key from an external signing program
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["file", "new"])]
     signer: Option<String>,
     #[command(flatten)]

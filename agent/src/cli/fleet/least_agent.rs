@@ -1,4 +1,4 @@
-//! `--needs-agent`: policies and censuses that older agents cannot follow.
+//! `--needs-agent`: raises the minimum agent version of a policy or census.
 
 use clap::Args;
 use groundswell_protocol::identity::NodeId;
@@ -8,28 +8,26 @@ use super::handover::Handover;
 use crate::cli::agents::{Agents, members, parse_agent};
 use crate::cli::failure::{Code, Failure};
 
-/// Which agents are to follow the fleet's documents from now on.
+/// The minimum agent version for the fleet's documents.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct LeastAgent {
-    /// From now on, for good, only agents of at least this version take part [default: as before]
+    /// Require at least this agent version; cannot be lowered later [default: as before]
     #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
     needs_agent: Option<AgentVersion>,
-    /// Leave out members with older agents: until they are updated they take no release and no change of the fleet
+    /// Exclude members with older agents: they get no releases or fleet changes until they are updated
     #[arg(long)]
     pub(super) force: bool,
 }
 
 impl LeastAgent {
-    /// The same, and no less than what the document holds.
+    /// Raises the requested version to what the document's content needs.
     pub(super) fn with(self, needs: Option<AgentVersion>) -> Self {
         Self { needs_agent: self.needs_agent.max(needs), ..self }
     }
 
-    /// The least agent of the next document, which is never lower than that of the one before. `leaving` go with it.
+    /// The minimum version for the next document, never lower than `before`. Members in `leaving` are ignored.
     ///
-    /// # Errors
-    /// When members would be left out, or may be, and nobody has said that they shall; and when it is to go to an agent
-    /// that could not follow it.
+    /// Fails if the receiving agent is too old, or if members might be excluded without `--force`.
     pub(super) fn after(
         &self,
         before: AgentVersion,
@@ -42,23 +40,23 @@ impl LeastAgent {
         };
         if needs < before {
             let why =
-                format!("the fleet's documents need agent {before} already, and what follows them does too");
-            return Err(refused(why, "leave --needs-agent away"));
+                format!("the fleet's documents need agent {before} already, and that cannot be lowered");
+            return Err(refused(why, "omit --needs-agent"));
         }
         let status = handover.status()?;
         let asked = status.as_ref().map(|status| status.version.parse::<AgentVersion>().unwrap_or_default());
         if let Some(asked) = asked.filter(|asked| *asked < needs) {
-            let why = format!("the agent that it is to go to is {asked}, and could not follow it");
-            return Err(refused(why, "name the socket of a later agent"));
+            let why = format!("the receiving agent is {asked}, and could not read the document");
+            return Err(refused(why, "name the socket of a newer agent"));
         }
         if needs == before || self.force {
             return Ok(needs);
         }
         let Some(status) = status else {
             return Err(refused(
-                "older agents could not follow the fleet any more, and nobody was asked which the members run"
+                "older agents could not follow the fleet any more, and the members' versions are unknown"
                     .to_owned(),
-                "name an agent with --socket, or leave out whoever is older with --force",
+                "name an agent with --socket, or exclude older agents with --force",
             ));
         };
         let mut agents = Agents::of(&status.node, needs);

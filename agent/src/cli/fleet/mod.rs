@@ -1,4 +1,4 @@
-//! `swell fleet`: who belongs to the fleet, and who may sign what.
+//! `swell fleet`: manages membership, keys and the signing policy.
 
 mod arguments;
 mod enrol;

@@ -1,4 +1,4 @@
-//! What an operator should know after the fleet's documents have changed.
+//! Warnings for the operator after a policy or census change.
 
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::census::Census;
@@ -10,7 +10,7 @@ use groundswell_release::bundle::Bundle;
 /// Members named in one note.
 const NAMED_MAX: usize = 32;
 
-/// Members that came or went without the `own` fleet directory: a stolen enrol key may have done it.
+/// Lists members enrolled or retired outside the `own` fleet directory, which may indicate a stolen enrol key.
 pub(super) fn of_census(own: &Bundle, newest: &Bundle) -> Vec<String> {
     let (Some(own), Some(newest)) = (own.census(), newest.census()) else { return Vec::new() };
     let note = |has: &Census, lacks: &Census, done: &str, undo: &str| {
@@ -30,7 +30,7 @@ pub(super) fn of_census(own: &Bundle, newest: &Bundle) -> Vec<String> {
     note(newest, own, "enrolled", "retire").into_iter().chain(note(own, newest, "retired", "enrol")).collect()
 }
 
-/// Releases under way that the new policy stops or holds.
+/// Lists running rollouts that the new policy stops or holds.
 pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
     let note = |rollout: &RolloutStatus| {
         let is_signed = |role: &Role| {
@@ -40,7 +40,7 @@ pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
         let name = format!("{} {}", rollout.component, rollout.version);
         if !is_signed(&policy.roles.release) {
             return Some(format!(
-                "{name} goes no further: too few of its signatures count. If it is good, release it anew"
+                "{name} goes no further: too few of its signatures count. If it is good, release it again"
             ));
         }
         let limits = policy.limits.as_ref()?;
@@ -53,7 +53,7 @@ pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
             .err()?;
         Some(format!("{name} is held: {why}. Machines that run it go back with `swell rollout abort`"))
     };
-    // Agents before 0.2.0 name no signers.
+    // Agents before 0.2.0 do not report signers.
     status
         .rollouts
         .iter()

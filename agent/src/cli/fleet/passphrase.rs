@@ -1,4 +1,4 @@
-//! `swell fleet passphrase`: locks key files, or opens them for good.
+//! `swell fleet passphrase`: sets, changes or removes the passphrase of key files.
 
 use std::path::{Path, PathBuf};
 
@@ -12,12 +12,12 @@ use crate::cli::screen::Answer;
 use crate::cli::signers::{PassphraseArgs, read_passphrase};
 use groundswell_release::keys;
 
-/// What an agent calls its key.
+/// File name of an agent's own key.
 const IDENTITY: &str = "identity.key";
 
-/// Locks key files with a passphrase, changes it, or takes it away
+/// Sets, changes or removes the passphrase of key files
 #[derive(Args, Debug)]
-#[command(after_help = "Copies and backups of a file keep what they were locked with.
+#[command(after_help = "Copies and backups of a file keep their old passphrase.
 
 EXAMPLES:
   swell fleet passphrase fleet/keys/release.key    # asks for both
@@ -27,10 +27,10 @@ pub(in crate::cli) struct LockArgs {
     /// The key files
     #[arg(required = true, value_name = "FILE")]
     key: Vec<PathBuf>,
-    /// A file with the new passphrase [default: the terminal is asked]
+    /// A file with the new passphrase [default: prompt]
     #[arg(long, value_name = "FILE")]
     new_passphrase_file: Option<PathBuf>,
-    /// Take the passphrase away
+    /// Remove the passphrase
     #[arg(long, conflicts_with = "new_passphrase_file")]
     remove: bool,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub(super) fn run(args: &LockArgs) -> Result<Answer, Failure> {
     if let Some(path) = args.key.iter().find(is_identity).filter(|_| !args.remove) {
         return Err(refused(
             format!("cannot lock {}", path.display()),
-            "an agent starts with nobody there to ask for a passphrase",
+            "an agent starts unattended and cannot ask for a passphrase",
             "keep the machine's disk encrypted instead",
         ));
     }
@@ -73,7 +73,7 @@ impl LockArgs {
         if let Some(path) = &self.new_passphrase_file {
             return Ok(Some(read_passphrase(path)?));
         }
-        let (what, todo) = ("nothing was changed", "name a file with --new-passphrase-file, or say --remove");
+        let (what, todo) = ("nothing was changed", "name a file with --new-passphrase-file, or use --remove");
         if !ask::is_possible() {
             return Err(refused(what, "there is no terminal to ask for the new passphrase", todo));
         }

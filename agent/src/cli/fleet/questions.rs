@@ -1,4 +1,4 @@
-//! What `swell fleet init` and `rotate --new` ask on a terminal: only what no option says, and nothing elsewhere.
+//! Prompts of `swell fleet init` and `rotate --new`. They appear only on a terminal, for options that were not given.
 
 use std::path::PathBuf;
 
@@ -14,18 +14,16 @@ use groundswell_release::problem::Problem;
 /// Where new keys go, and how they are locked.
 #[derive(Args, Debug, Default)]
 pub(super) struct NewKeyArgs {
-    /// A folder for root keys alone, such as a medium that you lock away [default: with the others]
+    /// A separate folder for root keys, such as removable media [default: with the other keys]
     #[arg(long, value_name = "DIR")]
     pub(super) root_keys: Option<PathBuf>,
 }
 
-/// What is settled before a fleet is founded.
 pub(super) struct Settled {
     pub(super) thresholds: Vec<(RoleName, u8)>,
     pub(super) storage: KeyStorage,
 }
 
-/// Asks for what the options leave open.
 pub(super) fn settle(
     thresholds: &[(RoleName, u8)],
     places: &NewKeyArgs,
@@ -46,7 +44,7 @@ pub(super) fn settle(
     if !open.is_empty() {
         ask::tell(
             "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\
-             both. Each is a file of its own, for another person. Enter takes what stands in brackets.",
+             both. Each key is a separate file, for a different person. Enter accepts the default in brackets.",
         );
     }
     for role in open {
@@ -65,7 +63,7 @@ pub(super) fn settle(
     Ok(Settled { thresholds, storage })
 }
 
-/// A rotation's new keys.
+/// Chooses the folder and passphrase for new keys, prompting if needed.
 pub(super) fn storage_of_new(
     places: &NewKeyArgs,
     passphrases: &PassphraseArgs,
@@ -78,7 +76,7 @@ pub(super) fn storage_of_new(
     Ok(KeyStorage { root_keys: places.root_keys.clone(), passphrase })
 }
 
-/// In the order of how often they sign.
+/// Most frequently used role first.
 const ASKED: [RoleName; 4] = [RoleName::Release, RoleName::Operator, RoleName::Enrol, RoleName::Root];
 
 fn threshold(role: RoleName) -> Result<u8, Failure> {

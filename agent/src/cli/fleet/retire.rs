@@ -1,4 +1,4 @@
-//! `swell fleet retire`: nodes leave the census.
+//! `swell fleet retire`: removes nodes from the census.
 
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ use groundswell_release::fleet::FleetDirectory;
 
 /// Retires nodes: links to them are refused from then on
 #[derive(Args, Debug)]
-#[command(after_help = "A rollout that is under way keeps the census that its release names.
+#[command(after_help = "A rollout in progress keeps the census that its release names.
 
 EXAMPLES:
   swell fleet retire 3b1f...
@@ -32,7 +32,7 @@ pub(in crate::cli) struct RetireArgs {
     /// Key files of the enrol role [default: those in the fleet directory]
     #[arg(long, value_name = "FILE")]
     key: Vec<PathBuf>,
-    /// Hand the new census to the agent behind this socket
+    /// Submit the new census to the agent at this socket
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
     #[command(flatten)]

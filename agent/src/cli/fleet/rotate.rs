@@ -1,4 +1,4 @@
-//! `swell fleet rotate`: the next policy.
+//! `swell fleet rotate`: creates and signs the next policy.
 
 use std::path::PathBuf;
 
@@ -23,19 +23,19 @@ use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{Rotation, rotate};
 use groundswell_release::{census, limits};
 
-/// Makes the next policy: other keys, thresholds, a later expiry
+/// Makes the next policy, with new keys, thresholds or expiry
 #[derive(Args, Debug)]
 #[command(
     after_help = "The new policy is signed by as many root keys as the policies before and after it ask for. Without \
 a change it is the same one with a later expiry. Releases name the policy that they were built under: \
 build and sign those again that are not published yet.
 
-A key was stolen? Remove it and name an agent with --socket: the policy then says how rollouts had ended, and \
-nothing else counts that the removed key has signed or will sign. Add --force if some members are away, or have older agents.
+If a key was stolen, remove it and name an agent with --socket: the policy then records how rollouts had ended, and \
+all other signatures of that key are void. Add --force if some members are offline, or have older agents.
 
 LIMITS:
   A release's plan, and so its pace, is signed with the release key alone. Limits are signed with the root key: \
-no machine starts a release outside them, also none that was signed before, unless an operator promotes it.
+no machine starts a release outside them, even one signed earlier, unless an operator promotes it.
 
   ladder = [{ nodes = 1 }, { permille = 100 }]   # the largest waves
   trial_s = 300                                  # the shortest trial
@@ -66,7 +66,7 @@ pub(in crate::cli) struct RotateArgs {
     /// Add a public key that somebody else holds
     #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
     add: Vec<(RoleName, PublicKey)>,
-    /// Take a key away
+    /// Remove a key
     #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
     remove: Vec<(RoleName, PublicKey)>,
     /// How many keys of a role must sign from now on
@@ -75,19 +75,19 @@ pub(in crate::cli) struct RotateArgs {
     /// Begin a new epoch, to get past a sequence that a stolen release key drove up
     #[arg(long)]
     raise_epoch: bool,
-    /// When operators should have rotated the policy again
+    /// Days until the policy is due for rotation
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     expires_days: u32,
-    /// What every release must keep to from now on, whoever signs it
+    /// Limits that every release must meet, whoever signs it
     #[arg(long, value_name = "FILE")]
     limits: Option<PathBuf>,
-    /// Let releases do whatever their signers choose
+    /// Remove the release limits
     #[arg(long, conflicts_with = "limits")]
     no_limits: bool,
-    /// Root key files, beside those in the fleet directory
+    /// Root key files, in addition to those in the fleet directory
     #[arg(long, value_name = "FILE")]
     key: Vec<PathBuf>,
-    /// Hand the new policy to the agent behind this socket
+    /// Submit the new policy to the agent at this socket
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
     #[command(flatten)]
@@ -105,9 +105,9 @@ struct Rotated {
     bundle: PathBuf,
     new_keys: Vec<PathBuf>,
     handed_over: bool,
-    /// Whether the census was signed anew, because a key that had signed it is gone.
+    /// Whether the census was signed again because one of its signers was removed.
     census_renewed: bool,
-    /// What is left to do.
+    /// Follow-up steps for the operator.
     advice: Vec<String>,
 }
 
@@ -121,7 +121,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     let folders = [directory.keys_path()].into_iter().chain(args.places.root_keys.clone());
     let mut signers = args.signers.read(&args.key, &folders.collect::<Vec<_>>())?;
     let before = bundle.newest_policy();
-    // Who cannot read the limits could not follow the policy.
+    // Agents that cannot read limits could not enforce the policy.
     let needs_of_limits = limits.as_ref().map(|_| AgentVersion::EXTENSIBLE);
     let needs_agent = args.least_agent.with(needs_of_limits).after(before.needs_agent, &handover, &[])?;
     let without_old_agents = needs_agent >= AgentVersion::EXTENSIBLE || args.least_agent.force;
@@ -148,10 +148,10 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     rotate(&mut bundle, &rotation, clock::in_days(args.expires_days), &references)?;
     limits::check_approvers(bundle.newest_policy())?;
     let mut advice = settled.advice;
-    // Whatever a removed enrol key signs is older than a census under this policy.
+    // A census under the new policy outranks anything that a removed enrol key signs.
     let census_renewed = census::renew(&mut bundle, &signers).unwrap_or_else(|_| {
         advice.push(
-            "no key here may enrol nodes: have the census signed anew with `swell fleet enrol NODE --socket SOCKET`"
+            "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE --socket SOCKET`"
                 .to_owned(),
         );
         false
@@ -160,7 +160,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
     if args.new.contains(&RoleName::Root) && args.places.root_keys.is_none() {
         advice
-            .push("the new root key lies with the others: move it to a medium that you lock away".to_owned());
+            .push("the new root key is stored with the others: move it to a medium that you lock away".to_owned());
     }
     bundle.write(&directory.bundle_path())?;
     let new_keys = new_keys.keep();
@@ -192,7 +192,7 @@ fn words(rotated: &Rotated) -> String {
         ));
     }
     if rotated.census_renewed {
-        text.push_str("the census is signed anew\n");
+        text.push_str("the census was signed again\n");
     }
     for line in &rotated.advice {
         text.push_str(&format!("note: {line}\n"));

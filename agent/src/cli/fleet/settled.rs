@@ -1,4 +1,5 @@
-//! What a new policy says of rollouts that have ended: with that list, removed keys have no say any more.
+//! Builds a new policy's list of ended rollouts. Once a policy has this list, signatures of removed keys no longer
+//! count.
 
 use groundswell_protocol::bounds::ENDED_MAX;
 use groundswell_protocol::identity::PublicKey;
@@ -10,10 +11,10 @@ use groundswell_protocol::version::AgentVersion;
 use crate::cli::agents::{Agents, members};
 use groundswell_release::bundle::Bundle;
 
-/// Roles whose keys sign what stops or starts a release.
+/// Roles that can start or stop a rollout.
 const SPEAKING: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
 
-/// Whether an earlier policy had such a key that the newest has not: who rotated without an agent can make up for it.
+/// Whether an earlier rotation removed such a key. If it ran without an agent, the list can be added now.
 fn has_removed(bundle: &Bundle) -> bool {
     let newest = bundle.newest_policy();
     let mut earlier = (1..newest.version).filter_map(|version| bundle.policy(version));
@@ -25,15 +26,15 @@ fn has_removed(bundle: &Bundle) -> bool {
     })
 }
 
-/// What the policy says of rollouts that have ended.
+/// The list for the new policy, and warnings for the operator.
 pub(super) struct Settled {
     pub(super) ended: Option<Vec<EndedRollout>>,
     pub(super) advice: Vec<String>,
 }
 
 impl Settled {
-    /// What is said once is said by every later policy: else removed keys would count again.
-    /// Agents before 0.2.0 cannot follow such a policy, so it waits for them unless the fleet goes on `without_old_agents`.
+    /// Once a policy has the list, every later one keeps it, or removed keys would count again. Agents before 0.2.0
+    /// cannot read it, so it is not added while any may remain, unless `without_old_agents` is set.
     pub(super) fn by(
         remove: &[(RoleName, PublicKey)],
         bundle: &Bundle,
@@ -80,7 +81,7 @@ fn advice_on_omitted(status: &Status, ended: &[EndedRollout]) -> Option<String> 
     })
 }
 
-/// How rollouts ended, the newest first, as many as a policy names.
+/// Collects up to `ENDED_MAX` endings, preferring recent ones.
 fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
     let mut here: Vec<_> =
         status.rollouts.iter().filter_map(|rollout| Some((rollout.rollout, rollout.ending?))).collect();

@@ -54,7 +54,7 @@ struct ShownRole {
     role: RoleName,
     threshold: u8,
     keys: Vec<PublicKey>,
-    /// Those of the keys whose secret halves are in this directory.
+    /// The keys whose secret key is in this directory.
     here: Vec<PublicKey>,
 }
 
@@ -63,7 +63,7 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
     let bundle = directory.read_bundle()?;
     let here = match keys::read_all(&directory.keys_path()) {
         Ok(keys) => keys.iter().map(|(_, key)| key.public()).collect(),
-        // A copy of the bundle alone, as nodes have it.
+        // The directory has only the bundle, as on a node.
         Err(problem) if problem.kind == ProblemKind::NotFound => BTreeSet::new(),
         Err(problem) => return Err(problem.into()),
     };

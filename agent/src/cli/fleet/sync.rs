@@ -1,4 +1,4 @@
-//! `swell fleet sync`: one operator's fleet directory catches up with what others signed.
+//! `swell fleet sync`: exchanges newer policies and censuses between a fleet directory and an agent.
 
 use std::path::PathBuf;
 
@@ -12,9 +12,9 @@ use crate::cli::failure::Failure;
 use crate::cli::screen::Answer;
 use groundswell_release::fleet::FleetDirectory;
 
-/// Takes newer policies and the census from an agent, and hands over those that it lacks
+/// Fetches newer policies and the census from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
-#[command(after_help = "Needs no key. Takes only what follows from the bundle here by valid signatures.
+#[command(after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
 
 EXAMPLES:
   swell fleet sync --socket data/agent.sock")]

@@ -1,4 +1,4 @@
-//! `swell release build`: a tree of files becomes a release directory.
+//! `swell release build`: builds a release directory from a tree of files.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -43,10 +43,10 @@ use groundswell_release::plan_file;
   swell release build --component web --release-version 2.0.0 --tree ./build \\
       --needs-agent 0.2.0 --socket data/agent.sock")]
 pub(in crate::cli) struct BuildArgs {
-    /// What is updated
+    /// The component to update
     #[arg(long, value_parser = parse_component)]
     component: ComponentName,
-    /// The release's name for people
+    /// The release's version label
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     release_version: String,
     /// The directory with the new version's files
@@ -58,17 +58,16 @@ pub(in crate::cli) struct BuildArgs {
     /// An earlier version to make a delta from: a release directory, or a directory of its files
     #[arg(long, value_name = "DIR")]
     from: Vec<PathBuf>,
-    /// How it goes live, as `swell release plan` explains it [default: the plan that it prints]
+    /// The rollout plan [default: the one that `swell release plan` prints]
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// service, application, ai-model, config, kernel or security-patch
     #[arg(long, default_value = "service", value_parser = parse_kind)]
     kind: Kind,
-    /// Its place in the component's order [default: one more than the highest that is known from --from
-    /// and --socket]
+    /// The release's sequence number [default: one more than the highest known from --from and --socket]
     #[arg(long, value_name = "N")]
     sequence: Option<u64>,
-    /// Why, for people
+    /// A short description of the release
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     note: String,
     /// Only for nodes in this zone; may be repeated
@@ -83,7 +82,7 @@ pub(in crate::cli) struct BuildArgs {
     /// Another component that must be done with at least this sequence
     #[arg(long, value_name = "COMPONENT=SEQUENCE", value_parser = parse_requirement)]
     requires: Vec<Requirement>,
-    /// After so many days no juror opens it any more
+    /// Days until jurors stop opening the release
     #[arg(long, value_name = "DAYS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     expires_days: u32,
     /// Where to put it [default: COMPONENT-VERSION.release]
@@ -92,18 +91,17 @@ pub(in crate::cli) struct BuildArgs {
     /// Only for agents of at least this version: members with older ones take no part, and keep what they run
     #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
     needs_agent: Option<AgentVersion>,
-    /// How long one delta may take; then a larger, quicker one gets as long, and then there is none
+    /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     delta_seconds: u32,
-    /// With --needs-agent: a member whose agent is older, beside those that the agent behind --socket names
+    /// With --needs-agent: exclude this member, in addition to the outdated ones found with --socket
     #[arg(long, value_name = "NODE", value_parser = parse_node, requires = "needs_agent")]
     leave_out: Vec<NodeId>,
     /// An agent to ask for the newest census, the highest sequence and the members' agents [default: $SWELL_SOCKET, else
     /// none is asked]
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Build it although the agent behind --socket knows no such component, or none that is required, and one with a
-    /// similar name
+    /// Build even if the name of the component, or of a required one, looks like a typo
     #[arg(long)]
     force: bool,
 }
@@ -145,7 +143,7 @@ fn parse_requirement(text: &str) -> Result<Requirement, String> {
     })
 }
 
-/// Who takes no part in a release that needs a later agent than the first.
+/// Describes the minimum agent version and the members that it excludes.
 fn agent_words(needs: AgentVersion, left_out: usize, agents: Option<&Agents>, screen: Screen) -> String {
     let mut text = format!("agents  {needs} or later; {} left out\n", count(left_out as u64, "member"));
     let warning = match agents {
@@ -170,7 +168,7 @@ struct BuiltAnswer {
     deltas: Vec<DeltaAnswer>,
     needs_agent: AgentVersion,
     left_out: usize,
-    /// Members of whom it is not known what they run; `None` if nobody was asked.
+    /// Members with an unknown agent version. `None` if no agent was queried.
     unknown_agents: Option<usize>,
 }
 
@@ -220,7 +218,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
         return Err(Failure::new(
             Code::NotFound,
             format!("cannot leave out {}", stranger.short()),
-            "it is no member of the fleet",
+            "it is not a member of the fleet",
             "see who is enrolled with `swell fleet show`",
         ));
     }
@@ -270,8 +268,8 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
     Ok(answer(&out, &built, agents.as_ref(), &warnings, screen))
 }
 
-/// Refuses a release that may never begin: jurors with older agents never hear of it, and those of whom nothing is known
-/// may have such.
+/// Rejects a release that might never reach a quorum. Outdated jurors never receive it, and jurors of unknown version
+/// may be outdated.
 fn check_jury(
     fleet: &Bundle,
     agents: &Agents,
@@ -295,11 +293,11 @@ fn check_jury(
             able.len(),
             members(&unknown)
         ),
-        "wait until `swell status` shows the members' agents, ask another one, or name with --leave-out who is old or off",
+        "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members with --leave-out",
     ))
 }
 
-/// The least agent that has the releases that are required: for older ones they are never done.
+/// Older agents would never see the required releases as done.
 fn needs_of_required(node: &Status, requires: &[Requirement]) -> AgentVersion {
     let needs = |requirement: &Requirement| {
         let suffices = |rollout: &&RolloutStatus| {
@@ -310,7 +308,7 @@ fn needs_of_required(node: &Status, requires: &[Requirement]) -> AgentVersion {
     requires.iter().filter_map(needs).max().unwrap_or_default()
 }
 
-/// The least agent that takes part: what is asked for, and what the documents need that the release names.
+/// The highest of the requested version and those that the policy and census need.
 fn least_agent(asked: Option<AgentVersion>, fleet: &Bundle) -> AgentVersion {
     let census = fleet.census().map(|census| census.needs_agent).unwrap_or_default();
     asked.unwrap_or_default().max(fleet.newest_policy().needs_agent).max(census)

@@ -1,4 +1,4 @@
-//! Whether anybody runs the component that a release is for, as far as one agent knows.
+//! Checks a release's component and requirements against what an agent knows, mainly to catch typos.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,9 +13,8 @@ use crate::cli::status::written_words;
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::nearest::nearest;
 
-/// Refuses a component of which the agent has never heard if the name looks like a mistake, unless `force` says that it is
-/// meant. Otherwise gives a warning, or nothing where the component is known: it may run on machines that this one was not
-/// told of.
+/// Rejects an unknown component that looks like a typo, unless `force` is set. Other unknown components yield a
+/// warning, since they may be configured on other machines.
 pub(super) fn check_component(
     node: &Status,
     component: &ComponentName,
@@ -27,12 +26,12 @@ pub(super) fn check_component(
         None => Ok(Some(format!("{unknown}: the release goes to machines that have it in their agent.toml"))),
         Some(near) => {
             Err(unknown
-                .refuse(what, format!("say --component {near}, or --force if {component} is a new one")))
+                .refuse(what, format!("use --component {near}, or --force if {component} is a new one")))
         }
     }
 }
 
-/// The same for a release of another component that this one waits for: without it no machine ever takes this one.
+/// Checks a requirement as [`check_component`] checks a name, and warns if no known release meets it.
 pub(super) fn check_required(
     node: &Status,
     required: &Requirement,
@@ -40,7 +39,7 @@ pub(super) fn check_required(
     force: bool,
 ) -> Result<Option<String>, Failure> {
     let Requirement { component, min_sequence } = required;
-    let waits = "no machine takes this release before such a one is done";
+    let waits = "no machine takes this release until that requirement is met";
     let Some(unknown) = Unknown::of(node, component) else {
         let highest = known_releases(node, component).map(|(order, _)| order.sequence).max();
         return Ok((highest.unwrap_or_default() < *min_sequence).then(|| {
@@ -54,18 +53,17 @@ pub(super) fn check_required(
         None => Ok(Some(format!("{unknown}: {waits}"))),
         Some(near) => {
             let todo =
-                format!("say --requires {near}={min_sequence}, or --force if {component} is a new one");
+                format!("use --requires {near}={min_sequence}, or --force if {component} is a new one");
             Err(unknown.refuse(what, todo))
         }
     }
 }
 
-/// A component of which an agent has never heard.
 struct Unknown<'a> {
     agent: String,
     component: &'a ComponentName,
     known: String,
-    /// What it was perhaps meant to be.
+    /// The known name that was probably meant.
     near: Option<String>,
 }
 
@@ -76,7 +74,7 @@ impl fmt::Display for Unknown<'_> {
 }
 
 impl<'a> Unknown<'a> {
-    /// None if the agent has heard of it, or of no component at all.
+    /// `None` if the agent knows this component, or knows none at all.
     fn of(node: &Status, component: &'a ComponentName) -> Option<Self> {
         let known = components(node);
         if known.contains(component) || known.is_empty() {
@@ -96,14 +94,14 @@ impl<'a> Unknown<'a> {
     }
 }
 
-/// Warns of a component whose program, on the machine of the agent that was asked, keeps files where the new release will
-/// not find them.
+/// Warns if the component writes into its version's folder on the agent's machine. The new release will not see those
+/// files.
 pub(super) fn check_written(status: &AgentStatus, component: &ComponentName) -> Option<String> {
     let written = status.written.iter().find(|written| written.component == *component)?;
     Some(written_words(written, &status.node))
 }
 
-/// What is configured here, and whatever has been released.
+/// Components that are configured on the node or have had a release.
 fn components(node: &Status) -> BTreeSet<ComponentName> {
     let here = node.components.iter().map(|component| &component.component);
     let released = node.rollouts.iter().map(|rollout| &rollout.component);
@@ -111,7 +109,7 @@ fn components(node: &Status) -> BTreeSet<ComponentName> {
     here.chain(released).chain(ended).cloned().collect()
 }
 
-/// `web-1` and `web-2` are two components, and no mistake.
+/// `web-2` is not a typo of `web-1`.
 fn differ_in_number(one: &str, other: &str) -> bool {
     let letters = |name: &str| name.chars().filter(|letter| !letter.is_ascii_digit()).collect::<String>();
     letters(one) == letters(other)

@@ -1,4 +1,4 @@
-//! `swell release`: from files to a signed release in the fleet's hands.
+//! `swell release`: builds, reviews, signs and publishes releases.
 
 mod build;
 mod known;
@@ -42,7 +42,7 @@ pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<Answer, Failure> 
     }
 }
 
-/// The releases of a component that an agent has heard of, those that ended long ago too.
+/// All releases of a component that the agent knows, including retired ones.
 fn known_releases(
     node: &Status,
     component: &ComponentName,
@@ -62,9 +62,8 @@ fn known_releases(
     of_component.map(|(_, order, rollout)| (order, rollout))
 }
 
-/// Refuses to rely on an agent older than this program that does not know what members run: it may be too old for a
-/// release, and the release's sequence would be given away twice. Two releases of one sequence stop each other. Later
-/// agents name the releases that they are too old for.
+/// Rejects an older agent that does not know every release its members run. Relying on it could reuse a sequence, and
+/// two releases with one sequence stop each other. Current agents also report releases that they are too old for.
 fn check_knows_all(agent: &AgentStatus, what: &str) -> Result<(), Failure> {
     if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::OWN) {
         return Ok(());
@@ -91,6 +90,6 @@ fn check_knows_all(agent: &AgentStatus, what: &str) -> Result<(), Failure> {
             node.node.short(),
             agent.version
         ),
-        "name the socket of that member or of another later agent",
+        "name the socket of that member or of another newer agent",
     ))
 }

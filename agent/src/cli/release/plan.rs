@@ -1,4 +1,4 @@
-//! `swell release plan`: a plan to begin with, or whether one is right.
+//! `swell release plan`: prints the default plan or validates a plan file.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ pub(in crate::cli) struct PlanArgs {
     /// Check this plan instead
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
-    /// Show the waves for so many nodes
+    /// Show the waves for this many nodes
     #[arg(long, value_name = "N", requires = "check", value_parser = clap::value_parser!(u32).range(1..))]
     members: Option<u32>,
 }
@@ -34,7 +34,7 @@ struct PlanAnswer {
     /// How many nodes are open after each step of a rollout in which all goes well.
     #[serde(skip_serializing_if = "Option::is_none")]
     steps: Option<Vec<u32>>,
-    /// What such a rollout takes, beside fetching.
+    /// Duration of such a rollout, excluding downloads.
     #[serde(skip_serializing_if = "Option::is_none")]
     least_seconds: Option<u64>,
 }

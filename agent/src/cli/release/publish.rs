@@ -20,7 +20,7 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::limits;
 use groundswell_release::publish::{Published, publish};
 
-/// Hands a signed release to an agent, which spreads it; this machine may go away then
+/// Uploads a signed release to an agent, which spreads it; this machine may then go offline
 #[derive(Args, Debug)]
 #[command(after_help = "May be repeated: what has arrived is not sent again.
 
@@ -30,18 +30,18 @@ EXAMPLES:
   swell release publish web-1.2.0.release --socket data/agent.sock
 
 BUDGETS:
-  With --egress the agent stops sending payload beyond that multiple of what the fleet takes of the \
-  release, as long as others can serve it. What nobody else can be asked for is sent all the same; \
+  With --egress the agent stops sending payload beyond that multiple of what the fleet needs of the \
+  release, as long as others can serve it. Data that no other peer can serve is still sent; \
   `swell status` says how much that was. Publishing again with another multiple changes the budget; \
-  what was sent stays counted, over restarts too.")]
+  what was sent stays counted, even across restarts.")]
 pub(in crate::cli) struct PublishArgs {
     /// The release directory
     #[arg(value_name = "DIR")]
     release: PathBuf,
-    /// Let the agent send at most so many copies of the payload while others can serve it
+    /// Let the agent send at most this many copies of the payload while others can serve it
     #[arg(long, value_name = "MULTIPLE", value_parser = multiple)]
     egress: Option<u32>,
-    /// Publish it although the agent knows no such component, and one with a similar name
+    /// Publish even if the component's name looks like a typo
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -54,13 +54,13 @@ fn multiple(text: &str) -> Result<u32, String> {
     let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if !digits(whole) || !digits(part) || part.len() > 3 {
-        return Err("a multiple is written like 1.05x, with at most three places".to_owned());
+        return Err("a multiple is written like 1.05x, with at most three decimals".to_owned());
     }
     let permille = format!("{whole}{part:0<3}").parse().unwrap_or(u32::MAX);
     match permille {
         ..PERMILLE_MIN => Err("one copy at least must come from somewhere: give 1x or more".to_owned()),
         PERMILLE_MIN..=PERMILLE_MAX => Ok(permille),
-        _ => Err("1000x is the most".to_owned()),
+        _ => Err("the maximum is 1000x".to_owned()),
     }
 }
 
@@ -108,7 +108,7 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<Answer, Failure>
     Ok(Answer::new(text, &PublishedAnswer { rollout: release.rollout(), published }))
 }
 
-/// Refuses to hand a release to an agent that is too old for it: it could not pass it on.
+/// An agent that is too old for a release could not forward it.
 fn refuse_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Failure> {
     let (manifest, agent) = (release.manifest(), agent.parse::<AgentVersion>().unwrap_or_default());
     let needs = Statement::Manifest(manifest.clone()).needs();
@@ -119,11 +119,11 @@ fn refuse_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Failu
         Code::Refused,
         format!("{} {} was not published", manifest.component, manifest.version),
         format!("it needs agent {needs}, and this one is {agent}"),
-        "hand it to a later agent with --socket, or update this one",
+        "hand it to a newer agent with --socket, or update this one",
     ))
 }
 
-/// Refuses a release whose place another one has taken: two of one sequence stop each other, for good.
+/// Two releases with the same sequence stop each other permanently.
 fn refuse_twin(release: &ReleaseDirectory, node: &Status) -> Result<(), Failure> {
     let manifest = release.manifest();
     let component = &manifest.component;

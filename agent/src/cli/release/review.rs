@@ -1,4 +1,4 @@
-//! A release's review as people read it.
+//! Formats a release's review for `swell release show` and `sign`.
 
 use std::fmt::Write;
 
@@ -11,7 +11,6 @@ use crate::cli::screen::Screen;
 use crate::cli::words::{bytes, count, when};
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview};
 
-/// The review in lines.
 pub(super) fn words(review: &Review, screen: Screen) -> String {
     let manifest = &review.manifest;
     let mut text = String::new();
@@ -28,8 +27,8 @@ pub(super) fn words(review: &Review, screen: Screen) -> String {
         let _ = writeln!(text, "note      {}", manifest.note);
     }
     let _ = writeln!(text, "bytes     {}", sizes(manifest));
-    for (line, place) in review.plan_words.iter().zip(["plan", ""].into_iter().chain(std::iter::repeat(""))) {
-        let _ = writeln!(text, "{place:9} {line}");
+    for (line, label) in review.plan_words.iter().zip(["plan", ""].into_iter().chain(std::iter::repeat(""))) {
+        let _ = writeln!(text, "{label:9} {line}");
     }
     let _ = writeln!(text, "for       {}", selection(manifest));
     if !manifest.needs_agent.is_first() || !review.left_out.is_empty() {
@@ -91,7 +90,6 @@ fn census(census: &CensusReview) -> String {
     format!("version {version}: {}, {}; {change}", count(nodes, "node"), count(electors, "elector"))
 }
 
-/// How many have given an approval, and who.
 fn approval_words(approval: &ApprovalReview, screen: Screen) -> String {
     let ApprovalReview { name, valid, threshold } = approval;
     let text = format!("{name}: {} of {threshold} signatures{}", valid.len(), who(valid));
@@ -105,7 +103,6 @@ fn who(keys: &[PublicKey]) -> String {
     }
 }
 
-/// How many have signed, and who.
 pub(super) fn signatures(signatures: &SignatureReview, screen: Screen) -> String {
     let text = format!(
         "{} of {} release keys of policy {}{}",

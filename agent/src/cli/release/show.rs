@@ -1,4 +1,4 @@
-//! `swell release show`: what a release's signers vouch for.
+//! `swell release show`: prints a release's review without signing it.
 
 use std::path::PathBuf;
 

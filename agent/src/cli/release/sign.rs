@@ -1,4 +1,4 @@
-//! `swell release sign`: shows what is signed, and signs.
+//! `swell release sign`: signs a release and prints its review.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -52,7 +52,7 @@ struct Signed {
 pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<Answer, Failure> {
     let mut release = ReleaseDirectory::open(&args.release)?;
     let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
-    // Before anything is signed: a release whose census or index is damaged is not worth a signature.
+    // Do not sign a release whose census or index is damaged.
     review(&release, &bundle, clock::now())?;
     release.read_tree()?;
     let keys = args.signers.read(&args.key, &[])?;

@@ -1,6 +1,6 @@
-//! `swell rollout pause`, `resume`, `promote` and `abort`: an operator's signed word.
+//! `swell rollout pause`, `resume`, `promote` and `abort`: signed operator commands.
 //!
-//! The four are one act: look at what holds now and who vouches for it, show it, sign, hand over, say what will happen.
+//! Each one finds the rollout, verifies its signatures, asks for confirmation if needed, then signs and submits.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -22,12 +22,12 @@ use crate::cli::words::count;
 use groundswell_agent::control::command;
 use groundswell_agent::telemetry::words::instruction_words;
 
-/// Which rollout, with which keys, and why.
+/// Arguments shared by the four commands.
 #[derive(Args, Debug)]
 struct Order {
     #[command(flatten)]
     which: Which,
-    /// Why, for people
+    /// The reason, recorded with the command
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     note: String,
     #[command(flatten)]
@@ -52,7 +52,7 @@ pub(in crate::cli) struct PauseArgs {
     order: Order,
 }
 
-/// Lets a paused rollout go on
+/// Resumes a paused rollout
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell rollout resume
@@ -62,7 +62,7 @@ pub(in crate::cli) struct ResumeArgs {
     order: Order,
 }
 
-/// Opens more nodes on an operator's word, without waiting for the jury
+/// Opens more nodes without waiting for the jury
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell rollout promote                            # to the next wave
@@ -74,14 +74,14 @@ pub(in crate::cli) struct PromoteArgs {
     /// How many nodes, or `all`, or `done` [default: the next wave]
     #[arg(long, value_name = "N", value_parser = parse_target)]
     to: Option<Target>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }
 
-/// Ends a rollout for good: every node on it goes back
+/// Stops a rollout permanently: every node on it reverts
 #[derive(Args, Debug)]
-#[command(after_help = "Nothing unsays an abort. A fixed release needs a higher sequence.
+#[command(after_help = "An abort cannot be undone. A fixed release needs a higher sequence.
 
 EXAMPLES:
   swell rollout abort web --note 'wrong build'
@@ -89,7 +89,7 @@ EXAMPLES:
 pub(in crate::cli) struct AbortArgs {
     #[command(flatten)]
     order: Order,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -116,7 +116,7 @@ pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<Answer, Failure>
     order(&args.order, true, screen, |rollout| {
         Ok((
             command::pause(rollout),
-            "nothing more is opened; trials that are under way end as they will; resume lets it go on"
+            "nothing more is opened; running trials finish normally; resume continues the rollout"
                 .to_owned(),
         ))
     })
@@ -132,7 +132,7 @@ pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<Answer, Fail
     order(&args.order, args.yes, screen, |rollout| {
         let open = promotion(rollout, args.to)?;
         let next = if open > rollout.members {
-            "the rollout is done whatever its votes say, and can be stopped no more".to_owned()
+            "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
         } else {
             format!(
                 "{} may run it at once instead of {}, whatever their votes say; a stop still stops it",
@@ -185,14 +185,14 @@ struct Ordered {
     component: ComponentName,
     version: String,
     members: u32,
-    /// Release keys that vouch for it; none if the agent's word was taken.
+    /// Verified release signers. Empty if the agent was trusted.
     signed_by: Vec<PublicKey>,
     instruction: Instruction,
     news: bool,
     next: String,
 }
 
-/// Looks, shows, signs, hands over. `agreed` leaves the question out.
+/// `choose` returns the instruction and a description of its effect. `confirmed` skips the prompt.
 fn order(
     order: &Order,
     agreed: bool,
@@ -245,10 +245,10 @@ fn check_live(rollout: &RolloutStatus) -> Result<(), Failure> {
     Err(has_ended(&rollout.component, &rollout.version))
 }
 
-/// Asks on the terminal. Without one there is nobody to ask.
+/// Asks for confirmation. Fails without a terminal.
 fn confirm(question: &str) -> Result<(), Failure> {
     let refuse = |why: &str| {
-        Failure::new(Code::Usage, "nothing was signed", why, "say --yes to do it without being asked")
+        Failure::new(Code::Usage, "nothing was signed", why, "use --yes to skip the confirmation")
     };
     if !io::stdin().is_terminal() {
         return Err(refuse("this must be confirmed, and there is no terminal to ask on"));

@@ -1,4 +1,4 @@
-//! `swell rollout explain`: why a rollout is where it is on this node.
+//! `swell rollout explain`: explains a rollout's state as this node sees it.
 
 use clap::Args;
 use groundswell_protocol::facts::RolloutId;
@@ -13,7 +13,7 @@ use crate::cli::explain::{explain, missing_lines};
 use crate::cli::failure::Failure;
 use crate::cli::screen::Answer;
 
-/// Says why a rollout is where it is on this node
+/// Explains a rollout's state as this node sees it
 #[derive(Args, Debug)]
 #[command(after_help = "Exits with 1 if the rollout was stopped.
 

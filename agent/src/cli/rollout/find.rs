@@ -1,4 +1,4 @@
-//! Which rollout is meant.
+//! Resolves the `ID` argument (component, version or id prefix) to a rollout.
 
 use clap::Args;
 use groundswell_protocol::facts::RolloutId;
@@ -13,32 +13,31 @@ use groundswell_agent::history::RolloutRecord;
 /// Candidates named in an error.
 const CANDIDATES_SHOWN: usize = 6;
 
-/// Which rollout, and of which agent to ask.
+/// Selects a rollout and the agent to query.
 #[derive(Args, Debug)]
 pub(super) struct Which {
-    /// A component for its newest rollout, a version, or the beginning of a rollout's id [default: the newest, of those
-    /// that go on if any does; an order must name one if several components have rollouts]
+    /// A component (its newest rollout), a version, or a prefix of a rollout id [default: the newest, preferring those
+    /// in progress; pause, resume, promote and abort need it if several components have rollouts]
     #[arg(value_name = "ID")]
     id: Option<String>,
     #[command(flatten)]
     pub(super) socket: SocketArgs,
 }
 
-/// A rollout that the fleet still keeps, or what this agent recorded of one.
+/// A rollout that the node still tracks, or its record in the agent's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Found<'a> {
     Kept(&'a RolloutStatus),
     Past(Box<RolloutRecord>),
 }
 
-/// Orders rollouts of all components, the newest last. What goes on and began before anybody noted times is new all the
-/// same.
+/// Sort key across components, newest last. A live rollout without a start time counts as newest.
 pub(super) fn newness(began_unix_ms: Option<u64>, goes_on: bool, sequence: u64) -> (u64, u64) {
     (began_unix_ms.unwrap_or(if goes_on { u64::MAX } else { 0 }), sequence)
 }
 
 impl Which {
-    /// The rollout that is meant, also if only a record of it is left. `history` gives the newest first.
+    /// Also searches `history`, which must return the newest record first.
     pub(super) fn find<'a>(
         &self,
         status: &'a Status,
@@ -50,8 +49,8 @@ impl Which {
         }
     }
 
-    /// The rollout that an order is for. Where several components have rollouts, an order must name one: a guess could
-    /// abort the wrong one.
+    /// Finds the target of a command. If several components have rollouts one must be named, since a guess could abort
+    /// the wrong one.
     pub(super) fn find_for_order<'a>(
         &self,
         status: &'a Status,
@@ -73,13 +72,12 @@ impl Which {
     }
 }
 
-/// Refuses an order for a rollout that has ended.
 pub(super) fn has_ended(component: &ComponentName, version: &str) -> Failure {
     Failure::new(
         Code::Refused,
         format!("cannot change {component} {version}"),
         "the rollout has ended",
-        "see how with `swell rollout explain`; what comes next is another release",
+        "see how with `swell rollout explain`; further changes need a new release",
     )
 }
 
@@ -109,7 +107,7 @@ fn newest(all: &[RolloutStatus], records: Vec<RolloutRecord>) -> Result<Found<'_
     }
 }
 
-/// What is called `id`. A whole name wins over the beginning of an id, and what the fleet keeps over what was recorded.
+/// An exact name wins over an id prefix, and a tracked rollout over a history record.
 fn named<'a>(
     all: &'a [RolloutStatus],
     id: &str,
@@ -144,12 +142,12 @@ fn named<'a>(
             Err(Failure::new(
                 Code::NotFound,
                 format!("cannot find the rollout {id:?}"),
-                format!("no component, version or rollout here is called so; there are {there}"),
+                format!("no component, version or rollout here has that name; there are {there}"),
                 "see them all with `swell rollout list --all`",
             ))
         }
         1 => Ok(found.remove(0)),
-        _ => Err(ambiguous(&format!("{id:?} stands for several rollouts"), &found)),
+        _ => Err(ambiguous(&format!("{id:?} matches several rollouts"), &found)),
     }
 }
 
@@ -223,7 +221,7 @@ mod tests {
         let both = status(vec![web.clone(), files.clone()]);
         assert_eq!(find(Some("2"), &both), Ok(&files));
         assert_eq!(find(Some("23"), &both), Ok(&web));
-        // Also if only a record of that version is left: an order for it must not reach the other one.
+        // Even if that version is only in the history, a command for it must not hit the other rollout.
         let status = status(vec![web]);
         let history = || Ok(vec![RolloutRecord::of(&files)]);
         let past = Found::Past(Box::new(RolloutRecord::of(&files)));

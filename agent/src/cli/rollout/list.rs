@@ -1,4 +1,4 @@
-//! `swell rollout list`: what goes on, and how earlier rollouts ended, the newest first.
+//! `swell rollout list`: lists live and past rollouts, newest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -18,41 +18,40 @@ use crate::cli::words::when;
 use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::telemetry::words::{ending_words, hold_words, state_words};
 
-/// Rollouts shown without --all, unless more have not ended.
+/// Rows shown without `--all`. Live rollouts are always shown.
 const SHOWN: usize = 20;
 
 /// Lists rollouts, the newest first
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell rollout list
-  swell rollout list --all                         # some hundred
+  swell rollout list --all                         # a few hundred
   swell rollout list --json")]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
     socket: SocketArgs,
-    /// Show all that this agent remembers: some hundred
+    /// Show the agent's full history (a few hundred rollouts)
     #[arg(long)]
     all: bool,
 }
 
 #[derive(Serialize)]
 struct Listed<'a> {
-    /// Those that the fleet still keeps.
+    /// Rollouts that the node still tracks.
     rollouts: &'a [RolloutStatus],
-    /// How others ended.
+    /// Endings of retired rollouts.
     ended: &'a [EndedStatus],
-    /// What this agent recorded, the newest first.
+    /// The agent's records, newest first.
     history: &'a [RolloutRecord],
 }
 
-/// One line of the list.
 struct Row {
     rollout: RolloutId,
     release: String,
     state: &'static str,
     open: String,
     why: String,
-    /// When it began, in milliseconds since 1970-01-01 UTC.
+    /// Unix time in milliseconds.
     began: Option<u64>,
     sequence: u64,
     goes_on: bool,
@@ -67,7 +66,7 @@ pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<Answer, Failure> {
     Ok(Answer::new(text, &Listed { rollouts: &status.rollouts, ended: &status.ended, history }))
 }
 
-/// What the fleet keeps, then what this agent recorded, then what is left of others.
+/// Merges tracked rollouts, history records and bare endings, in that order of preference.
 fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<Row> {
     let records: BTreeMap<RolloutId, &RolloutRecord> =
         history.iter().map(|record| (record.rollout, record)).collect();

@@ -1,4 +1,4 @@
-//! `swell rollout`: where releases stand, why, and an operator's word on them.
+//! `swell rollout`: inspects rollouts and sends operator commands.
 
 mod command;
 mod explain;
@@ -13,7 +13,7 @@ use clap::Subcommand;
 use super::failure::Failure;
 use super::screen::{Answer, Screen};
 
-/// Shows and steers rollouts
+/// Shows and controls rollouts
 #[derive(Subcommand, Debug)]
 pub(super) enum RolloutVerb {
     List(list::ListArgs),

@@ -1,4 +1,4 @@
-//! Rollouts that the fleet no longer keeps, as this agent recorded them.
+//! Fetches and formats the agent's history of retired rollouts.
 
 use std::fmt::Write;
 
@@ -16,12 +16,12 @@ use groundswell_agent::control::Client;
 use groundswell_agent::history::{RolloutRecord, Stopper};
 use groundswell_agent::telemetry::words::{ending_words, signer_words};
 
-/// What the agent behind the socket recorded, the newest first.
+/// The agent's history, newest first.
 pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, Failure> {
     Ok(runtime("talk to the agent")?.block_on(Client::new(socket.path()).rollouts())?)
 }
 
-/// A record as an answer in JSON: the names are those of a rollout that is kept.
+/// Uses the same JSON keys as a tracked rollout.
 #[derive(Serialize)]
 pub(super) struct Explained<'a> {
     #[serde(flatten)]
@@ -29,7 +29,6 @@ pub(super) struct Explained<'a> {
     pub(super) explanation: String,
 }
 
-/// All that is left of it, on one screen.
 pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let release = screen.strong(&format!("{component} {version}"));
@@ -58,22 +57,21 @@ pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     text
 }
 
-/// How it ended, in sentences.
 pub(super) fn explain(record: &RolloutRecord) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let how = match record.ending {
         Some(Ending::Done) => "was done".to_owned(),
         Some(Ending::Superseded) => "was superseded by a later release".to_owned(),
         Some(Ending::Stopped) => {
-            let why = record.stopped_why.as_deref().unwrap_or("this agent did not hear why");
+            let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
             format!("was stopped: {why}{}", stoppers(record))
         }
-        None => "went on when this agent last heard of it".to_owned(),
+        None => "was in progress when this agent last heard of it".to_owned(),
     };
     let members = count(*members, "member");
     format!(
         "{component} {version} (sequence {}) {how}. {open} of {members} were open.\nTime: {}.\n\
-         The fleet keeps it no longer: this is what this agent recorded.",
+         The fleet no longer tracks it; this is from the agent's history.",
         order.sequence,
         times(record)
     )
@@ -92,7 +90,7 @@ fn times(record: &RolloutRecord) -> String {
     }
 }
 
-/// Who stopped it, behind the reason.
+/// The jurors or operators who stopped it, as a suffix for the reason.
 pub(super) fn stoppers(record: &RolloutRecord) -> String {
     let names: Vec<String> = record
         .stopped_by

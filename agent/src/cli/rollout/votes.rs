@@ -1,11 +1,11 @@
-//! Votes as a table.
+//! Formats a rollout's votes as a table.
 
 use groundswell_protocol::node::status::VoteStatus;
 
 use crate::cli::screen::{Screen, table};
 use groundswell_agent::telemetry::words::{numbers_words, vote_words};
 
-/// Who voted what, with the numbers behind it. Ranks below `open` are open.
+/// Ranks below `open` are marked as open.
 pub(super) fn table_of(votes: &[VoteStatus], open: u32, screen: Screen) -> String {
     let rows: Vec<[String; 5]> = votes
         .iter()

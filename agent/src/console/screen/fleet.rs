@@ -1,4 +1,4 @@
-//! The fleet: who is here and what runs where.
+//! The Fleet panel: live members, running versions and local services.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::console::model::Model;
 use groundswell_agent::control::api::{AgentStatus, ServiceView};
 use groundswell_agent::telemetry::standing::Standing;
 
-/// A member that was silent for longer counts as silent: three of the slowest beacons.
+/// Three times the longest beacon interval.
 const SILENT_AFTER_MS: u64 = 180_000;
 /// Columns of a version's name.
 const NAME_COLUMNS: usize = 15;
@@ -28,7 +28,6 @@ struct Running {
     unhealthy: usize,
 }
 
-/// Draws the panel.
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let inside = panel(frame, area, heading("Fleet", palette), palette);
     let Some(status) = &model.status else {
@@ -65,7 +64,6 @@ fn members_line(status: &AgentStatus, palette: Palette) -> Line<'static> {
     Line::from(spans)
 }
 
-/// The processes on this node.
 fn service_line(service: &ServiceView, palette: Palette) -> Line<'static> {
     let (symbol, style) = if service.running { ("●", palette.good()) } else { ("✗", palette.bad()) };
     let pid = service.pid.map_or("no process".to_owned(), |pid| format!("process {pid}"));
@@ -88,7 +86,7 @@ fn usage_line(status: &AgentStatus, palette: Palette) -> Line<'static> {
     Line::from(Span::styled(words, palette.dim()))
 }
 
-/// The releases that most nodes run, each with a bar; what has no room is summed up.
+/// One bar per release, most common first. Those that do not fit are counted in a last line.
 fn version_lines(
     status: &AgentStatus,
     model: &Model,

@@ -1,4 +1,4 @@
-//! The picture of a [`Model`]: pure, so that it is tested without a terminal.
+//! Renders a [`Model`]. It does no I/O, so tests need no terminal.
 //!
 //! From top to bottom: a title line, an alarm if there is one, fleet beside rollouts, the chosen
 //! rollout with its waves, votes beside other events, and a line of keys. Colours only repeat what
@@ -23,21 +23,20 @@ use super::model::{AgentLink, Model};
 use palette::Palette;
 use text::{clock, cut, wrap};
 
-/// The smallest terminal that the console can be read on.
+/// Minimum terminal size, as columns and rows.
 pub const SMALLEST: (u16, u16) = (72, 20);
-/// Terminals of at least so many rows get roomier panels.
+/// From this height on, the top panels are taller.
 const ROOMY_ROWS: u16 = 32;
 /// Rows that an alarm may take.
 const ALARM_ROWS: usize = 2;
 
-/// Draws all of it.
 pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let palette = Palette::new(model.colour);
     let area = frame.area();
     if area.width < SMALLEST.0 || area.height < SMALLEST.1 {
         let (width, height) = SMALLEST;
         let words = format!(
-            "The console needs {width} columns and {height} rows; here are {} and {}. q quits.",
+            "The console needs {width} columns and {height} rows; this terminal has {} and {}. q quits.",
             area.width, area.height
         );
         frame.render_widget(Paragraph::new(words).wrap(Wrap { trim: true }), area);
@@ -80,7 +79,7 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     overlay::draw(frame, area, model, palette);
 }
 
-/// A panel's frame; its inside is returned.
+/// Draws a panel's border and returns the inner area.
 fn panel(frame: &mut Frame<'_>, area: Rect, title: Line<'_>, palette: Palette) -> Rect {
     let block = Block::bordered().border_type(BorderType::Rounded).border_style(palette.dim());
     let block = block.padding(Padding::horizontal(1)).title(title);
@@ -117,7 +116,7 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette
     frame.render_widget(right, right_area);
 }
 
-/// What a person must know before all else.
+/// The most urgent warning, if any.
 fn alarm(model: &Model) -> Option<String> {
     if let AgentLink::Gone { why, todo } = &model.link {
         return Some(format!("No agent: {why}; {todo}. It is looked for each second."));

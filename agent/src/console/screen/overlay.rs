@@ -1,4 +1,4 @@
-//! What lies over the screen: help, an explanation, a question.
+//! Pop-ups: help, the rollout explanation and the abort confirmation.
 
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Rect};
@@ -10,7 +10,6 @@ use super::text::wrap;
 use super::waves::Standing;
 use crate::console::model::{Model, Overlay};
 
-/// Draws it, if there is one.
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     match model.overlay {
         Overlay::None => {}
@@ -26,7 +25,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
             let needed = u16::try_from(lines.len()).unwrap_or(u16::MAX).saturating_add(4);
             let height = needed.min(area.height.saturating_sub(4));
             let scroll = scroll.min(needed - height);
-            draw_box(frame, area, "Why it is where it is", lines, (width, height), scroll, palette);
+            draw_box(frame, area, "Explanation", lines, (width, height), scroll, palette);
         }
         Overlay::ConfirmAbort { rollout } => {
             let name = model.name_of(rollout).unwrap_or_else(|| rollout.0.short());
@@ -39,7 +38,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
                 ]),
                 Line::default(),
                 Line::from("Every node on it goes back to the version before, and"),
-                Line::from("nothing unsays it: a fix needs a new release."),
+                Line::from("this is permanent: a fix needs a new release."),
                 Line::default(),
                 Line::from(vec![
                     Span::styled("y", palette.bad()),
@@ -77,7 +76,7 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
         ("Esc", "follow the newest again"),
         ("p  r", "pause the rollout, resume it"),
         ("a", "abort it: every node goes back"),
-        ("e", "explain why it is where it is"),
+        ("e", "explain its state"),
         ("q", "quit"),
     ];
     let mut lines: Vec<_> = keys
@@ -100,7 +99,7 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
     }
     lines.push(Line::default());
     lines.push(Line::from(Span::styled(
-        "Orders are signed here with the operator's key (--key);",
+        "Commands are signed here with the operator's key (--key);",
         palette.dim(),
     )));
     lines.push(Line::from(Span::styled("the agent never sees it. Any key closes this.", palette.dim())));

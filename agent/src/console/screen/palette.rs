@@ -1,15 +1,13 @@
-//! The few styles of the screen. Without colour, only weight and inversion are left.
+//! Text styles. Without colour they fall back to bold, dim and reverse video.
 
 use ratatui::style::{Color, Modifier, Style};
 
-/// See the module.
 #[derive(Clone, Copy)]
 pub(super) struct Palette {
     colour: bool,
 }
 
 impl Palette {
-    /// With or without colour.
     pub(super) fn new(colour: bool) -> Self {
         Self { colour }
     }
@@ -28,32 +26,30 @@ impl Palette {
         self.style(Color::LightRed, Modifier::BOLD)
     }
 
-    /// Under way.
+    /// In progress.
     pub(super) fn busy(self) -> Style {
         self.style(Color::Yellow, Modifier::empty())
     }
 
-    /// Names that the eye looks for.
+    /// Highlighted names.
     pub(super) fn accent(self) -> Style {
         self.style(Color::Cyan, Modifier::BOLD)
     }
 
-    /// What is there when looked for.
+    /// Secondary information.
     pub(super) fn dim(self) -> Style {
         self.style(Color::DarkGray, Modifier::DIM)
     }
 
-    /// Titles.
     pub(super) fn heading(self) -> Style {
         Style::new().add_modifier(Modifier::BOLD)
     }
 
-    /// The chosen line.
+    /// The selected line.
     pub(super) fn chosen(self) -> Style {
         Style::new().add_modifier(Modifier::BOLD)
     }
 
-    /// What must be seen.
     pub(super) fn alarm(self) -> Style {
         let style = Style::new().add_modifier(Modifier::REVERSED | Modifier::BOLD);
         if self.colour { style.fg(Color::LightRed) } else { style }

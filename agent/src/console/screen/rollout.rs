@@ -1,4 +1,4 @@
-//! The list of rollouts, and the one that is chosen.
+//! The rollout list and the details of the selected rollout.
 
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -14,10 +14,9 @@ use super::{heading, panel, waves};
 use crate::console::model::Model;
 use groundswell_agent::telemetry::words::{hold_words, stage_words, state_words};
 
-/// Lists of at least so many columns have room for the wave.
+/// From this width on, the list shows the wave.
 const WIDE_COLUMNS: usize = 50;
 
-/// Draws the list.
 pub(super) fn draw_list(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let inside = panel(frame, area, heading("Rollouts", palette), palette);
     let rollouts = model.rollouts();
@@ -53,7 +52,6 @@ fn state_of(rollout: &RolloutStatus, palette: Palette) -> (&'static str, &'stati
 fn list_line(rollout: &RolloutStatus, chosen: bool, columns: usize, palette: Palette) -> Line<'static> {
     let (symbol, word, style) = state_of(rollout, palette);
     let name = format!("{} {}", rollout.component, rollout.version);
-    // Narrow lists leave the wave to the details.
     let wave_columns = if columns < WIDE_COLUMNS { 0 } else { 14 };
     let name_columns = columns.saturating_sub(21 + wave_columns).max(8);
     let name_style = if chosen { palette.chosen() } else { Style::new() };
@@ -75,7 +73,6 @@ fn list_line(rollout: &RolloutStatus, chosen: bool, columns: usize, palette: Pal
     Line::from(spans)
 }
 
-/// Draws the chosen rollout.
 pub(super) fn draw_details(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let Some(rollout) = model.selected() else {
         let inside = panel(frame, area, heading("Rollout", palette), palette);
@@ -146,12 +143,11 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
     Line::from(Span::styled(cut(&format!("{symbol} {words}"), columns), style))
 }
 
-/// How far the jury is on its way to a stop.
 fn stop_words(rollout: &RolloutStatus) -> String {
-    let said = rollout.ballots.iter().filter(|ballot| ballot.stop.is_some()).count();
+    let stops = rollout.ballots.iter().filter(|ballot| ballot.stop.is_some()).count();
     let needed = rollout.quorum.stoppers();
-    let jurors = if said == 1 { "juror says" } else { "jurors say" };
-    format!("{said} {jurors} stop, {needed} end it")
+    let jurors = if stops == 1 { "juror says" } else { "jurors say" };
+    format!("{stops} {jurors} stop, {needed} end it")
 }
 
 fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Palette) -> Line<'static> {
@@ -169,7 +165,7 @@ fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Pal
         let (done, all) = (bytes(transfer.done_bytes), bytes(transfer.bytes));
         words.push_str(&format!(", {done} of {all} from {} peers", transfer.peers));
         if transfer.missing_blobs > 0 {
-            words.push_str(", some pieces are with nobody: see `swell status`");
+            words.push_str(", no peer has some pieces: see `swell status`");
         }
     }
     Line::from(Span::styled(cut(&words, columns), palette.dim()))

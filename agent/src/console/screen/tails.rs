@@ -1,4 +1,4 @@
-//! What arrives: votes with their reasons, and all other events. The newest is at the bottom.
+//! The Votes and Events panels, newest line at the bottom.
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, VoteState};
@@ -19,10 +19,10 @@ use groundswell_agent::telemetry::words::{hold_words, instruction_words, rollout
 
 /// Lines that one vote's reason or one event may take.
 const WRAP_LINES: usize = 3;
-/// Columns before an event's words: time and symbol.
+/// Width of the time and symbol before an event's text.
 const LEAD_COLUMNS: usize = 11;
 
-/// Draws the votes on the chosen rollout as they arrived, or as they stand if none was seen arriving.
+/// Draws the selected rollout's votes in order of arrival, or from the status if no vote event was received.
 pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let inside = panel(frame, area, heading("Votes", palette), palette);
     let (columns, rows) = (usize::from(inside.width), usize::from(inside.height));
@@ -57,7 +57,7 @@ pub(super) fn draw_gossip(frame: &mut Frame<'_>, area: Rect, model: &Model, pale
     let blocks = model.gossip.iter().rev().take(rows).map(|line| match line {
         TailLine::Event(line) => event_lines(line, model, columns, palette),
         TailLine::Missed(missed) => {
-            let words = format!("… {missed} events went by unseen");
+            let words = format!("… {missed} events were missed");
             vec![Line::from(Span::styled(cut(&words, columns), palette.dim()))]
         }
     });
@@ -69,8 +69,7 @@ pub(super) fn draw_gossip(frame: &mut Frame<'_>, area: Rect, model: &Model, pale
     frame.render_widget(Paragraph::new(bottom(blocks, rows)), inside);
 }
 
-/// The last `rows` lines of blocks that come newest first, oldest on top. A block that does not fit
-/// whole is left out, unless nothing else would be shown.
+/// Fits blocks, given newest first, into `rows` lines with the oldest on top. Only the newest may be truncated.
 fn bottom(blocks: Vec<Vec<Line<'static>>>, rows: usize) -> Vec<Line<'static>> {
     let mut kept: Vec<Vec<Line<'static>>> = Vec::new();
     let mut left = rows;
@@ -161,7 +160,7 @@ fn event_look(event: &Event, palette: Palette) -> (&'static str, Style) {
     }
 }
 
-/// An event in few words, with its rollout by name.
+/// A short description, with the rollout's name instead of its id.
 fn event_words(event: &Event, model: &Model) -> String {
     let name = rollout_of(event).map(|id| model.name_of(id).unwrap_or_else(|| id.0.short()));
     let name = name.unwrap_or_default();
@@ -174,7 +173,7 @@ fn event_words(event: &Event, model: &Model) -> String {
         Event::Proposed { open, .. } => format!("{name}: this node proposes {open}"),
         Event::Done { .. } => format!("{name} is complete"),
         Event::Stopped { why, .. } => format!("{name} stopped: {why}"),
-        Event::StopTakenBack { .. } => format!("{name}: its stop counts no more"),
+        Event::StopTakenBack { .. } => format!("{name}: its stop no longer counts"),
         Event::StopBallot { .. } => format!("{name}: this node votes to stop"),
         Event::Commanded { instruction, note, .. } => {
             let why = if note.is_empty() { String::new() } else { format!(": {note}") };

@@ -1,4 +1,4 @@
-//! Small texts: times, sizes, and lines that fit.
+//! Formats times and sizes, and fits text to a width.
 
 use ratatui::text::Span;
 
@@ -35,12 +35,12 @@ pub(super) fn span(milliseconds: u64) -> String {
     }
 }
 
-/// Columns that `text` takes.
+/// Display width in columns.
 pub(super) fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// `text` cut to `columns`, with a mark if something is missing.
+/// Truncates to `columns`, with an ellipsis.
 pub(super) fn cut(text: &str, columns: usize) -> String {
     if width(text) <= columns {
         return text.to_owned();
@@ -56,15 +56,14 @@ pub(super) fn cut(text: &str, columns: usize) -> String {
     kept
 }
 
-/// `text` cut or filled to exactly `columns`.
+/// Truncates or pads to exactly `columns`.
 pub(super) fn fit(text: &str, columns: usize) -> String {
     let cut = cut(text, columns);
     let missing = columns.saturating_sub(width(&cut));
     cut + &" ".repeat(missing)
 }
 
-/// A component and its version, separated by a space, in exactly `columns`: the version is what differs,
-/// so the component gives way first.
+/// Fits `component version` to exactly `columns`. Shortens the component first, since rows differ by version.
 pub(super) fn fit_name(name: &str, columns: usize) -> String {
     let Some((component, version)) = name.split_once(' ').filter(|_| width(name) > columns) else {
         return fit(name, columns);

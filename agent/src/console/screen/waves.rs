@@ -1,4 +1,4 @@
-//! Waves as bars: one cell or more for each node while they fit, shares of the wave beyond.
+//! Draws each wave as a bar: a cell per node if they fit, otherwise proportional segments.
 
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -10,23 +10,23 @@ use super::text::cut;
 
 /// Columns of a wave's label.
 const LABEL_COLUMNS: usize = 10;
-/// Columns of the words behind a bar.
+/// Width of the summary after a bar.
 const WORDS_COLUMNS: usize = 30;
 /// The widest cell of one node.
 const CELL_COLUMNS_MAX: usize = 4;
 
-/// Where a node of a wave stands, in the order in which a bar shows shares.
+/// A node's progress in a rollout, in the order of a bar's segments.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Standing {
     Healthy,
     Trying,
     Failed,
     Skips,
-    /// Its turn has come; it has not begun.
+    /// Open, but its trial has not started.
     Open,
-    /// Its turn has not come; the bytes are there.
+    /// Staged, but not open yet.
     Staged,
-    /// Its turn has not come.
+    /// Neither open nor staged.
     Closed,
 }
 
@@ -78,7 +78,6 @@ pub(super) fn reached(rollout: &RolloutStatus) -> usize {
     (full + 1).min(rollout.targets.len())
 }
 
-/// Where each node stands, by rank.
 fn standings(rollout: &RolloutStatus) -> Vec<Standing> {
     let closed = |rank: u32| if rank < rollout.open { Standing::Open } else { Standing::Closed };
     let mut standings: Vec<_> = (0..rollout.members).map(closed).collect();
@@ -158,7 +157,7 @@ fn node_cell(standing: Standing, columns: usize, palette: Palette) -> Span<'stat
     Span::styled(text, standing.style(palette))
 }
 
-/// How many of `columns` each standing gets: at least one if any node stands so, the rest by share.
+/// Divides `columns` proportionally, with at least one for each state that occurs.
 fn shares(wave: &[Standing], columns: usize) -> Vec<(Standing, usize)> {
     let counts = Standing::ALL.map(|standing| (standing, wave.iter().filter(|it| **it == standing).count()));
     let mut shares: Vec<_> = counts

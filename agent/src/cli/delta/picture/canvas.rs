@@ -1,11 +1,11 @@
-//! A sheet of SVG that is written from top to bottom.
+//! An SVG canvas that is filled from top to bottom.
 
 use std::fmt::Write;
 
 use super::style::sheet;
 use super::{INNER, MARGIN, WIDTH};
 
-/// What has been drawn so far, and how far down.
+/// The markup so far and the vertical cursor `y`.
 pub(super) struct Canvas {
     label: String,
     body: String,
@@ -13,17 +13,16 @@ pub(super) struct Canvas {
 }
 
 impl Canvas {
-    /// An empty sheet; `label` says what it shows to who cannot see it.
+    /// `label` is the description for screen readers.
     pub(super) fn new(label: &str) -> Self {
         Self { label: escaped(label), body: String::new(), y: MARGIN / 2 }
     }
 
-    /// Goes down.
     pub(super) fn down(&mut self, by: u32) {
         self.y += by;
     }
 
-    /// Begins a part of the picture.
+    /// Starts a section with a rule, a title and a subtitle.
     pub(super) fn section(&mut self, words: &str, explained: &str) {
         let y = self.y + 18;
         let _ = writeln!(
@@ -38,17 +37,17 @@ impl Canvas {
         self.down(14);
     }
 
-    /// Writes words on the line at this height.
+    /// Writes text with its baseline at the cursor.
     pub(super) fn text(&mut self, x: u32, class: &str, words: &str) {
         let _ = writeln!(self.body, "<text class='{class}' x='{x}' y='{}'>{}</text>", self.y, escaped(words));
     }
 
-    /// Writes words that end at `x`.
+    /// Writes text right-aligned at `x`.
     pub(super) fn text_end(&mut self, x: u32, class: &str, words: &str) {
         self.text(x, &format!("end {class}"), words);
     }
 
-    /// A little square of a class's colour, for legends; beside text on the same line.
+    /// Draws a legend's colour square on the current line.
     pub(super) fn swatch(&mut self, x: u32, class: &str) {
         let _ = writeln!(
             self.body,
@@ -57,7 +56,7 @@ impl Canvas {
         );
     }
 
-    /// A rectangle whose top is `top` below this height. Whoever points at it reads `title`.
+    /// `title` becomes the tooltip, unless it is empty.
     pub(super) fn rectangle(&mut self, class: &str, place: Place, title: &str) {
         let Place { x, top, width, height } = place;
         let y = f64::from(self.y) + top;
@@ -72,17 +71,16 @@ impl Canvas {
         };
     }
 
-    /// Begins things that share a hint.
+    /// Opens a group of elements that share a tooltip.
     pub(super) fn group(&mut self, title: &str) {
         let _ = writeln!(self.body, "<g><title>{}</title>", escaped(title));
     }
 
-    /// Ends them.
     pub(super) fn end_group(&mut self) {
         self.body.push_str("</g>\n");
     }
 
-    /// The whole file.
+    /// Returns the SVG document.
     pub(super) fn finish(self) -> String {
         let height = self.y + MARGIN;
         format!(
@@ -96,7 +94,7 @@ impl Canvas {
     }
 }
 
-/// Where a rectangle goes: from the left edge, and down from where the canvas is.
+/// `x` is measured from the left edge, `top` from the cursor.
 #[derive(Clone, Copy)]
 pub(super) struct Place {
     pub(super) x: f64,
@@ -105,7 +103,7 @@ pub(super) struct Place {
     pub(super) height: f64,
 }
 
-/// How long a share is of all the width that there is.
+/// Scales `part / whole` to the width between the margins.
 pub(super) fn share(part: u64, whole: u64) -> f64 {
     f64::from(INNER) * ratio(part, whole)
 }
@@ -116,7 +114,7 @@ pub(super) fn ratio(part: u64, whole: u64) -> f64 {
     (part as f64 / whole.max(1) as f64).min(1.0)
 }
 
-/// Text as XML takes it. What XML forbids altogether becomes a question mark.
+/// Escapes text for XML. Characters that XML forbids become `?`.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for sign in text.chars() {

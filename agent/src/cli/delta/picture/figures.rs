@@ -1,4 +1,4 @@
-//! References and containers, a line for each kind.
+//! Draws the reference and container statistics, one line per kind.
 
 use groundswell_delta::inspect::Inspection;
 
@@ -19,14 +19,14 @@ pub(super) fn draw(canvas: &mut Canvas, found: &Inspection) {
         containers(canvas, found);
     }
     canvas.down(44);
-    let memory = format!("whoever follows it needs {} of memory", bytes(found.apply_memory_bytes));
+    let memory = format!("applying it needs {} of memory", bytes(found.apply_memory_bytes));
     canvas.text(MARGIN, "faint", &format!("format {}; {memory}", found.format));
 }
 
 fn references(canvas: &mut Canvas, found: &Inspection) {
     canvas.section(
         "References",
-        "fields that name a place: right predictions cost nothing, wrong ones are corrected",
+        "fields that hold an address: correct predictions cost nothing, wrong ones are corrected",
     );
     for each in &found.references {
         let total = each.predicted.saturating_add(each.wrong);
@@ -41,7 +41,7 @@ fn references(canvas: &mut Canvas, found: &Inspection) {
 }
 
 fn containers(canvas: &mut Canvas, found: &Inspection) {
-    canvas.section("Opened containers", "unpacked to be compared, and packed again to the same bytes");
+    canvas.section("Opened containers", "decompressed for comparison, and recompressed to the same bytes");
     for each in &found.containers {
         canvas.down(LINE);
         canvas.text(MARGIN, "", &each.kind);

@@ -1,4 +1,4 @@
-//! What the new file is made of, by offset: a cell for each of its equal parts, in the order in which people read.
+//! Draws where the new file's bytes come from: a grid of equal ranges, in reading order.
 
 use groundswell_delta::inspect::{Map, MapPart, Origin};
 
@@ -12,10 +12,9 @@ const CELL_HEIGHT: f64 = 26.0;
 /// The line under a cell that lies in an opened container.
 const OPENED_HEIGHT: f64 = 3.0;
 const ROW: u32 = 34;
-/// What is there at all must be seen.
+/// Keeps tiny shares visible.
 const SEEN_HEIGHT: f64 = 1.5;
 const LEGEND_LINE: u32 = 22;
-/// Legends stand in so many columns.
 const LEGEND_COLUMNS: u32 = 3;
 
 pub(super) fn draw(canvas: &mut Canvas, map: &Map) {

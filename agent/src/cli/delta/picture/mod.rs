@@ -1,7 +1,5 @@
-//! A delta as a picture: where its bytes go, and what the new file is made of. One SVG file that needs nothing else,
-//! readable on light and dark ground.
-//!
-//! Deliberately absent: scripts, fonts, anything to fetch.
+//! Draws a delta as a self-contained SVG: the sizes of its streams and the origin of the new file's bytes. Works in
+//! light and dark themes, and uses no scripts, fonts or external resources.
 
 mod canvas;
 mod figures;
@@ -15,14 +13,12 @@ use crate::cli::words::bytes;
 use canvas::Canvas;
 pub(super) use style::{class_of, words_of};
 
-/// The picture's width; its height is what the figures need.
+/// The height depends on the content.
 const WIDTH: u32 = 960;
-/// Empty space around everything.
 const MARGIN: u32 = 32;
-/// What is left between the margins.
+/// Width between the margins.
 const INNER: u32 = WIDTH - 2 * MARGIN;
 
-/// Draws what was found in the delta called `name`.
 pub(super) fn draw(name: &str, found: &Inspection) -> String {
     let mut canvas = Canvas::new(&format!("What is in {name}"));
     heading(&mut canvas, name, found);
@@ -50,7 +46,7 @@ fn heading(canvas: &mut Canvas, name: &str, found: &Inspection) {
     canvas.down(12);
 }
 
-/// A share with as many digits as it deserves: `37 %`, `4.2 %`, `0.03 %`, and `99.98 %` where all is not.
+/// Formats a percentage, with more digits near 0 and 100: `37 %`, `4.2 %`, `0.03 %`, `99.98 %`.
 pub(super) fn percent(part: u64, whole: u64) -> String {
     let parts = u128::from(part) * 100_000 / u128::from(whole.max(1));
     match parts {

@@ -1,4 +1,4 @@
-//! Where the delta's bytes go: one bar, and a line for each stream.
+//! Draws the sizes of a delta's streams as a stacked bar with a legend.
 
 use groundswell_delta::inspect::Inspection;
 
@@ -9,7 +9,7 @@ use crate::cli::words::{bytes, count};
 
 const BAR_HEIGHT: f64 = 34.0;
 const LINE: u32 = 21;
-/// Where the columns of the legend stand.
+/// Horizontal positions of the legend's columns.
 const NAME: u32 = MARGIN + 20;
 const METHOD: u32 = MARGIN + 260;
 const RAW_END: u32 = MARGIN + 560;
@@ -42,15 +42,15 @@ pub(super) fn draw(canvas: &mut Canvas, found: &Inspection) {
             bytes(each.packed_bytes),
             percent(each.packed_bytes, found.delta_bytes)
         );
-        // A hair of ground between neighbours tells them apart without colour.
+        // A thin gap separates neighbours without relying on colour.
         let place = Place { x, width: (width - 1.0).max(width / 2.0), ..track };
         canvas.rectangle(&stream_class(number), place, &title);
         x += width;
     }
     canvas.down(60);
     canvas.text(NAME, "faint", "stream");
-    canvas.text(METHOD, "faint", "packed by");
-    canvas.text_end(RAW_END, "faint", "unpacked");
+    canvas.text(METHOD, "faint", "compression");
+    canvas.text_end(RAW_END, "faint", "raw");
     canvas.text_end(PACKED_END, "faint", "in the delta");
     canvas.text_end(WIDTH - MARGIN, "faint", "share");
     for (number, each) in shares.iter().enumerate() {
@@ -66,7 +66,7 @@ pub(super) fn draw(canvas: &mut Canvas, found: &Inspection) {
     }
 }
 
-/// The streams that have bytes, the largest first; those for which there is no colour together.
+/// Non-empty streams, largest first. The smallest are merged when the colours run out.
 fn shares(found: &Inspection) -> Vec<Share> {
     let streams = found.streams.iter().filter(|stream| stream.packed_bytes > 0);
     let mut shares: Vec<Share> = streams

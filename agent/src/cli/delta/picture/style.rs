@@ -1,17 +1,16 @@
-//! Colours and letters. Each class has a colour for light ground, and one for dark ground under the media query.
+//! The picture's CSS, for light and dark themes.
 
 use groundswell_delta::inspect::Origin;
 
-/// Colours for streams: apart from each other on light and dark ground, also for most who see few colours.
+/// Stream colours, distinct in both themes and with most kinds of colour blindness.
 const STREAMS: [&str; 12] = [
     "#4e79a7", "#e69f00", "#3a9d7c", "#d1605e", "#59a9d4", "#b07aa1", "#8f7f3a", "#c46f9b", "#6b8e23",
     "#8c6d5a", "#5f6fb5", "#8d99a6",
 ];
 
-/// How many colours there are for streams.
 pub(super) const STREAM_COLOURS: usize = STREAMS.len();
 
-/// The class of an origin of bytes.
+/// The CSS class, also used as a JSON key.
 pub(in crate::cli::delta) fn class_of(origin: Origin) -> &'static str {
     match origin {
         Origin::Copied => "copied",
@@ -22,7 +21,6 @@ pub(in crate::cli::delta) fn class_of(origin: Origin) -> &'static str {
     }
 }
 
-/// The name of an origin, for people.
 pub(in crate::cli::delta) fn words_of(origin: Origin) -> &'static str {
     match origin {
         Origin::Copied => "copied in order",
@@ -33,12 +31,10 @@ pub(in crate::cli::delta) fn words_of(origin: Origin) -> &'static str {
     }
 }
 
-/// The class of the stream with this number.
 pub(super) fn stream_class(number: usize) -> String {
     format!("stream{}", number.min(STREAM_COLOURS - 1))
 }
 
-/// The style sheet.
 pub(super) fn sheet() -> String {
     let mut sheet = String::from(
         "text{font-family:system-ui,-apple-system,'Segoe UI',Roboto,'Noto Sans',sans-serif;font-size:13px;fill:#1d2329}\
