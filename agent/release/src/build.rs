@@ -1,7 +1,7 @@
-//! Building a release: files in, a release directory out, whole or not at all.
+//! Builds a release directory from a directory of files, atomically.
 //!
-//! The new tree is scanned once, cut into chunks, and compared with each earlier version that is named.
-//! What is on disk afterwards is unsigned: [`super::sign`] adds signatures.
+//! The new tree is scanned once, split into chunks, and diffed against each given earlier version. The result is
+//! unsigned; [`super::sign`] adds signatures.
 
 use std::cell::Cell;
 use std::fs;
@@ -34,46 +34,40 @@ use crate::review::members_of;
 use crate::tree_files::{Directory, Privilege};
 use crate::{limits, size};
 
-/// What is to be built.
 #[derive(Clone, Debug)]
 pub struct BuildRequest<'a> {
-    /// The fleet that it is for.
     pub fleet: &'a Bundle,
-    /// What is updated.
     pub component: ComponentName,
-    /// What sort of thing that is.
     pub kind: Kind,
-    /// The release's name for people.
+    /// Human-readable version.
     pub version: String,
     /// The new files.
     pub tree: &'a Path,
     /// Earlier versions, each a release directory or a plain tree.
     pub from: &'a [PathBuf],
-    /// Its place in the component's order; without one, the one after the highest that is known.
+    /// Position in the component's release order. Defaults to the highest known sequence plus one.
     pub sequence: Option<u64>,
-    /// The highest sequence of the component that is known from elsewhere, say from an agent.
+    /// The component's highest sequence known from another source, such as an agent.
     pub known_sequence: Option<u64>,
-    /// What must be confirmed first.
+    /// Releases that must be confirmed first.
     pub requires: Vec<Requirement>,
-    /// Whom it is for.
+    /// Selects the target nodes.
     pub select: Select,
-    /// How it goes live.
     pub plan: Plan,
-    /// The least agent that takes part.
+    /// Minimum agent version.
     pub needs_agent: AgentVersion,
-    /// Members that take no part, because their agents are older.
+    /// Members excluded because their agents are too old.
     pub left_out: &'a [NodeId],
-    /// When it may no longer be opened.
+    /// After this time the rollout can no longer be opened.
     pub expires: UnixSeconds,
-    /// For people.
+    /// Free text.
     pub note: String,
-    /// How long one delta may take before a quicker kind is made, and that one before there is none.
+    /// Timeout per delta attempt. The first timeout falls back to a quick delta, the second to no delta.
     pub delta_time: Duration,
-    /// Where to put it.
+    /// The release directory to create.
     pub out: &'a Path,
 }
 
-/// What is being done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BuildStep {
     /// Reading the new files.
@@ -84,53 +78,48 @@ pub enum BuildStep {
     Chunk,
     /// Making the delta from an earlier version.
     Diff {
-        /// Whether it is the fallback from the smallest kind.
+        /// Whether this is the quick fallback attempt.
         quick: bool,
-        /// How long until it is given up.
+        /// Time until the attempt is abandoned.
         left: Duration,
     },
 }
 
-/// How far it has come: bytes done of the step, and bytes in all where they are known.
+/// Progress within the current step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BuildProgress {
-    /// What is being done.
     pub step: BuildStep,
-    /// Which of the earlier versions, from 1; 0 where none is meant.
+    /// 1-based index of the earlier version; 0 if the step does not concern one.
     pub number: usize,
     /// Bytes done.
     pub done: u64,
-    /// Bytes in all, if known.
+    /// Total bytes, if known.
     pub total: Option<u64>,
 }
 
-/// A delta that was made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuiltDelta {
-    /// The earlier version as it was named.
+    /// The earlier version's path, as given.
     pub from: PathBuf,
     /// The delta's size; `None` if none is offered.
     pub bytes: Option<u64>,
-    /// Why none is offered, in words.
+    /// Why no delta is offered.
     pub why_none: Option<String>,
-    /// Why a quick one was made in place of the smallest kind, in words.
+    /// Why the build fell back to a quick delta.
     pub why_quick: Option<String>,
 }
 
-/// What was built.
 #[derive(Clone, Debug)]
 pub struct Built {
-    /// The release.
     pub release: ReleaseDirectory,
-    /// The deltas, in the order of the versions that were named.
+    /// In the order of [`BuildRequest::from`].
     pub deltas: Vec<BuiltDelta>,
-    /// Different chunks.
+    /// Number of distinct chunks.
     pub chunks: usize,
-    /// Files and directories that not everybody may read.
+    /// Number of files and directories that are not world-readable.
     pub private: usize,
 }
 
-/// An earlier version, opened.
 struct Earlier {
     path: PathBuf,
     tree: Tree,
@@ -140,11 +129,9 @@ struct Earlier {
 
 type Tell<'a> = &'a dyn Fn(BuildProgress);
 
-/// Builds a release directory.
+/// Builds a release directory. Leaves nothing behind on failure.
 ///
-/// # Errors
-/// When something named is missing, damaged, of another fleet or component, or the disk refuses; nothing
-/// is left then.
+/// Fails if an input is missing, damaged or from another fleet or component, or on an I/O error.
 pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Problem> {
     let census = request.fleet.census_fact().ok_or_else(|| {
         Problem::refused(
@@ -157,13 +144,13 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
         return Err(Problem::usage(
             "cannot build the release",
             format!(
-                "{} earlier versions are named, and a manifest has room for {MANIFEST_LIST_MAX}",
+                "{} earlier versions are named, but a manifest allows at most {MANIFEST_LIST_MAX}",
                 request.from.len()
             ),
             "name the versions that most nodes run",
         ));
     }
-    let members = request.fleet.census().expect("BUG: looked at before");
+    let members = request.fleet.census().expect("BUG: checked above");
     let left_out: LeftOut = request.left_out.iter().filter_map(|node| members.place(node)).collect();
     check_selects_somebody(request, &left_out)?;
     let count = members_of(members, &request.select, &left_out);
@@ -181,7 +168,7 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
     if new.bytes() == 0 {
         return Err(Problem::bad_input(
             format!("cannot build a release of {}", request.tree.display()),
-            "there is not a single byte in its files",
+            "it contains no data",
             "name the directory with the new version's files",
         ));
     }
@@ -221,7 +208,7 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
 }
 
 fn check_selects_somebody(request: &BuildRequest<'_>, left_out: &LeftOut) -> Result<(), Problem> {
-    let census = request.fleet.census().expect("BUG: looked at before");
+    let census = request.fleet.census().expect("BUG: checked by the caller");
     let able = || census.members.iter().enumerate().filter(|(place, _)| !left_out.contains(*place));
     let none_is_chosen = !able().any(|(_, member)| request.select.includes(census, member));
     let none_can_judge = !able().any(|(_, member)| member.elector);
@@ -229,7 +216,7 @@ fn check_selects_somebody(request: &BuildRequest<'_>, left_out: &LeftOut) -> Res
         return Err(Problem::refused(
             "cannot build the release",
             format!(
-                "it needs agent {}, and would leave out all members that it is for or all that could judge it",
+                "it needs agent {}, and would leave out all selected members or all electors",
                 request.needs_agent
             ),
             "update the agents of some members first",
@@ -260,33 +247,31 @@ fn open_directory(path: &Path) -> Result<Directory, Problem> {
     })
 }
 
-/// Refuses to make a version of what another one was packed into.
+/// Rejects a release directory given in place of a directory of files.
 fn check_no_release(tree: &Path) -> Result<(), Problem> {
     let Ok(release) = ReleaseDirectory::open(tree) else { return Ok(()) };
     let manifest = release.manifest();
     Err(Problem::usage(
         format!("cannot make a version of {}", tree.display()),
-        format!("it is no directory of files but a release of {}, {}", manifest.component, manifest.version),
-        "name with --tree the directory of files that it was built from, and with --from this release",
+        format!("it is already a built release of {}, {}", manifest.component, manifest.version),
+        "pass its source directory as --tree, and this release as --from",
     ))
 }
 
-/// The least agent that can read a tree.
+/// The oldest agent version that can read the tree.
 fn least_agent_for(has_private: bool) -> AgentVersion {
     if has_private { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST }
 }
 
-/// The least agent that can read a tree of these files. Nothing is said here of a directory that cannot be read.
-///
-/// # Errors
-/// When the directory is a release.
+/// The oldest agent version that can read this tree. Fails only if `tree` is a release directory; read errors are left
+/// for the build to report.
 pub fn needs_of_tree(tree: &Path) -> Result<AgentVersion, Problem> {
     check_no_release(tree)?;
     let listed = Directory::open(tree).and_then(|files| files.list()).unwrap_or_default();
     Ok(least_agent_for(listed.iter().any(|one| one.private.is_some())))
 }
 
-/// Refuses what would arrive without the rights that it may need to work.
+/// Rejects files with setuid, setgid or capabilities, which would be lost on the nodes.
 fn check_privileges(files: &Directory) -> Result<(), Problem> {
     let found = files.privileged().map_err(|error| Problem::reading(files.path(), &error))?;
     let Some((path, privilege)) = found.first() else { return Ok(()) };
@@ -301,7 +286,7 @@ fn check_privileges(files: &Directory) -> Result<(), Problem> {
             "{path} {why}, and on the fleet's machines it would not: files belong to the agent's user there"
         ),
         format!(
-            "if it works without, `{remedy} {}`; else give it its rights outside of the release",
+            "if it works without, `{remedy} {}`; otherwise grant the privileges outside the release",
             place.display()
         ),
     ))
@@ -370,7 +355,7 @@ fn choose_order(request: &BuildRequest<'_>, earlier: &[Earlier]) -> Result<Relea
                     "{} has been released with the sequence {highest} already, and nodes never go back",
                     request.component
                 ),
-                format!("leave --sequence away, or use at least {}", highest.saturating_add(1)),
+                format!("omit --sequence, or use at least {}", highest.saturating_add(1)),
             ));
         }
         (Some(sequence), _) => sequence,
@@ -397,7 +382,7 @@ fn changed(path: &Path) -> Problem {
     )
 }
 
-/// Writes each chunk of the new tree once, and says how many there are.
+/// Writes each distinct chunk of the new tree, and returns their number.
 fn write_chunks(
     places: &Places<'_>,
     new: &Tree,
@@ -430,7 +415,7 @@ fn write_chunks(
     Ok(written.len())
 }
 
-/// Makes the deltas. One that would be no smaller than the files themselves is not offered.
+/// A delta is offered only if it is smaller than the files themselves.
 fn write_deltas(
     places: &Places<'_>,
     earlier: &[Earlier],
@@ -499,13 +484,13 @@ fn write_documents(
     earlier: &[Earlier],
 ) -> Result<(), Problem> {
     manifest.check().map_err(|bad| {
-        Problem::usage("cannot build the release", bad.to_string(), "correct what is named, and build again")
+        Problem::usage("cannot build the release", bad.to_string(), "correct it and build again")
     })?;
     let body = Statement::Manifest(Arc::new(manifest)).body(request.fleet.fleet());
     if body.len() > MANIFEST_MAX {
         return Err(Problem::usage(
             "cannot build the release",
-            format!("its manifest has {} bytes, and may have {MANIFEST_MAX}", body.len()),
+            format!("its manifest has {} bytes; the limit is {MANIFEST_MAX}", body.len()),
             "name fewer earlier versions, labels and probes",
         ));
     }
@@ -514,7 +499,7 @@ fn write_documents(
     put(&places.census(), &codec::encode(&census.signed))?;
     let newest =
         earlier.iter().filter_map(|one| one.release.as_ref()).max_by_key(|release| release.manifest().order);
-    // Only to show what changed: a release of before that has lost its census is no reason to fail.
+    // Only used to show changes in the review, so a missing census is not an error.
     if let Some(before) = newest.and_then(|release| release.pinned_census().ok()) {
         put(&places.census_before(), &codec::encode(&before.signed))?;
     }
@@ -522,7 +507,7 @@ fn write_documents(
 }
 
 impl Built {
-    /// The rollout that it would become.
+    /// The id that the release's rollout will have.
     pub fn rollout(&self) -> RolloutId {
         RolloutId(body_id(&self.release.signed().body))
     }

@@ -1,13 +1,13 @@
-//! The fleet bundle: the policy chain and the newest census, verified from the first signature on.
+//! The fleet bundle: the policy chain and the newest census, verified from the first policy on.
 //!
 //! | bytes | what |
 //! |---|---|
 //! | 11 | `GSWBUNDLE1` and a line feed |
 //! | rest | the policies by version, then at most one census: a list of signed facts in the codec's form |
 //!
-//! A [`Bundle`] that exists is sound: the first policy founds the fleet and is signed by its own root role,
-//! each later one by the thresholds of root before and after it (The Update Framework 1.0.33, section
-//! 5.3.4), the census by the enrol role of the policy that it names. Nothing in it is secret.
+//! A [`Bundle`] is always verified. The first policy defines the fleet and is signed by its own root role. Each later
+//! one meets both the previous and its own root threshold (The Update Framework 1.0.33, section 5.3.4). The census is
+//! signed by the enrol role of the policy that it names. A bundle contains no secrets.
 
 use std::cmp::Ordering;
 use std::path::Path;
@@ -23,21 +23,17 @@ use groundswell_protocol::wire::codec;
 use crate::disk::{read_bounded, write_atomic};
 use crate::problem::Problem;
 
-/// What every fleet bundle begins with.
 pub const BUNDLE_MAGIC: &[u8] = b"GSWBUNDLE1\n";
-/// Bytes of a bundle at most: the largest census and a long chain of policies.
+/// In bytes. Fits the largest census and a long policy chain.
 pub const BUNDLE_MAX: usize = 8 << 20;
 const MODE: u32 = 0o644;
 
-/// A bundle of these facts, as they are.
+/// Encodes facts as a bundle without verifying them.
 pub fn encode_facts(facts: &[SignedFact]) -> Vec<u8> {
     [BUNDLE_MAGIC, &codec::encode(&facts.to_vec())].concat()
 }
 
-/// The facts of a bundle: read within bounds, and not verified.
-///
-/// # Errors
-/// The words say what is wrong with the bytes.
+/// Decodes a bundle's facts. Checks size limits but not signatures.
 pub fn decode_facts(bytes: &[u8]) -> Result<Vec<SignedFact>, String> {
     if bytes.len() > BUNDLE_MAX {
         return Err(format!("it is larger than {BUNDLE_MAX} bytes"));
@@ -55,10 +51,7 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// The fleet that its first policy founds.
-    ///
-    /// # Errors
-    /// The words say which document fails which rule.
+    /// Creates a bundle from a fleet's first policy.
     pub fn found(first: Fact) -> Result<Self, String> {
         let Statement::Policy(policy) = &first.statement else {
             return Err("it does not begin with a policy".to_owned());
@@ -67,10 +60,7 @@ impl Bundle {
         Self::verify(vec![first.signed], fleet)
     }
 
-    /// Verifies documents of any origin: policies by version from 1 on, then at most one census.
-    ///
-    /// # Errors
-    /// The words say which document fails which rule.
+    /// Verifies untrusted documents: policies in order from version 1, then at most one census.
     pub fn from_facts(facts: Vec<SignedFact>) -> Result<Self, String> {
         let first = facts.first().ok_or("it is empty")?;
         let (named, statement) = Fact::read_body(&first.body, None).map_err(|why| why.to_string())?;
@@ -91,10 +81,7 @@ impl Bundle {
         if bundle.policies.is_empty() { Err("it has no policy".to_owned()) } else { Ok(bundle) }
     }
 
-    /// Adds the next policy, or a newer census.
-    ///
-    /// # Errors
-    /// The words say why it does not follow; the bundle is unchanged then.
+    /// Adds the next policy or a newer census. On error the bundle is unchanged.
     pub fn add(&mut self, fact: Fact) -> Result<(), String> {
         match &fact.statement {
             Statement::Policy(policy) => {
@@ -124,7 +111,7 @@ impl Bundle {
             };
         };
         if self.policies.len() >= POLICIES_MAX {
-            return Err(format!("there are {POLICIES_MAX} policies already: found a new fleet"));
+            return Err(format!("there are {POLICIES_MAX} policies already: create a new fleet"));
         }
         if before.version.checked_add(1) != Some(version) || policy.previous != before_fact.id {
             return Err(format!("policy {version} does not follow policy {}", before.version));
@@ -164,10 +151,7 @@ impl Bundle {
         }
     }
 
-    /// Checks that the enrol role of the policy it names has signed `census`, of whatever age.
-    ///
-    /// # Errors
-    /// The words say what is missing.
+    /// Checks that `census` is signed by the enrol role of the policy that it names. It need not be the newest.
     pub fn check_signed_census(&self, census: &Census, fact: &Fact) -> Result<(), String> {
         let version = census.version;
         let policy = self
@@ -180,41 +164,33 @@ impl Bundle {
         }
     }
 
-    /// The fleet.
     pub fn fleet(&self) -> FleetId {
         self.fleet
     }
 
-    /// The newest policy.
     pub fn newest_policy(&self) -> &Arc<Policy> {
         let (policy, _) = self.policies.last().expect("BUG: a bundle has at least one policy");
         policy
     }
 
-    /// Id of the newest policy's body: what the next one links to.
+    /// The body id that the next policy must link to.
     pub fn newest_policy_id(&self) -> Digest {
         self.policies.last().expect("BUG: a bundle has at least one policy").1.id
     }
 
-    /// The policy of this version.
     pub fn policy(&self, version: u32) -> Option<&Arc<Policy>> {
         let place = usize::try_from(version.checked_sub(1)?).ok()?;
         self.policies.get(place).map(|(policy, _)| policy)
     }
 
-    /// The newest census, if a node is enrolled.
+    /// The newest census; `None` until a node is enrolled.
     pub fn census(&self) -> Option<&Arc<Census>> {
         self.census.as_ref().map(|(census, _)| census)
     }
 
-    /// The newest census as it is signed.
+    /// The newest census with its signatures.
     pub fn census_fact(&self) -> Option<&Fact> {
         self.census.as_ref().map(|(_, fact)| fact)
-    }
-
-    /// The newest policy as it is signed.
-    pub fn newest_policy_fact(&self) -> &Fact {
-        &self.policies.last().expect("BUG: a bundle has at least one policy").1
     }
 
     /// All documents in the order in which they can be accepted.
@@ -223,23 +199,16 @@ impl Bundle {
         policies.chain(self.census.iter().map(|(_, fact)| fact.signed.clone())).collect()
     }
 
-    /// The bundle as bytes.
     pub fn encode(&self) -> Vec<u8> {
         encode_facts(&self.facts())
     }
 
-    /// Reads and verifies bytes of any origin.
-    ///
-    /// # Errors
-    /// The words say what is wrong with them.
+    /// Decodes and verifies untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         Self::from_facts(decode_facts(bytes)?)
     }
 
     /// Reads and verifies a bundle's file.
-    ///
-    /// # Errors
-    /// When it cannot be read or is not sound.
     pub fn read(path: &Path) -> Result<Self, Problem> {
         let bytes = read_bounded(path, BUNDLE_MAX)?;
         Self::decode(&bytes).map_err(|why| {
@@ -251,11 +220,8 @@ impl Bundle {
         })
     }
 
-    /// As [`Bundle::read`], but for documents that need a later program: those are given back as they are. So an agent
-    /// that is too old for its fleet's newest documents goes on with what it understands.
-    ///
-    /// # Errors
-    /// When it cannot be read or is not sound.
+    /// Like [`Bundle::read`], but returns documents that need a newer agent separately, unverified. This lets an old
+    /// agent continue with those that it supports.
     pub fn read_understood(path: &Path) -> Result<(Self, Vec<SignedFact>), Problem> {
         let bytes = read_bounded(path, BUNDLE_MAX)?;
         let facts = decode_facts(&bytes).unwrap_or_default();
@@ -264,7 +230,7 @@ impl Bundle {
         let Some(first_later) = facts.iter().position(needs_later) else {
             return Ok((Self::read(path)?, Vec::new()));
         };
-        // What follows names it, or may.
+        // All later documents may depend on the unsupported one.
         let (understood, later) = facts.split_at(first_later);
         match Self::from_facts(understood.to_vec()) {
             Ok(bundle) => Ok((bundle, later.to_vec())),
@@ -272,10 +238,7 @@ impl Bundle {
         }
     }
 
-    /// Writes the bundle in place of the one that is there, if any.
-    ///
-    /// # Errors
-    /// When it would be larger than readers accept, or the disk refuses; the old file stays then.
+    /// Atomically replaces the file. Fails if the bundle exceeds [`BUNDLE_MAX`].
     pub fn write(&self, path: &Path) -> Result<(), Problem> {
         let bytes = self.encode();
         if bytes.len() > BUNDLE_MAX {
@@ -285,16 +248,13 @@ impl Bundle {
                     "the fleet's documents need {} bytes, more than the {BUNDLE_MAX} of a bundle",
                     bytes.len()
                 ),
-                "shorten labels, or found a second fleet",
+                "shorten labels, or create a second fleet",
             ));
         }
         write_atomic(path, &bytes, MODE)
     }
 
-    /// The newer of two bundles of one fleet. Where both have a document of one version, it must be the same.
-    ///
-    /// # Errors
-    /// When they contradict each other.
+    /// Merges two bundles of one fleet. Fails if they have different documents for the same version.
     pub fn newer_of(self, other: &Self) -> Result<Self, String> {
         if self.fleet != other.fleet {
             return Err(format!(
@@ -321,8 +281,7 @@ impl Bundle {
     }
 }
 
-/// What makes one census newer than another: the policy first, so that no version that a stolen enrol key has used up
-/// outlasts the policy that takes the key away.
+/// Orders by policy first, so that rotating out a stolen enrol key supersedes any census version it signed.
 fn age(census: &Census) -> (u32, u32) {
     (census.policy, census.version)
 }
@@ -391,7 +350,7 @@ mod tests {
 
         let founded = Bundle::found(first_policy(&keys)).expect("founds");
         let twin = census_of(&founded, &keys, &[4]);
-        let why = bundle.clone().add(twin).expect_err("a twin");
+        let why = bundle.clone().add(twin).expect_err("duplicate version");
         assert!(why.contains("two censuses"), "{why}");
 
         let next = census_of(&bundle, &keys, &[1, 2]);

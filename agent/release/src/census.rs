@@ -1,4 +1,4 @@
-//! Making censuses: enrolling nodes and retiring them.
+//! Enrols and retires nodes by signing a new census into the bundle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,24 +17,20 @@ use crate::keys::{self, Signer};
 use crate::problem::Problem;
 use crate::signers::choose_signers;
 
-/// What a new census changed.
+/// Node counts by which two censuses differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CensusChange {
-    /// Nodes that were not in the census before.
     pub added: usize,
-    /// Nodes that have other labels now.
+    /// Nodes whose labels changed.
     pub changed: usize,
-    /// Nodes that are in the census no more.
     pub removed: usize,
 }
 
 impl CensusChange {
-    /// Whether anything differs.
     pub fn is_empty(self) -> bool {
         self == Self::default()
     }
 
-    /// What leads from one census to another.
     pub fn between(before: Option<&Census>, after: &Census) -> Self {
         let list = |census: &Census| -> BTreeMap<NodeId, Enrolment> {
             census.enrolments().into_iter().map(|node| (node.node, node)).collect()
@@ -53,11 +49,10 @@ impl CensusChange {
     }
 }
 
-/// Enrols `nodes`, giving those that are enrolled already their new labels, and keeps everybody else as
-/// they are. Older agents than `needs` cannot follow the new census. Without a change the bundle stays as it is.
+/// Enrols `nodes`, updating the labels of those already enrolled. `needs` is the new census's minimum agent version.
+/// Signs nothing if nothing changes.
 ///
-/// # Errors
-/// When a label is out of bounds or too few enrol keys are among `signers`; the bundle is unchanged then.
+/// Fails, leaving the bundle unchanged, if a label is invalid or `signers` has too few enrol keys.
 pub fn enrol<S: Signer>(
     bundle: &mut Bundle,
     nodes: &[Enrolment],
@@ -78,11 +73,10 @@ pub fn enrol<S: Signer>(
     replace(bundle, &enrolments, needs, signers)
 }
 
-/// Retires `nodes`: they leave with the new census, and links to them are refused from then on.
+/// Removes `nodes` from the census, after which links to them are refused.
 ///
-/// # Errors
-/// When one is not enrolled, nobody would be left, or too few enrol keys are among `signers`; the bundle is
-/// unchanged then.
+/// Fails, leaving the bundle unchanged, if a node is not enrolled, the fleet would be empty, or `signers` has too few
+/// enrol keys.
 pub fn retire<S: Signer>(
     bundle: &mut Bundle,
     nodes: &[NodeId],
@@ -113,10 +107,7 @@ pub fn retire<S: Signer>(
     replace(bundle, &staying, needs, signers)
 }
 
-/// Signs the census anew if the newest policy no longer accepts its signers. Returns whether it did.
-///
-/// # Errors
-/// When none of `signers` may enrol nodes.
+/// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
 pub fn renew<S: Signer>(bundle: &mut Bundle, signers: &[S]) -> Result<bool, Problem> {
     let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {
         return Ok(false);
@@ -157,7 +148,7 @@ fn replace<S: Signer>(
             format!(
                 "a census has 1 to {MEMBERS_MAX} nodes and at most {LABELS_MAX} different zones, rings and classes"
             ),
-            "use fewer labels, or found a second fleet",
+            "use fewer labels, or create a second fleet",
         ));
     }
     let chosen = choose_signers(&policy, RoleName::Enrol, signers, what)?;
@@ -166,7 +157,7 @@ fn replace<S: Signer>(
         return Err(Problem::refused(
             what,
             format!("it would need {} bytes, more than the {CENSUS_MAX} of a census", fact.signed.body.len()),
-            "use fewer and shorter labels, or found a second fleet",
+            "use fewer and shorter labels, or create a second fleet",
         ));
     }
     bundle
@@ -177,10 +168,10 @@ fn replace<S: Signer>(
 
 const FIRST_VERSION: u32 = 1;
 
-/// Versions that no fleet reaches by itself: whoever signs one wants to leave none for others.
+/// No fleet gets this far in normal use. A higher version is an attempt to exhaust the version numbers.
 const VERSIONS_USED_UP: u32 = u32::MAX / 2;
 
-/// A census under a newer policy counts as newer whatever its version is, so that versions can begin anew there.
+/// A census under a newer policy always counts as newer, so exhausted version numbers can restart there.
 fn next_version(before: &Census, policy: u32, what: &str) -> Result<u32, Problem> {
     match before.version.checked_add(1) {
         Some(next) if next <= VERSIONS_USED_UP => Ok(next),
@@ -189,7 +180,7 @@ fn next_version(before: &Census, policy: u32, what: &str) -> Result<u32, Problem
         None => Err(Problem::refused(
             what,
             format!(
-                "census {} has the last version that there is: somebody else must have signed it",
+                "census {} has the highest possible version: somebody else must have signed it",
                 before.version
             ),
             "replace the enrol key with `swell fleet rotate --new enrol --remove enrol=KEY`, then enrol again",
@@ -263,7 +254,7 @@ mod tests {
         assert_eq!(bundle.census().expect("census").version, 1, "unchanged");
     }
 
-    /// TUF's recovery from a fast-forward attack: the new keys begin anew.
+    /// TUF's recovery from a fast-forward attack: versions restart under the new keys.
     #[test]
     fn a_stolen_enrol_key_that_used_up_all_versions_is_outlived() {
         let (keys, mut bundle) = small_fleet();

@@ -1,7 +1,7 @@
-//! One delta of a release, within bounds of time and memory.
+//! Makes one delta of a release within a time and memory budget.
 //!
-//! Compressors cannot be interrupted, so it is made on a thread that can be left behind. That ends with its next write, or
-//! with the process.
+//! Compressors cannot be interrupted, so each attempt runs on a thread that is abandoned on timeout. The thread exits
+//! at its next write, or with the process.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -22,10 +22,9 @@ use crate::problem::Problem;
 use crate::tree_files::Directory;
 
 const TELL_EVERY: Duration = Duration::from_millis(200);
-/// Enough for deflate, and too little for xz, which takes longest to pack again.
+/// Enough for deflate but not for xz, which is slowest to recompress.
 const QUICK_CONTAINER_BYTES: u64 = 16 << 20;
 
-/// Two versions.
 pub(super) struct Pair {
     pub(super) old_tree: Tree,
     pub(super) old: OldFiles,
@@ -33,27 +32,26 @@ pub(super) struct Pair {
     pub(super) new: PathBuf,
 }
 
-/// The folder with an earlier version's bytes.
+/// The directory with an earlier version's contents.
 pub(super) enum OldFiles {
     Plain(PathBuf),
     Chunks(PathBuf),
 }
 
-/// What came of trying.
 #[derive(Debug)]
 pub(super) struct Made {
-    /// The delta among the release's blobs, and its size.
+    /// Digest and size of the delta blob; `None` if both attempts failed.
     pub(super) blob: Option<(Digest, u64)>,
-    /// Why a kind was not made: first the smallest, then the quick one.
+    /// Reasons for failed attempts: first the best effort, then the quick one.
     pub(super) why_not: Vec<String>,
 }
 
-/// What the deltas of one build may take.
+/// Limits shared by all deltas of a build.
 pub(super) struct Budget {
-    /// For each attempt.
+    /// Per attempt.
     time: Duration,
     memory: u64,
-    /// With what each needs: one that was left behind keeps its memory until it ends.
+    /// Abandoned threads, each with the estimated memory that it holds until it exits.
     threads: Vec<(JoinHandle<()>, u64)>,
 }
 
@@ -67,13 +65,12 @@ impl Budget {
     }
 }
 
-/// How many threads may work at a time: as many as this machine has processors.
 pub(crate) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The smallest delta, else a quick one, else none. `tell` hears whether it is the quick one, the new bytes that are done, and
-/// the time that the attempt has left.
+/// Tries for the smallest delta, then for a quick one. `report` receives whether this is the quick attempt, the bytes
+/// of the new tree done, and the attempt's remaining time.
 pub(super) fn make(
     pair: Pair,
     places: &Places<'_>,
@@ -170,7 +167,7 @@ impl Pair {
     }
 }
 
-/// Hashes what is written, for as long as somebody watches the progress.
+/// Writes fail once `progress` is dropped, which stops an abandoned attempt.
 struct Output<'a> {
     file: BufWriter<File>,
     hasher: blake3::Hasher,

@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `manifest` | the signed fact in the codec's form, perhaps with too few signatures yet |
 //! | `census` | the signed census that the manifest pins |
-//! | `census-before` | the one that the release before it pinned, if that was known |
+//! | `census-before` | the census that the previous release pinned, if known |
 //! | `blobs/` and 64 hexadecimal digits | the tree's index, the deltas, the chunks, each named by its BLAKE3 |
 //!
-//! A directory of any origin may be opened: the manifest is read within its bounds and nothing in it is
-//! believed before its signatures are counted; blobs are compared with their names by whoever reads them.
+//! Opening an untrusted directory is safe: the manifest is read within size limits, and is not trusted until its
+//! signatures are checked. Whoever reads a blob must verify its digest.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ const MANIFEST_FILE: &str = "manifest";
 const CENSUS_FILE: &str = "census";
 const CENSUS_BEFORE_FILE: &str = "census-before";
 const BLOBS_DIRECTORY: &str = "blobs";
-/// What surrounds a body in a file: lengths, and the signatures of 96 bytes each.
+/// Maximum overhead around a signed body: length prefixes, plus 96 bytes per signature.
 const SIGNATURES_BYTES: usize = 64 + SIGNATURES_MAX * 96;
 const MODE: u32 = 0o644;
 
@@ -46,13 +46,11 @@ pub struct ReleaseDirectory {
 /// A blob that a release needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NamedBlob {
-    /// Its name.
     pub digest: Digest,
-    /// Its size.
     pub bytes: u64,
 }
 
-/// The places inside a release directory that lies, or will lie, at `path`.
+/// The layout of a release directory, which need not exist yet.
 pub(super) struct Places<'a>(pub(super) &'a Path);
 
 impl Places<'_> {
@@ -84,10 +82,7 @@ impl ReleaseDirectory {
         places.manifest().is_file() && places.blobs().is_dir()
     }
 
-    /// Opens a release.
-    ///
-    /// # Errors
-    /// When there is none, or its manifest is damaged or breaks a bound.
+    /// Reads the manifest and checks its form, but not its signatures.
     pub fn open(path: &Path) -> Result<Self, Problem> {
         let manifest_path = Places(path).manifest();
         if !manifest_path.exists() {
@@ -115,22 +110,19 @@ impl ReleaseDirectory {
         let (fleet, statement) =
             Fact::read_body(&signed.body, None).map_err(|why| unread(why, bad(why.to_string())))?;
         let Statement::Manifest(manifest) = statement else {
-            return Err(bad("it is a document of another sort".to_owned()));
+            return Err(bad("it is the wrong type of document".to_owned()));
         };
         Ok(Self { path: path.to_owned(), signed, fleet, manifest })
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The fleet that it is for.
     pub fn fleet(&self) -> FleetId {
         self.fleet
     }
 
-    /// What it says.
     pub fn manifest(&self) -> &Arc<Manifest> {
         &self.manifest
     }
@@ -140,35 +132,28 @@ impl ReleaseDirectory {
         &self.signed
     }
 
-    /// The rollout that it would become.
+    /// The id that the release's rollout will have.
     pub fn rollout(&self) -> RolloutId {
         RolloutId(body_id(&self.signed.body))
     }
 
-    /// Replaces the signatures on disk.
-    ///
-    /// # Errors
-    /// When the disk refuses; the old ones stay then.
+    /// Atomically replaces the signatures on disk.
     pub(super) fn write_signatures(&mut self, signed: SignedFact) -> Result<(), Problem> {
         write_atomic(&Places(&self.path).manifest(), &codec::encode(&signed), MODE)?;
         self.signed = signed;
         Ok(())
     }
 
-    /// Where a blob of it is, if it is there.
+    /// The file may not exist.
     pub fn blob_path(&self, digest: &Digest) -> PathBuf {
         Places(&self.path).blob(digest)
     }
 
-    /// Where its blobs are.
     pub(super) fn blobs_path(&self) -> PathBuf {
         Places(&self.path).blobs()
     }
 
-    /// Reads and verifies the tree's index.
-    ///
-    /// # Errors
-    /// When it is missing, or not what the manifest names.
+    /// Reads the tree's index and verifies it against the manifest.
     pub fn read_tree(&self) -> Result<Tree, Problem> {
         let path = self.blob_path(&self.manifest.tree);
         let bytes = read_bounded(&path, TREE_ENCODING_BYTES_MAX)?;
@@ -190,9 +175,6 @@ impl ReleaseDirectory {
     }
 
     /// All blobs that nodes may ask for: the index, the deltas, each chunk once.
-    ///
-    /// # Errors
-    /// As [`Self::read_tree`].
     pub fn blobs(&self) -> Result<Vec<NamedBlob>, Problem> {
         let tree = self.read_tree()?;
         let index = NamedBlob { digest: self.manifest.tree, bytes: self.manifest.index_bytes };
@@ -202,10 +184,7 @@ impl ReleaseDirectory {
         Ok(std::iter::once(index).chain(deltas).chain(chunks).collect())
     }
 
-    /// The signed census that the manifest pins: read, its signatures not verified.
-    ///
-    /// # Errors
-    /// When it is missing, damaged, or not the one that the manifest pins.
+    /// Reads the census and checks that the manifest pins it. Does not verify signatures.
     pub fn pinned_census(&self) -> Result<Fact, Problem> {
         let path = Places(&self.path).census();
         let fact = self.read_census(&path)?;
@@ -219,10 +198,7 @@ impl ReleaseDirectory {
         Ok(fact)
     }
 
-    /// The signed census that the release before pinned, if it is known: read, its signatures not verified.
-    ///
-    /// # Errors
-    /// When it is there and damaged.
+    /// The census that the previous release pinned, if recorded. Does not verify signatures.
     pub fn census_before(&self) -> Result<Option<Fact>, Problem> {
         let path = Places(&self.path).census_before();
         if path.exists() { self.read_census(&path).map(Some) } else { Ok(None) }
@@ -242,12 +218,12 @@ impl ReleaseDirectory {
         let fact = Fact::read(self.fleet, signed).map_err(|why| unread(why, bad(why.to_string())))?;
         match fact.statement {
             Statement::Census(_) => Ok(fact),
-            _ => Err(bad("it is a document of another sort".to_owned())),
+            _ => Err(bad("it is the wrong type of document".to_owned())),
         }
     }
 }
 
-/// A document that a later program made is not damaged.
+/// A document from a newer version is not damaged, so advise an upgrade instead.
 fn unread(why: BadFact, problem: Problem) -> Problem {
     match why {
         BadFact::NeedsAgent(needs) => Problem { todo: format!("use swell {needs} or later"), ..problem },
@@ -255,7 +231,7 @@ fn unread(why: BadFact, problem: Problem) -> Problem {
     }
 }
 
-/// The chunks of a tree with their sizes, each once.
+/// The distinct chunks of a tree, with their sizes.
 pub(super) fn chunks_of(tree: &Tree) -> BTreeMap<Digest, u64> {
     let mut chunks = BTreeMap::new();
     for entry in tree.entries() {

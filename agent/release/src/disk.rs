@@ -1,7 +1,6 @@
-//! Reading small files within a bound, and making files and directories appear whole or not at all.
+//! Size-limited reads, and atomic creation of files and directories.
 //!
-//! Everything that is written here is on disk, with its name, before the function returns: bytes first,
-//! then the rename, then the directory that holds the name.
+//! Writes are durable on return: the data is synced, then renamed, then the parent directory is synced.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -13,10 +12,7 @@ use tempfile::{NamedTempFile, TempDir};
 
 use crate::problem::Problem;
 
-/// Opens a regular file for reading. Never blocks: a named pipe is refused instead of waited for.
-///
-/// # Errors
-/// When there is none, or it is something else than a regular file.
+/// Opens a regular file for reading. Rejects anything else, and does not block on a named pipe.
 pub fn open_regular(path: &Path) -> Result<File, Problem> {
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let file = OpenOptions::new()
@@ -36,10 +32,7 @@ pub fn open_regular(path: &Path) -> Result<File, Problem> {
     Ok(file)
 }
 
-/// Reads a whole file of at most `most` bytes.
-///
-/// # Errors
-/// When it cannot be read or is larger; no more than `most` bytes are ever held.
+/// Reads a file. Fails as soon as it exceeds `most` bytes.
 pub fn read_bounded(path: &Path, most: usize) -> Result<Vec<u8>, Problem> {
     let file = open_regular(path)?;
     read_open(path, &file, most)
@@ -59,7 +52,7 @@ pub(super) fn read_open(path: &Path, file: &File, most: usize) -> Result<Vec<u8>
     Ok(bytes)
 }
 
-/// The directory that holds `path`'s name.
+/// The parent directory; `.` for a bare file name.
 pub fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -67,7 +60,7 @@ pub fn parent(path: &Path) -> &Path {
     }
 }
 
-/// Waits until the names in a directory are on the disk.
+/// Makes a directory's entries durable.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
@@ -82,10 +75,7 @@ fn fill(path: &Path, bytes: &[u8], mode: u32) -> io::Result<NamedTempFile> {
     Ok(file)
 }
 
-/// Writes a file so that at every moment, and after any crash, either the old or the new one is there.
-///
-/// # Errors
-/// When the disk refuses; the old file is untouched then.
+/// Replaces a file atomically. After an error or crash, either the old or the new file is there.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
     let write = || {
         fill(path, bytes, mode)?.persist(path).map_err(|error| error.error)?;
@@ -94,10 +84,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem>
     write().map_err(|error| Problem::writing(path, &error))
 }
 
-/// Writes a file that must not exist yet.
-///
-/// # Errors
-/// When it exists, or the disk refuses; nothing is changed then.
+/// Creates a file atomically. Fails if it exists.
 pub fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
     let write = || {
         fill(path, bytes, mode)?.persist_noclobber(path).map_err(|error| error.error)?;
@@ -106,7 +93,7 @@ pub fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
     write().map_err(|error| Problem::writing(path, &error))
 }
 
-/// A directory that is being filled under another name, and removed with all in it unless it is finished.
+/// A directory being filled under a temporary name. Removed on drop unless finished.
 #[derive(Debug)]
 pub struct NewDirectory {
     making: TempDir,
@@ -116,10 +103,7 @@ pub struct NewDirectory {
 }
 
 impl NewDirectory {
-    /// Begins a directory that will appear as `target`, which must not exist or be empty.
-    ///
-    /// # Errors
-    /// When something is there already, or the disk refuses.
+    /// `target` must not exist, or be an empty directory.
     pub fn begin(target: &Path) -> Result<Self, Problem> {
         if !is_vacant(target).map_err(|error| Problem::writing(target, &error))? {
             return Err(Problem::writing(target, &io::ErrorKind::AlreadyExists.into()));
@@ -129,15 +113,12 @@ impl NewDirectory {
         Ok(Self { making, target: target.to_owned(), lock })
     }
 
-    /// Where to write meanwhile.
+    /// The temporary path to write to.
     pub fn path(&self) -> &Path {
         self.making.path()
     }
 
-    /// Puts everything on disk, then gives the directory its name.
-    ///
-    /// # Errors
-    /// When the disk refuses; nothing is left then.
+    /// Syncs the contents and renames the directory to its target.
     pub fn finish(self) -> Result<(), Problem> {
         let finish = || {
             // One call for thousands of small files, where an fsync of each would take seconds.
@@ -146,7 +127,7 @@ impl NewDirectory {
             sync_directory(parent(&self.target))
         };
         finish().map_err(|error| Problem::writing(&self.target, &error))?;
-        // The name under which it was made is gone: there is nothing left to remove.
+        // The temporary name is gone, so disable its clean-up.
         let _ = self.making.keep();
         Ok(())
     }

@@ -1,6 +1,4 @@
-//! Files that a release is built from, beside plain directories: the chunks of an earlier release.
-//!
-//! Both are read through [`ReadTree`]; `Watched` around either one tells how many bytes have been read.
+//! [`ReadTree`] adapters for builds: one reads an earlier release from its chunks, the other reports read progress.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -14,7 +12,7 @@ fn invalid(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// The files of an earlier release, put together from its chunks.
+/// The files of an earlier release, reassembled from its chunks.
 pub(super) struct ChunkedFiles<'a> {
     tree: &'a Tree,
     blobs: PathBuf,
@@ -26,7 +24,7 @@ impl<'a> ChunkedFiles<'a> {
     }
 }
 
-/// One file of an earlier release. Its bytes are not verified here: whoever reads it compares digests.
+/// One file of an earlier release. The reader must verify its digest.
 pub(super) struct ChunkedFile {
     chunks: Vec<ChunkRef>,
     /// Where each chunk ends in the file.
@@ -74,7 +72,7 @@ impl ChunkedFile {
         }
     }
 
-    /// Reads what the chunk at `offset` has of it; gives how much that is.
+    /// Reads from `offset` to at most the end of that chunk. Returns the number of bytes read.
     fn read_some_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let number = self.ends.partition_point(|end| *end <= offset);
         let (Some(chunk), Some(end)) = (self.chunks.get(number), self.ends.get(number)) else {
@@ -116,14 +114,14 @@ impl ReadAt for ChunkedFile {
     }
 }
 
-/// Files whose reading is watched: `read` rises by every byte.
+/// Adds the bytes read to `read`, and passes the running total to `report`.
 pub struct Watched<'a, T> {
     pub files: &'a T,
     pub read: &'a Cell<u64>,
     pub tell: &'a dyn Fn(u64),
 }
 
-/// See [`Watched`].
+/// A file of a [`ProgressTree`].
 pub struct WatchedFile<'a, F> {
     file: F,
     read: &'a Cell<u64>,

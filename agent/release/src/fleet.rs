@@ -1,4 +1,4 @@
-//! The fleet directory: `fleet.bundle`, which is public, and `keys/`, which is not.
+//! Creates, reads and locks the fleet directory: the public `fleet.bundle` and the secret `keys/`.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -24,14 +24,13 @@ pub struct FleetDirectory {
     path: PathBuf,
 }
 
-/// What one role of a new fleet gets.
+/// The keys and threshold for one role of a new fleet.
 #[derive(Clone, Debug)]
 pub struct NewRole {
-    /// The role.
     pub role: RoleName,
-    /// How many keys to make here.
+    /// How many keys to generate.
     pub keys: u8,
-    /// Keys that others hold.
+    /// Additional keys whose secrets are held elsewhere.
     pub trusted: Vec<PublicKey>,
     /// How many must sign.
     pub threshold: u8,
@@ -40,13 +39,13 @@ pub struct NewRole {
 /// Where new keys go, and how they are locked.
 #[derive(Clone, Debug, Default)]
 pub struct KeyStorage {
-    /// A folder for root keys alone; none: with the others.
+    /// A separate directory for root keys; `None` stores them with the others.
     pub root_keys: Option<PathBuf>,
-    /// What they are locked with.
+    /// `None` leaves the keys unencrypted.
     pub passphrase: Option<String>,
 }
 
-/// New key files, taken away again unless the policy that names them was written.
+/// New key files, deleted on drop unless [`Self::keep`] was called.
 #[derive(Default)]
 pub struct NewKeys {
     paths: Vec<PathBuf>,
@@ -54,7 +53,7 @@ pub struct NewKeys {
 }
 
 impl NewKeys {
-    /// They are needed from now on.
+    /// Call once the policy that names these keys has been written.
     pub fn keep(&mut self) -> Vec<PathBuf> {
         self.kept = true;
         self.paths.clone()
@@ -71,42 +70,37 @@ impl Drop for NewKeys {
     }
 }
 
-/// Keeps other commands from changing the fleet directory as long as it lives.
+/// An exclusive lock on the fleet directory, released on drop.
 pub struct FleetLock {
     _file: File,
 }
 
 impl FleetDirectory {
-    /// The directory at `path`; nothing is looked at yet.
+    /// Does not access the disk.
     pub fn at(path: &Path) -> Self {
         Self { path: path.to_owned() }
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where its bundle is.
     pub fn bundle_path(&self) -> PathBuf {
         self.path.join(BUNDLE_FILE)
     }
 
-    /// Where its keys are.
     pub fn keys_path(&self) -> PathBuf {
         self.path.join(KEYS_DIRECTORY)
     }
 
-    /// Where the key of a role is, or of the `number`th if it has several here.
+    /// The path of a role's key; `number` starts at 1.
     pub fn key_path(&self, role: RoleName, number: usize) -> PathBuf {
         self.keys_path().join(key_file_name(role, number))
     }
 
-    /// Makes the directory: keys for all roles, and the bundle with the policy that founds the fleet.
+    /// Creates the directory with keys for all roles and the first policy. Returns the bundle and the key paths.
     ///
-    /// # Errors
-    /// When the directory exists and is not empty, a role is impossible, or the disk refuses; nothing is
-    /// left then.
+    /// Fails, leaving nothing behind, if the directory is not empty or a role is invalid.
     pub fn found(
         &self,
         name: &str,
@@ -156,9 +150,6 @@ impl FleetDirectory {
     }
 
     /// Reads and verifies the bundle.
-    ///
-    /// # Errors
-    /// When there is none, or it is not sound.
     pub fn read_bundle(&self) -> Result<Bundle, Problem> {
         let path = self.bundle_path();
         if !path.exists() {
@@ -171,19 +162,13 @@ impl FleetDirectory {
         Bundle::read(&path)
     }
 
-    /// All keys of this directory, of which none may be locked.
-    ///
-    /// # Errors
-    /// When one cannot be used, or there is no keys directory to look into.
+    /// Reads all keys. Fails if any is locked with a passphrase.
     pub fn read_keys(&self) -> Result<Vec<KeyPair>, Problem> {
         let all = keys::read_all(&self.keys_path())?;
         all.into_iter().map(|(path, _)| keys::read(&path)).collect()
     }
 
-    /// Writes a new key of `role` under the first number that is free.
-    ///
-    /// # Errors
-    /// When the disk refuses; nothing is changed then.
+    /// Generates a key for `role` and saves it under the first free number.
     pub fn add_key(
         &self,
         role: RoleName,
@@ -204,11 +189,8 @@ impl FleetDirectory {
         Ok(key)
     }
 
-    /// Keeps others from changing the directory meanwhile: two censuses of one number would be an alarm on
-    /// every node.
-    ///
-    /// # Errors
-    /// When somebody else is changing it, or it is not there.
+    /// Prevents concurrent changes: two censuses with one version would raise an alarm on every node. Fails at once if
+    /// the lock is taken.
     pub fn lock(&self) -> Result<FleetLock, Problem> {
         let file = File::open(&self.path).map_err(|error| Problem::reading(&self.path, &error))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {

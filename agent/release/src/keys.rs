@@ -1,13 +1,13 @@
-//! Key files: the secret halves of roles and nodes.
+//! Reads and writes the secret key files of roles and nodes.
 //!
 //! | line | what |
 //! |---|---|
 //! | 1 | `groundswell secret key 1` |
 //! | 2 | the ed25519 seed, 64 hexadecimal digits |
-//! | 3 | `# public key ` and the public half, 64 hexadecimal digits |
+//! | 3 | `# public key ` and the public key, 64 hexadecimal digits |
 //!
-//! A key file is for its owner alone (mode 0600), and is refused when others could have read it. It may be locked with a
-//! passphrase (`locked`). Keys may lie behind a program instead (`program`).
+//! Key files have mode 0600, and are refused if group or others have access. A key may be encrypted with a passphrase
+//! (`locked`) or held by an external program (`program`).
 
 mod locked;
 mod program;
@@ -28,16 +28,12 @@ use crate::problem::{Problem, ProblemKind};
 
 const FIRST_LINE: &str = "groundswell secret key 1";
 const PUBLIC_PREFIX: &str = "# public key ";
-/// Bytes of a key file at most.
 const KEY_FILE_MAX: usize = 1024;
 const MODE: u32 = 0o600;
-/// Key files looked at in one directory.
+/// Per directory.
 const KEY_FILES_MAX: usize = 256;
 
 /// A new key from the operating system's randomness.
-///
-/// # Errors
-/// When the system has none to give.
 pub fn generate() -> Result<KeyPair, Problem> {
     let mut seed = [0; 32];
     fill_with_randomness(&mut seed)?;
@@ -49,7 +45,7 @@ fn fill_with_randomness(bytes: &mut [u8]) -> Result<(), Problem> {
         Problem::local(
             "cannot make a key",
             error.to_string(),
-            "the system gives no randomness: check /dev/urandom",
+            "no randomness is available: check /dev/urandom",
         )
     })
 }
@@ -59,32 +55,24 @@ pub(super) fn text(key: &KeyPair) -> String {
     format!("{FIRST_LINE}\n{}\n{PUBLIC_PREFIX}{}\n", hex::encode(key.seed()), key.public())
 }
 
-/// Writes `key` to a new file.
-///
-/// # Errors
-/// When the file exists, or the disk refuses; nothing is changed then.
+/// Writes `key` to a new file. Fails if the file exists.
 pub fn write(path: &Path, key: &KeyPair) -> Result<(), Problem> {
     write_new(path, text(key).as_bytes(), MODE)
 }
 
-/// Writes `key` to a new file, locked if there is a passphrase.
-///
-/// # Errors
-/// As [`write()`].
+/// Like [`write()`], but encrypts the key if there is a passphrase.
 pub fn write_locked(path: &Path, key: &KeyPair, passphrase: Option<&str>) -> Result<(), Problem> {
     write_new(path, locked_text(key, passphrase)?.as_bytes(), MODE)
 }
 
-/// Writes `key` in the place of an old file, locked if there is a passphrase.
-///
-/// # Errors
-/// When the disk refuses; nothing is changed then.
+/// Atomically replaces a key file, encrypting the key if there is a passphrase.
 pub fn replace(path: &Path, key: &KeyPair, passphrase: Option<&str>) -> Result<(), Problem> {
-    // Replacing a symbolic link would leave the key behind it as it was.
+    // Resolve symlinks, or the old key file would survive at the link's target.
     let path = path.canonicalize().map_err(|error| Problem::reading(path, &error))?;
     let before = path.metadata().map_err(|error| Problem::reading(&path, &error))?;
     write_atomic(&path, locked_text(key, passphrase)?.as_bytes(), MODE)?;
-    // It stays its owner's when root changes it. Anybody else is its owner, and some media know no owners.
+    // Preserve the owner when run as root. Failure is fine: any other user already owns the file, and some file
+    // systems have no owners.
     let _ = std::os::unix::fs::chown(&path, Some(before.uid()), Some(before.gid()));
     Ok(())
 }
@@ -96,16 +84,13 @@ fn locked_text(key: &KeyPair, passphrase: Option<&str>) -> Result<String, Proble
     }
 }
 
-/// What is in a key file.
 pub enum KeyFile {
-    /// The key.
     Open(KeyPair),
-    /// The key under a passphrase.
+    /// Encrypted with a passphrase.
     Locked(LockedKey),
 }
 
 impl KeyFile {
-    /// The public half.
     pub fn public(&self) -> PublicKey {
         match self {
             Self::Open(key) => key.public(),
@@ -113,7 +98,7 @@ impl KeyFile {
         }
     }
 
-    /// What signs with it; `path` is where it lies. A passphrase is asked for when something is signed.
+    /// `path` is used in prompts and errors. The passphrase is not requested until something is signed.
     pub fn signer(self, path: &Path, passphrases: &Rc<Passphrases>) -> AnySigner {
         match self {
             Self::Open(key) => Box::new(key),
@@ -122,33 +107,24 @@ impl KeyFile {
     }
 }
 
-/// Reads a key file that is not locked, such as an agent's.
-///
-/// # Errors
-/// When there is none, others may read it, or it is not a whole key file.
+/// Reads an unencrypted key file, such as an agent's. A locked key is an error.
 pub fn read(path: &Path) -> Result<KeyPair, Problem> {
     match read_file(path)? {
         KeyFile::Open(key) => Ok(key),
         KeyFile::Locked(_) => Err(Problem::bad_input(
             format!("cannot use the key {}", path.display()),
-            "it is locked with a passphrase, and nobody can be asked for it here",
-            format!("take the passphrase away with `swell fleet passphrase --remove {}`", path.display()),
+            "it is locked with a passphrase, which cannot be prompted for here",
+            format!("remove the passphrase with `swell fleet passphrase --remove {}`", path.display()),
         )),
     }
 }
 
-/// What signs with the key in a file. A passphrase is asked for when something is signed.
-///
-/// # Errors
-/// As [`read`].
+/// Opens a key file as a signer. The passphrase is not requested until something is signed.
 pub fn open(path: &Path, passphrases: &Rc<Passphrases>) -> Result<AnySigner, Problem> {
     Ok(read_file(path)?.signer(path, passphrases))
 }
 
-/// The key in a file, whether it is locked or not.
-///
-/// # Errors
-/// As [`read`], and when no passphrase opens it.
+/// Reads a key file, decrypting it if needed.
 pub fn unlock(path: &Path, passphrases: &Passphrases) -> Result<KeyPair, Problem> {
     match read_file(path)? {
         KeyFile::Open(key) => Ok(key),
@@ -156,10 +132,7 @@ pub fn unlock(path: &Path, passphrases: &Passphrases) -> Result<KeyPair, Problem
     }
 }
 
-/// Reads a key file.
-///
-/// # Errors
-/// As [`read`].
+/// Fails if the file is missing, malformed or accessible to other users.
 pub fn read_file(path: &Path) -> Result<KeyFile, Problem> {
     let what = || format!("cannot use the key {}", path.display());
     let file = open_regular(path)?;
@@ -196,26 +169,23 @@ fn parse(bytes: &[u8]) -> Result<KeyFile, &'static str> {
     hex::decode_to_slice(seed.trim_end(), &mut bytes)
         .map_err(|_| "its second line is not 64 hexadecimal digits")?;
     let key = KeyPair::from_seed(&bytes);
-    // A flipped digit would be another valid key: the comment tells them apart.
+    // A corrupted seed is still a valid key, so check it against the public key in the comment.
     if let Some(public) = lines.find_map(|line| line.strip_prefix(PUBLIC_PREFIX))
         && public.trim() != key.public().to_string()
     {
-        return Err("it is damaged: its secret and its public half do not belong together");
+        return Err("it is damaged: its secret and public keys do not match");
     }
     Ok(KeyFile::Open(key))
 }
 
-/// Reads the key at `path`, or makes one there. Says whether it was made.
-///
-/// # Errors
-/// As [`read`] and [`write()`].
+/// Reads the key at `path`, generating it if missing. The flag is true for a new key.
 pub fn read_or_make(path: &Path) -> Result<(KeyPair, bool), Problem> {
     match read(path) {
         Err(problem) if problem.kind == ProblemKind::NotFound => {
             let key = generate()?;
             match write(path, &key) {
                 Ok(()) => Ok((key, true)),
-                // Somebody else made it between the two looks.
+                // Another process created it in the meantime.
                 Err(_) if path.exists() => Ok((read(path)?, false)),
                 Err(problem) => Err(problem),
             }
@@ -224,10 +194,7 @@ pub fn read_or_make(path: &Path) -> Result<(KeyPair, bool), Problem> {
     }
 }
 
-/// All key files (`*.key`) in a directory, by name.
-///
-/// # Errors
-/// When the directory cannot be listed, or one of the files cannot be used.
+/// Reads all `*.key` files in a directory, sorted by name. Fails if any is unusable.
 pub fn read_all(directory: &Path) -> Result<Vec<(PathBuf, KeyFile)>, Problem> {
     let entries = std::fs::read_dir(directory).map_err(|error| Problem::reading(directory, &error))?;
     let mut paths = Vec::new();

@@ -1,14 +1,12 @@
-//! Releases and the documents around them: keys, the fleet's policy and census, building, signing and
-//! handing over a release.
+//! Keys, fleet documents (policy and census), and building, signing and publishing releases.
 //!
-//! The tour: [`fleet::FleetDirectory`] holds [`keys`] and the [`bundle::Bundle`] of policies and census, made by
-//! [`policy`] and [`census`]; [`build::build`] makes a [`directory::ReleaseDirectory`] from files and a
-//! [`plan_file`]; [`sign::sign`] adds signatures after [`review::Review`] has shown what they vouch for;
-//! [`publish::publish`] hands it to any [`publish::Recipient`].
+//! 1. [`fleet::FleetDirectory`] holds the [`keys`] and the [`bundle::Bundle`], which [`policy`] and [`census`] extend.
+//! 2. [`build::build`] makes a [`directory::ReleaseDirectory`] from files and a [`plan_file`].
+//! 3. [`review::Review`] shows signers the release, and [`sign::sign`] adds their signatures.
+//! 4. [`publish::publish`] uploads it to a [`publish::Recipient`].
 //!
-//! Everything here is offline and blocking, prints nothing, and reads no environment: who calls it decides
-//! about screens, threads and sockets. What is written appears whole or not at all. All failures are a
-//! [`problem::Problem`].
+//! The crate is offline and blocking, prints nothing and reads no environment variables. Output, threads and sockets
+//! are up to the caller. Writes are atomic, and failures are reported as [`problem::Problem`].
 
 pub mod build;
 pub mod bundle;

@@ -1,4 +1,4 @@
-//! The limits for releases that a policy sets: written in a file, and looked up before anything is built or handed over.
+//! Parses a policy's release limits from TOML, and checks releases against them before building or publishing.
 
 use std::path::Path;
 
@@ -19,16 +19,12 @@ use crate::problem::Problem;
 use crate::review::members_of;
 use crate::text;
 
-/// Bytes of a file with limits at most.
 const FILE_MAX: usize = 64 << 10;
-/// Keys of all approvals together: a policy must keep room for what a later rotation has to say.
+/// Total keys over all approvals. Leaves space in the policy for what later rotations add.
 const APPROVERS_MAX: usize = 32;
 const FIELDS: [&str; 6] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals"];
 
-/// Reads and checks a file with limits.
-///
-/// # Errors
-/// When it cannot be read, is not TOML, names an unknown field, or breaks a bound.
+/// Reads and validates a limits file. Unknown fields are errors.
 pub fn read(path: &Path) -> Result<ReleaseLimits, Problem> {
     let refuse = |why: String| {
         Problem::bad_input(
@@ -53,7 +49,7 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
     check_approvals(&limits.approvals)?;
     let mut names = limits.users.iter().chain(limits.approvals.iter().map(|approval| &approval.name));
     if let Some(name) = names.find(|name| !is_label(name)) {
-        return Err(format!("{name:?} is no name: write 1 to 64 bytes without spaces"));
+        return Err(format!("{name:?} is not a valid name: use 1 to 64 bytes without spaces"));
     }
     if limits.users.len() > LIMITED_USERS_MAX || limits.kinds.len() > KINDS_MAX {
         return Err(format!("it may name up to {LIMITED_USERS_MAX} users and {KINDS_MAX} kinds"));
@@ -66,11 +62,11 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
 
 fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
     if approvals.len() > APPROVALS_MAX {
-        return Err(format!("it has {} approvals, and {APPROVALS_MAX} is the most", approvals.len()));
+        return Err(format!("it has {} approvals, and {APPROVALS_MAX} is the maximum", approvals.len()));
     }
     let keys: usize = approvals.iter().map(|approval| approval.keys.len()).sum();
     if keys > APPROVERS_MAX {
-        return Err(format!("its approvals have {keys} keys together, and {APPROVERS_MAX} is the most"));
+        return Err(format!("its approvals have {keys} keys together, and {APPROVERS_MAX} is the maximum"));
     }
     for (place, approval) in approvals.iter().enumerate() {
         let (name, role) = (&approval.name, approval.role());
@@ -89,10 +85,8 @@ fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses a policy whose approvals add nothing, or that no release could satisfy.
-///
-/// # Errors
-/// When a key stands in two places, or a release has no room for all signatures.
+/// Rejects a policy in which an approval shares a key with the release role or another approval, or which requires more
+/// signatures than a release can carry.
 pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
     let refuse = |why: String, todo: &str| Err(Problem::usage("cannot rotate the policy", why, todo));
     let mut seen = policy.roles.release.keys.clone();
@@ -111,25 +105,19 @@ pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
         signatures += usize::from(approval.threshold);
     }
     if signatures > SIGNATURES_MAX {
-        let why = format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the most");
+        let why = format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the maximum");
         return refuse(why, "lower the thresholds");
     }
     Ok(())
 }
 
-/// Whether a release keeps to a policy's limits: jurors would open nothing of one that does not.
-///
-/// # Errors
-/// Which limit it breaks.
+/// Checks a release against the policy's limits. Jurors never open a release that violates them.
 pub fn check(policy: &Policy, manifest: &Manifest, census: &Census, what: &str) -> Result<(), Problem> {
     let members = members_of(census, &manifest.select, &manifest.left_out);
     check_pace(policy, manifest.kind, &manifest.plan, members, what)
 }
 
-/// The same for a release to so many members that is not built yet.
-///
-/// # Errors
-/// Which limit it breaks.
+/// Checks the kind and plan of a release for `members` nodes, before it is built.
 pub fn check_pace(policy: &Policy, kind: Kind, plan: &Plan, members: u32, what: &str) -> Result<(), Problem> {
     let Some(limits) = &policy.limits else { return Ok(()) };
     limits.check(kind, plan, members).map_err(|why| {

@@ -1,4 +1,5 @@
-//! The memory that making a delta needs, and how much there is. A failed allocation ends the process, so this is asked first.
+//! Estimates the memory needed to make a delta, and reads the available memory from `/proc`, cgroups and rlimits. This
+//! is checked up front because a failed allocation aborts the process.
 
 use std::collections::HashSet;
 use std::fs;
@@ -11,13 +12,13 @@ use rustix::process::{Resource, getrlimit};
 const BASE_BYTES: u64 = 32 << 20;
 /// Small files are compared in groups of up to this size.
 const GROUP_BYTES: u64 = 8 << 20;
-/// Archives are compared unpacked, and usually grow about so many times.
+/// Archives are diffed decompressed; this is their typical expansion.
 const UNPACKED_TIMES: u64 = 4;
-/// Address space that each thread reserves: an arena of the allocator, and a stack.
+/// Address space reserved per thread: an allocator arena and a stack.
 const THREAD_BYTES: u64 = 66 << 20;
 const THREADS_WHEN_LIMITED: usize = 2;
 
-/// What decides the need: files are compared one at a time, so the largest counts.
+/// Inputs to the estimate. Files are diffed one at a time, so the largest one counts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     bytes: u64,
@@ -45,7 +46,7 @@ impl Load {
         for entry in new.entries() {
             let Some((_, bytes)) = content(entry).filter(|file| !known.contains(file)) else { continue };
             changed += bytes;
-            // Making the delta reports what cannot be read.
+            // Read errors are reported later, by the diff.
             let Ok(file) = new_files.open(&entry.path) else { continue };
             let one = Self::of_file(old.get(&entry.path).and_then(content).map_or(0, |old| old.1), &file);
             most = Self { bytes: most.bytes.max(one.bytes), repacks: most.repacks || one.repacks };
@@ -53,7 +54,6 @@ impl Load {
         Self { bytes: most.bytes.max(changed.min(GROUP_BYTES)), ..most }
     }
 
-    /// An estimate of the peak, in bytes.
     pub fn need(self, options: &Options) -> u64 {
         let times = match options.effort {
             Effort::Best => 8,
@@ -65,19 +65,18 @@ impl Load {
     }
 }
 
-/// How many threads make a delta: one for each processor, but few where address space is limited.
+/// Threads for making a delta: one per CPU, but fewer if address space is limited.
 pub fn threads() -> usize {
     let most = getrlimit(Resource::As).current.map_or(usize::MAX, |_| THREADS_WHEN_LIMITED);
     crate::delta::processors().min(most)
 }
 
-/// Bytes that this process can still take; `u64::MAX` if no bound is known.
+/// Bytes that this process can still allocate; `u64::MAX` if no limit is known.
 pub fn available() -> u64 {
     let [space, data] = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     available_by(space, data, &|path| fs::read_to_string(path).ok())
 }
 
-/// A shortage in words.
 pub fn shortage(need: u64, free: u64) -> String {
     format!("it needs about {} MiB of memory, and {} MiB are available", need.div_ceil(1 << 20), free >> 20)
 }
@@ -102,7 +101,7 @@ fn available_by(space: Option<u64>, data: Option<u64>, read: &dyn Fn(&Path) -> O
         };
         for group in Path::new(group).ancestors() {
             let of = |file: &str, name: &str| field(&Path::new(root).join(group).join(file), name);
-            // Cached files count as used, but give way.
+            // The page cache counts as used, but can be reclaimed.
             let cached = |list| of("memory.stat", &format!("{stat}{list}_file ")).unwrap_or(0);
             let used = of(used, "").unwrap_or(0).saturating_sub(cached("active") + cached("inactive"));
             bounds.push(of(limit, "").map(|limit| limit.saturating_sub(used)));

@@ -1,9 +1,9 @@
-//! The name that somebody probably meant.
+//! Finds the closest name for "did you mean" hints.
 
-/// Edits beyond which two names have nothing to do with each other.
+/// Names further apart than this are not suggested.
 const EDITS_MAX: usize = 3;
 
-/// The one of `names` that is fewest edits away from `written`, if it is near at all. Capitals do not count.
+/// The name with the smallest edit distance to `written`, if it is close enough. Ignores case.
 pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
     let written = &written.to_lowercase();
     let most = EDITS_MAX.min(written.chars().count().div_ceil(2));
@@ -15,7 +15,7 @@ pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
         .map(|(_, name)| name)
 }
 
-/// Insertions, deletions and replacements that lead from one text to another (Levenshtein).
+/// Levenshtein distance.
 fn edits(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();

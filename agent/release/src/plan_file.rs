@@ -1,4 +1,4 @@
-//! Rollout plans as people write them: TOML, with the defaults of the protocol for what is left out.
+//! Parses rollout plans from TOML. Omitted fields take the protocol's defaults.
 
 use std::path::Path;
 
@@ -10,7 +10,6 @@ use crate::nearest::nearest;
 use crate::problem::Problem;
 use crate::text;
 
-/// Bytes of a plan file at most.
 const PLAN_FILE_MAX: usize = 64 << 10;
 
 const PLAN_FIELDS: [&str; 12] = [
@@ -41,7 +40,7 @@ const PROBE_FIELDS: [&str; 9] = [
     "failure_threshold",
 ];
 
-/// The defaults as a file to begin with, every line explained.
+/// A commented template with the default values.
 pub const DEFAULT_PLAN: &str = r#"# How a release goes live. What is left out has the value shown here.
 
 # The waves: how many nodes run the release before the next ones may. `nodes` counts them, `permille`
@@ -59,19 +58,19 @@ ladder = [
 trial_s = 300          # how long a node's probes must pass before it calls itself healthy
 bake_s = 600           # how long a healthy node must stay healthy before it counts
 stage_s = 600          # how long an open node may take to begin before another is opened in its place
-hold_s = 3600          # how long a rollout may stand still before it is stopped
+hold_s = 3600          # how long a rollout may stall before it is stopped
 
 hold_permille = 50     # failed or doubtful thousandths of the open nodes that hold the rollout
 stop_permille = 150    # failed thousandths that stop it and send every node back
-revert_spread_s = 30   # after a stop, healthy nodes spread their way back over this time
+revert_spread_s = 30   # after a stop, healthy nodes spread their reverts over this time
 
-beacon_ms = 2000       # time between signs of life while the rollout is live; three missed are silence
+beacon_ms = 2000       # beacon interval while the rollout is live; a node that misses three counts as silent
 
-order = 1              # the rule that draws the line of nodes; there is no other yet
+order = 1              # the rule that draws the rank order; there is no other yet
 judge = 1              # the rule that weighs their votes; there is no other yet
 
 # What healthy means. Without a probe a node is healthy as long as its process was not restarted.
-# One block a probe, with one of http, tcp, exec, process; port 0 or none is the component's own first
+# One block per probe, with one of http, tcp, exec, process; port 0 or none is the component's own first
 # listening socket.
 #
 # [[probes]]
@@ -92,10 +91,7 @@ judge = 1              # the rule that weighs their votes; there is no other yet
 # process = {}
 "#;
 
-/// Reads and checks a plan file.
-///
-/// # Errors
-/// When it cannot be read, is not TOML, names an unknown field, or breaks a bound.
+/// Reads and validates a plan file. Unknown fields are errors.
 pub fn read(path: &Path) -> Result<Plan, Problem> {
     let what = || format!("cannot use the plan {}", path.display());
     let todo = "see every field and its default with `swell release plan`";
@@ -104,10 +100,7 @@ pub fn read(path: &Path) -> Result<Plan, Problem> {
     parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))
 }
 
-/// Reads and checks the text of a plan.
-///
-/// # Errors
-/// The words say what is wrong with it.
+/// Parses and validates a plan.
 pub fn parse(text: &str) -> Result<Plan, String> {
     let table: Table = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
     check_names(&table)?;
@@ -123,7 +116,7 @@ pub(super) fn one_line(text: &str) -> String {
     lines.join(" ").replace("invalid type: map, expected a sequence", brackets)
 }
 
-/// Checks all names, deeper than serde can: it lets unknown fields inside probes pass.
+/// Checks field names at every level, because serde accepts unknown fields inside probes.
 fn check_names(table: &Table) -> Result<(), String> {
     check_fields(table, "a plan", &PLAN_FIELDS)?;
     check_ladder_fields(table)?;

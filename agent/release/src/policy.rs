@@ -1,4 +1,4 @@
-//! Making policies: the one that founds a fleet, and each that follows.
+//! Creates a fleet's first policy, and rotates it.
 
 use std::sync::Arc;
 
@@ -16,12 +16,10 @@ use crate::bundle::Bundle;
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
 
-/// The keys and threshold that each role is to have.
+/// The requested keys and threshold of one role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolePlan {
-    /// See [`RoleName`].
     pub role: RoleName,
-    /// The public keys.
     pub keys: Vec<PublicKey>,
     /// How many must sign.
     pub threshold: u8,
@@ -30,19 +28,16 @@ pub struct RolePlan {
 /// What a rotation changes.
 #[derive(Clone, Debug, Default)]
 pub struct Rotation {
-    /// Keys to add.
     pub add: Vec<(RoleName, PublicKey)>,
-    /// Keys to take away.
     pub remove: Vec<(RoleName, PublicKey)>,
-    /// New thresholds.
     pub thresholds: Vec<(RoleName, u8)>,
-    /// Raise the epoch, to get past a sequence that a stolen release key drove up.
+    /// Recovers from a sequence number that was inflated with a stolen release key.
     pub raise_epoch: bool,
-    /// The least agent that can follow the policy; never lower than that of the one before.
+    /// Minimum agent version. The previous policy's value applies if it is higher.
     pub needs_agent: AgentVersion,
     /// How rollouts ended: see [`Policy::ended`].
     pub ended: Option<Vec<EndedRollout>>,
-    /// What releases must keep to from now on; `None`: as before.
+    /// `None` keeps the current release limits; `Some(None)` removes them.
     pub limits: Option<Option<ReleaseLimits>>,
 }
 
@@ -53,7 +48,7 @@ fn role(plan: &RolePlan) -> Result<Role, Problem> {
     let why = if keys == 0 {
         format!("the {name} role would have no key")
     } else if keys > ROLE_KEYS_MAX {
-        format!("the {name} role would have {keys} keys, and may have {ROLE_KEYS_MAX}")
+        format!("the {name} role would have {keys} keys; the limit is {ROLE_KEYS_MAX}")
     } else if role.threshold == 0 || usize::from(role.threshold) > keys {
         format!("{} of the {name} role's {keys} keys would have to sign", role.threshold)
     } else {
@@ -79,10 +74,9 @@ fn roles(plans: &[RolePlan]) -> Result<Roles, Problem> {
     })
 }
 
-/// Founds a fleet: its first policy, signed by `signers`, and the bundle that holds it.
+/// Signs a new fleet's first policy and returns its bundle.
 ///
-/// # Errors
-/// When a name, role or threshold is out of bounds, or too few root keys are among the signers.
+/// Fails if the name, a role or a threshold is invalid, or `signers` has too few root keys.
 pub fn found<S: Signer>(
     name: &str,
     plans: &[RolePlan],
@@ -111,14 +105,13 @@ pub fn found<S: Signer>(
     let fact = keys::state(fleet, Statement::Policy(Arc::new(policy)), signers)?;
     Bundle::found(fact).map_err(|why| {
         Problem::refused(
-            "cannot found the fleet",
+            "cannot create the fleet",
             why,
             "make at least as many root keys here as root's threshold",
         )
     })
 }
 
-/// The roles that `rotation` leads to.
 fn rotated(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, Problem> {
     let refuse = |why: String| {
         Problem::usage(
@@ -160,11 +153,9 @@ fn of_role<T: Copy>(list: &[(RoleName, T)], role: RoleName) -> Vec<T> {
     list.iter().filter(|(of, _)| *of == role).map(|(_, item)| *item).collect()
 }
 
-/// Adds the next policy to `bundle`, signed by those of `signers` that hold root keys before or after it.
+/// Adds the next policy to `bundle`, signed by the old and new root keys among `signers`.
 ///
-/// # Errors
-/// When a role is out of bounds, or too few root keys of the policies before and after it are among the
-/// signers; the bundle is unchanged then.
+/// Fails, leaving the bundle unchanged, if a role is invalid or either root threshold is not met.
 pub fn rotate<S: Signer>(
     bundle: &mut Bundle,
     rotation: &Rotation,
@@ -178,7 +169,7 @@ pub fn rotate<S: Signer>(
         return Err(Problem::refused(
             "cannot rotate the policy",
             "the policy's version or epoch cannot rise any further",
-            "found a new fleet",
+            "create a new fleet",
         ));
     };
     let policy = Policy {

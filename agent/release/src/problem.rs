@@ -1,7 +1,6 @@
-//! What goes wrong with documents, keys and release directories, in words a person can act on.
+//! The crate's error type: what was attempted, why it failed, and what to do about it.
 //!
-//! One shape for all of this room: what was attempted, why it failed, what to do, and of which kind the
-//! failure is, so that a command line can choose an exit code without reading the words.
+//! Its [`ProblemKind`] lets the command line choose an exit code without parsing the message.
 
 use std::fmt;
 use std::io;
@@ -9,18 +8,17 @@ use std::path::Path;
 
 use groundswell_delta::TreeError;
 
-/// Of which kind a failure is: who has to act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
-    /// The request contradicts itself or a bound: whoever asked.
+    /// The request is contradictory or out of bounds.
     Usage,
-    /// A file or signature is not what it must be: whoever made it.
+    /// A file or signature is invalid.
     BadInput,
-    /// Something named is not there.
+    /// A named file or object does not exist.
     NotFound,
     /// The fleet's rules forbid it.
     Refused,
-    /// This machine's disk, permissions or memory.
+    /// A disk, permission or memory failure on this machine.
     Local,
 }
 
@@ -33,46 +31,40 @@ pub struct Problem {
     pub why: String,
     /// What to do about it.
     pub todo: String,
-    /// Of which kind it is.
     pub kind: ProblemKind,
 }
 
 impl Problem {
-    /// The request itself is at fault.
     pub fn usage(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::Usage }
     }
 
-    /// A file or signature is at fault.
     pub fn bad_input(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::BadInput }
     }
 
-    /// Something named is missing.
     pub fn not_found(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::NotFound }
     }
 
-    /// The fleet's rules forbid it.
     pub fn refused(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::Refused }
     }
 
-    /// This machine is at fault.
     pub fn local(what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.into(), todo: todo.into(), kind: ProblemKind::Local }
     }
 
-    /// Files break a rule of trees.
+    /// The files do not form a valid tree.
     pub fn of_tree(what: String, error: &TreeError) -> Self {
         let todo = match error {
             TreeError::Target { path, .. } if path.name().starts_with("python") => {
-                "make the virtual environment anew with `python3 -m venv --copies`, or replace the link by a copy"
+                "recreate the virtual environment with `python3 -m venv --copies`, or replace the link by a copy"
             }
             TreeError::Target { .. } => {
                 "make it a relative link within the tree, or replace it by a copy (`cp -L`)"
             }
-            _ => "remove or replace what is named",
+            _ => "remove or replace that entry",
         };
         Self::bad_input(what, error.to_string(), todo)
     }
@@ -101,7 +93,7 @@ impl Problem {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::local(
                 what,
                 "the disk is full: no space or no inodes are left",
-                "see which with `df -h` and `df -i`, make room and run the command again",
+                "see which with `df -h` and `df -i`, free some space and run the command again",
             ),
             io::ErrorKind::AlreadyExists => Self::usage(
                 what,

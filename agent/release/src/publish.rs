@@ -1,6 +1,6 @@
-//! Handing a release to an agent: what it lacks, then the manifest. Once that is done the publisher may go.
+//! Publishes a release to an agent: missing blobs first, then the manifest. The publisher is not needed afterwards.
 //!
-//! Doing it again is safe and cheap: blobs that have arrived are not sent again.
+//! Retrying is safe and cheap, because blobs that have arrived are not sent again.
 
 use std::path::Path;
 
@@ -14,78 +14,56 @@ use crate::disk::read_bounded;
 use crate::problem::Problem;
 use crate::review::{SignatureReview, policy_of};
 
-/// Blobs up to this size travel in batches, which end with the blob that reaches one of the next two bounds.
+/// Blobs up to this size are batched. A batch is sent once it reaches `BATCH_BYTES` or `BATCH_BLOBS`.
 const BATCHED_BYTES_MAX: usize = 1 << 20;
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_BLOBS: usize = 4_096;
 
-/// Whoever takes a release: an agent behind its control socket.
+/// The receiver of a release, normally an agent reached through its control socket.
 pub trait Recipient {
-    /// What can go wrong with it.
     type Error: From<Problem>;
 
     /// The policy chain and the newest census that it knows.
-    ///
-    /// # Errors
-    /// When it cannot be asked.
     fn trust(&mut self) -> Result<Vec<SignedFact>, Self::Error>;
 
     /// Which of these blobs it lacks.
-    ///
-    /// # Errors
-    /// When it cannot be asked.
     fn missing(&mut self, digests: &[Digest]) -> Result<Vec<Digest>, Self::Error>;
 
-    /// Takes a blob whose bytes are in the file at `path`.
-    ///
-    /// # Errors
-    /// When it has no room, or the bytes are not what the name says; it kept nothing then.
+    /// Uploads the blob stored at `path`. Fails, storing nothing, if space is short or the digest does not match.
     fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), Self::Error>;
 
-    /// Takes many small blobs at once.
-    ///
-    /// # Errors
-    /// As [`Self::upload`].
+    /// Uploads a batch of small blobs. Fails like [`Self::upload`].
     fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Self::Error>;
 
-    /// Sets how much it may send of a release while others can serve it, in thousandths of the payload.
-    ///
-    /// # Errors
-    /// When it is out of bounds.
+    /// Limits how much of a release the agent uploads while peers can serve it, in thousandths of the payload.
     fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Self::Error>;
 
-    /// Takes a signed document, and says whether it was news.
-    ///
-    /// # Errors
-    /// When it refuses the document.
+    /// Submits a signed document. Returns whether it was new to the agent.
     fn submit(&mut self, fact: &SignedFact) -> Result<bool, Self::Error>;
 }
 
-/// What handing over came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Published {
-    /// Blobs of the release.
+    /// All blobs of the release.
     pub blobs: usize,
-    /// Their bytes.
+    /// Total size of all blobs.
     pub bytes: u64,
-    /// Blobs that were sent now.
+    /// Blobs that the agent did not have yet.
     pub uploaded_blobs: usize,
-    /// Their bytes.
     pub uploaded_bytes: u64,
-    /// Whether the manifest was news to the agent.
+    /// Whether the manifest was new to the agent.
     pub news: bool,
     /// The budget that was set, in thousandths of the payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub egress_permille: Option<u32>,
 }
 
-/// Hands `release` to `recipient`, which keeps to a budget of `egress_permille` thousandths of the payload if one is
-/// given. `tell` hears the bytes sent and the bytes to send.
+/// Publishes `release`, with an optional upload budget in thousandths of the payload. `report` receives the bytes sent
+/// and the total to send.
 ///
 /// # Errors
-/// Before anything is sent: when too few have signed, the agent is of another fleet, or a blob is missing
-/// here. Later: what the recipient says; the manifest was not accepted, and blobs that arrived stay there unless
-/// it ran out of room.
+/// Missing signatures, a fleet mismatch and missing local blobs are detected before anything is sent. After a recipient
+/// error the manifest is not accepted, and uploaded blobs stay unless the agent ran out of space.
 pub fn publish<R: Recipient>(
     release: &ReleaseDirectory,
     recipient: &mut R,
@@ -103,7 +81,7 @@ pub fn publish<R: Recipient>(
         blobs.iter().copied().filter(|blob| missing.binary_search(&blob.digest).is_ok()).collect();
     check_present(release, &to_send)?;
     let sent = upload(release, &to_send, recipient, tell)?;
-    // Before the manifest: nobody asks for the blobs yet.
+    // Set the budget before the manifest makes peers request blobs.
     if let Some(permille) = egress_permille {
         recipient.set_egress(release.rollout(), permille, &digests)?;
     }
@@ -202,7 +180,7 @@ fn check_present(release: &ReleaseDirectory, blobs: &[NamedBlob]) -> Result<(), 
     Ok(())
 }
 
-/// An agent that has not heard of the pinned census could not accept the manifest.
+/// An agent needs the pinned census before it can accept the manifest.
 fn submit_census<R: Recipient>(
     release: &ReleaseDirectory,
     trust: &Bundle,

@@ -1,8 +1,7 @@
-//! What a release's signers vouch for, laid open before they sign: a pure function of documents.
+//! Summarises a release for its signers. The result depends only on the documents and the given time.
 //!
-//! Pinning a census makes the release's signers co-sign who takes part, so the review shows how it differs
-//! from the newest one that the signer's own bundle holds, or from the one that the release before pinned
-//! (an enrol key alone must not be able to fill the juries unseen).
+//! Signing a release also endorses its pinned census. The review therefore compares that census with the signer's own
+//! or the previous release's, so that an enrol key alone cannot pack the juries unnoticed.
 
 use std::sync::Arc;
 
@@ -27,74 +26,66 @@ use crate::problem::Problem;
 /// A release as its signers should see it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Review {
-    /// The rollout that it would become.
+    /// The id that the release's rollout will have.
     pub rollout: RolloutId,
-    /// The manifest.
     pub manifest: Manifest,
-    /// The plan in words, a line a thought.
+    /// A description of the plan, one line per rule.
     pub plan_words: Vec<String>,
-    /// Members that it leaves out, because their agents are too old for it.
+    /// Members excluded because their agents are too old.
     pub left_out: Vec<NodeId>,
     /// Members of the rollout; `None` if the pinned census is not known.
     pub members: Option<u32>,
     /// Sizes of the waves, as the number of nodes open after each; empty if the census is not known.
     pub targets: Vec<u32>,
-    /// The census that it pins.
     pub census: CensusReview,
-    /// Who has signed.
     pub signatures: SignatureReview,
-    /// What a signer should think about.
     pub warnings: Vec<String>,
 }
 
 /// The pinned census.
 #[derive(Clone, Debug, Serialize)]
 pub struct CensusReview {
-    /// Its version; `None` if it is not known.
+    /// `None` if the census is not known.
     pub version: Option<u32>,
-    /// Its nodes.
     pub nodes: Option<u32>,
-    /// Its electors.
     pub electors: Option<u32>,
-    /// What it is compared with, and how it differs; `None` if there is nothing to compare with.
+    /// `None` if there is no other census to compare with.
     pub change: Option<CensusComparison>,
 }
 
-/// How the pinned census differs from another one.
+/// How the pinned census differs from a baseline census.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct CensusComparison {
-    /// The other one's version.
+    /// The baseline's version.
     pub from_version: u32,
     /// Nodes that only the pinned one has.
     pub added: usize,
-    /// Nodes that have other labels in it.
+    /// Nodes whose labels differ.
     pub changed: usize,
-    /// Nodes that only the other one has.
+    /// Nodes that only the baseline has.
     pub removed: usize,
 }
 
-/// Who has signed.
 #[derive(Clone, Debug, Serialize)]
 pub struct SignatureReview {
     /// The policy whose release role counts.
     pub policy: u32,
-    /// Keys of that role whose signature holds.
+    /// Release keys with a valid signature.
     pub valid: Vec<PublicKey>,
-    /// Keys among the signatures that are not of that role, or whose signature is wrong.
+    /// Keys whose signature is invalid, or that may neither sign nor approve.
     pub worthless: Vec<PublicKey>,
     /// How many must sign.
     pub threshold: u8,
-    /// What else has to be said of it.
+    /// Approvals required in addition to the release role.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub approvals: Vec<ApprovalReview>,
 }
 
-/// Who has given an approval that a policy asks for.
+/// The state of one approval that a policy requires.
 #[derive(Clone, Debug, Serialize)]
 pub struct ApprovalReview {
-    /// Its name.
     pub name: String,
-    /// Its keys whose signature holds.
+    /// The approval's keys with a valid signature.
     pub valid: Vec<PublicKey>,
     /// How many must sign.
     pub threshold: u8,
@@ -117,7 +108,7 @@ impl ApprovalReview {
 }
 
 impl SignatureReview {
-    /// Whether enough have signed, also for every approval.
+    /// Whether the release role and every approval meet their thresholds.
     pub fn is_enough(&self) -> bool {
         self.has_release_keys() && self.approvals.iter().all(ApprovalReview::is_enough)
     }
@@ -127,16 +118,16 @@ impl SignatureReview {
         self.valid.len() >= usize::from(self.threshold)
     }
 
-    /// Whether a key's signature holds and counts for something.
+    /// Whether `key` has a valid signature for the release role or an approval.
     pub fn counts(&self, key: &PublicKey) -> bool {
         self.valid.contains(key) || self.approvals.iter().any(|approval| approval.valid.contains(key))
     }
 
-    /// Whose signatures on `release` hold: of the release role under its `policy`, and for approvals.
+    /// Verifies the signatures against the release role of `policy`, and the approvals of both policies.
     pub fn of(release: &ReleaseDirectory, policy: &Policy, newest: &Policy) -> Self {
         let role = policy.role(RoleName::Release);
         let signatures = &release.signed().signatures;
-        // Without any signature there is nothing to read as a fact yet.
+        // An unsigned manifest does not parse as a fact.
         let fact = Fact::read(release.fleet(), release.signed().clone()).ok();
         let holds =
             |key: &PublicKey| fact.as_ref().is_some_and(|fact| fact.role_signed(&Role::new(vec![*key], 1)));
@@ -160,12 +151,9 @@ impl SignatureReview {
     }
 }
 
-/// The policy that `release` names.
-///
-/// # Errors
-/// When the release is of another fleet, or the bundle is too old to know the policy.
+/// The policy that `release` names. Fails if the bundle is too old or belongs to another fleet.
 pub fn policy_of<'a>(release: &ReleaseDirectory, bundle: &'a Bundle) -> Result<&'a Arc<Policy>, Problem> {
-    let what = format!("cannot judge the release {}", release.path().display());
+    let what = format!("cannot verify the release {}", release.path().display());
     if release.fleet() != bundle.fleet() {
         return Err(Problem::bad_input(
             what,
@@ -186,10 +174,7 @@ pub fn policy_of<'a>(release: &ReleaseDirectory, bundle: &'a Bundle) -> Result<&
     })
 }
 
-/// Looks at `release` with what `bundle` knows, at the moment `now`.
-///
-/// # Errors
-/// When the release is of another fleet or names a policy that is not known, or a document in it is damaged.
+/// Fails if the release belongs to another fleet, names an unknown policy or contains a damaged document.
 pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> Result<Review, Problem> {
     let manifest = release.manifest();
     let policy = policy_of(release, bundle)?;
@@ -207,7 +192,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> 
     }
     for key in &signatures.worthless {
         warnings.push(format!(
-            "the signature of {} counts for nothing: it is wrong, or of no key that may sign",
+            "the signature of {} is ignored: it is invalid, or the key may not sign",
             key.short()
         ));
     }
@@ -228,7 +213,7 @@ fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// How many members a release is for.
+/// How many members a release targets.
 pub(super) fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
     let takes_part =
         |(place, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*place);
@@ -273,7 +258,7 @@ fn census_review(
         }
         _ => None,
     });
-    // The signer's own knowledge first: what comes with the release was chosen by who built it.
+    // Prefer the signer's own census, because the builder chose the one shipped with the release.
     let other = bundle.census().filter(|census| census.version != pinned.version).cloned().or(before);
     let change = other.map(|other| {
         let CensusChange { added, changed, removed } = CensusChange::between(Some(&other), pinned);
@@ -347,7 +332,7 @@ fn plan_words(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> Vec
         plan.hold_permille, plan.stop_permille
     ));
     words.push(format!(
-        "standing still for {} stops it; a node that does not begin within {} is replaced",
+        "no progress for {} stops it; a node that does not begin within {} is replaced",
         seconds(plan.hold_s),
         seconds(plan.stage_s)
     ));
@@ -373,7 +358,7 @@ fn probe_words(probe: &Probe) -> String {
     )
 }
 
-/// Commands are the publisher's text: nothing in them may move a signer's cursor.
+/// The publisher controls this text, so it must not send control characters to the signer's terminal.
 fn shortened(text: &str) -> String {
     let clean: String = text.chars().flat_map(char::escape_debug).take(2 * NAME_MAX).collect();
     if clean.chars().count() < text.chars().count() { format!("{clean}…") } else { clean }

@@ -1,4 +1,4 @@
-//! Statuses for tests: a fleet of twelve, a rollout in three waves.
+//! Status fixtures for tests: a fleet of twelve nodes and a rollout in three waves.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
@@ -25,7 +25,7 @@ pub fn node(number: u8) -> NodeId {
     PublicKey([number; 32])
 }
 
-/// A live rollout of which nothing is open yet.
+/// A live rollout with no rank open yet.
 pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
     let vote = |number: u8| VoteStatus {
         rank: u32::from(number),
@@ -75,7 +75,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
     }
 }
 
-/// The rollout with so many ranks open by all jurors, and these votes from rank 0 on.
+/// Sets `open` on the rollout and all ballots, and assigns `votes` from rank 0.
 pub fn opened(mut rollout: RolloutStatus, open: u32, votes: &[VoteState]) -> RolloutStatus {
     rollout.open = open;
     for ballot in &mut rollout.ballots {
@@ -87,7 +87,7 @@ pub fn opened(mut rollout: RolloutStatus, open: u32, votes: &[VoteState]) -> Rol
     rollout
 }
 
-/// A component of which this version is active and healthy.
+/// A component with `version` active and healthy.
 pub fn component(name: &str, version: &str) -> ComponentStatus {
     let slot = SlotRecord {
         rollout: rollout(name, 1).rollout,

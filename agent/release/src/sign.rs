@@ -1,4 +1,4 @@
-//! Adding signatures to a release: any number of signers, one after the other, offline.
+//! Adds signatures to a release. Signers can work offline, one after another.
 
 use groundswell_protocol::bounds::SIGNATURES_MAX;
 use groundswell_protocol::facts::SignedFact;
@@ -13,20 +13,17 @@ use crate::problem::Problem;
 use crate::review::{SignatureReview, needed_approvals, policy_of};
 use crate::signers::check_signer;
 
-/// What signing came to.
 #[derive(Clone, Debug)]
 pub struct Signing {
     /// Keys that had not signed before.
     pub added: Vec<PublicKey>,
-    /// Who has signed now.
+    /// All signatures after signing.
     pub signatures: SignatureReview,
 }
 
-/// Adds `keys`' signatures to the manifest on disk. Signatures that count for nothing are dropped.
+/// Adds signatures to the manifest on disk, and drops invalid or unauthorised ones.
 ///
-/// # Errors
-/// When a key may neither sign nor approve the release, or the disk refuses; the
-/// manifest is unchanged then.
+/// Fails, leaving the manifest unchanged, if a key may neither sign nor approve the release.
 pub fn sign<S: Signer>(
     release: &mut ReleaseDirectory,
     bundle: &Bundle,
@@ -54,8 +51,8 @@ pub fn sign<S: Signer>(
     if signatures.len() > SIGNATURES_MAX {
         return Err(Problem::refused(
             "cannot sign the release",
-            format!("it would have {} signatures, and {SIGNATURES_MAX} is the most", signatures.len()),
-            "let no more people sign than must",
+            format!("it would have {} signatures, and {SIGNATURES_MAX} is the maximum", signatures.len()),
+            "sign with only the required keys",
         ));
     }
     if !added.is_empty() || !before.worthless.is_empty() {

@@ -1,4 +1,4 @@
-//! Choosing the keys that may sign for a role, and saying clearly why others may not.
+//! Selects the keys that may sign for a role, and explains why others may not.
 
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
@@ -6,10 +6,8 @@ use groundswell_protocol::trust::policy::{Policy, RoleName};
 use crate::keys::Signer;
 use crate::problem::Problem;
 
-/// Those of `keys` that belong to `role`, as many as its threshold.
-///
-/// # Errors
-/// When there are fewer: says whose keys the policy names, and which role the given ones have.
+/// Picks exactly as many of the role's keys as its threshold requires. If there are too few, the error lists the
+/// expected keys and the roles of the given ones.
 pub fn choose_signers<'a, S: Signer>(
     policy: &Policy,
     role: RoleName,
@@ -49,10 +47,7 @@ pub fn choose_signers<'a, S: Signer>(
     ))
 }
 
-/// Refuses a single key that is not of `role`.
-///
-/// # Errors
-/// Says whose keys the policy names, and which role the given one has.
+/// Rejects a key that is not in `role`. The error lists the expected keys and the key's actual roles.
 pub fn check_signer(policy: &Policy, role: RoleName, key: &PublicKey, what: &str) -> Result<(), Problem> {
     let named = policy.role(role);
     if named.keys.contains(key) {

@@ -1,4 +1,4 @@
-//! Releases that are too large, refused before the long work begins.
+//! Size and disk space checks that reject an oversized release early in the build.
 
 use std::io;
 use std::path::Path;
@@ -9,10 +9,10 @@ use crate::directory::chunks_of;
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 
-/// What an index can name at best: 36 bytes for each chunk, all of the largest size.
+/// The most data that an index can describe: 36 bytes per entry, with every chunk at the maximum size.
 const INDEXED_BYTES_MAX: u64 = (TREE_ENCODING_BYTES_MAX / 36) as u64 * CHUNK_BYTES_MAX as u64;
 
-/// The bytes of the files, if a version can have so many, and so many files.
+/// Total size of the files. Fails if their size or number exceeds the limits of a tree.
 pub(super) fn measure(files: &Directory) -> Result<u64, Problem> {
     let refuse = |why: String| {
         let todo = "leave out what machines do not need, or split it into several components";
@@ -20,7 +20,7 @@ pub(super) fn measure(files: &Directory) -> Result<u64, Problem> {
     };
     match files.bytes() {
         Ok(bytes) if bytes > INDEXED_BYTES_MAX => Err(refuse(format!(
-            "its files have {} GiB, and a version has room for about 60 GiB, or {} GiB of zeros",
+            "its files have {} GiB, and a version can hold about 60 GiB, or {} GiB of zeros",
             bytes >> 30,
             INDEXED_BYTES_MAX >> 30
         ))),
@@ -30,7 +30,7 @@ pub(super) fn measure(files: &Directory) -> Result<u64, Problem> {
     }
 }
 
-/// Whether the disk of `folder` takes the tree's chunks. One that does not tell its size is tried.
+/// Checks that the tree's chunks fit in `folder`. Passes if the file system does not report its size.
 pub(super) fn check_room(tree: &Tree, folder: &Path) -> Result<(), Problem> {
     let Some(disk) = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
     let needed: u64 = chunks_of(tree).values().sum();
@@ -41,7 +41,7 @@ pub(super) fn check_room(tree: &Tree, folder: &Path) -> Result<(), Problem> {
     Err(Problem::local(
         "cannot build the release",
         format!("it needs {} MiB, and its disk has {} MiB free", needed.div_ceil(1 << 20), free >> 20),
-        "make room, or name a folder on another disk with --out",
+        "free some space, or name a folder on another disk with --out",
     ))
 }
 

@@ -1,4 +1,4 @@
-//! Small fleets for this room's tests.
+//! Test fixtures: keys, policies, censuses and manifests for small fleets.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use groundswell_protocol::version::AgentVersion;
 use crate::bundle::Bundle;
 use crate::sample::rollout;
 
-/// One key a role, derived from a number.
+/// One key per role, derived from a number.
 #[derive(Clone)]
 pub struct Keys {
     pub name: String,
@@ -98,7 +98,7 @@ pub fn small_fleet() -> (Keys, Bundle) {
     (keys, bundle)
 }
 
-/// A release of `component`, and what an honest agent says of it.
+/// The status that an honest agent would report for a release of `component`, and its signed manifest.
 pub fn released(bundle: &Bundle, component: &str, key: &KeyPair) -> (RolloutStatus, SignedFact) {
     let manifest = Manifest {
         component: ComponentName::new(component).expect("a name"),

@@ -1,4 +1,4 @@
-//! From files to a published release, with a recipient in memory.
+//! Tests of building, signing and publishing, with an in-memory recipient.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -237,7 +237,7 @@ fn what_a_version_cannot_carry_is_refused_with_a_way_out() {
         assert_eq!(problem.kind, ProblemKind::Refused);
         assert!(problem.why.contains("bin/server") && problem.todo.contains("chmod ug-s"), "{problem:?}");
     }
-    // Without a program in it, the same bit asks for locks.
+    // Without the execute bit, setgid means mandatory locking.
     mode(0o2644);
     let built = build(&place.request(&tree, &[], &out), &|_| {}).expect("built");
     assert_eq!(built.release.manifest().needs_agent, AgentVersion::FIRST);
@@ -294,7 +294,7 @@ fn damaged_releases_are_refused_by_name() {
     assert!(!seen.signatures.is_enough(), "a wrong signature counts for nothing");
     assert_eq!(seen.signatures.worthless.len(), 1);
     let signing =
-        sign(&mut release, &place.fleet, std::slice::from_ref(&place.keys.release)).expect("signed anew");
+        sign(&mut release, &place.fleet, std::slice::from_ref(&place.keys.release)).expect("signed again");
     assert!(signing.signatures.is_enough() && signing.signatures.worthless.is_empty());
 }
 

@@ -1,8 +1,8 @@
-//! Files that people write, as text: in whatever encoding and with whatever line ends their editor saved them.
+//! Decodes hand-written text files, accepting the encodings and line endings that editors commonly save.
 
 use std::fmt;
 
-/// Bytes that are no text, and how to mend that.
+/// The message says how to fix the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotText {
     why: String,
@@ -14,11 +14,8 @@ impl fmt::Display for NotText {
     }
 }
 
-/// Reads UTF-8 and UTF-16, with or without a byte-order mark. Neither TOML nor JSON may hold a zero byte, so one
-/// in the first letter tells UTF-16 apart.
-///
-/// # Errors
-/// Which line holds what is in another encoding.
+/// Decodes UTF-8 or UTF-16, with or without a byte-order mark. TOML and JSON cannot contain zero bytes, so one in the
+/// first character identifies UTF-16.
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     let text = match bytes.as_slice() {
         [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest.to_vec())?,
@@ -28,7 +25,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
         [0, second, ..] if *second != 0 => utf16(&bytes, u16::from_be_bytes)?,
         _ => utf8(bytes)?,
     };
-    // Line ends of old Macs.
+    // Classic Mac OS line endings.
     Ok(if text.contains('\r') && !text.contains('\n') { text.replace('\r', "\n") } else { text })
 }
 

@@ -1,9 +1,8 @@
-//! A directory on disk as a tree of files: what a slot is, and what a publisher hands to `release build`.
+//! Reads a directory on disk as a tree. Used for slots and for the input of `release build`.
 //!
-//! The one door is [`Directory`]. Every path is walked from the directory's own descriptor, part by part and through
-//! no symbolic link, so that nothing outside it is ever read or written, whatever happens below it meanwhile.
-//! Deliberately absent: owners, times, and permission bits beyond "executable" and "not for everybody" (a version is what it
-//! does).
+//! [`Directory`] resolves paths from its own descriptor, one component at a time and without following symlinks.
+//! Concurrent changes therefore cannot redirect a read or write outside it. Owners, times and permission bits other
+//! than "executable" and "private" are deliberately not part of a version.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -17,7 +16,7 @@ use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, 
 
 const OPEN_DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
-/// `NONBLOCK` so that a pipe put in a file's place cannot make the agent wait.
+/// `NONBLOCK`, so that a file replaced by a named pipe cannot block the agent.
 const OPEN_FILE: OFlags =
     OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 const OWNER_MAY_EXECUTE: u32 = 0o100;
@@ -26,12 +25,12 @@ const SET_USER: u32 = 0o4000;
 const SET_GROUP: u32 = 0o2000;
 const GROUP_MAY_EXECUTE: u32 = 0o010;
 
-/// How a program gets more rights than whoever starts it.
+/// How an executable gains privileges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Privilege {
-    /// It runs as its owner or group.
+    /// Setuid or setgid.
     OtherUser,
-    /// It has capabilities of its own.
+    /// File capabilities.
     Capabilities,
 }
 
@@ -40,12 +39,12 @@ fn has_capabilities(path: &Path) -> bool {
     rustix::fs::lgetxattr(path, "security.capability", &mut value).is_ok_and(|bytes| bytes > 0)
 }
 
-/// Whether a file of this mode is one that a version calls executable.
+/// Only the owner's execute bit counts.
 pub fn is_executable(mode: u32) -> bool {
     mode & OWNER_MAY_EXECUTE != 0
 }
 
-/// An open directory and all that is in it.
+/// The open root directory of a tree.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -54,22 +53,18 @@ pub struct Directory {
 
 impl Directory {
     /// Opens an existing directory. `path` itself may be a symbolic link to one.
-    ///
-    /// # Errors
-    /// Names the path.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OPEN_DIRECTORY.difference(OFlags::NOFOLLOW);
         let root = openat(CWD, path, flags, Mode::empty()).map_err(|error| named(path, error.into()))?;
         Ok(Self { path: path.to_owned(), root })
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Opens the directory at a path inside; the root for `None`.
+    /// Opens a subdirectory, or the root for `None`.
     pub fn directory(&self, path: Option<&str>) -> io::Result<OwnedFd> {
         let mut at = self.root.try_clone()?;
         for part in path.into_iter().flat_map(|path| path.split('/')) {
@@ -78,11 +73,8 @@ impl Directory {
         Ok(at)
     }
 
-    /// The files that run with more rights than whoever starts them, and by which means: what a version cannot carry, since
-    /// its files belong to the agent's user.
-    ///
-    /// # Errors
-    /// When something cannot be listed.
+    /// Lists files with setuid, setgid or capabilities. A release cannot preserve these, because installed files belong
+    /// to the agent's user.
     pub fn privileged(&self) -> io::Result<Vec<(TreePath, Privilege)>> {
         let mut found = Vec::new();
         for Listed { path, kind, .. } in self.list()? {
@@ -101,10 +93,7 @@ impl Directory {
         Ok(found)
     }
 
-    /// The bytes of all its files, without reading them.
-    ///
-    /// # Errors
-    /// When something cannot be listed.
+    /// Total size of all files, from their metadata.
     pub fn bytes(&self) -> io::Result<u64> {
         let mut files = self.list()?.into_iter().filter(|one| matches!(one.kind, ListedKind::File { .. }));
         files.try_fold(0_u64, |sum, file| {
@@ -112,7 +101,7 @@ impl Directory {
         })
     }
 
-    /// Lists one directory, adding what it holds to `found` and its directories to `unread`.
+    /// Adds one directory's entries to `found`, and its subdirectories to `unread`.
     fn list_one(
         &self,
         within: Option<&TreePath>,
@@ -204,7 +193,7 @@ fn kind_of(directory: &OwnedFd, name: &std::ffi::CStr) -> io::Result<(ListedKind
     }
 }
 
-/// The error with the path before it, once.
+/// Prefixes the error with `path`, unless it already has one.
 fn named(path: &Path, error: io::Error) -> io::Error {
     if error.get_ref().and_then(|inner| inner.downcast_ref::<Named>()).is_some() {
         return error;
@@ -212,7 +201,6 @@ fn named(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), Named { path: path.to_owned(), error })
 }
 
-/// An error that says where.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {error}", path.display())]
 struct Named {

@@ -10,9 +10,9 @@ use std::path::Path;
 use rustix::fs::{NFS_SUPER_MAGIC, OFlags, statfs};
 use tempfile::{Builder, NamedTempFile, TempDir};
 
-/// Longer than `.groundswell-`, so that a user's `.groundswell-backup` is never taken for ours.
+/// Longer than `.groundswell-`, so that a user's `.groundswell-backup` is never mistaken for ours.
 const PREFIX: &str = ".groundswell-unfinished-";
-/// Another command may remove what is made and not yet locked.
+/// Another command may remove an entry between its creation and its locking.
 const TRIES: usize = 8;
 
 /// Makes a folder in `parent`. It is in use for as long as the returned file is open.
@@ -47,12 +47,12 @@ fn builder(mode: u32) -> Builder<'static, 'static> {
     builder
 }
 
-/// A file system without locks is no failure: nothing is removed there either.
+/// Also succeeds on file systems without locks, where nothing is removed either.
 fn claim(lock: &File, path: &Path) -> bool {
     !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) && path.exists()
 }
 
-/// Errors are ignored: what cannot be removed is no reason to refuse new work.
+/// Best effort: a failed clean-up must not block new work.
 fn remove_abandoned(parent: &Path) {
     // NFS does not show a folder's lock to other machines.
     if statfs(parent).is_ok_and(|disk| disk.f_type == NFS_SUPER_MAGIC) {

@@ -1,4 +1,4 @@
-//! What people signed about a rollout that an agent names.
+//! Verifies an agent's claims about a rollout against the signed manifest and census.
 
 use std::fmt;
 
@@ -12,39 +12,35 @@ use groundswell_protocol::trust::policy::RoleName;
 
 use crate::bundle::Bundle;
 
-/// Pauses and resumes of one rollout that people may have signed. Who signs the last number that there is leaves none to
-/// resume with.
+/// The most pauses and resumes that are plausible for one rollout. Signing a pause with the highest possible counter
+/// would leave none for resuming.
 const FLOW_COUNTER_MAX: u32 = 1_000_000;
 
-/// Who vouches for a release, and for whom it is.
+/// A release's verified signers and targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VouchedRelease {
-    /// Release keys whose signatures hold.
+    /// Release keys with a valid signature.
     pub signed_by: Vec<PublicKey>,
-    /// Those of them that the newest policy no longer names.
+    /// Signers that the newest policy no longer lists.
     pub withdrawn: Vec<PublicKey>,
-    /// How many members it is for.
+    /// Number of targeted members.
     pub members: u32,
-    /// How many of them are open after each wave.
+    /// Number of members open after each wave.
     pub targets: Vec<u32>,
 }
 
 impl VouchedRelease {
-    /// Compares what an agent says of a rollout with what people signed: `documents` are the manifest and the census that
-    /// it pins, `bundle` says whose signatures count.
-    ///
-    /// # Errors
-    /// The words say what does not hold.
+    /// Checks `claimed` against `documents`: the manifest and its pinned census. `bundle` decides which keys count.
     pub fn check(
         claimed: &RolloutStatus,
         documents: Vec<SignedFact>,
         bundle: &Bundle,
     ) -> Result<Self, String> {
         let [manifest, census] = <[SignedFact; 2]>::try_from(documents)
-            .map_err(|_| "the agent gave something else than a manifest and its census".to_owned())?;
+            .map_err(|_| "the agent did not return a manifest and its census".to_owned())?;
         let release = read(bundle, manifest, claimed.rollout.0)?;
         let Statement::Manifest(manifest) = &release.statement else {
-            return Err("what it names is no release".to_owned());
+            return Err("the document is not a manifest".to_owned());
         };
         let policy = bundle.policy(manifest.policy).ok_or_else(|| {
             let newest = bundle.newest_policy().version;
@@ -56,16 +52,16 @@ impl VouchedRelease {
         }
         if (&claimed.component, &claimed.version) != (&manifest.component, &manifest.version) {
             return Err(format!(
-                "the agent calls it {} {}, and who signed it {} {}",
+                "the agent calls it {} {}, but it was signed as {} {}",
                 claimed.component, claimed.version, manifest.component, manifest.version
             ));
         }
         if claimed.next_flow_counter > FLOW_COUNTER_MAX {
             let count = claimed.next_flow_counter;
-            return Err(format!("the agent tells of {count} pauses and resumes, which nobody signs"));
+            return Err(format!("the agent reports {count} pauses and resumes, which is implausible"));
         }
         let Statement::Census(census) = read(bundle, census, manifest.census)?.statement else {
-            return Err("what it names is no census".to_owned());
+            return Err("the document is not a census".to_owned());
         };
         let ours = release.signed.signatures.iter().filter(|one| role.keys.contains(&one.key));
         let signed_by: Vec<PublicKey> =
@@ -88,15 +84,15 @@ impl fmt::Display for VouchedRelease {
         write!(f, "for {} {nodes}, signed by {}", self.members, names(&self.signed_by))?;
         match &self.withdrawn[..] {
             [] => Ok(()),
-            withdrawn => write!(f, " ({} may sign no more)", names(withdrawn)),
+            withdrawn => write!(f, " ({} may no longer sign)", names(withdrawn)),
         }
     }
 }
 
-/// The document with this id.
+/// Parses a document after checking that it has the expected `id`.
 fn read(bundle: &Bundle, signed: SignedFact, id: Digest) -> Result<Fact, String> {
     if body_id(&signed.body) != id {
-        return Err("the agent gave another document than the one it names".to_owned());
+        return Err("the agent returned another document instead of the one it names".to_owned());
     }
     Fact::read(bundle.fleet(), signed).map_err(|why| why.to_string())
 }
@@ -143,11 +139,11 @@ mod tests {
             (
                 &renamed,
                 vec![manifest.clone(), census.clone()],
-                "calls it api 1.1.0, and who signed it web 1.1.0",
+                "calls it api 1.1.0, but it was signed as web 1.1.0",
             ),
             (&counted, vec![manifest.clone(), census], "4294967295 pauses"),
             (&web, vec![manifest.clone(), manifest.clone()], "another document"),
-            (&web, vec![manifest], "something else"),
+            (&web, vec![manifest], "did not return"),
         ] {
             let said = VouchedRelease::check(claimed, documents, &bundle).expect_err("a lie");
             assert!(said.contains(why), "{said}");

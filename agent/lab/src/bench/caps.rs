@@ -1,4 +1,4 @@
-//! How exactly a cap on what is sent holds: bytes over any second, counted where they arrive.
+//! Measures the accuracy of the upload cap: bytes received in every sliding one-second window.
 
 use std::io;
 
@@ -9,27 +9,26 @@ use groundswell_agent::transfer::{Caps, Clock, Pacing};
 
 /// Streams that share the cap.
 const STREAMS: usize = 4;
-/// Each stream sends one piece that alone lasts as long as is measured, and longer.
+/// Each stream sends a single piece, sized to take this long under the cap.
 const SECONDS: u64 = 6;
-/// Milliseconds that are looked at: what starts and ends is not.
+/// Range of window start times. Excludes ramp-up and the tail.
 const FIRST_MILLISECOND: u64 = 200;
 const LAST_MILLISECOND: u64 = SECONDS * 1_000 - 1_200;
-/// A stream's buffer, in bytes: never what holds bytes back.
+/// Per stream. Large enough never to be the bottleneck.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// What a cap came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CapHeld {
-    /// The cap, in bytes a second.
+    /// The configured cap.
     pub bytes_per_second: u64,
-    /// Bytes that arrived in the second in which the fewest did.
+    /// Minimum over all one-second windows.
     pub least_bytes: u64,
-    /// Bytes that arrived in the second in which the most did.
+    /// Maximum over all one-second windows.
     pub most_bytes: u64,
 }
 
 impl CapHeld {
-    /// Whether no second was further from the cap than so many thousandths of it.
+    /// Whether every window was within `permille` thousandths of the cap.
     #[must_use]
     pub fn is_within(&self, permille: u64) -> bool {
         let (cap, off) = (self.bytes_per_second, self.bytes_per_second / 1_000 * permille);
@@ -37,10 +36,7 @@ impl CapHeld {
     }
 }
 
-/// Sends on four streams at once under a cap, for six seconds, through memory alone, and says what any second brought.
-///
-/// # Errors
-/// When a stream breaks.
+/// Sends on four in-memory streams under one cap for six seconds.
 pub async fn caps_held(bytes_per_second: u64) -> io::Result<CapHeld> {
     let clock = Clock::start();
     let caps = Caps {

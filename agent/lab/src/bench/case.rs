@@ -1,32 +1,32 @@
-//! One situation to measure: how many nodes, how large a blob, who may send how much, and what goes wrong.
+//! Parses a transfer benchmark case: node count, blob size, upload caps and injected faults.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Serialize, Serializer};
 
-/// Receivers of one case, at most: each is a process and a network namespace.
+/// Each receiver costs a process and a network namespace.
 pub(super) const RECEIVERS_MAX: usize = 200;
-/// Bytes of one case's blob, at most.
+/// Maximum blob size.
 pub(super) const BYTES_MAX: u64 = 4 << 30;
-/// What every node may send a second, unless the case says otherwise.
+/// Default upload cap per node, in bytes/s.
 pub const CAP: u64 = 4 << 20;
 
-/// One situation, written `8x64MiB`, `8x64MiB:publisher=1MiB`, `8x64MiB:kill=2`, `8x64MiB:slow=1` or `1x1GiB:cap=none`.
+/// A case, written `8x64MiB`, `8x64MiB:publisher=1MiB`, `8x64MiB:kill=2`, `8x64MiB:slow=1` or `1x1GiB:cap=none`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
     text: String,
-    /// Nodes that fetch; the publisher comes on top.
+    /// Excludes the publisher.
     pub receivers: usize,
     /// Size of the blob.
     pub bytes: u64,
-    /// Bytes a second that the kernel lets each receiver send; none for no cap.
+    /// Kernel-enforced upload cap of each receiver, in bytes/s. `None` is unlimited.
     pub cap: Option<u64>,
-    /// The same for the publisher.
+    /// The publisher's upload cap, in bytes/s.
     pub publisher_cap: Option<u64>,
-    /// Receivers, the last ones, that are killed when half of the bound has passed.
+    /// How many receivers (the last ones) are killed at half of `bound_seconds`.
     pub killed: usize,
-    /// Receivers, the ones before those, that send at a hundredth of the cap and are not waited for.
+    /// How many receivers (just before the killed ones) upload at 1 % of the cap. The run does not wait for them.
     pub slowed: usize,
 }
 
@@ -37,7 +37,7 @@ impl Case {
         self.receivers - self.killed - self.slowed
     }
 
-    /// What node `number` may send; 0 is the publisher.
+    /// Upload cap of node `number`; 0 is the publisher.
     #[must_use]
     pub fn cap_of(&self, number: usize) -> Option<u64> {
         match number {
@@ -49,10 +49,10 @@ impl Case {
         }
     }
 
-    /// Seconds that no swarm can beat: the publisher must send every byte once, and all together must send every byte
-    /// once for each receiver. None without caps. Those killed and slowed are counted as if they were well.
+    /// Lower bound on transfer time: the publisher must send every byte once, and the swarm once per receiver. `None`
+    /// without caps. Killed and slowed nodes count as healthy.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "seconds for people")]
+    #[expect(clippy::cast_precision_loss, reason = "only displayed")]
     pub fn bound_seconds(&self) -> Option<f64> {
         let publisher = self.publisher_cap? as f64;
         let all = publisher + self.cap? as f64 * self.receivers as f64;
@@ -72,7 +72,7 @@ impl FromStr for Case {
             .ok_or_else(|| format!("`{head}` is not receivers and a size, as in 8x64MiB"))?;
         let receivers = number(receivers, 1, RECEIVERS_MAX)?;
         let bytes = size(bytes).filter(|bytes| (1..=BYTES_MAX).contains(bytes));
-        let bytes = bytes.ok_or_else(|| format!("`{head}` names no size from 1B to 4GiB"))?;
+        let bytes = bytes.ok_or_else(|| format!("`{head}` needs a size from 1B to 4GiB"))?;
         let (mut cap, mut publisher, mut killed, mut slowed) = (Some(CAP), None, 0, 0);
         for part in parts {
             match part.split_once('=') {
@@ -82,13 +82,13 @@ impl FromStr for Case {
                 Some(("slow", count)) => slowed = number(count, 0, receivers - 1)?,
                 _ => {
                     return Err(format!(
-                        "`{part}` is none of cap=RATE, publisher=RATE, kill=COUNT, slow=COUNT"
+                        "`{part}` is not one of cap=RATE, publisher=RATE, kill=COUNT, slow=COUNT"
                     ));
                 }
             }
         }
         if killed + slowed >= receivers {
-            return Err("nobody is left to be waited for".to_owned());
+            return Err("at least one receiver must be neither killed nor slowed".to_owned());
         }
         let publisher_cap = publisher.unwrap_or(cap);
         Ok(Self { text: text.to_owned(), receivers, bytes, cap, publisher_cap, killed, slowed })
@@ -120,7 +120,7 @@ fn rate_of(text: &str) -> Result<Option<u64>, String> {
     rate.map(Some).ok_or_else(|| format!("`{text}` is neither `none` nor at least 1KiB a second"))
 }
 
-/// A number of bytes, written `64MiB`, `256KiB`, `1GiB` or `1000B`.
+/// Parses `64MiB`, `256KiB`, `1GiB` or `1000B` into bytes.
 #[must_use]
 pub fn size(text: &str) -> Option<u64> {
     let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("B", 0)];

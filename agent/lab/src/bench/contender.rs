@@ -1,4 +1,4 @@
-//! Who is measured, and how each is started.
+//! The programs that the transfer benchmark compares, and their command lines.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,19 +10,19 @@ use super::network::{Network, address_of};
 use super::node::{NodeTask, Role};
 use super::torrent;
 
-/// The script that is one libtorrent node.
+/// Python script that runs one libtorrent node.
 const LIBTORRENT: &str = include_str!("libtorrent.py");
 
-/// Somebody who brings a blob from one node to many.
+/// A method of distributing a blob from one node to many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contender {
-    /// Ourselves: the agent's transfer over the agent's link.
+    /// The agent's transfer engine over the agent's link.
     Swell,
     /// aria2 with a tracker.
     Aria2,
     /// libtorrent with a tracker, through Python.
     Libtorrent,
-    /// The same with the publisher in super-seeding mode.
+    /// libtorrent with the publisher in super-seeding mode.
     LibtorrentSuper,
     /// One stream of our link to each receiver: no swarm.
     Stream,
@@ -31,11 +31,10 @@ pub enum Contender {
 }
 
 impl Contender {
-    /// Those that can be named.
+    /// All contenders except `Swell`.
     pub const OTHERS: [Self; 5] =
         [Self::Aria2, Self::Libtorrent, Self::LibtorrentSuper, Self::Stream, Self::Star];
 
-    /// Its name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -48,22 +47,21 @@ impl Contender {
         }
     }
 
-    /// Whether it is a client of a BitTorrent tracker.
     pub(super) fn is_torrent(self) -> bool {
         matches!(self, Self::Aria2 | Self::Libtorrent | Self::LibtorrentSuper)
     }
 
-    /// Whether it begins on a line and says when it is done, in the words of [`super::node`].
+    /// Whether it speaks the stdin/stdout protocol of [`super::node`].
     pub(super) fn talks(self) -> bool {
         self != Self::Aria2
     }
 
-    /// Whether it leaves the blob on disk, to be compared.
+    /// Whether it writes the blob to disk, where it can be verified.
     pub(super) fn keeps(self) -> bool {
         !matches!(self, Self::Stream | Self::Star)
     }
 
-    /// Why it cannot be measured here, and what to do about it.
+    /// Why it cannot run on this machine, with an installation hint. `None` if it can.
     #[must_use]
     pub fn missing(self) -> Option<String> {
         match self {
@@ -98,15 +96,14 @@ fn succeeds(program: &str, arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// Where everything of one run is.
 pub(super) struct Places<'a> {
-    /// This program.
+    /// The `swell` executable.
     pub(super) swell: &'a Path,
-    /// A folder for each node.
+    /// Contains one directory per node.
     pub(super) work: &'a Path,
     /// The blob.
     pub(super) file: &'a Path,
-    /// Its metainfo.
+    /// The blob's metainfo file.
     pub(super) torrent: &'a Path,
 }
 
@@ -115,7 +112,7 @@ impl Places<'_> {
         self.work.join(number.to_string())
     }
 
-    /// What aria2's hook writes when a download is complete.
+    /// The file that aria2's hook writes when a download completes.
     pub(super) fn hook_file(&self, number: usize) -> PathBuf {
         self.directory(number).join(format!("{}.stored", torrent::NAME))
     }
@@ -124,10 +121,7 @@ impl Places<'_> {
         self.work.join("hook")
     }
 
-    /// Writes what the clients need beside the blob.
-    ///
-    /// # Errors
-    /// In words.
+    /// Creates the node directories and, for BitTorrent clients, the seed file and completion hook.
     pub(super) fn prepare(&self, contender: Contender, nodes: usize) -> Result<(), String> {
         use std::os::unix::fs::PermissionsExt;
         let failed = |error: std::io::Error| format!("cannot write in {}: {error}", self.work.display());
@@ -143,7 +137,7 @@ impl Places<'_> {
         Ok(())
     }
 
-    /// The program that is node `task.number` of a contender.
+    /// The command that runs node `task.number`.
     pub(super) fn command(&self, contender: Contender, network: &Network, task: &NodeTask) -> Command {
         let number = task.number;
         let role = match contender {
@@ -172,7 +166,7 @@ impl Places<'_> {
     }
 
     fn own(&self, mut command: Command, task: &NodeTask) -> Command {
-        let task = serde_json::to_string(task).expect("BUG: a task that is no JSON");
+        let task = serde_json::to_string(task).expect("BUG: a task serialises to JSON");
         command.args(["bench", "node", &task]);
         command
     }

@@ -1,5 +1,5 @@
-//! What the agent does to other programs on its line: their requests alone, beside a publisher that takes what it can
-//! get, and beside one that yields.
+//! Measures how a transfer affects other traffic on the publisher's uplink. Request latency is taken in three phases:
+//! no transfer, an unlimited transfer, and a transfer under the background limit.
 
 use std::fs;
 use std::path::Path;
@@ -17,53 +17,50 @@ use super::node::{NodeTask, Role};
 use super::processes::{LOOK, Node, PATIENCE, Said, expect, spawn};
 use super::{CAP, Case, write_blob};
 
-/// Nodes that fetch; one more makes requests.
+/// One further node makes the foreground requests.
 const FETCHING: usize = 3;
-/// Lasts longer than the longest that is measured, at the publisher's cap.
+/// Large enough to outlast the longest measurement at the publisher's cap.
 const BLOB_BYTES: u64 = 320 << 20;
-/// How long the transfer runs before others come, and how long after they have gone it is looked at again.
+/// How long the transfer runs before the requests start.
 const RUN_IN: Duration = Duration::from_secs(4);
-/// How long it may take to go on, then; and for how long what it sends is counted.
+/// Time for the transfer to speed up again after the last request.
 const GO_ON: Duration = Duration::from_secs(3);
+/// How long throughput is measured after recovery.
 const COUNTED: Duration = Duration::from_secs(3);
 
-/// How requests went, and what the publisher sent meanwhile.
+/// Request latencies and publisher throughput in one phase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Shared {
-    /// Half of the requests took no longer, in microseconds.
     pub median_us: u64,
-    /// 99 of 100 took no longer, in microseconds.
     pub p99_us: u64,
-    /// Each request, in order, in microseconds.
+    /// Latency of each request, in order.
     pub took_us: Vec<u64>,
-    /// What left the publisher's line a second while they were made, answers and headers included.
+    /// Uplink throughput during the requests, including responses and headers.
     pub line_bytes_per_second: u64,
-    /// What leaves it a second some seconds after the last of them.
+    /// Uplink throughput a few seconds after the last request.
     pub afterwards_bytes_per_second: u64,
 }
 
-/// Requests alone, beside a transfer, and beside one that yields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Courtesies {
-    /// What the publisher's line carries a second, in bytes.
+    /// The publisher's uplink bandwidth, in bytes/s.
     pub cap: u64,
-    /// Nobody else sends.
+    /// Without a transfer.
     pub alone: Shared,
-    /// The transfer takes what it can get.
+    /// With an unlimited transfer.
     pub greedy: Shared,
-    /// The transfer yields.
+    /// With a transfer under the background limit.
     pub yielding: Shared,
 }
 
 impl Courtesies {
-    /// How much longer the slowest requests take beside a transfer that yields, in thousandths.
+    /// Increase in p99 latency from `alone` to `yielding`.
     #[must_use]
     pub fn growth_permille(&self) -> u64 {
         (self.yielding.p99_us * 1000 / self.alone.p99_us.max(1)).saturating_sub(1000)
     }
 }
 
-/// What the publisher does meanwhile.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transfer {
     None,
@@ -71,26 +68,22 @@ enum Transfer {
     Yielding,
 }
 
-/// How it is measured.
 pub struct CourtesyOptions<'a> {
-    /// This program.
+    /// The `swell` executable.
     pub swell: &'a Path,
-    /// Where blobs are kept meanwhile.
+    /// Scratch space for blobs.
     pub directory: &'a Path,
-    /// How long requests are made, in each of the three parts.
+    /// How long requests are made in each phase.
     pub seconds: u32,
-    /// Ends it early when it is set.
+    /// Set to abort the measurement.
     pub stop: &'a AtomicBool,
 }
 
-/// Measures it; `tell` is told what begins.
-///
-/// # Errors
-/// In words. Everything is removed in any case.
+/// Runs the three phases, announcing each to `progress`. Removes its files even on failure.
 pub fn courtesies(options: &CourtesyOptions<'_>, tell: &dyn Fn(&str)) -> Result<Courtesies, String> {
     let work = options.directory.join(format!("swell-courtesy-{}", std::process::id()));
     let measured = measure(options, &work, tell);
-    // What is left there is ours alone, and no result.
+    // Only scratch files, so a failed clean-up does not affect the result.
     let _ = fs::remove_dir_all(&work);
     measured
 }
@@ -102,9 +95,9 @@ fn measure(options: &CourtesyOptions<'_>, work: &Path, tell: &dyn Fn(&str)) -> R
     let part = |transfer| Part { options, work, blob, transfer }.measure();
     tell("requests alone");
     let alone = part(Transfer::None)?;
-    tell("beside a transfer that takes what it can get");
+    tell("with an unlimited transfer");
     let greedy = part(Transfer::Greedy)?;
-    tell("beside a transfer that yields");
+    tell("with a transfer that yields");
     let yielding = part(Transfer::Yielding)?;
     Ok(Courtesies { cap: CAP, alone, greedy, yielding })
 }
@@ -160,7 +153,7 @@ impl Part<'_> {
     ) -> Result<Node, String> {
         let directory = self.work.join(format!("node{number}"));
         if role == Role::Swarm {
-            // Nothing may be there from the part before.
+            // Discard the previous phase's download.
             let _ = fs::remove_dir_all(&directory);
         }
         let task = NodeTask {
@@ -220,7 +213,7 @@ impl Part<'_> {
     }
 }
 
-/// What `during` comes to, and what left the publisher's line a second meanwhile.
+/// Runs `during`. Returns its result and the publisher's upload rate meanwhile, in bytes/s.
 fn carried<T>(network: &Network, during: impl FnOnce() -> Result<T, String>) -> Result<(T, u64), String> {
     let (began, before) = (Instant::now(), network.sent_bytes(0)?);
     let outcome = during()?;

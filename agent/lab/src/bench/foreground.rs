@@ -1,6 +1,6 @@
-//! Other programs on a publisher's line: requests that a client makes of a server beside it, and how long each takes.
+//! Foreground traffic for the background limit benchmark: a TCP server on the publisher and a client that times it.
 //!
-//! They are timed from when they should have been made: a late answer also delays those that wait behind it.
+//! Latency counts from a request's scheduled time, so a late response also delays those queued behind it.
 
 use std::io;
 use std::time::Duration;
@@ -12,12 +12,10 @@ use tokio::time::Instant;
 use super::network::address_of;
 
 const PORT: u16 = 7500;
-/// Bytes of an answer.
 pub(super) const ANSWER_BYTES: usize = 64 << 10;
-/// A request begins so long after the one before.
 pub(super) const EVERY: Duration = Duration::from_millis(100);
 
-/// Answers requests at node 0 until it is ended. Says `ready`.
+/// Serves on node 0 until killed. Prints `ready` once listening.
 pub(super) async fn answer() -> io::Result<()> {
     let listener = TcpListener::bind((address_of(0), PORT)).await?;
     println!("ready");
@@ -32,8 +30,8 @@ pub(super) async fn answer() -> io::Result<()> {
     }
 }
 
-/// Makes `requests` requests of node 0. Says `took` with the microseconds of each, in order. What is not answered when the
-/// last should have been made counts as having taken until then.
+/// Sends requests to node 0, then prints `took` and each latency in microseconds. A request unanswered at the end of
+/// the schedule counts as having taken until then.
 pub(super) async fn ask(requests: u32) -> io::Result<()> {
     let mut stream = TcpStream::connect((address_of(0), PORT)).await?;
     stream.set_nodelay(true)?;
@@ -47,7 +45,7 @@ pub(super) async fn ask(requests: u32) -> io::Result<()> {
             stream.write_all(&[1]).await?;
             stream.read_exact(&mut content).await
         };
-        // After the end no answer is waited for, and what is left to ask is not asked.
+        // Stop waiting for responses once the schedule has ended.
         if let Ok(answered) = tokio::time::timeout_at(end, answered).await {
             answered?;
         }

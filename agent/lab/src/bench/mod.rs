@@ -1,12 +1,13 @@
-//! Transfers measured: ourselves and other clients, one after the other, on the same network of namespaces.
+//! Transfer benchmarks for `swell bench`. The command line prints the results.
 //!
-//! Four doors: [`cost_of`] for how cost grows with size,
-//! [`run`] for swarms, [`caps_held`] for how exactly caps hold, [`courtesies`] for what other programs on
-//! the line notice. A [`Case`] says what is measured, a [`Contender`] who; `network` builds namespaces with capped
-//! links, `race` runs one contender once and compares every byte, `node` is one of our own nodes, `tracker` and
-//! `torrent` are what other clients need. Everything is removed afterwards, also when the run is interrupted.
+//! - [`run`]: swarm transfers, compared with other clients on the same network of namespaces
+//! - [`measure_cost`]: how the cost of a release grows with its size
+//! - [`measure_cap_accuracy`]: accuracy of the upload cap
+//! - [`measure_background_limit`]: effect on other traffic on the uplink
 //!
-//! Deliberately absent: what people read. Verbs print it.
+//! `network` builds namespaces with capped links. `runner` runs one [`Contender`] on one [`Case`] and verifies the
+//! downloads. `node` is our own node process; `tracker` and `torrent` support the BitTorrent clients. Everything is
+//! cleaned up afterwards, even after an interrupt.
 
 mod caps;
 mod case;
@@ -44,91 +45,83 @@ use race::Race;
 
 use groundswell_release::problem::Problem;
 
-/// What every bench says when a signal ends it.
+/// The error that benchmarks return when a signal stops them.
 pub fn interrupted() -> Problem {
     Problem::local("the measurement was not finished", "it was interrupted", "run it again for a result")
 }
 
-/// What to measure.
 pub struct Options {
-    /// The situations.
     pub cases: Vec<Case>,
-    /// With whom to compare.
+    /// Contenders to compare with.
     pub against: Vec<Contender>,
-    /// How often each.
+    /// Runs per case and contender.
     pub runs: u32,
-    /// Where blobs are kept meanwhile; memory, if disks are not to be measured.
+    /// Scratch space for blobs. Use a RAM disk to exclude disk speed.
     pub directory: PathBuf,
-    /// This program.
+    /// The `swell` executable.
     pub swell: PathBuf,
-    /// Our link over TCP in place of QUIC.
+    /// Run our link over TCP instead of QUIC.
     pub tcp: bool,
-    /// Our connections are there before the clock starts, as in a fleet that runs.
+    /// Connect our nodes before timing starts, as in a running fleet.
     pub warm: bool,
 }
 
-/// One contender in one case.
+/// All runs of one contender on one case.
 #[derive(Debug, Serialize)]
 pub struct Measured {
-    /// The case.
     pub case: Case,
-    /// Who.
     pub contender: Contender,
-    /// Seconds that no swarm can beat, if there is a cap.
+    /// Lower bound on transfer time; `None` without caps.
     pub bound_seconds: Option<f64>,
     /// The size of the blob.
     pub bytes: u64,
-    /// Each run that went well, in order.
+    /// Successful runs, in order.
     pub runs: Vec<Run>,
-    /// Each run that did not, in words.
+    /// Error messages of failed runs.
     pub failures: Vec<String>,
 }
 
-/// Least, middle and most of several figures.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    /// Least.
     pub least: f64,
-    /// In the middle.
     pub median: f64,
-    /// Most.
     pub most: f64,
 }
 
 impl Measured {
-    /// Seconds until the last node had everything.
+    /// Time until the last node had the complete blob.
     #[must_use]
     pub fn seconds(&self) -> Option<Spread> {
         spread(self.runs.iter().map(|run| run.seconds))
     }
 
-    /// The same as a multiple of the bound.
+    /// Transfer time as a multiple of the lower bound.
     #[must_use]
     pub fn ratio(&self) -> Option<Spread> {
         let bound = self.bound_seconds?;
         spread(self.runs.iter().map(|run| run.seconds / bound))
     }
 
-    /// Payload from the publisher, in blobs.
+    /// Payload sent by the publisher, as a multiple of the blob size.
     #[must_use]
     pub fn publisher_payload(&self) -> Option<Spread> {
         spread(self.runs.iter().filter_map(|run| Some(ratio(run.publisher_payload_bytes?, self.bytes))))
     }
 
-    /// All bytes from the publisher, in blobs.
+    /// Bytes sent by the publisher including headers, as a multiple of the blob size.
     #[must_use]
     pub fn publisher_wire(&self) -> Option<Spread> {
         spread(self.runs.iter().map(|run| ratio(run.publisher_wire_bytes, self.bytes)))
     }
 
-    /// Payload that came twice, as a part of what was needed.
+    /// Payload received twice, as a fraction of the payload needed.
     #[must_use]
     pub fn duplicates(&self) -> Option<Spread> {
         let needed = self.bytes * self.case.judged() as u64;
         spread(self.runs.iter().filter_map(|run| Some(ratio(run.duplicate_bytes?, needed))))
     }
 
-    /// How much of all that could have been sent until the end was sent, in the middle run.
+    /// Mean uplink utilisation of the nodes; the median over all runs.
     #[must_use]
     pub fn uplinks_used(&self) -> Option<f64> {
         let mean = |run: &Run| {
@@ -139,7 +132,7 @@ impl Measured {
         spread(self.runs.iter().filter_map(mean)).map(|used| used.median)
     }
 
-    /// Processor seconds for each GiB that a node received.
+    /// CPU seconds per GiB received.
     #[must_use]
     pub fn cpu_per_gib(&self) -> Option<Spread> {
         let gib = ratio(self.bytes * self.case.receivers as u64, 1 << 30);
@@ -147,7 +140,7 @@ impl Measured {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a ratio for people")]
+#[expect(clippy::cast_precision_loss, reason = "only displayed")]
 fn ratio(part: u64, whole: u64) -> f64 {
     part as f64 / whole as f64
 }
@@ -160,13 +153,12 @@ fn spread(figures: impl Iterator<Item = f64>) -> Option<Spread> {
     Some(Spread { least: *figures.first()?, median: f64::midpoint(*high, *low), most: *figures.last()? })
 }
 
-/// Measures every contender in every case, in turns, so that a noisy hour is everybody's. `tell` hears what is done.
+/// Measures every contender on every case. Runs are interleaved so that noise affects all contenders alike.
 ///
-/// # Errors
-/// What prevents all measuring. A run that fails is noted in its place.
+/// A failed run is recorded in the results. Only a setup failure or an interrupt returns an error.
 pub fn run(options: &Options, stop: &AtomicBool, tell: &dyn Fn(&str)) -> Result<Vec<Measured>, String> {
     let work = tempfile::Builder::new().prefix("swell-bench-").tempdir_in(&options.directory);
-    let work = work.map_err(|error| format!("no folder in {}: {error}", options.directory.display()))?;
+    let work = work.map_err(|error| format!("cannot create a folder in {}: {error}", options.directory.display()))?;
     let contenders: Vec<Contender> =
         [Contender::Swell].into_iter().chain(options.against.iter().copied()).collect();
     let mut all = Vec::new();
@@ -205,7 +197,7 @@ pub fn run(options: &Options, stop: &AtomicBool, tell: &dyn Fn(&str)) -> Result<
     Ok(all)
 }
 
-/// Bytes that no one can compress, the same in every run.
+/// Writes deterministic, incompressible data.
 fn write_blob(path: &Path, bytes: u64) -> io::Result<Digest> {
     let mut source = blake3::Hasher::new().update(b"swell bench").finalize_xof();
     let mut file = fs::File::create(path)?;

@@ -1,7 +1,7 @@
-//! Network namespaces: one a node, joined by a bridge in one more, with a cap on what each sends.
+//! Builds the benchmark network with `ip` and `tc`: one namespace per node with an upload cap, and one for the bridge.
 //!
-//! Nothing touches the machine's own network. Dropping a [`Network`] ends what runs in its namespaces and
-//! removes them; those that a killed run left are removed when the next one begins.
+//! The host's own network is not touched. Dropping a [`Network`] kills the processes in its namespaces and removes
+//! them. Namespaces left by a killed run are removed by the next run.
 
 use std::ffi::OsStr;
 use std::net::Ipv4Addr;
@@ -10,11 +10,11 @@ use std::process::{Command, Stdio};
 
 use super::case::Case;
 
-/// Names of our namespaces begin so; the id of the process that made them follows.
+/// Namespace names are this prefix followed by the creator's PID.
 const PREFIX: &str = "swellbench";
-/// What a capped node may send at once, in bytes.
+/// Token bucket size of a capped node.
 const BURST_BYTES: u32 = 32 << 10;
-/// How long a packet may wait for its turn under a cap; beyond, packets are dropped. As a home router has it.
+/// Packets that would queue longer than this are dropped. Typical of a home router.
 const QUEUE_MS: u32 = 50;
 
 /// The namespaces of one run.
@@ -23,20 +23,17 @@ pub(super) struct Network {
     nodes: usize,
 }
 
-/// Where node `number` is; 0 is the publisher.
+/// Node 0 is the publisher.
 pub(super) fn address_of(number: usize) -> Ipv4Addr {
     let [high, low] = u16::try_from(number + 1).unwrap_or(u16::MAX).to_be_bytes();
     Ipv4Addr::new(10, 213, high, low)
 }
 
-/// Where the tracker is: beside the bridge.
+/// The bridge's address, on which the tracker listens.
 pub(super) const SWITCH_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 213, 255, 254);
 
 impl Network {
-    /// Builds the namespaces and caps of `case`.
-    ///
-    /// # Errors
-    /// In words: what the system refused. Nothing is left.
+    /// Builds the namespaces and caps of `case`. Leaves nothing behind on failure.
     pub(super) fn build(case: &Case) -> Result<Self, String> {
         sweep();
         let id = format!("{PREFIX}{}", std::process::id());
@@ -75,20 +72,17 @@ impl Network {
         Ok(())
     }
 
-    /// A program that will run at node `number` and not outlive us.
+    /// A command that runs in the node's namespace and dies with this process.
     pub(super) fn command(&self, number: usize, program: &Path) -> Command {
         inside(&self.space(number), program.as_os_str())
     }
 
-    /// The same beside the bridge.
+    /// A command that runs in the bridge's namespace and dies with this process.
     pub(super) fn switch_command(&self, program: &Path) -> Command {
         inside(&self.switch(), program.as_os_str())
     }
 
     /// Bytes that a node has sent, headers included, as the kernel counts them.
-    ///
-    /// # Errors
-    /// In words.
     pub(super) fn sent_bytes(&self, number: usize) -> Result<u64, String> {
         let mut command = inside(&self.space(number), OsStr::new("cat"));
         let said = command.arg("/sys/class/net/eth0/statistics/tx_bytes").output();
@@ -97,7 +91,7 @@ impl Network {
         counted.map_err(|_| "an interface has no counters".to_owned())
     }
 
-    /// Packets that the caps' queues had no room for, of all nodes.
+    /// Packets dropped by the caps' queues, summed over all nodes.
     pub(super) fn dropped_packets(&self) -> u64 {
         let of = |number| {
             let space = self.space(number);
@@ -127,7 +121,7 @@ impl Drop for Network {
     }
 }
 
-/// Removes what runs that are no more have left.
+/// Removes namespaces left by earlier runs.
 fn sweep() {
     let Ok(listed) = Command::new("ip").args(["netns", "list"]).stdin(Stdio::null()).output() else { return };
     for line in String::from_utf8_lossy(&listed.stdout).lines() {
@@ -144,7 +138,7 @@ fn sweep() {
     }
 }
 
-/// Ends what runs in a namespace, and the namespace. Failures are left to the next sweep.
+/// Kills the namespace's processes and deletes it. After a failure, the next run tries again.
 fn remove(space: &str) {
     let quiet = |arguments: &[&str]| Command::new("ip").args(arguments).stdin(Stdio::null()).output();
     if let Ok(listed) = quiet(&["netns", "pids", space]) {

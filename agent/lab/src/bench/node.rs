@@ -1,8 +1,10 @@
-//! Our own nodes: one process each, told by its argument what to be and by lines when to act.
+//! A benchmark node process (`swell bench node`). Its argument gives its role, and lines on stdin tell it when to act.
 //!
-//! Says `ready`, begins on a line, says `stored` with the time and, on one more line, what it `moved`. The swarm is the
-//! transfer and the link of the agent, connections included; the two others are what it is held against: one stream of
-//! the same link to each receiver, and plain TCP, both from one publisher and without hashing.
+//! It prints `ready`, starts on the first input line, and prints `stored` with a timestamp when done. On the second
+//! line it prints `moved` with its byte counts.
+//!
+//! `Swarm` uses the agent's transfer engine and link, including connection setup. `Stream` (one link stream per
+//! receiver) and `Star` (plain TCP) are baselines: only the publisher sends, and nothing is hashed.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead};
@@ -25,32 +27,30 @@ use groundswell_agent::link::{IncomingPieces, Link, LinkSettings, parse_address}
 use groundswell_agent::store::blobs::{BlobStore, StoreLimits};
 use groundswell_agent::transfer::{Transfer, TransferEvent, TransferLimits, Want};
 
-/// Where our nodes listen.
 const PORT: u16 = 7400;
-/// How much is read from a stream at a time.
 const READ_BYTES: usize = 256 << 10;
 
-/// What a process is to be.
+/// The process's argument, passed as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct NodeTask {
     pub(super) role: Role,
-    /// Its number; 0 is the publisher.
+    /// 0 is the publisher.
     pub(super) number: usize,
-    /// How many there are, the publisher included.
+    /// Includes the publisher.
     pub(super) nodes: usize,
     pub(super) blob: Digest,
     pub(super) bytes: u64,
-    /// Where its bytes are kept.
+    /// The node's blob store.
     pub(super) directory: PathBuf,
     /// The publisher's file.
     pub(super) file: PathBuf,
-    /// Over TCP, noise and yamux in place of QUIC.
+    /// Use TCP, noise and yamux instead of QUIC.
     pub(super) tcp: bool,
-    /// Connections are there before it begins.
+    /// Connect to peers before timing starts.
     pub(super) warm: bool,
-    /// Other programs on its line come first.
+    /// Enable the background limit.
     pub(super) yields: bool,
-    /// How many requests a program that asks makes.
+    /// Number of requests, for `Role::Asks`.
     pub(super) requests: u32,
 }
 
@@ -60,18 +60,15 @@ pub(super) enum Role {
     Stream,
     Star,
     Tracker,
-    /// Another program, which answers requests.
+    /// Foreground traffic server.
     Answers,
-    /// And one that makes them.
+    /// Foreground traffic client.
     Asks,
 }
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
 
-/// Plays the part that `task`, in JSON, describes.
-///
-/// # Errors
-/// In words.
+/// Runs the node described by the JSON in `task`.
 pub async fn run(task: &str) -> Result<(), String> {
     let task: NodeTask = serde_json::from_str(task).map_err(|error| error.to_string())?;
     let played = match task.role {
@@ -121,12 +118,12 @@ async fn swarm(task: &NodeTask) -> Result<(), Failed> {
     Ok(())
 }
 
-/// As an agent yields whose operator says so.
+/// Starts the background limit in the same way as an agent.
 fn courtesy(link: &Link, transfer: &Transfer) -> Courtesy {
     groundswell_agent::driver::yield_on(Line::new(Some("eth0".to_owned())), link, transfer)
 }
 
-/// One stream of the link to each receiver: what the transport itself can do.
+/// One link stream per receiver, to measure the transport alone.
 async fn stream(task: &NodeTask) -> Result<(), Failed> {
     let (link, mut incoming) = link(task).await?;
     if task.warm {
@@ -177,7 +174,7 @@ async fn star(task: &NodeTask) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Reads the blob to its end and throws it away, as a receiver that verifies it would have to read it.
+/// Reads and discards the blob. A real receiver would also have to read all of it.
 async fn drain(from: &mut (impl AsyncReadExt + Unpin), task: &NodeTask) -> Result<(), Failed> {
     let mut buffer = vec![0; READ_BYTES];
     let mut left = task.bytes;
@@ -194,13 +191,13 @@ fn stored() {
     println!("stored {}", now.as_nanos());
 }
 
-/// The next line of the standard input, which also ends when whoever started us does.
+/// Fails at the end of stdin, which means that the parent has exited.
 async fn line() -> Result<(), Failed> {
     let read = tokio::task::spawn_blocking(|| io::stdin().lock().read_line(&mut String::new())).await??;
-    if read == 0 { Err("nobody is listening".into()) } else { Ok(()) }
+    if read == 0 { Err("standard input was closed".into()) } else { Ok(()) }
 }
 
-/// The keys of a bench are made of numbers: everybody knows them.
+/// Benchmark keys derive from the node number and are not secret.
 fn seed_of(number: usize) -> [u8; 32] {
     Digest::of(format!("swell bench node {number}").as_bytes()).0
 }
@@ -229,7 +226,7 @@ fn introduce(task: &NodeTask, link: &Link) {
     }
 }
 
-/// Introduces everybody, and waits until the links that an agent keeps up are there.
+/// Adds all peers and waits for as many connections as an agent maintains.
 async fn join(task: &NodeTask, link: &Link) {
     introduce(task, link);
     let expected = (task.nodes - 1).min(groundswell_agent::link::CONNECTIONS_TARGET);

@@ -1,5 +1,5 @@
-//! How a blob fills each node over time, one curve a receiver and one panel a contender. One SVG file that needs nothing
-//! else, readable on light and dark ground.
+//! Charts download progress over time: one curve per receiver, one panel per contender. The SVG is self-contained and
+//! readable on light and dark backgrounds.
 
 use std::fmt::Write;
 
@@ -15,7 +15,7 @@ const STYLE: &str = "text{font:13px sans-serif;fill:#333}.t{font-weight:bold}.f{
 .b{stroke:#c33;stroke-dasharray:5 4}.c{fill:none;stroke:#27c;stroke-width:1;opacity:.7}\
 @media(prefers-color-scheme:dark){text{fill:#ddd}.f{fill:#999}.c{stroke:#6af}}";
 
-/// Draws the middle run of each contender that was measured; cases stand below each other.
+/// Draws each contender's median run, with cases stacked vertically.
 #[must_use]
 pub fn draw(all: &[Measured]) -> String {
     let drawn: Vec<(&Measured, &Run)> =

@@ -1,4 +1,4 @@
-//! The programs that a bench starts: what they are told, what they say, what they used.
+//! Child processes of a benchmark: spawning, line-based control and resource usage.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -10,12 +10,11 @@ use std::time::{Duration, Instant};
 
 use groundswell_agent::courtesy::Line;
 
-/// How long things may take that take no time when all is well.
+/// For steps that are normally instant.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
-/// How often what they said is looked at.
 pub(super) const LOOK: Duration = Duration::from_millis(5);
 
-/// A started program; dropping it ends it.
+/// Killed on drop.
 pub(super) struct Node {
     child: Child,
     pub(super) number: usize,
@@ -23,7 +22,7 @@ pub(super) struct Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended by itself: then there is nothing to end.
+        // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -31,7 +30,7 @@ impl Drop for Node {
 
 impl Node {
     pub(super) fn tell(&mut self) {
-        // A node that has ended is noticed by what it does not say.
+        // A dead node is detected by its missing output.
         let _ = self.child.stdin.as_mut().map(|stdin| stdin.write_all(b"\n"));
     }
 
@@ -40,7 +39,7 @@ impl Node {
         Line::of_process(self.child.id(), "eth0").sent_bytes().unwrap_or(0)
     }
 
-    /// Processor time so far, in hundredths of a second as the kernel tells it.
+    /// CPU time so far, at the kernel's resolution of 10 ms.
     pub(super) fn cpu_seconds(&self) -> f64 {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap_or_default();
         let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
@@ -54,10 +53,10 @@ impl Node {
     }
 }
 
-/// Who said a line, and the line.
+/// A node's number and a line that it printed.
 pub(super) type Said = (usize, String);
 
-/// Starts a program; each line that it prints is sent to `said`.
+/// Starts a process and forwards its stdout and stderr lines to `sender`.
 pub(super) fn spawn(mut command: Command, number: usize, said: &Sender<Said>) -> Result<Node, String> {
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| format!("node {number} cannot be started: {error}"))?;
@@ -77,10 +76,7 @@ pub(super) fn spawn(mut command: Command, number: usize, said: &Sender<Said>) ->
     Ok(Node { child, number })
 }
 
-/// Waits until `times` programs have said a line that begins with `word`.
-///
-/// # Errors
-/// In words: one failed, it took too long, or `stop` was set.
+/// Waits for `times` lines that start with `word`. Fails if a node fails, on timeout, or when `stop` is set.
 pub(super) fn expect(
     hear: &Receiver<Said>,
     word: &str,

@@ -1,4 +1,4 @@
-//! One run of one contender in one case: build, start, watch, count, compare, remove.
+//! Runs one contender on one case: builds the network, starts and times the nodes, verifies the downloads, cleans up.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -16,38 +16,37 @@ use super::network::Network;
 use super::node::{NodeTask, Role};
 use super::processes::{LOOK, Node, PATIENCE, Said, expect, spawn};
 
-/// How often the nodes' files are looked at, for the picture.
+/// How often download progress is sampled for the chart.
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
-/// The longest a run may take, as a multiple of its bound, on top of [`PATIENCE`].
+/// A run times out after this multiple of its lower bound, plus [`STEP_TIMEOUT`].
 const BOUND_TIMES: f64 = 12.0;
 
-/// What a run came to.
+/// The measurements of one run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Run {
-    /// Until the last judged node had everything.
+    /// Until the last healthy receiver had the complete blob.
     pub seconds: f64,
-    /// Each judged node.
+    /// Completion time of each healthy receiver.
     pub node_seconds: Vec<f64>,
-    /// Payload that the publisher sent, as it says itself.
+    /// As reported by the publisher.
     pub publisher_payload_bytes: Option<u64>,
-    /// All that the publisher sent, headers included, as the kernel counts it.
+    /// As counted by the kernel, including headers.
     pub publisher_wire_bytes: u64,
-    /// Payload that the judged receivers took in beyond the blob, as they say themselves.
+    /// Payload that healthy receivers report beyond the blob size.
     pub duplicate_bytes: Option<u64>,
-    /// Processor time of all nodes.
+    /// Summed over all nodes.
     pub cpu_seconds: f64,
-    /// Packets that the cap's queue had no room for, of all nodes.
+    /// Dropped by the caps' queues, summed over all nodes.
     pub dropped_packets: u64,
-    /// How much of the machine's processors was busy meanwhile, others' work included, from 0 to 1.
+    /// CPU utilisation of the machine during the run, from 0 to 1. Includes unrelated processes.
     pub machine_busy: Option<f64>,
-    /// What was seen on the way, from the beginning on.
     pub samples: Vec<Sample>,
 }
 
-/// How things stood at one moment.
+/// Progress at one point in time.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sample {
-    /// Since the beginning.
+    /// Since the start of the run.
     pub seconds: f64,
     /// Bytes on the disk of each receiver.
     pub held: Vec<u64>,
@@ -56,9 +55,9 @@ pub struct Sample {
 }
 
 impl Run {
-    /// How much of what each node might have sent until the last judged node was done it did send, the publisher first.
+    /// Uplink utilisation of each capped node over the run, publisher first.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "a ratio for people")]
+    #[expect(clippy::cast_precision_loss, reason = "only displayed")]
     pub fn uplinks_used(&self, case: &Case) -> Vec<f64> {
         let Some(last) = self.samples.last().filter(|last| last.seconds > 0.0) else { return Vec::new() };
         let used =
@@ -67,7 +66,6 @@ impl Run {
     }
 }
 
-/// What is to be run.
 pub(super) struct Race<'a> {
     pub(super) case: &'a Case,
     pub(super) contender: Contender,
@@ -79,10 +77,7 @@ pub(super) struct Race<'a> {
 }
 
 impl Race<'_> {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// In words. Everything is removed in any case.
+    /// Removes its files even on failure.
     pub(super) fn run(&self) -> Result<Run, String> {
         let _ = fs::remove_dir_all(self.places.work);
         let outcome = self.run_once();
@@ -107,7 +102,7 @@ impl Race<'_> {
         if self.contender.talks() {
             expect(&hear, "ready", nodes, self.stop)?;
         } else {
-            // Its first announcement says that the publisher serves.
+            // The publisher is seeding once it has announced itself.
             expect(&hear, "announced", 1, self.stop)?;
         }
         let began = now_ns();
@@ -174,7 +169,7 @@ impl Race<'_> {
         let mut sample_at = started;
         while (1..=self.case.judged()).any(|number| stored[number].is_none()) {
             self.check(deadline, || {
-                format!("{} of {} nodes had everything", stored.iter().flatten().count(), self.case.receivers)
+                format!("{} of {} nodes had finished", stored.iter().flatten().count(), self.case.receivers)
             })?;
             match hear.recv_timeout(LOOK) {
                 Ok((number, line)) if line.starts_with("stored ") => {
@@ -250,7 +245,7 @@ impl Race<'_> {
         }
     }
 
-    /// Compares every byte of every judged node with the blob's name.
+    /// Checks every healthy receiver's copy against the blob's digest.
     fn compare(&self) -> Result<(), String> {
         for number in (1..=self.case.judged()).filter(|_| self.contender.keeps()) {
             let directory = self.places.directory(number);
@@ -266,7 +261,7 @@ impl Race<'_> {
     }
 }
 
-/// Ticks that all processors spent, and those among them that were idle.
+/// Total and idle ticks of all CPUs.
 fn machine_ticks() -> Option<(u64, u64)> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
     let ticks: Vec<u64> = stat
@@ -280,7 +275,7 @@ fn machine_ticks() -> Option<(u64, u64)> {
     Some((ticks.iter().sum(), ticks.get(3)? + ticks.get(4)?))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a ratio for people")]
+#[expect(clippy::cast_precision_loss, reason = "only displayed")]
 fn busy_between(before: (u64, u64), after: (u64, u64)) -> f64 {
     let (all, idle) = (after.0.saturating_sub(before.0).max(1), after.1.saturating_sub(before.1));
     1.0 - idle as f64 / all as f64
@@ -290,12 +285,12 @@ fn now_ns() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
 }
 
-#[expect(clippy::cast_precision_loss, reason = "seconds for people")]
+#[expect(clippy::cast_precision_loss, reason = "only displayed")]
 fn seconds_of(nanoseconds: &str, began: u128) -> Option<f64> {
     Some(nanoseconds.parse::<u128>().ok()?.saturating_sub(began) as f64 / 1e9)
 }
 
-/// Bytes that a folder's largest file has on disk: clients write into a sparse file.
+/// Allocated size of the directory's largest file. Clients write into a sparse file.
 fn on_disk(directory: &Path) -> u64 {
     let mut most = 0;
     each_file(directory, &mut |_, metadata| most = most.max(metadata.blocks() * 512));

@@ -1,4 +1,5 @@
-//! What a release costs at one size and at ten times that: real agents on loopback, from building to running.
+//! Measures the time, CPU and memory that a release of a given size costs, from build to activation, with real agents
+//! on loopback.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -21,25 +22,23 @@ use groundswell_release::problem::Problem;
 
 const PATIENCE: Duration = Duration::from_secs(900);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// After the last switch: the trial, the end of the rollout and the clean-up belong to its cost.
+/// Wait after the last switch, so that the trial, the end of the rollout and clean-up are included.
 const SETTLING: Duration = Duration::from_secs(12);
 const FILES_PER_FOLDER: u64 = 100;
 
-/// What is released, and to how many.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Workload {
-    /// Machines, at least two: the first is handed the releases, the last is measured.
+    /// At least two. Releases are published to the first, and the last is measured.
     pub machines: usize,
-    /// Components, all released at once.
+    /// All are released at once.
     pub components: usize,
-    /// Files of each.
+    /// Per component.
     pub files: u64,
-    /// Bytes of each file.
     pub file_bytes: u64,
 }
 
 impl Workload {
-    /// About how much disk it takes: the tree and the release, and on each machine the pieces and the files.
+    /// Approximate disk usage: the tree and the release, plus pieces and files on each machine.
     #[must_use]
     pub fn disk_bytes(self) -> u64 {
         /// Agents fetch nothing unless 64 MiB stay free.
@@ -49,27 +48,21 @@ impl Workload {
     }
 }
 
-/// What it cost.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Cost {
-    /// Processor time of building.
     pub build_cpu_ms: u128,
-    /// Time of publishing.
     pub publish_ms: u128,
-    /// From then until every machine has switched.
+    /// From the end of publishing until every machine has switched.
     pub running_ms: u128,
-    /// Processor time of a receiving agent.
+    /// CPU time of a receiving agent.
     pub agent_cpu_ms: u64,
-    /// Its resident memory at most.
+    /// That agent's peak resident memory.
     pub agent_peak_bytes: u64,
-    /// Its resident memory afterwards.
+    /// That agent's resident memory after the rollout.
     pub agent_after_bytes: u64,
 }
 
-/// Founds a fleet of `swell` agents below `directory`, releases the workload to it, and removes everything.
-///
-/// # Errors
-/// When the disk refuses, an agent ends, it takes too long, or `stop` is set.
+/// Creates a fleet under `directory`, releases the workload to it and cleans up. Setting `stop` aborts it.
 pub async fn cost_of(
     load: Workload,
     swell: &Path,
@@ -120,7 +113,7 @@ fn check_stop(stop: &AtomicBool) -> Result<(), Problem> {
     if stop.load(Ordering::Relaxed) { Err(super::interrupted()) } else { Ok(()) }
 }
 
-/// Looks at the disk: asking the agents would add to what is measured.
+/// Polls the disk, because querying the agents would add to their measured cost.
 async fn until_running(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -> Result<(), Problem> {
     let began = Instant::now();
     let folders = fleet.machines().iter().map(|machine| machine.data().join("components"));
@@ -131,7 +124,7 @@ async fn until_running(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -
         check_stop(stop)?;
         if began.elapsed() > PATIENCE {
             let why = format!("{} switches were missing after {} s", links.len(), began.elapsed().as_secs());
-            return Err(Problem::local("the measurement was ended", why, "try a smaller one with --percent"));
+            return Err(Problem::local("the measurement timed out", why, "try a smaller one with --percent"));
         }
         tokio::time::sleep(LOOK_EVERY).await;
         links.retain(|link| !link.exists());
@@ -153,7 +146,7 @@ fn draft(name: &str, place: &Path) -> Draft {
     }
 }
 
-/// Files of noise, so that nothing is saved by chance.
+/// Writes pseudo-random files, which neither compress nor deduplicate.
 fn write_tree(draft: &Draft, load: Workload) -> io::Result<()> {
     let mut noise = blake3::Hasher::new().update(draft.component.as_str().as_bytes()).finalize_xof();
     for number in 0..load.files {

@@ -1,4 +1,4 @@
-//! The metainfo file (BEP 3) by which other clients know the blob.
+//! Generates the blob's metainfo file (BEP 3) for BitTorrent clients.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,20 +9,15 @@ use sha1::{Digest as _, Sha1};
 use super::network::SWITCH_ADDRESS;
 use super::tracker;
 
-/// Bytes of a piece: as many as ours have.
+/// Equal to our own piece size.
 const PIECE_BYTES: u64 = 64 << 10;
-/// The blob's name in it.
+/// The blob's file name in the torrent.
 pub(super) const NAME: &str = "blob";
 
-/// The announced address.
 pub(super) fn announce() -> String {
     format!("http://{SWITCH_ADDRESS}:{}/announce", tracker::PORT)
 }
 
-/// The metainfo of a file.
-///
-/// # Errors
-/// When it cannot be read.
 pub(super) fn metainfo(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let bytes = file.metadata()?.len();

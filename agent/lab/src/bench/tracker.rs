@@ -1,29 +1,25 @@
-//! A BitTorrent tracker for one swarm: whoever announces itself is told of all others.
+//! A minimal BitTorrent tracker for one swarm. Every announce is answered with all other peers.
 //!
-//! Enough of BEP 3 and BEP 23 for the clients that are compared; nothing of it runs in an agent.
+//! Implements just enough of BEP 3 and BEP 23 for the benchmarked clients. Agents do not use it.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// Where trackers listen.
 pub(super) const PORT: u16 = 6969;
-/// Bytes of a request line that are read.
+/// Read limit for the request line and headers.
 const LINE_BYTES_MAX: u64 = 4096;
-/// Seconds after which clients may come again.
+/// Re-announce interval, in seconds.
 const INTERVAL: u32 = 2;
 
-/// Answers announcements until the process is ended.
-///
-/// # Errors
-/// When the address cannot be listened on.
+/// Answers announces until the process is killed.
 pub(super) fn serve(address: Ipv4Addr) -> io::Result<()> {
     let listener = TcpListener::bind((address, PORT))?;
     println!("ready");
     let mut peers = BTreeSet::new();
     for stream in listener.incoming() {
-        // One client that goes away costs the others nothing.
+        // One failed client must not stop the tracker.
         let _ = stream.and_then(|stream| answer(stream, &mut peers));
     }
     Ok(())

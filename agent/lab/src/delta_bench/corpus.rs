@@ -1,4 +1,4 @@
-//! Which real releases are measured: `corpus.toml`, in words.
+//! Parses `corpus.toml`, the list of real release pairs that deltas are measured on.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ struct Corpus {
 pub(super) struct Pair {
     pub(super) name: String,
     pub(super) kind: Kind,
-    /// What it is, for people.
+    /// Human-readable description.
     pub(super) what: String,
     #[serde(default)]
     client: Option<Client>,
@@ -32,14 +32,14 @@ pub(super) struct Pair {
     take: Option<Taking>,
     #[serde(default)]
     inside: Option<String>,
-    /// Why no package client can bring it.
+    /// Why no package client can download it.
     #[serde(default)]
     not_fetched: Option<String>,
     old: Side,
     new: Side,
 }
 
-/// One of both releases. What it does not say, the pair says.
+/// The old or new release. Unset fields default to the pair's.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Side {
@@ -52,7 +52,6 @@ struct Side {
     inside: Option<String>,
 }
 
-/// Who fetches packages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Client {
@@ -66,28 +65,27 @@ pub(super) enum Client {
     Apt,
 }
 
-/// What is taken of a package.
+/// How the measured file is extracted from its package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Taking {
-    /// The package's own file.
+    /// The package file itself.
     Whole,
-    /// The package's own file, without its gzip.
+    /// The package file, decompressed.
     Gunzipped,
-    /// The tar of files in a Debian package.
+    /// The data tar of a Debian package.
     DebTar,
-    /// One file in it.
+    /// One file inside the package.
     Inside,
 }
 
-/// A file of the corpus, and where it comes from.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
-    /// Its name in the cache.
+    /// File name in the cache.
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) sha256: String,
-    /// Where to get it, or why nowhere.
+    /// Where to download it, or why that is impossible.
     pub(super) origin: Result<Origin, String>,
 }
 
@@ -98,7 +96,7 @@ pub(super) struct Origin {
     pub(super) package: String,
     pub(super) version: String,
     pub(super) take: Taking,
-    /// The path in the package, for [`Taking::Inside`]; `*` stands for anything in a name.
+    /// Path in the package, for [`Extraction::Inside`]. `*` is a wildcard within one path component.
     pub(super) inside: PathBuf,
 }
 
@@ -117,23 +115,20 @@ impl Pair {
         if let Some(why) = &self.not_fetched {
             return Err(why.clone());
         }
-        let lacks = |what: &str| format!("BUG: the corpus does not say its {what}");
+        let lacks = |what: &str| format!("BUG: the corpus entry has no {what}");
         Ok(Origin {
             client: self.client.ok_or_else(|| lacks("client"))?,
             package: side.package.as_ref().or(self.package.as_ref()).ok_or_else(|| lacks("package"))?.clone(),
             version: side.version.clone(),
-            take: self.take.ok_or_else(|| lacks("taking"))?,
+            take: self.take.ok_or_else(|| lacks("take"))?,
             inside: side.inside.as_ref().or(self.inside.as_ref()).map(PathBuf::from).unwrap_or_default(),
         })
     }
 }
 
-/// The pairs of the corpus, or those of these names.
-///
-/// # Errors
-/// When a name is none of the corpus.
+/// The pairs named in `only`, or all if it is empty. An unknown name is an error.
 pub(super) fn pairs(only: &[String]) -> Result<Vec<Pair>, Problem> {
-    let corpus: Corpus = toml::from_str(CORPUS).expect("BUG: the corpus is no TOML of its form");
+    let corpus: Corpus = toml::from_str(CORPUS).expect("BUG: corpus.toml is malformed");
     let names: Vec<&str> = corpus.pair.iter().map(|pair| pair.name.as_str()).collect();
     if let Some(unknown) = only.iter().find(|name| !names.contains(&name.as_str())) {
         let todo = nearest(unknown, &names).map_or_else(

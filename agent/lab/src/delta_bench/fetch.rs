@@ -1,5 +1,5 @@
-//! Files of the corpus into the cache, by the ordinary package clients: by name and version, from wherever they are set
-//! up to fetch. What does not have the digest that the corpus names is not used.
+//! Downloads corpus files into the cache with pip, npm or apt, from whichever registries they are configured for. A
+//! file is used only if its digest matches the corpus.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -14,11 +14,9 @@ use tempfile::TempDir;
 use super::corpus::{Client, Origin, Taking, Wanted};
 use super::process::{find, run};
 
-/// A package client may take so long.
 const FETCH_LIMIT: Duration = Duration::from_secs(1_800);
-/// Unpacking may take so long.
 const UNPACK_LIMIT: Duration = Duration::from_secs(600);
-/// The wheels of the corpus are for these: they are compared, not run, so that this machine's kind does not matter.
+/// Pins the wheels' platform. They are never run, so it need not match this machine.
 const WHEELS: [&str; 17] = [
     "--only-binary",
     ":all:",
@@ -39,10 +37,7 @@ const WHEELS: [&str; 17] = [
     "--platform=manylinux_2_17_x86_64",
 ];
 
-/// Where a wanted file is, fetching it if it is not in the cache yet.
-///
-/// # Errors
-/// In words, why it cannot be had.
+/// Returns the file's path in the cache, downloading it first if needed.
 pub(super) fn fetch(cache: &Path, wanted: &Wanted, tell: &dyn Fn(&str)) -> Result<PathBuf, String> {
     let place = cache.join(&wanted.name);
     if place.exists() {
@@ -57,18 +52,17 @@ pub(super) fn fetch(cache: &Path, wanted: &Wanted, tell: &dyn Fn(&str)) -> Resul
         .map_err(|why| format!("{why}; with {} in {} it would be measured", wanted.name, cache.display()))?;
     tell(&format!("fetching {} {}", origin.package, origin.version));
     let (work, _lock) = groundswell_release::unfinished::folder(cache)
-        .map_err(|error| format!("no directory in {}: {error}", cache.display()))?;
+        .map_err(|error| format!("cannot create a directory in {}: {error}", cache.display()))?;
     let package = download(work.path(), origin)?;
     tell(&format!("unpacking {}", wanted.name));
     let taken = take(&work, &package, origin)?;
     if !is_wanted(&taken, wanted)? {
-        return Err(format!("{} {} holds another file than it should", origin.package, origin.version));
+        return Err(format!("{} {} does not match the corpus digest", origin.package, origin.version));
     }
     fs::rename(&taken, &place).map_err(|error| format!("cannot move it to {}: {error}", place.display()))?;
     Ok(place)
 }
 
-/// Whether a file has the size and digest that it should.
 fn is_wanted(path: &Path, wanted: &Wanted) -> Result<bool, String> {
     let check = || -> io::Result<bool> {
         let mut file = File::open(path)?;
@@ -87,7 +81,7 @@ fn is_wanted(path: &Path, wanted: &Wanted) -> Result<bool, String> {
     check().map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
 
-/// Has a package client bring a package into an empty directory.
+/// Downloads a package into `directory`, which must be empty.
 fn download(directory: &Path, origin: &Origin) -> Result<PathBuf, String> {
     let Origin { client, package, version, .. } = origin;
     let mut command = match client {
@@ -114,7 +108,7 @@ fn download(directory: &Path, origin: &Origin) -> Result<PathBuf, String> {
     let files = files_below(directory).map_err(|error| error.to_string())?;
     match &files[..] {
         [file] => Ok(file.clone()),
-        _ => Err(format!("the package client brought {} files, and one was expected", files.len())),
+        _ => Err(format!("the package client downloaded {} files instead of one", files.len())),
     }
 }
 
@@ -128,7 +122,6 @@ fn program(names: &[&str]) -> Result<Command, String> {
     found.map(Command::new).ok_or_else(|| format!("{} is not installed", names.join(" or ")))
 }
 
-/// Takes out of a package what is wanted.
 fn take(work: &TempDir, package: &Path, origin: &Origin) -> Result<PathBuf, String> {
     let taken = work.path().join("taken");
     match origin.take {
@@ -155,10 +148,10 @@ fn run_into(path: &Path, command: &mut Command) -> Result<(), String> {
     Ok(())
 }
 
-/// Unpacks a package as its client's family packs them.
+/// Unpacks the archive format that `client` downloads.
 fn unpack(package: &Path, directory: &Path, client: Client) -> Result<(), String> {
     let mut command = match client {
-        // Where pip is, Python is, and it brings the means.
+        // pip implies Python, which can unzip.
         Client::Pip => program(&["python3"])?,
         Client::PipSource | Client::Npm => program(&["tar"])?,
         Client::Apt => program(&["dpkg-deb"])?,
@@ -172,7 +165,7 @@ fn unpack(package: &Path, directory: &Path, client: Client) -> Result<(), String
     Ok(())
 }
 
-/// The one file whose path below `directory` is like `pattern`.
+/// The only file under `directory` that matches `pattern`.
 fn find_inside(directory: &Path, pattern: &Path) -> Result<PathBuf, String> {
     let files = files_below(directory).map_err(|error| error.to_string())?;
     let mut alike = files
@@ -185,7 +178,7 @@ fn find_inside(directory: &Path, pattern: &Path) -> Result<PathBuf, String> {
     }
 }
 
-/// Regular files, not through links.
+/// Lists regular files recursively, without following symlinks.
 fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     let mut unread = vec![directory.to_owned()];
@@ -202,13 +195,13 @@ fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Whether a path is like a pattern, name by name.
+/// Matches component by component.
 fn is_like(path: &Path, pattern: &Path) -> bool {
     let (path, pattern): (Vec<_>, Vec<_>) = (path.iter().collect(), pattern.iter().collect());
     path.len() == pattern.len() && path.into_iter().zip(pattern).all(|(name, like)| name_is_like(name, like))
 }
 
-/// `*` stands for anything, once in a name.
+/// Supports one `*` wildcard.
 fn name_is_like(name: &OsStr, pattern: &OsStr) -> bool {
     let (name, pattern) = (name.to_string_lossy(), pattern.to_string_lossy());
     pattern.split_once('*').map_or(name == pattern, |(begin, end)| {

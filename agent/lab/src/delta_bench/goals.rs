@@ -1,4 +1,4 @@
-//! What was promised of deltas, and what was measured of it.
+//! Size, speed and memory goals for deltas, evaluated against the measurements.
 
 use serde::Serialize;
 
@@ -7,7 +7,7 @@ use super::kind::Kind;
 use super::measure::Figures;
 use super::tools::Tool;
 
-/// Size against the best peer of each pair: the geometric mean of a kind, and the largest of any pair.
+/// Maximum size relative to the best other tool, by file kind: for the geometric mean, and for any single pair.
 const SIZES: [(Kind, Option<f64>, Option<f64>); 6] = [
     (Kind::Elf, Some(0.45), Some(0.72)),
     (Kind::Wasm, Some(0.60), None),
@@ -16,41 +16,41 @@ const SIZES: [(Kind, Option<f64>, Option<f64>); 6] = [
     (Kind::Kernel, None, Some(0.20)),
     (Kind::Weights, None, Some(0.87)),
 ];
-/// Speed of applying, bytes of the new file in a second of processor time, against others'.
+/// Minimum apply speed (output bytes per CPU second) relative to other tools.
 const APPLY_AGAINST_HDIFFPATCH: f64 = 0.7;
 const APPLY_AGAINST_BSDIFF: f64 = 2.0;
-/// Memory of applying, above what this program takes to do nothing.
+/// Maximum memory for applying, above the idle process.
 const APPLY_MEMORY_BYTES: u64 = 64 << 20;
-/// Processor time of making, against bsdiff's.
+/// Maximum CPU time for diffing, relative to bsdiff.
 const MAKE_BEST_AGAINST_BSDIFF: f64 = 3.0;
 const MAKE_FAST_AGAINST_BSDIFF: f64 = 0.3;
-/// Memory of making, beyond doing nothing: so many times the larger file where that has at most so many bytes, and so
-/// much above.
+/// Maximum memory for diffing, above the idle process: `TIMES` the larger file for files up to `SMALL_BYTES`, otherwise
+/// `LARGE_BYTES`.
 const MAKE_MEMORY_TIMES: u64 = 10;
 const MAKE_MEMORY_SMALL_BYTES: u64 = 256 << 20;
 const MAKE_MEMORY_LARGE_BYTES: u64 = 3 << 30;
 
-/// One promise.
+/// A goal and its result.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Goal {
-    /// Of what.
+    /// Name of the metric.
     pub what: String,
     /// The bound.
     pub promised: f64,
-    /// Whether the bound is the least that may be, or the most.
+    /// Whether the bound is a minimum rather than a maximum.
     pub at_least: bool,
-    /// What was measured, if anything that it is about was.
+    /// `None` if no relevant pair was measured.
     pub measured: Option<f64>,
-    /// The pair that was furthest from it.
+    /// The pair with the worst value.
     pub worst: Option<String>,
-    /// Whether it was kept.
+    /// Whether the goal was met.
     pub kept: Option<bool>,
 }
 
-/// A pair's name, and its figure for a goal.
+/// A pair's name and its value for one metric.
 type Case<'a> = (&'a str, f64);
 
-/// Judges what was measured; `idle_bytes` is the memory that this program takes to do nothing.
+/// `idle_bytes` is the memory of an idle `swell` process.
 pub(super) fn judge(pairs: &[PairReport], idle_bytes: u64) -> Vec<Goal> {
     let mut goals = Vec::new();
     for (kind, mean, each) in SIZES {
@@ -120,7 +120,7 @@ pub(super) fn part(bytes: u64, of: u64) -> f64 {
     float(bytes) / float(of.max(1))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "ratios for people")]
+#[expect(clippy::cast_precision_loss, reason = "approximate ratios suffice")]
 fn float(bytes: u64) -> f64 {
     bytes as f64
 }

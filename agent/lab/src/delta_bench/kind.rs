@@ -1,4 +1,4 @@
-//! Kinds of files: goals are set by kind.
+//! Classifies files by content, because size goals depend on the kind of file.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -6,22 +6,20 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// How much of a file is looked at.
 const LOOKED_AT_BYTES: u64 = 4 << 20;
 const ELF: &[u8] = b"\x7fELF";
 const WASM: &[u8] = b"\0asm";
-/// How containers begin that may be opened: gzip, zip, ar (Debian packages), xz, zstd, squashfs, bzip2.
+/// Magic numbers of gzip, zip, ar (Debian packages), xz, zstd, squashfs and bzip2.
 const CONTAINERS: [&[u8]; 7] =
     [b"\x1f\x8b", b"PK\x03\x04", b"!<arch>\n", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd", b"hsqs", b"BZh"];
-/// Where a Linux kernel image says what it is.
+/// Offset and magic number of a Linux kernel image.
 const KERNEL: (usize, &[u8]) = (0x202, b"HdrS");
-/// Where a tar says so.
+/// Offset and magic number of a tar archive.
 const TAR: (usize, &[u8]) = (257, b"ustar");
 const TAR_BLOCK_BYTES: usize = 512;
-/// Weights have no magic of their own.
+/// Model weights are recognised by file extension.
 const WEIGHTS: [&str; 3] = ["safetensors", "onnx", "gguf"];
 
-/// What a file is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -31,9 +29,9 @@ pub enum Kind {
     Wasm,
     /// Text, or an archive of it.
     Text,
-    /// Something packed around other files.
+    /// A compressed file or package.
     Container,
-    /// A kernel that unpacks itself.
+    /// A self-extracting kernel image.
     Kernel,
     /// A model's weights.
     Weights,
@@ -42,7 +40,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The word for it.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -56,10 +53,7 @@ impl Kind {
         }
     }
 
-    /// Guesses from the first bytes of a file, and for weights from its name. Only to choose goals by.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
+    /// Guesses from the first bytes, or from the extension for weights. Only used to select goals.
     pub fn of(path: &Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
         File::open(path)?.take(LOOKED_AT_BYTES).read_to_end(&mut bytes)?;

@@ -1,4 +1,4 @@
-//! One pair through one tool: make the delta, apply it, compare every byte.
+//! Measures one tool on one pair: makes the delta, applies it and compares the output with the new file.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -10,32 +10,31 @@ use serde::Serialize;
 use super::process::{Usage, are_equal, command, run};
 use super::tools::{Files, Programs, Tool};
 
-/// What a tool reached on a pair, byte for byte right.
+/// One tool's verified result on one pair.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Figures {
     /// Size of the delta.
     pub bytes: u64,
-    /// Processor time of making it.
+    /// CPU time.
     pub make_seconds: f64,
-    /// Most memory in making it.
+    /// Peak resident memory.
     pub make_memory_bytes: u64,
-    /// Processor time of applying it: the least of all runs.
+    /// CPU time of the fastest run.
     pub apply_seconds: f64,
-    /// Most memory in applying it.
+    /// Peak resident memory over all runs.
     pub apply_memory_bytes: u64,
 }
 
-/// Limits on each run of a program, and how often it is applied.
+/// How often each delta is applied, and the timeout per process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {
     pub(super) runs: u32,
     pub(super) limit: Duration,
 }
 
-/// Measures a tool on a pair: of the ways in which it is asked, the one that makes the smallest delta.
+/// Tries each of the tool's argument sets and returns the result with the smallest delta.
 ///
-/// # Errors
-/// In words: a program failed, took too long, or did not give the new file back.
+/// Fails if every attempt fails, times out or produces wrong output.
 pub(super) fn measure(
     tool: Tool,
     programs: &Programs,
@@ -43,7 +42,7 @@ pub(super) fn measure(
     terms: Terms,
 ) -> Result<Figures, String> {
     let mut smallest: Option<Figures> = None;
-    let mut failure = "BUG: a tool that is asked in no way".to_owned();
+    let mut failure = "BUG: the tool has no argument sets".to_owned();
     for making in tool.makings(files) {
         match measure_once(tool, programs, files, &making, terms) {
             Ok(figures) if smallest.is_none_or(|smallest| figures.bytes < smallest.bytes) => {
@@ -65,7 +64,7 @@ fn measure_once(
 ) -> Result<Figures, String> {
     clear(files.delta)?;
     let made = run_one(&programs.maker, making, terms.limit)?;
-    let bytes = fs::metadata(files.delta).map_err(|error| format!("it left no delta: {error}"))?.len();
+    let bytes = fs::metadata(files.delta).map_err(|error| format!("it wrote no delta: {error}"))?.len();
     let mut applied: Option<Usage> = None;
     for _ in 0..terms.runs.max(1) {
         clear(files.output)?;
@@ -79,8 +78,8 @@ fn measure_once(
     let applied = applied.ok_or("BUG: never applied")?;
     match are_equal(files.new, files.output) {
         Ok(true) => {}
-        Ok(false) => return Err("it gave other bytes back".to_owned()),
-        Err(error) => return Err(format!("what it made cannot be read: {error}")),
+        Ok(false) => return Err("its output differs from the new file".to_owned()),
+        Err(error) => return Err(format!("its output cannot be read: {error}")),
     }
     Ok(Figures {
         bytes,

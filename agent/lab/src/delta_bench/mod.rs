@@ -1,16 +1,16 @@
-//! Our deltas against other tools', on real releases: sizes, processor time, memory, each as whole processes.
+//! Compares our deltas with other tools' on real releases: size, CPU time and memory, measured per process.
 //!
-//! One door: [`run`]. Other tools are asked in the ways that make their smallest deltas. Every output is compared with
-//! the new file, byte by byte; a figure without that does not exist.
+//! The entry point is [`run`]. Other tools get the options that give their smallest deltas. A result counts only if the
+//! output equals the new file byte for byte.
 //!
 //! | file | its job |
 //! |---|---|
-//! | `corpus` | which releases: `corpus.toml` |
-//! | `fetch` | gets them by the ordinary package clients into a cache |
-//! | `tools` | how each tool is asked |
-//! | `process` | runs a program and counts what it takes |
-//! | `measure` | one pair through one tool |
-//! | `kind`, `goals` | what was promised, by kind, and whether it was kept |
+//! | `corpus` | the release pairs in `corpus.toml` |
+//! | `fetch` | downloads them with package clients into a cache |
+//! | `tools` | each tool's command line |
+//! | `process` | runs a program and measures its resource usage |
+//! | `measure` | measures one tool on one pair |
+//! | `kind`, `goals` | goals by file kind, and whether they were met |
 
 mod corpus;
 mod fetch;
@@ -37,12 +37,11 @@ use groundswell_release::problem::Problem;
 use measure::{Terms, measure};
 use tools::{Files, Programs};
 
-/// What is asked for.
 #[derive(Clone, Debug)]
 pub struct BenchOptions {
     /// Whether to measure the corpus.
     pub corpus: bool,
-    /// Only these pairs of it; all for none.
+    /// Restricts the corpus to these pairs; empty means all.
     pub only: Vec<String>,
     /// Other pairs of files, old and new.
     pub pairs: Vec<(PathBuf, PathBuf)>,
@@ -50,87 +49,69 @@ pub struct BenchOptions {
     pub runs: u32,
     /// Where fetched files are kept.
     pub cache: PathBuf,
-    /// Whom to compare with.
+    /// Other tools to compare with.
     pub peers: Vec<Tool>,
-    /// How long one run of one program may take.
+    /// Timeout per process.
     pub limit: Duration,
-    /// This program.
+    /// The `swell` executable.
     pub swell: PathBuf,
 }
 
-/// What happens meanwhile.
+/// Progress notifications.
 #[derive(Debug)]
 pub enum BenchEvent<'a> {
-    /// This is being done, for the pair with this number, of so many.
+    /// The current step, the pair's index and the number of pairs.
     Doing(&'a str, usize, usize),
-    /// A pair is done.
     Measured(&'a PairReport),
-    /// A pair is left out.
     Skipped(&'a Skipped),
 }
 
-/// Everything that was measured.
 #[derive(Clone, Debug, Serialize)]
 pub struct BenchReport {
-    /// The pairs.
     pub pairs: Vec<PairReport>,
     /// Pairs that were left out, and why.
     pub skipped: Vec<Skipped>,
     /// Tools that were left out, and why.
     pub missing: Vec<Missing>,
-    /// The goals.
     pub goals: Vec<Goal>,
-    /// Whether every output of ours was right and no goal was missed.
+    /// Whether all our outputs were correct and no goal was missed.
     pub ok: bool,
 }
 
-/// What all tools reached on a pair.
+/// All tools' results on one pair.
 #[derive(Clone, Debug, Serialize)]
 pub struct PairReport {
-    /// Its name.
     pub name: String,
-    /// What it is, for people.
+    /// Human-readable description.
     pub what: Option<String>,
-    /// Which goals hold for it.
+    /// Selects the size goals.
     pub kind: Kind,
-    /// Size of the old file.
     pub old_bytes: u64,
-    /// Size of the new file.
     pub new_bytes: u64,
-    /// The tools.
     pub tools: Vec<ToolReport>,
 }
 
-/// What a tool reached on a pair.
+/// One tool's result on one pair.
 #[derive(Clone, Debug, Serialize)]
 pub struct ToolReport {
-    /// The tool.
     pub tool: Tool,
-    /// Its figures,
     pub figures: Option<Figures>,
-    /// or why there are none.
+    /// Set if `figures` is `None`.
     pub failure: Option<String>,
 }
 
-/// A pair that was left out.
 #[derive(Clone, Debug, Serialize)]
 pub struct Skipped {
-    /// Its name.
     pub name: String,
-    /// Why.
     pub why: String,
 }
 
-/// A tool that was left out.
 #[derive(Clone, Debug, Serialize)]
 pub struct Missing {
-    /// The tool.
     pub tool: Tool,
-    /// Why.
     pub why: String,
 }
 
-/// A pair of files to be measured.
 struct Case {
     name: String,
     what: Option<String>,
@@ -140,30 +121,28 @@ struct Case {
 }
 
 impl PairReport {
-    /// What a tool reached.
     #[must_use]
     pub fn figures(&self, tool: Tool) -> Option<&Figures> {
         self.tools.iter().find(|report| report.tool == tool)?.figures.as_ref()
     }
 
-    /// The peer with the smallest delta.
+    /// The other tool with the smallest delta, and that delta's size.
     #[must_use]
     pub fn best_peer(&self) -> Option<(Tool, u64)> {
         let peers = Tool::PEERS.into_iter();
         peers.filter_map(|tool| Some((tool, self.figures(tool)?.bytes))).min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// The size of our delta against the best peer's.
+    /// Our delta's size relative to the best other tool's.
     #[must_use]
     pub fn ratio(&self) -> Option<f64> {
         Some(goals::part(self.figures(Tool::SwellBest)?.bytes, self.best_peer()?.1))
     }
 }
 
-/// Measures what is asked for.
+/// Runs the benchmark. A failing pair or tool is recorded in the report.
 ///
-/// # Errors
-/// When what is asked for does not exist, or there is no place to work in. A pair or tool that fails is in the report.
+/// Fails if a requested pair does not exist or the cache is not writable.
 pub fn run(options: &BenchOptions, tell: &dyn Fn(BenchEvent<'_>)) -> Result<BenchReport, Problem> {
     let corpus = if options.corpus { corpus::pairs(&options.only)? } else { Vec::new() };
     let given = options.pairs.iter().map(|(old, new)| given(old, new)).collect::<Result<Vec<_>, _>>()?;
@@ -224,7 +203,7 @@ fn fetched(cache: &Path, pair: &Pair, tell: &dyn Fn(&str)) -> Result<Case, Skipp
     })
 }
 
-/// Ourselves and the peers that are installed; and those that are not.
+/// Splits the requested tools, ours included, into installed and missing.
 fn find_tools(options: &BenchOptions) -> (Vec<(Tool, Programs)>, Vec<Missing>) {
     let mut found = Vec::new();
     let mut missing = Vec::new();
@@ -278,7 +257,7 @@ fn measure_pair(
     })
 }
 
-/// What this program takes to do nothing: 0 if that cannot be told, which makes the goal harder.
+/// Memory of an idle `swell` process. 0 if unknown, which only makes the goals stricter.
 fn idle_memory(swell: &Path) -> u64 {
     const LIMIT: Duration = Duration::from_secs(60);
     process::run(Command::new(swell).arg("--version"), None, LIMIT).map_or(0, |usage| usage.memory_bytes)

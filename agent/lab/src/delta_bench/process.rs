@@ -1,4 +1,4 @@
-//! Other programs: run one, and say what it took.
+//! Runs external programs and measures their CPU time and memory.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,25 +11,21 @@ use std::time::{Duration, Instant};
 
 use wait4::Wait4;
 
-/// How often a running program is looked at: only its end, and none of the figures, waits for this.
+/// Only delays noticing the exit; it does not affect the measurements.
 const LOOK: Duration = Duration::from_millis(5);
-/// How much is kept of what a program says.
 const SAID_BYTES_MAX: u64 = 64 << 10;
 
-/// What a program took, as the kernel counts it for the whole process.
+/// Resource usage of a process, as reported by the kernel.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Usage {
-    /// Of processors, by the program and by the kernel for it.
+    /// User plus system time.
     pub(super) cpu: Duration,
-    /// Most memory that was resident at one time. Never less than this process's own at its start.
+    /// Peak resident memory. Never below that of this process when it spawned the child.
     pub(super) memory_bytes: u64,
 }
 
-/// Runs a program to its end, with nothing to read and its output thrown away or put in `output`. Never for longer than
-/// `limit`.
-///
-/// # Errors
-/// In words: it cannot be started, fails, or takes too long.
+/// Runs a program with empty stdin, and kills it after `limit`. Stdout goes to `output` or is discarded. A non-zero
+/// exit status is an error.
 pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) -> Result<Usage, String> {
     let name =
         Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -44,7 +40,7 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
         .map_err(|error| format!("{name} cannot be run: {error}"))?;
     let began = Instant::now();
     let ended = loop {
-        match child.try_wait4().map_err(|error| format!("{name} is lost: {error}"))? {
+        match child.try_wait4().map_err(|error| format!("cannot wait for {name}: {error}"))? {
             Some(ended) => break ended,
             None if began.elapsed() > limit => {
                 // It may have ended by itself meanwhile.
@@ -62,10 +58,10 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
 }
 
 fn end_of(status: ExitStatus) -> String {
-    status.code().map_or_else(|| format!("was ended: {status}"), |code| format!("failed with code {code}"))
+    status.code().map_or_else(|| format!("was killed: {status}"), |code| format!("failed with code {code}"))
 }
 
-/// The last thing that it said, if anything.
+/// The last non-blank line prefixed with `: `, or an empty string.
 fn last_line(said: &mut File) -> String {
     let mut bytes = Vec::new();
     let read = said.seek(SeekFrom::Start(0)).and_then(|_| said.take(SAID_BYTES_MAX).read_to_end(&mut bytes));
@@ -77,7 +73,7 @@ fn last_line(said: &mut File) -> String {
     }
 }
 
-/// Where a program is, as the shell would find it.
+/// Looks a program up in `PATH`.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|directory| directory.join(program)).find(|path| is_program(path))
@@ -87,7 +83,6 @@ fn is_program(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }
 
-/// A program with its arguments.
 pub(super) fn command(program: &Path, arguments: &[&OsStr]) -> Command {
     let mut command = Command::new(program);
     command.args(arguments);
@@ -95,9 +90,6 @@ pub(super) fn command(program: &Path, arguments: &[&OsStr]) -> Command {
 }
 
 /// Whether two files hold the same bytes.
-///
-/// # Errors
-/// When one cannot be read.
 pub(super) fn are_equal(one: &Path, other: &Path) -> io::Result<bool> {
     const BUFFER_BYTES: usize = 256 << 10;
     let (mut one, mut other) = (File::open(one)?, File::open(other)?);

@@ -1,4 +1,4 @@
-//! The tools that are compared, and how each is asked for its smallest delta.
+//! The compared delta tools, and the command lines that give their smallest deltas.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -7,21 +7,20 @@ use serde::{Serialize, Serializer};
 
 use super::process::find;
 
-/// From this size on, a tool is asked once and not in several ways.
+/// From this file size on, only one argument set is tried per tool.
 const LARGE_BYTES: u64 = 100 << 20;
-/// The window that zstd has at level 19 without being asked, as a power of two: never less than this.
+/// Log2 of the smallest window used, so that it is never below zstd's default at level 19.
 const ZSTD_WINDOW_LOG_MIN: u32 = 27;
-/// The largest window that zstd knows.
+/// Log2 of the largest window that zstd supports.
 const ZSTD_WINDOW_LOG_MAX: u32 = 31;
-/// What xdelta3 takes for its source window: at least its default, and no more than it can.
+/// Default and maximum size of xdelta3's source window.
 const XDELTA_WINDOW_BYTES: (u64, u64) = (64 << 20, 2 << 30);
 
-/// Somebody who makes deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tool {
-    /// Ourselves, as small as can be.
+    /// `swell delta diff --best`.
     SwellBest,
-    /// Ourselves, in a hurry.
+    /// `swell delta diff --fast`.
     SwellFast,
     /// bsdiff 4 and bspatch.
     Bsdiff,
@@ -33,12 +32,12 @@ pub enum Tool {
     Hdiffpatch,
 }
 
-/// The two files of a pair, and where things go.
+/// Input and output paths of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Files<'a> {
     pub(super) old: &'a Path,
     pub(super) new: &'a Path,
-    /// Size of the larger of both.
+    /// Size of the larger input.
     pub(super) bytes: u64,
     pub(super) delta: &'a Path,
     pub(super) output: &'a Path,
@@ -52,13 +51,12 @@ pub(super) struct Programs {
 }
 
 impl Tool {
-    /// Everybody, ourselves first.
+    /// Ours come first.
     pub const ALL: [Self; 6] =
         [Self::SwellBest, Self::SwellFast, Self::Bsdiff, Self::Xdelta3, Self::Zstd, Self::Hdiffpatch];
-    /// Everybody else.
+    /// All tools except ours.
     pub const PEERS: [Self; 4] = [Self::Bsdiff, Self::Xdelta3, Self::Zstd, Self::Hdiffpatch];
 
-    /// Its name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -71,13 +69,12 @@ impl Tool {
         }
     }
 
-    /// Whether it is ourselves.
     #[must_use]
     pub fn is_ours(self) -> bool {
         matches!(self, Self::SwellBest | Self::SwellFast)
     }
 
-    /// Where its programs are; otherwise the one that is missing. `swell` is this program.
+    /// Locates the tool's executables. The error names the missing one.
     pub(super) fn programs(self, swell: &Path) -> Result<Programs, String> {
         let (maker, applier) = match self {
             Self::SwellBest | Self::SwellFast => {
@@ -92,7 +89,7 @@ impl Tool {
         Ok(Programs { maker: locate(maker)?, applier: locate(applier)? })
     }
 
-    /// How it is asked for a delta: in each of these ways, of which the smallest result counts.
+    /// Argument sets for making a delta. The smallest result counts.
     pub(super) fn makings(self, files: &Files<'_>) -> Vec<Vec<OsString>> {
         let Files { old, new, bytes, delta, .. } = *files;
         let is_large = bytes >= LARGE_BYTES;
@@ -104,7 +101,7 @@ impl Tool {
                 vec![making]
             }
             Self::Bsdiff => vec![vec![old.into(), new.into(), delta.into()]],
-            // -D: without it packed input is unpacked, and packed again to other bytes.
+            // Without -D, compressed input is decompressed and then recompressed to different bytes.
             Self::Xdelta3 => {
                 let mut making = words("-9 -D -f -e -B");
                 making.push(xdelta_window(bytes).into());
@@ -132,7 +129,6 @@ impl Tool {
         }
     }
 
-    /// How it is asked for the new file.
     pub(super) fn applying(self, files: &Files<'_>) -> Vec<OsString> {
         let Files { old, bytes, delta, output, .. } = *files;
         match self {
@@ -171,14 +167,14 @@ fn words(text: &str) -> Vec<OsString> {
 
 fn zstd_making(level: &str, files: &Files<'_>) -> Vec<OsString> {
     let mut making = words(level);
-    // One thread packs somewhat smaller here, and its time can be compared.
+    // One thread compresses slightly better here, and keeps the times comparable.
     making.extend(words("-q -f --single-thread"));
     making.push(format!("--long={}", zstd_window_log(files.bytes)).into());
     making.extend([reference(files.old), files.new.into(), "-o".into(), files.delta.into()]);
     making
 }
 
-/// The window that sees all of the old file.
+/// Log2 of a window that covers the entire old file.
 fn zstd_window_log(bytes: u64) -> u32 {
     let log = bytes.checked_next_power_of_two().map_or(u64::BITS, u64::ilog2);
     log.clamp(ZSTD_WINDOW_LOG_MIN, ZSTD_WINDOW_LOG_MAX)

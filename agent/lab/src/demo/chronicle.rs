@@ -1,4 +1,4 @@
-//! What all agents report, as it happens: one live stream an agent, gathered in one place.
+//! Merges the live event streams of all agents into one channel.
 
 use std::time::Duration;
 
@@ -10,23 +10,19 @@ use tokio::time::{Instant, sleep, timeout_at};
 use groundswell_agent::control::Client;
 use groundswell_agent::control::api::StreamLine;
 
-/// Events on their way from the streams.
 const INBOX_MAX: usize = 1_024;
-/// Pause before a stream that ended is opened again.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// One event on one machine.
 #[derive(Clone, Debug)]
 pub(super) struct Sighting {
-    /// The machine's place.
+    /// The machine's index in the fleet.
     pub(super) place: usize,
-    /// When, in milliseconds since 1970-01-01 UTC; all machines share one clock.
+    /// All machines share one clock.
     pub(super) unix_ms: u64,
-    /// What.
     pub(super) event: Event,
 }
 
-/// The streams of all agents. Dropped, they are closed.
+/// The streams are closed on drop.
 #[derive(Debug)]
 pub(super) struct Chronicle {
     inbox: mpsc::Receiver<Sighting>,
@@ -34,7 +30,7 @@ pub(super) struct Chronicle {
 }
 
 impl Chronicle {
-    /// Watches these agents, each for as long as this lives, over its restarts too.
+    /// Subscribes to each agent, and reconnects when one restarts.
     pub(super) fn watch(clients: Vec<Client>) -> Self {
         let (found, inbox) = mpsc::channel(INBOX_MAX);
         let watchers = clients.into_iter().enumerate();
@@ -42,7 +38,7 @@ impl Chronicle {
         Self { watchers: watchers.collect(), inbox }
     }
 
-    /// The next event; `None` when there was none until `deadline`.
+    /// `None` if no event arrives before `deadline`.
     pub(super) async fn next(&mut self, deadline: Instant) -> Option<Sighting> {
         timeout_at(deadline, self.inbox.recv()).await.ok().flatten()
     }
@@ -59,7 +55,7 @@ impl Drop for Chronicle {
 async fn watch(place: usize, client: Client, found: mpsc::Sender<Sighting>) {
     let (mut life, mut last) = (0, 0);
     loop {
-        // A new life of the agent numbers its events anew.
+        // Event numbers start again when the agent restarts.
         if let Ok(status) = client.status().await {
             if life != status.started_unix_ms {
                 (life, last) = (status.started_unix_ms, 0);

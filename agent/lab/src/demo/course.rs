@@ -1,4 +1,4 @@
-//! One rollout as all nodes together saw it: fed with sightings in any order, asked for figures.
+//! Builds the timeline of one rollout from all nodes' events, in any order, and derives the demo's measurements.
 
 use std::collections::BTreeMap;
 
@@ -12,46 +12,44 @@ use groundswell_protocol::trust::manifest::Manifest;
 
 use super::chronicle::Sighting;
 
-/// What is worth a line to whoever watches.
+/// A change that the demo prints a line for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum News {
-    /// So many ranks are open now.
+    /// The number of ranks now open.
     Opened(u32),
     /// A node passed its trial.
     Healthy(NodeId),
-    /// A node failed, in its words.
+    /// A node failed, with the reason it gave.
     Failed(NodeId, String),
-    /// Another juror leads.
+    /// A new term's leader.
     Leader(NodeId),
-    /// The juror at this place says: stop; so many do now.
+    /// The voting juror's machine index, and the number of stop votes so far.
     StopVote(usize, usize),
-    /// The fleet has stopped it.
+    /// The rollout was stopped, with the reason.
     Stopped(String),
-    /// The node at this place is back on the version before.
+    /// The machine at this index is back on the previous version.
     WentBack(usize),
-    /// It is done.
     Done,
 }
 
 /// A node that has run the release.
 #[derive(Clone, Copy, Debug)]
 struct Exposure {
-    /// When the first of the probes failed that made it unhealthy.
+    /// Time of the first probe failure in the series that made it unhealthy.
     failing_since: Option<u64>,
-    /// When it was back on the version before.
+    /// When it was back on the previous version.
     back_at: Option<u64>,
 }
 
 /// A wave, from its opening to the next one's.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
 pub(super) struct Wave {
-    /// Nodes that it added, substitutes among them.
+    /// Nodes added by this wave, including substitutes.
     pub(super) nodes: u32,
-    /// How long it took.
     pub(super) seconds: f64,
 }
 
-/// A rollout under way. All times are milliseconds since 1970-01-01 UTC.
+/// Times are Unix milliseconds; `usize` keys are machine indices.
 #[derive(Debug)]
 pub(super) struct Course {
     rollout: RolloutId,
@@ -71,7 +69,7 @@ pub(super) struct Course {
     proposed: BTreeMap<u32, u64>,
 }
 
-/// Keeps the earlier of two moments; says whether the key is new.
+/// Returns whether the key is new.
 fn first<K: Ord>(times: &mut BTreeMap<K, u64>, key: K, at: u64) -> bool {
     let mut new = false;
     let time = times.entry(key).or_insert_with(|| {
@@ -83,7 +81,6 @@ fn first<K: Ord>(times: &mut BTreeMap<K, u64>, key: K, at: u64) -> bool {
 }
 
 impl Course {
-    /// The rollout of `manifest`, handed over at `published_at`, among `members` nodes.
     pub(super) fn new(rollout: RolloutId, manifest: &Manifest, members: u32, published_at: u64) -> Self {
         let periods = manifest.plan.probes.iter().map(|probe| u64::from(probe.period_ms));
         Self {
@@ -105,7 +102,7 @@ impl Course {
         }
     }
 
-    /// Takes note of one event; says whether it is news.
+    /// Records an event, and returns the milestone if it is the first report of one.
     pub(super) fn see(&mut self, sighting: &Sighting) -> Option<News> {
         let (place, at) = (sighting.place, sighting.unix_ms);
         match &sighting.event {
@@ -159,7 +156,7 @@ impl Course {
             Stage::Confirmed => {
                 first(&mut self.confirmed, place, at);
             }
-            // A node that goes back without a word from its probes: its process did not come up.
+            // Covers a revert without any probe result, when the process never started.
             Stage::Reverting => self.fails_since(place, at),
             _ => {}
         }
@@ -187,7 +184,6 @@ impl Course {
         Some(News::WentBack(place))
     }
 
-    /// The rollout.
     pub(super) fn rollout(&self) -> RolloutId {
         self.rollout
     }
@@ -197,7 +193,7 @@ impl Course {
         self.opened.last_key_value().map_or(0, |(open, _)| *open)
     }
 
-    /// How far it has come: rises with every opening and every node that passes its trial.
+    /// A counter that rises with every opening and every passed trial.
     pub(super) fn progress(&self) -> usize {
         self.opened.len() + self.healthy.len()
     }
@@ -212,50 +208,49 @@ impl Course {
         self.healthy.contains_key(node)
     }
 
-    /// On how many machines it is confirmed.
+    /// How many machines have confirmed the release.
     pub(super) fn confirmed(&self) -> usize {
         self.confirmed.len()
     }
 
-    /// Whether it was done or stopped anywhere.
+    /// Whether any machine has reported it done or stopped.
     pub(super) fn has_ended(&self) -> bool {
         self.done.is_some() || !self.stopped.is_empty()
     }
 
-    /// Whether `machines` machines know that it is stopped, and all that ran it are back.
+    /// Whether `machines` machines know of the stop, and all that ran the release have reverted.
     pub(super) fn is_undone(&self, machines: usize) -> bool {
         self.stopped.len() >= machines && self.exposed.values().all(|exposure| exposure.back_at.is_some())
     }
 
-    /// Whether it was stopped.
     pub(super) fn was_stopped(&self) -> bool {
         !self.stopped.is_empty()
     }
 
-    /// The places of the machines that have ever run it.
+    /// Indices of the machines that ever ran the release.
     pub(super) fn exposed(&self) -> Vec<usize> {
         self.exposed.keys().copied().collect()
     }
 
-    /// The first proposal of a term after `term`: when, and by whom.
+    /// Time and leader of the first proposal in a term after `term`.
     pub(super) fn next_leader(&self, term: u32) -> Option<(u64, NodeId)> {
         let (term, at) = self.proposed.range(term + 1..).next()?;
         Some((*at, *self.leaders.get(term)?))
     }
 
-    /// Seconds from the hand-over to the last node's confirmation.
+    /// Measured from publishing.
     pub(super) fn seconds_to_last_confirmed(&self) -> Option<f64> {
         let last = self.confirmed.values().max()?;
         Some(seconds(self.published_at, *last))
     }
 
-    /// Seconds from the first failing probe to the failing node being back.
+    /// From the first failed probe until that node has reverted.
     pub(super) fn revert_seconds(&self) -> Option<f64> {
         let (since, back) = self.first_failing()?;
         Some(seconds(since, back?))
     }
 
-    /// Seconds from the first failing probe to all nodes being back and all knowing of the stop.
+    /// From the first failed probe until all nodes have reverted and know of the stop.
     pub(super) fn rollback_seconds(&self) -> Option<f64> {
         let (since, _) = self.first_failing()?;
         let back = self.exposed.values().filter_map(|exposure| exposure.back_at).max()?;
@@ -268,7 +263,7 @@ impl Course {
         failing.min_by_key(|(since, _)| *since)
     }
 
-    /// The waves. Ranks opened in place of failed ones belong to the wave of those.
+    /// A rank opened to replace a failed node belongs to that node's wave.
     pub(super) fn waves(&self) -> Vec<Wave> {
         let Some(end) = self.done.or_else(|| self.stopped.values().min().copied()) else {
             return Vec::new();
@@ -296,7 +291,7 @@ impl Course {
     }
 }
 
-/// From one moment to a later one, to the millisecond.
+/// Seconds between two millisecond timestamps.
 pub(super) fn seconds(from: u64, to: u64) -> f64 {
     std::time::Duration::from_millis(to.saturating_sub(from)).as_secs_f64()
 }
@@ -349,7 +344,7 @@ mod tests {
         let mut course = course(&[1, 3, 12]);
         for (at, to) in [(1_000, 1), (3_000, 3), (5_000, 7), (6_000, 12), (9_000, 13)] {
             see(&mut course, 0, at, opened(to));
-            // Others hear of it later.
+            // Other machines report the same opening later.
             assert_eq!(see(&mut course, 1, at + 500, opened(to)), None);
         }
         see(&mut course, 0, 9_000, Event::Done { rollout: ROLLOUT });

@@ -1,4 +1,4 @@
-//! A whole fleet on loopback: keys, policy, census, and one agent process a node.
+//! A complete fleet on loopback: keys, policy, census, and one agent process per node.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,14 +18,12 @@ use groundswell_release::census::enrol;
 use groundswell_release::fleet::{FleetDirectory, KeyStorage, NewRole};
 use groundswell_release::problem::Problem;
 
-/// Peers that every other node starts from.
 const BOOTSTRAP_NODES: usize = 3;
-/// Links that a node needs to count as meshed; smaller fleets are meshed fully.
+/// Links that a node needs to count as ready. Smaller fleets must be fully meshed.
 const LINKS_ENOUGH: usize = 8;
-/// Pause between two rounds of asking.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// A fleet. Dropped, all its agents are ended in order, and whatever outlives them.
+/// Dropping it shuts down all agents and kills any services left over.
 #[derive(Debug)]
 pub struct Fleet {
     binary: PathBuf,
@@ -34,11 +32,8 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Founds a fleet of `count` machines below `root` and enrols them all. `components` says what a machine
-    /// runs. Nothing is started.
-    ///
-    /// # Errors
-    /// When the disk or the network refuses.
+    /// Creates and enrols `count` machines under `root`, without starting them. `components` gives each machine's
+    /// components.
     pub fn found(
         root: &Path,
         binary: &Path,
@@ -67,64 +62,52 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Where nodes start from; they tell each other of the rest.
+    /// Addresses of the bootstrap peers, from which nodes discover the rest.
     pub fn bootstrap(&self) -> Vec<String> {
         self.machines.iter().take(BOOTSTRAP_NODES).map(Machine::peer_address).collect()
     }
 
-    /// Its keys and documents.
+    /// The fleet's keys and documents.
     pub fn directory(&self) -> &FleetDirectory {
         &self.directory
     }
 
-    /// Its machines.
     pub fn machines(&self) -> &[Machine] {
         &self.machines
     }
 
-    /// One of its machines.
     pub fn machine(&mut self, place: usize) -> &mut Machine {
         &mut self.machines[place]
     }
 
-    /// Adds a machine that was made elsewhere, and returns its place.
+    /// Adds an existing machine and returns its index.
     pub fn add(&mut self, machine: Machine) -> usize {
         self.machines.push(machine);
         self.machines.len() - 1
     }
 
-    /// The place of the machine of this node.
     pub fn place_of(&self, node: &NodeId) -> Option<usize> {
         self.machines.iter().position(|machine| machine.node() == *node)
     }
 
-    /// The agent of the machine at `place`, as it can be asked.
     pub fn client(&self, place: usize) -> Client {
         self.machines[place].client()
     }
 
-    /// Starts the agent of the machine at `place`.
-    ///
-    /// # Errors
-    /// When it cannot be started.
     pub fn start(&mut self, place: usize) -> Result<(), Problem> {
         self.machines[place].start(&self.binary)
     }
 
-    /// Starts all agents.
-    ///
-    /// # Errors
-    /// When one cannot be started.
     pub fn start_all(&mut self) -> Result<(), Problem> {
         self.machines.iter_mut().try_for_each(|machine| machine.start(&self.binary))
     }
 
-    /// Ends all agents in order, and whatever outlives them.
+    /// Shuts down all agents gracefully and kills any services left over.
     pub fn end(&mut self) {
         end_all(&mut self.machines);
     }
 
-    /// What all agents say, by place; `None` of one that does not answer.
+    /// Statuses by machine index; `None` for an agent that does not answer.
     pub async fn statuses(&self) -> Vec<Option<AgentStatus>> {
         let ask = |machine: &Machine| {
             let client = machine.client();
@@ -133,11 +116,9 @@ impl Fleet {
         futures::future::join_all(self.machines.iter().map(ask)).await
     }
 
-    /// Waits until every agent is linked with enough others and has heard enough to sign. `tell` hears how
-    /// many are.
+    /// Waits until every agent has enough links and may sign. `progress` receives the number of ready agents.
     ///
-    /// # Errors
-    /// When an agent ends, or `patience` does: names an agent that is not ready, and its log.
+    /// Fails on timeout or if an agent exits, naming the agent and its log.
     pub async fn until_ready(
         &mut self,
         patience: Duration,
@@ -163,10 +144,7 @@ impl Fleet {
         }
     }
 
-    /// Checks that no agent has ended by itself.
-    ///
-    /// # Errors
-    /// Names the one that has, with the last line of its log.
+    /// Fails if an agent has exited, quoting the last line of its log.
     pub fn all_run(&mut self) -> Result<(), Problem> {
         for machine in &mut self.machines {
             if let Some(status) = machine.process().and_then(super::process::AgentProcess::ended) {

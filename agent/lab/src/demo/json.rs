@@ -1,11 +1,10 @@
-//! The demo's answer, as programs read it.
+//! The demo's report, in the form that `--json` prints.
 
 use serde::Serialize;
 
 use super::course::Wave;
 use super::promises::Promise;
 
-/// How a release ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
@@ -13,71 +12,62 @@ pub(super) enum Outcome {
     Completed,
     /// It was stopped, and runs on none.
     RolledBack,
-    /// Neither.
     Unfinished,
 }
 
-/// One release.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct ReleaseReport {
-    /// Its name for people.
     pub(super) version: String,
-    /// How it ended.
     pub(super) outcome: Outcome,
-    /// Its waves.
     pub(super) waves: Vec<Wave>,
-    /// Seconds from the hand-over to the last node's confirmation.
+    /// From publishing to the last node's confirmation.
     pub(super) seconds: Option<f64>,
     /// Size of all its files.
     pub(super) full_bytes: u64,
-    /// Size of the delta from what ran; `None` for a first version.
+    /// Size of the delta from the running version; `None` for the first version.
     pub(super) delta_bytes: Option<u64>,
-    /// Payload that the agent sent to which it was handed.
+    /// Payload sent by the agent that the release was published to.
     pub(super) publisher_bytes: u64,
     /// Payload that all other agents sent.
     pub(super) peer_bytes: u64,
     /// Nodes that ever ran it.
     pub(super) nodes_exposed: usize,
-    /// Seconds from the first failing probe to the failing node being back.
+    /// From the first failed probe until that node has reverted.
     pub(super) revert_seconds: Option<f64>,
-    /// Seconds from the first failing probe to all nodes being back and all knowing of the stop.
+    /// From the first failed probe until all nodes have reverted and know of the stop.
     pub(super) rollback_seconds: Option<f64>,
-    /// Requests answered while it was under way.
+    /// Successful requests during the rollout.
     pub(super) requests_served: u64,
-    /// Requests that failed while it was under way.
+    /// Failed requests during the rollout.
     pub(super) requests_failed: u64,
-    /// Of these, those to nodes that never ran it.
+    /// Failed requests to nodes that never ran this release.
     pub(super) requests_failed_elsewhere: u64,
-    /// Why the last of them failed, as the client saw it.
+    /// The client's error for the last failed request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) request_failure: Option<String>,
 }
 
-/// The whole demo.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Report {
-    /// Agents.
     pub(super) nodes: usize,
-    /// The first version's installation, which needs no telling.
+    /// The installation of the first version.
     pub(super) installed: Option<ReleaseReport>,
-    /// The releases of the story, in their order.
+    /// The later releases, in order.
     pub(super) releases: Vec<ReleaseReport>,
-    /// Seconds from the leader's death to the next leader's first proposal; `None` where nobody could take over.
+    /// From killing the leader to the next leader's first proposal; `None` if no node could take over.
     pub(super) leader_failover_seconds: Option<f64>,
-    /// Requests.
     pub(super) requests_total: u64,
-    /// Of these, failed ones: on nodes that ran the bad release.
+    /// Failures are expected only on nodes that ran the bad release.
     pub(super) requests_failed: u64,
-    /// The most memory that an agent ever had resident.
+    /// Peak resident memory of any agent.
     pub(super) agent_rss_bytes_max: u64,
-    /// The most memory that an agent had resident before the first release.
+    /// Peak resident memory of any agent before the first release.
     pub(super) agent_idle_rss_bytes_max: u64,
-    /// How long all of it took.
+    /// Total duration.
     pub(super) seconds: f64,
-    /// What was promised, and what came of it.
     pub(super) promises: Vec<Promise>,
-    /// What ended the demo early, in words.
+    /// The error that ended the demo early.
     pub(super) trouble: Option<String>,
-    /// Whether all went as promised.
+    /// Whether the demo finished and kept every promise.
     pub(super) ok: bool,
 }

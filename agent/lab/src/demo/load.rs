@@ -1,4 +1,4 @@
-//! The load: for every node a client that opens a connection for each request and never tries again.
+//! HTTP load generator: one client per node, with a new connection for each request and no retries.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,16 +11,12 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// Pause of a client between two requests.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a request may take.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
-/// Bytes of an answer that are read.
 const ANSWER_MAX: u64 = 4 * 1024;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: demo\r\nConnection: close\r\n\r\n";
 const GOOD: &str = "HTTP/1.1 200 ";
 
-/// What one client has counted.
 #[derive(Debug, Default)]
 struct Counts {
     served: AtomicU64,
@@ -30,7 +26,7 @@ struct Counts {
 
 #[derive(Clone, Debug, Default)]
 struct Last {
-    /// What the last good answer said.
+    /// Body of the last successful response.
     said: String,
     /// Why the last failed request failed.
     failure: Option<String>,
@@ -45,7 +41,7 @@ pub(super) struct Requests {
     pub(super) failed: u64,
 }
 
-/// The clients. Dropped, they end.
+/// The clients stop on drop.
 #[derive(Debug)]
 pub(super) struct Load {
     counts: Vec<Arc<Counts>>,
@@ -66,7 +62,7 @@ impl Load {
         Self { counts: (0..nodes).map(|_| Arc::default()).collect(), clients: Vec::new() }
     }
 
-    /// The requests to each node so far, by place.
+    /// Request counts so far, by machine index.
     pub(super) fn requests(&self) -> Vec<Requests> {
         let read = |counts: &Arc<Counts>| Requests {
             served: counts.served.load(Ordering::Relaxed),
@@ -75,12 +71,12 @@ impl Load {
         self.counts.iter().map(read).collect()
     }
 
-    /// What each node's service said last, by place.
+    /// Each service's last successful response, by machine index.
     pub(super) fn said(&self) -> Vec<String> {
         self.counts.iter().map(|counts| last(counts).said).collect()
     }
 
-    /// Why the last failed request to the node at `place` failed.
+    /// The error of the last failed request to this machine.
     pub(super) fn failure(&self, place: usize) -> Option<String> {
         last(&self.counts[place]).failure
     }

@@ -1,5 +1,4 @@
-//! One machine of a fleet on loopback: a directory with a configuration, a key and data, two ports, and the
-//! agent that runs there.
+//! One machine of a loopback fleet: a directory with configuration, key and data, two ports, and an agent process.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -17,13 +16,12 @@ use groundswell_release::problem::Problem;
 /// Longest path of a Unix socket: sun_path of unix(7), with its final zero.
 const SOCKET_PATH_MAX: usize = 107;
 
-/// A machine's name is no longer than this one.
 const NAME_LIKE: &str = "stranger";
 
-/// An agent's configuration file, as far as a fleet on loopback needs it.
+/// The subset of the agent's configuration file that a loopback fleet needs.
 #[derive(Clone, Debug, Serialize)]
 pub struct AgentFile {
-    /// Everything that the agent writes.
+    /// The data directory.
     pub data: PathBuf,
     /// The fleet bundle.
     pub fleet: PathBuf,
@@ -33,11 +31,9 @@ pub struct AgentFile {
     pub bootstrap: Vec<String>,
     /// The control API's socket.
     pub socket: PathBuf,
-    /// What pieces may take of the line.
+    /// Bandwidth limits.
     pub transfer: TransferSection,
-    /// How much is logged.
     pub log: LogSection,
-    /// What the node runs.
     #[serde(rename = "component")]
     pub components: Vec<ComponentSection>,
 }
@@ -52,22 +48,21 @@ pub struct LogSection {
 /// The `[transfer]` section.
 #[derive(Clone, Debug, Serialize)]
 pub struct TransferSection {
-    /// A cap on what is sent, like `200 kB/s`.
+    /// Upload limit, such as `200 kB/s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
-    /// A cap on what is received.
+    /// Download limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub download: Option<String>,
-    /// Whether the fewest bytes decide.
+    /// Always prefer the smallest download.
     pub metered: bool,
 }
 
 /// A `[[component]]` section.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ComponentSection {
-    /// Its name.
     pub name: String,
-    /// Program and arguments; none: files only.
+    /// Program and arguments; empty for a files-only component.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub run: Vec<String>,
     /// Addresses to serve on.
@@ -76,7 +71,7 @@ pub struct ComponentSection {
     /// Time between asking the process to end and killing it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace_ms: Option<u64>,
-    /// How the process says that it is ready.
+    /// How the process signals readiness.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<ReadySection>,
 }
@@ -84,18 +79,18 @@ pub struct ComponentSection {
 /// `ready` of a component.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReadySection {
-    /// sd_notify(3) within so many milliseconds.
+    /// Timeout for sd_notify(3).
     pub notify_within_ms: u64,
 }
 
-/// Two ports that nobody else gets as long as this lives.
+/// Keeps two ports bound so that no other process takes them.
 #[derive(Debug)]
 struct HeldPorts {
     _link: UdpSocket,
     _service: TcpListener,
 }
 
-/// A machine. Dropped, its agent is killed, and so is what that runs.
+/// Dropping it kills its agent and the agent's services.
 #[derive(Debug)]
 pub struct Machine {
     name: String,
@@ -109,10 +104,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine called `name` in the new directory `parent/name`, with a new key and two free ports.
-    ///
-    /// # Errors
-    /// When the path is too long for a socket, or the disk or the network refuses.
+    /// Creates the directory `parent/name`, generates a key and reserves two ports. Fails if the path is too long for a
+    /// Unix socket.
     pub fn new(parent: &Path, name: &str) -> Result<Self, Problem> {
         let directory = parent.join(name);
         check_socket_path(parent)?;
@@ -134,53 +127,48 @@ impl Machine {
         })
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its node.
     pub fn node(&self) -> NodeId {
         self.key.public()
     }
 
-    /// Its key, for tests of what a member may not do.
+    /// For tests of what a member is not allowed to do.
     pub fn key(&self) -> &KeyPair {
         &self.key
     }
 
-    /// Where everything of it is.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The agent's data.
     pub fn data(&self) -> PathBuf {
         self.directory.join("data")
     }
 
-    /// What the agent says.
     pub fn log(&self) -> PathBuf {
         self.directory.join("agent.log")
     }
 
-    /// Its agent records itself from its next start on.
+    /// Enables recording from the agent's next start.
     pub fn record(&mut self) {
         self.records = true;
     }
 
-    /// Where its agent's recordings are, if it makes any.
+    /// The directory for the agent's recordings.
     pub fn recordings(&self) -> PathBuf {
-        // A path that ends as a directory's is made one.
+        // The trailing slash makes the agent create a directory.
         self.directory.join("recordings/")
     }
 
-    /// Where its service serves.
+    /// The service's listen address.
     pub fn service(&self) -> SocketAddr {
         self.service
     }
 
-    /// Where peers find it.
+    /// The multiaddr that peers dial.
     pub fn peer_address(&self) -> String {
         let keys = Keypair::ed25519_from_bytes(self.key.seed()).expect("BUG: any 32 bytes are a seed");
         format!("{}/p2p/{}", self.listen_address(), keys.public().to_peer_id())
@@ -190,17 +178,16 @@ impl Machine {
         format!("/ip4/{}/udp/{}/quic-v1", self.link.ip(), self.link.port())
     }
 
-    /// Where the agent listens for commands.
+    /// The control socket.
     pub fn socket(&self) -> PathBuf {
         self.directory.join("agent.sock")
     }
 
-    /// Its agent, as it can be asked.
     pub fn client(&self) -> Client {
         Client::new(self.socket())
     }
 
-    /// The usual configuration: listens on its own port, starts from `bootstrap`, runs `components`.
+    /// The default configuration for this machine.
     pub fn agent_file(
         &self,
         fleet: &Path,
@@ -213,17 +200,14 @@ impl Machine {
             listen: vec![self.listen_address()],
             bootstrap,
             socket: self.socket(),
-            // Machines that share their processors must not take each other's load for a slow delta.
+            // These machines share CPUs. Metered mode stops them mistaking each other's load for a slow delta.
             transfer: TransferSection { upload: None, download: None, metered: true },
             log: LogSection { level: "info".to_owned() },
             components,
         }
     }
 
-    /// Writes the agent's configuration; it holds from the next start on.
-    ///
-    /// # Errors
-    /// When the disk refuses.
+    /// Writes the agent's configuration, which takes effect at the next start.
     pub fn configure(&self, file: &AgentFile) -> Result<(), Problem> {
         let path = self.config();
         let text = toml::to_string(file).map_err(|error| {
@@ -240,10 +224,7 @@ impl Machine {
         self.directory.join("agent.toml")
     }
 
-    /// Starts its agent. One that runs already runs on.
-    ///
-    /// # Errors
-    /// When it cannot be started; whether it then lives is another matter.
+    /// Spawns the agent unless it is already running. Does not check that it stays up.
     pub fn start(&mut self, binary: &Path) -> Result<(), Problem> {
         if self.process.is_none() {
             self.let_go_of_ports();
@@ -255,7 +236,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Lets somebody else listen on its ports.
+    /// Lets another process bind this machine's ports.
     pub fn let_go_of_ports(&mut self) {
         self.held = None;
     }
@@ -270,7 +251,7 @@ impl Machine {
         self.process.as_ref().map(AgentProcess::pid)
     }
 
-    /// Kills the agent with SIGKILL; what it runs runs on.
+    /// Kills the agent with SIGKILL. Its services keep running.
     pub fn kill(&mut self) {
         if let Some(process) = self.process.take() {
             process.kill();
@@ -278,10 +259,7 @@ impl Machine {
     }
 }
 
-/// Checks that the sockets of machines below `parent` have paths that a socket can have.
-///
-/// # Errors
-/// When they are too long.
+/// Checks that control socket paths under `parent` fit the Unix socket length limit.
 pub fn check_socket_path(parent: &Path) -> Result<(), Problem> {
     let length = parent.join(NAME_LIKE).join("agent.sock").as_os_str().len();
     if length <= SOCKET_PATH_MAX {
@@ -294,11 +272,11 @@ pub fn check_socket_path(parent: &Path) -> Result<(), Problem> {
     ))
 }
 
-/// Ends all agents in order, and whatever outlives them.
+/// Shuts down all agents gracefully and kills any services left over.
 pub fn end_all(machines: &mut [Machine]) {
     for machine in &mut *machines {
         if let Some(process) = &machine.process {
-            // One that was stopped would not hear of its end.
+            // A stopped process cannot handle SIGTERM.
             process.signal(rustix::process::Signal::CONT);
             process.signal(rustix::process::Signal::TERM);
         }

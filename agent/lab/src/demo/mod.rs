@@ -1,25 +1,23 @@
-//! The demo: a whole fleet of real agents on this machine, and what releases do to it.
+//! `swell demo`: rolls out releases to a fleet of real agents on this machine.
 //!
-//! One door: [`run`]. It founds a fleet in a temporary directory, starts an agent process for every node,
-//! plays the `story`, and prints a table or one JSON object. Nothing of it runs on when it is over, however
-//! that came about.
+//! [`run`] creates a fleet in a temporary directory, starts one agent process per node, runs the scenario, and prints a
+//! table or one JSON object. It leaves no process running, even after an error or interrupt.
 //!
 //! | file | its job |
 //! |---|---|
-//! | `story` | what happens, in its order |
-//! | `stage` | what it plays on: fleet, releases, load, figures |
-//! | `fleet`, `machine`, `process` | agents as processes, started and certainly ended |
-//! | `publisher` | builds, signs and hands over releases |
-//! | `rehearsal` | tries the user's health check, and finds a release that it calls bad |
-//! | `tree`, `plans` | what is released, and how carefully |
-//! | `load` | clients that never try again |
-//! | `chronicle`, `course` | what the agents report; one rollout's figures from that |
-//! | `promises`, `json`, `table` | the judgement, and its two forms |
-//! | `narrator` | what is said meanwhile |
+//! | `scenario` | the steps of the demo |
+//! | `testbed` | the fleet, releases, load and counters that the scenario uses |
+//! | `fleet`, `machine`, `process` | start and stop agent processes |
+//! | `publisher` | builds, signs and publishes releases |
+//! | `preflight` | tests the user's health check, and finds a version that fails it |
+//! | `tree`, `plans` | the released files and their rollout plans |
+//! | `load` | HTTP clients that never retry |
+//! | `event_streams`, `timeline` | the agents' events, and measurements derived from them |
+//! | `promises`, `json`, `table` | pass criteria, and the report as JSON or text |
+//! | `narrator` | progress output |
 //! | `service` | the small HTTP service that is released |
 //!
-//! Deliberately absent: any way into the agents but those that people have. What the demo knows it reads from
-//! the control API, and what it does to an agent it does with signals.
+//! The demo deliberately has no special access to agents. Like an operator, it uses only the control API and signals.
 
 mod chronicle;
 mod course;
@@ -54,42 +52,38 @@ use self::stage::{Stage, prepare};
 use self::story::Story;
 use groundswell_release::problem::Problem;
 
-/// Agents at most: beyond, one machine shows nothing new.
+/// More agents on one machine would show nothing new.
 pub const NODES_MAX: usize = 64;
-/// How long the agents may take to find each other, and for each of them a little more.
+/// Time allowed for the agents to connect to each other.
 const READY_PATIENCE: Duration = Duration::from_secs(30);
 const READY_PATIENCE_PER_NODE: Duration = Duration::from_secs(1);
 
-/// What `swell demo` is asked for.
 #[derive(Clone, Debug)]
 pub struct DemoOptions {
     /// How many agents, 1 to [`NODES_MAX`].
     pub nodes: usize,
     /// One JSON object instead of a table.
     pub json: bool,
-    /// Where to leave everything; nothing may be there yet.
+    /// Keep the demo's files in this directory, which must not exist yet.
     pub keep: Option<PathBuf>,
     /// The user's own versions instead of the demo's service.
     pub own: Option<OwnVersions>,
 }
 
-/// The user's own two versions of anything.
+/// Directories supplied by the user, to be released as versions.
 #[derive(Clone, Debug)]
 pub struct OwnVersions {
-    /// The first.
     pub old: PathBuf,
-    /// The second.
     pub new: PathBuf,
-    /// The bad one; without it the new one with a file damaged so that the check notices.
+    /// If `None`, a copy of `new` is damaged so that the health check fails.
     pub bad: Option<PathBuf>,
     /// The health check, run by a shell inside the tree.
     pub trial: String,
 }
 
-/// Runs the demo and prints what came of it. Returns whether all went as promised.
+/// Runs the demo and prints its report. Returns whether every promise was kept.
 ///
-/// # Errors
-/// When it could not even begin, or was interrupted; no process and, without `keep`, no file is left.
+/// Fails if the demo cannot start or is interrupted. No process is left, and no file unless `keep` is set.
 pub async fn run(options: DemoOptions) -> Result<bool, Problem> {
     check(&options)?;
     let root = Root::make(options.keep.as_deref())?;
@@ -131,11 +125,10 @@ fn check(options: &DemoOptions) -> Result<(), Problem> {
     }
 }
 
-/// Where the demo's files are.
 enum Root {
-    /// Gone with the demo.
+    /// Removed when the demo ends.
     Temporary(TempDir),
-    /// Left where the user wants it.
+    /// Named with `--keep`.
     Kept(PathBuf),
 }
 
@@ -147,7 +140,7 @@ impl Root {
             return directory.map(Self::Temporary).map_err(|error| Problem::writing(&place, &error));
         };
         let path = std::path::absolute(keep).map_err(|error| Problem::writing(keep, &error))?;
-        // Before anything is made there.
+        // Check before creating anything.
         machine::check_socket_path(&path)?;
         fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
         Ok(Self::Kept(path))
@@ -161,7 +154,7 @@ impl Root {
     }
 }
 
-/// Plays the story on a stage that it leaves in `stage`.
+/// Stores the testbed in `testbed`, so that the caller can shut it down even if this future is cancelled.
 async fn play(
     root: &Root,
     options: &DemoOptions,
@@ -260,7 +253,7 @@ async fn conclude(
         && report.promises.iter().all(|promise| promise.kept);
 }
 
-/// A node whose service does not say that it is the last version.
+/// Describes the first service that does not report the final version, if any.
 fn wrong_answer(stage: &Stage) -> Option<String> {
     let said = stage.load.said();
     let place = said.iter().position(|said| said != "4.0")?;
@@ -269,7 +262,7 @@ fn wrong_answer(stage: &Stage) -> Option<String> {
 
 fn print(report: &Report, json: bool) -> Result<(), Problem> {
     let text = if json {
-        serde_json::to_string_pretty(report).expect("BUG: a report that is no JSON") + "\n"
+        serde_json::to_string_pretty(report).expect("BUG: a report serialises to JSON") + "\n"
     } else {
         let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         table::render(report, table::Style { colour: io::stdout().is_terminal() && !plain })
@@ -283,11 +276,11 @@ fn print(report: &Report, json: bool) -> Result<(), Problem> {
     }
 }
 
-/// Returns when this process is told to end.
+/// Completes on SIGINT, SIGTERM or SIGHUP.
 async fn interrupted() {
     let signals = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
     let [Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)] = signals else {
-        // Then a signal ends the process as ever.
+        // Without handlers, signals keep their default action.
         return std::future::pending().await;
     };
     tokio::select! {

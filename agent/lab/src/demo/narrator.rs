@@ -1,13 +1,12 @@
-//! What the demo says while it runs: a line for each thing that matters, and on a terminal one more line
-//! that shows how far it is. All of it on standard error, so that the answer stands alone on standard output.
+//! The demo's progress output: one line per event, plus a live status line on a terminal. It all goes to standard
+//! error, which leaves standard output to the report.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Instant;
 
-/// Goes to the line's begin and empties it.
+/// Returns the cursor to the start of the line and erases the line.
 const CLEAR: &str = "\r\u{1b}[2K";
 
-/// The voice.
 #[derive(Debug)]
 pub(super) struct Narrator {
     began: Instant,
@@ -16,30 +15,29 @@ pub(super) struct Narrator {
 }
 
 impl Narrator {
-    /// Begins to count the time.
+    /// Starts the clock for timestamps.
     pub(super) fn new() -> Self {
         let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         Self { began: Instant::now(), terminal: io::stderr().is_terminal() && !dumb, live: false }
     }
 
-    /// Seconds since the beginning.
+    /// Elapsed time since `new`.
     pub(super) fn seconds(&self) -> f64 {
         self.began.elapsed().as_secs_f64()
     }
 
-    /// A new part of the story.
     pub(super) fn heading(&mut self, text: &str) {
         let bold = if self.terminal { format!("\u{1b}[1m{text}\u{1b}[0m") } else { text.to_owned() };
         self.print(&format!("\n{bold}\n"));
     }
 
-    /// Something happened.
+    /// Prints a timestamped line.
     pub(super) fn line(&mut self, text: &str) {
         let seconds = self.seconds();
         self.print(&format!("{seconds:6.1} s  {text}\n"));
     }
 
-    /// How far it is; replaced by whatever is said next.
+    /// Shows a status line, which the next output replaces.
     pub(super) fn live(&mut self, text: &str) {
         if self.terminal {
             let seconds = self.seconds();
@@ -48,7 +46,6 @@ impl Narrator {
         }
     }
 
-    /// Leaves no half line behind.
     pub(super) fn hush(&mut self) {
         self.print("");
     }
@@ -56,7 +53,7 @@ impl Narrator {
     fn print(&mut self, text: &str) {
         let clear = if std::mem::take(&mut self.live) { CLEAR } else { "" };
         let mut out = io::stderr().lock();
-        // Whoever closed standard error does not want to hear.
+        // A closed standard error must not stop the demo.
         let _ = write!(out, "{clear}{text}").and_then(|()| out.flush());
     }
 }
@@ -73,7 +70,7 @@ impl Drop for Narrator {
     }
 }
 
-/// Bytes in decimal units: `812 B`, `4.20 MB`.
+/// Formats bytes in decimal units: `812 B`, `4.2 MB`.
 pub(super) fn bytes(number: u64) -> String {
     let mut unit = 1;
     for name in ["B", "kB", "MB", "GB"] {

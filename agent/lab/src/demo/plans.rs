@@ -1,23 +1,22 @@
-//! How the demo's releases go live: the product's own rules with times that a person can watch.
+//! The demo's rollout plans: the normal rules, with times short enough to watch.
 
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
-/// From the start of the bad version to its first failed answer.
+/// How long the bad version runs before it starts failing.
 pub(super) const FAIL_AFTER_MS: u64 = 700;
-/// Times of a plan with its waves, its trial and its probes.
 const STAGE_S: u32 = 30;
 const HOLD_S: u32 = 90;
 const REVERT_SPREAD_S: u32 = 2;
 const BEACON_MS: u32 = 1_000;
-/// A service is asked ten times a second, and three failures in a row are enough.
+/// HTTP probes run ten times a second; three consecutive failures mean unhealthy.
 const HTTP_PERIOD_MS: u32 = 100;
 const HTTP_FAILURES: u32 = 3;
-/// A command costs more, and says clearly what it finds.
+/// Exec probes cost more, so they run less often and one failure is enough.
 const EXEC_PERIOD_MS: u32 = 1_000;
 const EXEC_TIMEOUT_MS: u32 = 30_000;
 
-/// What healthy means for the demo's own service.
+/// Health check for the demo's own service.
 pub(super) fn service_probes() -> Vec<Probe> {
     vec![Probe {
         period_ms: HTTP_PERIOD_MS,
@@ -26,7 +25,7 @@ pub(super) fn service_probes() -> Vec<Probe> {
     }]
 }
 
-/// What healthy means for a tree of the user's: the command ends well inside it.
+/// Health check for a user's tree: `command` must succeed inside it.
 pub(super) fn command_probes(command: &str) -> Vec<Probe> {
     let command = ["/bin/sh", "-c", command].map(str::to_owned).to_vec();
     vec![Probe {
@@ -37,12 +36,12 @@ pub(super) fn command_probes(command: &str) -> Vec<Probe> {
     }]
 }
 
-/// The first version, on all nodes as fast as the jury can: there is nothing yet to be careful about.
+/// Installs the first version on all nodes in one wave, since there is nothing to break yet.
 pub(super) fn installation(probes: Vec<Probe>) -> Plan {
     Plan { ladder: vec![Rung::Permille(1_000)], trial_s: 1, ..waves(probes) }
 }
 
-/// One canary, two more, then everybody; two seconds of trial each.
+/// One canary, two more nodes, then the rest. Each trial lasts two seconds.
 pub(super) fn waves(probes: Vec<Probe>) -> Plan {
     Plan {
         ladder: vec![Rung::Nodes(1), Rung::Nodes(3), Rung::Permille(1_000)],

@@ -1,8 +1,7 @@
-//! One agent as a process of its own, and the certain end of it and of what it runs.
+//! Starts and stops an agent process and its services.
 //!
-//! A component's process survives its agent's death by design, and leaves a record of itself in
-//! `DATA/services/COMPONENT/processes/PID`. [`end_services`] goes by those records, so that nothing that an
-//! agent started outlives the directory it started it in.
+//! Services outlive their agent by design, and are recorded in `DATA/services/COMPONENT/processes/PID`.
+//! [`kill_services`] uses those records so that no service outlives its data directory.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -17,33 +16,28 @@ use rustix::process::{Pid, Signal, kill_process};
 use groundswell_agent::service::KILL_NOW;
 use groundswell_release::problem::Problem;
 
-/// How long an agent that was asked to end may take: the services' grace and the last writes.
+/// Covers the services' grace period and the agent's final writes.
 const END_PATIENCE: Duration = Duration::from_secs(6);
-/// How long a keeper that was asked to kill its service may take.
+/// Time allowed for a keeper to kill its service.
 const KEEPERS_PATIENCE: Duration = Duration::from_secs(5);
-/// Pause between two looks at a process that is about to end.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Bytes of a record of a process, and of an entry in `/proc`, that are read.
+/// Read limit for process records and `/proc` files.
 const RECORD_BYTES_MAX: u64 = 4 * 1024;
 
-/// A running agent. Dropped, it is killed, and so is what it runs.
+/// Dropping it kills the agent and its services.
 #[derive(Debug)]
 pub struct AgentProcess {
     child: Child,
     data: PathBuf,
-    /// What it runs is left alone when this is dropped.
+    /// Leave the services running on drop.
     spare_services: bool,
 }
 
 impl AgentProcess {
-    /// Starts `binary agent --config config`; what it prints is added to `log`. `data` is the data
-    /// directory that the configuration names. It records itself in the directory `recordings`.
+    /// Starts `binary agent --config config`, appending its output to `log`. `data` must be the configured data
+    /// directory. Recordings go to `recordings`, if given.
     ///
-    /// It runs in a process group of its own: an interrupt at the terminal reaches whoever started it, who
-    /// then ends it in order.
-    ///
-    /// # Errors
-    /// When the log cannot be opened or the program cannot be started.
+    /// The agent gets its own process group, so Ctrl-C reaches only the parent, which then shuts it down gracefully.
     pub fn start(
         binary: &Path,
         config: &Path,
@@ -72,31 +66,29 @@ impl AgentProcess {
         Ok(Self { child, data: data.to_owned(), spare_services: false })
     }
 
-    /// Its process.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, if it did.
+    /// `None` while it is running.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        // A child that cannot be waited for is gone as well; the system only no longer says how.
+        // If waiting fails, the child is gone and its status is unknown.
         self.child.try_wait().ok().flatten()
     }
 
-    /// Kills it with SIGKILL and returns when it is gone. What it runs runs on.
+    /// Sends SIGKILL and waits for the exit. The services keep running.
     pub fn kill(mut self) {
         self.spare_services = true;
     }
 
-    /// Sends it a signal.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = pid_of(self.child.id()) {
-            // It may have ended meanwhile; then there is nothing to tell it.
+            // It may have exited already.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Waits until it has ended; kills it if that takes longer than an orderly end may.
+    /// Waits for the agent to exit, and kills it after the shutdown timeout.
     pub fn wait_for_end(&mut self) {
         let deadline = Instant::now() + END_PATIENCE;
         while self.ended().is_none() {
@@ -127,8 +119,8 @@ fn pid_of(number: u32) -> Option<Pid> {
     i32::try_from(number).ok().and_then(Pid::from_raw)
 }
 
-/// Kills every process that agents on the data directory `data` have started and that still runs.
-/// A process that is not the very one of its record is left alone.
+/// Kills all services started from the data directory `data`. A process that merely reuses a recorded PID is left
+/// alone.
 pub fn end_services(data: &Path) {
     let services = entries(&data.join("services")).into_iter();
     let records: Vec<PathBuf> = services.flat_map(|service| entries(&service.join("processes"))).collect();
@@ -136,7 +128,7 @@ pub fn end_services(data: &Path) {
         let running = records.iter().filter_map(|record| recorded(record));
         running.filter(|pid| kill_process(*pid, signal).is_ok()).count()
     };
-    // A keeper kills all that its service started, and ends then. Killed itself, it would leave the rest behind.
+    // Let each keeper kill its service's processes first. Killing the keeper would orphan them.
     let deadline = Instant::now() + KEEPERS_PATIENCE;
     let mut running = signal_all(KILL_NOW);
     while running > 0 && Instant::now() < deadline {
@@ -151,7 +143,7 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
     listed.filter_map(|entry| Some(entry.ok()?.path())).collect()
 }
 
-/// The living process that wrote the record at `path`: same number, same moment of start.
+/// The PID recorded at `path`, if that process is alive and its start time matches.
 fn recorded(path: &Path) -> Option<Pid> {
     let number: u32 = path.file_name()?.to_str()?.parse().ok()?;
     let text = read_bounded(path).ok()?;
@@ -159,8 +151,8 @@ fn recorded(path: &Path) -> Option<Pid> {
     (started_ticks(number)? == started).then(|| pid_of(number))?
 }
 
-/// When a process was started; `None` once it has ended, reaped or not. proc(5): the 22nd field of `stat` is the start time,
-/// the third the state, and the second a name in brackets that may hold anything.
+/// Start time of a process; `None` once it has exited, reaped or not. In proc(5) `stat`, field 22 is the start time,
+/// field 3 the state, and field 2 a parenthesised name that may contain anything.
 fn started_ticks(pid: u32) -> Option<String> {
     let stat = read_bounded(Path::new(&format!("/proc/{pid}/stat"))).ok()?;
     let (_, after_name) = stat.rsplit_once(')')?;
@@ -169,7 +161,7 @@ fn started_ticks(pid: u32) -> Option<String> {
     fields.nth(18).map(ToOwned::to_owned)
 }
 
-/// The most memory that a process has ever had resident, in bytes; `None` if it is gone.
+/// `None` if the process is gone.
 pub fn peak_resident_bytes(pid: u32) -> Option<u64> {
     let status = read_bounded(Path::new(&format!("/proc/{pid}/status"))).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;

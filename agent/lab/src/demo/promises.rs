@@ -1,54 +1,48 @@
-//! What the demo promises, held against what it measured.
+//! Checks the demo's measurements against its pass criteria, which the report calls promises.
 
 use serde::Serialize;
 
 use super::json::{Outcome, ReleaseReport, Report};
 use super::narrator::bytes;
 
-/// Copies of the payload that the publisher's agent sends at most.
+/// Copies of the payload that the publisher's agent may send.
 const PUBLISHER_COPIES_MAX: u64 = 2;
-/// What surrounds the payload: the hand-over is counted in whole pieces of 64 KiB.
+/// The payload is rounded up to whole pieces.
 const PIECE_BYTES: u64 = 64 * 1024;
-/// From the hand-over to the last confirmation, seconds, in a fleet of up to [`SMALL_FLEET`].
+/// From publishing to the last confirmation, in a fleet of up to [`SMALL_FLEET`] nodes.
 const RELEASE_SECONDS_MAX: f64 = 20.0;
-/// The fleet that the times are promised for.
+/// The largest fleet for which the release and demo durations are checked.
 const SMALL_FLEET: usize = 12;
-/// From the first failing probe to the failing node being back, seconds.
+/// From the first failed probe until that node has reverted.
 const REVERT_SECONDS_MAX: f64 = 1.0;
-/// From the first failing probe to all nodes being back and the release stopped, seconds.
+/// From the first failed probe until all nodes have reverted and the release is stopped.
 const ROLLBACK_SECONDS_MAX: f64 = 8.0;
-/// From the leader's death to the next one's proposal, seconds.
+/// From killing the leader to the next leader's proposal.
 const FAILOVER_SECONDS_MAX: f64 = 5.0;
 /// Memory of an agent without a live rollout.
 const IDLE_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// The whole demo, seconds.
 const DEMO_SECONDS_MAX: f64 = 90.0;
 
-/// A promise and what came of it.
+/// A pass criterion and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Promise {
-    /// What is promised.
     pub(super) what: String,
-    /// How much of it.
+    /// The bound, formatted for display.
     pub(super) promised: String,
-    /// What was measured.
     pub(super) measured: String,
-    /// Whether it was kept.
     pub(super) kept: bool,
 }
 
-/// What the demo was about, where the figures alone do not tell.
+/// Properties of the run that decide which promises apply.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {
-    /// Nodes that may run a bad release before it stops: one, or two where one liar must not stop it.
+    /// Nodes that may run a bad release: one, or two if a single faulty node must not be able to stop it.
     pub(super) exposed_max: usize,
-    /// Whether a leader was killed.
     pub(super) leader_killed: bool,
-    /// Whether the trees are the demo's own: of others nobody knows how long they take.
+    /// False for user-supplied trees, whose rollout time is unpredictable.
     pub(super) own_trees: bool,
 }
 
-/// Judges a report.
 pub(super) fn judge(report: &Report, terms: Terms) -> Vec<Promise> {
     let mut promises = Vec::new();
     let timed = terms.own_trees && report.nodes <= SMALL_FLEET;

@@ -1,4 +1,4 @@
-//! The publisher's side, in this process: builds a release, signs it, hands it to an agent.
+//! An in-process publisher: builds a release, signs it and publishes it to an agent.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -27,39 +27,33 @@ use groundswell_release::sign::sign;
 /// How long documents of a fleet on loopback are valid.
 const VALID_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// What is to be released.
+/// The inputs for building a release.
 #[derive(Clone, Debug)]
 pub struct Draft {
-    /// What is updated.
     pub component: ComponentName,
-    /// What sort of thing that is.
     pub kind: Kind,
-    /// The release's name for people.
+    /// Human-readable version.
     pub version: String,
-    /// Its files.
+    /// The directory to release.
     pub tree: PathBuf,
     /// Earlier releases to make deltas from.
     pub from: Vec<PathBuf>,
-    /// Its place in the component's order.
+    /// Position in the component's release order.
     pub sequence: u64,
-    /// How it goes live.
     pub plan: Plan,
-    /// The least agent that takes part.
+    /// Minimum agent version.
     pub needs_agent: AgentVersion,
-    /// Where to build it.
+    /// The release directory to create.
     pub out: PathBuf,
 }
 
-/// When a document that is made now ends.
+/// Expiry time for a document created now.
 pub fn valid_until() -> UnixSeconds {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     (now + VALID_FOR).as_secs()
 }
 
 /// Builds a release and signs it with the fleet directory's release key. Blocks.
-///
-/// # Errors
-/// When something named is missing or the disk refuses.
 pub fn build_and_sign(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDirectory, Problem> {
     let mut release = build_unsigned(fleet, draft)?;
     let key = keys::read(&fleet.key_path(RoleName::Release, 1))?;
@@ -68,9 +62,6 @@ pub fn build_and_sign(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
 }
 
 /// Builds a release without a signature. Blocks.
-///
-/// # Errors
-/// When something named is missing or the disk refuses.
 pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDirectory, Problem> {
     let bundle = fleet.read_bundle()?;
     let request = BuildRequest {
@@ -95,20 +86,14 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
     Ok(build(&request, &|_| {})?.release)
 }
 
-/// Hands `release` to the agent behind `client`; the publisher may go away then.
-///
-/// # Errors
-/// What the agent says, or what is missing here.
+/// Publishes `release` to an agent. The publisher is not needed afterwards.
 pub async fn hand_over(release: &ReleaseDirectory, client: &Client) -> Result<Published, Problem> {
     let mut recipient = Agent { client: client.clone(), runtime: Handle::current() };
     let release = release.clone();
     blocking(move || publish(&release, &mut recipient, None, &|_, _| {})).await
 }
 
-/// Does work that blocks where blocking is allowed.
-///
-/// # Errors
-/// The work's own.
+/// Runs `work` on the blocking thread pool. A panic becomes a `Problem`.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
@@ -122,7 +107,7 @@ pub async fn blocking<T: Send + 'static>(
     }
 }
 
-/// An agent, asked from a thread that may block.
+/// Adapts the async control client to [`Recipient`]. Use it only on a thread that may block.
 struct Agent {
     client: Client,
     runtime: Handle,
@@ -159,7 +144,6 @@ impl Recipient for Agent {
     }
 }
 
-/// A failed request in this room's words.
 pub fn problem(error: ClientError) -> Problem {
     let ClientError { kind, what, why, todo } = error;
     match kind {

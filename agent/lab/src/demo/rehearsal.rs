@@ -1,7 +1,7 @@
-//! Tries the user's health check before any agent starts: it must pass on the good versions, and fail on the bad one.
+//! Tests the user's health check before any agent starts. It must pass on the good versions and fail on the bad one.
 //!
-//! Without a bad version of the user's, one is made of the new one: files are damaged, the likeliest first, until the
-//! check notices. It runs as on the machines, inside copies, so that nothing of the user's changes.
+//! If the user gave no bad version, files of the new one are damaged, likeliest first, until the check fails. The check
+//! runs as it would on a node, but in copies, so the user's files are never modified.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -18,19 +18,17 @@ use super::{OwnVersions, narrator::Narrator};
 use groundswell_agent::service::base_environment;
 use groundswell_release::problem::Problem;
 
-/// How long bad versions are looked for; each takes as long as the check does.
+/// Limits the search for a bad version; each candidate costs one run of the check.
 const SEARCH_FOR: Duration = Duration::from_secs(60);
-/// How long one check may take, as on the machines.
+/// Equal to the exec probe's timeout on the nodes.
 const CHECK_FOR: Duration = Duration::from_secs(30);
-/// Files that are damaged one by one.
+/// How many files are tried individually.
 const FILES_MAX: usize = 32;
-/// What stands in place of a program that was damaged beyond its first half.
+/// Replaces a file if truncating it does not fail the check.
 const BROKEN_PROGRAM: &[u8] = b"#!/bin/false\n";
 
-/// Finds the bad version, below `place`.
-///
-/// # Errors
-/// When the check fails where it should pass, or passes where it should fail.
+/// Returns the bad version's path, creating it under `scratch` if needed. Fails if the check cannot tell good versions
+/// from bad.
 pub(super) async fn find_bad(
     own: &OwnVersions,
     place: &Path,
@@ -81,7 +79,7 @@ pub(super) async fn find_bad(
     ))
 }
 
-/// Whether the check passes inside a copy of `tree`; if not, in its words. It finds what exec probes find.
+/// Runs the check in a copy of `tree`, with an exec probe's environment. The inner error describes a failed check.
 async fn try_check(own: &OwnVersions, tree: &Path, place: &Path) -> Result<Result<(), String>, Problem> {
     let copy = place.join("tried");
     remake(tree, &copy).await?;
@@ -112,7 +110,7 @@ async fn remake(from: &Path, to: &Path) -> Result<(), Problem> {
     .await
 }
 
-/// The files of a tree, by their paths inside: those that the check names, then the largest.
+/// Relative paths of the non-empty files: first those that the check mentions, then by descending size.
 fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
     let mut files: Vec<(bool, u64, PathBuf)> = Vec::new();
     let mut pending = vec![tree.to_owned()];
@@ -133,7 +131,6 @@ fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
     Ok(files.into_iter().map(|(_, _, path)| path).collect())
 }
 
-/// What is done to a file.
 #[derive(Clone, Copy)]
 enum Damage {
     Half,

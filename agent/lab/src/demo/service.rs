@@ -1,8 +1,7 @@
-//! The demo's service: a small HTTP server whose versions behave as their `service.toml` says.
+//! The demo's service: a small HTTP server configured by each version's `service.toml`.
 //!
-//! It does what a well-behaved service under the supervisor does: it takes its socket from `LISTEN_FDS`,
-//! says `READY=1`, and at SIGTERM stops accepting, answers whoever is connected, and ends. One request a
-//! connection, so that a switch never cuts a connection that is waiting for its next request.
+//! It takes its socket from `LISTEN_FDS` and sends `READY=1`. On SIGTERM it stops accepting, finishes open requests and
+//! exits. There is no keep-alive, so a version switch never cuts an idle connection.
 
 use listenfd::ListenFd;
 use serde::Deserialize;
@@ -19,31 +18,28 @@ use tokio::time::{Instant, timeout};
 
 /// The hidden subcommand of `swell` that must call [`run`].
 pub const DEMO_SERVICE_COMMAND: &str = "demo-service";
-/// The file in the version's directory that says how this version behaves.
+/// Relative to the version's directory.
 const SETTINGS_FILE: &str = "service.toml";
 const SETTINGS_BYTES_MAX: u64 = 64 * 1024;
 /// Longest request head that is read.
 const HEAD_MAX: usize = 8 * 1024;
-/// Connections at the same time; further ones wait in the socket's queue.
+/// Further connections wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
-/// How long a connection may take for its request and for reading the answer.
+/// Covers reading the request and writing the response.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Why the demo's service could not run; it served nothing then.
+/// Why the service could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoServiceError {
-    /// The version's directory is not one of the demo's: the publisher's fault.
+    /// The release has no valid settings file.
     #[error("{} cannot be used: {what}", path.display())]
     Settings {
-        /// The settings file.
         path: PathBuf,
-        /// What is wrong with it.
         what: String,
     },
-    /// It was started by hand.
+    /// It was not started by an agent.
     #[error("no listening socket was handed over (LISTEN_FDS); `swell demo-service` is started by the agent")]
     NoSocket,
-    /// The system refused something.
     #[error("the demo's service cannot run: {0}")]
     System(#[from] io::Error),
 }
@@ -52,20 +48,16 @@ pub enum DemoServiceError {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Settings {
-    /// What `GET /` answers.
+    /// The response to `GET /`.
     version: String,
-    /// From this age on every answer is a 500.
+    /// After this uptime, requests get status 500.
     fail_after_ms: Option<u64>,
-    /// At this age the process ends by itself, with exit code 1.
+    /// After this uptime, the process exits with code 1.
     exit_after_ms: Option<u64>,
-    /// How long it takes to start.
     start_delay_ms: Option<u64>,
 }
 
-/// Runs the version in `directory` until SIGTERM (or until its settings end it, with exit code 1).
-///
-/// # Errors
-/// The directory, the socket or the system does not allow it to serve.
+/// Serves the version in `directory` until SIGTERM or `exit_after_ms`.
 pub fn run(directory: &Path) -> Result<(), DemoServiceError> {
     let settings = read_settings(&directory.join(SETTINGS_FILE))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -106,7 +98,7 @@ fn inherited_listener() -> Result<TcpListener, DemoServiceError> {
     Ok(TcpListener::from_std(listener)?)
 }
 
-/// sd_notify(3), where somebody waits for it.
+/// Sends sd_notify(3) if `NOTIFY_SOCKET` is set.
 fn notify_ready() -> io::Result<()> {
     if let Some(path) = std::env::var_os("NOTIFY_SOCKET") {
         UnixDatagram::unbound()?.send_to(b"READY=1", Path::new(&path))?;
@@ -123,26 +115,26 @@ async fn accept_until(
     loop {
         let place = Arc::clone(&places).acquire_owned().await.map_err(io::Error::other)?;
         let stream = tokio::select! {
-            // The signal first: under load there is always one more connection to accept, and those not
-            // accepted here are the next version's.
+            // Check the signal first: under load there is always another connection. The next version accepts those
+            // still queued.
             biased;
             _ = terminate.recv() => break,
             accepted = listener.accept() => accepted.map(|(stream, _)| stream),
         };
         let Ok(stream) = stream else {
-            // Out of descriptors, or a peer that left between its arrival and now.
+            // Out of descriptors, or the client has already disconnected.
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         };
         let service = Arc::clone(service);
         tokio::spawn(async move {
-            // A peer that leaves or dawdles is its own loss.
+            // A slow or disconnected client affects only itself.
             let _ = timeout(CONNECTION_TIME_MAX, service.answer(stream)).await;
             drop(place);
         });
     }
     drop(listener);
-    // All places free again: every connection was answered or ran out of its time.
+    // Holding all permits means that every connection has finished or timed out.
     let every = u32::try_from(CONNECTIONS_MAX).map_err(io::Error::other)?;
     places.acquire_many(every).await.map(drop).map_err(io::Error::other)
 }
@@ -192,7 +184,7 @@ impl Service {
     }
 }
 
-/// Reads to the empty line; `None` if the peer left before or sent too much.
+/// Reads up to the blank line; `None` if the client disconnects first or sends too much.
 async fn read_head(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     let mut head = Vec::with_capacity(512);
     while !head.ends_with(b"\r\n\r\n") {

@@ -1,4 +1,4 @@
-//! What the story plays on: the fleet, the trees, the load, and what is measured of them.
+//! Sets up what the demo scenario needs: the fleet, the four releases, the HTTP load and the counters.
 
 use std::path::{Path, PathBuf};
 
@@ -22,14 +22,12 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 
-/// Name of the component that the demo releases.
 const COMPONENT: &str = "web";
 /// How long a new version of the demo's service may take to be ready.
 const READY_WITHIN_MS: u64 = 10_000;
 /// Time between asking the old version to end and killing it.
 const GRACE_MS: u64 = 3_000;
 
-/// The four releases.
 #[derive(Debug)]
 pub(super) struct Releases {
     /// 1.0
@@ -42,31 +40,28 @@ pub(super) struct Releases {
     pub(super) fixed: ReleaseDirectory,
 }
 
-/// Everything that the story plays with.
 #[derive(Debug)]
 pub(super) struct Stage {
-    /// The clients of the services; the first to end, because services end when nobody waits for an answer.
+    /// Declared first so that it drops first: services exit only once no request is pending.
     pub(super) load: Load,
-    /// What the agents report.
     pub(super) chronicle: Chronicle,
-    /// The agents.
     pub(super) fleet: Fleet,
     sent: Vec<Sent>,
     peak_bytes: u64,
 }
 
-/// Payload that an agent sent, over its lives.
+/// Payload bytes that an agent has sent, across restarts.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sent {
-    /// In lives that are over.
+    /// Total of earlier boots.
     before: u64,
-    /// In this life, when last looked at.
+    /// Last value read in the current boot.
     now: u64,
-    /// Which life that was.
+    /// Start time of the current boot, in Unix milliseconds.
     life: u64,
 }
 
-/// How the figures stand at one moment, to be held against a later one.
+/// Counters at one point in time, by machine index.
 #[derive(Clone, Debug)]
 pub(super) struct Reading {
     /// Requests to each node.
@@ -76,10 +71,7 @@ pub(super) struct Reading {
 }
 
 impl Stage {
-    /// Founds and starts the fleet below `root`.
-    ///
-    /// # Errors
-    /// When the disk or the network refuses, or an agent cannot be started.
+    /// Creates the fleet under `root` and starts its agents.
     pub(super) fn set(root: &Path, binary: &Path, options: &DemoOptions) -> Result<Self, Problem> {
         let serves = options.own.is_none();
         let component = |machine: &Machine| vec![component(machine, binary, serves)];
@@ -95,13 +87,12 @@ impl Stage {
         })
     }
 
-    /// Lets a client loose on every node's service.
+    /// Starts one HTTP client per node.
     pub(super) fn start_load(&mut self) {
         let services: Vec<_> = self.fleet.machines().iter().map(Machine::service).collect();
         self.load = Load::start(&services);
     }
 
-    /// How the figures stand.
     pub(super) async fn read(&mut self) -> Reading {
         let requests = self.load.requests();
         let statuses = self.fleet.statuses().await;
@@ -117,21 +108,21 @@ impl Stage {
         Reading { requests, sent: self.sent.iter().map(|sent| sent.before + sent.now).collect() }
     }
 
-    /// Ends everything, in its order. Dropping does the same and blocks meanwhile.
+    /// Stops the clients, then the agents. Dropping does the same, but blocks.
     pub(super) async fn end(self) {
         let Self { load, chronicle, fleet, .. } = self;
         drop((load, chronicle));
-        // It has ended in any case; a panic on the way has nobody to hear of it.
+        // Nothing useful can be done about a panic during shutdown.
         let _ = tokio::task::spawn_blocking(move || drop(fleet)).await;
     }
 
-    /// The most memory that an agent had resident at any reading, or before it.
+    /// Peak resident memory of any agent, as of the last snapshot.
     pub(super) fn peak_bytes(&self) -> u64 {
         self.peak_bytes
     }
 }
 
-/// What each machine runs: the demo's service, or nothing but files.
+/// The component's configuration: the demo's service if `serves`, otherwise files only.
 fn component(machine: &Machine, binary: &Path, serves: bool) -> ComponentSection {
     let name = COMPONENT.to_owned();
     if !serves {
@@ -146,10 +137,7 @@ fn component(machine: &Machine, binary: &Path, serves: bool) -> ComponentSection
     }
 }
 
-/// Makes the trees and builds the four releases from them. `own` are the user's versions, and a bad one.
-///
-/// # Errors
-/// When something named is missing or the disk refuses.
+/// Creates the trees and builds the four releases. `own` holds the user's versions and the bad version's path.
 pub(super) async fn prepare(
     root: PathBuf,
     fleet: FleetDirectory,

@@ -1,4 +1,4 @@
-//! The story: a first version, a good release, a bad one, and one whose leader dies.
+//! The demo scenario: a first installation, a good release, a bad release, and a release whose leader is killed.
 
 use std::time::Duration;
 
@@ -16,24 +16,17 @@ use groundswell_agent::control::events::unix_ms;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
 
-/// How long a release may take before the demo gives up on it.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(120);
-/// The same for each megabyte that every node must get.
+/// Added to the timeout for each megabyte of the release.
 const PATIENCE_PER_MEGABYTE: Duration = Duration::from_millis(1_500);
-/// How often the live line is drawn.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
 
-/// The story, as it is played.
 pub(super) struct Story<'a> {
-    /// What it plays on.
     pub(super) stage: &'a mut Stage,
-    /// Who tells it.
     pub(super) narrator: &'a mut Narrator,
-    /// What comes of it.
     pub(super) report: &'a mut Report,
 }
 
-/// A release under way.
 struct Played<'a> {
     release: &'a ReleaseDirectory,
     course: Course,
@@ -43,7 +36,7 @@ struct Played<'a> {
 }
 
 impl Story<'_> {
-    /// Everybody gets the first version.
+    /// Installs the first version on all nodes.
     pub(super) async fn install(&mut self, release: &ReleaseDirectory) -> Result<(), Problem> {
         self.narrator.heading("Version 1.0 for everybody");
         let played = self.complete(release).await?;
@@ -51,7 +44,7 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// A good release, from hand-over to confirmation.
+    /// Publishes a release and waits until all nodes confirm it.
     pub(super) async fn good(&mut self, release: &ReleaseDirectory) -> Result<(), Problem> {
         self.narrator.heading("A good release: 2.0");
         let played = self.complete(release).await?;
@@ -60,7 +53,7 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// A bad release, from hand-over to the last node's return.
+    /// Publishes a release and waits until it is rolled back.
     pub(super) async fn bad(&mut self, release: &ReleaseDirectory) -> Result<(), Problem> {
         self.narrator.heading("A bad release: 3.0");
         let machines = self.stage.fleet.machines().len();
@@ -70,7 +63,7 @@ impl Story<'_> {
         self.keep(played, outcome).await
     }
 
-    /// A good release whose leader is killed in the middle; without enough others to go on, nobody is.
+    /// Publishes a good release and kills its leader mid-rollout, if the remaining jurors form a quorum.
     pub(super) async fn leader_lost(&mut self, release: &ReleaseDirectory) -> Result<(), Problem> {
         self.narrator.heading("A good release whose leader dies: 4.0");
         let mut played = self.hand_over(release).await?;
@@ -78,13 +71,12 @@ impl Story<'_> {
         self.keep(played, outcome).await
     }
 
-    /// Whether the fleet goes on when one node dies.
+    /// Whether a quorum remains if one node dies.
     pub(super) fn can_lose_one(&self) -> bool {
         let quorum = self.quorum();
         quorum.quorum < quorum.jurors
     }
 
-    /// The jury's arithmetic in this fleet.
     pub(super) fn quorum(&self) -> Quorum {
         Quorum::of(u32::try_from(self.stage.fleet.machines().len()).unwrap_or(u32::MAX))
     }
@@ -96,7 +88,7 @@ impl Story<'_> {
         Ok(played)
     }
 
-    /// What is known of a release is told, however it ended.
+    /// Adds the release to the report even if `outcome` is an error.
     async fn keep(&mut self, played: Played<'_>, outcome: Result<(), Problem>) -> Result<(), Problem> {
         let report = self.account(played).await;
         self.report.releases.push(report);
@@ -107,7 +99,7 @@ impl Story<'_> {
         let machines = self.stage.fleet.machines().len();
         if self.can_lose_one() {
             let (term, leader, place) = self.find_leader_to_lose(played).await?;
-            // The last look at its figures, which end with it.
+            // Read the leader's counters before they are lost.
             self.stage.read().await;
             let killed_at = unix_ms();
             self.stage.fleet.machine(place).kill();
@@ -127,7 +119,8 @@ impl Story<'_> {
         self.follow(played, |course| course.confirmed() == machines).await
     }
 
-    /// Waits for a moment at which the rollout is under way and its leader's own trial is not.
+    /// Waits until the rollout is in progress and its leader is not in a trial. Returns the term, the leader and its
+    /// machine index.
     async fn find_leader_to_lose(
         &mut self,
         played: &mut Played<'_>,
@@ -176,7 +169,7 @@ impl Story<'_> {
         })
     }
 
-    /// Any agent may be handed a release; here one that does not lead it first, because leaders get killed.
+    /// Picks an agent other than the first leader, which may get killed.
     fn publisher_for(&self, release: &ReleaseDirectory) -> Result<usize, Problem> {
         let bundle = self.stage.fleet.directory().read_bundle()?;
         let leader = bundle
@@ -186,7 +179,7 @@ impl Story<'_> {
         Ok(machines.iter().position(|machine| Some(machine.node()) != leader).unwrap_or(0))
     }
 
-    /// Follows a release until `reached`.
+    /// Processes and prints events until `reached` holds or the release times out.
     async fn follow(
         &mut self,
         played: &mut Played<'_>,
@@ -222,7 +215,7 @@ impl Story<'_> {
             }
             News::Failed(node, why) => format!("{} has failed and goes back: {why}", self.name(node)),
             News::Leader(node) => format!("{} is elected leader", self.name(node)),
-            // Once enough have said it, more of them say nothing new.
+            // Votes beyond the threshold add nothing.
             News::StopVote(_, votes) if *votes > self.quorum().stoppers() as usize => return,
             News::StopVote(place, votes) => {
                 let (name, needed) = (self.stage.fleet.machines()[*place].name(), self.quorum().stoppers());
@@ -271,7 +264,6 @@ impl Story<'_> {
         )
     }
 
-    /// The figures of a release.
     async fn account(&mut self, played: Played<'_>) -> ReleaseReport {
         let Played { release, course, publisher, before, .. } = played;
         let after = self.stage.read().await;

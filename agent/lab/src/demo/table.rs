@@ -1,18 +1,15 @@
-//! The demo's answer, as people read it.
+//! Renders the demo's report as text tables.
 
 use std::fmt::Write;
 
 use super::json::{Outcome, ReleaseReport, Report};
 use super::narrator::bytes;
 
-/// Whether and how to mark.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Style {
-    /// With colour.
     pub(super) colour: bool,
 }
 
-/// The tables of a report.
 pub(super) fn render(report: &Report, style: Style) -> String {
     let mut text = String::new();
     let mut rows = vec![
@@ -84,7 +81,7 @@ fn row(release: &ReleaseReport) -> [String; 9] {
     ]
 }
 
-/// Rows in columns as wide as their content.
+/// Pads each column to its widest cell.
 fn columns<const COUNT: usize>(rows: &[[String; COUNT]]) -> String {
     let widths: [usize; COUNT] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));

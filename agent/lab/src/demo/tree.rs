@@ -1,28 +1,25 @@
-//! The trees that the demo releases: its own service in four versions, or two of the user's.
+//! Creates the file trees that the demo releases: four generated versions, or the user's own.
 //!
-//! The demo's own trees are drawn from a fixed seed, so that every run moves the same bytes. From version to
-//! version they change as programs do: some code is inserted and all addresses behind it move, a table is
-//! replaced, a file comes and a file goes.
+//! Generation uses a fixed seed, so every run transfers the same bytes. Versions differ as real programs do: inserted
+//! code shifts later addresses, a table is replaced, and files are added and removed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::problem::Problem;
 
-/// What drew the demo's own trees first.
 const SEED: u64 = 0x6772_6f75_6e64_7377;
-/// Bytes of one record of the drawn program.
+/// Size of one synthetic instruction.
 const RECORD_BYTES: usize = 16;
-/// Records of the drawn program and of each of its libraries.
+/// Instructions in the program and in each library.
 const PROGRAM_RECORDS: usize = 96 * 1024;
 const LIBRARY_RECORDS: usize = 32 * 1024;
-/// Bytes of the drawn data that compresses no further, and of what a version replaces of it.
+/// Size of the incompressible file, and of the range that each version replaces.
 const MODEL_BYTES: usize = 1024 * 1024;
 const MODEL_REPLACED_BYTES: usize = 192 * 1024;
-/// Words of the drawn text.
+/// Length of the generated text file.
 const WORDS: usize = 64 * 1024;
 
-/// The four trees of the demo.
 #[derive(Clone, Debug)]
 pub(super) struct Trees {
     /// Version 1.0.
@@ -35,13 +32,10 @@ pub(super) struct Trees {
     pub(super) fixed: PathBuf,
 }
 
-/// Draws the demo's own trees below `root`. The bad one answers for `fail_after_ms` and fails then.
-///
-/// # Errors
-/// When the disk refuses.
+/// Generates the four trees under `root`. The bad version starts failing after `fail_after_ms`.
 pub(super) fn draw(root: &Path, fail_after_ms: u64) -> Result<Trees, Problem> {
     let trees = places(root);
-    // The fixed version is the bad one with its fault taken out.
+    // The fixed version is the bad one without its fault.
     let versions = [
         (&trees.first, "1.0", 0, None),
         (&trees.good, "2.0", 1, None),
@@ -54,10 +48,7 @@ pub(super) fn draw(root: &Path, fail_after_ms: u64) -> Result<Trees, Problem> {
     Ok(trees)
 }
 
-/// The user's own trees: `old`, `new`, `bad`, and below `root` a fixed one that is made of `new`.
-///
-/// # Errors
-/// When one cannot be read, or the disk refuses.
+/// Uses the user's trees, and derives the fixed version from `new` under `root`.
 pub(super) fn adopt(root: &Path, old: &Path, new: &Path, bad: &Path) -> Result<Trees, Problem> {
     let fixed = places(root).fixed;
     copy_tree(new, &fixed)?;
@@ -67,10 +58,7 @@ pub(super) fn adopt(root: &Path, old: &Path, new: &Path, bad: &Path) -> Result<T
     Ok(Trees { first: old.to_owned(), good: new.to_owned(), bad: bad.to_owned(), fixed })
 }
 
-/// Checks that there are such trees.
-///
-/// # Errors
-/// When one is no directory.
+/// Checks that each path is a directory.
 pub(super) fn check<'a>(trees: impl IntoIterator<Item = &'a PathBuf>) -> Result<(), Problem> {
     match trees.into_iter().find(|tree| !tree.is_dir()) {
         None => Ok(()),
@@ -109,8 +97,8 @@ fn draw_version(
     fs::write(place.join(format!("share/notes-{version}.txt")), format!("What is new in {version}\n"))
 }
 
-/// A drawn program after `edits` edits: records of a code, two registers, and an address that points to
-/// another record, so that an insertion moves all addresses behind it.
+/// A synthetic program after `edits` edits. Each record has an opcode, two registers and another record's address, so
+/// an insertion shifts all later addresses.
 fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
     let mut generator = Generator(SEED ^ which);
     let mut code: Vec<(u64, usize)> =
@@ -130,7 +118,7 @@ fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
     }
     let mut bytes = Vec::with_capacity(code.len() * RECORD_BYTES);
     for (word, target) in code {
-        // Few codes and registers, as in real code.
+        // Few distinct opcodes and registers, as in real code.
         let [code, one, other, flags, ..] = word.to_le_bytes();
         bytes.extend_from_slice(&[code & 31, 0x48, one & 7, other & 7]);
         bytes.extend_from_slice(&((target * RECORD_BYTES) as u64).to_le_bytes());
@@ -139,7 +127,7 @@ fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
     bytes
 }
 
-/// Drawn data, of which each version replaces one part.
+/// Random data, of which each version replaces one range.
 fn model(number: usize) -> Vec<u8> {
     let mut bytes = Generator(SEED ^ 4).bytes(MODEL_BYTES);
     for edit in 1..=number {
@@ -150,7 +138,7 @@ fn model(number: usize) -> Vec<u8> {
     bytes
 }
 
-/// Drawn text, in which each version changes some words.
+/// Random text, in which each version changes some words.
 fn words(number: usize) -> String {
     const SYLLABLES: [&str; 16] = [
         "an", "ber", "co", "dun", "el", "fa", "gro", "hin", "is", "ka", "lo", "mer", "no", "swell", "ta",
@@ -171,7 +159,7 @@ fn words(number: usize) -> String {
     words.chunks(12).map(|line| line.join(" ") + "\n").collect()
 }
 
-/// SplitMix64: one number of state, the same everywhere.
+/// SplitMix64, which gives the same sequence on every platform.
 struct Generator(u64);
 
 impl Generator {
@@ -197,7 +185,7 @@ impl Generator {
     }
 }
 
-/// Copies directories, files with their modes, and links as links.
+/// Copies recursively, preserving file modes and symlinks.
 pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<(), Problem> {
     fs::create_dir_all(to).map_err(|error| Problem::writing(to, &error))?;
     for entry in fs::read_dir(from).map_err(|error| Problem::reading(from, &error))? {

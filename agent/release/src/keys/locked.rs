@@ -1,13 +1,13 @@
-//! Key files that are locked with a passphrase.
+//! Key files encrypted with a passphrase.
 //!
 //! | line | what |
 //! |---|---|
 //! | 1 | `groundswell secret key 2` |
 //! | 2 | `argon2id`, its memory in KiB, passes and lanes, and the salt in hexadecimal digits |
-//! | 3 | the ed25519 seed under ChaCha20-Poly1305 with that key, a nonce of zeros and the public half beside it |
-//! | 4 | `# public key ` and the public half, 64 hexadecimal digits |
+//! | 3 | the ed25519 seed under ChaCha20-Poly1305 with that key, a zero nonce and the public key as associated data |
+//! | 4 | `# public key ` and the public key, 64 hexadecimal digits |
 //!
-//! Each file that is written has a salt of its own, so no key encrypts twice.
+//! Every write uses a fresh salt, so no derived key is used twice and the fixed nonce is safe.
 
 use std::cell::{OnceCell, RefCell};
 use std::path::{Path, PathBuf};
@@ -23,11 +23,11 @@ use crate::problem::Problem;
 pub(super) const FIRST_LINE: &str = "groundswell secret key 2";
 const FUNCTION: &str = "argon2id";
 const SALT_BYTES: usize = 16;
-/// What a passphrase costs to try: 64 MiB of memory, a fraction of a second.
+/// Each passphrase attempt takes 64 MiB and a fraction of a second.
 const COST: Cost = Cost { memory_kib: 64 * 1024, passes: 3, lanes: 4 };
-/// What a file may ask for: 256 MiB, a few seconds.
+/// The highest cost accepted from a file: 256 MiB and a few seconds.
 const COST_MAX: Cost = Cost { memory_kib: 256 * 1024, passes: 16, lanes: 16 };
-/// Wrong answers before the question is given up.
+/// Passphrase prompts per key.
 const TRIES_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ struct Cost {
     lanes: u32,
 }
 
-/// A key whose secret half takes a passphrase to read.
+/// An encrypted secret key with its public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockedKey {
     public: PublicKey,
@@ -47,10 +47,7 @@ pub struct LockedKey {
 }
 
 impl LockedKey {
-    /// Locks `key` with `passphrase`.
-    ///
-    /// # Errors
-    /// When the system has no randomness, or too little memory.
+    /// Encrypts `key`. Fails if randomness or memory is unavailable.
     pub fn lock(key: &KeyPair, passphrase: &str) -> Result<Self, Problem> {
         let mut salt = [0; SALT_BYTES];
         super::fill_with_randomness(&mut salt)?;
@@ -63,10 +60,7 @@ impl LockedKey {
         Ok(locked)
     }
 
-    /// The key, if this is its passphrase.
-    ///
-    /// # Errors
-    /// When there is too little memory.
+    /// `None` if the passphrase is wrong. Fails if memory is short.
     pub fn unlock(&self, passphrase: &str) -> Result<Option<KeyPair>, Problem> {
         let (nonce, beside) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(self.public.0));
         let mut sealed = self.sealed.clone();
@@ -83,18 +77,17 @@ impl LockedKey {
         let made =
             argon2.and_then(|argon2| argon2.hash_password_into(passphrase.as_bytes(), &self.salt, &mut key));
         made.map_err(|error| {
-            Problem::local("cannot use a passphrase", error.to_string(), "make room in this machine's memory")
+            Problem::local("cannot use a passphrase", error.to_string(), "free some memory")
         })?;
         let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("BUG: a key of 32 bytes");
         Ok(LessSafeKey::new(key))
     }
 
-    /// The public half.
     pub fn public(&self) -> PublicKey {
         self.public
     }
 
-    /// The text of its file.
+    /// The contents of the key file.
     pub(super) fn text(&self) -> String {
         let Cost { memory_kib, passes, lanes } = self.cost;
         format!(
@@ -105,7 +98,7 @@ impl LockedKey {
         )
     }
 
-    /// Reads what follows the first line.
+    /// Parses the lines after the first.
     pub(super) fn parse<'a>(mut lines: impl Iterator<Item = &'a str>) -> Result<Self, &'static str> {
         let short = "it ends before the key";
         let words: Vec<&str> = lines.next().ok_or(short)?.split_whitespace().collect();
@@ -120,9 +113,9 @@ impl LockedKey {
                 lanes: number(lanes, COST_MAX.lanes)?,
             })
         })();
-        let cost = cost.ok_or("a passphrase would take more memory or time than it may")?;
+        let cost = cost.ok_or("a passphrase would take more memory or time than allowed")?;
         let mut read = Self { public: PublicKey([0; 32]), cost, salt: [0; SALT_BYTES], sealed: Vec::new() };
-        hex::decode_to_slice(salt, &mut read.salt).map_err(|_| "its second line has no whole salt")?;
+        hex::decode_to_slice(salt, &mut read.salt).map_err(|_| "its second line has no valid salt")?;
         read.sealed = hex::decode(lines.next().ok_or(short)?.trim())
             .map_err(|_| "its third line is not in hexadecimal digits")?;
         let public =
@@ -132,28 +125,25 @@ impl LockedKey {
     }
 }
 
-/// Asks for the passphrase of a key file. The second time it says that the answer before was wrong.
+/// Prompts for a key file's passphrase. The second argument is the number of failed attempts so far.
 pub type Ask = Box<dyn Fn(&Path, u32) -> Result<String, Problem>>;
 
-/// Where passphrases come from.
+/// Supplies passphrases from a cache or a prompt.
 #[derive(Default)]
 pub struct Passphrases {
-    /// Those that are given, and those that have opened a key.
+    /// Passphrases given up front, and those that have unlocked a key.
     known: RefCell<Vec<String>>,
-    /// Nobody can be asked without it.
+    /// `None` when not interactive.
     ask: Option<Ask>,
 }
 
 impl Passphrases {
-    /// First `known` ones, then those that `ask` gives.
+    /// `known` passphrases are tried before prompting with `ask`.
     pub fn new(known: Vec<String>, ask: Option<Ask>) -> Self {
         Self { known: RefCell::new(known), ask }
     }
 
-    /// Opens the key in the file at `path`.
-    ///
-    /// # Errors
-    /// When none of them opens it.
+    /// Decrypts `key`. `path` is used in prompts and errors.
     pub fn unlock(&self, path: &Path, key: &LockedKey) -> Result<KeyPair, Problem> {
         let known = self.known.borrow().clone();
         for passphrase in &known {
@@ -187,7 +177,7 @@ impl Passphrases {
     }
 }
 
-/// Signs with a locked key, which is opened when it is first needed.
+/// Signs with a locked key, decrypting it on first use.
 pub struct LockedSigner {
     path: PathBuf,
     locked: LockedKey,
@@ -196,7 +186,6 @@ pub struct LockedSigner {
 }
 
 impl LockedSigner {
-    /// For the key in the file at `path`.
     pub fn new(path: &Path, locked: LockedKey, passphrases: &Rc<Passphrases>) -> Self {
         Self { path: path.to_owned(), locked, passphrases: Rc::clone(passphrases), opened: OnceCell::new() }
     }

@@ -1,12 +1,12 @@
-//! Keys behind a program: in a hardware token, or at a key service.
+//! Signs by running an external program, for keys in a hardware token or key service.
 //!
 //! | run with | standard input | standard output |
 //! |---|---|---|
 //! | `public-key` | | the ed25519 public key, 64 hexadecimal digits |
 //! | `sign` | the message | its ed25519 signature, 128 hexadecimal digits |
 //!
-//! It is named by its path and arguments, as one writes them in a shell. Other lines are passed over.
-//! What it writes to standard error is for people, and it may ask them on the terminal.
+//! The command is a path and arguments in shell syntax. Other output lines are ignored. The program's standard error is
+//! meant for the user, and it may prompt on the terminal.
 
 use std::io::{self, IsTerminal};
 use std::process::{ExitStatus, Stdio};
@@ -19,13 +19,13 @@ use tokio::process::Command;
 use super::Signer;
 use crate::problem::Problem;
 
-/// How long a program may take, with a person who looks for the token and touches it.
+/// Long enough for a person to find the token and touch it.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// How long its output is still read after it has ended.
+/// How long output is still read after the program exits.
 const LAST_OUTPUT: Duration = Duration::from_millis(200);
-/// Bytes that are read of each of its outputs.
+/// Read limit in bytes, for stdout and stderr each.
 const OUTPUT_MAX: u64 = 64 * 1024;
-/// Letters of its standard error that are quoted.
+/// Characters of stderr quoted in an error.
 const QUOTED_MAX: usize = 500;
 
 /// A key that a program signs with.
@@ -34,16 +34,12 @@ pub struct ProgramSigner {
     command: String,
     public: PublicKey,
     patience: Duration,
-    /// Whether people see what it says while it runs.
+    /// Pass stderr through instead of capturing it.
     is_seen: bool,
 }
 
 impl ProgramSigner {
-    /// Asks the program for its public key. `command` is its path and arguments, quoted as for a shell. What it says while
-    /// it runs `is_seen` where a terminal is free for that.
-    ///
-    /// # Errors
-    /// When it cannot be run, fails, or answers something else.
+    /// Runs `command` to get its public key. `show_stderr` takes effect only if standard error is a terminal.
     pub fn find(command: &str, is_seen: bool) -> Result<Self, Problem> {
         Self::find_within(command, PATIENCE, is_seen && io::stderr().is_terminal())
     }
@@ -54,20 +50,20 @@ impl ProgramSigner {
         Ok(signer)
     }
 
-    /// Runs it, and reads the digits that it prints.
+    /// Runs the program and decodes its hexadecimal output.
     fn ask<const BYTES: usize>(&self, verb: &str, input: &[u8]) -> Result<[u8; BYTES], Problem> {
-        // In a thread of its own: who signs may run a runtime already.
+        // Use a separate thread, because the caller may already be inside a runtime.
         let talked = std::thread::scope(|scope| {
             let talk = scope.spawn(|| {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
                 runtime.block_on(async { tokio::time::timeout(self.patience, self.talk(verb, input)).await? })
             });
-            talk.join().unwrap_or_else(|_| Err(io::Error::other("BUG: the talk ended early")))
+            talk.join().unwrap_or_else(|_| Err(io::Error::other("BUG: the signer thread panicked")))
         });
         let (status, output, said) = talked.map_err(|error| match error.kind() {
             io::ErrorKind::TimedOut => {
                 let seconds = self.patience.as_secs();
-                self.problem(verb, format!("it did not answer within {seconds} seconds, and was ended"))
+                self.problem(verb, format!("it did not answer within {seconds} seconds, and was killed"))
             }
             _ => self.problem(verb, error.to_string()),
         })?;
@@ -83,7 +79,7 @@ impl ProgramSigner {
     async fn talk(&self, verb: &str, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
         let stderr = if self.is_seen { Stdio::inherit() } else { Stdio::piped() };
         let mut child = Command::new("sh")
-            // Without a shell in between that would outlive the program, or it the shell.
+            // `exec` replaces the shell, so that killing the child kills the program.
             .args(["-c", &format!("exec env {} \"$@\"", self.command), "sh", verb])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -92,14 +88,14 @@ impl ProgramSigner {
             .spawn()?;
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let write = async {
-            // It need not read what it does not want.
+            // The program need not read its input.
             if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(input).await;
             }
         };
         let (mut output, mut said) = (Vec::new(), Vec::new());
         let talk = async { tokio::join!(write, read(stdout, &mut output), read(stderr, &mut said)) };
-        // A helper that it leaves in the background, as gpg does, keeps the pipes open.
+        // A background helper, such as gpg's agent, may keep the pipes open after the exit.
         let ended = async {
             let _ = child.wait().await;
             tokio::time::sleep(LAST_OUTPUT).await;
@@ -127,7 +123,7 @@ async fn read(from: Option<impl tokio::io::AsyncRead + Unpin>, bytes: &mut Vec<u
     Ok(())
 }
 
-/// The line of so many hexadecimal digits; or all that was printed, where tools have wrapped it.
+/// Decodes exactly `BYTES` bytes from the entire output (tools may wrap it), or else from a single line.
 fn digits<const BYTES: usize>(output: &[u8]) -> Option<[u8; BYTES]> {
     let text = String::from_utf8_lossy(output);
     let whole: String = text.split_whitespace().collect();
@@ -166,7 +162,7 @@ mod tests {
     use super::*;
     use groundswell_protocol::identity::KeyPair;
 
-    /// Signs with a script that does for each verb what is given.
+    /// Signs with a script that runs the given shell code for each verb.
     fn sign(public: &str, signature: &str) -> Result<Signature, Problem> {
         let place = tempfile::tempdir().expect("a directory");
         let script = place.path().join("my signer");

@@ -1,4 +1,4 @@
-//! Who can sign for a key, wherever its secret half lies.
+//! The [`Signer`] trait, which hides where a secret key is stored.
 
 use groundswell_protocol::facts::{Fact, KeySignature, Statement};
 use groundswell_protocol::identity::{KeyPair, PublicKey, Signature};
@@ -6,19 +6,14 @@ use groundswell_protocol::trust::policy::FleetId;
 
 use crate::problem::Problem;
 
-/// Signs for one key. What it takes to reach the secret half, such as a passphrase, is done when something is signed.
+/// Signs with one key. Access to the secret, such as a passphrase prompt, is deferred until signing.
 pub trait Signer {
-    /// The public half.
     fn public(&self) -> PublicKey;
 
-    /// The key's signature over `message`.
-    ///
-    /// # Errors
-    /// When the secret half cannot be reached.
+    /// Fails if the secret key is unavailable.
     fn sign(&self, message: &[u8]) -> Result<Signature, Problem>;
 }
 
-/// A signer of any sort.
 pub type AnySigner = Box<dyn Signer>;
 
 impl Signer for KeyPair {
@@ -41,19 +36,13 @@ impl<S: Signer + ?Sized> Signer for Box<S> {
     }
 }
 
-/// All signers' signatures over a message.
-///
-/// # Errors
-/// What the first says that cannot sign.
+/// Signs `message` with every signer, stopping at the first error.
 pub fn signatures<S: Signer>(message: &[u8], signers: &[&S]) -> Result<Vec<KeySignature>, Problem> {
     let sign = |signer: &&S| Ok(KeySignature { key: signer.public(), signature: signer.sign(message)? });
     signers.iter().map(sign).collect()
 }
 
-/// States `statement` in `fleet`, signed by all of `signers`.
-///
-/// # Errors
-/// What the first says that cannot sign.
+/// Creates a fact for `fleet`, signed by all `signers`.
 pub fn state(fleet: FleetId, statement: Statement, signers: &[&impl Signer]) -> Result<Fact, Problem> {
     Fact::sign_elsewhere(fleet, statement, |message| signatures(message, signers))
 }
