@@ -1,14 +1,13 @@
-//! A binary heap in the order of a run: what the calendar is measured against.
+//! A binary-heap event queue: the baseline for benchmarking the calendar queue.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::world::queue::{Moment, Source};
 
-/// When, from whom, which of that source's, and what.
+/// Time, source, per-source counter and payload.
 type Entry = (Moment, Source, u64, [u64; 3]);
 
-/// A queue of plain numbers.
 #[derive(Default)]
 pub(super) struct Heap {
     heap: BinaryHeap<Reverse<Entry>>,

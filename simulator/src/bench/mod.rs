@@ -1,9 +1,8 @@
-//! The figures: how fast runs are, and how much memory the largest takes, beside what was aimed at.
+//! Benchmarks of the simulator's speed and memory, each compared with its goal.
 //!
-//! Each row is measured on whole runs with all checks on, on as many cores as there are seeds to share out.
-//! A row that plays many seeds shares them out to threads; a row of one run has one core. A row's peak of
-//! memory is that of the whole process: measure it alone (`--only`) to know its own. The row of shrinking
-//! needs a planted bug, which no build that is shipped can carry: it stands in the exam's table.
+//! All checks stay on. Rows with many seeds use several threads; a single run uses one core. Peak memory covers the
+//! whole process, so use `--only` to measure one row's own. Shrinking needs a planted bug, which shipped builds lack,
+//! so the exam measures it instead.
 
 mod heap;
 mod queues;
@@ -24,43 +23,37 @@ use crate::swarm::crew;
 use crate::world::World;
 use crate::world::fingerprint::Keep;
 
-/// One row of the table.
+/// The result of one benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
-    /// Its name.
     pub name: &'static str,
-    /// What was run.
+    /// Description of the workload.
     pub run: String,
-    /// What was aimed at.
     pub goal: &'static str,
-    /// What was reached.
     pub reached: String,
-    /// Whether that is enough.
+    /// Whether the goal was met.
     pub ok: bool,
-    /// What else was seen.
+    /// Further details.
     pub beside: String,
-    /// Where its events come from.
     pub kinds: Kinds,
 }
 
 /// The rows by name, in the table's order.
 pub const ROWS: [&str; 6] = ["seven", "ci", "ten-thousand", "hundred-thousand", "queue", "swarm"];
 
-/// How rows are measured.
 #[derive(Clone, Copy, Debug)]
 pub struct Means {
     /// Cores for rows of many seeds.
     pub cores: usize,
-    /// Seeds in place of a row's own number: to see how its time grows.
+    /// Overrides a row's number of seeds.
     pub seeds: Option<u64>,
-    /// Nodes of a rollout in place of a row's own number: to see how its time grows.
+    /// Overrides a row's fleet size.
     pub nodes: Option<u32>,
-    /// Virtual seconds after which a rollout is left where it is: to see the beginning of one that takes long.
+    /// Cuts a rollout short after this many virtual seconds.
     pub seconds: Option<u64>,
 }
 
-/// Measures a row, or the rows that are measured together under one name, and hands each out as it is known. False:
-/// there is none of this name.
+/// Runs the named benchmark and reports each row as it completes. Returns false if the name is unknown.
 pub fn measure(name: &str, means: Means, found: &mut dyn FnMut(Row)) -> bool {
     match name {
         "seven" => found(seven(means)),
@@ -74,7 +67,6 @@ pub fn measure(name: &str, means: Means, found: &mut dyn FnMut(Row)) -> bool {
     true
 }
 
-/// What runs came to together.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sum {
     runs: u64,
@@ -95,7 +87,7 @@ impl Sum {
         self.breached += u64::from(!outcome.violations.is_empty());
     }
 
-    /// Adds a run whose story was given less time than it asks for: that it had not settled by then breaks no promise.
+    /// Adds a run whose time limit was lowered. Failing to settle (L1) then does not count as a violation.
     fn add_cut_short(&mut self, outcome: &Outcome) {
         self.add(outcome);
         let is_unsettled = |violation: &Violation| violation.property == Property::L1;
@@ -108,7 +100,7 @@ impl Sum {
     fn beside(&self) -> String {
         let mut text = format!("{} runs, {} events", self.runs, self.events);
         let odd = [
-            (self.breached, "breached a property"),
+            (self.breached, "violated a property"),
             (self.differ, "differed"),
             (self.unsettled, "had not settled by then"),
         ];
@@ -129,7 +121,7 @@ fn play_keeping(scenario: Scenario, seed: u64, keep: Keep) -> Outcome {
     World::play_keeping(scenario, seed, Box::new(|_| {}), keep).0
 }
 
-/// Seconds of real time since, in hundredths; at least one.
+/// Elapsed real time in hundredths of a second; at least 1.
 fn hundredths(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis() / 10).unwrap_or(u64::MAX).max(1)
 }
@@ -210,7 +202,7 @@ fn ci(means: Means) -> Row {
     }
 }
 
-/// Plays the story that is measured, or its beginning, up to this second at least.
+/// Runs the benchmark rollout until at least `until_seconds`, unless the options cut it short.
 fn rollout(nodes: u32, means: Means, until_seconds: u64) -> (Sum, Outcome) {
     let whole = stories::rollout(nodes);
     let limit_seconds = means.seconds.unwrap_or(whole.limit_seconds).min(whole.limit_seconds);
@@ -267,7 +259,7 @@ fn ended(outcome: &Outcome) -> String {
     format!("{ending}, {} ran it, fingerprint {}", outcome.exposed, outcome.fingerprint)
 }
 
-/// The most memory that this process has held, in KiB, where the kernel says so.
+/// Peak resident memory of this process, if the kernel reports it.
 fn peak_memory_kib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
@@ -295,7 +287,7 @@ mod tests {
         late.violations[0].property = Property::L4;
         let mut sum = Sum::default();
         sum.add_cut_short(&late);
-        assert_eq!((sum.breached, sum.unsettled), (1, 0), "what has a deadline had it in that time too");
+        assert_eq!((sum.breached, sum.unsettled), (1, 0), "a missed deadline still counts");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The calendar against a heap, with 800,000 entries waiting: each that comes out puts in another.
+//! Benchmarks the calendar queue against a heap with 800,000 pending entries; each pop is followed by a push.
 
 use std::time::Instant;
 
@@ -12,7 +12,6 @@ const WAITING: u64 = 800_000;
 const TURNS: u64 = 8_000_000;
 const SOURCES: u64 = 100_000;
 
-/// What both can do.
 trait Line {
     fn put(&mut self, at: Moment, source: Source, what: [u64; 3]);
     fn take(&mut self) -> Option<(Moment, [u64; 3])>;
@@ -36,7 +35,7 @@ impl Line for Queue<[u64; 3]> {
     }
 }
 
-/// When what a frame brings about happens: soon as a rule, sometimes at a deadline.
+/// Microseconds until the next event: usually a frame's latency, sometimes a timer.
 fn ahead(luck: &mut Generator) -> u64 {
     match luck.below(8) {
         0 => luck.below(60_000_000),
@@ -45,7 +44,7 @@ fn ahead(luck: &mut Generator) -> u64 {
     }
 }
 
-/// Fills a line and turns it; returns events a second, and a digest of their order.
+/// Fills the queue, then pops and pushes. Returns events per second and a digest of their order.
 fn turn(line: &mut impl Line) -> (u64, u64) {
     let mut luck = Generator::new(1);
     let source = |luck: &mut Generator| u32::try_from(luck.below(SOURCES)).unwrap_or(0);
@@ -69,7 +68,7 @@ pub(super) fn row() -> Row {
     let (fast, other) = turn(&mut Queue::default());
     Row {
         name: "queue",
-        run: format!("{WAITING} entries waiting, each that comes out puts in another"),
+        run: format!("{WAITING} entries pending, one push for each pop"),
         goal: "a calendar faster than a heap, in the same order",
         reached: format!("{fast} entries a second; a heap {slow}"),
         ok: fast > slow && one == other,

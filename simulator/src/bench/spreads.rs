@@ -1,27 +1,27 @@
-//! How near the swarm comes to the physical limit: the goals of the large fleets, on the transfer of production.
+//! Benchmarks the production transfer code against the physical limit in large fleets.
 //!
-//! The fleets are as large as the goals say; the blob is as large as lets a run end within minutes. What costs a
-//! fleet a fixed time, such as the way of the first piece to everybody, weighs the more the smaller the blob is.
+//! Blobs are sized so that a run ends within minutes. The smaller the blob, the more fixed costs weigh, such as getting
+//! the first piece to every node.
 
 use super::{Means, Row};
 use crate::report::kinds::Kinds;
 use crate::spread::{Outcome, Plan, play};
 
-/// The blob of the runs of a thousand machines: 16 s at 4 MiB/s.
+/// Blob size for 1,000 machines: 16 s at 4 MiB/s.
 const BYTES: u64 = 64 << 20;
-/// The same of the run of ten thousand: 4 s.
+/// Blob size for 10,000 machines: 4 s.
 const BYTES_OF_MANY: u64 = 16 << 20;
-/// Machines that leave in a minute.
+/// Share of machines that leave per minute.
 const CHURN_PERMILLE: u32 = 100;
-/// What two sites are apart, one way.
+/// One-way latency between sites.
 const BETWEEN_MICROS: u64 = 25_000;
 
-/// Measures them, and hands out each row as it is known.
+/// Runs the benchmarks and reports each row as it completes.
 pub(super) fn rows(means: Means, found: &mut dyn FnMut(Row)) {
     let nodes = means.nodes.unwrap_or(1_000);
     let plan = Plan { nodes, bytes: BYTES, ..Plan::default() };
     let Some(calm) = run(&plan, found) else { return };
-    found(ratio("swarm", &plan, &calm, "the last has it at 1.10 of the bound", 1_100));
+    found(ratio("swarm", &plan, &calm, "all finish within 1.10 of the bound", 1_100));
     let one = Plan { nodes: 1, ..plan.clone() };
     if let Some(alone) = run(&one, found) {
         let permille = over(calm.micros, alone.micros);
@@ -43,7 +43,7 @@ pub(super) fn rows(means: Means, found: &mut dyn FnMut(Row)) {
     sites(&plan, found);
     let many = Plan { nodes: means.nodes.map_or(10_000, |nodes| nodes * 10), bytes: BYTES_OF_MANY, ..plan };
     if let Some(outcome) = run(&many, found) {
-        found(ratio("swarm-many", &many, &outcome, "the last has it at 1.15 of the bound", 1_150));
+        found(ratio("swarm-many", &many, &outcome, "all finish within 1.15 of the bound", 1_150));
     }
 }
 
@@ -57,13 +57,13 @@ fn sites(plan: &Plan, found: &mut dyn FnMut(Row)) {
             "swarm-sites",
             &plan,
             &outcome,
-            "the same, at most 1.15 of the bound of who is blind to sites",
+            "ten sites: at most 1.15 of the bound that ignores sites",
             1_150,
         ));
     }
 }
 
-/// Plays a plan; what has no end is a row of its own.
+/// Runs a plan. A stalled run is reported as a failed row.
 fn run(plan: &Plan, found: &mut dyn FnMut(Row)) -> Option<Outcome> {
     let stuck = match play(plan, &mut |_| {}) {
         Ok(outcome) => return Some(outcome),
@@ -72,7 +72,7 @@ fn run(plan: &Plan, found: &mut dyn FnMut(Row)) -> Option<Outcome> {
     found(Row {
         name: "swarm-stuck",
         run: plan.command(),
-        goal: "everybody has everything",
+        goal: "every machine has the blob",
         reached: stuck.to_string(),
         ok: false,
         beside: String::new(),

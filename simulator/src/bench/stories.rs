@@ -1,4 +1,4 @@
-//! The stories that are measured: a rollout at the pace of a real fleet, with faults.
+//! The benchmark scenario: a rollout with realistic timing and faults.
 
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
@@ -7,11 +7,9 @@ use crate::scenario::catalogue::release;
 use crate::scenario::{Act, Count, Fault, Goal, Scenario, Step, When, Who, Whom};
 use crate::world::links::LinkLaw;
 
-/// When the release is published.
 const PUBLISHED_MILLISECONDS: u64 = 60_000;
 
-/// A good release for `nodes` machines in an hour: waves up to half the fleet, then all of it. Machines
-/// come and go all the while, a part of the fleet is cut off, the leader is lost, some links are lossy.
+/// A good release rolled out within an hour, under churn, a partition, a leader crash and lossy links.
 pub(super) fn rollout(nodes: u32) -> Scenario {
     let at = |milliseconds, act| Step { when: When::At(milliseconds), act };
     let fault = |milliseconds, fault| at(milliseconds, Act::Fault(fault));

@@ -1,4 +1,4 @@
-//! `swell-sim bench`.
+//! `swell-sim bench`: runs the benchmarks and prints them beside their goals.
 
 use clap::Args;
 use groundswell_simulator::bench::{Means, ROWS, Row, measure};
@@ -6,24 +6,24 @@ use groundswell_simulator::report::EXIT_OK;
 
 use super::{Failure, say, say_json};
 
-/// Exit code: a figure was missed. The same as for a property of liveness: it is late.
+/// Exit code for a missed goal; shared with liveness violations.
 const EXIT_MISSED: u8 = groundswell_simulator::report::EXIT_STUCK;
 
 #[derive(Args)]
 pub(crate) struct Bench {
-    /// One row alone: seven, ci, ten-thousand, hundred-thousand, queue or swarm.
+    /// Runs only this row: seven, ci, ten-thousand, hundred-thousand, queue or swarm.
     #[arg(long, value_name = "NAME")]
     only: Option<String>,
     /// Cores for rows of many seeds. [default: all]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     cores: Option<u16>,
-    /// Seeds in place of a row's own number: what is reached is then no answer to its goal.
+    /// Overrides the number of seeds. The result is then not comparable with the goal.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
-    /// Nodes of a rollout, or of a swarm and ten times as many of the large one, in place of a row's own: the same.
+    /// Overrides the fleet size (the large swarm uses ten times as many). Not comparable with the goal.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=105_000))]
     nodes: Option<u32>,
-    /// Virtual seconds after which a rollout is left where it is: the same.
+    /// Cuts a rollout short after this many virtual seconds. Not comparable with the goal.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
     /// Prints one JSON object instead of the table.
@@ -32,7 +32,6 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Measures, and prints each row as it is known.
     pub(crate) fn measure(&self) -> Result<u8, Failure> {
         let all = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let cores = self.cores.map_or_else(all, usize::from);
@@ -66,5 +65,5 @@ fn print(row: &Row) {
     say(&format!("{:<18}{}", row.name, row.run));
     say(&format!("  goal            {}", row.goal));
     say(&format!("  reached         {}  {}", row.reached, if row.ok { "ok" } else { "MISSED" }));
-    say(&format!("  beside          {}", row.beside));
+    say(&format!("  details         {}", row.beside));
 }

@@ -1,4 +1,4 @@
-//! `swell-sim list`.
+//! `swell-sim list`: prints the shipped scenarios and their descriptions.
 
 use clap::Args;
 use groundswell_simulator::scenario::catalogue;
@@ -13,7 +13,6 @@ pub(crate) struct List {
 }
 
 impl List {
-    /// Prints every shipped story with its sentence.
     pub(crate) fn print(&self) -> Result<u8, Failure> {
         let stories: Vec<_> =
             catalogue::names().into_iter().filter_map(|name| catalogue::find(name, None)?.ok()).collect();

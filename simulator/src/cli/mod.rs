@@ -1,4 +1,4 @@
-//! The command line: one file a verb. Here are what the verbs share.
+//! The `swell-sim` subcommands, one per file, and their shared helpers.
 
 pub(crate) mod bench;
 pub(crate) mod list;
@@ -18,20 +18,19 @@ use std::ops::RangeInclusive;
 
 use groundswell_simulator::report::EXIT_USAGE;
 
-/// What `--help` says last.
 pub(crate) const AFTER_HELP: &str = "\
 EXIT CODES
   0  every property held
-  1  a property of safety was breached
+  1  a safety property was violated
   2  wrong usage, or a file that cannot be used
-  3  a property of liveness was breached, or a benchmark missed its goal
+  3  a liveness property was violated, or a benchmark missed its goal
   4  the core panicked
-  5  two runs of one seed differed, or a recording ended otherwise
+  5  two runs of one seed differed, or a replay differed from its recording
 
 EXAMPLES
   swell-sim run calm-day
   swell-sim run split-brain --nodes 12 --seed 7
-  swell-sim run my-story.toml --json
+  swell-sim run my-scenario.toml --json
   swell-sim swarm --seeds 1000                     # prints the seeds that break a rule
   swell-sim replay 17
   swell-sim replay recordings/swell-1234abcd-0001764367200.rec
@@ -41,19 +40,19 @@ EXAMPLES
   swell-sim bench --only queue
   swell-sim what-if --plan plan.toml --fleet roster.json";
 
-/// Why a verb could not begin. Nothing was played or written.
+/// A usage or file error, with a hint on how to fix it.
 pub(crate) struct Failure {
     what: String,
     hint: String,
 }
 
 impl Failure {
-    /// What is wrong, and what to do about it; no hint if it is empty.
+    /// An empty `hint` is not printed.
     pub(crate) fn new(what: impl Into<String>, hint: impl Into<String>) -> Self {
         Self { what: what.into(), hint: hint.into() }
     }
 
-    /// Prints it, and gives the exit code of wrong usage.
+    /// Prints to stderr and returns the usage exit code.
     pub(crate) fn print(&self) -> u8 {
         let mut text = format!("error: {}\n", self.what);
         if !self.hint.is_empty() {
@@ -64,20 +63,19 @@ impl Failure {
     }
 }
 
-/// Prints a line. A reader that went away is no reason to fail: the exit code still tells how it ended.
+/// Ignores a closed stdout, since the exit code still carries the result.
 fn say(line: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
 }
 
-/// Prints one JSON object.
 fn say_json(object: &serde_json::Value) {
     say(&format!("{object:#}"));
 }
 
-/// Reads `4..12` or `7`, both ends included.
+/// Parses an inclusive range such as `4..12`, or a single number.
 fn sizes(text: &str) -> Result<RangeInclusive<u32>, String> {
     let number =
-        |text: &str| text.trim().parse::<u32>().map_err(|_| format!("{text:?} is no number of machines"));
+        |text: &str| text.trim().parse::<u32>().map_err(|_| format!("{text:?} is not a number of machines"));
     let (low, high) = match text.split_once("..") {
         Some((low, high)) => (number(low)?, number(high.trim_start_matches('='))?),
         None => (number(text)?, number(text)?),

@@ -1,4 +1,4 @@
-//! `swell-sim replay RECORDING`: what an agent was told, played through the core again.
+//! `swell-sim replay RECORDING`: feeds an agent's recorded inputs through the core and compares the effects.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
@@ -13,7 +13,7 @@ use groundswell_simulator::report::{EXIT_DIFFERS, EXIT_OK};
 
 use super::{Failure, say, say_json, story::Telling};
 
-/// Recordings that are larger were not written by an agent.
+/// No agent writes a larger recording.
 const BYTES_MAX: u64 = 1 << 30;
 
 /// The bytes of the file at `path`, if it is a recording.
@@ -21,7 +21,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
     let failed = |error: std::io::Error| Failure::new(format!("cannot read {}: {error}", path.display()), "");
     let mut file = match File::open(path) {
         Ok(file) => file.take(BYTES_MAX),
-        // Whoever reads scenarios has better words for a file that is not there.
+        // The scenario loader has a better message for a missing file.
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(error)),
     };
@@ -36,7 +36,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
     Ok(Some(bytes))
 }
 
-/// Plays a recording and tells what the node did.
+/// Replays a recording and prints what the node did.
 pub(super) fn play(bytes: &[u8], telling: Telling, inputs: bool) -> Result<u8, Failure> {
     let tells = matches!(telling, Telling::Whole);
     let unreadable = |error: groundswell_protocol::recording::Unreadable| Failure::new(error.to_string(), "");
@@ -140,14 +140,14 @@ fn in_json(head: &Head, replayed: &Replayed) -> serde_json::Value {
     })
 }
 
-/// What a person wants to know of one node's life; `None` for what is said too often.
+/// `None` for events that are too frequent to print.
 fn event_words(event: &Event) -> Option<String> {
     Some(match event {
-        Event::Recovered { boot } => format!("may sign; this is its start {boot}"),
-        Event::Policy { version } => format!("policy {version} holds"),
-        Event::Census { version, members } => format!("census {version} holds, with {members} members"),
+        Event::Recovered { boot } => format!("may sign; this is boot {boot}"),
+        Event::Policy { version } => format!("policy {version} is in force"),
+        Event::Census { version, members } => format!("census {version} is in force, with {members} members"),
         Event::Conflict { what } => format!("conflict: {what}"),
-        Event::Cloned => "its key speaks elsewhere: it signs nothing more".to_owned(),
+        Event::Cloned => "its key is in use elsewhere: it signs nothing more".to_owned(),
         Event::Rollout { rollout, component, version, members, .. } => {
             format!("{}: {component} {version} for {members} machines", rollout.0.short())
         }
@@ -161,7 +161,7 @@ fn event_words(event: &Event) -> Option<String> {
         Event::Proposed { rollout, open, .. } => format!("{}: proposes to open {open}", rollout.0.short()),
         Event::StopBallot { rollout, reason } => format!("{}: says stop: {reason:?}", rollout.0.short()),
         Event::Stopped { rollout, why } => format!("{}: stopped: {why}", rollout.0.short()),
-        Event::StopTakenBack { rollout } => format!("{}: its stop counts no more", rollout.0.short()),
+        Event::StopTakenBack { rollout } => format!("{}: its stop no longer counts", rollout.0.short()),
         Event::Done { rollout } => format!("{}: done", rollout.0.short()),
         Event::Commanded { rollout, instruction, note } => {
             format!("{}: ordered {instruction:?}: {note}", rollout.0.short())
@@ -175,7 +175,7 @@ fn event_words(event: &Event) -> Option<String> {
             format!("{component} is switched {back}to {}", tree.short())
         }
         Event::Health { component, report } => format!("{component} is {:?} {}", report.health, report.note),
-        Event::Trouble { rollout, what } => format!("{}: trouble: {what}", rollout.0.short()),
+        Event::Trouble { rollout, what } => format!("{}: error: {what}", rollout.0.short()),
         Event::PersistFailed => "the disk refused a write".to_owned(),
         Event::FreezeSuspected { heard, needed } => {
             format!("has fresh news of {heard} electors, of {needed} that it needs")

@@ -1,4 +1,4 @@
-//! `swell-sim replay`: a seed's story, a file's, or what an agent recorded.
+//! `swell-sim replay`: repeats a swarm seed, a scenario file or an agent's recording.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -10,28 +10,27 @@ use super::{Failure, recording, sizes, story};
 
 #[derive(Args)]
 pub(crate) struct Replay {
-    /// A seed of the swarm, a scenario file, or what `swell agent --record` wrote.
+    /// A swarm seed, a scenario file, or a recording from `swell agent --record`.
     #[arg(value_name = "SEED|FILE")]
     what: String,
-    /// The sizes that the swarm drew from.
+    /// The range of fleet sizes that was given to `swarm`.
     #[arg(long, value_name = "A..B", value_parser = sizes, default_value = swarm::SIZES)]
     nodes: RangeInclusive<u32>,
-    /// Prints one JSON object instead of the story.
+    /// Prints one JSON object instead of the event log.
     #[arg(long)]
     json: bool,
-    /// Prints the summary alone.
+    /// Prints only the summary.
     #[arg(long)]
     quiet: bool,
-    /// Prints the story as a scenario file and plays nothing.
+    /// Prints the scenario as TOML without running it.
     #[arg(long)]
     toml: bool,
-    /// Of a recording: prints every input too.
+    /// For a recording: also prints every input.
     #[arg(long)]
     inputs: bool,
 }
 
 impl Replay {
-    /// Plays the story.
     pub(crate) fn play(&self) -> Result<u8, Failure> {
         if let Some(bytes) = recording::read(Path::new(&self.what))? {
             return recording::play(&bytes, story::Telling::new(self.json, self.quiet), self.inputs);

@@ -1,4 +1,4 @@
-//! `swell-sim report`, and the page that `run --report` writes.
+//! `swell-sim report` and `run --report`: run a scenario and write its HTML report.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -12,14 +12,13 @@ use super::{Failure, sizes, story};
 
 #[derive(Args)]
 pub(crate) struct Report {
-    /// A scenario of `swell-sim list`, a file that ends in .toml, or a seed of the swarm.
+    /// A name from `swell-sim list`, a .toml file, or a swarm seed.
     #[arg(value_name = "SCENARIO|FILE|SEED")]
     what: String,
-    /// Where the page goes.
+    /// Where to write the report.
     #[arg(short, long, value_name = "OUT.html")]
     out: PathBuf,
-    /// Machines of the fleet, instead of what the scenario says; for a seed, the sizes that the swarm drew
-    /// from.
+    /// Overrides the scenario's fleet size; for a seed, the range that was given to `swarm`.
     #[arg(long, value_name = "N|A..B", value_parser = sizes)]
     nodes: Option<RangeInclusive<u32>>,
     /// The seed to play a scenario with. [default: the scenario's, or 1]
@@ -28,7 +27,6 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Plays the story and writes its page.
     pub(crate) fn write(&self) -> Result<u8, Failure> {
         check(&self.out)?;
         if self.what.parse::<u64>().is_ok() {
@@ -45,7 +43,7 @@ impl Report {
     }
 }
 
-/// A page that cannot be written is said before the run, not after it.
+/// Fails before the run if the report could not be written after it.
 pub(super) fn check(path: &Path) -> Result<(), Failure> {
     page::check_writable(path).map_err(|error| {
         Failure::new(
@@ -55,7 +53,7 @@ pub(super) fn check(path: &Path) -> Result<(), Failure> {
     })
 }
 
-/// Plays a story, tells it, and writes its page. The run's own exit code, unless the page is lost.
+/// Runs a scenario, prints the result and writes the report. Returns the exit code.
 pub(super) fn play(
     scenario: Scenario,
     seed: u64,
@@ -67,7 +65,7 @@ pub(super) fn play(
     let Some(trace) = trace else { return Ok(outcome.exit_code()) };
     match page::write(path, &outcome, &trace) {
         Ok(()) => Ok(outcome.exit_code()),
-        // It could be written before the run. A breach is still the worse news.
+        // A violation's exit code takes precedence over the write error.
         Err(error) => {
             eprintln!("error: the report {} could not be written: {error}", path.display());
             Ok(if outcome.violations.is_empty() { EXIT_USAGE } else { outcome.exit_code() })

@@ -1,4 +1,4 @@
-//! A roster as people hand it over: checked name by name, so that a mistake is told with its place.
+//! Validates a roster file field by field, so that errors name the node and the field.
 
 use groundswell_protocol::trust::names::is_label;
 use groundswell_simulator::scenario::words::nearest;
@@ -7,18 +7,15 @@ use serde_json::{Map, Value};
 /// Labels that every node has.
 const LABELS: [&str; 3] = ["zone", "ring", "class"];
 
-/// All that `swell fleet show --json` says of a node.
+/// Every node field that `swell fleet show --json` prints.
 const FIELDS: [&str; 5] = ["node", "zone", "ring", "class", "elector"];
 
-/// The roster in the form that the simulator reads: a list of nodes with clean labels.
-///
-/// # Errors
-/// What is wrong with it, and where.
+/// Normalises a roster to a JSON list of nodes with trimmed, valid labels.
 pub(super) fn clean(text: &str) -> Result<String, String> {
-    let roster: Value = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
+    let roster: Value = serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
     let nodes = match &roster {
         Value::Array(nodes) => nodes,
-        Value::Object(shown) => field(shown, "nodes")?.as_array().ok_or("`nodes` is no list")?,
+        Value::Object(shown) => field(shown, "nodes")?.as_array().ok_or("`nodes` is not a list")?,
         _ => return Err("it is neither a list of nodes nor an object that has one".to_owned()),
     };
     let nodes: Result<Vec<Value>, String> = (1..)
@@ -29,10 +26,10 @@ pub(super) fn clean(text: &str) -> Result<String, String> {
 }
 
 fn clean_node(node: &Value) -> Result<Value, String> {
-    let Value::Object(node) = node else { return Err("it is no object with labels".to_owned()) };
+    let Value::Object(node) = node else { return Err("it is not an object with labels".to_owned()) };
     let mut cleaned = Map::new();
     for name in LABELS {
-        let label = field(node, name)?.as_str().ok_or_else(|| format!("`{name}` is no text"))?.trim();
+        let label = field(node, name)?.as_str().ok_or_else(|| format!("`{name}` is not a string"))?.trim();
         if !is_label(label) {
             return Err(format!("`{name}` is {label:?}: a label is a short word without spaces"));
         }
@@ -48,7 +45,7 @@ fn clean_node(node: &Value) -> Result<Value, String> {
 
 fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Result<&'a Value, String> {
     object.get(name).ok_or_else(|| {
-        // What has its own meaning was not meant for another.
+        // A valid field name is not a typo for another.
         let is_free = |written: &&String| name == "nodes" || !FIELDS.contains(&written.as_str());
         let written = object.keys().filter(is_free).find(|written| nearest(written, &[name]).is_some());
         let hint = written.map(|written| format!("; is `{written}` meant for it?")).unwrap_or_default();
@@ -79,6 +76,6 @@ mod tests {
             assert!(told.contains(why), "{told}");
         }
         assert!(clean("{\"node\": []}").unwrap_err().contains("is `node` meant"));
-        assert!(clean("zone;ring").unwrap_err().contains("no JSON"));
+        assert!(clean("zone;ring").unwrap_err().contains("not JSON"));
     }
 }

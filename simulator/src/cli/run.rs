@@ -1,4 +1,4 @@
-//! `swell-sim run`.
+//! `swell-sim run`: runs one scenario.
 
 use std::path::PathBuf;
 
@@ -8,27 +8,26 @@ use super::{Failure, report, story};
 
 #[derive(Args)]
 pub(crate) struct Run {
-    /// A scenario of `swell-sim list`, or a file that ends in .toml.
+    /// A name from `swell-sim list`, or a .toml file.
     scenario: String,
-    /// Machines of the fleet, instead of what the scenario says.
+    /// Overrides the scenario's fleet size.
     #[arg(long)]
     nodes: Option<u32>,
-    /// Where the randomness comes from; nothing else does. [default: the scenario's, or 1]
+    /// The run's only source of randomness. [default: the scenario's, or 1]
     #[arg(long)]
     seed: Option<u64>,
-    /// Writes a page about the run.
+    /// Writes an HTML report of the run.
     #[arg(long, value_name = "OUT.html")]
     report: Option<PathBuf>,
-    /// Prints one JSON object instead of the story.
+    /// Prints one JSON object instead of the event log.
     #[arg(long)]
     json: bool,
-    /// Prints the summary alone.
+    /// Prints only the summary.
     #[arg(long)]
     quiet: bool,
 }
 
 impl Run {
-    /// Plays the story.
     pub(crate) fn play(&self) -> Result<u8, Failure> {
         let scenario = story::named(&self.scenario, self.nodes)?;
         if let Some(path) = &self.report {

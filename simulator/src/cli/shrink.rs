@@ -1,4 +1,4 @@
-//! `swell-sim shrink`.
+//! `swell-sim shrink`: minimises a failing scenario and saves it with a log.
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
@@ -15,19 +15,19 @@ use super::{Failure, say, sizes, story};
 
 #[derive(Args)]
 pub(crate) struct Shrink {
-    /// A seed of the swarm, or a scenario file: also one that an earlier shrinking has left.
+    /// A swarm seed or a scenario file, which may be the output of an earlier shrink.
     #[arg(value_name = "SEED|FILE")]
     what: String,
-    /// Where the smallest story is kept; its log lies beside it. The file always holds the best so far.
+    /// Where to save the smallest scenario found so far; a log is written next to it.
     #[arg(long, value_name = "SMALL.toml", default_value = "small.toml")]
     out: PathBuf,
-    /// How long to look for smaller ones, in seconds or as 5m.
+    /// Time limit for the search, in seconds or as 5m.
     #[arg(long, value_parser = budget, default_value = "5m")]
     budget: Duration,
-    /// The sizes that the swarm drew from.
+    /// The range of fleet sizes that was given to `swarm`.
     #[arg(long, value_name = "A..B", value_parser = sizes, default_value = swarm::SIZES)]
     nodes: RangeInclusive<u32>,
-    /// Runs at once. [default: one for each core]
+    /// Parallel runs. [default: one for each core]
     #[arg(long)]
     threads: Option<usize>,
 }
@@ -37,12 +37,11 @@ fn budget(text: &str) -> Result<Duration, String> {
         Some(minutes) => (minutes, 60),
         None => (text.strip_suffix('s').unwrap_or(text), 1),
     };
-    let seconds = number.parse::<u64>().map_err(|_| format!("{text:?} is no time: write 90s or 5m"))?;
+    let seconds = number.parse::<u64>().map_err(|_| format!("{text:?} is not a duration: write 90s or 5m"))?;
     Ok(Duration::from_secs(seconds.saturating_mul(factor)))
 }
 
 impl Shrink {
-    /// Finds and keeps the smallest story.
     pub(crate) fn shrink(&self) -> Result<u8, Failure> {
         let (scenario, seed) = story::drawn_or_named(&self.what, &self.nodes)?;
         let (mut end, _) = swarm::play(&scenario, seed, false);
@@ -50,7 +49,7 @@ impl Shrink {
             end = swarm::play(&scenario, seed, true).0;
         }
         if end == End::Held {
-            let hint = "name a story that fails: a failing seed of `swell-sim swarm`, or its file";
+            let hint = "name a scenario that fails: a failing seed of `swell-sim swarm`, or its file";
             return Err(Failure::new("there is nothing to shrink: every property held", hint));
         }
         let mut failing = Failing { scenario, seed };
@@ -67,13 +66,13 @@ impl Shrink {
             let _ = writeln!(log, "{line}");
             trouble = self.keep(failing, &log).err();
         });
-        let _ = writeln!(log, "\nThe smallest story:\n\n{}", tale(&smallest, &end));
+        let _ = writeln!(log, "\nThe smallest scenario:\n\n{}", tale(&smallest, &end));
         self.keep(&smallest, &log)?;
         say(&format!("{}\n  again: swell-sim replay {}", told(&smallest), self.out.display()));
         trouble.map_or(Ok(0), Err)
     }
 
-    /// Puts the best so far where it survives whatever comes: beside it first, then in its place.
+    /// Saves the best scenario so far and the log, so that an interruption loses nothing.
     fn keep(&self, failing: &Failing, log: &str) -> Result<(), Failure> {
         let text =
             format!("# Shrunk by `swell-sim shrink {}`.\n{}", self.what, file::write(&failing.scenario));
@@ -102,7 +101,7 @@ fn line(failing: &Failing, progress: &Progress) -> String {
     format!("{seconds:>5}.{tenth} s {:>6} played  {}: {}", progress.played, progress.what, told(failing))
 }
 
-/// The smallest story as it goes.
+/// Reruns the scenario and returns its event log and summary.
 fn tale(failing: &Failing, end: &End) -> String {
     if matches!(end, End::Crashed { .. }) {
         return swarm::play(&failing.scenario, failing.seed, false).0.to_string();

@@ -1,4 +1,4 @@
-//! `swell-sim spread`.
+//! `swell-sim spread`: distributes one blob and compares the time with the physical limit.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
@@ -11,15 +11,15 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{Failure, say, say_json};
 
-/// A run that takes longer shows how far it is.
+/// The progress bar appears after this long.
 const QUIET: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 #[command(after_help = "\
 EXIT CODES
-  0  everybody has everything
+  0  every machine has the blob
   2  wrong usage
-  3  the blob did not reach everybody
+  3  the blob did not reach every machine
 
 EXAMPLES
   swell-sim spread --nodes 1000 --bytes 64MiB --upload 4MiB
@@ -27,34 +27,34 @@ EXAMPLES
   swell-sim spread --nodes 1000 --sites 10 --unlabelled
   swell-sim spread --nodes 1000 --churn 10% --json")]
 pub(crate) struct Spread {
-    /// Machines that fetch; the publisher comes on top.
+    /// Machines that download, not counting the publisher.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     nodes: u32,
     /// Size of the blob.
     #[arg(long, default_value = "16MiB", value_parser = words::size)]
     bytes: u64,
-    /// What each machine's line carries out in a second.
+    /// Upload bandwidth of each machine, per second.
     #[arg(long, value_name = "BYTES", default_value = "4MiB", value_parser = words::size)]
     upload: u64,
-    /// One way between two machines, in the mean; each pair has its own, from half of it to one and a half.
+    /// Mean one-way latency; each pair of machines gets 0.5 to 1.5 times this.
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = words::quantity::<words::Micros>)]
     latency: u64,
-    /// The same within a site.
+    /// Mean one-way latency within a site.
     #[arg(long, value_name = "TIME", default_value = "1ms", value_parser = words::quantity::<words::Micros>)]
     inside: u64,
-    /// Sites of equal size, the publisher in none of them. [default: none]
+    /// Number of equal-sized sites; the publisher is outside them. [default: none]
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     sites: u32,
-    /// The machines do not know the sites by a label.
+    /// Gives the machines no site labels.
     #[arg(long)]
     unlabelled: bool,
-    /// What the line into each site carries in a second. [default: no bound]
+    /// Bandwidth into each site, per second. [default: unlimited]
     #[arg(long, value_name = "BYTES", value_parser = words::size)]
     site_line: Option<u64>,
-    /// Machines that leave in a minute, for ten seconds each, as a share of all.
+    /// Share of machines that leave per minute, for ten seconds each.
     #[arg(long, value_name = "SHARE", default_value = "0%", value_parser = words::quantity::<words::Permille>)]
     churn: u64,
-    /// The seed.
+    /// Random seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Prints one JSON object.
@@ -63,7 +63,6 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// Plays it, and says what it came to.
     pub(crate) fn play(&self) -> Result<u8, Failure> {
         let plan = Plan {
             nodes: self.nodes,
@@ -139,7 +138,7 @@ fn told(plan: &Plan, outcome: &Outcome, real_ms: u64) -> String {
          last       {}, {} of the bound ({})\n  \
          half       {}\n  \
          publisher  sent {} copies\n  \
-         twice      {} % of what came was of no use; messages weigh {} %\n",
+         twice      {} % of the payload was wasted; messages add {} %\n",
         plan.nodes,
         plan.bytes,
         seconds(outcome.micros),

@@ -1,4 +1,4 @@
-//! Which story is meant: a shipped one, a file, or what a seed brings.
+//! Resolves a command-line argument (name, file or seed) to a scenario, runs it and prints the result.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -11,12 +11,11 @@ use groundswell_simulator::world::World;
 
 use super::{Failure, say, say_json};
 
-/// Whether a word is meant as a file.
 pub(super) fn is_file(word: &str) -> bool {
     Path::new(word).extension().is_some_and(|end| end == "toml") || word.contains(std::path::MAIN_SEPARATOR)
 }
 
-/// The story that a word names.
+/// Loads a scenario file or a shipped scenario.
 pub(super) fn named(word: &str, nodes: Option<u32>) -> Result<Scenario, Failure> {
     let read = if is_file(word) {
         file::load(Path::new(word), nodes)
@@ -32,7 +31,7 @@ pub(super) fn named(word: &str, nodes: Option<u32>) -> Result<Scenario, Failure>
     read.map_err(|fault| Failure::new(fault.to_string(), ""))
 }
 
-/// The story of a seed, or the one that a word names, and the seed to play it with.
+/// Generates the scenario if the argument is a seed, and loads it otherwise. Also returns the seed to run it with.
 pub(super) fn drawn_or_named(word: &str, sizes: &RangeInclusive<u32>) -> Result<(Scenario, u64), Failure> {
     if let Ok(seed) = word.parse() {
         return Ok((random::story(seed, sizes), seed));
@@ -42,14 +41,11 @@ pub(super) fn drawn_or_named(word: &str, sizes: &RangeInclusive<u32>) -> Result<
     Ok((scenario, seed))
 }
 
-/// How a story is told.
 #[derive(Clone, Copy)]
 pub(super) enum Telling {
     /// One line per change, then the summary.
     Whole,
-    /// The summary.
     Summary,
-    /// One JSON object.
     Json,
 }
 
@@ -72,14 +68,14 @@ impl Telling {
     }
 }
 
-/// Plays a story and tells it. `again` is the command that repeats it.
+/// Runs a scenario and prints the result. `again` is the command that reproduces the run.
 pub(super) fn play(scenario: Scenario, seed: u64, again: String, telling: Telling) -> Outcome {
     let begun = Instant::now();
     let outcome = World::play(scenario, seed, telling.teller());
     told(outcome, begun, again, telling)
 }
 
-/// Plays a story, tells it, and gives its trace too.
+/// Like [`play`], and also returns the trace.
 pub(super) fn play_recorded(
     scenario: Scenario,
     seed: u64,

@@ -1,4 +1,4 @@
-//! `swell-sim swarm`.
+//! `swell-sim swarm`: runs many random scenarios and lists the failing seeds.
 
 use std::io::IsTerminal as _;
 use std::ops::RangeInclusive;
@@ -11,30 +11,30 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{Failure, say, say_json, sizes};
 
-/// Letters of a commit's name that make the first seed: 48 bits, short enough to be typed.
+/// Hex digits of a commit hash used for the first seed: 48 bits, short enough to type.
 const COMMIT_LETTERS: usize = 12;
 
 #[derive(Args)]
 pub(crate) struct Swarm {
-    /// How many stories to play.
+    /// How many scenarios to run.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// The first seed; the others follow it.
     #[arg(long, default_value_t = 1, conflicts_with = "from")]
     first: u64,
-    /// Machines: each story draws a number from this range.
+    /// Range from which each scenario draws its fleet size.
     #[arg(long, value_name = "A..B", value_parser = sizes, default_value = swarm::SIZES)]
     nodes: RangeInclusive<u32>,
-    /// Takes the first seed from a commit's name: fresh for each commit, the same for ever after.
+    /// Derives the first seed from a commit hash, so each commit gets its own repeatable seeds.
     #[arg(long, value_name = "COMMIT")]
     from: Option<String>,
-    /// Goes on after a failure.
+    /// Continues after a failure.
     #[arg(long)]
     keep_going: bool,
-    /// Plays every seed twice; both runs must agree to the last event.
+    /// Runs every seed twice; the runs must be identical.
     #[arg(long)]
     twice: bool,
-    /// Runs at once. [default: one for each core]
+    /// Parallel runs. [default: one for each core]
     #[arg(long)]
     threads: Option<usize>,
     /// Prints one JSON object.
@@ -43,7 +43,6 @@ pub(crate) struct Swarm {
 }
 
 impl Swarm {
-    /// Plays all stories.
     pub(crate) fn fly(&self) -> Result<u8, Failure> {
         let first = match &self.from {
             Some(commit) => first_seed(commit)?,
@@ -129,12 +128,12 @@ fn summary(flights: &[Flight], real_ms: u64, first: u64) -> String {
     let rate = events.saturating_mul(1000) / real_ms.max(1);
     let (count, s, tenth) = (flights.len(), real_ms / 1000, real_ms % 1000 / 100);
     format!(
-        "{count} stories from seed {first}: {verdict}\n  \
+        "{count} scenarios from seed {first}: {verdict}\n  \
          {virtual_s} s virtual in {s}.{tenth} s, {events} events ({rate}/s)"
     )
 }
 
-/// The first seed of a commit: the first letters of its name, read as a number.
+/// The leading digits of the commit's hash, as a number.
 fn first_seed(commit: &str) -> Result<u64, Failure> {
     let asked = Command::new("git")
         .args(["rev-parse", "--verify", "--quiet", "--end-of-options"])
@@ -147,8 +146,8 @@ fn first_seed(commit: &str) -> Result<u64, Failure> {
     let letters = name.get(..COMMIT_LETTERS).unwrap_or_default();
     u64::from_str_radix(letters, 16).map_err(|_| {
         Failure::new(
-            format!("{commit:?} is no commit"),
-            format!("name one that git knows here, or write at least {COMMIT_LETTERS} letters of its name"),
+            format!("{commit:?} is not a commit"),
+            format!("name one that git knows here, or write at least {COMMIT_LETTERS} digits of its hash"),
         )
     })
 }

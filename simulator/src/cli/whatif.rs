@@ -1,4 +1,4 @@
-//! `swell-sim what-if`.
+//! `swell-sim what-if`: predicts how a plan behaves on a given fleet.
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{Failure, roster, say, say_json};
 
-/// Bytes of a plan or roster at most.
+/// Size limit for a plan or roster file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Args)]
@@ -22,16 +22,16 @@ pub(crate) struct WhatIf {
     /// The fleet: `swell fleet show --json > roster.json` makes it.
     #[arg(long, value_name = "ROSTER.json")]
     fleet: PathBuf,
-    /// Seeds for each situation; of fewer than 20 the middle 90 % are all.
+    /// Seeds per situation. With fewer than 20, the middle 90 % covers all runs.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds: u64,
     /// Size of the new version.
     #[arg(long, default_value = "20MB", value_parser = words::size)]
     bytes: u64,
-    /// Size of the delta to it; without, machines fetch the whole version.
+    /// Size of the delta. Without it, machines fetch the whole version.
     #[arg(long, value_parser = words::size)]
     delta: Option<u64>,
-    /// Runs at once. [default: one for each core]
+    /// Parallel runs. [default: one for each core]
     #[arg(long)]
     threads: Option<usize>,
     /// Prints one JSON object.
@@ -40,7 +40,6 @@ pub(crate) struct WhatIf {
 }
 
 impl WhatIf {
-    /// Plays the plan and says what to expect.
     pub(crate) fn answer(&self) -> Result<u8, Failure> {
         let plan = read_plan(&self.plan)?;
         let roster = read(&self.fleet)?;
@@ -71,7 +70,7 @@ impl WhatIf {
         } else {
             say(&told(&question.plan, nodes, &answers));
         }
-        // A breach is no property of the plan: it is somebody's bug, and must not go unseen.
+        // A violation is a bug in the core or the simulator, not a flaw of the plan, so it must not pass unnoticed.
         Ok(if answers.iter().any(|answer| answer.breached > 0) { 3 } else { 0 })
     }
 
@@ -115,7 +114,7 @@ fn told(plan: &Plan, nodes: u32, answers: &[Answer]) -> String {
             "\n{}\n  ends       {runs} runs: {completed} completed, {stopped} stopped{}\n",
             answer.situation.words(),
             if answer.breached > 0 {
-                format!(", {} BREACHED a property", answer.breached)
+                format!(", {} VIOLATED a property", answer.breached)
             } else {
                 String::new()
             }

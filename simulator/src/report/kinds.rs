@@ -1,11 +1,11 @@
-//! Events by kind: where the events of a run come from.
+//! Counts a run's events by kind, to show where simulation time goes.
 
 use groundswell_protocol::facts::{Key, SignedFact};
 use groundswell_protocol::node::reader::Heard;
 use groundswell_protocol::wire::frame::{BadFrame, Frame};
 use serde::{Serialize, Serializer};
 
-/// The kinds, in the order in which they are counted.
+/// In the order of the variants of [`EventKind`].
 const NAMES: [&str; 24] = [
     "power on",
     "wake",
@@ -33,37 +33,33 @@ const NAMES: [&str; 24] = [
     "seen",
 ];
 
-/// What an event was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
 pub enum Kind {
-    /// A machine got power.
     PowerOn,
-    /// A core was woken.
     Wake,
-    /// A wake came too early.
     EarlyWake,
-    /// A link came or went.
+    /// A link went up or down.
     Link,
-    /// A commit ended.
+    /// A disk commit finished.
     Commit,
-    /// Bytes of a release came or were looked for, or a tree was built.
+    /// Release data was requested or arrived, or a tree was built.
     Fetch,
-    /// A switch ended.
+    /// A slot switch finished.
     Switch,
     /// A probe was due.
     Probe,
-    /// The clock on the wall was read.
+    /// The wall clock was read.
     WallClock,
-    /// Heartbeats, steps, faults, looks.
+    /// Heartbeats, scenario steps, faults and periodic checks.
     World,
-    /// A liar spoke.
+    /// A liar acted.
     Lie,
-    /// A damaged frame came.
+    /// A corrupted frame arrived.
     Damaged,
-    /// A frame came to a machine that is off or cut off.
+    /// A frame's recipient was off or unreachable.
     Lost,
-    /// A gossiped frame came to a machine that had it.
+    /// A gossiped frame arrived again.
     Duplicate,
     /// A gossiped policy, census or manifest.
     Document,
@@ -77,13 +73,13 @@ pub enum Kind {
     Command,
     /// A gossiped beacon.
     Beacon,
-    /// Digests, summaries and what is wanted after them.
+    /// Digests, summaries and the requests that follow them.
     Sync,
-    /// Facts, the first of them a beacon: a sign of life to a jury.
+    /// Facts that start with a beacon: a heartbeat sent to a jury.
     Life,
     /// Other facts.
     Facts,
-    /// Word that facts were seen.
+    /// An acknowledgement of facts.
     Seen,
 }
 
@@ -91,7 +87,7 @@ pub enum Kind {
 const BEACON_TAG: u8 = 8;
 
 impl Kind {
-    /// What a frame brought that a core has read.
+    /// Classifies a decoded frame; `None` means that it was not delivered.
     pub fn of(heard: Option<&Result<Heard, BadFrame>>) -> Self {
         let is_beacon = |fact: &SignedFact| fact.body.first() == Some(&BEACON_TAG);
         match heard {
@@ -115,24 +111,21 @@ impl Kind {
     }
 }
 
-/// How many events there were of each kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Kinds([u64; NAMES.len()]);
 
 impl Kinds {
-    /// There was one more.
     pub fn count(&mut self, kind: Kind) {
         self.0[kind as usize] += 1;
     }
 
-    /// Adds those of another run.
     pub fn add(&mut self, other: &Self) {
         for (here, there) in self.0.iter_mut().zip(other.0) {
             *here += there;
         }
     }
 
-    /// Kinds and their numbers, the most first; none that there is not.
+    /// The non-zero counts, largest first.
     pub fn most(&self) -> Vec<(&'static str, u64)> {
         let mut all: Vec<_> = NAMES.into_iter().zip(self.0).filter(|(_, count)| *count > 0).collect();
         all.sort_by_key(|(_, count)| std::cmp::Reverse(*count));

@@ -1,4 +1,4 @@
-//! What is said of a run: counters, verdicts, and the command that repeats it.
+//! The outcome of a run: counters, violations, exit code and text summary.
 
 pub mod kinds;
 pub mod page;
@@ -15,58 +15,55 @@ use crate::world::fetch::Traffic;
 use crate::world::links::Tally;
 use kinds::Kinds;
 
-/// What was counted.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Counters {
-    /// Entries of the queue.
+    /// Events taken from the queue.
     pub happenings: u64,
-    /// The same by kind.
+    /// Events by kind.
     pub kinds: Kinds,
     /// Inputs that cores handled.
     pub inputs: u64,
-    /// Frames that were sent, copies of gossip among them.
+    /// Frames sent, including gossip copies.
     pub frames: u64,
-    /// Their bytes.
     pub frame_bytes: u64,
     /// Bytes of releases that were fetched.
     pub payload_bytes: u64,
-    /// How many of these came from the machine that the release was published on.
+    /// Payload bytes sent by the publisher.
     pub publisher_bytes: u64,
-    /// How many of these went from one zone to another.
+    /// Payload bytes that crossed a zone boundary.
     pub crossed_bytes: u64,
-    /// How many of these the machine sent that sent most.
+    /// Payload bytes sent by the busiest machine.
     pub most_sent_bytes: u64,
-    /// Frames by what befell them on the way.
+    /// Frames by their fate in transit.
     pub way: Tally,
-    /// Gossiped frames that a machine got for the first time, and the hops of all of them together.
+    /// Gossiped frames that were new to their recipient.
     pub first_copies: u64,
-    /// See `first_copies`.
+    /// Total hops of all first copies.
     pub hops: u64,
-    /// Most hops of any of them.
+    /// Most hops of any first copy.
     pub hops_max: u64,
-    /// How many of the first copies came straight from whoever began to gossip them.
+    /// First copies received directly from their origin.
     pub straight: u64,
-    /// Neighbours in the mesh of all machines together, at the end.
+    /// Mesh neighbours at the end, summed over all machines.
     pub mesh_neighbours: u64,
     /// Gossiped frames that a machine had already.
     pub duplicates: u64,
-    /// Frames that were not sent because the neighbour had said in time that it has them.
+    /// Frames not sent because the neighbour had already reported having them.
     pub not_wanted: u64,
     /// Frames that a machine asked for after they were announced to it.
     pub asked_for: u64,
-    /// Signatures that were asked for, and those of them that were verified.
+    /// Signature checks requested.
     pub signatures_asked: u64,
-    /// See `signatures_asked`.
+    /// Signature checks actually computed.
     pub signatures_verified: u64,
     /// Commits to disks.
     pub commits: u64,
     /// Frames or facts that cores refused.
     pub refusals: u64,
-    /// Bytes that a machine sent each second when all was over.
+    /// Send rate per machine after the fleet settled.
     pub idle_bytes_per_second: u64,
 }
 
-/// A wave as it went.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Wave {
     /// Ranks that it opened.
@@ -75,55 +72,49 @@ pub struct Wave {
     pub milliseconds: u64,
 }
 
-/// What came out of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
     /// The scenario's name.
     pub scenario: String,
-    /// What it shows.
+    /// The scenario's description.
     pub about: String,
-    /// Machines.
     pub nodes: u32,
-    /// The seed.
     pub seed: u64,
-    /// How the release that it is about ended; `None` if it did not.
+    /// How the goal release ended; `None` if it did not.
     pub ending: Option<String>,
     /// Virtual time at the end.
     pub virtual_ms: u64,
-    /// Virtual time when everybody had settled.
+    /// Virtual time at which all machines had settled.
     pub settled_ms: Option<u64>,
     /// Machines that ever ran the release.
     pub exposed: u32,
-    /// Machines that run a release at the end that does not work and says that it is healthy.
+    /// Machines that end on a broken release which reports itself healthy.
     pub unnoticed: u32,
-    /// Machines that found it bad on themselves, and stayed on the version before although it is done.
+    /// Machines on which the release failed, and which kept the previous version although the rollout is done.
     pub left_behind: u32,
-    /// Its waves.
     pub waves: Vec<Wave>,
-    /// What was counted.
     pub counters: Counters,
-    /// Who sent and received bytes of releases; too long for a summary.
+    /// Payload bytes by sender and receiver; too large for the summary.
     #[serde(skip)]
     pub traffic: Traffic,
     /// Digest of everything that happened: equal for equal seeds.
     pub fingerprint: String,
-    /// Why it could not end, if that is nobody's fault.
+    /// Why the scenario made progress impossible, if it did. This is not a violation.
     pub impossible: Option<Impossible>,
-    /// Breaches.
     pub violations: Vec<Violation>,
     /// The command that repeats the run.
     pub again: String,
-    /// Real time that the run took; no part of the fingerprint.
+    /// Real time taken; not part of the fingerprint.
     pub real_ms: u64,
 }
 
-/// Exit code: all held.
+/// Exit code: every property held.
 pub const EXIT_OK: u8 = 0;
-/// Exit code: a property of safety was breached.
+/// Exit code: a safety property was violated.
 pub const EXIT_UNSAFE: u8 = 1;
 /// Exit code: wrong usage, or a file that cannot be used.
 pub const EXIT_USAGE: u8 = 2;
-/// Exit code: a property of liveness was breached.
+/// Exit code: a liveness property was violated.
 pub const EXIT_STUCK: u8 = 3;
 /// Exit code: the core panicked.
 pub const EXIT_CRASHED: u8 = 4;
@@ -131,7 +122,6 @@ pub const EXIT_CRASHED: u8 = 4;
 pub const EXIT_DIFFERS: u8 = 5;
 
 impl Outcome {
-    /// The exit code that fits.
     pub fn exit_code(&self) -> u8 {
         if self.violations.iter().any(|v| v.property.is_safety()) {
             EXIT_UNSAFE
@@ -142,7 +132,6 @@ impl Outcome {
         }
     }
 
-    /// The summary for people.
     pub fn summary(&self) -> String {
         let mut text = String::new();
         let seconds = |ms: u64| format!("{}.{:01} s", ms / 1000, ms % 1000 / 100);
@@ -156,11 +145,11 @@ impl Outcome {
         let _ = writeln!(text, "{}: {}", self.scenario, self.about);
         let behind = match self.left_behind {
             0 => String::new(),
-            behind => format!(", {behind} found it bad alone"),
+            behind => format!(", {behind} failed and stayed behind"),
         };
         let unnoticed = match self.unnoticed {
             0 => String::new(),
-            broken => format!(", {broken} run it broken and do not know"),
+            broken => format!(", {broken} are broken but report healthy"),
         };
         let of = self.nodes;
         let _ = writeln!(
@@ -195,7 +184,7 @@ impl Outcome {
             let machine = violation.machine.map_or(String::new(), |n| format!(" machine {n}"));
             let at = seconds(violation.at_ms);
             let _ =
-                writeln!(text, "  BREACH     {:?} at {at}{machine}: {}", violation.property, violation.what);
+                writeln!(text, "  VIOLATION  {:?} at {at}{machine}: {}", violation.property, violation.what);
         }
         let _ = writeln!(text, "  again      {}  (fingerprint {})", self.again, self.fingerprint);
         text
@@ -205,7 +194,7 @@ impl Outcome {
         let breached = |p: &Property| self.violations.iter().any(|v| v.property == *p);
         let words: Vec<String> = Property::ALL
             .iter()
-            .map(|p| if breached(p) { format!("{p:?} BREACHED") } else { format!("{p:?} ok") })
+            .map(|p| if breached(p) { format!("{p:?} VIOLATED") } else { format!("{p:?} ok") })
             .collect();
         words.join(", ")
     }

@@ -1,4 +1,4 @@
-//! The story of a run, one line per change of the fleet's state.
+//! The event log of a run: one line per change in the fleet's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use super::Wave;
 use crate::fleet::{Fleet, Release};
 use crate::world::queue::Moment;
 
-/// Jurors' words of stop that are told one by one; the rest say the same.
+/// Only the first few stop ballots are logged; the rest add nothing.
 const STOPS_TOLD: usize = 3;
 
-/// Who tells the story, and what was told already.
+/// Turns node events into log lines, reporting each fleet-wide change once.
 pub struct Story {
     tell: Box<dyn FnMut(&str)>,
     versions: BTreeMap<RolloutId, String>,
@@ -25,7 +25,6 @@ pub struct Story {
 }
 
 impl Story {
-    /// A story about `releases`.
     pub fn new(tell: Box<dyn FnMut(&str)>, releases: &[Release]) -> Self {
         Self {
             tell,
@@ -39,31 +38,27 @@ impl Story {
         }
     }
 
-    /// Tells a line.
     pub fn tell(&mut self, now: Moment, what: &str) {
         (self.tell)(&format!("{now} s  {what}"));
     }
 
-    /// A release was handed to a machine.
     pub fn published(&mut self, now: Moment, node: u32, release: &Release) {
         self.publishers.insert(release.rollout, node);
         let (version, members) = (&release.law.version, release.roster.count());
         self.tell(now, &format!("{version} is published on machine {node} for {members} machines"));
     }
 
-    /// The machine that a release was handed to.
+    /// The machine on which the release was published.
     pub fn publisher(&self, rollout: RolloutId) -> Option<u32> {
         self.publishers.get(&rollout).copied()
     }
 
-    /// A machine lost its power.
     pub fn crashed(&mut self, now: Moment, node: u32, back_after: Option<u64>) {
         let back =
             back_after.map_or("for good".to_owned(), |ms| format!("for {}.{:03} s", ms / 1000, ms % 1000));
         self.tell(now, &format!("machine {node} loses its power {back}"));
     }
 
-    /// A machine reported something.
     pub fn heard(&mut self, now: Moment, node: u32, event: &Event, fleet: &Fleet) {
         let version =
             |story: &Self, rollout| story.versions.get(rollout).map_or("?", String::as_str).to_owned();
@@ -84,7 +79,7 @@ impl Story {
                 }
                 let why = match reason {
                     StopReason::Evidence => "enough nodes failed",
-                    StopReason::Expired => "it stands still for too long",
+                    StopReason::Expired => "it stalled for too long",
                 };
                 self.tell(
                     now,

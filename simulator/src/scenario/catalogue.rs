@@ -1,4 +1,4 @@
-//! The stories with names: the files of `simulator/scenarios`, carried inside the program.
+//! The shipped scenarios: the files in `simulator/scenarios`, embedded in the binary.
 
 use groundswell_protocol::version::AgentVersion;
 
@@ -9,7 +9,7 @@ use crate::machine::service::HealthLaw;
 
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => {
-        /// Every shipped story: its name, and its file's text, in the order in which they are listed.
+        /// Name and TOML text of every shipped scenario, in listing order.
         pub const SHIPPED: &[(&str, &str)] =
             &[$(($name, include_str!(concat!("../../scenarios/", $name, ".toml")))),*];
     };
@@ -50,31 +50,28 @@ shipped![
     "mixed-versions",
 ];
 
-/// The names of the shipped stories.
 pub fn names() -> Vec<&'static str> {
     SHIPPED.iter().map(|(name, _)| *name).collect()
 }
 
-/// The shipped story of this name, for `nodes` machines or for as many as its file says.
-///
-/// # Errors
-/// When it needs more machines; `None` if there is no such story.
+/// Parses a shipped scenario, optionally overriding its fleet size. Returns `None` for an unknown name and an error for
+/// a size that the scenario does not support.
 pub fn find(name: &str, nodes: Option<u32>) -> Option<Result<Scenario, Box<file::Fault>>> {
     let (name, text) = SHIPPED.iter().find(|(known, _)| *known == name)?;
     Some(file::parse(text, &format!("{name}.toml"), nodes))
 }
 
-/// The shipped story of this name for `nodes` machines, if there is one for so many.
+/// Like [`find`], but `None` on any error.
 pub fn named(name: &str, nodes: u32) -> Option<Scenario> {
     find(name, Some(nodes))?.ok()
 }
 
-/// The shipped story whose name is nearest to what was written.
+/// Suggests a shipped scenario for a misspelt name.
 pub fn nearest_name(written: &str) -> Option<&'static str> {
     nearest(written, &names())
 }
 
-/// A release that works.
+/// A healthy, correctly signed release.
 pub fn release(version: &str, sequence: u64) -> ReleaseLaw {
     ReleaseLaw {
         version: version.to_owned(),

@@ -1,4 +1,4 @@
-//! What a scenario must fulfil before it is played: everything that it names exists.
+//! Validates a scenario's limits and references before it runs.
 
 use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::plan::Plan;
@@ -7,26 +7,22 @@ use super::groups::GROUPS_MAX;
 use super::words::nearest;
 use super::{Act, Scenario, When, Who};
 
-/// Most machines of a story.
 pub const NODES_MAX: u32 = 200_000;
-/// Most steps of a story.
 pub const STEPS_MAX: usize = 10_000;
-/// Most releases of a story.
 const RELEASES_MAX: usize = 64;
-/// Longest story: a year, in virtual seconds.
+/// One year of virtual time.
 const LIMIT_SECONDS_MAX: u64 = 365 * 24 * 3600;
 
-/// Why a scenario cannot be played.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub struct Unfit {
-    /// In which list of the scenario, and at which place of it; an empty name for the whole.
+    /// The top-level key at fault and the index within it; an empty key means the whole scenario.
     pub part: (&'static str, usize),
-    /// The word that is at fault.
+    /// The offending key or value.
     pub word: String,
-    /// What is wrong, in a sentence.
+    /// The error message.
     pub what: String,
-    /// The nearest valid word.
+    /// A suggested replacement.
     pub nearest: Option<String>,
 }
 
@@ -35,10 +31,7 @@ fn unfit(part: (&'static str, usize), word: &dyn ToString, what: String, nearest
 }
 
 impl Scenario {
-    /// Checks that everything that it names exists, and its bounds.
-    ///
-    /// # Errors
-    /// The first thing that is wrong.
+    /// Checks limits and references, and returns the first error.
     pub fn check(&self) -> Result<(), Unfit> {
         self.check_size()?;
         self.check_groups()?;
@@ -47,7 +40,7 @@ impl Scenario {
         for (place, liar) in self.liars.iter().enumerate() {
             self.check_who(("liar", place), liar.who)?;
             if matches!(liar.who, Who::OnTrial | Who::Publisher) {
-                let what = "who lies must be known when the story begins".to_owned();
+                let what = "liars must be known when the scenario starts".to_owned();
                 return Err(unfit(("liar", place), &liar.who, what, Some("leader".to_owned())));
             }
         }
@@ -63,7 +56,7 @@ impl Scenario {
     fn check_size(&self) -> Result<(), Unfit> {
         let (nodes, fewest) = (self.nodes, self.nodes_min.max(1));
         if nodes < fewest || nodes > NODES_MAX {
-            let what = format!("the story needs {fewest} to {NODES_MAX} machines");
+            let what = format!("the scenario needs {fewest} to {NODES_MAX} machines");
             return Err(unfit(("nodes", 0), &nodes, what, Some(nodes.clamp(fewest, NODES_MAX).to_string())));
         }
         if self.limit_seconds == 0 || self.limit_seconds > LIMIT_SECONDS_MAX {
@@ -71,7 +64,7 @@ impl Scenario {
             return Err(unfit(("limit", 0), &"limit", what, Some("1h".to_owned())));
         }
         if self.steps.len() > STEPS_MAX {
-            let what = format!("there are {} steps; {STEPS_MAX} are the most", self.steps.len());
+            let what = format!("there are {} steps; the limit is {STEPS_MAX}", self.steps.len());
             return Err(unfit(("step", STEPS_MAX), &"step", what, None));
         }
         Ok(())
@@ -91,7 +84,7 @@ impl Scenario {
             return Err(unfit(
                 ("links", 0),
                 word,
-                "a share is at most all".to_owned(),
+                "a share cannot exceed 100%".to_owned(),
                 Some("100%".to_owned()),
             ));
         }
@@ -100,7 +93,7 @@ impl Scenario {
             && (links.distances.len() != zones || links.distances.iter().any(|row| row.len() != zones))
         {
             let what =
-                format!("there are {zones} zones: the table has as many rows, and as many words in each");
+                format!("there are {zones} zones: the table needs that many rows and columns");
             return Err(unfit(("links", 0), &"distances", what, None));
         }
         for (place, class) in self.classes.iter().enumerate() {
@@ -108,7 +101,7 @@ impl Scenario {
                 return Err(unfit(
                     ("class", place),
                     &class.name.as_str(),
-                    "it is there twice".to_owned(),
+                    "it is defined twice".to_owned(),
                     None,
                 ));
             }
@@ -118,13 +111,13 @@ impl Scenario {
 
     fn check_groups(&self) -> Result<(), Unfit> {
         if self.groups.len() > GROUPS_MAX {
-            let what = format!("there are {} groups; {GROUPS_MAX} are the most", self.groups.len());
+            let what = format!("there are {} groups; the limit is {GROUPS_MAX}", self.groups.len());
             return Err(unfit(("group", GROUPS_MAX), &"group", what, None));
         }
         for (place, group) in self.groups.iter().enumerate() {
             let part = ("group", place);
             if group.nodes == 0 {
-                let what = "a group has machines".to_owned();
+                let what = "a group needs at least one machine".to_owned();
                 return Err(unfit(part, &0, what, Some("1".to_owned())));
             }
             if let Some(label) = [&group.zone, &group.ring, &group.class].into_iter().find(|l| !is_label(l)) {
@@ -133,7 +126,7 @@ impl Scenario {
             }
         }
         if !self.groups.is_empty() && self.labels().iter().all(|group| !group.elector) {
-            let what = "somebody must be an elector".to_owned();
+            let what = "at least one machine must be an elector".to_owned();
             return Err(unfit(("group", 0), &"elector", what, Some("elector = true".to_owned())));
         }
         Ok(())
@@ -142,7 +135,7 @@ impl Scenario {
     fn check_releases(&self) -> Result<(), Unfit> {
         let count = self.releases.len();
         if count == 0 || count > RELEASES_MAX {
-            let what = format!("a story has 1 to {RELEASES_MAX} releases");
+            let what = format!("a scenario needs 1 to {RELEASES_MAX} releases");
             return Err(unfit(("release", 0), &"release", what, None));
         }
         for (place, release) in self.releases.iter().enumerate() {
@@ -176,12 +169,12 @@ impl Scenario {
         match who {
             Who::Node(place) if place >= self.nodes => {
                 let last = self.nodes - 1;
-                let what = format!("there is no machine {place}: the {} count from 0 to {last}", self.nodes);
+                let what = format!("there is no machine {place}: the {} are numbered 0 to {last}", self.nodes);
                 Err(unfit(part, &place, what, Some(last.to_string())))
             }
             Who::Zone(zone) if zone as usize >= self.zones().len() => {
                 let (count, last) = (self.zones().len(), self.zones().len() - 1);
-                let what = format!("there is no zone {zone}: the {count} count from 0 to {last}");
+                let what = format!("there is no zone {zone}: the {count} are numbered 0 to {last}");
                 Err(unfit(part, &who, what, Some(format!("zone {last}"))))
             }
             _ => Ok(()),
@@ -192,7 +185,7 @@ impl Scenario {
         let part = ("step", place);
         match self.steps[place].when {
             When::After(_) if place == 0 => {
-                let what = "the first step comes after no other".to_owned();
+                let what = "the first step has no other step to follow".to_owned();
                 return Err(unfit(part, &"after", what, Some("at".to_owned())));
             }
             When::Opened { release, .. } | When::Running { release, .. } => {
@@ -212,7 +205,7 @@ impl Scenario {
             | Act::Restore { who }
             | Act::Enrol { who } => self.check_who(part, who),
             Act::Split { permille } if permille > 1000 => {
-                let what = "a share is at most all".to_owned();
+                let what = "a share cannot exceed 100%".to_owned();
                 Err(unfit(part, &format!("{}%", permille / 10), what, Some("100%".to_owned())))
             }
             Act::Split { .. } | Act::Heal | Act::Core | Act::Rotate => Ok(()),

@@ -1,7 +1,7 @@
-//! Families of faults: for each a function that draws one of its kind.
+//! Random fault generators, one per family of faults.
 //!
-//! A draw takes a stream of luck of its own and the ground that it happens on, and gives the steps that make
-//! up one fault, its end among them. All faults end within [`FAULTS_END_MILLISECONDS`].
+//! Each takes its own random stream and returns the steps of one fault, including its end. All faults end within
+//! [`FAULTS_END_MILLISECONDS`].
 
 use super::fault::{ClockFault, CrashPoint, DiskFault, Fault, Whom};
 use super::{Act, Count, Liar, Lie, Step, When, Who};
@@ -9,30 +9,24 @@ use crate::fleet::Thief;
 use crate::generator::Generator;
 use crate::world::links::Bursts;
 
-/// By then every fault has ended.
 pub const FAULTS_END_MILLISECONDS: u64 = 120_000;
 
-/// A family of faults.
 pub struct Family {
-    /// Its name.
     pub name: &'static str,
-    /// Draws one fault; no steps if the machines are too few for it.
+    /// Draws one fault; returns no steps if the fleet is too small for it.
     pub draw: fn(&mut Generator, &Ground) -> Vec<Step>,
 }
 
-/// What faults happen to.
+/// The fleet for which faults are drawn.
 #[derive(Clone, Debug)]
 pub struct Ground {
-    /// Machines.
     pub nodes: u32,
-    /// Zones that they are in.
     pub zones: u32,
-    /// Machines that may forget what they signed, or be as wrong as a liar: with all liars fewer than a third,
-    /// and none that holds the only copy of a release.
+    /// Machines that may lose signed state or otherwise count as faulty. Together with the liars they are fewer than a
+    /// third, and none holds the only copy of a release.
     pub forgetful: Vec<u32>,
 }
 
-/// All families.
 pub const FAMILIES: [Family; 23] = [
     Family { name: "crash", draw: crash },
     Family { name: "crash on trial", draw: crash_on_trial },
@@ -67,12 +61,12 @@ fn node(draw: &mut Generator, nodes: u32) -> Who {
     Who::Node(number(draw.below(u64::from(nodes))))
 }
 
-/// A machine that releases are not published on: its disk may go.
+/// Picks a machine other than the publisher, so that losing its disk loses no release.
 fn not_the_publisher(draw: &mut Generator, nodes: u32) -> Option<Who> {
     (nodes > 1).then(|| Who::Node(1 + number(draw.below(u64::from(nodes - 1)))))
 }
 
-/// A few machines, each once, by rising place.
+/// Picks up to `most` distinct machines, sorted by index.
 fn some(draw: &mut Generator, nodes: u32, most: u64) -> Whom {
     let count = draw.between(1, most.min(u64::from(nodes)));
     let mut places: Vec<u32> = (0..count).map(|_| number(draw.below(u64::from(nodes)))).collect();
@@ -85,7 +79,7 @@ fn zone(draw: &mut Generator, ground: &Ground) -> Who {
     Who::Zone(number(draw.below(u64::from(ground.zones))))
 }
 
-/// One of the machines that may forget.
+/// Picks a machine that may lose signed state.
 fn forgetful(draw: &mut Generator, ground: &Ground) -> Option<Who> {
     let place = draw.place(ground.forgetful.len());
     ground.forgetful.get(place).copied().map(Who::Node)
@@ -139,7 +133,7 @@ fn churn(draw: &mut Generator, _: &Ground) -> Vec<Step> {
     fault(draw, Fault::Churn { who: Who::OfFleet(1000).into(), every, away, lasts })
 }
 
-/// Never more than leave a quorum of those that judge, and never the publisher.
+/// Removes machines permanently, but always leaves a quorum and the publisher.
 fn attrition(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     let nodes = ground.nodes;
     let faulty = nodes.saturating_sub(1) / 3;
@@ -209,7 +203,7 @@ fn clog(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     fault(draw, Fault::Clog { who, to, lasts })
 }
 
-/// Bad weather of every sort but damage.
+/// Every kind of link degradation except corruption.
 fn weather(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     let who = if draw.chance(500) { Who::OfFleet(1000).into() } else { some(draw, ground.nodes, 4) };
     let bursts = Bursts {
@@ -260,7 +254,7 @@ fn bad_disk(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     if how != DiskFault::Forgets {
         return fault(draw, Fault::BadDisk { who, how, lasts });
     }
-    // It forgets for nothing unless the power goes.
+    // Lost writes only show after a crash.
     let Some(who) = forgetful(draw, ground) else { return Vec::new() };
     let mut steps = fault(draw, Fault::BadDisk { who: who.into(), how, lasts });
     let crash = Act::Crash { who, back_after: Some(draw.between(500, 5_000)) };
@@ -280,7 +274,7 @@ fn old_image(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     vec![Step { when: begins(draw), act: Act::Snapshot { who } }, restored]
 }
 
-/// Clocks on the wall of a few machines are off by up to ten years.
+/// Shifts the wall clocks of a few machines by up to ten years.
 fn wall_clock(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     const TEN_YEARS: u64 = 10 * 365 * 24 * 3600 * 1000;
     let by = draw.between(1_000, TEN_YEARS);
@@ -289,8 +283,8 @@ fn wall_clock(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     fault(draw, Fault::BadClock { who, how, lasts })
 }
 
-/// Monotonic clocks of a few machines drift by up to a twentieth, or that of one leaps forward by up to a
-/// minute: whoever leaps takes others for silent, and that is as bad as a lie.
+/// Makes a few monotonic clocks drift by up to 5 %, or one jump ahead by up to a minute. A machine whose clock jumps
+/// sees its peers as silent, so it counts as faulty.
 fn monotonic_clock(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     let drift = i32::try_from(draw.below(100_000)).unwrap_or(0) - 50_000;
     let leap = draw.between(100, 60_000);
@@ -303,7 +297,6 @@ fn monotonic_clock(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
     fault(draw, Fault::BadClock { who: who.into(), how: ClockFault::Leap(leap), lasts })
 }
 
-/// Every lie.
 const LIES: [Lie; 13] = [
     Lie::CriesStop,
     Lie::Floods,
@@ -320,13 +313,13 @@ const LIES: [Lie; 13] = [
     Lie::LeadsNowhere,
 ];
 
-/// One liar. Never the publisher: who keeps the only copy of a release stops it by that alone.
+/// Draws a liar. Never the publisher, which could block the release by withholding the only copy.
 pub fn liar(draw: &mut Generator, nodes: u32) -> Option<Liar> {
     let lie = LIES[draw.place(LIES.len())];
     not_the_publisher(draw, nodes).map(|who| Liar { who, lie })
 }
 
-/// What somebody signs with who may not release.
+/// Draws the keys with which an unauthorised release is signed.
 pub fn thief(draw: &mut Generator) -> Thief {
     [Thief::OneKey, Thief::OneKeyTwice, Thief::OtherRoles, Thief::Machines][draw.place(4)]
 }

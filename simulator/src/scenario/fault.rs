@@ -1,7 +1,7 @@
-//! Faults as data: what goes wrong, with whom, and for how long. Every fault ends.
+//! Fault definitions: the kind of fault, the affected machines and the duration.
 //!
-//! In files a fault stands in its step like any other act: `at = "5s"`, `clog = { who = "zone 1", lasts =
-//! "20s" }`. The world begins and ends them (`world::faults`); [`super::families`] draws them from seeds.
+//! In a file a fault is written like any other action: `at = "5s"`, `clog = { who = "zone 1", lasts = "20s" }`.
+//! `world::faults` applies faults, and [`super::families`] generates random ones.
 
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -9,135 +9,112 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::words::{Micros, Milliseconds, Permille, Who, Written};
 use crate::world::links::{Bursts, Weather};
 
-/// Something that goes wrong for a while.
+/// A fault that ends after `lasts` milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", rename_all_fields = "kebab-case", deny_unknown_fields)]
 pub enum Fault {
     /// Frames between two groups of machines are lost; with `one-way`, only those from the first to the
     /// second. Without `to` the second group is everybody else.
     Cut {
-        /// One group.
         from: Whom,
-        /// The other; empty: everybody else.
+        /// Empty means all other machines.
         #[serde(default, skip_serializing_if = "Whom::is_empty")]
         to: Whom,
-        /// Whether what the second group sends still arrives.
+        /// Whether frames from `to` still reach `from`.
         #[serde(default, skip_serializing_if = "is_false")]
         one_way: bool,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Frames between two groups of machines wait, and arrive all at once when it ends.
+    /// Frames between two groups are held back, and all arrive when the fault ends.
     Clog {
-        /// One group.
         who: Whom,
-        /// The other; empty: everybody.
+        /// Empty means all machines.
         #[serde(default, skip_serializing_if = "Whom::is_empty")]
         to: Whom,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Frames from and to machines suffer.
+    /// Degrades the links from and to the machines.
     Weather {
-        /// Whose.
         who: Whom,
-        /// Frames lost, of 1,000.
+        /// Lost frames, per mille.
         #[serde(default, with = "Written::<Permille>", skip_serializing_if = "is_zero")]
         loss: u32,
-        /// Losses in bursts.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bursts: Option<Bursts>,
-        /// Frames that arrive twice, of 1,000.
+        /// Duplicated frames, per mille.
         #[serde(default, with = "Written::<Permille>", skip_serializing_if = "is_zero")]
         duplicates: u32,
-        /// Frames that later ones overtake, of 1,000.
+        /// Reordered frames, per mille.
         #[serde(default, with = "Written::<Permille>", skip_serializing_if = "is_zero")]
         reordered: u32,
-        /// Frames that arrive with a flipped bit, of 1,000.
+        /// Frames with a flipped bit, per mille.
         #[serde(default, with = "Written::<Permille>", skip_serializing_if = "is_zero")]
         damage: u32,
-        /// Microseconds that every frame takes more.
+        /// Added latency in microseconds.
         #[serde(default, with = "Written::<Micros>", skip_serializing_if = "is_nothing")]
         delay: u64,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
     /// Disks misbehave.
     BadDisk {
-        /// Whose.
         who: Whom,
-        /// How.
         how: DiskFault,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Clocks go wrong. At the end the clock on the wall is set right, and no clock drifts any more; a
-    /// monotonic clock that was ahead stays ahead.
+    /// Clocks misbehave. Afterwards the wall clock is corrected and drift stops, but a monotonic clock that got ahead
+    /// stays ahead.
     BadClock {
-        /// Whose.
         who: Whom,
-        /// How.
         how: ClockFault,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Machines stand still, and then take in at once all that came meanwhile.
+    /// Machines pause, then process everything that arrived in the meantime.
     Freeze {
-        /// Which.
         who: Whom,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Machines lose their power and their disks: they come back with their keys and what they had when
-    /// the story began.
+    /// Machines lose power and their disks. They restart with their keys and their initial state.
     Wipe {
-        /// Which.
         who: Whom,
         /// Milliseconds without power.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Machines come and go: again and again one of them, by lot, loses its power for a while.
+    /// A random machine loses power for a while, repeatedly.
     Churn {
-        /// Among which.
         who: Whom,
-        /// Milliseconds from one to the next.
+        /// Milliseconds between departures.
         #[serde(with = "Written::<Milliseconds>")]
         every: u64,
         /// Milliseconds without power, on average; never more than twice that.
         #[serde(with = "Written::<Milliseconds>")]
         away: u64,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Machines go for good, one after the other, by lot.
+    /// Random machines leave permanently, one at a time.
     Attrition {
-        /// Among which.
         who: Whom,
-        /// Milliseconds from one to the next.
+        /// Milliseconds between departures.
         #[serde(with = "Written::<Milliseconds>")]
         every: u64,
-        /// Of 1,000 machines of the fleet, so many may be gone in all, whatever took them.
+        /// Limit on the share of the fleet that is gone, from any cause.
         #[serde(rename = "most", with = "Written::<Permille>")]
         permille: u32,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Machines lose their power at one exact point of their work, if they come to it in time.
+    /// Machines lose power at a specific point in their work, if they reach it while the fault lasts.
     CrashPoint {
-        /// Which.
         who: Whom,
-        /// At which point.
         point: CrashPoint,
-        /// When they come there for the so-manieth time, counted from 1.
+        /// Crash on reaching the point for the nth time, counted from 1.
         #[serde(default = "first", skip_serializing_if = "is_first")]
         nth: u32,
         /// Milliseconds without power.
@@ -147,66 +124,59 @@ pub enum Fault {
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Machines run an agent whose frames have another version: they understand each other, and refuse what the
-    /// rest of the fleet says as the rest refuses what they say.
+    /// Machines use a different frame version. They can talk to each other but not to the rest of the fleet.
     OtherVersion {
-        /// Which.
         who: Whom,
-        /// Milliseconds until they have the version of all others again.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
-    /// Machines are surrounded: they have links to liars alone, who let through what suits them.
+    /// Machines are linked only to liars, which filter their traffic.
     Eclipse {
-        /// Whom.
         who: Whom,
-        /// Milliseconds.
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
 }
 
-/// How a disk misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskFault {
-    /// It refuses every write.
+    /// Every write fails.
     Refuses,
-    /// There is no room: neither records nor bytes of releases can be kept.
+    /// No space for records or release data.
     Full,
-    /// It takes so many times as long.
+    /// Slower by this factor.
     Slow(u32),
-    /// It says that a write is durable when it is not: a crash undoes all that it was given in this time.
+    /// Writes are acknowledged but not durable: a crash loses all those made during the fault.
     Forgets,
 }
 
-/// How a clock goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClockFault {
-    /// It gains so many microseconds a second, or loses them.
+    /// Microseconds gained per second; negative for a slow clock.
     Drift(i32),
-    /// The clock on the wall is set forward, by milliseconds.
+    /// The wall clock is set forward, in milliseconds.
     WallAhead(#[serde(with = "Written::<Milliseconds>")] u64),
-    /// The clock on the wall is set back, by milliseconds.
+    /// The wall clock is set back, in milliseconds.
     WallBehind(#[serde(with = "Written::<Milliseconds>")] u64),
     /// The monotonic clock jumps forward, by milliseconds: it never goes back.
     Leap(#[serde(with = "Written::<Milliseconds>")] u64),
 }
 
-/// A point of a machine's work at which its power goes.
+/// The point at which a machine loses power.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CrashPoint {
-    /// The core wants a record kept, and the disk has not been told.
+    /// The core has asked to persist a record, but the write has not started.
     BeforePersist,
-    /// The disk is writing: any first part of the commit may survive.
+    /// During the write; any prefix of the commit may survive.
     InCommit,
-    /// The commit is durable, and the core has not been told.
+    /// The commit is durable, but the core has not been notified.
     AfterCommit,
     /// The slot is about to be switched.
     BeforeSwitch,
-    /// The slot is switched, and the core has not been told.
+    /// The slot is switched, but the core has not been notified.
     AfterSwitch,
 }
 
@@ -214,28 +184,28 @@ fn first() -> u32 {
     1
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands references")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_first(number: &u32) -> bool {
     *number == 1
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands references")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_false(flag: &bool) -> bool {
     !*flag
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands references")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands references")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_nothing(number: &u64) -> bool {
     *number == 0
 }
 
 impl Fault {
-    /// Milliseconds that it lasts, but for what it leaves behind.
+    /// Duration in milliseconds. Some effects outlast it.
     pub fn lasts(&self) -> u64 {
         match self {
             Self::Cut { lasts, .. }
@@ -253,25 +223,7 @@ impl Fault {
         }
     }
 
-    /// How long it lasts, to be changed.
-    pub fn lasts_mut(&mut self) -> &mut u64 {
-        match self {
-            Self::Cut { lasts, .. }
-            | Self::Clog { lasts, .. }
-            | Self::Weather { lasts, .. }
-            | Self::BadDisk { lasts, .. }
-            | Self::BadClock { lasts, .. }
-            | Self::Freeze { lasts, .. }
-            | Self::Wipe { lasts, .. }
-            | Self::Churn { lasts, .. }
-            | Self::Attrition { lasts, .. }
-            | Self::CrashPoint { lasts, .. }
-            | Self::OtherVersion { lasts, .. }
-            | Self::Eclipse { lasts, .. } => lasts,
-        }
-    }
-
-    /// The machines that it names, group by group, to be changed.
+    /// The groups of machines that the fault refers to.
     pub fn groups_mut(&mut self) -> Vec<&mut Whom> {
         match self {
             Self::Cut { from, to, .. } => vec![from, to],
@@ -289,7 +241,6 @@ impl Fault {
         }
     }
 
-    /// The machines that it names.
     pub fn named(&self) -> impl Iterator<Item = Who> {
         let (one, other) = match self {
             Self::Cut { from, to, .. } => (from, Some(to)),
@@ -308,7 +259,7 @@ impl Fault {
         one.0.iter().chain(other.into_iter().flat_map(|whom| &whom.0)).copied()
     }
 
-    /// Whether it is one of links: what is said meanwhile may not arrive.
+    /// Whether the fault can keep frames from arriving.
     pub fn is_of_links(&self) -> bool {
         matches!(
             self,
@@ -320,12 +271,12 @@ impl Fault {
         )
     }
 
-    /// Whether machines are gone for good after it.
+    /// Whether the fault removes machines permanently.
     pub fn takes_for_good(&self) -> bool {
         matches!(self, Self::Attrition { .. })
     }
 
-    /// The weather that it brings, if it is that.
+    /// The link degradation, for a [`Fault::Weather`].
     pub fn weather(&self) -> Option<Weather> {
         let Self::Weather { loss, bursts, duplicates, reordered, damage, delay, .. } = *self else {
             return None;
@@ -333,11 +284,11 @@ impl Fault {
         Some(Weather { loss, bursts, duplicates, late: reordered, damage, delay_micros: delay })
     }
 
-    /// What about it cannot be.
+    /// The first invalid field and its error message.
     pub(super) fn wrong(&self) -> Option<(&'static str, String)> {
-        let share = |word, permille| (permille > 1000).then(|| (word, "a share is at most all".to_owned()));
+        let share = |word, permille| (permille > 1000).then(|| (word, "a share cannot exceed 100%".to_owned()));
         if self.lasts() == 0 {
-            return Some(("lasts", "a fault lasts for a time".to_owned()));
+            return Some(("lasts", "the duration must be above zero".to_owned()));
         }
         match self {
             Self::Weather { loss, bursts, duplicates, reordered, damage, .. } => share("loss", *loss)
@@ -346,12 +297,12 @@ impl Fault {
                 .or(share("damage", *damage))
                 .or(bursts.and_then(|b| share("bursts", b.begin.max(b.end).max(b.loss)))),
             Self::Churn { every: 0, .. } | Self::Attrition { every: 0, .. } => {
-                Some(("every", "one machine goes after the other, not all at once".to_owned()))
+                Some(("every", "the interval must be above zero".to_owned()))
             }
             Self::Attrition { permille, .. } => share("most", *permille),
             Self::CrashPoint { nth: 0, .. } => Some(("nth", "it is counted from 1".to_owned())),
             Self::BadDisk { how: DiskFault::Slow(0), .. } => {
-                Some(("slow", "a slow disk takes at least once as long".to_owned()))
+                Some(("slow", "the factor must be at least 1".to_owned()))
             }
             Self::BadClock { how: ClockFault::Drift(drift), .. } if drift.unsigned_abs() > DRIFT_MAX => {
                 Some(("drift", format!("a clock drifts by at most {DRIFT_MAX} microseconds a second")))
@@ -361,15 +312,14 @@ impl Fault {
     }
 }
 
-/// Most that a clock may gain or lose, in microseconds a second: a tenth.
+/// In microseconds per second: 10 %.
 const DRIFT_MAX: u32 = 100_000;
 
-/// Machines, as a list of words for them; a single one is written without brackets.
+/// A list of machine selectors. A single one is written without brackets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Whom(pub Vec<Who>);
 
 impl Whom {
-    /// Whether it names none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -406,7 +356,7 @@ impl<'de> Deserialize<'de> for Whom {
         impl<'de> Visitor<'de> for Listed {
             type Value = Whom;
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                write!(f, "machines: a place, a word such as \"leader\", or a list of them")
+                write!(f, "machines: an index, a word such as \"leader\", or a list of them")
             }
             fn visit_i64<E: Error>(self, place: i64) -> Result<Whom, E> {
                 Who::deserialize(serde::de::value::I64Deserializer::new(place)).map(Whom::from)

@@ -1,19 +1,18 @@
-//! Parts of a fleet with labels of their own: zones, rings, hardware classes, electors.
+//! Groups of machines that share a zone, ring, hardware class and elector flag.
 
 use serde::{Deserialize, Serialize};
 
 use super::Scenario;
 
-/// Zones of a fleet without groups; machines are in them by turns.
+/// Without groups, machines are assigned round-robin to this many zones.
 const USUAL_ZONES: u32 = 4;
-/// Most groups of a story.
 pub(super) const GROUPS_MAX: usize = 4_096;
 
 /// Machines with the same labels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Group {
-    /// How many; in a fleet of another size as large a part of it.
+    /// Scaled in proportion if the fleet has a different size.
     pub nodes: u32,
     /// Failure domain: a rack, a site, a region.
     #[serde(default = "usual_zone")]
@@ -21,7 +20,7 @@ pub struct Group {
     /// Environment.
     #[serde(default = "usual_ring")]
     pub ring: String,
-    /// What sort of machine.
+    /// Hardware class.
     #[serde(default = "usual_class")]
     pub class: String,
     /// Whether they may sit on juries.
@@ -42,7 +41,7 @@ fn usual_class() -> String {
 }
 
 impl Group {
-    /// The labels of the machine at a place of a fleet without groups.
+    /// The labels of a machine in a fleet without groups.
     pub fn usual(place: u32) -> Self {
         Self {
             nodes: 1,
@@ -55,7 +54,7 @@ impl Group {
 }
 
 impl Scenario {
-    /// The group of each machine, by place. A fleet without groups is one class in four zones.
+    /// The group of each machine, by index. A fleet without groups has one class and four zones.
     pub fn labels(&self) -> Vec<Group> {
         let total: u64 = self.groups.iter().map(|group| u64::from(group.nodes)).sum();
         (0..self.nodes)
@@ -71,7 +70,7 @@ impl Scenario {
             .collect()
     }
 
-    /// The names of the zones, in the order in which machines first are in them.
+    /// Zone names, in order of first appearance.
     pub fn zones(&self) -> Vec<String> {
         if self.groups.is_empty() {
             return (0..USUAL_ZONES).map(|zone| format!("zone-{zone}")).collect();

@@ -1,4 +1,4 @@
-//! A plan as scenario files write it: the protocol's, with units, and with one probe.
+//! The `[plan]` table of a scenario file: the protocol's plan, written with units and a single probe.
 
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::words::{Count, Milliseconds, Permille, Seconds, Written};
 
-/// The plan of simulated releases: waves at the pace of a demonstration, the protocol's own defaults for the rest.
+/// The default plan for scenarios: short, demo-speed waves, and otherwise the protocol's defaults.
 pub fn plan() -> Plan {
     Plan {
         ladder: vec![
@@ -37,7 +37,7 @@ fn probe() -> Probe {
     }
 }
 
-/// The file's form. What is left out is as in [`plan`].
+/// Omitted fields default to [`plan`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 struct Pace {
@@ -149,18 +149,10 @@ impl From<Pace> for Plan {
     }
 }
 
-/// Writes a plan in the file's form.
-///
-/// # Errors
-/// The serializer's.
 pub(super) fn serialize<S: Serializer>(plan: &Plan, serializer: S) -> Result<S::Ok, S::Error> {
     Pace::from(plan).serialize(serializer)
 }
 
-/// Reads a plan in the file's form.
-///
-/// # Errors
-/// When it has unknown words or no such quantities.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Plan, D::Error> {
     Pace::deserialize(deserializer).map(Plan::from)
 }

@@ -1,7 +1,7 @@
-//! Stories drawn from a seed: sizes, links, plans, releases good and bad, faults, operators, liars.
+//! Generates a scenario from a seed: size, links, plan, good and bad releases, faults, commands and liars.
 //!
-//! Every subject draws from a stream of its own, and so does every single fault: a fault that is left
-//! out, or a new kind of one, moves no other draw of the story.
+//! Each aspect and each fault has its own random stream, so dropping a fault or adding a kind of fault changes no other
+//! draw.
 
 use std::ops::RangeInclusive;
 
@@ -20,12 +20,11 @@ use crate::world::links::{Bursts, ClassLaw, ClassName, Distance, LinkLaw, Reach}
 
 /// The class of small machines.
 const EDGE: &str = "edge";
-/// When the release is published.
 const PUBLISHED_MILLISECONDS: u64 = 4_000;
-/// Most faults of a small fleet; larger ones get one more each time their size doubles.
+/// Fault limit for a small fleet; it grows by one each time the size doubles.
 const FAULTS_MAX: u64 = 8;
 
-/// The story of a seed; its number of machines is drawn from `sizes`.
+/// Generates the scenario for `seed`, with a fleet size drawn from `sizes`.
 pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     let root = Generator::new(seed).split("story", 0);
     let nodes = number(root.split("size", 0).between(u64::from(*sizes.start()), u64::from(*sizes.end())));
@@ -54,7 +53,7 @@ pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     let health = health(root.split("health", 0), &scenario);
     scenario.releases[1].health = health;
     scenario.goal = match health {
-        // Nobody can see that it does not work.
+        // A release that lies about its health looks good to everyone.
         HealthLaw::Good | HealthLaw::Lies => Goal::Completes(1),
         HealthLaw::FailsOn(_) | HealthLaw::FailsOnClass(_) => Goal::Ends(1),
         _ => Goal::Stops(1),
@@ -78,7 +77,7 @@ pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     let cries = |liar: &Liar| matches!(liar.lie, Lie::Equivocates | Lie::DoubleVotes);
     let may_stop = scenario.steps.iter().any(for_good) || scenario.liars.iter().any(cries);
     if let (Goal::Completes(release), true) = (scenario.goal, may_stop) {
-        // Silence after trying and a word of failure count against a release, whoever goes or lies.
+        // A machine that vanishes on trial or falsely votes "failed" still counts against the release.
         scenario.goal = Goal::Ends(release);
     }
     if root.split("later agents", 0).chance(250) {
@@ -114,7 +113,7 @@ fn links(mut draw: Generator) -> LinkLaw {
     }
 }
 
-/// Sometimes the fleet is in two regions far apart, or a part of it is small machines behind routers.
+/// Sometimes splits the fleet into two distant regions, or adds small machines behind routers.
 fn lay_out(scenario: &mut Scenario, mut draw: Generator) {
     let (far, near) = (Distance(draw.between(20_000, 200_000)), Distance(0));
     let (apart, small) = (draw.chance(300), draw.chance(300));
@@ -143,7 +142,7 @@ fn lay_out(scenario: &mut Scenario, mut draw: Generator) {
     }
 }
 
-/// A plan at the pace of a demonstration, with waves and times of its own.
+/// A demo-speed plan with a random ladder and timing.
 fn paced(mut draw: Generator, gossip: bool) -> Plan {
     let ladders: [&[Rung]; 5] = [
         &[Rung::Nodes(1), Rung::Nodes(4), Rung::Nodes(16), Rung::Permille(500)],
@@ -152,7 +151,7 @@ fn paced(mut draw: Generator, gossip: bool) -> Plan {
         &[Rung::Permille(100)],
         &[Rung::Permille(1000)],
     ];
-    // The first one, the usual, as often as all others together.
+    // Favour the first ladder, which is the default.
     let ladder = if draw.chance(500) { 0 } else { draw.place(ladders.len()) };
     let mut plan = Plan {
         ladder: ladders[ladder].to_vec(),
@@ -161,7 +160,7 @@ fn paced(mut draw: Generator, gossip: bool) -> Plan {
         ..plan()
     };
     if !gossip {
-        // Signs of life come no faster than syncs do.
+        // Without gossip, beacons travel only as fast as syncs.
         plan.beacon_ms = 60_000;
     }
     plan
@@ -206,9 +205,9 @@ fn liars(root: &Generator, nodes: u32) -> Vec<Liar> {
     liars
 }
 
-/// Machines that may come back on an old image. Never the publisher: with its image the only copy of the
-/// bytes would be gone. And never more than may lie: who has forgotten what it signed is told so by a third
-/// of the electors.
+/// Picks the machines that may be restored from an old image. The publisher is excluded, as it may hold the only copy
+/// of the release. They count towards the liar limit, because recovering what one signed relies on a third of the
+/// electors.
 fn forgetful(root: &Generator, scenario: &Scenario) -> Vec<u32> {
     let mut places: Vec<u32> = (1..scenario.nodes).collect();
     root.split("forgetful", 0).shuffle(&mut places);
@@ -217,25 +216,24 @@ fn forgetful(root: &Generator, scenario: &Scenario) -> Vec<u32> {
     places
 }
 
-/// One fault of some family.
 fn draw_fault(ground: &Ground, mut draw: Generator) -> Vec<Step> {
     let family = &FAMILIES[draw.place(FAMILIES.len())];
     (family.draw)(&mut draw, ground)
 }
 
-/// A third release comes at some time, and it is the one that must complete.
+/// Publishes a third release at a random time and makes it the goal.
 fn add_successor(scenario: &mut Scenario, mut draw: Generator) {
     scenario.releases.push(release("3.0.0", 3));
     let at = draw.between(PUBLISHED_MILLISECONDS + 100, 90_000);
     let on = 1.min(scenario.nodes - 1);
     scenario.steps.push(step(at, Act::Publish { release: 2, on: Who::Node(on) }));
-    // Who has the only copy of it may keep it.
+    // A liar may withhold the only copy.
     let keeps_it = scenario.liars.iter().any(|liar| liar.who == Who::Node(on));
     scenario.goal = if keeps_it { Goal::Ends(2) } else { Goal::Completes(2) };
 }
 
-/// Another component is released at about the same time: machines try them together or in turn. Sometimes the
-/// story's release needs it, or it does not work.
+/// Releases a second component at about the same time, to be trialled in parallel or in turn. It may be required by the
+/// main release, or be unhealthy.
 fn add_component(scenario: &mut Scenario, mut draw: Generator) {
     let at = draw.between(1_000, 3 * PUBLISHED_MILLISECONDS);
     let (trial_s, required, bad) = (number(draw.between(1, 90)), draw.chance(300), draw.chance(300));
@@ -258,7 +256,7 @@ fn add_component(scenario: &mut Scenario, mut draw: Generator) {
     }
 }
 
-/// Somebody with too few keys hands in a release of a higher place.
+/// Publishes a release with a higher sequence but too few valid signatures.
 fn add_thief(scenario: &mut Scenario, mut draw: Generator) {
     let mut forged = release("9.9.9", 9);
     (forged.signed, forged.thief) = (false, families::thief(&mut draw));
@@ -268,7 +266,7 @@ fn add_thief(scenario: &mut Scenario, mut draw: Generator) {
     scenario.releases.push(forged);
 }
 
-/// An operator speaks at some time: pauses and resumes, or ends it.
+/// Adds a pause and resume, or a stop, at a random time.
 fn add_operator(scenario: &mut Scenario, mut draw: Generator) {
     let at = draw.between(PUBLISHED_MILLISECONDS + 100, 60_000);
     let say = |order| Act::Command { release: 1, order };
@@ -278,7 +276,7 @@ fn add_operator(scenario: &mut Scenario, mut draw: Generator) {
         scenario.steps.push(Step { when: When::After(pause), act: say(Order::Resume) });
     } else {
         scenario.steps.push(step(at, say(Order::Stop)));
-        // It may have completed, or been stopped for another reason, before.
+        // The rollout may already have ended by then.
         scenario.goal = Goal::Ends(1);
     }
 }
@@ -315,7 +313,7 @@ mod tests {
         for gone in 0..12 {
             let fewer: Vec<Step> = (0..12).filter(|fault| *fault != gone).flat_map(drawn).collect();
             let mut left = all.iter();
-            assert!(fewer.iter().all(|step| left.any(|other| other == step)), "the rest stands as it stood");
+            assert!(fewer.iter().all(|step| left.any(|other| other == step)), "other steps are unchanged");
         }
     }
 
@@ -363,7 +361,7 @@ mod tests {
             "leads-too-far",
             "leads-nowhere",
         ] {
-            assert!(words.contains(word), "no seed brings {word}");
+            assert!(words.contains(word), "no seed generates {word}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Plays the stories on small fleets. What a run must hold is the referees' to say; here are the
-//! stories, the seeds, and what each story promises beyond that.
+//! Runs scenarios on small fleets. The checkers verify the general properties; these tests add the expectations
+//! specific to each scenario.
 
 use super::{Act, Count, Goal, Liar, Lie, Scenario, Step, When, Who, catalogue, random};
 use crate::checkers::impossible::Impossible;
@@ -12,7 +12,7 @@ fn play(scenario: Scenario, seed: u64) -> Outcome {
 }
 
 fn holds(name: &str, nodes: u32, seed: u64) -> Outcome {
-    let scenario = catalogue::named(name, nodes).expect("BUG: the test names a story of the catalogue");
+    let scenario = catalogue::named(name, nodes).expect("BUG: the scenario is shipped");
     let outcome = play(scenario, seed);
     assert!(outcome.violations.is_empty(), "{}", outcome.summary());
     outcome
@@ -81,7 +81,7 @@ fn old_images_contradict_nothing() {
     }
 }
 
-/// Every shipped story, each so many places after the one before; small, and as its file says.
+/// Runs every second shipped scenario on a small fleet, starting at index `first`.
 fn shipped_stories_end_as_they_say(first: usize) {
     // The slowest of them has a test of its own.
     let names = catalogue::names().into_iter().filter(|name| *name != "slow-leak");
@@ -107,7 +107,7 @@ fn shipped_stories_end_as_they_say_other_half() {
 fn a_core_that_is_left_alone_comes_to_an_end_or_says_why_it_cannot() {
     let mut ended = 0;
     for seed in 1..=8 {
-        let mut story = catalogue::named("calm-day", 7).expect("BUG: the catalogue has this story");
+        let mut story = catalogue::named("calm-day", 7).expect("BUG: the scenario is shipped");
         story.steps.push(Step { when: When::Opened { release: 1, ranks: Count::Number(2) }, act: Act::Core });
         story.goal = Goal::Ends(1);
         let outcome = play(story, seed);
@@ -120,7 +120,7 @@ fn a_core_that_is_left_alone_comes_to_an_end_or_says_why_it_cannot() {
 
 #[test]
 fn a_fleet_without_enough_electors_holds_and_says_why() {
-    let mut story = catalogue::named("calm-day", 7).expect("BUG: the catalogue has this story");
+    let mut story = catalogue::named("calm-day", 7).expect("BUG: the scenario is shipped");
     for node in 3..6 {
         let act = Act::Crash { who: Who::Node(node), back_after: None };
         story.steps.push(Step { when: When::Opened { release: 1, ranks: Count::Number(2) }, act });
@@ -134,7 +134,7 @@ fn a_fleet_without_enough_electors_holds_and_says_why() {
 
 #[test]
 fn bytes_that_nobody_holds_any_more_are_named_by_their_piece() {
-    let mut story = catalogue::named("calm-day", 7).expect("BUG: the catalogue has this story");
+    let mut story = catalogue::named("calm-day", 7).expect("BUG: the scenario is shipped");
     story.releases[1].delta_bytes = None;
     story.links.up_bytes = 400_000;
     let act = Act::Crash { who: Who::Publisher, back_after: None };
@@ -172,7 +172,7 @@ fn a_slow_leak_is_caught_on_the_canaries() {
 
 #[test]
 fn who_is_enrolled_late_waits_until_a_release_is_done() {
-    let mut story = catalogue::named("calm-day", 5).expect("BUG: the catalogue has this story");
+    let mut story = catalogue::named("calm-day", 5).expect("BUG: the scenario is shipped");
     story.steps.push(Step { when: When::At(10_000), act: Act::Enrol { who: Who::Node(3) } });
     let outcome = play(story, 1);
     assert!(outcome.violations.is_empty(), "{}", outcome.summary());
@@ -181,14 +181,14 @@ fn who_is_enrolled_late_waits_until_a_release_is_done() {
 
 #[test]
 fn forged_ballots_open_nothing() {
-    let mut story = catalogue::named("calm-day", 4).expect("BUG: the catalogue has this story");
+    let mut story = catalogue::named("calm-day", 4).expect("BUG: the scenario is shipped");
     story.liars = vec![Liar { who: Who::Node(2), lie: Lie::Forges }];
     let outcome = play(story, 1);
     assert!(outcome.violations.is_empty(), "{}", outcome.summary());
     assert!(outcome.counters.refusals > 0);
 }
 
-/// Each seed is played twice, and both runs must agree to the last event.
+/// Runs each seed twice; the runs must be identical.
 fn every_story_holds(seeds: std::ops::RangeInclusive<u64>) {
     for seed in seeds {
         let outcome =
@@ -197,7 +197,7 @@ fn every_story_holds(seeds: std::ops::RangeInclusive<u64>) {
     }
 }
 
-// Halves, so that two cores share them.
+// Split in two so that they run in parallel.
 #[test]
 fn whatever_the_seed_brings() {
     every_story_holds(1..=6);
@@ -214,7 +214,7 @@ fn whatever_many_seeds_bring() {
     every_story_holds(13..=300);
 }
 
-/// A story about a release of this health on seven machines, two of them of class "edge".
+/// A release with the given health on seven machines, two of them of class "edge".
 fn ill(health: &str, goal: &str) -> Scenario {
     let text = format!(
         "name = \"ill\"\nabout = \"test\"\nnodes = 7\nlimit = \"30m\"\ngoal = {{ {goal} = \"2\" }}\n\

@@ -1,15 +1,14 @@
-//! How times, sizes, shares and machines are written in scenario files.
+//! The notation for times, sizes, shares and machine selectors in scenario files.
 //!
-//! Each module serves one kind of field through serde's `with`. In memory all are integers; on paper
-//! they carry their unit: `"5s"`, `"20MB"`, `"10%"`. A refusal says what was expected and, after
-//! `NEAREST`, the valid word that is nearest to what was written.
+//! Quantities are integers in memory and carry a unit in files: `"5s"`, `"20MB"`, `"10%"`. An error says what was
+//! expected, optionally followed by `NEAREST` and a suggestion.
 
 use std::marker::PhantomData;
 
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Parts a refusal's sentence from the nearest valid word.
+/// Separates an error message from its suggestion.
 pub(super) const NEAREST: char = '\u{1f}';
 
 /// Units of time, in microseconds, largest first.
@@ -50,7 +49,7 @@ fn refusal(what: &str, nearest: Option<&str>) -> String {
 }
 
 impl Kind {
-    /// Reads a quantity whose unit is a multiple of `grain`.
+    /// Parses a quantity and returns it as a whole number of `grain`.
     fn read(&self, text: &str, grain: u64) -> Result<u64, String> {
         let (name, example) = (self.name, self.example);
         if let Some(positive) = text.strip_prefix('-') {
@@ -58,7 +57,7 @@ impl Kind {
         }
         let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
-        let wrong = |nearest: Option<&str>| refusal(&format!("no {name}: write {example}"), nearest);
+        let wrong = |nearest: Option<&str>| refusal(&format!("not a {name}: write {example}"), nearest);
         let Ok(number) = number.parse::<u64>() else { return Err(wrong(None)) };
         let Some((_, factor)) = self.units.iter().find(|(word, _)| *word == unit.trim()) else {
             let names: Vec<&str> = self.units.iter().map(|(word, _)| *word).collect();
@@ -81,12 +80,12 @@ impl Kind {
         Ok(value / grain)
     }
 
-    /// The unit that fields of a grain count in.
+    /// The name of the unit equal to `grain`.
     fn smallest(&self, grain: u64) -> &'static str {
         self.units.iter().find(|(_, factor)| *factor == grain).map_or("", |(word, _)| *word)
     }
 
-    /// Writes a quantity with the largest unit that leaves it whole.
+    /// Formats a quantity in the largest unit that divides it.
     fn write(&self, value: u64, grain: u64) -> String {
         let whole = value.saturating_mul(grain);
         let mut units = self.units.to_vec();
@@ -98,7 +97,7 @@ impl Kind {
     }
 }
 
-/// The one of `names` that was probably meant: one in three letters may be wrong.
+/// The closest of `names`, allowing one edit per three characters.
 pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
     let most = written.chars().count().div_ceil(3).max(1);
     let distance = |name: &str| strsim::osa_distance(&written.to_lowercase(), &name.to_lowercase());
@@ -110,11 +109,10 @@ pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
         .map(|(_, name)| name)
 }
 
-/// What a field counts.
+/// The unit in which a field is stored.
 pub trait Unit {
-    /// The kind of quantity.
     const KIND: &'static Kind;
-    /// The number in memory counts so many of the kind's smallest unit.
+    /// This unit as a multiple of the dimension's smallest unit.
     const GRAIN: u64;
 }
 
@@ -136,7 +134,6 @@ units! {
     Milliseconds = TIME, 1_000;
     /// Time in seconds.
     Seconds = TIME, 1_000_000;
-    /// Bytes.
     Bytes = SIZE, 1;
     /// Thousandths.
     Permille = SHARE, 1;
@@ -146,10 +143,6 @@ units! {
 pub struct Written<U>(PhantomData<U>);
 
 impl<U: Unit> Written<U> {
-    /// Writes it.
-    ///
-    /// # Errors
-    /// The serializer's.
     pub fn serialize<N: Copy + Into<u64>, S: Serializer>(
         value: &N,
         serializer: S,
@@ -157,24 +150,16 @@ impl<U: Unit> Written<U> {
         serializer.serialize_str(&U::KIND.write((*value).into(), U::GRAIN))
     }
 
-    /// Reads it.
-    ///
-    /// # Errors
-    /// When it is no such quantity, or too large.
     pub fn deserialize<'de, N: TryFrom<u64>, D: Deserializer<'de>>(deserializer: D) -> Result<N, D::Error> {
         let value = deserializer.deserialize_any(Quantity { kind: U::KIND, grain: U::GRAIN })?;
         N::try_from(value).map_err(|_| D::Error::custom(format!("this {} is too large", U::KIND.name)))
     }
 }
 
-/// The same for a field that may be left out.
+/// Like [`Written`], for an optional field.
 pub struct Maybe<U>(PhantomData<U>);
 
 impl<U: Unit> Maybe<U> {
-    /// Writes it if it is there.
-    ///
-    /// # Errors
-    /// The serializer's.
     pub fn serialize<N: Copy + Into<u64>, S: Serializer>(
         value: &Option<N>,
         serializer: S,
@@ -185,10 +170,6 @@ impl<U: Unit> Maybe<U> {
         }
     }
 
-    /// Reads it; it is there.
-    ///
-    /// # Errors
-    /// As for [`Written`].
     pub fn deserialize<'de, N: TryFrom<u64>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<N>, D::Error> {
@@ -218,7 +199,7 @@ impl<'de, U: Unit, N: TryFrom<u64>> Visitor<'de> for IfGiven<U, N> {
     }
 }
 
-/// Visits a quantity: text with a unit. A bare number is refused with the unit it probably lacks.
+/// Accepts text with a unit. A bare number is rejected with a suggested unit.
 struct Quantity {
     kind: &'static Kind,
     grain: u64,
@@ -256,18 +237,12 @@ impl Visitor<'_> for Quantity {
     }
 }
 
-/// Reads a size such as `20MB`, for the command line.
-///
-/// # Errors
-/// When it is no size.
+/// Parses a command-line size such as `20MB`.
 pub fn size(text: &str) -> Result<u64, String> {
     quantity::<Bytes>(text)
 }
 
-/// Reads any quantity, for the command line.
-///
-/// # Errors
-/// When it is none.
+/// Parses a command-line quantity.
 pub fn quantity<U: Unit>(text: &str) -> Result<u64, String> {
     U::KIND.read(text, U::GRAIN).map_err(|words| match words.split_once(NEAREST) {
         Some((what, near)) => format!("{what}; did you mean {near}?"),
@@ -279,8 +254,8 @@ pub fn quantity<U: Unit>(text: &str) -> Result<u64, String> {
 pub struct Rounder;
 
 impl Rounder {
-    /// Rounder forms of a text, if it is a quantity; the plainest first, each plainer than the text. With
-    /// `smaller`, smaller ones as well, down to nothing.
+    /// Rounder alternatives to a quantity, simplest first; empty if `text` is not a quantity. With `smaller`, also
+    /// offers smaller values down to zero.
     pub fn of(text: &str, smaller: bool) -> Vec<String> {
         let kinds: [&Kind; 3] = [&TIME, &SIZE, &SHARE];
         let Some((kind, value)) = kinds.iter().find_map(|kind| Some((kind, kind.read(text, 1).ok()?))) else {
@@ -307,7 +282,7 @@ impl Rounder {
     }
 }
 
-/// How many digits of a quantity as it is written count.
+/// Significant digits of the quantity as formatted.
 fn significant(kind: &Kind, value: u64) -> usize {
     let text = kind.write(value, 1);
     let digits: String = text.chars().take_while(char::is_ascii_digit).collect();
@@ -320,17 +295,16 @@ fn leading(value: u64) -> u64 {
     value / 10_u64.pow(power) * 10_u64.pow(power)
 }
 
-/// A number of machines or ranks: as such, or as a share of the fleet.
+/// A number of machines or ranks, absolute or as a share of the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
-    /// So many.
     Number(u32),
-    /// So many of 1,000, rounded up.
+    /// Rounded up.
     Permille(u32),
 }
 
 impl Count {
-    /// How many that is in a fleet of `nodes`, at most all.
+    /// The absolute number in a fleet of `nodes`, capped at `nodes`.
     pub fn of(self, nodes: u32) -> u32 {
         match self {
             Self::Number(number) => number.min(nodes),
@@ -339,7 +313,7 @@ impl Count {
     }
 }
 
-/// So many of 1,000 of `whole`; `rest` thousandths are given away to round up.
+/// `permille` of `whole`. `bias` sets the rounding: 0 down, 500 to nearest, 999 up.
 fn share(whole: u32, permille: u32, rest: u64) -> u32 {
     let part = (u64::from(whole) * u64::from(permille) + rest) / 1000;
     u32::try_from(part).unwrap_or(whole).min(whole)
@@ -364,7 +338,7 @@ impl<'de> Deserialize<'de> for Count {
             }
             fn visit_i64<E: Error>(self, number: i64) -> Result<Count, E> {
                 let fits = u32::try_from(number);
-                fits.map(Count::Number).map_err(|_| E::custom("a number of machines is not negative"))
+                fits.map(Count::Number).map_err(|_| E::custom("a number of machines cannot be negative"))
             }
             fn visit_u64<E: Error>(self, number: u64) -> Result<Count, E> {
                 u32::try_from(number).map(Count::Number).map_err(E::custom)
@@ -377,39 +351,39 @@ impl<'de> Deserialize<'de> for Count {
     }
 }
 
-/// A share of a whole: at most all of it.
+/// Parses a share of at most 100 %.
 fn permille(text: &str) -> Result<u32, String> {
     let value = SHARE.read(text, 1)?;
     u32::try_from(value)
         .ok()
         .filter(|permille| *permille <= 1000)
-        .ok_or_else(|| refusal("a share is at most all", Some("100%")))
+        .ok_or_else(|| refusal("a share cannot exceed 100%", Some("100%")))
 }
 
-/// Which machines are meant: by place, by a share, or by the part that they play.
+/// Selects machines by index, share or role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// The one at this place, counted from 0.
+    /// By index, counted from 0.
     Node(u32),
-    /// The one so many thousandths along the fleet: `"at 50%"` is the middle, `"at 100%"` the last.
+    /// By relative position, per mille: `"at 50%"` is the middle machine, `"at 100%"` the last.
     At(u32),
-    /// The one that proposed last; at the beginning, the one that leads the first term.
+    /// The latest proposer; initially the leader of the first term.
     Leader,
-    /// The one that switched last.
+    /// The machine that switched most recently.
     OnTrial,
-    /// The one that the goal's release was handed to.
+    /// The machine on which the goal release was published.
     Publisher,
-    /// One of those that are on, by lot.
+    /// A random running machine.
     Any,
-    /// A share of the fleet, by lot: `"10% of fleet"`.
+    /// A random share of the fleet: `"10% of fleet"`.
     OfFleet(u32),
-    /// A share of the jury of the goal's release, by lot, rounded down: `"33% of jury"`.
+    /// A random share of the goal release's jury, rounded down: `"33% of jury"`.
     OfJury(u32),
-    /// Everybody in a zone: `"zone 2"`.
+    /// All machines in a zone: `"zone 2"`.
     Zone(u32),
 }
 
-/// The words for machines, and examples of those that carry a number.
+/// One example of each selector, for suggestions.
 const WHO: [&str; 9] = [
     "leader",
     "on-trial",
@@ -423,7 +397,6 @@ const WHO: [&str; 9] = [
 ];
 
 impl Who {
-    /// Reads the word for machines.
     fn read(text: &str) -> Result<Self, String> {
         let words: Vec<&str> = text.split_whitespace().collect();
         match words.as_slice() {
@@ -436,11 +409,11 @@ impl Who {
             [share, "of", "fleet"] => permille(share).map(Self::OfFleet),
             [share, "of", "jury"] => permille(share).map(Self::OfJury),
             ["zone", zone] if zone.parse::<u32>().is_ok() => Ok(Self::Zone(zone.parse().unwrap_or(0))),
-            _ => Err(refusal("no machine goes by this name", nearest(text, &WHO))),
+            _ => Err(refusal("unknown machine selector", nearest(text, &WHO))),
         }
     }
 
-    /// The place that is meant in a fleet of `nodes`, if it does not depend on what happens.
+    /// The machine's index in a fleet of `nodes`, if it is known before the run.
     pub fn place(self, nodes: u32) -> Option<u32> {
         match self {
             Self::Node(place) => Some(place),
@@ -449,7 +422,7 @@ impl Who {
         }
     }
 
-    /// So many of `whole`, for the shares that are drawn by lot.
+    /// How many machines a random share selects, rounded down.
     pub fn share_of(whole: u32, permille: u32) -> u32 {
         share(whole, permille, 0)
     }
@@ -488,11 +461,11 @@ impl<'de> Deserialize<'de> for Who {
         impl Visitor<'_> for Named {
             type Value = Who;
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                write!(f, "a machine: its place or a word such as \"leader\"")
+                write!(f, "a machine: its index or a word such as \"leader\"")
             }
             fn visit_i64<E: Error>(self, place: i64) -> Result<Who, E> {
                 let fits = u32::try_from(place);
-                fits.map(Who::Node).map_err(|_| E::custom(refusal("places count from 0", Some("0"))))
+                fits.map(Who::Node).map_err(|_| E::custom(refusal("indices start at 0", Some("0"))))
             }
             fn visit_u64<E: Error>(self, place: u64) -> Result<Who, E> {
                 u32::try_from(place).map(Who::Node).map_err(E::custom)

@@ -1,10 +1,10 @@
-//! Cuts steps, liars and releases: halves first, then quarters, at last one by one.
+//! Shrinking pass that removes steps, liars and releases: halves first, then quarters, down to single items.
 
 use super::{Candidate, Failing, Shrinking};
 use crate::scenario::{Act, Goal, Scenario, Step, When};
 
 pub(super) fn all(shrinking: &mut Shrinking<'_>) {
-    // Whole groups first: a fault and what ends it go together.
+    // Remove groups first, so that a fault goes together with the step that ends it.
     chunks(shrinking, "step", &|scenario| groups(&scenario.steps), &|scenario, kept| {
         let groups = groups(&scenario.steps);
         let steps = groups.iter().zip(kept).filter(|(_, kept)| **kept).flat_map(|(group, _)| group.clone());
@@ -20,7 +20,7 @@ pub(super) fn all(shrinking: &mut Shrinking<'_>) {
     in_order(shrinking);
 }
 
-/// Steps in the order in which they happen, as far as that is known: a story is read from top to bottom.
+/// Sorts steps by time, where known, so that the scenario reads top down.
 fn in_order(shrinking: &mut Shrinking<'_>) {
     let mut failing = shrinking.best.clone();
     let steps = &mut failing.scenario.steps;
@@ -42,7 +42,7 @@ fn keep<T: Clone>(list: &[T], kept: &[bool]) -> Vec<T> {
     list.iter().zip(kept).filter(|(_, kept)| **kept).map(|(one, _)| one.clone()).collect()
 }
 
-/// Places of steps, each with those that follow it.
+/// Groups the index of each step with those of the `After` steps that follow it.
 fn groups(steps: &[Step]) -> Vec<Vec<usize>> {
     let mut groups: Vec<Vec<usize>> = Vec::new();
     for (place, step) in steps.iter().enumerate() {
@@ -54,7 +54,7 @@ fn groups(steps: &[Step]) -> Vec<Vec<usize>> {
     groups
 }
 
-/// Tries to leave out chunks of a list, from its half down to single parts.
+/// Tries removing ever smaller chunks of a list.
 fn chunks(
     shrinking: &mut Shrinking<'_>,
     what: &str,
@@ -78,10 +78,10 @@ fn chunks(
                 mend_first(&mut failing.scenario);
                 let count = end - begin;
                 let many = if count == 1 { "" } else { "s" };
-                Candidate { failing, what: format!("{count} {what}{many} less") }
+                Candidate { failing, what: format!("{count} {what}{many} removed") }
             })
             .collect();
-        // What was left out may have been in the way of leaving out more of the same size.
+        // After a success, retry the same size: one removal can enable another.
         if !shrinking.take_first(candidates) {
             length = if length_now == 1 { 0 } else { length_now / 2 };
         }
@@ -91,7 +91,7 @@ fn chunks(
     }
 }
 
-/// A step that followed what is gone now comes at a time.
+/// Turns a leading `After` step, whose predecessor was removed, into an `At` step.
 fn mend_first(scenario: &mut Scenario) {
     if let Some(Step { when, .. }) = scenario.steps.first_mut()
         && let When::After(milliseconds) = *when
@@ -100,7 +100,7 @@ fn mend_first(scenario: &mut Scenario) {
     }
 }
 
-/// Leaves out releases, with every step that speaks of them.
+/// Tries removing each release together with the steps that refer to it.
 fn releases(shrinking: &mut Shrinking<'_>) {
     loop {
         let scenario = &shrinking.best.scenario;
@@ -139,7 +139,7 @@ fn without_release(scenario: &Scenario, gone: usize) -> Scenario {
     smaller
 }
 
-/// The releases that a step speaks of.
+/// The release indices that a step refers to.
 fn releases_of(step: &mut Step) -> Vec<&mut usize> {
     let mut releases = Vec::new();
     match &mut step.when {

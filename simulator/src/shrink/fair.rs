@@ -1,16 +1,16 @@
-//! Whether a story still gives the fleet a chance: a release that nobody publishes completes in no fleet.
+//! Rejects shrunk scenarios in which a correct fleet would fail too, such as one that never publishes the release.
 
 use std::collections::BTreeSet;
 
 use crate::scenario::{Act, DiskFault, Fault, Order, Scenario, When};
 
-/// What a story leaves open at its end: wounds that nothing heals.
+/// Obstacles to progress that remain at the end of the scenario.
 fn open_wounds(scenario: &Scenario) -> BTreeSet<String> {
     let mut open = BTreeSet::from(["the goal's release is not published".to_owned()]);
     let mut steps: Vec<(u64, &Act)> = Vec::new();
     let mut last = 0;
     for step in &scenario.steps {
-        // Steps with a condition come when they come: they stand where they stand in the list.
+        // A conditional step has no known time, so it keeps its position in the list.
         last = match step.when {
             When::At(milliseconds) => milliseconds,
             When::After(milliseconds) => last + milliseconds,
@@ -61,8 +61,7 @@ fn open_wounds(scenario: &Scenario) -> BTreeSet<String> {
     open
 }
 
-/// Whether a fleet is large enough for what goes wrong in it: fewer than a third may lie, be gone for good,
-/// or have forgotten what they signed.
+/// Whether fewer than a third of the machines lie, leave permanently or lose signed state.
 fn bears(scenario: &Scenario) -> bool {
     let heavy = |act: &Act| match act {
         Act::Crash { back_after, .. } => back_after.is_none(),
@@ -77,7 +76,7 @@ fn bears(scenario: &Scenario) -> bool {
     burden * 3 < scenario.nodes as usize
 }
 
-/// Whether a story asks no more of the fleet than another did.
+/// Whether `scenario` demands no more of the fleet than `original`.
 pub(super) fn is_as_fair_as(scenario: &Scenario, original: &Scenario, liveness: bool) -> bool {
     (bears(scenario) || !bears(original))
         && (!liveness || open_wounds(scenario).is_subset(&open_wounds(original)))

@@ -1,4 +1,4 @@
-//! Looks through candidates on several cores for the first that breaks the rule.
+//! Searches candidates in parallel for the first that reproduces the failure.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
@@ -8,7 +8,7 @@ use super::{Breaks, Failing};
 pub(super) struct Hunt<'a> {
     breaks: &'a Breaks<'a>,
     threads: usize,
-    /// When the time is up; `None` if that is never.
+    /// `None` means no time limit.
     until: Option<Instant>,
     played: AtomicU64,
 }
@@ -22,13 +22,13 @@ impl<'a> Hunt<'a> {
         self.until.is_some_and(|until| Instant::now() >= until)
     }
 
-    /// How many stories were played.
+    /// Number of scenarios run so far.
     pub(super) fn played(&self) -> u64 {
         self.played.load(Ordering::Relaxed)
     }
 
-    /// The place of the first story that breaks the rule. Later ones are played ahead, and do not count
-    /// if an earlier one breaks it too: the answer does not depend on who was quicker.
+    /// The index of the first failing candidate. Later ones run speculatively, but the lowest index wins, so thread
+    /// timing does not affect the result.
     pub(super) fn first(&self, stories: &[&Failing]) -> Option<usize> {
         let (next, found) = (AtomicUsize::new(0), AtomicUsize::new(usize::MAX));
         std::thread::scope(|scope| {

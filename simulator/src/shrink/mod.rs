@@ -1,16 +1,13 @@
-//! The smallest story that still breaks the same rule.
+//! Reduces a failing scenario to the smallest one that violates the same property.
 //!
-//! A failing story is data, so it is shrunk as data, after Zeller and Hildebrandt's delta debugging
-//! (TSE 2002): smaller stories are tried in rounds, and whatever still breaks the rule is the next one to
-//! shrink. A round makes the fleet smaller (`size`), cuts steps, liars and releases in chunks (`cut`), and
-//! makes links, plan and numbers plain (`plain`). Rounds end when none helps, or when the time is up.
+//! This is delta debugging (Zeller and Hildebrandt, TSE 2002). Each round reduces the fleet (`size`), removes steps,
+//! liars and releases (`cut`), and simplifies links, plan and numbers (`simplify`). It stops when a round changes
+//! nothing or time runs out.
 //!
-//! A story must not become failing by being made unfair: `fair` sees to it that the fleet is large enough
-//! for what goes wrong in it and, where the rule is one of liveness, that faults still end and that the
-//! release is still published.
+//! `fair` rejects candidates that fail for a trivial reason: too many faulty machines or, for liveness, a fault that
+//! never ends or a release that is never published.
 //!
-//! The result depends on the story and the seed alone, as long as the time suffices: of several smaller
-//! stories that break the rule the first in order is taken, whatever core was quicker (`hunt`).
+//! Given enough time, the result depends only on the scenario and the seed, not on thread timing (`search`).
 
 mod cut;
 mod fair;
@@ -27,45 +24,39 @@ use crate::scenario::{Act, Scenario, When};
 use crate::swarm::{self, End};
 use hunt::Hunt;
 
-/// A story and the seed under which it breaks the rule.
+/// A scenario and the seed with which it fails.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failing {
-    /// The story.
     pub scenario: Scenario,
-    /// The seed.
     pub seed: u64,
 }
 
-/// A step of the shrinking.
+/// Reported after each successful reduction.
 #[derive(Clone, Debug)]
 pub struct Progress {
-    /// How long it took until here.
     pub elapsed: Duration,
-    /// How many stories were played until here.
+    /// Scenarios run so far.
     pub played: u64,
-    /// What was done to the story.
+    /// Description of the reduction.
     pub what: String,
 }
 
-/// How to shrink.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// For how long at most. A run that has begun is played to its end.
+    /// Time limit. Runs in progress are still completed.
     pub budget: Duration,
-    /// Runs at once; at least one.
+    /// Parallel runs; at least one.
     pub threads: usize,
 }
 
-/// Says whether a story breaks the rule.
 type Breaks<'a> = dyn Fn(&Failing) -> bool + Sync + 'a;
 
-/// Plays a story.
 pub type Plays<'a> = dyn Fn(&Failing) -> (End, Option<Outcome>) + Sync + 'a;
 
-/// Whether what was played breaks the same rule as `end`.
+/// Whether a run reproduces the failure `end`.
 pub fn is_like(end: &End, played: &(End, Option<Outcome>)) -> bool {
     match (end, played) {
-        // It may break others as well, even worse ones.
+        // It may violate other properties too, even more severe ones.
         (End::Breached { property, .. }, (_, Some(outcome))) => {
             outcome.violations.iter().any(|violation| violation.property == *property)
         }
@@ -73,7 +64,7 @@ pub fn is_like(end: &End, played: &(End, Option<Outcome>)) -> bool {
     }
 }
 
-/// Shrinks a story that ends in `end`. `tell` hears of each smaller story as soon as it is known.
+/// Shrinks a scenario that fails with `end`, reporting each smaller one as it is found.
 pub fn shrink(
     failing: Failing,
     end: &End,
@@ -84,7 +75,7 @@ pub fn shrink(
     shrink_with(failing, end, settings, &|one| swarm::play(&one.scenario, one.seed, twice), tell)
 }
 
-/// Shrinks a story that is played in a way of its own: on a core with a planted bug, say.
+/// Like [`shrink`] with a custom runner, for example one with a planted bug.
 pub fn shrink_with(
     failing: Failing,
     end: &End,
@@ -94,7 +85,7 @@ pub fn shrink_with(
 ) -> Failing {
     let breaks = |candidate: &Failing| is_like(end, &plays(candidate));
     let mut shrinking = Shrinking::new(failing, is_of_liveness(end), settings, &breaks, tell);
-    // The fleet first: in a small one everything that follows is quick.
+    // Reduce the fleet first, which makes all later runs fast.
     shrinking.make_small();
     match end {
         End::Breached { property, .. } if property.is_safety() => {
@@ -116,9 +107,8 @@ fn is_of_liveness(end: &End) -> bool {
     matches!(end, End::Breached { property, .. } if !property.is_safety())
 }
 
-/// A limit that no fleet can complain about: all that the script waits for, four times what the releases need when
-/// nothing goes wrong, and as long as a rollout may stand still before it expires, which is an end like another.
-/// `None` if they do not settle even then.
+/// A time limit that a correct fleet always meets: the steps' delays, plus four times the fault-free duration, plus the
+/// time a stalled rollout takes to expire. `None` if even the fault-free run does not settle.
 fn ample_seconds(failing: &Failing, plays: &Plays<'_>) -> Option<u64> {
     let mut calm = failing.clone();
     calm.scenario.liars.clear();
@@ -135,7 +125,7 @@ fn ample_seconds(failing: &Failing, plays: &Plays<'_>) -> Option<u64> {
     Some(needed.div_ceil(60_000) * 60)
 }
 
-/// A smaller story, and what makes it smaller.
+/// A smaller scenario and a description of the change.
 struct Candidate {
     failing: Failing,
     what: String,
@@ -170,7 +160,7 @@ impl<'a> Shrinking<'a> {
         }
     }
 
-    /// Lowers the limit, so that no run waits for what does not matter.
+    /// Tries a lower time limit, to shorten later runs.
     fn end_within(&mut self, seconds: u64) {
         let mut shorter = self.best.clone();
         shorter.scenario.limit_seconds = self.best.scenario.limit_seconds.min(seconds);
@@ -195,7 +185,7 @@ impl<'a> Shrinking<'a> {
         }
     }
 
-    /// Takes the first candidate that breaks the rule, if one does.
+    /// Adopts the first valid, fair candidate that still fails. Returns whether there was one.
     fn take_first(&mut self, candidates: Vec<Candidate>) -> bool {
         let fair = |candidate: &Candidate| {
             let scenario = &candidate.failing.scenario;

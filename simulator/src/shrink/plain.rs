@@ -1,7 +1,6 @@
-//! Makes a story plain: the usual links and plan, round numbers, early times.
+//! Shrinking pass that simplifies values: default links and plan, round numbers, earlier times.
 //!
-//! It works on the file's form, where every quantity carries its unit: what a future fault counts is
-//! rounded without anything being said here.
+//! It works on the TOML form, where every quantity has a unit, so new kinds of fault need no code here.
 
 use toml::{Table, Value};
 
@@ -15,7 +14,7 @@ pub(super) fn all(shrinking: &mut Shrinking<'_>) {
     while round(shrinking) {}
 }
 
-/// Tries the usual links, plan and overlay: all at once, then each word.
+/// Tries the default links, plan and gossip setting: all at once, then key by key.
 fn usual(shrinking: &mut Shrinking<'_>) {
     let mut alike = shrinking.best.clone();
     alike.scenario.groups.clear();
@@ -23,7 +22,7 @@ fn usual(shrinking: &mut Shrinking<'_>) {
     let mut all = shrinking.best.clone();
     (all.scenario.links, all.scenario.plan, all.scenario.gossip) = (LinkLaw::default(), plan(), true);
     let usual = all.scenario.clone();
-    if shrinking.take_first(vec![Candidate { failing: all, what: "the usual links and plan".to_owned() }]) {
+    if shrinking.take_first(vec![Candidate { failing: all, what: "default links and plan".to_owned() }]) {
         return;
     }
     let (Some(usual), Some(table)) = (table(&usual), table(&shrinking.best.scenario)) else { return };
@@ -38,7 +37,7 @@ fn usual(shrinking: &mut Shrinking<'_>) {
             else {
                 continue;
             };
-            let candidate = replaced(&shrinking.best, &path, value, &format!("the usual {}", path.join(" ")));
+            let candidate = replaced(&shrinking.best, &path, value, &format!("default {}", path.join(" ")));
             shrinking.take_first(candidate.into_iter().collect());
         }
     }
@@ -56,7 +55,7 @@ fn round(shrinking: &mut Shrinking<'_>) -> bool {
     let mut taken = false;
     for path in paths {
         let Some(Value::String(text)) = at(&table, &path).cloned() else { continue };
-        // Earlier and shorter is plainer; the world that it happens in only gets rounder.
+        // Values in steps may also get smaller; all others are only rounded.
         let candidates = Rounder::of(&text, path.first().is_some_and(|part| part == "step"))
             .into_iter()
             .filter_map(|rounder| {
@@ -76,7 +75,7 @@ fn table(scenario: &Scenario) -> Option<Table> {
     Table::try_from(scenario).ok()
 }
 
-/// The paths of all texts that may be quantities.
+/// Collects the paths of all strings that may be quantities.
 fn quantities(value: &Value, path: &mut Vec<String>, found: &mut Vec<Vec<String>>) {
     match value {
         Value::String(_) => found.push(path.clone()),
@@ -107,7 +106,7 @@ fn at<'a>(table: &'a Table, path: &[String]) -> Option<&'a Value> {
     })
 }
 
-/// The story with one word replaced; `None` if that is no story.
+/// The scenario with one value replaced; `None` if it no longer deserialises.
 fn replaced(best: &Failing, path: &[String], value: Value, what: &str) -> Option<Candidate> {
     let mut root = Value::Table(table(&best.scenario)?);
     let mut place = &mut root;

@@ -1,11 +1,11 @@
-//! Makes the fleet smaller. Machines that were named by place get a place in the smaller fleet.
+//! Shrinking pass that reduces the fleet and remaps machine indices to fit.
 
 use super::{Candidate, Failing, Shrinking};
 use crate::scenario::{Act, Count, Scenario, Step, When, Who};
 
-/// Sizes that are worth a try before the one below the present.
+/// Sizes to try before stepping down one machine at a time.
 const SMALL: [u32; 8] = [4, 7, 10, 16, 32, 64, 128, 256];
-/// In another fleet a seed brings other luck: so many other seeds are tried for a size.
+/// Extra seeds tried per size, because a seed behaves differently in a different fleet.
 const OTHER_SEEDS: u64 = 6;
 
 /// Tries fleets that are much smaller.
@@ -49,13 +49,12 @@ fn try_size(shrinking: &mut Shrinking<'_>, size: u32, seeds: u64) -> bool {
     shrinking.take_first(candidates)
 }
 
-/// The place as far along the fleet as before.
+/// Keeps the relative position in the fleet.
 fn scaled(place: u32, from: u32, to: u32) -> u32 {
     let along = u64::from(place) * u64::from(to) / u64::from(from.max(1));
     u32::try_from(along).unwrap_or(0).min(to - 1)
 }
 
-/// The same place, counted round.
 fn folded(place: u32, _: u32, to: u32) -> u32 {
     place % to
 }
@@ -89,7 +88,6 @@ fn resized(scenario: &Scenario, size: u32, way: fn(u32, u32, u32) -> u32) -> Sce
     smaller
 }
 
-/// The machines that a step names.
 fn whom(step: &mut Step) -> Vec<&mut Who> {
     match &mut step.act {
         Act::Publish { on: who, .. }

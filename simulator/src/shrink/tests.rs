@@ -1,4 +1,4 @@
-//! Planted failures shrink to what was planted.
+//! Tests that artificial failures shrink to exactly their cause.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn shrunk(scenario: Scenario, liveness: bool, breaks: &Breaks<'_>) -> Failing {
     Shrinking::new(failing, liveness, SETTINGS, breaks, &mut |_, _| {}).run()
 }
 
-/// A big story with every kind of fault.
+/// A large scenario with every kind of fault.
 fn big() -> Scenario {
     let sizes = 1000..=1000;
     let mut story = random::story(1, &sizes);
@@ -23,7 +23,7 @@ fn big() -> Scenario {
         story.steps.extend(random::story(seed, &sizes).steps.into_iter().skip(1));
         story.liars.extend(random::story(seed, &sizes).liars);
     }
-    // Stories have zones of their own: these have the usual ones.
+    // The merged steps come from scenarios with different zones, so use the default ones.
     story.groups.clear();
     story.steps.retain(|step| !releases(&step.act, 2));
     assert!(story.steps.len() > 100 && story.liars.len() > 100);
@@ -108,12 +108,12 @@ fn an_impossible_goal_shrinks_to_one_machine_and_the_release() {
     assert_eq!(small.scenario.liars, []);
 }
 
-/// A rollout that stands still ends when its plan's `hold` is over: before that nothing of liveness is broken.
+/// A stalled rollout expires after its plan's `hold`; until then liveness is not violated.
 #[test]
 fn the_limit_of_a_failure_of_liveness_leaves_time_to_expire() {
     let scenario = random::story(1, &(4..=4));
     let hold_s = u64::from(scenario.plan.hold_s);
     let plays = |one: &Failing| swarm::play(&one.scenario, one.seed, false);
     let seconds = super::ample_seconds(&Failing { scenario, seed: 1 }, &plays).expect("it settles");
-    assert!(seconds > hold_s, "{seconds} s, and a rollout may stand still for {hold_s}");
+    assert!(seconds > hold_s, "{seconds} s, and a rollout may stall for {hold_s}");
 }

@@ -1,17 +1,17 @@
-//! Catches a panic of the core, so that it ends its own run alone.
+//! Catches panics, so that a panic in the core ends only its own run.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Once;
 
 thread_local! {
-    /// What the last panic of this thread said, if somebody listens.
+    /// This thread's last panic message; `Some` only while panics are being captured.
     static HEARD: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 static LISTENING: Once = Once::new();
 
-/// Runs something. A panic inside is no more than its words, and is not printed.
+/// Calls `run`, returning a panic's message as the error instead of printing it.
 pub(super) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     LISTENING.call_once(|| {
         let usual = take_hook();
@@ -29,7 +29,7 @@ pub(super) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
         }));
     });
     HEARD.set(Some(String::new()));
-    // The world of a run that panicked is dropped whole: nobody sees it half changed.
+    // Unwind-safe: the panicking run's world is dropped, so its partial state is never seen.
     let end = catch_unwind(AssertUnwindSafe(run));
     let words = HEARD.take().unwrap_or_default();
     end.map_err(|_| words)

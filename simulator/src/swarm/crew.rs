@@ -1,10 +1,10 @@
-//! Several cores that share a list of work.
+//! A minimal thread pool for numbered jobs.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 
-/// Does `count` pieces of work on `threads` cores. `hear` gets each result as it comes, with its number,
-/// and says whether to go on; what has been begun is ended all the same.
+/// Runs jobs `0..count` on `threads` threads. `on_result` receives each result as it arrives and returns whether to
+/// continue; jobs already started still finish.
 pub(crate) fn share<T: Send>(
     threads: usize,
     count: u64,

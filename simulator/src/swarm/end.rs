@@ -1,4 +1,4 @@
-//! The ends that a run can come to, and their exit codes.
+//! The possible results of a run, and their exit codes.
 
 use serde::Serialize;
 
@@ -6,40 +6,33 @@ use super::Flight;
 use crate::checkers::{Property, Violation};
 use crate::report::{EXIT_CRASHED, EXIT_DIFFERS, EXIT_OK, EXIT_STUCK, EXIT_UNSAFE, Outcome};
 
-/// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum End {
     /// Every property held.
     Held,
-    /// A property was breached; the worst one, safety before liveness.
+    /// The most severe violation: safety before liveness, then the earliest.
     Breached {
-        /// Which.
         property: Property,
-        /// When, in milliseconds of virtual time.
+        /// Virtual time.
         at_ms: u64,
-        /// What happened.
         what: String,
     },
     /// The core panicked.
     Crashed {
-        /// Its words.
         what: String,
     },
-    /// Two runs of one seed differed.
+    /// Two runs of one seed gave these different fingerprints.
     Differs {
-        /// One fingerprint.
         one: String,
-        /// The other.
         other: String,
     },
 }
 
-/// The exit codes, worst first: a breach of safety, a crash, a difference, a breach of liveness.
 const WORST_FIRST: [u8; 4] = [EXIT_UNSAFE, EXIT_CRASHED, EXIT_DIFFERS, EXIT_STUCK];
 
 impl End {
-    /// The end of a run that was played to its end.
+    /// The result of a run that did not panic.
     pub fn of(outcome: &Outcome) -> Self {
         let worst = outcome.violations.iter().min_by_key(|v| (!v.property.is_safety(), v.at_ms));
         worst.map_or(Self::Held, |Violation { property, at_ms, what, .. }| Self::Breached {
@@ -49,7 +42,6 @@ impl End {
         })
     }
 
-    /// Its exit code.
     pub fn code(&self) -> u8 {
         match self {
             Self::Held => EXIT_OK,
@@ -60,7 +52,7 @@ impl End {
         }
     }
 
-    /// Whether two ends break the same rule.
+    /// Whether both are the same kind of result and, for violations, the same property.
     pub fn is_like(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Breached { property: one, .. }, Self::Breached { property: other, .. }) => one == other,
@@ -74,7 +66,7 @@ impl std::fmt::Display for End {
         match self {
             Self::Held => write!(f, "every property held"),
             Self::Breached { property, at_ms, what } => {
-                write!(f, "{property:?} breached at {}.{:03} s: {what}", at_ms / 1000, at_ms % 1000)
+                write!(f, "{property:?} violated at {}.{:03} s: {what}", at_ms / 1000, at_ms % 1000)
             }
             Self::Crashed { what } => write!(f, "the core panicked: {what}"),
             Self::Differs { one, other } => write!(f, "two runs differ: {one} and {other}"),
@@ -82,7 +74,6 @@ impl std::fmt::Display for End {
     }
 }
 
-/// The exit code of the worst end.
 pub fn worst(flights: &[Flight]) -> u8 {
     let codes: Vec<u8> = flights.iter().map(|flight| flight.end.code()).collect();
     WORST_FIRST.into_iter().find(|code| codes.contains(code)).unwrap_or(EXIT_OK)

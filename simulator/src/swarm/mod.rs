@@ -1,7 +1,6 @@
-//! Many stories, each drawn from a seed, played on several cores at once.
+//! Runs many randomly generated scenarios in parallel.
 //!
-//! Threads stand above whole runs; inside a run there are none. A panic of the core ends its own run
-//! alone, and is one of the ends that a run can come to.
+//! Each run is single-threaded. A panic in the core ends only that run and is reported as its result.
 
 mod crash;
 pub(crate) mod crew;
@@ -18,42 +17,37 @@ use crate::world::fingerprint::{Described, Keep};
 
 pub use end::{End, worst};
 
-/// The sizes that are drawn from if nobody says otherwise.
+/// The default range of fleet sizes.
 pub const SIZES: &str = "4..12";
 
-/// What is to be played.
+/// A range of seeds to run.
 #[derive(Clone, Debug)]
 pub struct Flock {
     /// The first seed.
     pub first: u64,
     /// How many seeds.
     pub seeds: u64,
-    /// From which sizes stories draw theirs.
+    /// Range from which each scenario draws its fleet size.
     pub sizes: RangeInclusive<u32>,
     /// Whether each is played twice and compared.
     pub twice: bool,
     /// Whether to go on after a failure.
     pub keep_going: bool,
-    /// Runs at once; at least one.
+    /// Parallel runs; at least one.
     pub threads: usize,
 }
 
-/// One story that was played.
+/// Summary of one seed's run.
 #[derive(Clone, Debug)]
 pub struct Flight {
-    /// Its seed.
     pub seed: u64,
-    /// Its machines.
     pub nodes: u32,
-    /// How it ended.
     pub end: End,
-    /// Entries of its queue.
     pub events: u64,
-    /// Its virtual time.
     pub virtual_ms: u64,
 }
 
-/// The command that repeats the story of a seed.
+/// The command that reproduces a seed's run.
 pub fn command(seed: u64, sizes: &RangeInclusive<u32>) -> String {
     let range = format!("{}..{}", sizes.start(), sizes.end());
     if range == SIZES {
@@ -63,7 +57,7 @@ pub fn command(seed: u64, sizes: &RangeInclusive<u32>) -> String {
     }
 }
 
-/// Plays a scenario, twice if told so, and says how it ended.
+/// Runs a scenario, optionally twice to check determinism. The outcome is `None` if the first run panicked.
 pub fn play(scenario: &Scenario, seed: u64, twice: bool) -> (End, Option<Outcome>) {
     let keep = Keep { notary: twice.then(Arc::default), ..Keep::default() };
     let run = || {
@@ -86,7 +80,7 @@ pub fn play(scenario: &Scenario, seed: u64, twice: bool) -> (End, Option<Outcome
     (End::of(&first), Some(first))
 }
 
-/// Two runs differed: finds the first event in which two runs part.
+/// Reruns a non-deterministic scenario to find the first event that differs.
 fn differs(scenario: &Scenario, seed: u64, first: &Outcome, second: &Outcome) -> End {
     let parted = crash::caught(|| twice::twice(scenario, seed));
     let (one, other) = match &parted {
@@ -101,7 +95,7 @@ fn differs(scenario: &Scenario, seed: u64, first: &Outcome, second: &Outcome) ->
 }
 
 impl Flock {
-    /// Plays all. `tell` hears of each story when it has ended; the answer is in the order of seeds.
+    /// Runs all seeds and reports each as it finishes. The result is sorted by seed.
     pub fn fly(&self, tell: &mut dyn FnMut(&Flight)) -> Vec<Flight> {
         let mut flights = Vec::new();
         let work = |turn| self.one(self.first.wrapping_add(turn));

@@ -1,8 +1,7 @@
-//! What a plan would do to a fleet: how long, how many are exposed, how many bytes.
+//! Predicts a plan's duration, exposure and traffic on a given fleet.
 //!
-//! A plan is tried in a few situations, each under many seeds: a good release on a calm and on a rough
-//! day, a release that fails at once, one that fails late, one that fails on some machines. What comes out
-//! is said with its median, its middle 90 % and its worst ([`Spread`]).
+//! The plan runs in each [`Situation`] with many seeds. Every figure is reported as its median, middle 90 % and maximum
+//! ([`Percentiles`]).
 
 mod roster;
 mod spread;
@@ -22,15 +21,13 @@ use crate::world::links::LinkLaw;
 pub use roster::{BadRoster, read_roster};
 pub use spread::Spread;
 
-/// When the release is published.
 const PUBLISHED_MILLISECONDS: u64 = 5_000;
-/// How many rough days have it that a machine in so many loses its power for a while.
+/// Frame loss in [`Situation::GoodOnARoughDay`].
 const ROUGH_LOSS_PERMILLE: u32 = 10;
 
-/// What is asked.
+/// The plan, fleet and release size to simulate.
 #[derive(Clone, Debug)]
 pub struct Question {
-    /// The plan.
     pub plan: Plan,
     /// The fleet, by labels.
     pub groups: Vec<Group>,
@@ -40,11 +37,11 @@ pub struct Question {
     pub delta_bytes: Option<u64>,
     /// How many seeds for each situation.
     pub seeds: u64,
-    /// Runs at once.
+    /// Parallel runs.
     pub threads: usize,
 }
 
-/// What the release does, on what day.
+/// A combination of release health and fleet conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Situation {
@@ -61,11 +58,9 @@ pub enum Situation {
 }
 
 impl Situation {
-    /// All of them.
     pub const ALL: [Self; 5] =
         [Self::Good, Self::GoodOnARoughDay, Self::FailsAtOnce, Self::FailsLate, Self::FailsOnSome];
 
-    /// It in words.
     pub fn words(self) -> &'static str {
         match self {
             Self::Good => "a good release on a calm day",
@@ -81,18 +76,16 @@ impl Situation {
     }
 }
 
-/// What came out in a situation.
+/// Aggregated results for one situation.
 #[derive(Clone, Debug, Serialize)]
 pub struct Answer {
-    /// The situation.
     pub situation: Situation,
-    /// Runs.
     pub runs: u64,
     /// Runs in which the release completed.
     pub completed: u64,
     /// Runs in which it was stopped.
     pub stopped: u64,
-    /// Runs in which a property was breached; a fault of the simulator's or of the core's, to be reported.
+    /// Runs that violated a property. This indicates a bug in the simulator or the core and should be reported.
     pub breached: u64,
     /// Milliseconds from the publication until every machine had settled.
     pub milliseconds: Spread,
@@ -100,7 +93,7 @@ pub struct Answer {
     pub exposed: Spread,
     /// Bytes of the release that were transferred, over the whole fleet.
     pub payload_bytes: Spread,
-    /// Bytes of everything else that machines said to each other.
+    /// Bytes of all other traffic.
     pub talk_bytes: Spread,
 }
 
@@ -114,11 +107,11 @@ struct Run {
     talk_bytes: u64,
 }
 
-/// Plays the situations and answers. `tell` hears of each run when it has ended.
+/// Simulates every situation, calling `on_finish` after each run.
 pub fn ask(question: &Question, tell: &mut dyn FnMut()) -> Vec<Answer> {
     let count = Situation::ALL.len() as u64 * question.seeds;
     let mut runs: Vec<(u64, Run)> = Vec::new();
-    // Seed by seed, so that an impatient reader has a bit of each situation.
+    // Interleave the situations so that they all progress evenly.
     let situation = |number: u64| Situation::ALL[usize::try_from(number).unwrap_or(0) % Situation::ALL.len()];
     let seed = |number: u64| 1 + number / Situation::ALL.len() as u64;
     let work = |number| play(question, situation(number), seed(number));
@@ -167,7 +160,6 @@ fn play(question: &Question, situation: Situation, seed: u64) -> Run {
     }
 }
 
-/// The story of a situation.
 fn story(question: &Question, situation: Situation) -> Scenario {
     let plan = &question.plan;
     let nodes = question.groups.iter().map(|group| group.nodes).sum();
@@ -215,7 +207,7 @@ fn story(question: &Question, situation: Situation) -> Scenario {
     }
 }
 
-/// Machines, one in twenty, that lose their power for half a minute, spread over the time of the rollout.
+/// Crashes one machine in twenty for 30 s each, spread evenly over the rollout.
 fn outages(nodes: u32, milliseconds: u64) -> impl Iterator<Item = Step> {
     let count = u64::from(nodes.div_ceil(20)).min(1_000);
     (0..count).map(move |number| Step {

@@ -1,4 +1,4 @@
-//! The fleet that a question is about: what `swell fleet show --json` prints.
+//! Reads the output of `swell fleet show --json` into scenario groups.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,17 @@ use serde::Deserialize;
 
 use crate::scenario::{Group, NODES_MAX};
 
-/// What is wrong with a roster; nothing was played.
 #[derive(Debug, thiserror::Error)]
 pub enum BadRoster {
-    /// It is no JSON, or lacks what is needed.
     #[error("it is not what `swell fleet show --json` prints: {0}")]
     Form(#[from] serde_json::Error),
-    /// Nobody, or too many.
     #[error("it has {0} nodes; 1 to {NODES_MAX} can be simulated")]
     Size(usize),
-    /// Nobody may judge.
     #[error("none of its nodes is an elector: no release could ever open")]
     NoElector,
 }
 
-/// The whole answer of `swell fleet show --json`, or only its list of nodes.
+/// The full output of `swell fleet show --json`, or just its list of nodes.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Roster {
@@ -37,10 +33,7 @@ struct Enrolled {
     elector: bool,
 }
 
-/// Reads a roster. Nodes with the same labels are one group.
-///
-/// # Errors
-/// When it is no roster, or one that cannot be simulated.
+/// Parses a roster, grouping nodes that have the same labels.
 pub fn read_roster(text: &str) -> Result<Vec<Group>, BadRoster> {
     let (Roster::Shown { nodes } | Roster::List(nodes)) = serde_json::from_str(text)?;
     if nodes.is_empty() || nodes.len() > NODES_MAX as usize {

@@ -1,22 +1,19 @@
-//! Many numbers in four: median, the middle 90 %, the worst.
+//! Summarises a figure over many runs.
 
 use serde::Serialize;
 
-/// How a number came out over many runs, by order statistics: the runs' own numbers, nothing fitted.
+/// Order statistics: each is an observed value, never interpolated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Spread {
-    /// Half of the runs had at most this.
     pub median: u64,
-    /// One run in twenty had at most this.
     pub p5: u64,
-    /// Nineteen runs in twenty had at most this.
     pub p95: u64,
-    /// The most of all runs.
+    /// The maximum.
     pub worst: u64,
 }
 
 impl Spread {
-    /// The spread of `numbers`, by nearest rank; all zero for none.
+    /// Uses the nearest-rank method; all zero for an empty list.
     pub(super) fn of(mut numbers: Vec<u64>) -> Self {
         numbers.sort_unstable();
         let rank = |percent: usize| {

@@ -1,4 +1,4 @@
-//! A small fleet, a quick plan, and what is to be expected of them.
+//! Tests roster parsing and predictions for a small fleet.
 
 use super::{Question, Situation, ask, read_roster, story};
 use crate::scenario::plan;

@@ -1,4 +1,4 @@
-//! How fast facts travelled, and how many bytes of what.
+//! Draws the latency histograms and the traffic table.
 
 use std::fmt::Write as _;
 
@@ -15,7 +15,7 @@ const COLUMNS: [(u64, &str); 4] =
 /// Where the histograms end.
 const PLOT: u64 = 760;
 
-/// Powers of ten of microseconds that hold all latencies: (lowest, highest).
+/// The lowest and highest power of ten, in microseconds, that enclose all latencies.
 fn decades(histograms: &[(&str, &Histogram)]) -> (u32, u32) {
     let filled = histograms.iter().flat_map(|(_, histogram)| histogram.filled());
     let (low, high) = filled.fold((u64::MAX, 1), |(low, high), (from, to, _)| (low.min(from), high.max(to)));
@@ -26,9 +26,9 @@ fn decades(histograms: &[(&str, &Histogram)]) -> (u32, u32) {
     (low, (high.ilog10() + 1).max(low + 1))
 }
 
-/// A place on the logarithmic axis: exact at powers of ten, linear between the steps of 1 to 10 by logarithm's table.
+/// The x position on the logarithmic axis: exact at powers of ten, taken from `LOG10` in between.
 fn log_x(micros: u64, (low, high): (u32, u32)) -> u64 {
-    // Thousandths of a decade for 1.0, 1.1 .. 9.9: log10 in integers, by repeated comparison.
+    // Integer log10, in thousandths of a decade.
     let decade = micros.max(1).ilog10();
     let base = 10_u64.pow(decade);
     let tenths =
@@ -152,7 +152,7 @@ pub(super) fn traffic(out: &mut String, trace: &Trace) {
     let total: u64 = rows.iter().map(|row| row.3).sum();
     let most = rows.iter().map(|row| row.3).max().unwrap_or(1).max(1);
     let nodes = u64::from(trace.nodes.max(1));
-    out.push_str("<table class=\"bytes\"><thead><tr><th scope=\"col\">what</th><th scope=\"col\">sent</th><th scope=\"col\">bytes</th><th scope=\"col\">a machine</th><th scope=\"col\">share</th><th class=\"wide\" aria-hidden=\"true\"></th></tr></thead><tbody>");
+    out.push_str("<table class=\"bytes\"><thead><tr><th scope=\"col\">what</th><th scope=\"col\">sent</th><th scope=\"col\">bytes</th><th scope=\"col\">per machine</th><th scope=\"col\">share</th><th class=\"wide\" aria-hidden=\"true\"></th></tr></thead><tbody>");
     for (words, class, number, amount) in rows {
         let permille = u128::from(amount) * 1000 / u128::from(total.max(1));
         let width = u128::from(amount) * 1000 / u128::from(most);

@@ -15,7 +15,7 @@ pub(super) fn draw(out: &mut String, chain: &Chain) {
     out.push_str("</details>");
 }
 
-/// What a machine writes down before it says it, and what it says once that is durable, are one link.
+/// Merges signing a fact and sending it once durable into a single link.
 fn folded(links: &[Link]) -> Vec<(Link, Option<String>)> {
     let mut folded: Vec<(Link, Option<String>)> = Vec::new();
     for link in links {
@@ -34,11 +34,11 @@ fn folded(links: &[Link]) -> Vec<(Link, Option<String>)> {
 
 fn list(out: &mut String, chain: &Chain) {
     if chain.links.is_empty() {
-        out.push_str("<p class=\"empty\">Nothing is kept of what came before.</p>");
+        out.push_str("<p class=\"empty\">No earlier events were recorded.</p>");
         return;
     }
     if chain.cut {
-        out.push_str("<p class=\"empty\">What came before this is left out.</p>");
+        out.push_str("<p class=\"empty\">Earlier events are omitted.</p>");
     }
     out.push_str("<ol class=\"chain\">");
     let links = folded(&chain.links);

@@ -1,4 +1,4 @@
-//! Curves over time: what runs where, who ran the release against what the plan allowed, and bytes.
+//! Draws the time-series charts: version adoption, exposure against the plan, and traffic.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use crate::world::queue::Moment;
 
 const TOP: u64 = 40;
 
-/// The path of a number over time, as steps from the beginning to the axis' end.
+/// The SVG step path of a series across the whole time axis.
 fn steps(series: &Series, clock: &Clock, time: &TimeAxis, counts: &CountAxis) -> String {
     let mut path = format!("M{LEFT} {}", counts.y(0));
     for point in series.points() {
@@ -27,13 +27,13 @@ fn steps(series: &Series, clock: &Clock, time: &TimeAxis, counts: &CountAxis) ->
     path
 }
 
-/// Its value where the axis ends.
+/// The series' value at the end of the axis.
 fn at_end(series: &Series, clock: &Clock, time: &TimeAxis) -> u64 {
     let shown = series.points().iter().take_while(|point| time.shows(clock.begins(point.bucket)));
     shown.last().map_or(0, |point| point.last)
 }
 
-/// Opens a chart over time.
+/// Writes the opening `<svg>` tag of a time chart.
 pub(super) fn open(out: &mut String, height: u64, words: &str, time: &TimeAxis) {
     let _ = write!(
         out,
@@ -43,7 +43,7 @@ pub(super) fn open(out: &mut String, height: u64, words: &str, time: &TimeAxis) 
     );
 }
 
-/// Gates as dashed lines over a plot, with how far they open above it.
+/// Draws each gate as a dashed line, labelled with the ranks it opens.
 fn gates(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
     let shown: Vec<_> =
         journey.gates.iter().filter(|gate| time.shows(gate.at) && gate.open <= journey.members).collect();
@@ -51,7 +51,7 @@ fn gates(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
     for (gate, x) in shown.iter().zip(&places) {
         let _ = write!(
             out,
-            "<path class=\"gate\" d=\"M{x} {}V{bottom}\"><title>{} s: open {}, as machine {} sees first</title></path>",
+            "<path class=\"gate\" d=\"M{x} {}V{bottom}\"><title>{} s: open {}, first seen by machine {}</title></path>",
             TOP - 20,
             gate.at.to_string().trim(),
             count(u64::from(gate.open)),
@@ -78,7 +78,7 @@ fn gates(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
     end(out, journey, time, bottom);
 }
 
-/// The end of the journey as a line, named at its foot where no gate's label can be.
+/// Marks the end of the rollout. The label is at the bottom, clear of the gate labels.
 fn end(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
     let Some(end) = journey.end.as_ref().filter(|end| time.shows(end.at)) else { return };
     let x = time.x(end.at);
@@ -92,7 +92,7 @@ fn end(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
     );
 }
 
-/// Times in which links carried nothing, as bands behind a plot.
+/// Shades the periods of network partition.
 fn bands(out: &mut String, trace: &Trace, time: &TimeAxis, bottom: u64) {
     let lasting = trace.faults.spans().iter().filter(|span| span.lane == PARTITION && !span.is_mark());
     for span in lasting.filter(|span| time.shows(span.began)) {
@@ -107,7 +107,7 @@ fn bands(out: &mut String, trace: &Trace, time: &TimeAxis, bottom: u64) {
     }
 }
 
-/// The lines' names at their right ends.
+/// Labels each line at its right end.
 fn names(out: &mut String, lines: &[(String, String, Tenths)], bottom: u64) {
     let places: Vec<Tenths> = lines.iter().map(|(.., y)| *y).collect();
     for ((class, words, _), y) in lines.iter().zip(spread(&places, 15, bottom)) {
@@ -121,12 +121,12 @@ fn names(out: &mut String, lines: &[(String, String, Tenths)], bottom: u64) {
     }
 }
 
-/// The class of a release's colour: the one that the run is about stands out.
+/// The CSS class for a release's colour; the goal release is highlighted.
 pub(super) fn release_class(trace: &Trace, release: usize) -> &'static str {
     if release == trace.goal { "goal" } else { ["v0", "v1", "v2", "v3"][release % 4] }
 }
 
-/// What runs where.
+/// Draws how many machines run each version.
 pub(super) fn adoption(out: &mut String, trace: &Trace, time: &TimeAxis) {
     let (bottom, height) = (TOP + 190, TOP + 190 + 26);
     let counts = CountAxis::new(TOP, bottom, u64::from(trace.nodes));
@@ -172,7 +172,7 @@ pub(super) fn adoption(out: &mut String, trace: &Trace, time: &TimeAxis) {
     out.push_str("</svg>");
 }
 
-/// A version's name, short enough for a margin.
+/// Truncates a version to fit the margin.
 fn clip(version: &str) -> String {
     match version.char_indices().nth(11) {
         Some((end, _)) => format!("{}…", &version[..end]),
@@ -180,7 +180,7 @@ fn clip(version: &str) -> String {
     }
 }
 
-/// Who ran the release, against what the plan had opened.
+/// Draws how many machines ran the release against how many ranks were open.
 pub(super) fn exposure(out: &mut String, trace: &Trace, journey: &Journey, time: &TimeAxis) {
     let (bottom, height) = (TOP + 170, TOP + 170 + 26);
     let reached = journey.open.highest().max(journey.exposed.highest());
@@ -206,7 +206,7 @@ pub(super) fn exposure(out: &mut String, trace: &Trace, journey: &Journey, time:
     for (class, words, series) in [
         ("allowed", "allowed", &journey.open),
         ("goal", "ran it", &journey.exposed),
-        ("bad", "found it bad", &journey.failed),
+        ("bad", "failed", &journey.failed),
     ] {
         let last = at_end(series, clock, time);
         if class == "bad" {
@@ -222,12 +222,12 @@ pub(super) fn exposure(out: &mut String, trace: &Trace, journey: &Journey, time:
     out.push_str("</svg>");
 }
 
-/// Bytes a second by stream, one on top of the other.
+/// Draws bytes per second, stacked by stream.
 pub(super) fn bytes_over_time(out: &mut String, trace: &Trace, time: &TimeAxis) {
     let (top, bottom, height) = (32, 172, 198);
     let buckets = trace.traffic.streams.buckets();
     let width = trace.clock.width_micros();
-    // A point for each 4 pixels is as much as an eye can follow; the sum over each is exact.
+    // One point per 4 pixels is enough detail; each point's sum stays exact.
     let points = (RIGHT - LEFT) / 4;
     let each = (time.end_micros() / width.max(1)).div_ceil(points).max(1);
     let each = usize::try_from(each).unwrap_or(1);

@@ -1,8 +1,8 @@
-//! Text that cannot break out of where it is put, and figures that people can read.
+//! HTML escaping, pixel lengths and number formatting.
 
 use std::fmt::{self, Display, Formatter};
 
-/// Untrusted text, as it stands in an element or in a quoted attribute.
+/// Escapes untrusted text for use in an element or a quoted attribute.
 pub(super) struct Text<'a>(pub(super) &'a str);
 
 impl Display for Text<'_> {
@@ -15,7 +15,7 @@ impl Display for Text<'_> {
                 '"' => f.write_str("&quot;")?,
                 '\'' => f.write_str("&#39;")?,
                 '\n' | '\t' => write!(f, "{letter}")?,
-                // What would turn the direction of the text, or show nothing at all, shows itself.
+                // Make bidirectional controls and invisible characters visible.
                 '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200b}'..='\u{200f}' | '\u{feff}' => {
                     f.write_str("\u{fffd}")?;
                 }
@@ -46,18 +46,17 @@ pub(super) const fn px(pixels: u64) -> Tenths {
 }
 
 impl Tenths {
-    /// So much further.
     pub(super) const fn plus(self, other: Tenths) -> Tenths {
         Tenths(self.0.saturating_add(other.0))
     }
 
-    /// So much less far; at least zero.
+    /// Saturates at zero.
     pub(super) const fn minus(self, other: Tenths) -> Tenths {
         Tenths(self.0.saturating_sub(other.0))
     }
 }
 
-/// A count with its thousands apart.
+/// Formats a number with thousands separators.
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut grouped = String::new();
@@ -70,7 +69,7 @@ pub(super) fn count(number: u64) -> String {
     grouped
 }
 
-/// Three digits of a number that is `thousandths` of a unit.
+/// Formats `thousandths` of a unit to three significant digits.
 fn three_digits(thousandths: u64) -> String {
     match thousandths {
         0..10_000 => format!("{}.{:02}", thousandths / 1000, thousandths % 1000 / 10),
@@ -79,7 +78,6 @@ fn three_digits(thousandths: u64) -> String {
     }
 }
 
-/// A number of bytes.
 pub(super) fn bytes(number: u64) -> String {
     let mut unit = 1_u64;
     for name in ["B", "kB", "MB", "GB", "TB"] {
@@ -95,7 +93,6 @@ pub(super) fn bytes(number: u64) -> String {
     format!("{number} B")
 }
 
-/// A length of time.
 pub(super) fn duration(micros: u64) -> String {
     let seconds = micros / 1_000_000;
     match micros {
@@ -107,7 +104,7 @@ pub(super) fn duration(micros: u64) -> String {
     }
 }
 
-/// One thing or many.
+/// A count followed by the singular or plural noun.
 pub(super) fn many(number: u64, one: &str, more: &str) -> String {
     format!("{} {}", count(number), if number == 1 { one } else { more })
 }

@@ -1,4 +1,4 @@
-//! Lanes under one time axis: who led, what was proposed and opened, why it held, verdicts, stops, faults.
+//! Draws the timeline lanes: leaders, proposals, openings, holds, trial results, stops and faults.
 
 use std::fmt::Write as _;
 
@@ -15,21 +15,21 @@ const TOP: u64 = 8;
 /// Height of a row, and of the bar in it.
 const ROW: u64 = 20;
 const BAR: u64 = 14;
-/// Rows that a lane may need before its faults are shown as a count instead.
+/// Maximum rows per lane.
 const ROWS_MAX: usize = 6;
 /// A lane with more faults than this is shown as a count.
 const BARS_MAX: usize = 60;
-/// Pixels that stand for one count in lanes of counts.
+/// Width in pixels of one cell in a lane of counts.
 const CELL: u64 = 4;
 
-/// A bar or tick in a lane, before it has its place.
+/// A bar or tick that has not been assigned a row yet.
 struct Item {
     from: Tenths,
     to: Tenths,
     class: &'static str,
     words: String,
     title: String,
-    /// A tick keeps its label beside it, a bar in it.
+    /// A tick's label goes beside it, a bar's inside it.
     tick: bool,
 }
 
@@ -55,7 +55,7 @@ impl Lanes<'_> {
         let _ = write!(self.body, "<path class=\"sep\" d=\"M0 {}H{WIDTH}\"/>", self.y);
     }
 
-    /// A lane of bars and ticks, in as many rows as keeps them apart.
+    /// Draws a lane, using enough rows to keep its items from overlapping.
     fn lane(&mut self, words: &str, items: &[Item]) {
         if items.is_empty() {
             return;
@@ -73,7 +73,7 @@ impl Lanes<'_> {
             .collect();
         let mut rows = rows_for(&spans, ROWS_MAX);
         let used = rows.iter().flatten().max().map_or(1, |most| most + 1);
-        // What finds no room lies in the last row without its label.
+        // Items that do not fit go in the last row, where ticks lose their label.
         let crowded: Vec<bool> = rows.iter().map(Option::is_none).collect();
         rows.iter_mut().for_each(|row| *row = Some(row.unwrap_or(used - 1)));
         for ((item, row), crowded) in items.iter().zip(rows).zip(crowded) {
@@ -127,7 +127,7 @@ impl Lanes<'_> {
         self.body.push_str("</g>");
     }
 
-    /// A lane of counts by time: bars from its bottom.
+    /// Draws a lane as a bar chart of counts over time.
     fn counts(&mut self, words: &str, class: &str, cells: &[u64], about: &str) {
         let highest = cells.iter().copied().max().unwrap_or(0);
         if highest == 0 {
@@ -214,7 +214,7 @@ fn opened(journey: &Journey, open: u32) -> String {
     if open > journey.members { "done".to_owned() } else { count(u64::from(open)) }
 }
 
-/// Ticks at which a number rises: neighbours share a label.
+/// Draws a tick for each increase of a number. Close ticks share a label.
 fn rising(lanes: &mut Lanes<'_>, words: &str, class: &'static str, steps: &[(Moment, String, String)]) {
     let shown: Vec<_> = steps.iter().filter(|(at, ..)| lanes.time.shows(*at)).collect();
     if shown.is_empty() {
@@ -231,7 +231,7 @@ fn rising(lanes: &mut Lanes<'_>, words: &str, class: &'static str, steps: &[(Mom
         }
     };
     for (first, last) in clusters(&places, label) {
-        // The label stands at the last tick of a group, where nothing is drawn over it.
+        // Label the group's last tick, so that no other tick covers the text.
         for (place, (at, _, title)) in shown.iter().enumerate().take(last + 1).skip(first) {
             let words = if place == last { label(first, last) } else { String::new() };
             if let Some(item) = tick(lanes, *at, class, words, title.clone()) {
@@ -272,7 +272,6 @@ fn openings(lanes: &mut Lanes<'_>, journey: &Journey) {
     rising(lanes, "opened", "good", &steps);
 }
 
-/// How a hold looks.
 fn hold_class(hold: Hold) -> &'static str {
     match hold {
         Hold::None => "free",
@@ -303,7 +302,7 @@ fn holds(lanes: &mut Lanes<'_>, trace: &Trace, journey: &Journey) {
         let title = format!("from {begin} s most jurors say: {words}");
         items.extend(bar(lanes, (begin, end), class, words.to_owned(), title));
     }
-    // One row: they follow each other, and each ends where the next begins.
+    // Holds are consecutive, so one row is enough.
     if !items.is_empty() {
         lanes.title("jury says");
         let y = lanes.y + 3;
@@ -334,7 +333,7 @@ fn verdicts(lanes: &mut Lanes<'_>, trace: &Trace, journey: &Journey) {
     }
 }
 
-/// Jurors who say stop: a tick each, and the words for those that it takes.
+/// Draws a tick for each stop ballot, and the end of the rollout.
 fn stops(lanes: &mut Lanes<'_>, journey: &Journey) {
     let shown: Vec<_> = journey.stops.iter().filter(|word| lanes.time.shows(word.at)).collect();
     if let Some(first) = shown.first() {
@@ -352,7 +351,7 @@ fn stops(lanes: &mut Lanes<'_>, journey: &Journey) {
         for word in &shown {
             let why = match word.reason {
                 StopReason::Evidence => "enough nodes failed",
-                StopReason::Expired => "it stands still for too long",
+                StopReason::Expired => "it stalled for too long",
             };
             let title = format!("{} s: juror {} says stop: {why}", word.at, word.node);
             let words = if word.at == label_at { words.clone() } else { String::new() };
@@ -403,7 +402,7 @@ fn faults(lanes: &mut Lanes<'_>, trace: &Trace) {
     }
 }
 
-/// Very many faults of one lane: how many there are at a time.
+/// Draws the number of concurrent faults, for a lane with too many to show singly.
 fn crowd(lanes: &mut Lanes<'_>, trace: &Trace, kind: &str, spans: &[&Span]) {
     let mut at_once = vec![0_u64; usize::try_from((RIGHT - LEFT).div_ceil(CELL)).unwrap_or(1)];
     for span in spans.iter().filter(|span| lanes.time.shows(span.began)) {

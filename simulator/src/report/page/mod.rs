@@ -1,7 +1,7 @@
-//! The page of a run: one file that needs nothing else, neither the network nor a script to be read.
+//! Renders a run as one self-contained HTML page, readable offline and without scripts.
 //!
-//! Everything on it comes from the outcome and the trace, so equal runs give equal bytes. Whatever a
-//! scenario brings along (names, versions, notes) is untrusted text and is escaped where it is put in.
+//! The page depends only on the outcome and the trace, so equal runs give equal bytes. Text from the scenario (names,
+//! versions, notes) is untrusted and is escaped where it is inserted.
 
 mod bars;
 mod chain;
@@ -29,10 +29,9 @@ use crate::world::queue::Moment;
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// After everybody has settled so much of the run is shown: a twelfth of it, but no less than this.
+/// Charts continue past settling for a twelfth of the run, and at least this long.
 const AFTERMATH_MILLISECONDS: u64 = 3_000;
 
-/// Where the page is made before it takes its place.
 fn beside(path: &Path) -> PathBuf {
     let mut name = OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
@@ -40,10 +39,7 @@ fn beside(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Sees before a run whether its page can be written to `path` after it. Leaves nothing behind.
-///
-/// # Errors
-/// Why it cannot.
+/// Checks that a page can be written to `path`, leaving no file behind.
 pub fn check_writable(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Err(io::Error::new(io::ErrorKind::IsADirectory, "it is a directory"));
@@ -56,10 +52,7 @@ pub fn check_writable(path: &Path) -> io::Result<()> {
     fs::remove_file(&probe)
 }
 
-/// Writes the page of a run: whole, or not at all.
-///
-/// # Errors
-/// Why it could not be written; what was at `path` before is still there.
+/// Writes the page atomically. On error, an existing file at `path` is untouched.
 pub fn write(path: &Path, outcome: &Outcome, trace: &Trace) -> io::Result<()> {
     let page = render(outcome, trace);
     let new = beside(path);
@@ -68,12 +61,12 @@ pub fn write(path: &Path, outcome: &Outcome, trace: &Trace) -> io::Result<()> {
         file.sync_all()
     });
     written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| {
-        // Nothing is to be left beside the page; that this fails too changes nothing.
+        // Best-effort cleanup.
         let _ = fs::remove_file(&new);
     })
 }
 
-/// How far the charts go: the quiet at the end of a run, in which nothing happens, is not worth its width.
+/// Where the charts end; the idle tail of the run is cut off.
 fn shown_until(outcome: &Outcome, trace: &Trace) -> Moment {
     let breach = outcome.violations.iter().map(|violation| violation.at_ms).max();
     match outcome.settled_ms {
@@ -86,7 +79,6 @@ fn shown_until(outcome: &Outcome, trace: &Trace) -> Moment {
     }
 }
 
-/// The page.
 pub fn render(outcome: &Outcome, trace: &Trace) -> String {
     let time = TimeAxis::to(shown_until(outcome, trace));
     let mut page = String::new();
@@ -116,7 +108,7 @@ pub fn render(outcome: &Outcome, trace: &Trace) -> String {
 
 const LATENCY: &str = "From the first sending of a fact to each of its arrivals, on a logarithmic axis; each row has its own height. Solid line: half arrived by then. Dashed: 99 %.";
 const EXPOSURE: &str = "Line: ranks that a quorum of jurors had opened. Filled: machines that ran the release, once or longer. Dotted: the sizes of the plan’s waves. The filled part must never rise above the line.";
-const LANES: &str = "Who led and what was opened, what the jurors waited for, verdicts of machines on themselves, and what went wrong.";
+const LANES: &str = "Leaders, opened ranks, the jury’s reasons for holding, trial results and faults.";
 
 fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
     let Some(journey) = trace.journeys.get(trace.goal) else { return };
@@ -138,12 +130,12 @@ fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
     });
     let rows = if trace.is_sampled() {
         format!(
-            "A row a machine, by its rank in the line: {} of {}, the first ones all, the others evenly.",
+            "One row per machine, by rank: {} of {}, the first ranks and an even sample of the rest.",
             trace.rows.len(),
             count(u64::from(trace.nodes))
         )
     } else {
-        "A row a machine, by its rank in the line.".to_owned()
+        "One row per machine, by rank.".to_owned()
     };
     section(page, "Every machine", &rows, |out| {
         raster::legend(out, trace);

@@ -1,5 +1,5 @@
 'use strict';
-// Only comfort: the page can be read without it. Copies the command, and follows the pointer with the time.
+// Optional extras: a copy button for the command, and a readout of the time under the pointer.
 for (const button of document.querySelectorAll('[data-copy]')) {
   const words = document.getElementById(button.dataset.copy);
   button.hidden = false;

@@ -1,4 +1,4 @@
-//! The raster: a row a machine, a colour a state.
+//! Draws machine states over time: one row per machine, one colour per state.
 
 use std::fmt::Write as _;
 
@@ -7,24 +7,23 @@ use super::html::{count, px};
 use super::scale::{LEFT, RIGHT, TimeAxis};
 use crate::report::trace::{State, Trace};
 
-/// Pieces of rows on a page at most; beyond, short ones melt into their neighbours.
+/// Maximum row segments on a page; beyond this, short ones are merged with their neighbours.
 const PIECES_MAX: usize = 24_000;
 const TOP: u64 = 26;
 
-/// A state in words, as in the legend.
 pub(super) fn words(state: State) -> &'static str {
     match state {
         State::Off => "off",
         State::Idle => "on, old version",
         State::Skipped => "takes no part",
-        State::Fetching => "bytes arrive",
+        State::Fetching => "fetching",
         State::Staged => "staged, waits for its rank",
-        State::Switching => "asks, tells, switches",
+        State::Switching => "switching",
         State::Trial => "on trial",
         State::Healthy => "healthy",
         State::Confirmed => "confirmed",
-        State::Failed => "failed, goes back",
-        State::Reverted => "back after the stop",
+        State::Failed => "failed, reverting",
+        State::Reverted => "reverted after the stop",
         State::Stuck => "stuck",
     }
 }
@@ -44,9 +43,9 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
     let rows = trace.rows.len();
     let each = row_height(rows);
     let bottom = TOP + each * rows as u64;
-    open(out, bottom + 26, "Where each machine stands, over time", time);
+    open(out, bottom + 26, "The state of each machine, over time", time);
     let pieces: usize = trace.rows.iter().map(|row| row.runs.len()).sum();
-    // With too many pieces only every so many buckets one may begin.
+    // With too many segments, start one only every `coarse` buckets.
     let coarse = u32::try_from(pieces.div_ceil(PIECES_MAX)).unwrap_or(u32::MAX).max(1);
     let mut paths = vec![String::new(); State::ALL.len()];
     for (place, row) in trace.rows.iter().enumerate() {
@@ -62,7 +61,7 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
         let ends = runs.iter().skip(1).map(|(bucket, _)| time.x(trace.clock.begins(*bucket)));
         for ((bucket, state), end) in runs.iter().zip(ends.chain([px(RIGHT)])) {
             let begin = time.x(trace.clock.begins(*bucket));
-            // What happens in less than a pixel shows as one.
+            // Draw at least one pixel.
             let end = end.max(begin.plus(px(1))).min(px(RIGHT));
             if end > begin {
                 let _ = write!(paths[*state as usize], "M{begin} {y}H{end}");
@@ -95,7 +94,7 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
     out.push_str("</svg>");
 }
 
-/// Ranks at the left, as many as have room.
+/// Labels as many ranks as fit in the left margin.
 fn labels(out: &mut String, trace: &Trace, each: u64) {
     let rows = trace.rows.len() as u64;
     let _ = write!(

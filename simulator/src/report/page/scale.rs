@@ -1,17 +1,16 @@
-//! Axes: from moments and counts to places on the page, with ticks at round numbers.
+//! Chart axes and label layout.
 
 use std::fmt::Write as _;
 
 use super::html::{Tenths, count, px};
 use crate::world::queue::Moment;
 
-/// Where every chart over time begins and ends, so that they stand exactly under each other.
+/// Left edge of the plot, shared by all time charts so that they line up.
 pub(super) const LEFT: u64 = 118;
-/// See [`LEFT`].
+/// Right edge of the plot.
 pub(super) const RIGHT: u64 = 1_040;
-/// Width of a chart, labels to the right of its plot among it.
+/// Width of a chart, including its labels.
 pub(super) const WIDTH: u64 = 1_160;
-/// Ticks of a time axis at most.
 const TIME_TICKS_MAX: u64 = 10;
 
 /// The time axis that all charts of a page share.
@@ -52,7 +51,7 @@ impl TimeAxis {
         Self { end: end.0.max(1_000) }
     }
 
-    /// Where a moment lies; what is beyond the axis lies at its end.
+    /// Times beyond the axis are clamped to its end.
     pub(super) fn x(&self, moment: Moment) -> Tenths {
         let width = u128::from(RIGHT - LEFT) * 10;
         let along = u128::from(moment.0.min(self.end)) * width / u128::from(self.end);
@@ -64,7 +63,6 @@ impl TimeAxis {
         moment.0 <= self.end
     }
 
-    /// Its length in microseconds.
     pub(super) fn end_micros(&self) -> u64 {
         self.end
     }
@@ -76,7 +74,7 @@ impl TimeAxis {
         STEPS.into_iter().chain(longer).find(fits).unwrap_or(u64::MAX / 1000) * 1000
     }
 
-    /// Lines at round moments from `top` to `bottom`, with labels below if `labels`.
+    /// Draws grid lines at round times, optionally with labels below.
     pub(super) fn grid(&self, out: &mut String, top: u64, bottom: u64, labels: bool) {
         let step = self.step();
         for nth in 0..=self.end / step {
@@ -119,12 +117,11 @@ pub(super) struct CountAxis {
 }
 
 impl CountAxis {
-    /// Over a plot between two heights, up to `highest`.
+    /// Maps `0..=highest` to the pixel rows from `bottom` to `top`.
     pub(super) fn new(top: u64, bottom: u64, highest: u64) -> Self {
         Self { top, bottom, highest: highest.max(1) }
     }
 
-    /// Where a number lies.
     pub(super) fn y(&self, number: u64) -> Tenths {
         let height = u128::from(self.bottom - self.top) * 10;
         let up = u128::from(number.min(self.highest)) * height / u128::from(self.highest);
@@ -146,7 +143,7 @@ impl CountAxis {
         (0..=self.highest / step).map(|nth| nth * step).collect()
     }
 
-    /// Lines and labels at round numbers, and what is counted, in words.
+    /// Draws grid lines, tick labels and the unit.
     pub(super) fn grid(&self, out: &mut String, unit: &str, words: impl Fn(u64) -> String) {
         for tick in self.ticks() {
             let y = self.y(tick);
@@ -174,13 +171,12 @@ impl CountAxis {
     }
 }
 
-/// About the width of a small label.
+/// Estimated width of a label in the small font.
 pub(super) fn label_width(words: &str) -> Tenths {
     Tenths(words.chars().count() as u64 * 65)
 }
 
-/// Places labels beside each other in as few rows as they need, so that none covers another. Returns
-/// each label's row; `None` where there is no room in `rows`.
+/// Assigns each label the first row in which it overlaps no other; `None` if all `rows` are taken.
 pub(super) fn rows_for(labels: &[(Tenths, Tenths)], rows: usize) -> Vec<Option<usize>> {
     let mut ends: Vec<Tenths> = vec![Tenths(0); rows];
     labels
@@ -193,11 +189,11 @@ pub(super) fn rows_for(labels: &[(Tenths, Tenths)], rows: usize) -> Vec<Option<u
         .collect()
 }
 
-/// Room between a label and what stands right of it, with its distance from its own line.
+/// Horizontal padding of a label, both sides together.
 const LABEL_GAP: Tenths = px(12);
 
-/// Groups of neighbours, each as the place of its first and of its last: what lies closer than a label to
-/// the one before it shares its label, which stands at the last of the group.
+/// Groups positions that are too close for separate labels. Returns each group's first and last index; the shared label
+/// goes at the last.
 pub(super) fn clusters(places: &[Tenths], label: impl Fn(usize, usize) -> String) -> Vec<(usize, usize)> {
     let mut groups: Vec<(usize, usize)> = Vec::new();
     for (place, x) in places.iter().enumerate() {
@@ -213,8 +209,7 @@ pub(super) fn clusters(places: &[Tenths], label: impl Fn(usize, usize) -> String
     groups
 }
 
-/// Moves labels apart along the vertical, each at least `apart` from the next and as near to its place
-/// as can be; from the lowest place up.
+/// Moves labels up, starting with the lowest, just enough to leave `apart` pixels between them.
 pub(super) fn spread(places: &[Tenths], apart: u64, bottom: u64) -> Vec<Tenths> {
     let mut order: Vec<usize> = (0..places.len()).collect();
     order.sort_by_key(|place| std::cmp::Reverse(places[*place]));

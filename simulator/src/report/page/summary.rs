@@ -1,4 +1,4 @@
-//! The head of the page, which says it all in a few lines, and its foot with everything to look up.
+//! Renders the page's header (result and key figures) and footer (properties, plan and scenario).
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ fn span(milliseconds: u64) -> String {
     duration(milliseconds.saturating_mul(1000))
 }
 
-/// The verdict: how it looks, its mark, its words.
+/// The overall result as CSS class, symbol and text.
 fn verdict(outcome: &Outcome) -> (&'static str, &'static str, String) {
     let mut breached: Vec<String> = Property::ALL
         .iter()
@@ -21,16 +21,16 @@ fn verdict(outcome: &Outcome) -> (&'static str, &'static str, String) {
     breached.dedup();
     match outcome.exit_code() {
         EXIT_OK if outcome.impossible.is_some() => {
-            ("warn", "–", "Every property held, and the story could not end".to_owned())
+            ("warn", "–", "Every property held, but the scenario could not end".to_owned())
         }
         EXIT_OK => ("good", "✓", "Every property held".to_owned()),
-        EXIT_UNSAFE => ("bad", "✗", format!("Safety was breached: {}", breached.join(", "))),
-        _ => ("warn", "!", format!("Liveness was breached: {}", breached.join(", "))),
+        EXIT_UNSAFE => ("bad", "✗", format!("Safety was violated: {}", breached.join(", "))),
+        _ => ("warn", "!", format!("Liveness was violated: {}", breached.join(", "))),
     }
 }
 
 fn story(outcome: &Outcome, journey: Option<&Journey>) -> String {
-    let Some(journey) = journey else { return "There is no release in this story.".to_owned() };
+    let Some(journey) = journey else { return "There is no release in this scenario.".to_owned() };
     let version = &journey.version;
     let since = journey.published.map(|(at, _)| at);
     let end = match &journey.end {
@@ -47,7 +47,7 @@ fn story(outcome: &Outcome, journey: Option<&Journey>) -> String {
     let behind = match outcome.left_behind {
         0 => String::new(),
         behind => format!(
-            " {} found it bad alone and stayed behind.",
+            " {} failed with it and stayed behind.",
             many(u64::from(behind), "machine", "machines")
         ),
     };
@@ -85,10 +85,10 @@ pub(super) fn head(out: &mut String, outcome: &Outcome, trace: &Trace) {
         ("waves", count(outcome.waves.len() as u64)),
         ("virtual time", span(outcome.virtual_ms)),
         ("events", count(counters.happenings)),
-        ("frames a machine", bytes(counters.frame_bytes / nodes)),
-        ("release a machine", bytes(counters.payload_bytes / nodes)),
-        ("idle a machine", format!("{}/s", bytes(counters.idle_bytes_per_second))),
-        ("commits a machine", count(counters.commits / nodes)),
+        ("frames per machine", bytes(counters.frame_bytes / nodes)),
+        ("release per machine", bytes(counters.payload_bytes / nodes)),
+        ("idle per machine", format!("{}/s", bytes(counters.idle_bytes_per_second))),
+        ("commits per machine", count(counters.commits / nodes)),
         ("refusals", count(counters.refusals)),
         ("seed", outcome.seed.to_string()),
     ];
@@ -108,7 +108,7 @@ fn breaches(out: &mut String, outcome: &Outcome) {
     if outcome.violations.is_empty() {
         return;
     }
-    out.push_str("<table class=\"breaches\"><thead><tr><th scope=\"col\">breach</th><th scope=\"col\">at</th><th scope=\"col\">machine</th><th scope=\"col\">what</th></tr></thead><tbody>");
+    out.push_str("<table class=\"breaches\"><thead><tr><th scope=\"col\">violation</th><th scope=\"col\">at</th><th scope=\"col\">machine</th><th scope=\"col\">what</th></tr></thead><tbody>");
     for violation in &outcome.violations {
         let machine = violation.machine.map_or("fleet".to_owned(), |node| node.to_string());
         let _ = write!(
@@ -123,7 +123,7 @@ fn breaches(out: &mut String, outcome: &Outcome) {
 }
 
 pub(super) fn foot(out: &mut String, outcome: &Outcome, trace: &Trace) {
-    out.push_str("<section><h2>To look up</h2><p class=\"about\">The properties that were checked throughout, the plan, and the scenario.</p><ul class=\"properties\">");
+    out.push_str("<section><h2>Reference</h2><p class=\"about\">The properties that were checked throughout, the plan, and the scenario.</p><ul class=\"properties\">");
     for property in Property::ALL {
         let breached = outcome.violations.iter().any(|violation| violation.property == property);
         let (class, mark) = if breached { ("bad", "✗") } else { ("good", "✓") };
@@ -148,7 +148,7 @@ pub(super) fn foot(out: &mut String, outcome: &Outcome, trace: &Trace) {
     if trace.faults.left_out() > 0 {
         let _ = write!(
             out,
-            "<p class=\"about\">{} faults more are not drawn.</p>",
+            "<p class=\"about\">{} more faults are not drawn.</p>",
             count(trace.faults.left_out())
         );
     }

@@ -1,4 +1,4 @@
-//! What a page must be: whole, closed off from the world, honest about hostile text, small, repeatable.
+//! Tests that pages are well-formed, self-contained, escaped, small and deterministic.
 
 use std::path::PathBuf;
 
@@ -14,11 +14,11 @@ use crate::world::queue::Moment;
 
 /// A page of the largest fleet stays below this.
 const PAGE_BYTES_MAX: usize = 2_000_000;
-/// Elements without an end.
+/// Elements without a closing tag.
 const VOID: [&str; 2] = ["meta", "!doctype"];
 
 fn story(name: &str, nodes: u32) -> Scenario {
-    catalogue::named(name, nodes).expect("BUG: the test names a story of the catalogue")
+    catalogue::named(name, nodes).expect("BUG: the scenario is shipped")
 }
 
 fn recorded(scenario: Scenario, seed: u64) -> (Outcome, Trace) {
@@ -26,7 +26,7 @@ fn recorded(scenario: Scenario, seed: u64) -> (Outcome, Trace) {
     (outcome, trace.expect("BUG: a recorded run has a trace"))
 }
 
-/// Every element that is opened is closed, in order; returns the text outside of elements.
+/// Asserts that tags are balanced, and returns the text between them.
 fn well_formed(page: &str) -> String {
     let (mut open, mut text, mut rest) = (Vec::new(), String::new(), page);
     while let Some(begin) = rest.find('<') {
@@ -88,7 +88,7 @@ fn hostile_names_stay_text() {
     well_formed(&page);
     assert_eq!(page.matches("<script>").count(), 1, "the page's own");
     assert!(!page.contains("<img") && !page.contains("onerror=\'"));
-    assert!(page.contains("Safety was breached: S4"));
+    assert!(page.contains("Safety was violated: S4"));
 }
 
 #[test]

@@ -1,30 +1,27 @@
-//! Which event was caused by which input, and from whom: enough to tell a failure's story backwards.
+//! Records which input caused which action, so that a failure can be traced backwards.
 //!
-//! Of each input that changed something one entry is kept, in one ring for the whole fleet, so that
-//! memory does not grow with the run. An entry leads back to the entry in which the fact that it
-//! received was first sent, or else to the entry before it on the same machine: the core decides by
-//! what it knows, and it learnt that before.
+//! Each input that changed something gets an entry in one bounded ring for the whole fleet. An entry points to the
+//! entry that first sent the fact it received or, failing that, to the previous entry on the same machine.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::traffic::Kind;
 use crate::world::queue::Moment;
 
-/// Entries that are kept, over all machines: the last few rounds of a fleet of 100,000.
+/// Ring capacity: enough for the last few rounds of a fleet of 100,000.
 const ENTRIES_MAX: usize = 131_072;
 /// Facts whose origin is remembered.
 const ORIGINS_MAX: usize = 65_536;
-/// Links of a chain at most.
 pub const LINKS_MAX: usize = 40;
-/// What one link did is told in so many lines.
+/// Maximum actions recorded per input.
 const DEEDS_MAX: usize = 6;
 
-/// What came in.
+/// The input behind an entry.
 #[derive(Clone, Debug)]
 pub(super) enum Heard {
-    /// Something of the machine's own.
+    /// Any input other than a frame.
     Own(String),
-    /// A fact that was gossiped or synced, by name, and who handed it on.
+    /// A gossiped or synced fact, identified by its hash, and the machine that relayed it.
     Fact { name: u64, from: u32, by_sync: bool },
     /// A frame without any fact whose origin is known.
     Frame(Kind, u32),
@@ -36,7 +33,7 @@ pub(super) struct Origin {
     pub(super) node: u32,
     pub(super) at: Moment,
     pub(super) kind: Kind,
-    /// Higher is more telling, where several facts come in one frame.
+    /// When a frame carries several facts, the highest weight is taken as the cause.
     pub(super) weight: u8,
     words: String,
     entry: u64,
@@ -50,46 +47,42 @@ struct Entry {
     deeds: Vec<String>,
     message: Option<(u64, Moment)>,
     before: Option<u64>,
-    /// It came from outside: what was before has nothing to do with it.
+    /// An external cause; the chain ends here.
     root: bool,
 }
 
 /// How a link follows from the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// It is where the chain begins.
+    /// The first link of the chain.
     Beginning,
-    /// A fact came from another machine, so many microseconds after it was first sent.
+    /// A fact arrived from another machine, this many microseconds after it was first sent.
     Message(u64),
-    /// The same machine knew or did the one before, so many microseconds ago.
+    /// The previous link happened on the same machine, this many microseconds earlier.
     Memory(u64),
 }
 
-/// One link.
 #[derive(Clone, Debug)]
 pub struct Link {
-    /// When.
     pub at: Moment,
-    /// On which machine; `None` for the world.
+    /// `None` for a fleet-wide event.
     pub node: Option<u32>,
-    /// What came in.
+    /// Description of the input.
     pub heard: String,
-    /// What the machine made of it.
+    /// The machine's reactions to the input.
     pub deeds: Vec<String>,
     /// How it follows from the link before.
     pub way: Way,
 }
 
-/// What led to something, oldest first.
+/// The events that led to an outcome, oldest first.
 #[derive(Clone, Debug)]
 pub struct Chain {
-    /// To what.
     pub title: String,
-    /// Whether it led to a breach or a stop; else to a good end.
+    /// True for a violation or a stop, false for a successful end.
     pub failure: bool,
-    /// The links.
     pub links: Vec<Link>,
-    /// Whether there was more before the first link.
+    /// Whether earlier links were dropped.
     pub cut: bool,
 }
 
@@ -101,7 +94,6 @@ struct Current {
     deeds: Vec<String>,
 }
 
-/// The ring.
 #[derive(Debug, Default)]
 pub(super) struct Causes {
     first: u64,
@@ -113,12 +105,11 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    /// A machine gets an input.
     pub(super) fn hears(&mut self, at: Moment, node: u32, heard: Heard) {
         self.current = Some(Current { at, node, heard, deeds: Vec::new() });
     }
 
-    /// It made something of it.
+    /// Records a reaction to the current input.
     pub(super) fn does(&mut self, words: String) {
         if let Some(current) = &mut self.current
             && current.deeds.len() < DEEDS_MAX
@@ -127,7 +118,7 @@ impl Causes {
         }
     }
 
-    /// It sends a fact, for the first time of all if the fact is not known.
+    /// Records the current input as the origin of a newly sent fact.
     pub(super) fn says(&mut self, name: u64, kind: Kind, weight: u8, words: String) {
         let Some(current) = &self.current else { return };
         let (node, at) = (current.node, current.at);
@@ -146,12 +137,11 @@ impl Causes {
         self.order.push_back(name);
     }
 
-    /// Where a fact was first sent.
     pub(super) fn origin(&self, name: u64) -> Option<&Origin> {
         self.origins.get(&name)
     }
 
-    /// The input is dealt with: keeps it if anything came of it. True: it was kept.
+    /// Stores the current input if it caused any action. Returns whether it was stored.
     pub(super) fn dealt(&mut self) -> bool {
         let Some(current) = self.current.take() else { return false };
         if current.deeds.is_empty() {
@@ -168,7 +158,7 @@ impl Causes {
             Heard::Fact { name, from, by_sync } => match self.origins.get(name) {
                 Some(origin) => {
                     let way = match (by_sync, origin.node == *from) {
-                        (true, true) => "told directly".to_owned(),
+                        (true, true) => "sent directly".to_owned(),
                         (true, false) => format!("by sync with machine {from}"),
                         (false, true) => "by gossip from it".to_owned(),
                         (false, false) => format!("by gossip, last over machine {from}"),
@@ -182,8 +172,8 @@ impl Causes {
         true
     }
 
-    /// Something befalls a machine, or with `None` the world. With `root` nothing before it matters: people
-    /// did it.
+    /// Records an external event on one machine, or fleet-wide for `None`. `root` marks an operator's action, which has
+    /// no earlier cause.
     pub(super) fn befalls(&mut self, at: Moment, node: Option<u32>, words: String, root: bool) {
         self.keep(at, node, "from outside".to_owned(), vec![words], None);
         if let Some(entry) = self.entries.back_mut() {
@@ -216,7 +206,7 @@ impl Causes {
         self.entries.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 
-    /// What led to the last thing that a machine did, or with `None` anybody.
+    /// The chain behind the latest entry of `node`, or of any machine for `None`.
     pub(super) fn chain(&self, title: String, failure: bool, node: Option<u32>) -> Chain {
         let newest = self.next().checked_sub(1);
         let mut next = node.map_or(newest, |node| self.last.get(&node).copied());

@@ -1,31 +1,29 @@
-//! Faults with their beginning and end, and what happened in an instant: the lanes of the page.
+//! Records the time spans of faults and operator actions for the report's lanes.
 
 use std::fmt::Display;
 
 use crate::world::queue::Moment;
 
-/// Spans and marks that are kept; of a storm the first ones, the rest is counted.
+/// Spans beyond this limit are only counted.
 pub const SPANS_MAX: usize = 4_096;
-/// Longest words of a span, in characters.
+/// Maximum length of a description, in characters.
 const WORDS_MAX: usize = 160;
 
-/// A fault, or something else that people did or that befell the world.
+/// A fault, operator action or other external event.
 #[derive(Clone, Debug)]
 pub struct Span {
     /// Which lane it belongs to: "power", "partition", "disk" and so on.
     pub lane: &'static str,
-    /// The node that it befell; `None` for the world.
+    /// The affected node; `None` if fleet-wide.
     pub node: Option<u32>,
-    /// What, for people.
     pub words: String,
-    /// When it began.
     pub began: Moment,
-    /// When it ended; the beginning itself for an instant; `None` if it never did.
+    /// Equal to `began` for an instant; `None` if it never ended.
     pub ended: Option<Moment>,
 }
 
 impl Span {
-    /// Whether it lasted no time: an act, not a state.
+    /// Whether the span is a single instant.
     pub fn is_mark(&self) -> bool {
         self.ended == Some(self.began)
     }
@@ -35,12 +33,12 @@ impl Span {
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     spans: Vec<Span>,
-    /// Those that have not ended: their place, and the step that is to end them.
+    /// Unfinished spans: index, and the step that will end each.
     open: Vec<(usize, Option<usize>)>,
     left_out: u64,
 }
 
-/// Words cut to a bound that a page can bear.
+/// Truncates a description to fit on the page.
 pub(super) fn clipped(words: &str) -> String {
     match words.char_indices().nth(WORDS_MAX) {
         Some((end, _)) => format!("{}…", &words[..end]),
@@ -49,12 +47,11 @@ pub(super) fn clipped(words: &str) -> String {
 }
 
 impl Faults {
-    /// A fault begins.
     pub fn began(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: &dyn Display) {
         self.began_by(None, now, lane, node, words);
     }
 
-    /// A fault begins that a step of the scenario may have brought about.
+    /// Opens a span, optionally owned by a scenario step.
     pub(super) fn began_by(
         &mut self,
         step: Option<usize>,
@@ -68,14 +65,14 @@ impl Faults {
         }
     }
 
-    /// The faults of a lane end that no step has as its own: those of one node, or with `None` all of them.
+    /// Closes the lane's spans that no step owns, for one node or (`None`) for all.
     pub(super) fn ended(&mut self, now: Moment, lane: &'static str, node: Option<u32>) {
         self.end(now, |span, step| {
             step.is_none() && span.lane == lane && (node.is_none() || span.node == node)
         });
     }
 
-    /// The fault that a step began ends.
+    /// Closes the spans that `step` owns.
     pub(super) fn ended_by(&mut self, step: usize, now: Moment) {
         self.end(now, |_, began_by| began_by == Some(step));
     }
@@ -92,7 +89,7 @@ impl Faults {
         });
     }
 
-    /// Something happens in an instant.
+    /// Records an instantaneous event.
     pub(super) fn marked(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: &dyn Display) {
         self.push(now, lane, node, words, Some(now));
     }
@@ -118,7 +115,7 @@ impl Faults {
         &self.spans
     }
 
-    /// How many were not kept.
+    /// Spans dropped because of [`SPANS_MAX`].
     pub fn left_out(&self) -> u64 {
         self.left_out
     }

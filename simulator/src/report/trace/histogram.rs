@@ -1,11 +1,10 @@
-//! How long something took, many times: a histogram of integers with logarithmic buckets.
+//! A histogram of durations with logarithmic buckets.
 
-/// Steps in which a duration doubles: a bucket is at most a quarter wider than it is high.
+/// Buckets per doubling, so a bucket's width is at most a quarter of its lower bound.
 const STEPS: u32 = 4;
-/// Buckets: every 64-bit number of microseconds has one.
+/// Enough for any `u64` of microseconds.
 const BUCKETS: usize = 64 * STEPS as usize;
 
-/// The histogram.
 #[derive(Clone, Debug)]
 pub struct Histogram {
     counts: Box<[u64; BUCKETS]>,
@@ -29,7 +28,7 @@ fn bucket(micros: u64) -> usize {
 /// The shortest duration of a bucket.
 fn floor(bucket: usize) -> u64 {
     let (power, step) = (bucket / STEPS as usize, bucket % STEPS as usize);
-    // What is shorter than 4 microseconds lies in the first bucket in use.
+    // Durations below 4 microseconds go in the first bucket in use.
     if bucket <= 2 * STEPS as usize {
         return 0;
     }
@@ -40,24 +39,21 @@ fn floor(bucket: usize) -> u64 {
 }
 
 impl Histogram {
-    /// Counts a duration.
     pub(super) fn count(&mut self, micros: u64) {
         self.counts[bucket(micros)] += 1;
         self.total += 1;
         self.longest = self.longest.max(micros);
     }
 
-    /// How many were counted.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// The longest.
     pub fn longest_micros(&self) -> u64 {
         self.longest
     }
 
-    /// Of 1,000 durations so many were shorter than this, to the width of a bucket.
+    /// The given quantile, accurate to one bucket.
     pub fn below_micros(&self, permille: u64) -> u64 {
         let wanted = self.total.saturating_mul(permille).div_ceil(1000);
         let mut seen = 0;
@@ -70,7 +66,7 @@ impl Histogram {
         self.longest
     }
 
-    /// The buckets that hold something, as (shortest, end, count).
+    /// The non-empty buckets, as (start, end, count).
     pub fn filled(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         let filled = self.counts.iter().enumerate().filter(|(_, count)| **count > 0);
         filled.map(|(place, count)| (floor(place), floor(place + 1), *count))

@@ -1,9 +1,8 @@
-//! The trace of a run: what its page is made of.
+//! The trace of a run: the data behind its HTML report.
 //!
-//! An observer of the world. It sees what happens and changes nothing: a run has the same fingerprint
-//! with it and without it. Its memory is bounded whatever the run's length: time lies in at most
-//! [`timeline::BUCKETS_MAX`] buckets, lists have a bound each, and what exists per machine is a few
-//! bytes. [`Recorder`] is what the world holds; without a trace each of its calls is one comparison.
+//! Tracing only observes, so it never changes a run's fingerprint. Memory is independent of the run's length: at most
+//! [`timeline::BUCKETS_MAX`] time buckets, bounded lists, and a few bytes per machine. The world calls a [`Recorder`],
+//! which costs one comparison per call when tracing is off.
 
 mod causes;
 mod faults;
@@ -40,7 +39,7 @@ pub use traffic::{Amount, GOSSIP, KINDS, Kind, PAYLOAD, SYNC, Traffic};
 /// Longest text of a scenario that a trace keeps, in bytes.
 const SCENARIO_TEXT_MAX: usize = 65_536;
 
-/// Time from the first sending of a fact to each of its arrivals, by what it is.
+/// Time from the first sending of a fact to each arrival, by kind of fact.
 #[derive(Clone, Debug, Default)]
 pub struct Latency {
     /// Gossiped manifests, commands, policies and censuses.
@@ -49,40 +48,36 @@ pub struct Latency {
     pub decisions: Histogram,
     /// Gossiped votes.
     pub votes: Histogram,
-    /// Gossiped beacons, some of them.
+    /// A sample of gossiped beacons.
     pub beacons: Histogram,
-    /// Whatever but beacons came by sync.
+    /// Facts other than beacons that arrived by sync.
     pub synced: Histogram,
 }
 
-/// What was recorded of a run.
 #[derive(Debug)]
 pub struct Trace {
-    /// The buckets of everything below.
+    /// The bucket width shared by all series.
     pub clock: Clock,
     /// When the run ended.
     pub ended: Moment,
-    /// Machines.
     pub nodes: u32,
-    /// Which of the releases the run is about, by its place.
+    /// Index of the goal release.
     pub goal: usize,
-    /// The plan in words, line by line.
+    /// The plan's settings as label and value.
     pub plan: Vec<(&'static str, String)>,
-    /// The releases.
+    /// One per release.
     pub journeys: Vec<Journey>,
     /// Machines that are on.
     pub on: Series,
-    /// How many machines stand where, in the order of [`State::ALL`].
+    /// Machines in each state, in the order of [`State::ALL`].
     pub standing: [Series; State::ALL.len()],
-    /// Machines of the raster, in line.
+    /// Raster rows, in rank order.
     pub rows: Vec<Row>,
-    /// Faults and acts.
+    /// Faults and operator actions.
     pub faults: Faults,
-    /// Bytes.
     pub traffic: Traffic,
-    /// How fast facts travelled.
     pub latency: Latency,
-    /// What led to the first breach, to the stop, or to the end; in this order, as far as there are any.
+    /// Causal chains of the first violation, the stop or the end, in that order, where present.
     pub chains: Vec<Chain>,
     /// The scenario as text.
     pub scenario_text: String,
@@ -98,20 +93,18 @@ pub struct Trace {
     end_told: bool,
 }
 
-/// What a trace knows of a machine.
 #[derive(Clone, Debug)]
 struct Standing {
     on: bool,
     state: State,
-    /// The release that runs, by place.
+    /// Index of the running release.
     runs: Option<u8>,
-    /// How far it is with each release, and with which one last.
+    /// State per release; `newest` indexes the one that changed last.
     stages: Vec<State>,
     newest: usize,
 }
 
 impl Trace {
-    /// A trace of a run that is about to begin.
     pub fn new(scenario: &Scenario, fleet: &Fleet, releases: &[Release]) -> Self {
         let goal = scenario.goal.release();
         let names = Names {
@@ -180,12 +173,12 @@ impl Trace {
         }
     }
 
-    /// Whether not every machine has a row.
+    /// Whether only some machines have a row.
     pub fn is_sampled(&self) -> bool {
         u64::from(self.nodes) > self.rows.len() as u64
     }
 
-    /// The bucket of a moment; everything melts until there is one.
+    /// The bucket for `now`, widening all buckets until it fits.
     fn bucket(&mut self, now: Moment) -> u32 {
         loop {
             if let Some(bucket) = self.clock.bucket(now) {
@@ -204,7 +197,6 @@ impl Trace {
         self.names.releases.get(&rollout).copied()
     }
 
-    /// A machine is on, or off.
     fn power(&mut self, now: Moment, node: u32, on: bool) {
         let bucket = self.bucket(now);
         let machine = &mut self.machines[node as usize];
@@ -220,7 +212,6 @@ impl Trace {
         self.stands(bucket, node);
     }
 
-    /// What a machine runs changed.
     fn runs_release(&mut self, bucket: u32, node: u32, release: Option<usize>) {
         let machine = &mut self.machines[node as usize];
         let before = std::mem::replace(&mut machine.runs, release.and_then(|r| u8::try_from(r).ok()));
@@ -253,7 +244,7 @@ impl Trace {
         self.stands(bucket, node);
     }
 
-    /// A machine knows a release to be stopped: what it had not begun it never will.
+    /// The machine learnt of a stop, so it returns to idle unless it has begun switching.
     fn gives_up(&mut self, bucket: u32, node: u32, release: usize) {
         let state = &mut self.machines[node as usize].stages[release];
         if matches!(state, State::Fetching | State::Staged) {
@@ -262,7 +253,7 @@ impl Trace {
         }
     }
 
-    /// Where a machine stands, as seen from afar, may have changed.
+    /// Recomputes a machine's displayed state and the counts per state.
     fn stands(&mut self, bucket: u32, node: u32) {
         let machine = &mut self.machines[node as usize];
         let state = if machine.on {
@@ -285,9 +276,8 @@ impl Trace {
         }
     }
 
-    /// A machine reports.
     fn reported(&mut self, now: Moment, node: u32, event: &Event) {
-        // What a machine counts of itself it has decided just before.
+        // Skip a machine's own vote: the decision behind it was just recorded.
         let of_itself =
             matches!(event, Event::Vote { node: who, .. } if self.names.place(*who) == Some(node));
         if let Some(words) = self.names.event(event).filter(|_| !of_itself) {
@@ -345,7 +335,7 @@ impl Trace {
     fn ended(&mut self, now: Moment, node: u32, rollout: RolloutId, stopped: Option<&String>) {
         let Some(release) = self.journey_of(rollout) else { return };
         let journey = &mut self.journeys[release];
-        // A stop beats what some machine took for the end before it knew.
+        // A stop overrides an earlier "done" from a machine that did not know of it yet.
         if journey.end.as_ref().is_none_or(|end| end.stopped.is_none() && stopped.is_some()) {
             journey.end = Some(End { at: now, node, stopped: stopped.map(|why| faults::clipped(why)) });
         }
@@ -369,7 +359,7 @@ fn plan_words(scenario: &Scenario) -> Vec<(&'static str, String)> {
         ("trial", seconds(plan.trial_s)),
         ("bake", seconds(plan.bake_s)),
         ("stage", seconds(plan.stage_s)),
-        ("stands still at most", seconds(plan.hold_s)),
+        ("stall timeout", seconds(plan.hold_s)),
         ("holds at", permille(plan.hold_permille)),
         ("stops at", permille(plan.stop_permille)),
         ("reverts spread over", seconds(plan.revert_spread_s)),

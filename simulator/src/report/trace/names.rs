@@ -1,4 +1,4 @@
-//! Names for people: machines by place, releases by version, and what facts and events say in words.
+//! Describes facts and events for the report, naming machines by index and releases by version.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,15 @@ use groundswell_protocol::trust::command::Instruction;
 use super::faults::clipped;
 use super::rollouts::hold_words;
 
-/// Who is who.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
-    /// By place; sorted.
+    /// Sorted; the position is the machine's index.
     pub(super) nodes: Vec<NodeId>,
-    /// Releases by rollout, by their place.
+    /// Release index by rollout.
     pub(super) releases: BTreeMap<RolloutId, usize>,
-    /// Releases by tree, by their place.
+    /// Release index by tree.
     pub(super) trees: BTreeMap<Digest, usize>,
-    /// Versions of the releases, by place.
+    /// Version by release index.
     pub(super) versions: Vec<String>,
 }
 
@@ -31,7 +30,7 @@ impl Names {
     }
 
     pub(super) fn machine(&self, node: NodeId) -> String {
-        self.place(node).map_or_else(|| "a stranger".to_owned(), |place| format!("machine {place}"))
+        self.place(node).map_or_else(|| "an unknown node".to_owned(), |place| format!("machine {place}"))
     }
 
     fn version(&self, rollout: RolloutId) -> &str {
@@ -42,7 +41,6 @@ impl Names {
         self.trees.get(&tree).map_or("an unknown tree", |place| &self.versions[*place])
     }
 
-    /// What a fact says.
     pub(super) fn statement(&self, statement: &Statement) -> String {
         match statement {
             Statement::Policy(policy) => format!("policy {}", policy.version),
@@ -75,7 +73,7 @@ impl Names {
         }
     }
 
-    /// What an event says, if it belongs into a chain of causes.
+    /// Describes an event; `None` if it does not belong in a causal chain.
     pub(super) fn event(&self, event: &Event) -> Option<String> {
         let words = match event {
             Event::Rollout { version, .. } => format!("accepts the manifest of {version}"),
@@ -101,7 +99,7 @@ impl Names {
             Event::StopTakenBack { rollout } => {
                 format!("{}: takes its stop back", self.version(*rollout))
             }
-            Event::Done { rollout } => format!("{}: knows it done", self.version(*rollout)),
+            Event::Done { rollout } => format!("{}: knows it is done", self.version(*rollout)),
             Event::Commanded { rollout, instruction, .. } => {
                 format!("{}: an operator says {}", self.version(*rollout), instruction_words(*instruction))
             }
@@ -120,15 +118,15 @@ impl Names {
                 Health::Healthy => "probes pass".to_owned(),
                 Health::Unknown => return None,
             },
-            Event::Trouble { what, .. } => format!("trouble: {what}"),
+            Event::Trouble { what, .. } => format!("error: {what}"),
             Event::Conflict { what } => format!("sees a conflict: {what}"),
             Event::PersistFailed => "its disk refuses a write".to_owned(),
-            Event::Cloned => "its key speaks elsewhere".to_owned(),
+            Event::Cloned => "its key is in use elsewhere".to_owned(),
             Event::FreezeSuspected { heard, needed } => {
                 format!("hears from {heard} electors of the {needed} it needs")
             }
             Event::NeedsAgent { needs, name } => format!("is too old for {name}, which needs agent {needs}"),
-            Event::Recovered { boot } => format!("may sign again (start {boot})"),
+            Event::Recovered { boot } => format!("may sign again (boot {boot})"),
             Event::Vote { .. }
             | Event::Refused { .. }
             | Event::Policy { .. }
@@ -153,14 +151,14 @@ fn failure_words(failure: Failure) -> &'static str {
     match failure {
         Failure::Unknown => "the old version has not answered yet",
         Failure::Doubt => "the old version fails too",
-        Failure::Recovered => "the old version is well",
+        Failure::Recovered => "the old version is healthy",
     }
 }
 
 fn stop_words(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Evidence => "enough nodes failed",
-        StopReason::Expired => "it stands still for too long",
+        StopReason::Expired => "it stalled for too long",
     }
 }
 

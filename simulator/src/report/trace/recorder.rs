@@ -1,4 +1,4 @@
-//! What the world holds and tells: a trace, or nothing.
+//! The hooks through which the world feeds a trace.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -17,18 +17,18 @@ use crate::generator::fold;
 use crate::machine::effects::Effect;
 use crate::world::queue::Moment;
 
-/// The lane of what people do: publish, order.
+/// The lane for operator actions: publishing and commands.
 pub const PEOPLE: &str = "people";
 
-/// The lane of links that carry nothing.
+/// The lane for network partitions.
 pub const PARTITION: &str = "partition";
 
-/// Beacons that are followed at one time.
+/// Maximum beacons tracked at once to measure latency.
 const BEACONS_MAX: usize = 256;
-/// A followed beacon makes room for another after this: the overlay has carried it everywhere by then.
+/// A tracked beacon may be evicted after this long; gossip has delivered it everywhere by then.
 const BEACON_MILLISECONDS: u64 = 30_000;
 
-/// A trace, or nothing.
+/// An optional trace. Without one, every hook does nothing.
 #[derive(Default)]
 pub struct Recorder(Option<Box<Recording>>);
 
@@ -38,12 +38,12 @@ struct Recording {
     followed: VecDeque<(Moment, u64)>,
 }
 
-/// A fact's name here: only for finding it again.
+/// A hash used only to recognise the fact again.
 fn name(body: &[u8]) -> u64 {
     fold(0, body)
 }
 
-/// How telling a fact is, where several come in one frame.
+/// Ranks the facts of one frame by how likely each is to be the cause of what follows.
 fn weight(statement: &Statement) -> u8 {
     match statement {
         Statement::Ballot(ballot) if matches!(ballot.say, Say::Stop(_)) => 5,
@@ -88,7 +88,7 @@ impl Recorder {
         }
     }
 
-    /// The core decided something; before it is performed.
+    /// Call before the effect is performed.
     #[inline]
     pub fn effect(&mut self, now: Moment, node: u32, effect: &Effect) {
         if let Some(recording) = &mut self.0 {
@@ -96,7 +96,7 @@ impl Recorder {
         }
     }
 
-    /// The input is dealt with.
+    /// Call after the last effect of an input.
     #[inline]
     pub fn dealt(&mut self, now: Moment, node: u32) {
         if let Some(recording) = &mut self.0 {
@@ -104,7 +104,7 @@ impl Recorder {
         }
     }
 
-    /// A frame is put on its way to one machine.
+    /// Counts a frame sent to one machine.
     #[inline]
     pub fn frame(&mut self, now: Moment, frame: &[u8]) {
         if let Some(recording) = &mut self.0 {
@@ -113,7 +113,7 @@ impl Recorder {
         }
     }
 
-    /// The overlay itself says something of so many bytes.
+    /// Counts the gossip overlay's own control traffic.
     #[inline]
     pub fn announced(&mut self, now: Moment, bytes: u64) {
         if let Some(recording) = &mut self.0 {
@@ -122,7 +122,7 @@ impl Recorder {
         }
     }
 
-    /// Bytes of a release are put on their way to one machine.
+    /// Counts release data sent to one machine.
     #[inline]
     pub fn payload(&mut self, now: Moment, bytes: u64, from_publisher: bool) {
         if let Some(recording) = &mut self.0 {
@@ -131,7 +131,6 @@ impl Recorder {
         }
     }
 
-    /// A machine gets power, or loses it.
     #[inline]
     pub fn power(&mut self, now: Moment, node: u32, on: bool) {
         if let Some(recording) = &mut self.0 {
@@ -139,7 +138,7 @@ impl Recorder {
         }
     }
 
-    /// This tree runs on a machine from now on; with `None` nothing does.
+    /// Records which tree a machine now runs, if any.
     #[inline]
     pub fn runs(&mut self, now: Moment, node: u32, tree: Option<Digest>) {
         if let Some(recording) = &mut self.0 {
@@ -150,7 +149,7 @@ impl Recorder {
         }
     }
 
-    /// A fault begins: its lane, the machine that it befalls (`None`: the world), and what it is.
+    /// Starts a fault on one machine, or fleet-wide for `None`.
     #[inline]
     pub fn began(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: impl Display) {
         if let Some(recording) = &mut self.0 {
@@ -159,7 +158,7 @@ impl Recorder {
         }
     }
 
-    /// The faults of a lane end: those of one machine, or with `None` all of them.
+    /// Ends a lane's faults on one machine, or on all for `None`.
     #[inline]
     pub fn ended(&mut self, now: Moment, lane: &'static str, node: Option<u32>) {
         if let Some(recording) = &mut self.0 {
@@ -167,7 +166,7 @@ impl Recorder {
         }
     }
 
-    /// A step of the scenario begins a fault, which [`Self::ended_by`] of the same step ends.
+    /// Starts a fault that lasts until [`Self::ended_by`] is called for the same step.
     #[inline]
     pub fn began_by(
         &mut self,
@@ -183,7 +182,6 @@ impl Recorder {
         }
     }
 
-    /// The fault that a step began ends.
     #[inline]
     pub fn ended_by(&mut self, step: usize, now: Moment) {
         if let Some(recording) = &mut self.0 {
@@ -191,7 +189,7 @@ impl Recorder {
         }
     }
 
-    /// Something happens in an instant: a release is handed in, an operator speaks.
+    /// Records an instantaneous event, such as a publication or a command.
     #[inline]
     pub fn marked(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: impl Display) {
         if let Some(recording) = &mut self.0 {
@@ -200,7 +198,7 @@ impl Recorder {
         }
     }
 
-    /// These are the breaches so far.
+    /// Takes all violations so far, not only the new ones.
     #[inline]
     pub fn judged(&mut self, breaches: &[Violation]) {
         if let Some(recording) = &mut self.0
@@ -210,7 +208,6 @@ impl Recorder {
         }
     }
 
-    /// The run is over.
     pub fn finish(self, now: Moment) -> Option<Trace> {
         let mut trace = self.0?.trace;
         trace.bucket(now);
@@ -240,14 +237,14 @@ impl Trace {
         }
     }
 
-    /// The first breach gets its chain, before all others.
+    /// Puts the causal chain of the first violation ahead of all other chains.
     fn breached(&mut self, breaches: &[Violation]) {
         let first = self.breaches_seen == 0;
         self.breaches_seen = breaches.len();
         if let Some(breach) = breaches.first().filter(|_| first) {
-            // A breach of the whole fleet has no machine to begin at.
+            // A fleet-wide violation has no machine to trace back from.
             let begins = if breach.machine.is_some() { "What led to" } else { "What changed last before" };
-            let title = format!("{begins} the breach of {:?}: {}", breach.property, breach.what);
+            let title = format!("{begins} the violation of {:?}: {}", breach.property, breach.what);
             self.chains.insert(0, self.causes.chain(super::faults::clipped(&title), true, breach.machine));
         }
     }
@@ -310,21 +307,21 @@ impl Recording {
             Err(trouble) => format!("{what}: {}", trouble.words()),
         };
         match input {
-            Input::Wake => "its deadline has come".to_owned(),
-            Input::WallClock(_) => "the clock on the wall".to_owned(),
+            Input::Wake => "its timer fires".to_owned(),
+            Input::WallClock(_) => "a wall clock reading".to_owned(),
             Input::Received { .. } => "a frame".to_owned(),
             Input::LinkUp(peer) => format!("a link to {} is up", self.trace.names.machine(*peer)),
             Input::LinkDown(peer) => format!("the link to {} is gone", self.trace.names.machine(*peer)),
             Input::Addresses(_) => "its addresses".to_owned(),
             Input::Persisted(_) => "what it wrote is durable".to_owned(),
             Input::PersistFailed(_) => "its disk refused a write".to_owned(),
-            Input::Stored { outcome, .. } => ended("the bytes are here", outcome),
+            Input::Stored { outcome, .. } => ended("the download has ended", outcome),
             Input::Staged { outcome, .. } => ended("the tree is built", outcome),
             Input::Activated { outcome, .. } => ended("the switch is done", outcome),
             Input::Probed { .. } => "its probes report".to_owned(),
-            Input::Submitted(_) => "a signed document is handed in".to_owned(),
+            Input::Submitted(_) => "a signed document is submitted".to_owned(),
             Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
-            Input::Receiving(_) => "bytes of a release come".to_owned(),
+            Input::Receiving(_) => "release data arrives".to_owned(),
             Input::PeerRuns { peer, version } => {
                 format!("{} says that it runs {version}", self.trace.names.machine(*peer))
             }
@@ -345,7 +342,7 @@ impl Recording {
         self.trace.reported(now, node, event);
     }
 
-    /// A node decides what to sign: it writes it down before it says it.
+    /// Records the signing of a fact, which a node persists before it sends it.
     fn writes(&mut self, node: u32, record: &Record) {
         let Record::Fact(signed) = record else { return };
         if !self.is_by(node, signed) || body_kind(&signed.body) == Kind::Beacon {

@@ -1,4 +1,4 @@
-//! One release's journey: gates, terms, proposals, verdicts, stops, and who ran it.
+//! The history of one rollout: gates, terms, proposals, trial results, stops and exposure.
 
 use std::collections::BTreeMap;
 
@@ -10,107 +10,88 @@ use super::timeline::{Coarsen, Series, Sums};
 use crate::fleet::Release;
 use crate::world::queue::Moment;
 
-/// Entries of each list at most; a rollout needs a few dozen.
+/// Limit for each list; a rollout needs a few dozen entries.
 const LIST_MAX: usize = 512;
 
-/// More ranks are open.
+/// An opening of further ranks, as seen by the first machine to learn of it.
 #[derive(Clone, Copy, Debug)]
 pub struct Gate {
-    /// When the first machine knew.
     pub at: Moment,
-    /// Which.
     pub node: u32,
-    /// How many ranks; one more than there are members when it is done.
+    /// Open ranks; members + 1 once the rollout is done.
     pub open: u32,
 }
 
-/// A term begins.
+/// The start of a term, as first seen by any machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Term {
-    /// When the first machine knew.
     pub at: Moment,
-    /// Its number.
     pub term: u32,
-    /// Who leads.
     pub leader: Option<u32>,
 }
 
-/// A leader proposes.
 #[derive(Clone, Copy, Debug)]
 pub struct Proposal {
-    /// When.
     pub at: Moment,
-    /// Who.
     pub node: u32,
-    /// How many ranks.
+    /// Proposed number of open ranks.
     pub open: u32,
 }
 
-/// A juror says stop.
 #[derive(Clone, Copy, Debug)]
 pub struct StopWord {
-    /// When.
     pub at: Moment,
-    /// Who.
     pub node: u32,
-    /// Why.
     pub reason: StopReason,
 }
 
-/// How it ended.
+/// The end of a rollout, as seen by the first machine to learn of it.
 #[derive(Clone, Debug)]
 pub struct End {
-    /// When the first machine knew.
     pub at: Moment,
-    /// Which.
     pub node: u32,
     /// Why it was stopped; `None`: it is done.
     pub stopped: Option<String>,
 }
 
-/// Verdict of a node on itself: it passed its trial.
+/// Index of passed trials in `trial_results`.
 pub const HEALTHY: usize = 0;
-/// Verdict of a node on itself: it failed.
+/// Index of failed trials in `trial_results`.
 pub const FAILED: usize = 1;
 
-/// The journey.
 #[derive(Clone, Debug)]
 pub struct Journey {
-    /// The release's name.
     pub version: String,
-    /// Who takes part.
     pub members: u32,
     /// The sizes of its waves.
     pub targets: Vec<u32>,
-    /// Jurors.
     pub jurors: u32,
-    /// How many of them must agree to open.
+    /// Jurors needed to open ranks.
     pub quorum: u32,
-    /// How many of them stop it.
+    /// Jurors needed to stop the rollout.
     pub stoppers: u32,
-    /// When and where it was handed in.
+    /// When and on which machine it was published.
     pub published: Option<(Moment, u32)>,
     /// Openings, by time.
     pub gates: Vec<Gate>,
     /// Terms, by time.
     pub terms: Vec<Term>,
-    /// Proposals, by time, each new one once.
+    /// Proposals, by time, without repeats.
     pub proposals: Vec<Proposal>,
     /// Jurors who said stop, by time.
     pub stops: Vec<StopWord>,
-    /// How it ended.
     pub end: Option<End>,
     /// Nodes that run it now.
     pub running: Series,
     /// Nodes that ever ran it.
     pub exposed: Series,
-    /// Nodes that ever found it bad on themselves.
+    /// Nodes on which it ever failed.
     pub failed: Series,
     /// How many ranks a quorum had opened.
     pub open: Series,
-    /// Nodes' verdicts on themselves, by bucket.
+    /// Passed and failed trials per bucket.
     pub verdicts: Sums<2>,
-    /// What most of those jurors who hold say, as a place in [`HOLDS`].
+    /// The jurors' most common hold reason, as an index into [`HOLDS`].
     pub hold: Series,
     first_leader: Option<u32>,
     jury: Vec<u32>,
@@ -119,7 +100,7 @@ pub struct Journey {
     holds: BTreeMap<u32, usize>,
 }
 
-/// Reasons for a hold, in the order in which they win when equally many jurors say them.
+/// All hold reasons. In a tie, the earlier one is shown.
 pub const HOLDS: [Hold; 16] = [
     Hold::None,
     Hold::WaitingForHealth,
@@ -139,7 +120,6 @@ pub const HOLDS: [Hold; 16] = [
     Hold::Ended,
 ];
 
-/// A hold in words.
 pub fn hold_words(hold: Hold) -> &'static str {
     match hold {
         Hold::None => "free to go on",
@@ -191,12 +171,12 @@ impl Journey {
         }
     }
 
-    /// Somebody has it: the first term counts.
+    /// Starts term 0 when the first machine accepts the release.
     pub(super) fn begins(&mut self, bucket: u32, at: Moment, node: u32) {
         if self.published.is_none() {
             self.published = Some((at, node));
             self.terms.push(Term { at, term: 0, leader: self.first_leader });
-            // Jurors report a change of their reason alone; this is what they begin with.
+            // Jurors report only changes, so fill in their initial reason.
             for juror in self.jury.clone() {
                 self.holds(bucket, juror, Hold::WaitingForHealth);
             }

@@ -1,15 +1,15 @@
-//! Where each node stands, by time: the rows of the raster, and how many nodes stand where.
+//! Each node's state over time, for the report's raster.
 
 use groundswell_protocol::node::event::Stage;
 
 use super::timeline::Coarsen;
 
-/// Rows of the raster at most; of larger fleets some nodes are shown.
+/// Larger fleets are sampled down to this many rows.
 pub const ROWS_MAX: usize = 400;
-/// Of larger fleets so many of the first in line are shown, whatever else is left out.
+/// A sample always includes this many of the first ranks.
 const FIRST_IN_LINE: usize = 64;
 
-/// Where a node stands: what people tell apart from afar.
+/// A node's install stage, simplified for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     /// Without power.
@@ -18,28 +18,26 @@ pub enum State {
     Idle,
     /// Takes no part.
     Skipped,
-    /// Bytes arrive, or the tree is being built.
+    /// Downloading, or building the tree.
     Fetching,
-    /// The tree is here; waits for its rank.
+    /// Waiting for its rank to open.
     Staged,
-    /// Asks for news, tells jurors, switches.
+    /// Refreshing its view, notifying jurors or activating.
     Switching,
-    /// On trial.
     Trial,
     /// Passed the trial.
     Healthy,
-    /// Runs what completed fleet-wide.
+    /// Running a release that completed fleet-wide.
     Confirmed,
-    /// Found it bad: goes back, or is back.
+    /// The release failed here; reverting or reverted.
     Failed,
-    /// Went back because the rollout was stopped.
+    /// Reverted because the rollout was stopped.
     Reverted,
-    /// Unhealthy, with nowhere to go back to.
+    /// Unhealthy, with no version to revert to.
     Stuck,
 }
 
 impl State {
-    /// All of them.
     pub const ALL: [Self; 12] = [
         Self::Off,
         Self::Idle,
@@ -55,7 +53,6 @@ impl State {
         Self::Stuck,
     ];
 
-    /// What a stage looks like from afar.
     pub(super) fn of(stage: Stage) -> Self {
         match stage {
             Stage::NotMine | Stage::Known => Self::Idle,
@@ -72,12 +69,12 @@ impl State {
         }
     }
 
-    /// Whether the node is in the middle of something that it must end before anything else.
+    /// Whether the node must finish this before it starts anything else.
     pub(super) fn is_busy(self) -> bool {
         matches!(self, Self::Switching | Self::Trial)
     }
 
-    /// In one bucket the state that people must not miss wins.
+    /// Display priority when several states fall in one bucket.
     fn weight(self) -> u8 {
         match self {
             Self::Stuck => 6,
@@ -94,11 +91,10 @@ impl State {
 /// One node's states by time.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// The node.
     pub node: u32,
-    /// Its rank in the release that the run is about.
+    /// Its rank in the goal release.
     pub rank: Option<u32>,
-    /// From which bucket on it was in which state.
+    /// State changes, as (first bucket, state).
     pub runs: Vec<(u32, State)>,
 }
 
@@ -118,7 +114,7 @@ impl Coarsen for Row {
     }
 }
 
-/// Appends a state. What matters keeps its bucket, and what came after it shows in the next one.
+/// Appends a state. If a more important state occupies the bucket, the new one moves to the next bucket.
 fn push(runs: &mut Vec<(u32, State)>, bucket: u32, state: State) {
     let Some(last) = runs.last_mut() else { return runs.push((bucket, state)) };
     if last.1 == state {
@@ -138,14 +134,14 @@ fn push(runs: &mut Vec<(u32, State)>, bucket: u32, state: State) {
     }
 }
 
-/// The nodes to show, by place in line: all, or the first ones and an even sample of the others.
+/// The positions in rank order to show: all, or the first ranks and an even sample of the rest.
 pub(super) fn sample(line: &[u32]) -> Vec<usize> {
     if line.len() <= ROWS_MAX {
         return (0..line.len()).collect();
     }
     let others = ROWS_MAX - FIRST_IN_LINE;
     let rest = line.len() - FIRST_IN_LINE;
-    // The last of the line is always among them.
+    // Always includes the last rank.
     let even = (1..=others).map(|nth| FIRST_IN_LINE + nth * rest / others - 1);
     (0..FIRST_IN_LINE).chain(even).collect()
 }

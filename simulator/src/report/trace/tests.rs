@@ -1,4 +1,4 @@
-//! What a trace must never do, and what it must not miss.
+//! Tests that a trace is accurate, bounded and does not affect the run.
 
 use super::{BUCKETS_MAX, ROWS_MAX, State, Trace, Way};
 use crate::report::Outcome;
@@ -6,7 +6,7 @@ use crate::scenario::catalogue;
 use crate::world::World;
 
 fn recorded(name: &str, nodes: u32, seed: u64) -> (Outcome, Trace) {
-    let scenario = catalogue::named(name, nodes).expect("BUG: the test names a story of the catalogue");
+    let scenario = catalogue::named(name, nodes).expect("BUG: the scenario is shipped");
     let (outcome, trace) = World::play_recorded(scenario, seed, Box::new(|_| {}));
     (outcome, trace.expect("BUG: a recorded run has a trace"))
 }
@@ -16,7 +16,7 @@ fn a_run_is_the_same_with_a_trace_and_without() {
     for name in
         ["calm-day", "bad-release", "black-friday", "split-brain", "restored-disk", "flood", "sync-only"]
     {
-        let scenario = catalogue::named(name, 4).expect("BUG: the test names a story of the catalogue");
+        let scenario = catalogue::named(name, 4).expect("BUG: the scenario is shipped");
         let plain = World::play(scenario, 3, Box::new(|_| {}));
         let (outcome, _) = recorded(name, 4, 3);
         assert_eq!(plain.fingerprint, outcome.fingerprint, "{name}");
@@ -71,8 +71,8 @@ fn a_stop_leads_back_to_the_machine_that_failed() {
 fn faults_have_a_beginning_and_an_end() {
     let (_, trace) = recorded("split-brain", 7, 1);
     let split = trace.faults.spans().iter().find(|span| span.lane == "partition");
-    let split = split.expect("BUG: the story splits the network");
-    let lasted = split.ended.expect("BUG: the story heals it").milliseconds_since(split.began);
+    let split = split.expect("BUG: the scenario splits the network");
+    let lasted = split.ended.expect("BUG: the scenario heals it").milliseconds_since(split.began);
     assert_eq!(lasted, 60_000);
 }
 

@@ -1,22 +1,20 @@
-//! Time in buckets: memory stays the same however long a run is.
+//! Bucketed time series whose memory does not grow with the length of a run.
 //!
-//! All that a trace keeps by time lies in at most [`BUCKETS_MAX`] buckets. When a run outgrows them the
-//! buckets become twice as wide, and neighbours melt into one.
+//! When a run outgrows [`BUCKETS_MAX`] buckets, the width doubles and neighbouring buckets merge.
 
 use crate::world::queue::Moment;
 
-/// Buckets at most: about two for each point of a wide screen.
+/// About two buckets per pixel of a wide screen.
 pub const BUCKETS_MAX: u32 = 2_000;
-/// Width of a bucket when a run begins: 10 ms, half of the shortest switch of a slot.
+/// Initial bucket width: half of the shortest slot switch.
 const FIRST_WIDTH_MICROS: u64 = 10_000;
 
-/// What can melt neighbouring buckets into one.
 pub(super) trait Coarsen {
     /// Buckets 2n and 2n + 1 become bucket n.
     fn coarsen(&mut self);
 }
 
-/// How wide the buckets are.
+/// Maps times to buckets.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     width_micros: u64,
@@ -29,7 +27,7 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// The bucket of a moment, unless the buckets are too narrow for it.
+    /// `None` if `now` is beyond the last bucket.
     pub(super) fn bucket(&self, now: Moment) -> Option<u32> {
         let bucket = u32::try_from(now.0 / self.width_micros).ok()?;
         (bucket < BUCKETS_MAX).then_some(bucket)
@@ -40,7 +38,6 @@ impl Clock {
         self.width_micros = self.width_micros.saturating_mul(2);
     }
 
-    /// Width of a bucket in microseconds.
     pub fn width_micros(&self) -> u64 {
         self.width_micros
     }
@@ -54,7 +51,6 @@ impl Clock {
 /// A number's value in one bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// The bucket.
     pub bucket: u32,
     /// The highest value in it.
     pub high: u64,
@@ -69,7 +65,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// The number has this value from now on.
+    /// Sets the value from `bucket` onwards.
     pub(super) fn set(&mut self, bucket: u32, value: u64) {
         match self.points.last_mut() {
             Some(point) if point.bucket == bucket => {
@@ -81,12 +77,11 @@ impl Series {
         }
     }
 
-    /// Where it changed.
+    /// The buckets in which the value changed.
     pub fn points(&self) -> &[Point] {
         &self.points
     }
 
-    /// The highest value of all.
     pub fn highest(&self) -> u64 {
         self.points.iter().map(|point| point.high).max().unwrap_or(0)
     }
@@ -127,7 +122,6 @@ impl<const N: usize> Default for Sums<N> {
 }
 
 impl<const N: usize> Sums<N> {
-    /// Adds to a kind.
     pub(super) fn add(&mut self, bucket: u32, kind: usize, amount: u64) {
         let place = usize::try_from(bucket).unwrap_or(0);
         if self.buckets.len() <= place {

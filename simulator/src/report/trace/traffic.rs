@@ -1,45 +1,42 @@
-//! What travels: bytes by kind, told from a frame's first bytes without decoding it.
+//! Counts traffic by kind, classifying frames by their first bytes without decoding them.
 
 use super::timeline::{Coarsen, Sums};
 
-/// What a frame carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Gossip: policies and censuses.
     Trust,
     /// Gossip: releases.
     Manifest,
-    /// Gossip: what operators order.
+    /// Gossip: operator commands.
     Command,
-    /// Gossip: what nodes report of a release.
+    /// Gossip: node votes.
     Vote,
-    /// Gossip: what jurors say.
+    /// Gossip: juror ballots.
     Ballot,
-    /// Gossip: what leaders propose.
+    /// Gossip: leader proposals.
     Proposal,
-    /// Gossip: what the overlay itself says, announcements and requests.
+    /// Gossip: the overlay's own announcements and requests.
     Overlay,
-    /// Gossip: signs of life.
+    /// Gossip: heartbeats.
     Beacon,
-    /// Sync: whether two nodes know the same.
+    /// Sync: a hash to compare two nodes' facts.
     Digest,
-    /// Sync: what a node has.
+    /// Sync: the list of a node's facts.
     Summary,
-    /// Sync, or a juror that misses news: what a node asks for.
+    /// A request for facts, in a sync or from a juror that missed some.
     Want,
     /// Sync: facts.
     Facts,
-    /// Sync: that facts have arrived.
+    /// Sync: an acknowledgement.
     Seen,
-    /// Nothing that a node would read.
+    /// Not a valid frame.
     Unknown,
 }
 
-/// Kinds of frames.
 pub const KINDS: usize = 14;
 
 impl Kind {
-    /// All of them.
     pub const ALL: [Self; KINDS] = [
         Self::Trust,
         Self::Manifest,
@@ -57,7 +54,6 @@ impl Kind {
         Self::Unknown,
     ];
 
-    /// For people.
     pub fn words(self) -> &'static str {
         match self {
             Self::Trust => "policies and censuses",
@@ -83,12 +79,11 @@ impl Kind {
     }
 }
 
-/// A frame is its version, the number of its sort (four bytes), and what it holds.
+/// A frame is a version byte, a four-byte variant tag, then the content.
 const SORT: std::ops::Range<usize> = 1..5;
 /// A gossiped fact begins with the length of its body (eight bytes).
 const LENGTH: std::ops::Range<usize> = 5..13;
 
-/// What a frame carries, by its first bytes.
 pub(super) fn kind(frame: &[u8]) -> Kind {
     let Some(sort) = frame.get(SORT).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes) else {
         return Kind::Unknown;
@@ -120,7 +115,7 @@ pub(super) fn gossiped_body(frame: &[u8]) -> Option<&[u8]> {
     frame.get(LENGTH.end..end)
 }
 
-/// What is told apart by time.
+/// Number of traffic streams plotted over time.
 const STREAMS: usize = 3;
 /// Stream: frames of the overlay.
 pub const GOSSIP: usize = 0;
@@ -129,12 +124,9 @@ pub const SYNC: usize = 1;
 /// Stream: bytes of releases.
 pub const PAYLOAD: usize = 2;
 
-/// Frames and bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Amount {
-    /// How many.
     pub count: u64,
-    /// Their bytes.
     pub bytes: u64,
 }
 
@@ -145,7 +137,6 @@ impl Amount {
     }
 }
 
-/// All that travelled.
 #[derive(Clone, Debug, Default)]
 pub struct Traffic {
     /// Frames by kind, every copy on the overlay counted.

@@ -1,4 +1,4 @@
-//! Writes a scenario as a person would: short forms, the head first, then releases, liars and steps.
+//! Writes a scenario as readable TOML, using the short forms: top-level keys, then releases, liars and steps.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use toml::{Table, Value};
 use super::super::{Scenario, plan};
 use crate::world::links::LinkLaw;
 
-/// The words of the head, in the order in which they are read best.
+/// Top-level keys, in output order.
 const HEAD: [&str; 12] = [
     "name",
     "about",
@@ -22,9 +22,9 @@ const HEAD: [&str; 12] = [
     "trials-at-once",
     "",
 ];
-/// The parts that are lists of blocks.
+/// Keys written as arrays of tables.
 const BLOCKS: [&str; 5] = ["group", "class", "release", "liar", "step"];
-/// What a block begins with.
+/// Keys written first within a table.
 const FIRST: [&str; 9] =
     ["name", "version", "sequence", "bytes", "delta", "at", "after", "opened", "running"];
 
@@ -75,7 +75,7 @@ fn line(text: &mut String, key: &str, value: &Value) {
     let _ = writeln!(text, "{key} = {value}");
 }
 
-/// A table of its own; what is as usual is left out.
+/// Writes a table, omitting default values.
 fn section(text: &mut String, name: &str, part: &Table, usual: Option<&Table>) {
     let mut said =
         part.iter().filter(|(key, value)| usual.and_then(|usual| usual.get(*key)) != Some(value)).peekable();
@@ -87,7 +87,7 @@ fn section(text: &mut String, name: &str, part: &Table, usual: Option<&Table>) {
     }
 }
 
-/// A step's moment and act side by side.
+/// Flattens a step's `when` and `act` into one table.
 fn shorten(step: &Table) -> Table {
     let mut short = Table::new();
     for part in ["when", "act"] {

@@ -1,18 +1,17 @@
-//! What is wrong with a scenario file: the line, the word, and the nearest valid word.
+//! Scenario file errors, with the line, the offending word and a suggestion.
 
 use std::ops::Range;
 
 use super::super::words::{NEAREST, nearest};
 
-/// What is wrong, before anybody knows which line that is.
+/// An error whose byte span has not been resolved to a line yet.
 pub(super) struct Mistake {
-    /// Where, in bytes from the beginning.
     pub(super) span: Option<Range<usize>>,
-    /// The word, where the span does not show it.
+    /// The offending word, if it differs from the text of the span.
     pub(super) word: Option<String>,
-    /// What is wrong, in a sentence.
+    /// The error message.
     pub(super) what: String,
-    /// The nearest valid word.
+    /// A suggested replacement.
     pub(super) nearest: Option<String>,
 }
 
@@ -32,7 +31,7 @@ impl Mistake {
         }
     }
 
-    /// What serde or TOML refused. Their words for unknown names are read, because they carry the valid ones.
+    /// Converts a serde or TOML error. Messages about unknown names are parsed, because they list the valid ones.
     pub(super) fn from_toml(error: &toml::de::Error) -> Self {
         let (message, span) = (error.message(), error.span());
         let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
@@ -59,22 +58,20 @@ impl Mistake {
     }
 }
 
-/// What is wrong with a scenario file; whoever wrote it can mend it.
+/// An error in a scenario file, ready to show to its author.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Fault {
-    /// The file.
     pub file: String,
-    /// The line, counted from 1; `None` if no line is to blame.
+    /// Counted from 1; `None` if the error has no location.
     pub line: Option<usize>,
-    /// The column, in letters counted from 1.
+    /// In characters, counted from 1.
     pub column: usize,
-    /// The line itself.
     pub source_line: String,
-    /// The word at fault; empty if it is more than a word.
+    /// The offending word; empty if the error spans several lines.
     pub word: String,
-    /// What is wrong, in a sentence.
+    /// The error message.
     pub what: String,
-    /// The nearest valid word.
+    /// A suggested replacement.
     pub nearest: Option<String>,
 }
 

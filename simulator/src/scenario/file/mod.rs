@@ -1,8 +1,7 @@
-//! Scenarios as TOML files.
+//! Reads and writes scenarios as TOML.
 //!
-//! Reading goes in four steps: TOML with the place of every word; the file's short forms made long
-//! (`sugar`); serde; and the scenario's own check. Every refusal is a [`Fault`] that names the line, the
-//! word and the nearest valid word (`fault`). Writing is the way back (`emit`).
+//! Reading parses the TOML with spans, expands short forms (`sugar`), deserialises and validates. Every failure is a
+//! [`FileError`] with the line, the word and a suggestion. `emit` does the writing.
 
 mod emit;
 mod fault;
@@ -23,13 +22,9 @@ pub use text::decode;
 
 use super::{Scenario, Unfit};
 
-/// Bytes of a scenario file at most.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Reads a scenario. `name` is the file's, for refusals; `nodes` replaces the number of machines.
-///
-/// # Errors
-/// When it is no TOML, has unknown words, or names what does not exist.
+/// Parses and validates a scenario. `name` is the file name for errors; `nodes` overrides the fleet size.
 pub fn parse(text: &str, name: &str, nodes: Option<u32>) -> Result<Scenario, Box<Fault>> {
     read(text, nodes).map_err(|mistake| Box::new(Fault::new(name, text, mistake)))
 }
@@ -45,18 +40,11 @@ fn read(text: &str, nodes: Option<u32>) -> Result<Scenario, Mistake> {
     Ok(scenario)
 }
 
-/// Reads another TOML file, with refusals like those of scenarios.
-///
-/// # Errors
-/// When it is no TOML, or not of this form.
+/// Parses any TOML file, with the same error format as for scenarios.
 pub fn read_as<T: serde::de::DeserializeOwned>(text: &str, name: &str) -> Result<T, Box<Fault>> {
     toml::from_str(text).map_err(|error| Box::new(Fault::new(name, text, Mistake::from_toml(&error))))
 }
 
-/// Reads the scenario in a file.
-///
-/// # Errors
-/// When the file cannot be read, or as for [`parse`].
 pub fn load(path: &std::path::Path, nodes: Option<u32>) -> Result<Scenario, Box<Fault>> {
     let name = path.display().to_string();
     let unreadable = |why: String| Box::new(Fault::unreadable(&name, &why));
@@ -74,7 +62,7 @@ pub fn write(scenario: &Scenario) -> String {
     emit::text(scenario)
 }
 
-/// Finds where the word of a refusal stands.
+/// Finds the source span of a validation error.
 fn locate(root: &Spanned<DeTable<'_>>, unfit: Unfit) -> Mistake {
     let (list, place) = unfit.part;
     let part = root.get_ref().get(list).map(|value| match value.get_ref() {
@@ -85,7 +73,7 @@ fn locate(root: &Spanned<DeTable<'_>>, unfit: Unfit) -> Mistake {
     Mistake { span, word: Some(unfit.word), what: unfit.what, nearest: unfit.nearest }
 }
 
-/// The place of a word inside a value.
+/// The span of `word` within `value`.
 fn find(value: &Spanned<DeValue<'_>>, word: &str) -> Option<Range<usize>> {
     let here = match value.get_ref() {
         DeValue::String(text) => text.as_ref() == word,

@@ -1,8 +1,8 @@
-//! The file's short forms, made long before serde reads them; every word keeps its place.
+//! Expands a scenario file's short forms before deserialising, preserving spans.
 //!
-//! - A step's moment and act stand side by side, and an act without details is `heal = true`.
-//! - `every` and `times` repeat a step that is `at` a time.
-//! - Releases are named by their version; in memory by their place in the list.
+//! - A step's trigger and action share one table; an action without fields is written `heal = true`.
+//! - `every` and `times` repeat an `at` step.
+//! - Files refer to releases by version, which becomes an index.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -16,14 +16,14 @@ use super::super::words::{Milliseconds, Written};
 use super::super::{Act, Fault, STEPS_MAX, When};
 use super::fault::Mistake;
 
-/// Words of a step that are neither its moment nor its act.
+/// Step keys that are neither trigger nor action.
 const REPEAT: [&str; 2] = ["every", "times"];
 
-/// Numbers as text that lives as long as any file, for the values that replace versions.
+/// Release indices as static text, because parsed TOML values borrow their source.
 const PLACES: &str = "0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 \
     32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63";
 
-/// The act that files never name: each fault has a word of its own.
+/// Never written in files, where each fault has its own key.
 const FAULT: &str = "fault";
 
 type Value<'i> = Spanned<DeValue<'i>>;
@@ -71,7 +71,7 @@ fn name_releases(value: &mut Value<'_>, versions: &[String]) -> Result<(), Mista
     }
 }
 
-/// Replaces a version, or every version inside.
+/// Replaces each version in `value` with its release index.
 fn name_all(value: &mut Value<'_>, versions: &[String]) -> Result<(), Mistake> {
     let span = value.span();
     let written = match value.get_mut() {
@@ -91,7 +91,7 @@ fn name_all(value: &mut Value<'_>, versions: &[String]) -> Result<(), Mistake> {
             word: Some(written),
         });
     };
-    // Places beyond the list are more releases than a story may have: the check finds them.
+    // A higher index means too many releases, which validation rejects later.
     let number = PLACES.split_whitespace().nth(place).unwrap_or("0");
     *value.get_mut() = DeValue::parse(number).map_err(|error| Mistake::from_toml(&error))?.into_inner();
     Ok(())
@@ -106,7 +106,7 @@ fn lengthen_steps(value: &mut Value<'_>) -> Result<(), Mistake> {
             return Err(Mistake {
                 span: Some(span),
                 word: None,
-                what: "a step is a table".to_owned(),
+                what: "a step must be a table".to_owned(),
                 nearest: None,
             });
         };
@@ -141,11 +141,11 @@ fn lengthen_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Valu
         };
         part.insert(key, value);
     }
-    for (part, known, what) in [(&when, moments, "moment"), (&act, acts.as_slice(), "act")] {
+    for (part, known, what) in [(&when, moments, "trigger"), (&act, acts.as_slice(), "action")] {
         if part.len() != 1 {
             let second = part.iter().nth(1).map(|(key, _)| (key.span(), key.get_ref().to_string()));
             let (at, word) = second.map_or((span.clone(), None), |(at, word)| (at, Some(word)));
-            let what = format!("a step has one {what}, of {}", known.join(", "));
+            let what = format!("a step needs exactly one {what}, out of {}", known.join(", "));
             return Err(Mistake { span: Some(at), word, what, nearest: None });
         }
     }
@@ -175,7 +175,7 @@ fn lengthen_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Valu
     })
 }
 
-/// `heal = true` is the act `"heal"`, and a fault's word stands for the act of that fault.
+/// Turns `heal = true` into `"heal"`, and wraps a fault in a `fault` table.
 fn lengthen_act<'i>(act: DeTable<'i>, span: &Range<usize>) -> Value<'i> {
     if act.keys().any(|word| names_of::<Fault>().contains(&word.get_ref().as_ref())) {
         let mut fault = DeTable::new();
@@ -203,7 +203,7 @@ fn repetitions(when: &DeTable<'_>, repeat: &DeTable<'_>) -> Result<Option<Vec<u6
     };
     let (Some(at), Some(every), Some(times)) = (when.get("at"), repeat.get("every"), repeat.get("times"))
     else {
-        return Err(wrong(word.span(), word.get_ref(), "a repeated step has `at`, `every` and `times`"));
+        return Err(wrong(word.span(), word.get_ref(), "a repeated step needs `at`, `every` and `times`"));
     };
     let (at, every) = (milliseconds(at)?, milliseconds(every)?);
     let count = match times.get_ref() {
@@ -222,7 +222,7 @@ fn milliseconds(value: &Value<'_>) -> Result<u64, Mistake> {
     Written::<Milliseconds>::deserialize(read).map_err(|error| Mistake::from_toml(&error))
 }
 
-/// The words of an enum, as serde knows them: asks it to read itself from nothing.
+/// An enum's serde variant names, captured with a dummy deserialiser.
 fn names_of<'de, T: Deserialize<'de>>() -> &'static [&'static str] {
     struct Asked<'a>(&'a mut &'static [&'static str]);
 

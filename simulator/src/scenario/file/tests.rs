@@ -1,4 +1,4 @@
-//! Files read as they are written, and mistakes are named with line, word and nearest word.
+//! Tests that scenario files round-trip and that errors give the line, the word and a suggestion.
 
 use super::super::{Act, Scenario, When, Who, catalogue, random};
 use super::{Fault, parse, write};
@@ -26,7 +26,7 @@ fn fault(tail: &str) -> Fault {
     *read(tail).expect_err(tail)
 }
 
-/// A step whose moment is fine.
+/// A step with a valid trigger.
 fn step(words: &str) -> String {
     format!("[[step]]\nat = \"5s\"\n{words}\n")
 }
@@ -34,7 +34,7 @@ fn step(words: &str) -> String {
 #[test]
 fn a_scenario_is_read_back_as_it_was_written() {
     for name in catalogue::names() {
-        let scenario = catalogue::named(name, 100).expect("BUG: a shipped story is sound");
+        let scenario = catalogue::named(name, 100).expect("BUG: shipped scenarios are valid");
         let text = write(&scenario);
         assert_eq!(parse(&text, name, None).as_ref(), Ok(&scenario), "{text}");
     }
@@ -63,7 +63,7 @@ fn shipped_stories_are_sound_and_named_after_their_files() {
 fn the_command_line_says_how_many_machines() {
     let text = format!("{HEAD}{}", step("crash = { who = 9 }"));
     assert_eq!(parse(&text, "small.toml", Some(50)).map(|s| s.nodes), Ok(50));
-    let fault = parse(&text, "small.toml", Some(9)).expect_err("nine have no tenth");
+    let fault = parse(&text, "small.toml", Some(9)).expect_err("index 9 is out of range");
     assert_eq!((fault.line, fault.word.as_str(), fault.nearest.as_deref()), (Some(16), "9", Some("8")));
 }
 
@@ -161,9 +161,9 @@ fn groups_give_machines_their_labels_in_any_fleet() {
 
 #[test]
 fn a_step_has_one_moment_and_one_act() {
-    assert!(fault("[[step]]\nheal = true").what.contains("one moment"));
-    assert!(fault("[[step]]\nat = \"1s\"").what.contains("one act"));
-    assert!(fault(&step("heal = true\ncrash = { who = 1 }")).what.contains("one act"));
+    assert!(fault("[[step]]\nheal = true").what.contains("one trigger"));
+    assert!(fault("[[step]]\nat = \"1s\"").what.contains("one action"));
+    assert!(fault(&step("heal = true\ncrash = { who = 1 }")).what.contains("one action"));
     assert!(fault("[[step]]\nafter = \"1s\"\nheal = true").what.contains("no other"));
 }
 

@@ -1,10 +1,7 @@
-//! Files that people write, as text: in whatever encoding and with whatever line ends their editor saved them.
+//! Decodes text files in the encodings and line endings that editors commonly save.
 
-/// Reads UTF-8 and UTF-16, with or without a byte-order mark. Neither TOML nor JSON may hold a zero byte, so one
-/// in the first letter tells UTF-16 apart.
-///
-/// # Errors
-/// Which line holds what is in another encoding.
+/// Decodes UTF-8 or UTF-16, with or without a byte-order mark. TOML and JSON cannot contain a zero byte, so one in the
+/// first character indicates UTF-16. An error for invalid UTF-8 names the line.
 pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let text = match bytes.as_slice() {
         [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest.to_vec())?,
@@ -14,7 +11,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
         [0, second, ..] if *second != 0 => utf16(&bytes, u16::from_be_bytes)?,
         _ => utf8(bytes)?,
     };
-    // Line ends of old Macs.
+    // Classic Mac line endings.
     Ok(if text.contains('\r') && !text.contains('\n') { text.replace('\r', "\n") } else { text })
 }
 
