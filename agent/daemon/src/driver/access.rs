@@ -1,5 +1,5 @@
-//! Who may enter the data folder: its owner alone if the agent makes it, and nobody else may ever write. Where programs run
-//! as other users these may pass through it, and read nothing but versions.
+//! Sets the permissions of the data folder. A new one is private to its owner, and nobody else may ever write to it.
+//! Programs that run as other users may traverse it, but read only versions.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 
 /// Write permissions of the group and of others.
 const OTHERS_WRITE: u32 = 0o022;
-/// Folders of the agent's own. Those of services are left as they are, and so are sockets.
+/// Folders managed by the agent. Services' own folders and sockets keep their permissions.
 const OWN: [&str; 3] = ["blobs", "components", "services"];
-/// Folders that programs find their versions and their own folders in.
+/// Folders that programs must traverse to reach their versions and their own data.
 const OF_COMPONENTS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
 /// All permissions of the group and of others, and the right of others to enter a folder.
 const OTHERS_ALL: u32 = 0o077;
 const OTHERS_ENTER: u32 = 0o001;
 
-/// Makes the data folder, or takes from an old one what others may write.
+/// Creates the data folder, or removes others' write permissions from an existing one.
 pub(super) fn make_data(data: &Path) -> io::Result<()> {
     if let Some(parent) = data.parent() {
         fs::create_dir_all(parent)?;
@@ -44,9 +44,9 @@ pub(super) fn make_data(data: &Path) -> io::Result<()> {
     }
 }
 
-/// Opens the way to a component's folders for programs that run as another user, and closes all else.
+/// Lets other users traverse to a component's folders, and denies them everything else.
 pub(super) fn let_others_enter(data: &Path, component: &str) {
-    // Made later, they would get a umask that may keep others out. Who needs one that cannot be made says so.
+    // Created later, the umask might lock others out. A failure is reported when the folder is needed.
     for folder in OF_COMPONENTS
         .map(|name| data.join(name))
         .iter()
@@ -64,7 +64,7 @@ pub(super) fn let_others_enter(data: &Path, component: &str) {
     passages.iter().chain(&own).for_each(|path| change(path, |mode| mode | OTHERS_ENTER));
 }
 
-/// Changes the mode of a folder or file, if it is there.
+/// Ignores missing paths, links and sockets.
 fn change(path: &Path, to: impl Fn(u32) -> u32) {
     let Ok(found) = fs::symlink_metadata(path) else { return };
     let mode = found.mode() & 0o7777;
@@ -80,7 +80,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
     fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-/// Whether others could write there, and no longer can.
+/// Returns whether the mode changed.
 fn tighten(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
     let (is_own, mode) = (found.is_dir() || found.is_file(), found.mode() & 0o7777);

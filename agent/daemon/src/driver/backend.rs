@@ -1,4 +1,4 @@
-//! What the control API asks of the loop.
+//! Implements the control API's [`Backend`]: forwards requests to the event loop and imports uploaded blobs.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -23,10 +23,10 @@ use crate::store::blobs::{BlobStore, StoreError};
 use crate::telemetry::metrics::Metrics;
 use crate::transfer::{Budget, Transfer};
 
-/// Questions that wait for the loop.
+/// Capacity of the request queue.
 pub(super) const REQUESTS_MAX: usize = 64;
 
-/// A question to the loop.
+/// A request to the event loop.
 pub(super) enum Request {
     Status(oneshot::Sender<AgentStatus>),
     Submit(SignedFact, oneshot::Sender<Verdict>),
@@ -34,13 +34,12 @@ pub(super) enum Request {
     Release(RolloutId, oneshot::Sender<Vec<SignedFact>>),
     /// Blobs were uploaded to the store.
     Arrived(Vec<Digest>),
-    /// A release that was being published has no room: what came of it may go. Answered when it is gone.
+    /// An upload ran out of space, so its blobs may be deleted. Answered after the clean-up.
     MakeRoom(oneshot::Sender<()>),
     /// The configuration was read again.
     Reload(Box<Config>, oneshot::Sender<Reloaded>),
 }
 
-/// The agent, as the control API sees it.
 #[derive(Clone)]
 pub(super) struct AgentBackend {
     pub(super) requests: mpsc::Sender<Request>,
@@ -50,11 +49,9 @@ pub(super) struct AgentBackend {
     pub(super) slots: Arc<Slots>,
     pub(super) transfer: Transfer,
     pub(super) arrivals: Arrivals,
-    /// The configuration's file.
     pub(super) config: PathBuf,
-    /// The file with the history of rollouts.
     pub(super) history: PathBuf,
-    /// What is said when the loop has ended before it could answer.
+    /// Returned if the loop exits before it can answer.
     pub(super) last: Arc<AgentStatus>,
 }
 
@@ -74,7 +71,7 @@ impl AgentBackend {
             // The loop has ended if this fails; then nobody waits for the blobs.
             (Ok(()), Some(_)) => drop(self.requests.send(Request::Arrived(blobs)).await),
             (Err(ImportError::NoSpace(_)), Some(blob)) => {
-                // No manifest will ever name what came before it, which would keep the next release out for an hour.
+                // No manifest will refer to the earlier blobs, and they would block the next release for an hour.
                 self.store.forget_questions(&self.arrivals.give_up(blob));
                 self.ask(Request::MakeRoom).await;
             }
@@ -88,8 +85,7 @@ impl AgentBackend {
     }
 }
 
-/// Whether the version that runs has the program that it is to run with: a service that works must not end for a typing
-/// error.
+/// Checks that the active version contains the configured program, so that a typo cannot stop a working service.
 fn has_program(component: &ComponentConfig, data: &Path) -> Result<(), String> {
     let active = data.join("components").join(component.name.as_str()).join("active");
     match component.run.first() {
@@ -188,7 +184,7 @@ impl Backend for AgentBackend {
             }
         }
         let answer = self.ask(|answer| Request::Reload(config, answer)).await;
-        answer.ok_or_else(|| "the agent is ending".to_owned())
+        answer.ok_or_else(|| "the agent is shutting down".to_owned())
     }
 
     async fn rollouts(&self) -> Vec<RolloutRecord> {
@@ -205,7 +201,7 @@ impl Backend for AgentBackend {
     }
 }
 
-/// Streams a blob into the store through a bounded pipe: the store reads where blocking is allowed.
+/// Streams a blob into the store through a bounded pipe, because the store reads on a blocking thread.
 async fn import(
     store: BlobStore,
     digest: Digest,

@@ -1,7 +1,7 @@
-//! Fetch jobs: what a recipe needs that is not here yet, asked of the transfer until it is here.
+//! Fetch jobs: request from the transfer the blobs that a rollout's recipe needs and this node lacks.
 //!
-//! Deltas are one blob or a few. Chunks take two rounds: the tree's index, then those of its chunks that no slot
-//! and no blob here has. A job ends by an answer to the core, or by being cancelled.
+//! Deltas are one blob or a few. Chunks take two rounds: the tree's index, then the chunks that are in neither a slot
+//! nor the store. A job ends with a result for the core, or is cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,43 +23,40 @@ use crate::slots::{Component, Slots, StageError};
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::transfer::{FetchError, Progress, Transfer, Want};
 
-/// Bytes of a tree's index: about half a million files.
+/// Enough for about half a million files.
 const INDEX_BYTES_MAX: u64 = 64 << 20;
 
-/// How long deltas of earlier releases are waited for while nothing comes.
+/// How long fetching a chain of deltas may go without progress.
 const IN_TURN_PATIENCE: Duration = Duration::from_secs(60);
 
-/// The end of a fetch job.
 pub(super) type Fetched = (RolloutId, Result<(), Trouble>);
 
 /// One rollout's fetch.
 struct Job {
     work: Work,
     holders: Vec<NodeId>,
-    /// When it first had somebody to ask.
+    /// When the job first had a holder to ask.
     began: Instant,
-    /// Blobs that have not come yet, with their sizes.
     missing: Wanted,
-    /// Bytes asked for so far, and of them those that were here from the start.
+    /// Total size of the blobs wanted in all rounds so far.
     bytes: u64,
-    /// The index is here, and its chunks were asked for.
+    /// The index has arrived, and the chunk round has begun.
     has_index: bool,
-    /// It was seen that there is room for what is missing.
+    /// Free space was checked for this round.
     has_room: bool,
-    /// How many bytes had come when last looked at, and when that was less.
+    /// As of the last poll.
     came: u64,
     came_at: Instant,
-    /// More had come then than the time before.
+    /// The last poll saw progress.
     receives: bool,
 }
 
-/// All fetch jobs.
+/// All fetch jobs, and the state of disk housekeeping.
 pub(super) struct Bytes {
     store: BlobStore,
     slots: Arc<Slots>,
     transfer: Transfer,
     jobs: BTreeMap<RolloutId, Job>,
-    /// What releases are made of, and when to let go of what none needs.
     pub(super) releases: Releases,
     pub(super) clean_up: CleanUp,
     pub(super) watch: Watch,
@@ -81,7 +78,7 @@ impl Bytes {
         }
     }
 
-    /// Begins a job, or names new holders to one that is under way. Returns its end if there is nothing to fetch.
+    /// Starts a job, or updates the holders of a running one. Returns the result if the job ends at once.
     pub(super) fn fetch(&mut self, work: &Work, holders: &[NodeId]) -> Option<Fetched> {
         if let Some(job) = self.jobs.get_mut(&work.rollout)
             && job.work == *work
@@ -100,7 +97,7 @@ impl Bytes {
             Recipe::Chunks => vec![(work.tree, work.index_bytes)],
         };
         if work.recipe == Recipe::Chunks && work.index_bytes > INDEX_BYTES_MAX {
-            let why = format!("the tree's index has {} bytes, more than this agent takes", work.index_bytes);
+            let why = format!("the tree's index has {} bytes, which exceeds this agent's limit", work.index_bytes);
             return Some((work.rollout, Err(Trouble::BadBytes(why))));
         }
         let mut job = Job {
@@ -122,7 +119,7 @@ impl Bytes {
         self.go_on(work.rollout)
     }
 
-    /// A blob came by any way: through the transfer, or from a publisher on this machine.
+    /// Handles a blob that arrived from a peer or a local publisher.
     pub(super) fn arrived(&mut self, blob: Digest) -> Vec<Fetched> {
         let waiting: Vec<RolloutId> = self
             .jobs
@@ -132,7 +129,7 @@ impl Bytes {
         waiting.into_iter().filter_map(|rollout| self.go_on(rollout)).collect()
     }
 
-    /// The transfer gave up on a blob.
+    /// Fails every job that needs a blob on which the transfer gave up.
     pub(super) fn failed(&mut self, blob: Digest, why: &FetchError) -> Vec<Fetched> {
         let hit: Vec<RolloutId> = self
             .jobs
@@ -152,17 +149,17 @@ impl Bytes {
             .collect()
     }
 
-    /// Gives up a job; what came stays in the store until it is cleaned.
+    /// Blobs already fetched stay in the store until the next clean-up.
     pub(super) fn cancel(&mut self, rollout: RolloutId) {
         let Some(job) = self.jobs.remove(&rollout) else { return };
         let mut blobs: Vec<Digest> = job.missing.asked().iter().map(|want| want.blob).collect();
         blobs.retain(|blob| !self.jobs.values().any(|other| other.missing.is_asked(blob)));
         if self.transfer.cancel(blobs).is_err() {
-            tracing::debug!("Transfer queue full; a fetch goes on that nobody needs.");
+            tracing::debug!("Transfer queue full; could not cancel a fetch.");
         }
     }
 
-    /// What a job needs next; its end if that is nothing.
+    /// Requests the job's next blobs. Returns the result if the job has ended.
     fn go_on(&mut self, rollout: RolloutId) -> Option<Fetched> {
         let job = self.jobs.get_mut(&rollout)?;
         if job.missing.is_empty()
@@ -198,8 +195,8 @@ impl Bytes {
         None
     }
 
-    /// Ends jobs that follow deltas of earlier releases while none of their bytes comes: whoever fetched those may have
-    /// gone, and there is another way. The deltas of a release itself are with its publisher, and worth waiting for.
+    /// Polls progress and fails stalled delta chains: the holders of older deltas may be gone, and chunks will do. A
+    /// release's own delta is with its publisher, so it never times out here.
     pub(super) fn stalled(&mut self, now: Instant) -> Vec<Fetched> {
         let progress = self.transfer.progress();
         let mut stalled = Vec::new();
@@ -209,7 +206,7 @@ impl Bytes {
             if came != job.came {
                 (job.came, job.came_at) = (came, now);
             } else {
-                // The transfer may not have taken the last call.
+                // The last request may have met a full queue.
                 ask(&self.transfer, job.missing.asked(), &job.holders);
             }
             let in_turn = matches!(&job.work.recipe, Recipe::Deltas { steps, .. } if steps.len() > 1);
@@ -227,12 +224,12 @@ impl Bytes {
             .collect()
     }
 
-    /// Rollouts of which bytes came before [`Bytes::stalled`] last looked.
+    /// Rollouts that had made progress at the last [`Self::fail_stalled`].
     pub(super) fn receiving(&self) -> Vec<RolloutId> {
         self.jobs.iter().filter(|(_, job)| job.receives).map(|(rollout, _)| *rollout).collect()
     }
 
-    /// The jobs under way, for screens.
+    /// The running jobs, for status output.
     pub(super) fn views(&self) -> Vec<TransferView> {
         let (progress, shortages) = (self.transfer.progress(), self.transfer.shortages());
         let view = |job: &Job| {
@@ -262,7 +259,7 @@ impl Bytes {
 }
 
 impl Job {
-    /// Bytes that have come, of those asked for so far.
+    /// Bytes received, including partial blobs.
     fn done_bytes(&self, progress: &[Progress]) -> u64 {
         let of_job = progress.iter().filter(|p| self.missing.is_asked(&p.blob));
         let partial: u64 = of_job.map(|p| p.done_bytes).sum();
@@ -270,7 +267,6 @@ impl Job {
         (self.bytes.saturating_sub(left) + partial).min(self.bytes)
     }
 
-    /// Begins the next round.
     fn want(&mut self, blobs: Vec<(Digest, u64)>, store: &BlobStore) {
         self.missing = Wanted::new(blobs.into_iter().filter(|(blob, _)| !store.is_whole(blob)));
         self.bytes = self.bytes.saturating_add(self.missing.bytes());
@@ -287,24 +283,23 @@ fn trouble(error: &StoreError) -> Trouble {
     if error.is_no_space() { Trouble::NoSpace(error.to_string()) } else { Trouble::Local(error.to_string()) }
 }
 
-/// Whether the version will have room in a slot beside what is fetched for it.
+/// Checks that the disk can hold both the version and the bytes fetched for it.
 fn check_slot_room(slots: &Slots, work: &Work, fetched: u64) -> Result<(), Trouble> {
     let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
     component.check_room(work.bytes.saturating_add(fetched)).map_err(|error| make_room(component, &error))
 }
 
-/// Removes what programs left beside old versions. That may take a while; the fetch is tried again later.
+/// Deletes files salvaged from old slots in the background. The fetch fails now and is retried later.
 fn make_room(component: Component, error: &StageError) -> Trouble {
     tokio::task::spawn_blocking(move || component.make_room());
     error.trouble()
 }
 
-/// Whether a slot has the tree already.
 fn is_here(slots: &Slots, work: &Work) -> bool {
     slots.component(work.component.as_str()).is_ok_and(|component| component.has(&work.tree))
 }
 
-/// The chunks of a tree that neither the store nor a slot has, if the disk has room for them and the tree.
+/// The chunks of a tree that are in neither the store nor a slot. Fails if they and the tree would not fit on disk.
 pub(super) fn missing_chunks(
     store: &BlobStore,
     slots: &Slots,
@@ -317,7 +312,7 @@ pub(super) fn missing_chunks(
     let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
     let chunks = component.missing_chunks(&tree).into_iter();
     let named = chunks.map(|chunk| (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes)));
-    // Also those of other components: a publisher leaves out what any slot here has.
+    // Check other components too: a publisher omits chunks that any local slot has.
     let missing: Vec<_> =
         named.filter(|(digest, _)| !store.is_whole(digest) && slots.locate_chunk(digest).is_none()).collect();
     component

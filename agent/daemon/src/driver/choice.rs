@@ -1,7 +1,7 @@
-//! Delta or chunks: which brings a version sooner on this machine.
+//! Decides whether applying a delta or fetching chunks yields a version sooner.
 //!
-//! A manifest does not say what its deltas cost to apply, and that differs a thousandfold. So the delta is always begun,
-//! and its pace is compared with that of the last fetches.
+//! The cost of applying a delta varies a thousandfold and is not in the manifest. So the delta is always started, and
+//! its progress is compared with recent download speed.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,26 +14,25 @@ use crate::config::TransferConfig;
 use crate::control::api::{ChoiceView, Method};
 use crate::transfer::Caps;
 
-/// Below 5 Mbit/s others are likely to need the line, too.
+/// Below 5 Mbit/s other programs probably need the bandwidth too.
 const SLOW_BYTES_PER_SECOND: u64 = 625_000;
-/// A smaller fetch measures round trips: it shows only that the line is at least so fast.
+/// A smaller fetch is dominated by latency, so it only gives a lower bound on bandwidth.
 const SAMPLE_BYTES_MIN: u64 = 1 << 20;
 /// Most deltas are applied by then.
 const DELTA_HEAD_START: Duration = Duration::from_secs(2);
-/// What is left of a delta is put at no more than so many times what it took so far: it writes nothing while it opens
+/// Caps a delta's estimated remaining time, as a multiple of its elapsed time: it writes nothing while it unpacks
 /// containers.
 const LEFT_TIMES_MAX: f64 = 4.0;
-/// Chunks are fetched if they promise to be so many times quicker.
+/// Chunks are fetched only if they promise this speed-up.
 const GAIN_MIN: f64 = 1.5;
 
-/// How fast fetches were of late.
+/// Estimates bandwidth from recent fetches.
 #[derive(Default)]
 pub(super) struct LineMeter {
     bytes_per_second: Option<u64>,
 }
 
 impl LineMeter {
-    /// A fetch has ended.
     pub(super) fn note(&mut self, bytes: u64, took: Duration) {
         let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX).max(1);
         let speed = bytes.saturating_mul(1_000) / millis;
@@ -42,19 +41,19 @@ impl LineMeter {
         }
     }
 
-    /// Bytes a second, or why the fewest bytes decide.
+    /// Bytes per second, or the reason to minimise bytes instead of time.
     pub(super) fn speed(&self, caps: Caps, config: &TransferConfig) -> Result<u64, &'static str> {
         match self.bytes_per_second {
-            _ if config.is_metered() => Err("the line is metered"),
-            _ if caps != Caps::default() || config.yields().is_some() => Err("the line is capped"),
-            None => Err("the line's speed is not known yet"),
-            Some(..SLOW_BYTES_PER_SECOND) => Err("the line is slow"),
+            _ if config.is_metered() => Err("the uplink is metered"),
+            _ if caps != Caps::default() || config.yields().is_some() => Err("the uplink is capped"),
+            None => Err("the bandwidth is not known yet"),
+            Some(..SLOW_BYTES_PER_SECOND) => Err("the uplink is slow"),
             Some(speed) => Ok(speed),
         }
     }
 }
 
-/// What fetching all of a version would take.
+/// Estimated cost of fetching a whole version.
 pub(super) struct Estimate {
     bytes: u64,
     bytes_per_second: u64,
@@ -69,7 +68,7 @@ impl Estimate {
         self.bytes as f64 / self.bytes_per_second as f64
     }
 
-    /// Whether it is quicker than the rest of a delta that has `written` so much in the time that it `took`.
+    /// Whether fetching beats finishing a delta that has `written` bytes in the time `took`.
     pub(super) fn beats_delta(&self, took: Duration, written: u64) -> bool {
         let left = self.bytes.saturating_sub(written) as f64 / written.max(1) as f64;
         took >= DELTA_HEAD_START && took.as_secs_f64() * left.min(LEFT_TIMES_MAX) > self.seconds() * GAIN_MIN
@@ -87,7 +86,7 @@ impl fmt::Display for Estimate {
     }
 }
 
-/// How the newest version of each component came, the newest last. Clones share it.
+/// How the latest version of each component was built, newest last. Clones share the list.
 #[derive(Clone, Default)]
 pub(super) struct Choices(Arc<Mutex<Vec<ChoiceView>>>);
 
@@ -103,7 +102,7 @@ impl Choices {
     }
 }
 
-/// Whether the build has succeeded: a choice is noted when it begins.
+/// Needed because a choice is recorded when its build starts, not when it succeeds.
 pub(super) fn was_built(choice: &ChoiceView, node: &Status) -> bool {
     if let Some(rollout) = node.rollouts.iter().find(|rollout| rollout.rollout == choice.rollout) {
         return !matches!(
@@ -135,14 +134,14 @@ mod tests {
     fn bytes_decide_on_lines_that_are_unknown_slow_or_capped() {
         let (mut line, config) = (LineMeter::default(), TransferConfig::default());
         line.note(500, SECOND);
-        assert_eq!(line.speed(Caps::default(), &config), Err("the line's speed is not known yet"));
+        assert_eq!(line.speed(Caps::default(), &config), Err("the bandwidth is not known yet"));
         line.note(50_000_000, SECOND);
         line.note(500, SECOND);
         assert_eq!(line.speed(Caps::default(), &config), Ok(50_000_000));
         let caps = Caps { download_bytes_per_second: Some(1 << 30), ..Caps::default() };
-        assert_eq!(line.speed(caps, &config), Err("the line is capped"));
+        assert_eq!(line.speed(caps, &config), Err("the uplink is capped"));
         line.note(2_000_000, 16 * SECOND);
-        assert_eq!(line.speed(Caps::default(), &config), Err("the line is slow"));
+        assert_eq!(line.speed(Caps::default(), &config), Err("the uplink is slow"));
     }
 
     #[test]

@@ -20,13 +20,13 @@ impl Clock {
         Time(u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// When the core's clock shows `time`. Rounded up, so that a wake never comes a moment early.
+    /// The instant at which [`Self::now`] reaches `time`, capped to avoid overflow.
     pub(super) fn instant(self, time: Time) -> Instant {
         self.origin + Duration::from_millis(time.0.min(u64::from(u32::MAX) * 1_000))
     }
 }
 
-/// The wall clock in seconds; 0 on a clock that stands before 1970.
+/// Unix time in seconds; 0 if the clock is set before 1970.
 pub(super) fn wall_clock() -> UnixSeconds {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

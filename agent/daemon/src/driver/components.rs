@@ -1,4 +1,4 @@
-//! The configured components: a task for each, and what the loop asks of them.
+//! Spawns a worker task for each configured component, and queues the event loop's jobs for it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,10 +19,9 @@ use crate::control::api::ServiceView;
 use crate::service::{ServiceState, Supervisor};
 use crate::slots::Slots;
 
-/// Jobs that wait for a component. The core has at most a few under way.
+/// Capacity of a worker's queue. The core has only a few jobs in flight.
 const JOBS_MAX: usize = 32;
 
-/// The handle on one component's task.
 struct Handle {
     jobs: mpsc::Sender<Job>,
     standing: watch::Receiver<Standing>,
@@ -30,7 +29,7 @@ struct Handle {
     ending: CancellationToken,
 }
 
-/// Ends services that an earlier agent left running and that are configured no more: nobody would watch them.
+/// Stops services that an earlier agent left running and that are no longer configured.
 async fn end_unconfigured(configured: Vec<ComponentConfig>, services: PathBuf) {
     let is_configured =
         |name: &str| configured.iter().any(|one| one.name.as_str() == name && one.has_process());
@@ -39,11 +38,11 @@ async fn end_unconfigured(configured: Vec<ComponentConfig>, services: PathBuf) {
     for name in names.filter(|name| !is_configured(name)) {
         match Supervisor::end_left(&name, &services.join(&name)).await {
             Ok(0) => {}
-            Ok(_) => tracing::warn!(component = name, "Its service was ended: it is configured no more."),
+            Ok(_) => tracing::warn!(component = name, "Stopped a service that is no longer configured."),
             Err(error) => {
                 tracing::warn!(
                     component = name,
-                    "A service that is configured no more was not ended: {error}."
+                    "Could not stop a service that is no longer configured: {error}."
                 );
             }
         }
@@ -56,8 +55,8 @@ pub(super) struct Components {
 }
 
 impl Components {
-    /// Begins to take hold of every component: its slots, its sockets, and what an earlier agent left running. One that
-    /// cannot be taken hold of is tried again, and keeps nobody else waiting.
+    /// Spawns the workers. Each opens its slots and sockets, adopts running processes, and retries on its own if that
+    /// fails.
     pub(super) fn open(
         configured: &[ComponentConfig],
         data: &Path,
@@ -101,7 +100,7 @@ impl Components {
         self.give(component, Job::Probe { tree, probes });
     }
 
-    /// Goes on with other settings of these components. Returns those whose settings have changed.
+    /// Applies new settings. Returns the components whose settings changed.
     pub(super) fn configure(&mut self, configured: &[ComponentConfig]) -> Vec<ComponentName> {
         let mut changed = Vec::new();
         for config in configured {
@@ -120,16 +119,16 @@ impl Components {
         let taken = self.handles.get(component).is_some_and(|handle| handle.jobs.try_send(job).is_ok());
         if !taken {
             // The core asks again when its own deadline for the answer has passed.
-            tracing::warn!(%component, "The component is busy; a job was put off.");
+            tracing::warn!(%component, "The component is busy; a job will be retried.");
         }
     }
 
-    /// The supervised processes, and whatever keeps a component from running, for screens.
+    /// The supervised processes and blocked components, for status output.
     pub(super) fn views(&self) -> Vec<ServiceView> {
         self.handles.iter().filter_map(|(name, handle)| view(name, handle)).collect()
     }
 
-    /// Ends all components' tasks; with `leave` their processes run on, for the agent that comes next.
+    /// Stops all workers. With `keep_running` their processes are left for the next agent.
     pub(super) async fn end(self, leave: bool) {
         let mut ends = Vec::new();
         for handle in self.handles.into_values() {
@@ -140,7 +139,7 @@ impl Components {
             }
         }
         for ended in ends {
-            // A task that is gone already has nothing left to end.
+            // The task may have exited already.
             let _ = ended.await;
         }
     }
@@ -155,7 +154,7 @@ fn view(name: &ComponentName, handle: &Handle) -> Option<ServiceView> {
     let running = status.state == ServiceState::Running;
     let ended = status.last_exit.filter(|_| !running);
     let ended = ended.map(|exit| match status.last_lines.last() {
-        Some(line) => format!("it ended ({exit}) and is started again; its last words: {line}"),
+        Some(line) => format!("it ended ({exit}) and is started again; its last output: {line}"),
         None => format!("it ended ({exit}) and is started again"),
     });
     Some(ServiceView {

@@ -1,4 +1,4 @@
-//! What the rooms report back to the loop, to become the core's inputs.
+//! Results of background work, which the event loop turns into inputs for the core.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -6,10 +6,9 @@ use groundswell_protocol::facts::health::HealthReport;
 use groundswell_protocol::node::Trouble;
 use groundswell_protocol::trust::names::ComponentName;
 
-/// Reports that wait for the loop.
+/// Capacity of the feedback queue.
 pub(super) const FEEDBACK_MAX: usize = 256;
 
-/// Something that a room finished or saw.
 #[derive(Debug)]
 pub(super) enum Feedback {
     Staged { rollout: RolloutId, outcome: Result<(), Trouble> },

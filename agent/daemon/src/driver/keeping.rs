@@ -1,7 +1,7 @@
-//! What the store must not let go of, beyond what rollouts name: bytes of which this node may have the last copy.
+//! Garbage collection of blobs and slots, which spares data of which this node may have the last copy.
 //!
-//! A publisher hands the chunks of a release to one agent, piece by piece and before the manifest. Until enough other
-//! members hold the release whole, those chunks stay; so does, for an hour, what was handed in and is named by nothing.
+//! A publisher uploads a release's chunks to one agent, before the manifest. They are retained until enough other
+//! members have the complete release. Uploads that no manifest refers to are retained for an hour.
 
 mod publications;
 mod releases;
@@ -18,14 +18,13 @@ pub(super) use self::releases::{Needs, Releases};
 use crate::slots::{Component, Slots};
 use crate::store::blobs::{BlobStore, StoreError};
 
-/// How long what was handed in waits for a manifest that names it: publishing a large release over a slow line takes
-/// its time.
+/// How long an upload waits for its manifest. Publishing a large release over a slow uplink takes time.
 const ARRIVALS_KEPT: Duration = Duration::from_secs(3_600);
 
-/// Arrivals that are remembered: more than the largest tree has chunks.
+/// More than the chunk count of the largest tree.
 const ARRIVALS_MAX: usize = 1 << 20;
 
-/// What was handed in of late. Clones share it.
+/// Recently uploaded blobs. Clones share the state.
 #[derive(Clone)]
 pub(super) struct Arrivals {
     came: Arc<Mutex<BTreeMap<Digest, Instant>>>,
@@ -33,31 +32,31 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// With what is here at the start: nobody knows when it came.
+    /// Blobs present at start-up count as just arrived, since their age is unknown.
     pub(super) fn new(here: impl Iterator<Item = Digest>) -> Self {
         let now = Instant::now();
         let came = here.take(ARRIVALS_MAX).map(|blob| (blob, now)).collect();
         Self { came: Arc::new(Mutex::new(came)), publications: Publications::default() }
     }
 
-    /// A publisher asks which of these are missing, and will bring those.
+    /// Records that a publisher asked which of these blobs are missing.
     pub(super) fn announce(&self, blobs: &BTreeSet<Digest>) {
         self.publications.ask(blobs);
     }
 
-    /// The manifest of this tree came.
+    /// Records that the manifest of this tree arrived.
     pub(super) fn published(&self, tree: &Digest) {
         self.publications.end(tree);
     }
 
-    /// There was no room for this blob, so its publisher gives up. Forgets what came for the same release, and gives it.
+    /// Abandons the publication that ran out of space at `blob`. Forgets its blobs and returns them.
     pub(super) fn give_up(&self, blob: &Digest) -> BTreeSet<Digest> {
         let blobs = self.publications.give_up(blob);
         self.forget(&blobs, Instant::now());
         blobs
     }
 
-    /// A blob is about to come: to be told before it is in the store.
+    /// Must be called before the blob is in the store.
     pub(super) fn note(&self, blob: Digest) {
         let mut arrivals = self.came.lock().unwrap_or_else(PoisonError::into_inner);
         if arrivals.len() < ARRIVALS_MAX {
@@ -65,19 +64,19 @@ impl Arrivals {
         }
     }
 
-    /// Forgets blobs that came for releases that are over: those that were noted up to the manifest's coming, which is given.
+    /// Forgets blobs of obsolete releases, unless uploaded again after the given arrival of the manifest.
     fn forget_over(&self, over: &BTreeMap<Digest, Instant>) {
         let mut arrivals = self.came.lock().unwrap_or_else(PoisonError::into_inner);
         arrivals.retain(|blob, at| over.get(blob).is_none_or(|until| *at > *until));
     }
 
-    /// The same for all blobs of one release.
+    /// Forgets those of `blobs` that were last uploaded no later than `until`.
     fn forget(&self, blobs: &BTreeSet<Digest>, until: Instant) {
         let mut arrivals = self.came.lock().unwrap_or_else(PoisonError::into_inner);
         arrivals.retain(|blob, at| *at > until || !blobs.contains(blob));
     }
 
-    /// What came within the last [`ARRIVALS_KEPT`] before `now`.
+    /// Blobs uploaded within [`ARRIVAL_RETENTION`] before `now`.
     fn recent(&self, now: Instant) -> BTreeSet<Digest> {
         let mut arrivals = self.came.lock().unwrap_or_else(PoisonError::into_inner);
         arrivals.retain(|_, at| now.saturating_duration_since(*at) < ARRIVALS_KEPT);
@@ -85,8 +84,8 @@ impl Arrivals {
     }
 }
 
-/// What is kept at `now` besides what rollouts name: late arrivals, and the chunks of `scarce` trees that are in no slot.
-/// Reads indexes from the disk.
+/// Blobs to retain besides those that rollouts refer to: recent uploads, and chunks of `scarce` trees that are in no
+/// slot. Reads indexes from disk.
 fn kept(
     store: &BlobStore,
     arrivals: &Arrivals,
@@ -109,7 +108,6 @@ fn kept(
     kept
 }
 
-/// What is on the disk for releases.
 #[derive(Clone)]
 pub(super) struct Stock {
     pub(super) slots: Arc<Slots>,
@@ -118,9 +116,10 @@ pub(super) struct Stock {
 }
 
 impl Stock {
-    /// Removes what no release needs any more: versions in slots, deltas, and chunks that lie in slots or came for releases
-    /// that are over. `named` are the blobs that releases name, `scarce` trees of which this node may have the last copy, and
-    /// all lists were made at `asked`.
+    /// Removes unneeded slots and deltas, and chunks that are also in a slot or belong to obsolete releases.
+    ///
+    /// `referenced` are the blobs that releases refer to, `scarce` the trees of which this node may have the last copy.
+    /// Anything that arrived after `listed_at` stays.
     pub(super) fn clean(
         &self,
         needs: &Needs,
@@ -146,7 +145,7 @@ impl Stock {
             match collected {
                 Ok(0) => {}
                 Ok(bytes) => {
-                    tracing::info!(%component, bytes, "Versions that nothing goes back to were removed.");
+                    tracing::info!(%component, bytes, "Removed versions that are no longer needed.");
                 }
                 Err(error) => tracing::warn!(%component, "Old versions were not cleaned up: {error}."),
             }
@@ -160,14 +159,14 @@ impl Stock {
         }
     }
 
-    /// The chunks of a tree whose index is in the store or in a slot; none of any other.
+    /// The chunks of a tree; empty if its index is in neither the store nor a slot.
     fn chunks(&self, tree: &Digest) -> BTreeSet<Digest> {
         let index = self.store.read(tree).ok().flatten().or_else(|| self.slots.read_index(tree));
         let tree = index.and_then(|index| Tree::decode(&index).ok());
         tree.iter().flat_map(chunks_of).collect()
     }
 
-    /// `keep`, and slots with chunks that are needed and lie in no other: a release that is on its way is built from them.
+    /// Extends `keep` by the slots that a pending release needs as a source of chunks.
     fn with_sources(&self, slots: &Component, keep: &[Digest], mut needed: BTreeSet<Digest>) -> Vec<Digest> {
         let mut keep = keep.to_vec();
         if needed.is_empty() {
@@ -238,8 +237,8 @@ mod tests {
         Tree::new(vec![Entry { path, kind, private: None }]).expect("a tree")
     }
 
-    /// What is left of a release that is over, and of one that is being published; `counted_on` if its publisher has asked
-    /// for a chunk that both have.
+    /// Cleans a store with one obsolete release and one being published. With `counted_on`, the publisher has asked
+    /// about a chunk that both share.
     fn left(counted_on: bool) -> Vec<Digest> {
         let folder = tempfile::tempdir().expect("a place");
         let store = BlobStore::open(&folder.path().join("blobs"), StoreLimits { total_bytes: 1 << 30 });

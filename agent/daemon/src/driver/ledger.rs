@@ -1,4 +1,4 @@
-//! The budgets of releases, kept over restarts in one file that is written when something was sent.
+//! Persists the releases' egress budgets in one file, which is rewritten when they change.
 //!
 //! A crash loses the sends of the last few seconds, never a budget: those pieces may then be sent once more.
 
@@ -9,10 +9,9 @@ use groundswell_protocol::transfer::egress::{EgressRecord, EgressReport};
 use crate::transfer::Transfer;
 use groundswell_release::disk::{read_bounded, write_atomic};
 
-/// Bytes of the file: as many blobs as budgets may name, with their accounts.
+/// Enough for the most blobs that budgets may cover.
 const FILE_BYTES_MAX: usize = 256 << 20;
 
-/// Keeps the budgets in a file.
 pub(super) struct Ledger {
     path: PathBuf,
     written: Vec<EgressReport>,
@@ -20,13 +19,13 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Takes up what an earlier run left. A file that cannot be read is said and written anew.
+    /// Restores the budgets of an earlier run. An unreadable file is logged and later overwritten.
     pub(super) fn open(path: PathBuf, transfer: Transfer) -> Self {
         if path.exists() {
             match read(&path) {
                 Ok(records) => {
                     if transfer.restore_budgets(records).is_err() {
-                        tracing::warn!("The budgets of an earlier run were not taken up.");
+                        tracing::warn!("Could not restore the budgets of an earlier run.");
                     }
                 }
                 Err(why) => tracing::warn!(
@@ -38,14 +37,14 @@ impl Ledger {
         Self { path, written: Vec::new(), transfer }
     }
 
-    /// Writes the budgets down, beside the loop, if they stand otherwise than when they were last written.
+    /// Saves the budgets in the background if they changed.
     pub(super) fn keep(&mut self) {
         if let Some(kept) = self.changed() {
             tokio::spawn(kept);
         }
     }
 
-    /// The same, waited for: at the agent's end.
+    /// Saves pending changes and waits for the write.
     pub(super) async fn end(mut self) {
         if let Some(kept) = self.changed() {
             kept.await;
@@ -60,11 +59,11 @@ impl Ledger {
         self.written = budgets;
         let (transfer, path) = (self.transfer.clone(), self.path.clone());
         Some(async move {
-            // The transfer has ended if this fails; what it knew was written a moment ago.
+            // Fails only if the transfer has shut down; its state was saved shortly before.
             let Ok(records) = transfer.budget_records().await else { return };
             let written = tokio::task::spawn_blocking(move || write(&path, &records)).await;
             if let Ok(Err(why)) = written {
-                tracing::warn!("The budgets of releases were not written down: {why}.");
+                tracing::warn!("Could not save the egress budgets: {why}.");
             }
         })
     }

@@ -1,20 +1,20 @@
-//! What the agent tells the program that started it and waits for it, such as systemd: sd_notify(3).
+//! Reports the agent's state to a service manager such as systemd, by sd_notify(3).
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The agent answers, and has begun to take hold of its components.
+/// The control API is up, and the components are being opened.
 pub(super) const READY: &str = "READY=1";
-/// The agent ends, which may take as long as its components' grace.
+/// Shutdown has begun. It may take as long as the components' grace periods.
 pub(super) const STOPPING: &str = "STOPPING=1";
 
-/// Says it, if there is somebody to hear it.
+/// Does nothing unless `NOTIFY_SOCKET` is set.
 pub(super) fn tell(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
     if let Err(error) = send(name.as_bytes(), state) {
-        tracing::warn!("The service manager could not be told {state}: {error}.");
+        tracing::warn!("Could not send {state} to the service manager: {error}.");
     }
 }
 

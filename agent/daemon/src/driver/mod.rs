@@ -1,26 +1,25 @@
-//! The loop around the core: the one place where the pure node meets clock, network, disk and processes.
+//! The agent's event loop: connects the pure core to clock, network, disk and processes. Start at [`run`].
 //!
-//! One door: [`run`]. Inputs come from the link, the journal, the transfer, the components, the control
-//! API and the clock; each goes through [`Node::handle`], and what that asks for is performed before the
-//! next input is taken. Nothing here decides anything about a rollout, and nothing here waits: every
-//! piece of work that takes time runs elsewhere and reports back.
+//! Inputs come from the link, the journal, the transfer, the components, the control API and the clock. Each goes
+//! through [`Node::handle`], and its effects are performed before the next input. The loop makes no rollout decisions
+//! and never blocks: slow work runs in the background and reports back.
 //!
-//! | file | its job |
+//! | module | purpose |
 //! |---|---|
-//! | `start` | from a configuration to a running agent, and its orderly end |
-//! | `feedback` | what comes back from the work that the core asks for |
-//! | `recorder` | writes all of it down, if that is wanted |
-//! | `perform` | hands each effect to the room that does it |
-//! | `bytes`, `wanted` | fetch jobs: which blobs a recipe still needs |
-//! | `choice` | delta or chunks: which brings a version sooner |
-//! | `keeping` | what the store must not let go of yet |
-//! | `ledger` | the budgets of releases, kept over restarts |
-//! | `stock` | the history of rollouts, and metrics of what holds |
+//! | `start` | start-up and shutdown |
+//! | `feedback` | results of background work |
+//! | `recorder` | records inputs and effects for replay |
+//! | `perform` | dispatches effects |
+//! | `fetch`, `wanted` | fetch jobs: which blobs a recipe still needs |
+//! | `choice` | chooses between delta and chunks |
+//! | `retention` | garbage collection of blobs and slots |
+//! | `ledger` | persists egress budgets |
+//! | `snapshot` | updates rollout history and status metrics |
 //! | `components` | the configured components, and a task for each |
 //! | `worker` | that task: slots, process, probes |
-//! | `reload` | a changed configuration, without a restart |
-//! | `manager` | what systemd is told of the agent |
-//! | `backend` | the control API's questions |
+//! | `reload` | applies a changed configuration |
+//! | `systemd` | notifies the service manager |
+//! | `backend` | serves the control API's requests |
 //! | `clock` | monotonic time and wall clock |
 
 mod access;
@@ -80,12 +79,11 @@ use crate::transfer::{Caps, Offence, Transfer, TransferEvent};
 pub use start::yield_on;
 pub use start::{AgentError, run};
 
-/// How often the wall clock and the agent's own usage are looked at.
 const HOUSEKEEPING_EVERY: Duration = Duration::from_secs(10);
-/// How long the loop sleeps when the core names no deadline.
+/// How long the loop sleeps when the core has no deadline.
 const LONG: Duration = Duration::from_secs(3600);
 
-/// Who the agent is, as it is told to people.
+/// Shown in status output.
 #[derive(Clone, Debug)]
 struct About {
     version: String,
@@ -93,10 +91,10 @@ struct About {
     started_unix_ms: u64,
 }
 
-/// The running agent: the core, and handles on every room.
+/// The running agent: the core, and handles to all subsystems.
 struct Agent {
     about: About,
-    /// What it goes by, which after a reload may be less than what is written.
+    /// The configuration in effect. A reload may apply only part of the file.
     config: Config,
     fleet: FleetId,
     node: Node,
@@ -112,23 +110,23 @@ struct Agent {
     components: Components,
     ledger: Ledger,
     history: History,
-    /// The caps that were last set, and those of the configuration.
+    /// The caps last applied from `schedule`.
     caps: Caps,
     schedule: TransferConfig,
     courtesy: Option<Courtesy>,
-    /// The zone of this node, and its other members that are there, as the transfer was last told.
+    /// This node's zone and its other live members, as last sent to the transfer.
     site: (String, Vec<NodeId>),
     arrivals: Arrivals,
     events: EventLog,
     metrics: Metrics,
     feedback: mpsc::Sender<Feedback>,
-    /// The addresses that the core was last told.
+    /// Own addresses, as last reported to the core.
     addresses: Vec<String>,
     /// Submissions that wait for the disk; no more than the control API has connections.
     unanswered: VecDeque<(WriteId, oneshot::Sender<Verdict>)>,
 }
 
-/// Everything that the loop listens to.
+/// The channels that the loop receives from.
 struct Ears {
     link: mpsc::Receiver<LinkEvent>,
     journal: Outcomes,
@@ -138,7 +136,7 @@ struct Ears {
 }
 
 impl Agent {
-    /// Runs until `stop` says so. Returns whether the components' processes are to run on.
+    /// Runs until a message on `stop`. Returns whether to leave the components' processes running.
     async fn live(&mut self, mut ears: Ears, mut stop: mpsc::Receiver<bool>) -> bool {
         let mut housekeeping = interval(HOUSEKEEPING_EVERY);
         self.feed(Input::WallClock(wall_clock()));
@@ -159,14 +157,14 @@ impl Agent {
         }
     }
 
-    /// One input through the core, and everything that follows from it.
+    /// Passes an input to the core and performs its effects.
     fn feed(&mut self, input: Input<'_>) {
         let effects = self.handle(input);
         let ended = self.perform(effects);
         self.fetched(ended);
     }
 
-    /// One input through the core: what it decides is to be performed at once.
+    /// Passes an input to the core. The caller must perform the effects at once.
     fn handle(&mut self, input: Input<'_>) -> Effects {
         let now = self.clock.now();
         let mut effects = Effects::default();
@@ -180,7 +178,7 @@ impl Agent {
         effects
     }
 
-    /// Fetches that ended at once or with this event; each is an input, and may begin others.
+    /// Reports finished fetches to the core. Each may start others that finish at once.
     fn fetched(&mut self, mut ended: Vec<Fetched>) {
         while let Some((rollout, outcome)) = ended.pop() {
             let effects = self.handle(Input::Stored { rollout, outcome });
@@ -207,7 +205,7 @@ impl Agent {
         match feedback {
             Feedback::Staged { rollout, outcome } => {
                 if self.node.standing(rollout).is_none_or(|standing| standing.stage != Stage::Staging) {
-                    // It ended while it was built, so the clean-up after its end found no slot.
+                    // The rollout ended during the build, so its clean-up missed this slot.
                     self.bytes.clean_up.soon();
                 }
                 self.feed(Input::Staged { rollout, outcome });
@@ -243,12 +241,12 @@ impl Agent {
             }
             LinkEvent::Refused { peer, why } => {
                 let peer = peer.map(|peer| peer.short()).unwrap_or_default();
-                tracing::debug!(peer, "A peer was turned away: {why}.");
+                tracing::debug!(peer, "Rejected a peer: {why}.");
             }
         }
     }
 
-    /// Gossip goes on only when the core has judged it.
+    /// Gossip is forwarded only after the core has validated it.
     fn hear_gossip(&mut self, from: NodeId, token: link::GossipToken, bytes: &[u8]) {
         let effects = self.handle(Input::Received { from, via: Via::Gossip, frame: bytes });
         self.link.verdict(token, perform::gossip_verdict(effects.verdict.as_ref()));
@@ -264,7 +262,7 @@ impl Agent {
                 tracing::warn!(
                     peer = peer.short(),
                     blob = blob.short(),
-                    "A peer served bytes that are not what they should be."
+                    "A peer served corrupt data."
                 );
                 Vec::new()
             }
@@ -273,7 +271,7 @@ impl Agent {
     }
 
     fn answer(&mut self, request: Request) {
-        // Whoever asked may have gone away; then nobody needs the answer.
+        // A failed send only means that the client has gone.
         match request {
             Request::Status(answer) => {
                 let _ = answer.send(self.status());
@@ -301,20 +299,20 @@ impl Agent {
         }
     }
 
-    /// A fact that was handed in here is acknowledged when it is durable, not before (S9).
+    /// Acknowledges a submitted fact only once it is durable (S9).
     fn submit(&mut self, fact: SignedFact, answer: oneshot::Sender<Verdict>) {
         let mut effects = self.handle(Input::Submitted(fact));
         let verdict = effects.verdict.take().unwrap_or(Verdict::Known);
         match effects.last_write().filter(|_| verdict == Verdict::Accepted) {
             Some(write) => self.unanswered.push_back((write, answer)),
-            // Whoever asked may have gone away; then nobody needs the answer.
+            // The client may have gone.
             None => drop(answer.send(verdict)),
         }
         let ended = self.perform(effects);
         self.fetched(ended);
     }
 
-    /// Answers the submissions whose writes are decided: those up to `write`.
+    /// Answers the submissions whose write matches `decided`.
     fn answer_submissions(&mut self, decided: impl Fn(WriteId) -> bool, verdict: &Verdict) {
         let (answered, waiting) =
             std::mem::take(&mut self.unanswered).into_iter().partition(|(write, _)| decided(*write));
@@ -374,7 +372,7 @@ impl Agent {
         }
     }
 
-    /// Members of the site come and go.
+    /// Notifies the transfer if the site's members changed.
     fn mind_the_site(&mut self) {
         let site = self.node.site(self.clock.now());
         if site != self.site && self.transfer.set_site(site.1.clone()).is_ok() {
@@ -382,7 +380,7 @@ impl Agent {
         }
     }
 
-    /// Another window of the schedule may have begun.
+    /// Applies the caps of the schedule's current window.
     fn mind_the_caps(&mut self) {
         let caps = self.schedule.caps_at(crate::control::events::unix_ms());
         if caps != self.caps && self.transfer.set_caps(caps).is_ok() {

@@ -1,4 +1,4 @@
-//! Hands each effect to the room that does it.
+//! Dispatches the core's effects to the journal, the link, the fetch jobs and the components.
 
 pub(super) mod cleaning;
 mod staging;
@@ -24,7 +24,7 @@ use crate::store::blobs::{BlobStore, StoreError};
 use crate::store::journal::{Write, Writer};
 use crate::telemetry::logs::log_event;
 
-/// What the core's verdict means for the gossip overlay. Only what a peer should have known better is held against it.
+/// Maps the core's verdict to gossip validation. A peer is penalised only for its own faults.
 pub(super) fn gossip_verdict(verdict: Option<&Verdict>) -> link::Verdict {
     match verdict {
         Some(Verdict::Accepted) => link::Verdict::Accept,
@@ -113,7 +113,7 @@ impl Batch {
     }
 }
 
-/// Builds a tree by its recipe, or makes it what it was if it is here: complete, verified and durable on return.
+/// Builds a tree from its recipe, or restores it if a slot has it. On success it is complete, verified and durable.
 fn build(
     slots: &Slots,
     store: &BlobStore,
@@ -157,7 +157,7 @@ fn source_of<'a>(step: &DeltaStep, delta: &'a OpenFile) -> DeltaSource<'a> {
     DeltaSource { tree: step.tree, tree_bytes: step.tree_bytes, delta, delta_bytes: step.bytes }
 }
 
-/// Puts the tree's index into the store: peers that build from chunks ask for it, however it came here.
+/// Puts the tree's index into the store, for peers that build from chunks.
 fn offer_index(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(), Trouble> {
     if store.is_whole(&work.tree) {
         return Ok(());

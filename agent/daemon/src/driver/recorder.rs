@@ -1,8 +1,8 @@
-//! `swell agent --record`: writes down what the core is told and what it decides, for a replay by `swell-sim`.
+//! `swell agent --record`: writes the core's inputs and effects to a file, for replay by `swell-sim`.
 //!
-//! An input is written before the core takes it, and its effects before they are performed, each with one call and
-//! without waiting for the disk: what was written outlives the agent's own death, and a power failure costs the tail.
-//! Recording never keeps the agent from its work: when the file is full or the disk refuses, it ends and says so.
+//! An input is written before it is handled, and effects before they are performed, each in one unsynced write. So a
+//! recording survives an agent crash, but a power failure loses its tail. If the file is full or a write fails,
+//! recording stops with a warning and the agent carries on.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -14,15 +14,12 @@ use groundswell_protocol::recording::format::{append, opening};
 use groundswell_protocol::recording::{Block, Closing, Effects, Head};
 use groundswell_protocol::time::Time;
 
-/// Bytes of one recording. In a fleet of thirty that rolls out with beacons every second an agent wrote 21 kB a second,
-/// measured: over three hours of that, and days of rest, when there is a beacon a minute.
+/// Enough for three hours of rollouts (measured: 21 kB/s with 30 nodes and a beacon per second), or days when idle.
 const RECORDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Recordings that are kept in one directory; each start of an agent makes one.
+/// Per node and directory. Each start of the agent creates one.
 const RECORDINGS_KEPT: usize = 8;
-/// How the files in a directory of recordings end.
 const ENDING: &str = "rec";
 
-/// A recording that is being written.
 pub(super) struct Recorder {
     path: PathBuf,
     /// `None` once it has ended.
@@ -32,10 +29,8 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    /// Begins a recording: in a new file, or in a file of its own if `place` is a directory or ends as one.
-    ///
-    /// # Errors
-    /// With the path that cannot be written, or is there already.
+    /// Starts recording to the new file `target`, or to a new file inside it if it is a directory or ends in `/`. An
+    /// error carries the path that exists already or cannot be written.
     pub(super) fn begin(place: &Path, head: Head) -> Result<Self, (PathBuf, io::Error)> {
         Self::begin_within(place, head, RECORDING_BYTES_MAX)
     }
@@ -43,31 +38,28 @@ impl Recorder {
     fn begin_within(place: &Path, head: Head, bytes_max: u64) -> Result<Self, (PathBuf, io::Error)> {
         let path = file_in(place, &head).map_err(|error| (place.to_owned(), error))?;
         let failed = |error| (path.clone(), error);
-        // What the node knows is nobody else's business.
+        // A recording contains the node's private state.
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
         let bytes = opening(head);
         file.write_all(&bytes).map_err(failed)?;
         let left = bytes_max.saturating_sub(bytes.len() as u64);
-        tracing::info!(path = %path.display(), "What this node is told and decides is recorded.");
+        tracing::info!(path = %path.display(), "Recording this node's inputs and effects.");
         Ok(Self { path, file: Some(file), left, block: Vec::new() })
     }
 
-    /// The core is about to take an input.
     pub(super) fn input(&mut self, now: Time, input: &Input<'_>) {
         if self.file.is_some() {
             self.write(&Block::Input { now, input: input.clone() });
         }
     }
 
-    /// The core has decided.
     pub(super) fn effects(&mut self, effects: &Effects) {
         if self.file.is_some() {
             self.write(&Block::Effects(effects.clone()));
         }
     }
 
-    /// The agent ends.
     pub(super) fn end(mut self) {
         self.close(Closing::Ended);
     }
@@ -80,7 +72,7 @@ impl Recorder {
         if bytes > self.left {
             tracing::warn!(
                 path = %self.path.display(),
-                "The recording is full and ends here: start the agent anew for another one."
+                "The recording is full and ends here: restart the agent to begin a new one."
             );
             return self.close(Closing::Full);
         }
@@ -96,12 +88,12 @@ impl Recorder {
         self.block.clear();
         append(&mut self.block, &Block::Closing(closing));
         if let Err(error) = file.write_all(&self.block) {
-            tracing::warn!(path = %self.path.display(), "The recording's last word was not written: {error}.");
+            tracing::warn!(path = %self.path.display(), "Could not write the recording's end marker: {error}.");
         }
     }
 }
 
-/// The file that is meant. In a directory it has the node's and the moment's name, and the oldest make room.
+/// Picks the file to write. In a directory it is named after the node and start time, and the oldest are deleted.
 fn file_in(place: &Path, head: &Head) -> io::Result<PathBuf> {
     let is_directory = place.is_dir() || place.as_os_str().as_encoded_bytes().ends_with(b"/");
     if !is_directory {
@@ -117,7 +109,7 @@ fn file_in(place: &Path, head: &Head) -> io::Result<PathBuf> {
             old.push(path);
         }
     }
-    // Names end in a moment of thirteen digits: their order is that of time.
+    // Names end in a 13-digit timestamp, so they sort by time.
     old.sort();
     for path in old.iter().take((old.len() + 1).saturating_sub(RECORDINGS_KEPT)) {
         fs::remove_file(path)?;

@@ -1,4 +1,4 @@
-//! A changed configuration, taken over without a restart as far as that goes.
+//! Applies a changed configuration, as far as that is possible without a restart.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use crate::config::Config;
 use crate::control::api::Reloaded;
 use crate::courtesy::Line;
 
-/// Fields that say what pieces may take of the line.
+/// Configuration fields that limit transfer bandwidth.
 const OF_TRANSFER: [&str; 3] = ["transfer", "upload_bytes_per_second", "download_bytes_per_second"];
 
 impl Agent {
-    /// Goes by `config` from now on, and says what that changed and what it could not change.
+    /// Applies `config`. Returns which settings changed and which need a restart.
     pub(super) fn reload(&mut self, config: &Config) -> Reloaded {
         let (mut changed, mut restart) = (Vec::new(), Vec::new());
         let differs = |field: &&String| self.config.written.get(*field) != config.written.get(*field);
@@ -42,14 +42,14 @@ impl Agent {
         let (before, after) = (self.config.component_names(), config.component_names());
         restart.extend(after.difference(&before).map(|name| format!("{} (new)", named(name))));
         restart.extend(before.difference(&after).map(|name| format!("{} (gone)", named(name))));
-        tracing::info!(?changed, ?restart, "The configuration was read again.");
+        tracing::info!(?changed, ?restart, "Reloaded the configuration.");
         Reloaded { changed, restart }
     }
 
     fn go_by_transfer(&mut self) {
         self.schedule = self.config.transfer.clone();
         self.mind_the_caps();
-        // Ended before another one begins, so that it has not the last word.
+        // Stop the old background limit first, so that it cannot override the new one.
         self.courtesy = None;
         let _ = self.transfer.leave_room(None);
         let yields = self.config.transfer.yields();

@@ -1,4 +1,4 @@
-//! From a configuration to a running agent, and its orderly end.
+//! Start-up and shutdown: reads the configuration, opens all subsystems and runs the event loop until a signal.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -49,10 +49,8 @@ use groundswell_release::problem::Problem;
 /// Why an agent cannot start, or had to end.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// The configuration.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The log settings.
     #[error(transparent)]
     Logs(#[from] LogSetupError),
     /// The fleet bundle, or the node's key.
@@ -63,67 +61,50 @@ pub enum AgentError {
         "{data} belongs to the fleet {held}, the bundle to the fleet {named}: give this agent a data directory of its own"
     )]
     OtherFleet {
-        /// The data directory.
         data: PathBuf,
-        /// The fleet that it belongs to.
+        /// The data directory's fleet.
         held: String,
         /// The fleet of the bundle.
         named: String,
     },
-    /// The bundle is another fleet's.
     #[error("{bundle} belongs to fleet {named}, which is not the `fleet_id` of the configuration")]
     OtherBundle {
-        /// The bundle.
         bundle: PathBuf,
-        /// Its fleet.
+        /// The bundle's fleet.
         named: String,
     },
-    /// The data directory.
     #[error("the data directory {path} cannot be used: {source}")]
     Data {
-        /// Where it is.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
-    /// The journal.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// A later agent ran on this data.
+    /// A newer agent has used this data directory.
     #[error(
         "the journal holds records that agent {writer} wrote and this one, {own}, does not understand: run agent {writer} or a later one (nothing was changed)",
         own = AgentVersion::OWN
     )]
     LaterAgent {
-        /// Its version.
         writer: AgentVersion,
     },
-    /// The blob store.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The slots.
     #[error(transparent)]
     Slots(#[from] SlotError),
-    /// The network.
     #[error(transparent)]
     Link(#[from] LinkError),
     /// The control API's socket or the metrics' address.
     #[error(transparent)]
     Control(#[from] BindError),
-    /// The recording.
     #[error("cannot record to {path}: {source}")]
     Recording {
-        /// Where.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
-    /// The operating system.
     #[error("{what}: {source}")]
     System {
-        /// What was tried.
         what: &'static str,
-        /// Why it failed.
         source: io::Error,
     },
 }
@@ -134,14 +115,13 @@ impl From<Problem> for AgentError {
     }
 }
 
-/// Runs an agent until it is told to end. What its core is told and decides is recorded in `record`, a new file or
-/// a directory.
+/// Runs an agent until it is signalled. `record` is a new file, or a directory, for a recording of the core.
 ///
-/// SIGTERM and SIGINT end it and the components' processes, with grace. SIGHUP ends it and lets the
-/// processes run on, for the agent that takes its place; so does its own death.
+/// SIGTERM and SIGINT also stop the components' processes gracefully. SIGHUP, like a crash, leaves them running for the
+/// next agent.
 ///
 /// # Errors
-/// Why it could not start; nothing is left running that did not run before.
+/// If start-up fails. Nothing new is left running then.
 pub async fn run(file: &Path, record: Option<&Path>) -> Result<(), AgentError> {
     let config = Config::read(file)?;
     logs::init(config.log.format, &config.log.level)?;
@@ -149,7 +129,7 @@ pub async fn run(file: &Path, record: Option<&Path>) -> Result<(), AgentError> {
     let (mut agent, ears, served, server_stop) = assemble(file, &config, record).await?;
     manager::tell(manager::READY);
     let leave = agent.live(ears, stop).await;
-    tracing::info!(leave, "The agent ends.");
+    tracing::info!(leave, "The agent is shutting down.");
     manager::tell(manager::STOPPING);
     server_stop.cancel();
     let Agent { components, journal, recorder, ledger, history, .. } = agent;
@@ -177,7 +157,7 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
     if made {
         tracing::info!(node = %key.public(), "This node has a new identity: enrol it.");
     }
-    // The socket first: a second agent on the same data directory is told so in plain words.
+    // Bind first: this gives the clearest error to a second agent on the same data directory.
     let server = Server::bind(&config.socket, config.metrics).await?;
     let journal = Journal::open(&config.data.join("journal"))?;
     let (node, head) = restore(config, &bundle, later, &key, &journal)?;
@@ -200,7 +180,7 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
     let (clock, origin_unix_ms) = (Clock::start(), unix_ms());
     let arrivals = Arrivals::new(store.digests().into_iter());
     let mut bytes = Bytes::new(store.clone(), slots.clone(), transfer.clone());
-    // After the arrivals: what is here came for these releases, and goes with those that are over.
+    // After `Arrivals::new`, so that existing blobs predate these manifests and are removed with obsolete releases.
     for record in &head.restored {
         bytes.releases.learn(record);
     }
@@ -268,7 +248,7 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
     }
 }
 
-/// Makes the data directory, and sees that it belongs to this fleet.
+/// Creates the data directory and checks that it belongs to this fleet.
 fn prepare_data(config: &Config, fleet: FleetId) -> Result<(), AgentError> {
     if config.fleet_id.is_some_and(|wanted| wanted != fleet) {
         return Err(AgentError::OtherBundle { bundle: config.fleet.clone(), named: fleet.0.to_string() });
@@ -293,7 +273,7 @@ fn prepare_data(config: &Config, fleet: FleetId) -> Result<(), AgentError> {
     }
 }
 
-/// The node as it was, and whatever the bundle has that is newer; and how a recording of it begins.
+/// Restores the node from the journal and the bundle. Also returns the header for a recording.
 fn restore(
     config: &Config,
     bundle: &Bundle,
@@ -303,17 +283,17 @@ fn restore(
 ) -> Result<(Node, Head), AgentError> {
     let mut records = Vec::new();
     for (_, value) in journal.read_all()? {
-        // The journal's own digests hold, so a later agent wrote it. To go on without it would be to write over it.
+        // The checksums match, so an undecodable record is from a newer agent. Continuing would overwrite it.
         let record = Record::decode(&value)
             .map_err(|_| journal.latest_writer().map_or_else(AgentError::from, later_agent_wrote))?;
         records.push(record);
     }
     journal.note_writer(version_number(AgentVersion::OWN))?;
-    // The core names those that need a later agent.
+    // The core reports facts that need a newer agent.
     records.extend(bundle.facts().into_iter().chain(later).map(Record::Fact));
     let mut entropy = [0; 32];
     getrandom::fill(&mut entropy).map_err(|error| AgentError::System {
-        what: "the system gives no randomness",
+        what: "cannot get random bytes from the system",
         source: io::Error::other(error.to_string()),
     })?;
     let components = config.component_names();
@@ -330,7 +310,7 @@ fn restore(
     Ok((Node::new(config, records, Entropy(entropy)), head))
 }
 
-/// A version as the journal keeps it: later ones are greater.
+/// Encodes a version for the journal, preserving order.
 fn version_number(version: AgentVersion) -> u64 {
     [version.major, version.minor, version.patch]
         .into_iter()
@@ -365,7 +345,7 @@ fn start_transfer(
     Transfer::start(key.public(), store.clone(), contents, streams, opened_by_peers(incoming), limits)
 }
 
-/// Lets other programs on `line` come first: pieces take what they leave.
+/// Limits piece uploads to the bandwidth that other programs leave unused on the uplink.
 pub fn yield_on(line: Line, link: &Link, transfer: &Transfer) -> Courtesy {
     let (link, moved, told) = (link.clone(), transfer.clone(), transfer.clone());
     let own = move || {
@@ -385,7 +365,7 @@ impl Content for InSlots {
     }
 }
 
-/// Says `false` when the agent is to end with its processes, `true` when it is to leave them running.
+/// Yields a value per stop signal: whether to leave the components' processes running.
 fn stop_signals() -> Result<mpsc::Receiver<bool>, AgentError> {
     let failed = |source| AgentError::System { what: "cannot listen for signals", source };
     let (say, heard) = mpsc::channel(1);

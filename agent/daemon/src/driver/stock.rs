@@ -1,5 +1,4 @@
-//! Takes stock when something has changed that is remembered or measured: one look at the node's status, for the history
-//! of rollouts and for metrics.
+//! Updates the rollout history and the metrics from a snapshot of the node's status, after events that affect them.
 
 use std::path::Path;
 
@@ -12,17 +11,16 @@ use crate::control::events::unix_ms;
 use crate::history::keeper::Keeper;
 use crate::history::writer::Writer;
 
-/// The file below the data directory.
+/// Relative to the data directory.
 const FILE: &str = "history.jsonl";
 
-/// The history of rollouts, as it is written.
+/// Appends to the rollout history.
 pub(super) struct History {
     keeper: Keeper,
     writer: Writer,
 }
 
 impl History {
-    /// Goes on with the history in the data directory.
     pub(super) fn open(data: &Path) -> std::io::Result<Self> {
         let (writer, recorded) = Writer::start(history_path(data))?;
         Ok(Self { keeper: Keeper::new(recorded), writer })
@@ -32,20 +30,18 @@ impl History {
         self.writer.write(self.keeper.look(status, unix_ms(), starting));
     }
 
-    /// Waits until it is written.
+    /// Waits for pending writes.
     pub(super) async fn end(self) {
-        // A panic on the way was logged.
+        // A panic has been logged already.
         let _ = tokio::task::spawn_blocking(move || self.writer.end()).await;
     }
 }
 
-/// The history's file in this data directory.
 pub(super) fn history_path(data: &Path) -> std::path::PathBuf {
     data.join(FILE)
 }
 
-/// Whether the event changes what is remembered or measured. A look costs as much as `swell status`, so not every vote
-/// is worth one.
+/// Whether the event affects history or metrics. A snapshot costs as much as `swell status`, too much for every vote.
 pub(super) fn is_worth_a_look(event: &Event) -> bool {
     matches!(
         event,
@@ -65,14 +61,14 @@ pub(super) fn is_worth_a_look(event: &Event) -> bool {
 }
 
 impl Agent {
-    /// Looks at the node; `starting` for the first time.
+    /// `starting` is true for the first snapshot after start-up.
     pub(super) fn take_stock(&mut self, starting: bool) {
         let status = self.node.status(self.clock.now());
         self.metrics.set_status(&status);
         self.history.look(&status, starting);
     }
 
-    /// Remembers whose keys signed an order to stop a rollout: statuses do not say.
+    /// Records which keys signed a stop command, since the status does not include them.
     pub(super) fn note_operators(&mut self, event: &Event, signed_by: &[SignedBy]) {
         if let Event::Commanded { rollout, instruction: Instruction::Stop, .. } = event {
             self.history.keeper.stopped_by(*rollout, signed_by.iter().map(|signer| signer.key).collect());

@@ -1,4 +1,4 @@
-//! Piece streams of the transfer over the link: where the two, which know nothing of each other, meet.
+//! Adapts the link's streams to the transfer's [`Streams`] interface, so that neither depends on the other.
 
 use std::io;
 
@@ -18,7 +18,7 @@ impl Streams for LinkStreams {
     }
 }
 
-/// The streams that peers opened over the link, as the transfer takes them.
+/// Forwards incoming piece streams from the link to the transfer.
 pub fn opened_by_peers(mut incoming: IncomingPieces) -> mpsc::Receiver<(NodeId, PieceStream)> {
     let (into, out_of) = mpsc::channel(1);
     tokio::spawn(async move {

@@ -1,5 +1,5 @@
-//! The blobs that one fetch job lacks. The transfer is told of a window of them, so that what an arrival or a new holder
-//! costs does not grow with the release.
+//! The blobs that a fetch job still lacks. Only a window of them is requested at a time, so that handling an arrival or
+//! a new holder costs the same for any size of release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -8,7 +8,7 @@ use groundswell_protocol::digest::Digest;
 
 use crate::transfer::{WANTS_MAX, Want};
 
-/// Blobs of one job that the transfer knows of at a time: four times the most that it fetches at once.
+/// Outstanding requests per job: four times what the transfer fetches at once.
 const WINDOW: usize = 1024;
 const _: () = assert!(WINDOW * groundswell_protocol::bounds::COMPONENTS_MAX <= WANTS_MAX);
 
@@ -17,7 +17,7 @@ pub(super) struct Wanted {
     sizes: BTreeMap<Digest, u64>,
     bytes: u64,
     asked: BTreeSet<Digest>,
-    /// In an order of this node's own, so that peers soon have different blobs to share.
+    /// Shuffled, so that peers soon have different blobs to share.
     unasked: Vec<Digest>,
 }
 
@@ -31,7 +31,7 @@ impl Wanted {
         Self { sizes, bytes, asked: BTreeSet::new(), unasked }
     }
 
-    /// A blob came. Returns whether it was lacking.
+    /// Returns whether the blob was still missing.
     pub(super) fn remove(&mut self, blob: &Digest) -> bool {
         let Some(bytes) = self.sizes.remove(blob) else { return false };
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -39,7 +39,7 @@ impl Wanted {
         true
     }
 
-    /// What to ask for now: nothing until half of the window has come.
+    /// The blobs to request now: none until half of the window has arrived.
     pub(super) fn refill(&mut self) -> Vec<Want> {
         let mut wants = Vec::new();
         if self.asked.len() > WINDOW / 2 {
@@ -56,7 +56,7 @@ impl Wanted {
         wants
     }
 
-    /// What was asked for and has not come.
+    /// The outstanding requests.
     pub(super) fn asked(&self) -> Vec<Want> {
         self.asked.iter().filter_map(|&blob| Some(Want { blob, bytes: *self.sizes.get(&blob)? })).collect()
     }

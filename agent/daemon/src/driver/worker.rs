@@ -1,5 +1,5 @@
-//! One component at work: its task owns its slots, its process and its probes, and does one job after the other, so
-//! that a revert never overtakes the switch it undoes.
+//! The task that owns one component's slots, process and probes. It runs jobs in order, so that a revert never
+//! overtakes the switch that it undoes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,17 +24,15 @@ use crate::service::{
 };
 use crate::slots::{Component, SlotError, Slots};
 
-/// Reports of one component's probes that wait to be passed on.
+/// Capacity of the queue of probe reports.
 const REPORTS_MAX: usize = 8;
-/// How often a component that cannot be taken hold of is tried again.
+/// Pause between attempts to open or activate a blocked component.
 const OPEN_AGAIN: Duration = Duration::from_secs(2);
-/// How long a release waits for what this machine lacks, such as a port that another program has, before it counts as
-/// failed here. The core waits longer for the answer.
+/// How long an activation may be blocked by a local problem, such as a port in use. Shorter than the core's timeout.
 const LACK_PATIENCE: Duration = Duration::from_secs(30);
-/// How long an agent that ends still waits for an old version to start.
+/// How long shutdown waits for an old version to start.
 const LAST_START: Duration = Duration::from_secs(2);
 
-/// One thing to do with a component.
 pub(super) enum Job {
     Activate { tree: Digest, limits: ReleaseLimits },
     Revert(Option<Digest>),
@@ -44,19 +42,16 @@ pub(super) enum Job {
     End { leave: bool, done: oneshot::Sender<()> },
 }
 
-/// How a component stands, for screens.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Standing {
-    /// What it lacks before it can run at all.
+    /// Why the component cannot run.
     pub(super) waits: Option<String>,
-    /// Its process.
     pub(super) service: Option<watch::Receiver<ServiceStatus>>,
 }
 
-/// What a component consists of on this machine.
 struct Hold {
     slots: Component,
-    /// Whom its programs run as; none: the agent's own user.
+    /// The account that programs run as; `None` for the agent's own.
     account: Option<Account>,
     /// None for a component without a process.
     supervisor: Option<Supervisor>,
@@ -64,7 +59,7 @@ struct Hold {
 }
 
 impl Hold {
-    /// See [`Supervisor::keep`]. An agent that ends does not wait out the pause before the next start.
+    /// Calls [`Supervisor::keep_running`], but does not wait out the restart backoff during shutdown.
     async fn keep(&self, slot: &Path) -> Result<(), ServiceError> {
         let Some(supervisor) = &self.supervisor else { return Ok(()) };
         let ended = async {
@@ -78,14 +73,13 @@ impl Hold {
     }
 }
 
-/// One component's task.
 pub(super) struct Worker {
     config: ComponentConfig,
     data: PathBuf,
     all_slots: Arc<Slots>,
     hold: Option<Hold>,
     monitor: Option<Monitor>,
-    /// What was last probed, and how.
+    /// The last probe job, repeated after a reconfiguration.
     probed: Option<(Digest, Vec<Probe>)>,
     feedback: mpsc::Sender<Feedback>,
     stands: watch::Sender<Standing>,
@@ -107,7 +101,7 @@ impl Worker {
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let mut next = None;
         loop {
-            // Its trouble is told by whoever needs the component, and on screens.
+            // An error shows in the status, and is reported by any job that needs the component.
             let held = self.hold().await.is_ok();
             let job = match (next.take(), held) {
                 (Some(job), _) => Some(job),
@@ -125,7 +119,7 @@ impl Worker {
                         if !lacks || begun.elapsed() >= LACK_PATIENCE {
                             break outcome;
                         }
-                        // Whatever else is asked comes first: it may be the way back.
+                        // A new job takes priority: it may be a revert.
                         if let Ok(job) = timeout(OPEN_AGAIN, queue.recv()).await {
                             next = job;
                             break outcome;
@@ -153,7 +147,6 @@ impl Worker {
         }
     }
 
-    /// The component, taken hold of if that has not succeeded yet.
     async fn hold(&mut self) -> Result<&Hold, Trouble> {
         if self.hold.is_none() {
             match self.open().await {
@@ -171,7 +164,7 @@ impl Worker {
         self.hold.as_ref().ok_or_else(|| Trouble::Local("the component is not open".to_owned()))
     }
 
-    /// Says once what the component waits for.
+    /// Logs and publishes the reason, unless it is unchanged.
     fn waits(&self, why: &str) {
         let news = self.stands.borrow().waits.as_deref() != Some(why);
         if news {
@@ -230,13 +223,12 @@ impl Worker {
     async fn tell(&self, tree: Option<Digest>, outcome: Result<(), Trouble>) {
         let told = Feedback::Activated { component: self.config.name.clone(), tree, outcome };
         if self.feedback.send(told).await.is_err() {
-            tracing::debug!("The agent is ending; nobody hears of a switch.");
+            tracing::debug!("Shutting down; the result of a switch was dropped.");
         }
     }
 
-    /// Switches the link, then the process; if the process does not start the link goes back. What is active already
-    /// goes on, and is started until it runs. Says too whether this machine lacks something, so that the release was
-    /// not tried at all.
+    /// Switches the link, then the process; reverts the link if the process does not start. A version that is already
+    /// active is just kept running. The flag is true if a local problem prevented trying the release.
     async fn activate(&mut self, tree: Digest, limits: &ReleaseLimits) -> (Result<(), Trouble>, bool) {
         self.monitor = None;
         let hold = match self.hold().await {
@@ -261,7 +253,7 @@ impl Worker {
         }
     }
 
-    /// Goes back to an older version. One that does not start is started again until it runs: there is nothing better.
+    /// Switches to an older version. If it fails to start it is retried indefinitely, as there is no alternative.
     async fn revert(&mut self, tree: Option<Digest>) -> Result<(), Trouble> {
         self.monitor = None;
         let hold = self.hold().await?;
@@ -314,8 +306,8 @@ impl Worker {
         }
     }
 
-    /// Goes on with other settings, as an agent does that takes another one's place: what runs serves until its
-    /// successor is ready.
+    /// Reopens the component with new settings, as a restarted agent would. The old process serves until the new one is
+    /// ready.
     async fn configure(&mut self, config: ComponentConfig) {
         self.monitor = None;
         let before = self.hold.take();
@@ -349,22 +341,21 @@ impl Worker {
                 supervisor.stop().await;
             }
         } else if !leave {
-            // What an earlier agent left may run while this one waits for an address.
+            // An earlier agent's process may still be running while this agent waits for an address.
             let (name, state) = (self.config.name.as_str(), self.settings(None).state_directory);
             if let Err(error) = Supervisor::end_left(name, &state).await {
-                tracing::warn!(component = name, "What ran here was not ended: {error}.");
+                tracing::warn!(component = name, "Could not stop an earlier agent's service: {error}.");
             }
         }
     }
 }
 
-/// Why a version does not run.
 enum Unswitched {
     Slots(Trouble),
     Service(ServiceError),
 }
 
-/// Whether the policy lets the component's programs run as its user. Files alone come with programs, too: exec probes.
+/// Checks that the policy allows the component's user. Applies without a service too, because of exec probes.
 async fn check_user(hold: &Hold, limits: &ReleaseLimits) -> Result<(), String> {
     if limits.users.is_empty() {
         return Ok(());
@@ -385,7 +376,7 @@ async fn check_user(hold: &Hold, limits: &ReleaseLimits) -> Result<(), String> {
 
 async fn switch(hold: &Hold, tree: Digest) -> Result<(), Unswitched> {
     let before = hold.slots.active().map(|slot| slot.tree);
-    // A program must not go on with files that are moved away under it.
+    // Stop the program before its files are replaced.
     if hold.slots.is_prepared(&tree)
         && let Some(supervisor) = &hold.supervisor
     {
@@ -412,7 +403,6 @@ fn local(error: &ServiceError) -> Trouble {
     Trouble::Local(error.for_the_fleet())
 }
 
-/// Does work on the slots where blocking is allowed.
 async fn on_disk<T: Send + 'static>(
     slots: &Component,
     work: impl FnOnce(&Component) -> Result<T, SlotError> + Send + 'static,
@@ -425,7 +415,6 @@ async fn on_disk<T: Send + 'static>(
     }
 }
 
-/// Passes a monitor's reports on until it ends.
 async fn pass_on(
     component: ComponentName,
     tree: Digest,

@@ -1,7 +1,7 @@
 //! The user that a component's programs run as.
 //!
-//! Looked up by the agent, and taken on by the service's own process just before it becomes the program: its keeper stays
-//! the agent's, so that the service cannot stop or outlive it.
+//! The agent looks the account up, and the service's process switches to it just before exec. The keeper stays with the
+//! agent's user, so that the service cannot stop or outlive it.
 
 use std::ffi::{CString, OsStr, OsString};
 use std::fmt;
@@ -20,21 +20,21 @@ use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, se
 
 use super::error::ServiceError;
 
-/// Names the account to the service's own process; not passed on.
+/// Passes the account to the shim; removed before exec.
 pub(super) const ACCOUNT_VARIABLE: &str = "SWELL_ACCOUNT";
-/// How long a directory of users may take, which can lie on another machine.
+/// The user database may be on another machine.
 const LOOK_UP_MAX: Duration = Duration::from_secs(10);
 /// The right to enter a folder, for others than its owner and group.
 const OTHERS_ENTER: u32 = 0o001;
 
-/// Whom a component's programs run as, by names.
+/// The configured user and group of a component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunAs {
-    /// Name or number of the user; none: the agent's.
+    /// Name or uid; `None` for the agent's user.
     pub user: Option<String>,
-    /// Name or number of a group; none: the user's own.
+    /// Name or gid; `None` for the user's primary group.
     pub group: Option<String>,
-    /// Whether nothing gives a program more rights than the user has, not even `sudo`.
+    /// Prevents gaining privileges, even through `sudo`.
     pub no_new_privileges: bool,
 }
 
@@ -47,7 +47,7 @@ pub struct Account {
     rights: Rights,
 }
 
-/// What the kernel knows of an account.
+/// The process credentials of an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rights {
     user: u32,
@@ -57,13 +57,9 @@ pub(super) struct Rights {
 }
 
 impl RunAs {
-    /// As the agent itself.
     pub const AGENT: Self = Self { user: None, group: None, no_new_privileges: false };
 
-    /// Finds the account.
-    ///
-    /// # Errors
-    /// When there is none, or the agent may not start programs for it.
+    /// Fails if the account does not exist, or the agent may not start programs as it.
     pub async fn look_up(&self) -> Result<Account, ServiceError> {
         let wanted = self.clone();
         let found = tokio::task::spawn_blocking(move || wanted.find());
@@ -75,12 +71,11 @@ impl RunAs {
             .map_err(|what| ServiceError::Account { what })
     }
 
-    /// The user as configured.
     fn shown(&self) -> String {
         self.user.clone().unwrap_or_else(|| geteuid().as_raw().to_string())
     }
 
-    /// The same, for those who can wait.
+    /// Like [`Self::look_up`], but blocks and has no timeout.
     pub fn find(&self) -> Result<Account, String> {
         let wanted = self.shown();
         let failed = |error: nix::Error| format!("the user {wanted} cannot be looked up: {error}");
@@ -122,23 +117,20 @@ fn find_group(name: &str) -> Result<nix::unistd::Gid, String> {
 }
 
 impl Account {
-    /// Its name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its number.
     pub(super) fn user(&self) -> u32 {
         self.rights.user
     }
 
-    /// The number of its group.
     pub(super) fn group(&self) -> u32 {
         self.rights.group
     }
 
-    /// What a login would set.
+    /// The environment variables that a login would set.
     pub(crate) fn variables(&self) -> [(&'static str, OsString); 4] {
         [
             ("USER", self.name.clone().into()),
@@ -148,7 +140,7 @@ impl Account {
         ]
     }
 
-    /// Has the program of a keeper's command run as this account; as the agent's own user without one.
+    /// Makes a keeper's command run its program as `account`, or as the agent's user if `None`.
     pub(crate) fn apply(account: Option<&Self>, command: &mut Command) {
         match account {
             Some(account) => command.env(ACCOUNT_VARIABLE, account.rights.to_string()),
@@ -172,11 +164,11 @@ impl Rights {
             () if found.gid() == self.group || self.groups.contains(&found.gid()) => OTHERS_ENTER << 3,
             () => OTHERS_ENTER,
         };
-        // An access control list can say more than the mode.
+        // An ACL may grant more than the mode shows.
         found.mode() & bit != 0 || getxattr(folder, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok()
     }
 
-    /// Reads what [`Account::apply`] says.
+    /// Parses the variable set by [`Account::apply`].
     pub(super) fn parse(text: &OsStr) -> Option<Self> {
         let mut parts = text.to_str()?.split(' ');
         let mut number = || parts.next()?.parse::<u32>().ok();
@@ -185,9 +177,9 @@ impl Rights {
         Some(Self { user, group, groups, no_new_privileges })
     }
 
-    /// Takes the account on, for good.
+    /// Switches to these credentials irreversibly.
     pub(super) fn take_on(&self) -> io::Result<()> {
-        // Programs open /dev/stdout anew, which is possible for the owner of a file or pipe alone.
+        // Programs may reopen /dev/stdout, which only the owner of the file or pipe can do.
         give_output(io::stdout().as_fd(), self);
         give_output(io::stderr().as_fd(), self);
         let (user, group) = (Uid::from_raw(self.user), Gid::from_raw(self.group));
@@ -209,7 +201,7 @@ fn give_output(output: impl AsFd, rights: &Rights) {
         matches!(FileType::from_raw_mode(found.st_mode), FileType::RegularFile | FileType::Fifo)
     });
     if owned {
-        // Without it the program can still write to what it was given.
+        // If this fails, the inherited descriptor still works.
         let _ = fchown(output, Some(Uid::from_raw(rights.user)), Some(Gid::from_raw(rights.group)));
     }
 }

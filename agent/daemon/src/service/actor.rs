@@ -1,4 +1,4 @@
-//! The task that owns a component's processes: one event at a time, one place where they change.
+//! The supervisor's task: starts, switches, restarts and stops a component's processes, one event at a time.
 //!
 //! At any moment there is at most one serving process (or orphans that serve in its place), at most one
 //! starting, and a few retiring.
@@ -19,31 +19,25 @@ use tokio::time::Instant;
 
 type SwitchReply = oneshot::Sender<Result<Switched, ServiceError>>;
 
-/// What the handle asks for.
+/// A request from the supervisor's handle. Slot paths are absolute.
 #[derive(Debug)]
 pub(super) enum Command {
-    /// Serve with the version in the slot.
+    /// Switch to the version in the slot, if it starts.
     Switch {
-        /// Its directory, absolute.
         slot: PathBuf,
-        /// Where the outcome goes.
         reply: SwitchReply,
     },
-    /// Serve with the version in the slot from now on, and start it until it runs.
+    /// Run the version in the slot, retrying until it starts. Replies with the outcome of the next attempt.
     Keep {
-        /// Its directory, absolute.
         slot: PathBuf,
-        /// Where the outcome of the next start goes.
         reply: SwitchReply,
     },
-    /// End all processes.
+    /// Stop all processes, and reply when they are gone.
     Stop {
-        /// Told when they are gone.
         reply: oneshot::Sender<()>,
     },
 }
 
-/// What can happen next.
 enum Event {
     Command(Option<Command>),
     Ready,
@@ -58,7 +52,7 @@ enum Event {
 /// A process that is not ready yet.
 struct Starting {
     process: Process,
-    /// Whoever waits for the switch; nobody waits for a restart.
+    /// `None` for a restart that no caller waits for.
     reply: Option<SwitchReply>,
 }
 
@@ -68,9 +62,9 @@ pub(super) struct Actor {
     orphans: Vec<Held>,
     starting: Option<Starting>,
     retiring: Retiring,
-    /// The version that is to be kept running.
+    /// The slot to keep running.
     kept: Option<PathBuf>,
-    /// Whoever waits for its next start, which is due after a pause.
+    /// The caller that waits for the scheduled restart.
     asking: Option<SwitchReply>,
     restart_at: Option<Instant>,
     backoff: Backoff,
@@ -104,8 +98,8 @@ impl Actor {
         (actor, receiver)
     }
 
-    /// Serves commands until the handle is gone, then sees those out that are on their way; the serving
-    /// process runs on after that.
+    /// Handles commands until the handle is dropped, then waits for retiring processes. The serving process keeps
+    /// running.
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         loop {
             match self.next_event(&mut commands).await {
@@ -172,7 +166,7 @@ impl Actor {
         self.begin(slot, Some(reply), false);
     }
 
-    /// Goes back to a version, or goes on with it: it is what runs from now on, however often it fails to start.
+    /// Makes `slot` the desired version, however often it fails to start.
     async fn keep(&mut self, slot: PathBuf, reply: SwitchReply) {
         if let Some(process) = self.serving.as_ref().filter(|process| process.slot() == slot) {
             let switched = Switched { pid: process.pid(), ready_after: Duration::ZERO };
@@ -202,7 +196,6 @@ impl Actor {
         self.answer(reply, Err(ServiceError::Superseded { name: self.name().to_owned(), slot }));
     }
 
-    /// Asks whatever serves to end.
     fn retire_serving(&mut self) {
         let grace = self.launcher.settings.grace;
         if let Some(process) = self.serving.take() {
@@ -221,7 +214,7 @@ impl Actor {
         self.begin(&slot, asking, true);
     }
 
-    /// Starts a process beside whatever serves; `again` says that it follows one that ended by itself.
+    /// Starts a process alongside the serving one.
     fn begin(&mut self, slot: &Path, reply: Option<SwitchReply>, again: bool) {
         let serving_output = self.serving.as_ref().map(|process| process.output_path().to_owned());
         match self.launcher.start(slot, serving_output.as_deref(), again) {
@@ -260,7 +253,6 @@ impl Actor {
         self.answer(reply, Ok(switched));
     }
 
-    /// The starting process let its time pass.
     fn give_up_start(&mut self) {
         let Some(Starting { process, reply, .. }) = self.starting.take() else { return };
         let (slot, within) = (process.slot().to_owned(), self.launcher.settings.ready.longest());
@@ -305,7 +297,7 @@ impl Actor {
         self.resume_kept();
     }
 
-    /// The serving process ended by itself: start it again after a pause, unless a switch is under way.
+    /// Handles an unexpected exit: restarts after a backoff, unless a switch is in progress.
     async fn serving_ended(&mut self) {
         let Some(process) = self.serving.take() else { return };
         let pid = process.pid();
@@ -332,7 +324,7 @@ impl Actor {
         });
     }
 
-    /// Sees to it that the kept version is started again if nothing serves and nothing is on its way.
+    /// Schedules a restart if the desired version is neither serving nor starting; cancels it otherwise.
     fn resume_kept(&mut self) {
         let wanted = self.kept.is_some() && !self.serves_kept() && self.starting.is_none();
         if wanted {
@@ -346,7 +338,7 @@ impl Actor {
         self.serving.as_ref().is_some_and(|process| self.kept.as_deref() == Some(process.slot()))
     }
 
-    /// Lets go of a start that was overtaken.
+    /// Cancels a start that a later command has superseded.
     fn abandon_start(&mut self) {
         if let (Some(reply), Some(slot)) = (self.asking.take(), self.kept.clone()) {
             self.overtake(Some(reply), slot);
@@ -365,11 +357,11 @@ impl Actor {
         self.retire_serving();
         self.publish();
         self.retiring.all_ended().await;
-        // Whoever asked may have gone; the processes are stopped all the same.
+        // The caller may have gone.
         let _ = reply.send(());
     }
 
-    /// Publishes first, so that whoever gets the answer reads a status that agrees with it.
+    /// Publishes the status first, so that the caller sees one that agrees with the reply.
     fn answer(&self, reply: Option<SwitchReply>, outcome: Result<Switched, ServiceError>) {
         self.publish();
         if let Some(reply) = reply {

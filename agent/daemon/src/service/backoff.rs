@@ -1,27 +1,24 @@
-//! How long to wait before a service that ended by itself is started again.
+//! Exponential backoff for restarting a service that exited.
 
 use std::time::Duration;
 
-/// First pause: what systemd waits (`RestartSec=`).
+/// The default of systemd's `RestartSec=`.
 const FIRST: Duration = Duration::from_millis(100);
-/// Longest pause, reached at the tenth end in a row.
+/// Reached at the tenth exit in a row.
 const LONGEST: Duration = Duration::from_secs(30);
-/// A process that ran this long was not failing to start: the next pause is the first again.
+/// A process that ran this long resets the backoff.
 const STEADY: Duration = Duration::from_secs(60);
 
-/// Doubles the pause with every early end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backoff {
     next: Duration,
 }
 
 impl Backoff {
-    /// No end seen yet.
     pub(super) fn new() -> Self {
         Self { next: FIRST }
     }
 
-    /// The pause after a process ended that had run for `lived`.
     pub(super) fn after(&mut self, lived: Duration) -> Duration {
         if lived >= STEADY {
             self.next = FIRST;

@@ -1,8 +1,7 @@
 //! The part of the agent's environment that processes of a component see.
 //!
-//! A service must run the same whoever started the agent, and must not read the agent's own variables
-//! (log settings, credentials of the unit that started it). So the environment is cleared but for what
-//! programs need to find themselves on a Unix machine.
+//! A service must behave the same whoever started the agent, and must not see the agent's log settings or credentials.
+//! So only a few standard Unix variables are inherited.
 
 use std::ffi::OsString;
 

@@ -1,4 +1,4 @@
-//! A command that is to end by itself, such as a probe, under a keeper of its own: once it is over, so is all that it started.
+//! Runs a short-lived command, such as a probe, under its own keeper, so that none of its descendants outlives it.
 
 use super::group::{ExitWatch, KILL_WAIT, ended, start_keeper};
 use super::keeper::{KILL_NOW, Report};
@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::timeout;
 
-/// A running command. Dropped without being ended it goes on running.
+/// A running command. Dropping this does not stop it.
 #[derive(Debug)]
 pub(crate) struct Errand {
     keeper: Child,
@@ -23,11 +23,8 @@ pub(crate) struct Errand {
 }
 
 impl Errand {
-    /// Starts the program by way of `shim`, the `swell` binary. `prepare` sets its folder, environment and output. Must be
-    /// called inside a tokio runtime.
-    ///
-    /// # Errors
-    /// When the keeper cannot be started or watched; nothing runs then.
+    /// Starts the program through `shim`, the `swell` binary. `prepare` sets its directory, environment and output.
+    /// Needs a tokio runtime. On error nothing is left running.
     pub(crate) fn start(
         shim: &Path,
         program: &OsStr,
@@ -40,7 +37,7 @@ impl Errand {
         Ok(Self { keeper, exit, reports: BufReader::new(reports).lines(), status: None })
     }
 
-    /// Waits until the command itself has ended; may be dropped and called again.
+    /// Waits for the command itself, not its descendants. Cancel-safe.
     pub(crate) async fn ended(&mut self) {
         while self.status.is_none()
             && let Ok(Some(line)) = self.reports.next_line().await
@@ -51,7 +48,7 @@ impl Errand {
         }
     }
 
-    /// Kills all that is left of it, and says how the command itself ended.
+    /// Kills all remaining processes and returns the command's exit status.
     pub(crate) async fn kill(mut self) -> Option<ExitStatus> {
         for signal in [KILL_NOW, Signal::KILL] {
             // A keeper that is gone already needs no signal.
@@ -61,9 +58,9 @@ impl Errand {
             }
         }
         let keeper = self.keeper.try_wait().ok().flatten()?;
-        // With the keeper its end of the pipe is closed, so this takes no time.
+        // The keeper's exit closed the pipe, so this returns at once.
         self.ended().await;
-        // Without a report the keeper itself did not come up.
+        // No report means that the keeper itself failed to start.
         self.status.or(Some(keeper))
     }
 }

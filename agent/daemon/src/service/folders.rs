@@ -1,6 +1,5 @@
-//! Folders that a component keeps over all its versions, named to its processes as systemd does.
-//!
-//! A version's own directory goes with the version. What a program stores belongs here.
+//! A component's state, cache and log folders, passed to its processes as systemd does. Unlike a slot, they persist
+//! across versions.
 
 use std::fs;
 use std::io;
@@ -9,28 +8,27 @@ use std::path::{Path, PathBuf};
 use super::account::Account;
 use super::ownership::give_folder;
 
-/// The lasting folders of one component. Nothing in them is ever removed by the agent.
+/// The agent never removes anything from these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folders {
-    /// What must not be lost: uploads, databases.
+    /// Data that must not be lost, such as uploads and databases.
     pub state: PathBuf,
-    /// What can be made again.
     pub cache: PathBuf,
     /// Logs that the program writes itself.
     pub logs: PathBuf,
 }
 
 impl Folders {
-    /// Those of a component, inside the agent's data directory.
+    /// The folders of `component` inside the agent's data directory.
     #[must_use]
     pub fn of(data: &Path, component: &str) -> Self {
-        // It fails for an empty path alone.
+        // Fails only for an empty path.
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         let folder = |kind: &str| data.join(kind).join(component);
         Self { state: folder("state"), cache: folder("cache"), logs: folder("logs") }
     }
 
-    /// Makes those that do not exist, and gives them to the account. An error names the folder.
+    /// Creates missing folders and makes the account their owner.
     pub(super) fn make(&self, account: Option<&Account>) -> Result<(), (PathBuf, io::Error)> {
         for (_, folder) in self.variables() {
             fs::create_dir_all(folder)
@@ -40,7 +38,7 @@ impl Folders {
         Ok(())
     }
 
-    /// The variables that name them, as in systemd.exec(5).
+    /// The environment variables of systemd.exec(5).
     pub(crate) fn variables(&self) -> [(&'static str, &Path); 3] {
         [("STATE_DIRECTORY", &self.state), ("CACHE_DIRECTORY", &self.cache), ("LOGS_DIRECTORY", &self.logs)]
     }

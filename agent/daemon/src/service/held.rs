@@ -1,7 +1,6 @@
-//! A process that is held by a pidfd: a keeper, or a service that an agent before version 0.2 started itself.
+//! A pidfd handle for signalling and awaiting a keeper, or a service that an agent before 0.2 started directly.
 //!
-//! Nothing here needs the process to be this agent's child, so one that an earlier agent left running is handled
-//! like one that was started now.
+//! The process need not be this agent's child, so orphans of an earlier agent are handled like any other.
 
 use super::group::{ExitWatch, KILL_WAIT, ended, watch_exit, watch_members};
 use super::keeper::KILL_NOW;
@@ -19,7 +18,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// A held process. Dropped, it runs on.
+/// Dropping the handle leaves the process running.
 #[derive(Debug)]
 pub(super) struct Held {
     pid: Pid,
@@ -29,7 +28,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Takes hold of the process. The caller checks *afterwards* that it still is the recorded one.
+    /// The caller must check *afterwards* that the pid still belongs to the recorded process.
     pub(super) fn hold(pid: Pid, records: Records) -> io::Result<Self> {
         let exit = watch_exit(pid)?;
         let line = proc::command_line(pid);
@@ -38,17 +37,16 @@ impl Held {
         Ok(Self { pid, exit, keeps, records })
     }
 
-    /// Takes hold of a keeper that was just started.
+    /// Wraps a keeper that was just started.
     pub(super) fn keeper(pid: Pid, exit: ExitWatch, records: Records) -> Self {
         Self { pid, exit, keeps: true, records }
     }
 
-    /// The number that it is recorded by: the keeper's.
+    /// The pid in the process record: the keeper's, if there is one.
     pub(super) fn number(&self) -> u32 {
         self.pid.as_raw_nonzero().get().unsigned_abs()
     }
 
-    /// Whether it is the keeper of what an earlier agent wrote down as serving.
     pub(super) fn keeps(&self, serving: &Serving) -> bool {
         self.keeps && self.number() == serving.keeper && self.started_ticks() == serving.started_ticks
     }
@@ -58,9 +56,9 @@ impl Held {
         proc::stat(self.pid).map_or(0, |stat| stat.started_ticks)
     }
 
-    /// The process id of the service itself, for people.
+    /// The pid of the service itself, for display.
     pub(super) fn service(&self) -> u32 {
-        // All others below the keeper were started by the service, so after it.
+        // The service is the keeper's oldest child, since it started all the others.
         let own = self.pid.as_raw_nonzero().get();
         let children = proc::descendants(self.pid).into_iter().filter(|(_, stat)| stat.parent == own);
         let first = children.min_by_key(|(pid, stat)| (stat.started_ticks, pid.as_raw_nonzero()));
@@ -70,7 +68,7 @@ impl Held {
         }
     }
 
-    /// Whether a process belongs to it.
+    /// Whether `pid` is this process, a member of its group or a descendant.
     pub(super) fn includes(&self, pid: Pid) -> bool {
         let own = self.pid.as_raw_nonzero().get();
         pid == self.pid
@@ -78,14 +76,13 @@ impl Held {
             || proc::descendants(self.pid).iter().any(|(descendant, _)| *descendant == pid)
     }
 
-    /// Waits until it has ended; may be dropped and called again.
+    /// Cancel-safe.
     pub(super) async fn exited(&self) {
         ended(&self.exit).await;
     }
 
-    /// Its listening socket of this address, where the kernel lets us have it: the socket lives on without a moment
-    /// in which connections are refused. `index` is the address's place in the settings, which decides where they
-    /// leave the port open.
+    /// Duplicates the process's listening socket for `address`, if the kernel allows, so that no connection is refused.
+    /// For port 0 the socket is identified by `index`, the address's position in the settings.
     pub(super) fn listening_socket(&self, address: SocketAddr, index: usize) -> Option<TcpListener> {
         let descriptors = (FIRST_SOCKET..).take(LISTEN_MAX).enumerate();
         descriptors.filter(|(place, _)| address.port() != 0 || *place == index).find_map(|(_, descriptor)| {
@@ -99,8 +96,8 @@ impl Held {
         })
     }
 
-    /// Asks it and all that it started to end, and kills what is left after `grace` or as soon as `hurry` is
-    /// cancelled. Returns its wait status, if it was a child of this agent.
+    /// Sends SIGTERM to the process tree, and kills the rest after `grace` or when `kill_now` is cancelled. Returns the
+    /// wait status if the process was this agent's child.
     pub(super) async fn end(&self, grace: Duration, hurry: &CancellationToken) -> Option<i32> {
         if !self.keeps {
             self.end_group(grace, hurry).await;
@@ -120,23 +117,22 @@ impl Held {
         self.conclude().await
     }
 
-    /// For a process that has ended, or is about to: waits for it, reaps it if it was a child, and removes its record.
+    /// Waits briefly for the exit, removes the record, and reaps the process if it is a child.
     pub(super) async fn conclude(&self) -> Option<i32> {
         timeout(KILL_WAIT, self.exited()).await.ok()?;
         self.records.forget(self.number());
-        // That of an earlier agent is reaped by init.
+        // An earlier agent's process is reaped by init.
         let (_, status) = waitpid(Some(self.pid), WaitOptions::NOHANG).ok()??;
         Some(status.as_raw())
     }
 
-    /// A process that is gone already needs no signal, so a failure to send one is not an error.
+    /// Ignores errors: the process may be gone already.
     fn signal(&self, signal: Signal) {
         let _ = pidfd_send_signal(self.exit.get_ref(), signal);
     }
 
-    /// Ends a service that has no keeper, with its process group. The group's number is not pinned once the service
-    /// has ended, so its members are held by pidfd beforehand; what it forks after this moment and leaves behind is
-    /// not found.
+    /// Terminates a service without a keeper, and its process group. The group id may be reused once the service exits,
+    /// so the members' pidfds are opened first. Processes forked after that may be missed.
     async fn end_group(&self, grace: Duration, hurry: &CancellationToken) {
         let deadline = Instant::now() + grace;
         let mut members = watch_members(self.pid);

@@ -1,12 +1,9 @@
-//! The keeper: the process between the agent and a service, which sees to it that everything that a version
-//! started ends with it.
+//! The keeper: a process between the agent and a service that makes all of the service's descendants exit with it.
 //!
-//! It is the subreaper of the service. A process that leaves its group and its session (`setsid`, a daemon that
-//! forks and exits) becomes the keeper's child when its parent ends, so nothing gets out of reach. The keeper ends
-//! once no descendant is left, and not before: whoever waits for it knows that ports and locks are free.
+//! It is a subreaper, so even a process that daemonises (`setsid`, fork and exit) stays its descendant. It exits only
+//! when no descendant is left, so its exit means that ports and locks are free.
 //!
-//! It also receives what the service says by sd_notify(3), for the whole life of the service, and holds its
-//! sockets: an agent may end and another one may take its place meanwhile.
+//! It also receives the service's sd_notify(3) messages and holds its sockets, so both survive agent restarts.
 
 use super::output::bound_own;
 use super::proc;
@@ -32,21 +29,19 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long processes that a service left behind have between SIGTERM and SIGKILL.
 const LEFTOVERS_GRACE: Duration = Duration::from_secs(1);
-/// How often the size of the service's output is looked at.
 const LOOK_PERIOD: Duration = Duration::from_secs(2);
-/// Pause between two rounds of SIGKILL: what forks while it is killed is met again.
+/// Pause between rounds of SIGKILL, which repeat to catch processes forked meanwhile.
 const KILL_PAUSE: Duration = Duration::from_millis(20);
 /// Asks a keeper to kill everything at once.
 pub const KILL_NOW: Signal = Signal::QUIT;
 
-/// What a keeper tells the agent that started it, a line each.
+/// A one-line message from a keeper to the agent that started it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
-    /// The service was started as this process.
+    /// Carries the service's pid.
     Started(u32),
-    /// The service says that it is ready.
     Ready,
-    /// The service ended with this wait status, and left so many processes behind.
+    /// The service exited with this wait status, leaving `left` processes behind.
     Ended { status: i32, left: usize },
 }
 
@@ -59,7 +54,6 @@ impl Report {
         }
     }
 
-    /// Reads a line.
     pub(super) fn parse(line: &str) -> Option<Self> {
         let mut words = line.split(' ');
         match words.next()? {
@@ -73,20 +67,20 @@ impl Report {
     }
 }
 
-/// Starts the program as a service and keeps it: returns the exit code once it and all that it started are gone.
-/// Standard input is the pipe on which the agent listens for reports.
+/// Runs the service, and returns its exit code once it and all descendants are gone. Standard input is the write end of
+/// the report pipe.
 pub(super) fn keep(program: &[OsString]) -> io::Result<u8> {
     // As `top` shows it; cosmetic, so a failure does not matter.
     let _ = set_name(c"swell-keeper");
     set_child_subreaper(Some(getpid()))?;
-    // The next agent takes the sockets from here. Where Yama is not there, this fails and is not needed.
+    // Lets the next agent duplicate our sockets. Without Yama this fails, and is not needed.
     let _ = set_ptracer(PTracer::Any);
     let reports = Reports(File::from(io::stdin().as_fd().try_clone_to_owned()?));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(watch_over(program, reports))
 }
 
-/// The pipe to the agent. One that has ended hears nothing, and that is no error.
+/// The pipe to the agent. Write errors are ignored, since the agent may have exited.
 struct Reports(File);
 
 impl Reports {
@@ -96,7 +90,7 @@ impl Reports {
 }
 
 async fn watch_over(program: &[OsString], mut reports: Reports) -> io::Result<u8> {
-    // Before anything is started: a signal that came earlier would end this process and leave the service.
+    // Install the handlers first, or an early signal would kill the keeper and orphan the service.
     let mut children = signal(SignalKind::child())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut kill = signal(SignalKind::quit())?;
@@ -118,7 +112,7 @@ async fn watch_over(program: &[OsString], mut reports: Reports) -> io::Result<u8
             _ = children.recv() => {
                 let Reaped { main: status, childless } = reap(main);
                 if let Some(status) = status {
-                    // Those that were asked to end are on their way.
+                    // After SIGTERM the remaining processes are already shutting down.
                     let left = if asked { 0 } else { proc::descendants(getpid()).len() };
                     reports.tell(Report::Ended { status, left });
                     ended = Some(status);
@@ -157,7 +151,7 @@ async fn watch_over(program: &[OsString], mut reports: Reports) -> io::Result<u8
     }
 }
 
-/// Serving on a full disk is worth more than being found by the next agent.
+/// Only warns on failure: serving on a full disk matters more than being found by the next agent.
 fn record() {
     if let Some(directory) = std::env::var_os(RECORDS_VARIABLE)
         && let Err(error) = record_self(Path::new(&directory))
@@ -167,11 +161,10 @@ fn record() {
     }
 }
 
-/// Starts the service in a process group of its own, by way of the shim. The pipe is closed at its other end when the
-/// program itself begins.
+/// Starts the service through the shim, in its own process group. The returned pipe closes when the shim execs.
 fn start(program: &[OsString], notify: Option<&Path>) -> io::Result<(Pid, Receiver)> {
     let (reader, writer) = io::pipe()?;
-    // The very program that runs here, even if its file was replaced since.
+    // Works even if the binary was replaced on disk.
     let mut command = Command::new("/proc/self/exe");
     command.arg0("swell").arg(SHIM_COMMAND).arg("--").args(program);
     command.env_remove(RECORDS_VARIABLE).env_remove(NOTIFY_VARIABLE).stdin(writer).process_group(0);
@@ -184,13 +177,12 @@ fn start(program: &[OsString], notify: Option<&Path>) -> io::Result<(Pid, Receiv
 }
 
 struct Reaped {
-    /// How the service ended, if it was among them.
+    /// The service's wait status, if it was reaped.
     main: Option<i32>,
-    /// Whether no child is left.
     childless: bool,
 }
 
-/// Takes the status of every child that has ended.
+/// Reaps every child that has exited.
 fn reap(main: Pid) -> Reaped {
     let mut status = None;
     loop {
@@ -203,18 +195,17 @@ fn reap(main: Pid) -> Reaped {
     }
 }
 
-/// Sends a signal to everything below this process, and to nobody else.
 fn signal_descendants(signal: Signal) {
     for (pid, seen) in proc::descendants(getpid()) {
         let Ok(held) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
-        // The number may have gone to another process between the listing and the opening.
+        // The pid may have been reused since it was listed.
         if proc::stat(pid).is_some_and(|now| now.started_ticks == seen.started_ticks) {
             let _ = pidfd_send_signal(&held, signal);
         }
     }
 }
 
-/// As a shell says it: 128 and the signal's number for a service that a signal ended.
+/// Follows the shell's convention: 128 plus the signal number for a killed process.
 fn exit_code(status: Option<i32>) -> u8 {
     let Some(status) = status else { return 1 };
     let code = match status & 0x7f {

@@ -1,27 +1,23 @@
-//! The supervisor of a component's process, and of the sockets it serves on.
+//! Supervises a component's process and its listening sockets.
 //!
-//! One door: [`Supervisor`]. It binds a component's listening sockets once and keeps them for the agent's
-//! life; each version is started with the same sockets (`LISTEN_FDS`, `LISTEN_FDNAMES` and `LISTEN_PID` as
-//! in sd_listen_fds(3)). A switch starts the new version beside the old one, waits until it is ready, and
-//! only then asks the old one to finish: no connection is refused, and those that wait in the queue belong
-//! to the socket, not to a version.
+//! [`Supervisor`] binds the sockets once and passes them to every version (`LISTEN_FDS`, `LISTEN_FDNAMES` and
+//! `LISTEN_PID`, as in sd_listen_fds(3)). A switch starts the new version, waits until it is ready, and only then stops
+//! the old one, so no connection is refused and queued ones survive. Each version runs under a keeper, a small process
+//! that outlives the agent.
 //!
-//! Between the agent and each version stands a small process, its keeper (`keeper`), which outlives the agent.
+//! Guarantees:
+//! - **A failed switch changes nothing.** The old version keeps serving. The error has the new one's exit status and
+//!   last output.
+//! - **All descendants of a version exit with it**, even those that left its group or session: SIGTERM, then SIGKILL
+//!   after the grace period. A version that needs the same port or lock starts only after that.
+//! - **No unrelated process is signalled.** Signals go through pidfds, and an earlier agent's processes are identified
+//!   by pid, start time and boot id.
+//! - **A service survives the agent.** Its output goes straight to a file. The next agent finds its record, duplicates
+//!   the keeper's sockets and adopts it. If the settings changed, it serves until its successor is ready. If the kernel
+//!   refuses to share the sockets, it is stopped gracefully first.
 //!
-//! What holds:
-//! - **A failed switch changes nothing.** The version that was serving goes on; the error says why the new
-//!   one did not come up, with its exit and its last lines.
-//! - **Everything that a version started ends with it**, also what left its process group and its session. Grace, then
-//!   SIGKILL; the next version that needs the same port or lock starts only when nothing is left.
-//! - **No signal reaches a stranger.** Processes are named by a pidfd; those of an earlier agent are recognised by
-//!   process id, start time and boot.
-//! - **The agent's death is not the service's.** A service outlives its agent, with its output going straight to a file.
-//!   The next agent finds it by its record, takes the very sockets from its keeper and goes on with it. If the settings
-//!   have changed it serves until its successor is ready. Where the kernel does not hand the sockets over, the service is
-//!   ended with grace first.
-//!
-//! Deliberately absent: weighted traffic, cgroups and limits, several instances of one component, and any opinion on
-//! health: that is the `health` room's.
+//! Out of scope: weighted traffic, cgroups and limits, several instances of a component, and health checks (see
+//! `health`).
 
 mod account;
 mod actor;

@@ -1,9 +1,8 @@
-//! Where a process's output goes: a file of its own, bounded, whose last lines stand in error reports.
+//! Size-limited output files, one per service process. Their last lines appear in error reports.
 //!
-//! The process writes to the file itself. A pipe to the agent would break with the agent, and with it the
-//! service's next line of log. So the bound is kept from outside: when a file has grown too large its
-//! newer half is kept beside it and the file is emptied; lines written in that instant may be lost. While
-//! no agent runs the service's keeper does so, later.
+//! The process writes to the file directly, because a pipe would break when the agent exits. An oversized file is
+//! rotated by copying its tail aside and truncating it, which may lose lines written in that instant. While no agent
+//! runs the keeper does this, at a higher limit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -14,20 +13,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// A file larger than this is cut.
+/// The agent rotates a file above this size.
 const FILE_MAX: u64 = 512 * 1024;
-/// The same while no agent runs.
+/// The keeper rotates a file above this size.
 const UNWATCHED_MAX: u64 = 8 * FILE_MAX;
-/// How much of it is kept beside the emptied file.
+/// Size of the tail that rotation saves.
 const KEPT: u64 = FILE_MAX / 2;
-/// Output files of one component that are kept; each start makes one.
+/// Per component. Each start creates one.
 const FILES_MAX: usize = 8;
-/// How many of them are kept of the first process of a version, while there are others. A crash loop makes a file
-/// with every life, and the first of them says most about its cause.
+/// Files reserved for the first run of a version. A crash loop creates a file per restart, and the first says most
+/// about the cause.
 const FIRSTS_MAX: usize = 3;
-/// What the names of other processes' files end with.
 const AGAIN: &str = ".again";
-/// How often the size is looked at.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 /// How much of the file's end is searched for last lines.
 const TAIL_BYTES: u64 = 4 * 1024;
@@ -42,17 +39,17 @@ pub(super) struct OutputDirectory {
 }
 
 impl OutputDirectory {
-    /// The output files inside a component's state directory, which is made when it does not exist.
+    /// Creates the directory if it is missing.
     pub(super) fn open(state_directory: &Path) -> io::Result<Self> {
         let path = state_directory.join("output");
         fs::create_dir_all(&path)?;
         Ok(Self { path })
     }
 
-    /// A new file for the next process; `again` says that it follows one of the same version that ended by itself.
-    /// The oldest files beyond the bound are removed, but never the one `in_use`. Must be called inside a tokio runtime.
+    /// Creates the file for a new process, and deletes the oldest beyond the limit, except `in_use`. Needs a tokio
+    /// runtime.
     pub(super) fn next(&self, in_use: Option<&Path>, again: bool) -> io::Result<Output> {
-        // Somebody may have removed the folder to make room.
+        // The folder may have been deleted to free space.
         fs::create_dir_all(&self.path)?;
         let mut files = self.files()?;
         let number = files.last().map_or(1, |last| last.number + 1);
@@ -88,14 +85,14 @@ impl OutputDirectory {
     }
 }
 
-/// One of the files, by its name.
+/// The parsed name of an output file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LogFile {
     number: u32,
     again: bool,
 }
 
-/// One process's output file, kept within its bound for as long as this value lives.
+/// One process's output file, rotated for as long as this value lives.
 #[derive(Debug)]
 pub(super) struct Output {
     path: PathBuf,
@@ -121,7 +118,6 @@ impl Output {
         Self { path, file, keeper }
     }
 
-    /// Where it is.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
@@ -165,24 +161,24 @@ async fn keep_bounded(path: PathBuf, file: Arc<File>) {
             let (path, file) = (path.clone(), Arc::clone(&file));
             let cut = tokio::task::spawn_blocking(move || cut(&path, &file)).await;
             if let Ok(Err(error)) = cut {
-                tracing::warn!(%error, "a service's output could not be kept within its bound");
+                tracing::warn!(%error, "could not rotate a service's output");
             }
         }
     }
 }
 
-/// Keeps this process's own output within a larger bound: a keeper does so while no agent runs.
+/// Rotates the calling keeper's standard output if it exceeds [`UNWATCHED_MAX`].
 pub(super) fn bound_own() {
     let Ok(output) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
     if output.metadata().is_ok_and(|found| found.is_file() && found.len() > UNWATCHED_MAX)
         && let Ok(path) = fs::read_link("/proc/self/fd/1")
     {
-        // What cannot be kept is emptied all the same.
+        // The file is truncated even if its tail cannot be saved.
         let _ = cut(&path, &output);
     }
 }
 
-/// Keeps the newer part beside the file and empties it; emptied also when the disk is too full to keep any.
+/// Saves the tail, then truncates the file even if saving failed.
 fn cut(path: &Path, file: &File) -> io::Result<()> {
     let kept = keep_newer_part(path);
     file.set_len(0)?;
@@ -190,7 +186,7 @@ fn cut(path: &Path, file: &File) -> io::Result<()> {
 }
 
 fn keep_newer_part(path: &Path) -> io::Result<()> {
-    // Opened anew: the shared descriptor's position must not move.
+    // Reopen, so that the shared descriptor's position does not move.
     let mut source = File::open(path)?;
     let length = source.metadata()?.len();
     source.seek(SeekFrom::Start(length.saturating_sub(KEPT)))?;

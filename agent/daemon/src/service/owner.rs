@@ -1,4 +1,4 @@
-//! Who listens on a port, and where, as far as this user may see.
+//! Finds the process and the addresses that listen on a TCP port, as far as /proc shows them to this user.
 
 use super::proc;
 use rustix::process::Pid;
@@ -6,15 +6,14 @@ use std::fs;
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Most bytes of a socket table that are read.
+/// Read limit for a socket table, in bytes.
 const TABLE_MAX: u64 = 4 * 1024 * 1024;
-/// Most descriptors that are looked at.
+/// Limits the search over all processes.
 const DESCRIPTORS_MAX: usize = 200_000;
 /// The state of a listening socket in the table.
 const LISTEN: &str = "0A";
 
-/// The owner of a listening socket on this port in words; "another process" where it cannot be found out,
-/// as when it belongs to another user.
+/// Names the process that listens on this port; "another process" if unknown, as when another user owns it.
 pub(super) fn describe_owner(address: SocketAddr) -> String {
     find_owner(address.port()).map_or_else(
         || "another process".to_owned(),
@@ -25,7 +24,6 @@ pub(super) fn describe_owner(address: SocketAddr) -> String {
     )
 }
 
-/// The process that listens on this port, `None` where it cannot be found out.
 pub(super) fn find_owner(port: u16) -> Option<Pid> {
     let targets: Vec<String> = listeners(port).map(|(_, inode)| format!("socket:[{inode}]")).collect();
     proc::all_processes()
@@ -34,7 +32,7 @@ pub(super) fn find_owner(port: u16) -> Option<Pid> {
         .find_map(|(pid, target)| targets.contains(&target).then_some(pid))
 }
 
-/// The addresses of this machine on which somebody listens on this port.
+/// The local addresses with a listener on this port.
 pub(crate) fn listening_addresses(port: u16) -> Vec<SocketAddr> {
     listeners(port).filter_map(|(ip, _)| Some(SocketAddr::new(ip?, port))).collect()
 }
@@ -49,7 +47,7 @@ fn listeners(port: u16) -> impl Iterator<Item = (Option<IpAddr>, String)> {
     })
 }
 
-/// The socket of a line, if it listens on the port.
+/// Parses a table line; `None` unless that socket listens on `port`.
 fn listener(line: &str, port: u16) -> Option<(Option<IpAddr>, String)> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let (ip, own_port) = fields.get(1)?.split_once(':')?;

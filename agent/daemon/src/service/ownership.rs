@@ -1,6 +1,6 @@
-//! Giving files to the user that a component's programs run as.
+//! Changes the owner of files to the user that a component runs as.
 //!
-//! Every folder is entered by descriptor and through no symbolic link, since a program may have put one there.
+//! Folders are walked by descriptor without following symbolic links, since a program may have planted one.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,32 +11,30 @@ use rustix::process::{Gid, Uid};
 
 use super::account::Account;
 
-/// Folders within folders that are followed.
 const DEPTH_MAX: u32 = 256;
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-/// Whether everybody may read.
 const OTHERS_READ: u32 = 0o004;
 
-/// Gives a folder and all that its former owner has in it to the account. Nothing is looked at if the folder is its own.
+/// Chowns a folder and everything in it that its previous owner owned. Does nothing if the account owns the folder.
 pub(super) fn give_folder(folder: &Path, account: &Account) -> io::Result<()> {
     let folder = openat(CWD, folder, FOLDER, Mode::empty())?;
     let before = fstat(&folder)?.st_uid;
     if before == account.user() {
         return Ok(());
     }
-    // Last the folder itself: what was interrupted begins anew.
+    // The folder itself comes last, so that an interrupted run is repeated.
     give_within(&folder, account, &|found| found.st_uid == before, DEPTH_MAX)?;
     give(&folder, account)
 }
 
-/// Gives the files of a version that are not for everybody to the account, so that its programs can read them.
+/// Chowns the files of a version that are not world-readable, so that the account can read them.
 pub(super) fn give_private(slot: &Path, account: &Account) -> io::Result<()> {
     let slot = openat(CWD, slot, FOLDER, Mode::empty())?;
     // The version's own folder was made under the agent's umask.
     if fstat(&slot)?.st_mode & OTHERS_READ == 0 {
         fchmod(&slot, Mode::from_raw_mode(0o755))?;
     }
-    // A file with another name may be anybody's.
+    // A file with several hard links may be someone else's.
     let is_of_the_version =
         |found: &Stat| found.st_nlink == 1 || FileType::from_raw_mode(found.st_mode) == FileType::Directory;
     let is_private = |found: &Stat| {
@@ -52,7 +50,7 @@ fn give_within(
     depth: u32,
 ) -> io::Result<()> {
     if depth == 0 {
-        return Err(io::Error::other(format!("there are more than {DEPTH_MAX} folders within folders")));
+        return Err(io::Error::other(format!("there are more than {DEPTH_MAX} levels of nested folders")));
     }
     let readable = openat(folder, ".", FOLDER, Mode::empty())?;
     for entry in Dir::read_from(&readable)? {

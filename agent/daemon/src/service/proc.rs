@@ -1,4 +1,4 @@
-//! What the kernel says of processes in /proc; nothing is cached, nothing written.
+//! Reads process information from /proc, without caching.
 
 use rustix::process::Pid;
 use std::collections::BTreeSet;
@@ -6,9 +6,8 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Longest file of /proc that is read; stat and status have a few hundred bytes.
+/// Read limit in bytes; stat and status have a few hundred.
 const FILE_MAX: u64 = 64 * 1024;
-/// Most members of one process group that are looked at.
 pub(super) const GROUP_MEMBERS_MAX: usize = 1_024;
 
 /// The fields of /proc/PID/stat that matter here.
@@ -16,11 +15,10 @@ pub(super) const GROUP_MEMBERS_MAX: usize = 1_024;
 pub(super) struct ProcessStat {
     /// Ended and not reaped yet.
     pub(super) zombie: bool,
-    /// The process that it belongs to as a child.
     pub(super) parent: i32,
     /// Process group.
     pub(super) group: i32,
-    /// Start time in clock ticks since the boot: with the process id it names one process for ever.
+    /// Start time in clock ticks since boot. With the pid it identifies a process uniquely.
     pub(super) started_ticks: u64,
 }
 
@@ -41,7 +39,7 @@ fn parse_stat(text: &str) -> Option<ProcessStat> {
     })
 }
 
-/// Names this boot of the machine: start times are counted from it.
+/// Identifies the current boot, from which start times are counted.
 pub(super) fn boot_id() -> io::Result<String> {
     Ok(read_bounded(Path::new("/proc/sys/kernel/random/boot_id"))?.trim().to_owned())
 }
@@ -55,7 +53,7 @@ pub(super) fn group_members(group: Pid) -> Vec<Pid> {
         .collect()
 }
 
-/// Everything that a process has started and that still runs, with start times, the parents first.
+/// All live descendants of a process, parents first.
 pub(super) fn descendants(ancestor: Pid) -> Vec<(Pid, ProcessStat)> {
     let mut rest: Vec<(Pid, ProcessStat)> =
         all_processes().filter_map(|pid| Some((pid, stat(pid)?))).filter(|(_, stat)| !stat.zombie).collect();
@@ -78,7 +76,6 @@ pub(super) fn command_line(pid: Pid) -> Vec<String> {
     text.split_terminator('\0').map(str::to_owned).collect()
 }
 
-/// All processes that /proc shows.
 pub(super) fn all_processes() -> impl Iterator<Item = Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
@@ -99,7 +96,7 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
     kibibytes.checked_mul(1_024)
 }
 
-/// Reads a small file, lossily where it is no UTF-8 (a program may name itself anything).
+/// Reads a small file. Invalid UTF-8 is replaced, since a process name can be any bytes.
 pub(super) fn read_bounded(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     fs::File::open(path)?.take(FILE_MAX).read_to_end(&mut bytes)?;

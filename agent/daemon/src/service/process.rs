@@ -1,4 +1,4 @@
-//! One version's process: how it is started, and what is kept beside it until it has ended.
+//! Launches a version's process under a keeper, and tracks its readiness, output and exit.
 
 use super::account::Account;
 use super::environment::base_environment;
@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 /// How long a keeper's last report may take once the keeper has ended.
 const REPORT_WAIT: Duration = Duration::from_secs(1);
 
-/// Where and with what processes of one component are started.
+/// Starts the processes of one component.
 #[derive(Debug)]
 pub(super) struct Launcher {
     pub(super) settings: ServiceSettings,
@@ -39,7 +39,7 @@ pub(super) struct Launcher {
     pub(super) outputs: OutputDirectory,
 }
 
-/// A process that is a version of the component, with its keeper.
+/// A running version of the component, with its keeper.
 #[derive(Debug)]
 pub(super) struct Process {
     held: Held,
@@ -49,7 +49,7 @@ pub(super) struct Process {
     told: watch::Receiver<Told>,
 }
 
-/// What the keeper has told.
+/// The state reported by the keeper so far.
 #[derive(Clone, Copy, Debug, Default)]
 struct Told {
     /// The service's process id, and when it was started.
@@ -59,20 +59,17 @@ struct Told {
     ended: Option<(i32, usize)>,
 }
 
-/// How a process ended.
 #[derive(Clone, Debug)]
 pub(super) struct Ending {
     /// "exit status: 1", "signal: 9 (SIGKILL)".
     pub(super) exit: String,
     /// The last lines of its output.
     pub(super) last_lines: Vec<String>,
-    /// How long it had lived.
     pub(super) lived: Duration,
 }
 
 impl Launcher {
-    /// Starts the version in `slot`. `serving_output` is the output file of the version that serves now; `again` says
-    /// that it replaces a process of the same version that ended by itself.
+    /// Starts the version in `slot`. `serving_output` is the serving version's output file, which must not be deleted.
     pub(super) fn start(
         &mut self,
         slot: &Path,
@@ -99,7 +96,7 @@ impl Launcher {
         Ok(Process { held, output, slot: slot.to_owned(), started: Instant::now(), told })
     }
 
-    /// Writes down for the next agent that this process serves.
+    /// Records the serving process, so that the next agent can adopt it.
     pub(super) fn note_serving(&self, process: &Process) {
         let serving = Serving {
             keeper: process.held.number(),
@@ -113,13 +110,11 @@ impl Launcher {
         }
     }
 
-    /// An error of the state directory.
     pub(super) fn state_error(&self, source: io::Error) -> ServiceError {
         ServiceError::StateDirectory { path: self.settings.state_directory.clone(), source }
     }
 
-    /// The program to run; one inside the slot is looked at first, so that the usual mistake of a release
-    /// without its program has an error of its own.
+    /// Resolves the program. One inside the slot is checked first, to give a clear error if the release lacks it.
     fn program(&self, slot: &Path) -> Result<PathBuf, ServiceError> {
         let name = &self.settings.run[0];
         if !name.contains('/') {
@@ -158,19 +153,18 @@ impl Launcher {
     }
 }
 
-/// Lets the account read all that the version has.
 fn open_to(account: &Account, slot: &Path) -> Result<(), ServiceError> {
     if let Some(folder) = account.kept_out_by(slot) {
         let (name, folder) = (account.name(), folder.display());
         return Err(ServiceError::Account {
-            what: format!("{name} may not enter {folder}, where its version lies: run `chmod o+x {folder}`"),
+            what: format!("{name} may not enter {folder}, which contains its version: run `chmod o+x {folder}`"),
         });
     }
     give_private(slot, account)
         .map_err(|source| ServiceError::StateDirectory { path: slot.to_owned(), source })
 }
 
-/// Passes a keeper's reports on until its end of the pipe is closed.
+/// Forwards a keeper's reports until it closes the pipe.
 async fn listen(reports: Receiver, teller: watch::Sender<Told>) {
     let mut lines = BufReader::new(reports).lines();
     while let Ok(Some(line)) = lines.next_line().await {
@@ -192,27 +186,23 @@ impl Process {
         Self { held, output, slot, started: now, told }
     }
 
-    /// Its process id.
+    /// The service's pid.
     pub(super) fn pid(&self) -> u32 {
         self.told.borrow().started.map_or_else(|| self.held.service(), |(pid, _)| pid)
     }
 
-    /// The keeper's process id.
     pub(super) fn keeper(&self) -> u32 {
         self.held.number()
     }
 
-    /// The slot it runs in.
     pub(super) fn slot(&self) -> &Path {
         &self.slot
     }
 
-    /// When it was started.
     pub(super) fn started(&self) -> Instant {
         self.started
     }
 
-    /// Its output file.
     pub(super) fn output_path(&self) -> &Path {
         self.output.path()
     }
@@ -222,7 +212,7 @@ impl Process {
         self.output.last_lines()
     }
 
-    /// Waits until it is ready (true) or its time is over (false); may be dropped and called again.
+    /// Waits for readiness; false on timeout. Cancel-safe.
     pub(super) async fn ready(&self, readiness: Readiness) -> bool {
         let mut told = self.told.clone();
         match readiness {
@@ -232,7 +222,7 @@ impl Process {
                 match timeout_at(deadline, said).await {
                     Ok(true) => true,
                     Err(_) => false,
-                    // The keeper has ended, which is told elsewhere.
+                    // The keeper has exited, which `exited` reports.
                     Ok(false) => std::future::pending().await,
                 }
             }
@@ -246,12 +236,12 @@ impl Process {
         }
     }
 
-    /// Waits until it and all that it started have ended; may be dropped and called again.
+    /// Waits until the process and all its descendants have exited. Cancel-safe.
     pub(super) async fn exited(&self) {
         self.held.exited().await;
     }
 
-    /// Asks it and all that it started to end, and kills what is left after `grace` or when `hurry` is cancelled.
+    /// Sends SIGTERM to the process tree, and kills the rest after `grace` or when `kill_now` is cancelled.
     pub(super) async fn end(self, grace: Duration, hurry: &CancellationToken) -> Ending {
         let status = self.held.end(grace, hurry).await;
         self.conclude(status).await
@@ -273,7 +263,7 @@ impl Process {
                 ExitStatus::from_raw(0)
             ),
             (Some((status, _)), _) | (None, Some(status)) => ExitStatus::from_raw(status).to_string(),
-            (None, None) => "how is not known, since an earlier agent had started it".to_owned(),
+            (None, None) => "exit status unknown: an earlier agent started it".to_owned(),
         };
         Ending { exit, last_lines: self.output.last_lines(), lived: self.started.elapsed() }
     }

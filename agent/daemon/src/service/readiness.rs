@@ -1,4 +1,4 @@
-//! What a service says of itself by sd_notify(3), received by its keeper.
+//! The socket on which a keeper receives its service's sd_notify(3) messages.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -11,10 +11,10 @@ use tokio::net::UnixDatagram;
 const NOTIFICATION_MAX: usize = 4 * 1024;
 /// Longest path of a Unix socket that every kernel and libc takes.
 const SOCKET_PATH_MAX: usize = 100;
-/// Letters and digits of a name that nobody guesses.
+/// Length of the unguessable directory name.
 const SECRET_LETTERS: usize = 16;
 
-/// The socket of one service, in a directory that goes with it.
+/// A service's notification socket, in a temporary directory.
 #[derive(Debug)]
 pub(super) struct NotifySocket {
     socket: UnixDatagram,
@@ -24,7 +24,7 @@ pub(super) struct NotifySocket {
 }
 
 impl NotifySocket {
-    /// Makes it inside `directory`, for the life of this process.
+    /// Binds the socket below `directory`, or in the system's temporary directory if that path is too long.
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
         let prefix = format!("notify-{}-", std::process::id());
         let mut own = tempfile::Builder::new().prefix(&prefix).tempdir_in(directory)?;
@@ -32,8 +32,8 @@ impl NotifySocket {
             // A deep state directory does not fit into a socket address.
             own = tempfile::Builder::new().prefix("swell-notify-").tempdir()?;
         }
-        // A service that gives up its privileges still has to reach it, and other users of the machine must not: so
-        // it is open to everybody, under a name that only the service is told.
+        // A service that drops privileges must reach the socket, but other users must not. So it is world-writable,
+        // under a name that only the service knows.
         let inner =
             tempfile::Builder::new().prefix("").rand_bytes(SECRET_LETTERS).tempdir_in(own.path())?.keep();
         let path = inner.join("s");
@@ -49,7 +49,7 @@ impl NotifySocket {
         &self.path
     }
 
-    /// The next notification; may be dropped and called again.
+    /// Cancel-safe.
     pub(super) async fn receive(&self) -> Vec<u8> {
         let mut buffer = [0; NOTIFICATION_MAX];
         loop {
@@ -62,12 +62,11 @@ impl NotifySocket {
     }
 }
 
-/// Whether a notification says that the service is ready.
 pub(super) fn says_ready(notification: &[u8]) -> bool {
     notification.split(|byte| *byte == b'\n').any(|line| line == b"READY=1")
 }
 
-/// Removes the sockets of keepers that were killed; `living` are those that run.
+/// Removes the sockets of killed keepers. `living` are the pids of running ones.
 pub(super) fn remove_leftovers(directory: &Path, living: &[u32]) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;

@@ -1,8 +1,7 @@
-//! The records of running service processes: how the next agent knows its orphans.
+//! Pid files by which the next agent finds orphaned services.
 //!
-//! One file a keeper, named by its process id, holding the boot and the process's start time. The keeper writes it
-//! itself before it starts the service, so no agent that dies at a bad moment leaves one without a record. A record is
-//! removed when its process has ended, or is found to be gone.
+//! Each keeper has one, named after its pid and holding the boot id and its start time. The keeper writes it before
+//! starting the service, so an agent crash cannot leave a service unrecorded. It is removed once the process is gone.
 
 use super::held::Held;
 use super::proc;
@@ -11,8 +10,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Most records that are looked at; one component has one process, two during a switch, and a few that are
-/// on their way out.
+/// Read limit. A component has one process, two during a switch, and a few that are retiring.
 const RECORDS_MAX: usize = 64;
 
 /// The directory of one component's records.
@@ -22,27 +20,25 @@ pub(super) struct Records {
 }
 
 impl Records {
-    /// The records inside a component's state directory, which is made when it does not exist.
+    /// Creates the directory if it is missing.
     pub(super) fn open(state_directory: &Path) -> io::Result<Self> {
         let directory = state_directory.join("processes");
         fs::create_dir_all(&directory)?;
         Ok(Self { directory })
     }
 
-    /// Where they are.
     pub(super) fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Removes the record of a process that is gone. A record that cannot be removed does no harm: its
-    /// process is not found again.
+    /// Removes the record of an exited process. Failure is harmless: a stale record matches no process.
     pub(super) fn forget(&self, pid: u32) {
         let _ = fs::remove_file(self.directory.join(pid.to_string()));
         // It may have been killed while it wrote its record.
         let _ = fs::remove_file(self.directory.join(unfinished(pid)));
     }
 
-    /// The recorded processes that still run, `known` ones left out; records of others are removed.
+    /// The recorded processes that still run, except `known` ones. Removes stale records.
     pub(super) fn living(&self, known: &[u32]) -> io::Result<Vec<Held>> {
         let boot = proc::boot_id()?;
         let mut living = Vec::new();
@@ -63,11 +59,11 @@ impl Records {
         Ok(living)
     }
 
-    /// The process of a record, if it is the very one that wrote it.
+    /// Opens the process if it is the one that wrote the record.
     fn recognise(&self, pid: Pid, path: &Path, boot: &str) -> Option<Held> {
         let text = proc::read_bounded(path).ok()?;
         let (recorded_boot, recorded_start) = text.trim_end().split_once(' ')?;
-        // Held first, checked then: the process that was checked is the one that is held.
+        // Open the pidfd before checking, so that pid reuse cannot slip in between.
         let orphan = Held::hold(pid, self.clone()).ok()?;
         let stat = proc::stat(pid)?;
         let same = recorded_boot == boot && recorded_start.parse() == Ok(stat.started_ticks) && !stat.zombie;

@@ -1,4 +1,4 @@
-//! Processes on their way out while their successor already serves.
+//! Stops old processes in the background while their successor serves.
 
 use super::held::Held;
 use super::process::Process;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Most processes that may take their grace at the same time. One more, and the oldest is killed: a row of
-/// quick switches must not pile up versions.
+/// Limit on processes in their grace period. Beyond it the oldest is killed, so that rapid switches do not pile up
+/// versions.
 const RETIRING_MAX: usize = 3;
 
-/// The processes that are ending. Dropped, they keep the SIGTERM they got, and their records.
+/// Processes that are shutting down. Dropping this neither kills them nor removes their records.
 #[derive(Debug, Default)]
 pub(super) struct Retiring {
     tasks: JoinSet<()>,
@@ -19,7 +19,7 @@ pub(super) struct Retiring {
 }
 
 impl Retiring {
-    /// Ends a process in the background, with grace.
+    /// Stops a process gracefully in the background.
     pub(super) fn retire(&mut self, process: Process, grace: Duration) {
         let hurry = self.admit();
         self.tasks.spawn(async move {
@@ -30,7 +30,7 @@ impl Retiring {
         });
     }
 
-    /// Ends a process of an earlier agent in the background, with grace.
+    /// Stops an earlier agent's process gracefully in the background.
     pub(super) fn retire_orphan(&mut self, orphan: Held, grace: Duration) {
         let hurry = self.admit();
         self.tasks.spawn(async move {
@@ -41,18 +41,17 @@ impl Retiring {
         });
     }
 
-    /// Whether none is left.
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
 
-    /// Waits until one has ended; may be dropped and called again. Must not be called when none is left.
+    /// Waits for one process to exit. Cancel-safe. Must not be called when empty.
     pub(super) async fn one_ended(&mut self) {
         let _ = self.tasks.join_next().await;
         self.hurries.retain(|hurry| !hurry.is_cancelled());
     }
 
-    /// Waits until all have ended: at most their grace and a few seconds.
+    /// Takes at most the grace period plus a few seconds.
     pub(super) async fn all_ended(&mut self) {
         while !self.is_empty() {
             self.one_ended().await;
@@ -60,7 +59,7 @@ impl Retiring {
     }
 
     fn admit(&mut self) -> CancellationToken {
-        // A task cancels its own token when it is through, so only those that still run count.
+        // A finished task cancels its own token, so only running ones count.
         self.hurries.retain(|hurry| !hurry.is_cancelled());
         while self.hurries.len() >= RETIRING_MAX {
             if let Some(oldest) = self.hurries.pop_front() {

@@ -1,4 +1,4 @@
-//! What a supervisor is told about its component, checked once.
+//! A supervisor's settings and their validation.
 
 use super::{Account, Folders, ServiceError};
 use std::collections::BTreeMap;
@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Most listening sockets of one component.
+/// Listening sockets per component.
 pub const LISTEN_MAX: usize = 16;
-/// Most configured environment variables of one component.
+/// Configured environment variables per component.
 const ENVIRONMENT_MAX: usize = 256;
 /// Longest component name, in bytes; it becomes a part of `LISTEN_FDNAMES`.
 const NAME_MAX: usize = 64;
@@ -31,9 +31,9 @@ pub struct ServiceSettings {
     /// Variables given to the process on top of the few inherited ones (`PATH`, `HOME`, `USER`, `LANG`,
     /// `LC_ALL`, `TZ`, `TMPDIR`); nothing else of the agent's environment is passed on.
     pub environment: BTreeMap<String, String>,
-    /// What it keeps over all its versions; made when they do not exist.
+    /// Folders that persist across versions; created if missing.
     pub folders: Folders,
-    /// Whom it runs as; none: the agent's own user.
+    /// The account to run as; `None` for the agent's own.
     pub account: Option<Account>,
     /// Time between SIGTERM and SIGKILL, an hour at most.
     pub grace: Duration,
@@ -41,7 +41,7 @@ pub struct ServiceSettings {
     pub ready: Readiness,
     /// Whether a new version's process starts beside the old one's.
     pub succession: Succession,
-    /// Directory for records and output, used by this component alone; made when it does not exist.
+    /// This component's directory for process records and output; created if missing.
     pub state_directory: PathBuf,
     /// The `swell` binary, run as `swell exec-service -- COMMAND`; see [`ServiceSettings::own_binary`].
     pub shim: PathBuf,
@@ -54,7 +54,6 @@ pub struct ServiceSettings {
 pub enum Readiness {
     /// The process sends `READY=1` to `NOTIFY_SOCKET`, as in sd_notify(3), within this time.
     Notify {
-        /// The longest wait; after it the start has failed.
         within: Duration,
     },
     /// The process is still alive after this time. For services that cannot notify: requests which the
@@ -69,9 +68,9 @@ pub enum Succession {
     /// them. For services that take the sockets handed to them and do not block in accept.
     #[default]
     Overlap,
-    /// The old one is gone before the new one starts: for services that open a port, a file or a device
-    /// of which there is only one, and for plain accept loops. Connections to sockets that are handed on
-    /// wait meanwhile. If the new one does not come up the old one is started again.
+    /// The old process exits before the new one starts: for services that need exclusive use of a port, file or device,
+    /// and for plain accept loops. Connections to inherited sockets queue meanwhile. If the new one fails, the old one
+    /// is restarted.
     InTurn,
 }
 
@@ -82,7 +81,6 @@ impl ServiceSettings {
         PathBuf::from("/proc/self/exe")
     }
 
-    /// Whether every part is within its bounds.
     pub(super) fn check(&self) -> Result<(), ServiceError> {
         let name_fits = (1..=NAME_MAX).contains(&self.name.len())
             && self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));

@@ -1,7 +1,7 @@
-//! The moment between fork and exec, without unsafe code.
+//! `swell exec-service`: does the set-up between fork and exec, without unsafe code.
 //!
-//! `LISTEN_PID` must hold the service's own process id, which nobody knows before the fork. So the keeper starts its
-//! own binary, which knows, sets the variable and becomes the service by exec: same process, same id.
+//! `LISTEN_PID` must hold the service's pid, which is unknown before the fork. So the keeper runs this shim, which sets
+//! the variable, switches user and execs the service under the same pid.
 
 use super::account::{ACCOUNT_VARIABLE, Rights};
 use super::keeper::keep;
@@ -17,27 +17,26 @@ use std::time::Duration;
 
 /// The hidden subcommand of `swell` that must call [`exec_shim`].
 pub const SHIM_COMMAND: &str = "exec-service";
-/// Follows it where a keeper is wanted.
+/// Makes the subcommand run as a keeper.
 pub(super) const KEEP_FLAG: &str = "--keep";
-/// Names the directory of records to the keeper; not passed on.
+/// Passes the records directory to the keeper; hidden from the service.
 pub(super) const RECORDS_VARIABLE: &str = "SWELL_PROCESS_RECORDS";
-/// Names the directory for the socket of sd_notify(3) to the keeper; not passed on.
+/// Passes the directory for the sd_notify(3) socket to the keeper; hidden from the service.
 pub(super) const NOTIFY_VARIABLE: &str = "SWELL_NOTIFY_DIRECTORY";
-/// How often and how far apart exec is tried again while the program is "busy": a process forked at the
-/// moment when the program was written holds it open for writing until its own exec.
+/// Retries of exec on ETXTBSY: a process forked while the program was being written holds it open until its own exec.
 const BUSY_TRIES: u32 = 50;
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
-/// The command that starts a keeper, and that starts the program.
+/// The command that runs `program` under a keeper.
 pub(super) fn keeper_of(shim: &Path, program: &OsStr, arguments: &[String]) -> Command {
     let mut command = Command::new(shim);
     command.arg0("swell").args([SHIM_COMMAND, KEEP_FLAG, "--"]).arg(program).args(arguments);
     command
 }
 
-/// Becomes the service, or with `--keep` first its keeper. `args` is what follows `exec-service` on the command line:
-/// that flag, an optional `--`, the program and its arguments. Returns only if that failed; the caller prints the
-/// error and exits with 127.
+/// Execs the service or, with `--keep`, runs as its keeper. `args` follow `exec-service` on the command line: that
+/// flag, an optional `--`, the program and its arguments. Returns only on failure; the caller prints the error and
+/// exits with 127.
 pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let mut words = args.into_iter().peekable();
     let keeps = words.next_if(|word| word == KEEP_FLAG).is_some();
@@ -59,17 +58,18 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
         return io::Error::new(error.kind(), format!("cannot run anything as {user}: {error}"));
     }
     match std::env::var_os(RECORDS_VARIABLE) {
-        // Started by an agent of version 0.1, whose program file was replaced: it knows no keepers.
+        // Started without a keeper by a 0.1 agent whose binary has been replaced.
         Some(directory) => {
             if let Err(error) = record_self(Path::new(&directory)) {
                 complain(&format_args!("this process could not be recorded: {error}"));
             }
         }
-        // Without its keeper nobody could end it. The kernel forgets this with a change of user.
+        // Die with the keeper, as nothing else could stop the service. Set after the user switch, which would clear
+        // it.
         None => drop(set_parent_process_death_signal(Some(Signal::KILL))),
     }
     let mut command = Command::new(program);
-    // The keeper's pipe, which this closes: the sign that the program begins.
+    // Replacing stdin closes the keeper's pipe, which signals that the program is starting.
     command.args(arguments).env_remove(RECORDS_VARIABLE).env_remove(ACCOUNT_VARIABLE).stdin(Stdio::null());
     if std::env::var_os("LISTEN_FDS").is_some() {
         command.env("LISTEN_PID", std::process::id().to_string());
@@ -78,8 +78,7 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     io::Error::new(error.kind(), format!("cannot run {}: {error}", Path::new(program).display()))
 }
 
-/// Says something on standard error, which is the service's own. Where that is closed or full nobody hears it, and that
-/// is no reason to end.
+/// Writes to the service's standard error. Unlike `eprintln!`, does not panic if that is closed or full.
 pub fn complain(what: &dyn Display) {
     let _ = writeln!(io::stderr(), "swell: {what}");
 }

@@ -22,8 +22,7 @@ pub(super) const FIRST_SOCKET: i32 = 3;
 const BACKLOG: i32 = 4_096;
 /// Pause between two tries to bind an address that an orphan has not released yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// How long an address in use is tried again when no orphan is known: one that died just now, or whose
-/// record is being written, needs a moment.
+/// How long to retry an address in use when no orphan is known. One may have just died, or still be writing its record.
 const STRANGER_PATIENCE: Duration = Duration::from_millis(300);
 
 /// The sockets, in the order of the settings.
@@ -43,8 +42,8 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Takes over the sockets of orphans where the kernel allows, binds the others, and returns the
-    /// orphans that go on serving. Where an orphan is in the way it is ended first.
+    /// Takes over orphans' sockets where the kernel allows, and binds the rest. Stops orphans that block an address,
+    /// and returns those still serving.
     pub(super) async fn open(
         settings: &ServiceSettings,
         records: &Records,
@@ -62,7 +61,7 @@ impl Sockets {
         let names: Vec<String> =
             (0..listeners.len()).map(|index| format!("{}-{index}", settings.name)).collect();
         let nonblocking = settings.succession == Succession::Overlap;
-        // Those that were taken over listen already; the others do from the next start on.
+        // Inherited sockets are listening already; the others begin at the next process start.
         Ok((Self { listeners, names: names.join(":"), nonblocking, listening: false }, orphans))
     }
 
@@ -71,7 +70,6 @@ impl Sockets {
         self.listeners.iter().map(TcpListener::local_addr).collect()
     }
 
-    /// How many there are.
     pub(super) fn count(&self) -> usize {
         self.listeners.len()
     }
@@ -81,14 +79,14 @@ impl Sockets {
         &self.names
     }
 
-    /// From now on connections wait until a version picks them up.
+    /// Starts listening. Connections queue until a version accepts them.
     pub(super) fn listen(&mut self) -> Result<(), ServiceError> {
         if self.listening {
             return Ok(());
         }
         for listener in &self.listeners {
             rustix::net::listen(listener, BACKLOG).map_err(|error| match listener.local_addr() {
-                // Somebody else was allowed to bind the address while nobody listened on it.
+                // Another process could bind the address while we were not listening.
                 Ok(address) if error == Errno::ADDRINUSE => {
                     ServiceError::AddressInUse { address, owner: describe_owner(address) }
                 }
@@ -102,14 +100,14 @@ impl Sockets {
         Ok(())
     }
 
-    /// From now on connections are refused: there is no version to run. Those that wait are refused too.
+    /// Refuses new and queued connections, for when there is no version to run.
     pub(super) fn refuse(&mut self) {
         self.listening = false;
         let listens = |listener: &&TcpListener| socket_acceptconn(listener).unwrap_or(false);
         for listener in self.listeners.iter().filter(listens) {
             // On a listening socket this ends the listening; the address stays bound.
             if let Err(error) = rustix::net::shutdown(listener, rustix::net::Shutdown::Both) {
-                tracing::warn!(%error, "a socket goes on listening without a version to serve it");
+                tracing::warn!(%error, "could not stop listening on an unused socket");
             }
         }
     }
@@ -157,7 +155,7 @@ async fn bind_patiently(
     }
 }
 
-/// Whether ending the orphans may free the address: not when a stranger is seen to hold it.
+/// False only if an unrelated process is known to hold the address.
 fn may_be_held_by(address: SocketAddr, orphans: &[Held]) -> bool {
     find_owner(address.port()).is_none_or(|owner| orphans.iter().any(|orphan| orphan.includes(owner)))
 }
@@ -185,8 +183,8 @@ fn bind(address: SocketAddr, v6_only: bool) -> io::Result<TcpListener> {
     rustix::net::bind(&socket, &address)?;
     let listener = TcpListener::from(socket);
     if address.port() == 0 {
-        // A port that the kernel chose is lost when listening ends, one that was asked for is not. Two sockets may be
-        // bound to it for as long as neither listens.
+        // A kernel-chosen port is released when listening stops, so bind it again explicitly. Two sockets may share it
+        // while neither listens.
         return bind(listener.local_addr()?, v6_only);
     }
     Ok(listener)

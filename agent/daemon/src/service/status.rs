@@ -1,31 +1,28 @@
-//! What a supervisor tells about its process.
+//! The process status that a supervisor publishes.
 
 use std::path::PathBuf;
 
-/// What the process is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ServiceState {
     /// No process runs and none is wanted.
     #[default]
     Stopped,
-    /// A process was started and is not ready yet; none serves beside it.
+    /// A process is starting, and no other is serving.
     Starting,
-    /// A process serves.
     Running,
-    /// The process ended by itself and is started again after a pause.
+    /// The process exited and will be restarted after a backoff.
     Waiting,
 }
 
 /// A snapshot of one component's process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceStatus {
-    /// What it is doing.
     pub state: ServiceState,
     /// The serving process, while there is one.
     pub pid: Option<u32>,
     /// The slot it was started in; `None` for a process that an earlier agent left running.
     pub slot: Option<PathBuf>,
-    /// How often the process ended by itself since the last switch.
+    /// Unexpected exits since the last switch.
     pub restarts: u32,
     /// How it ended the last time, such as "signal: 11 (SIGSEGV)".
     pub last_exit: Option<String>,

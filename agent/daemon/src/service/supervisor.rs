@@ -1,4 +1,5 @@
-//! The supervisor's handle: what the rest of the agent holds.
+//! The supervisor's public interface: locks the state directory, adopts running processes and sends commands to the
+//! actor.
 
 use super::actor::{Actor, Command};
 use super::error::ServiceError;
@@ -21,17 +22,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Commands that may wait for the actor; further callers wait for a place.
+/// Capacity of the command queue; further callers wait.
 const COMMANDS_MAX: usize = 8;
-/// How long a held lock is tried again: a child that an agent forked in its last moment holds a copy of it
-/// until its exec.
+/// How long to retry the lock: a child forked just before the previous agent exited holds it until its exec.
 const LOCK_PATIENCE: Duration = Duration::from_millis(300);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Owns one component's process and listening sockets.
 ///
-/// Dropped, or left with [`Supervisor::leave`], it lets the process run on, as the agent's own death would:
-/// the next supervisor of the same state directory takes it over. Only [`Supervisor::stop`] ends it.
+/// Only [`Supervisor::stop`] stops the process. After a drop or [`Supervisor::detach`] it keeps running, and the next
+/// supervisor of the same state directory adopts it.
 #[derive(Debug)]
 pub struct Supervisor {
     commands: mpsc::Sender<Command>,
@@ -40,27 +40,26 @@ pub struct Supervisor {
     task: JoinHandle<()>,
 }
 
-/// A switch that is through: the new version serves.
+/// A completed switch: the new version serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switched {
-    /// The new process.
     pub pid: u32,
     /// From its start until it was ready.
     pub ready_after: Duration,
 }
 
-/// The grace of a service whose settings are gone: the default.
+/// The default grace period, for a service that is no longer configured.
 const GRACE_OF_LEFT: Duration = Duration::from_secs(10);
 
 impl Supervisor {
-    /// Takes hold of the component: its state directory, what an earlier agent left running, its sockets.
-    /// Starts nothing. A process left running goes on serving: as this supervisor's own if it was started with the
-    /// same settings, else until the first switch is through. If its sockets cannot be taken from it, it is ended
-    /// here, with grace.
+    /// Locks the state directory and opens the sockets, without starting a process.
+    ///
+    /// An earlier agent's process is adopted if its settings match, and otherwise serves until the first switch
+    /// completes. If its sockets cannot be taken over, it is stopped gracefully.
     ///
     /// # Errors
-    /// Settings out of bounds, a state directory that cannot be used or is in use, an address that cannot
-    /// be bound. Nothing is held then; what ran before runs on, except an orphan that stood in the way.
+    /// Invalid settings, an unusable or locked state directory, or an address that cannot be bound. Existing processes
+    /// keep running, except an orphan that blocked an address.
     pub async fn open(settings: ServiceSettings) -> Result<Self, ServiceError> {
         settings.check()?;
         let state_error =
@@ -90,10 +89,8 @@ impl Supervisor {
         Ok(Self { commands, status, addresses, task })
     }
 
-    /// Ends what an earlier agent left running in a component's state directory. Returns how many processes that were.
-    ///
-    /// # Errors
-    /// Another agent holds the component, or the directory cannot be used.
+    /// Stops the processes that an earlier agent left running, and returns their number. Fails if another agent
+    /// supervises the component or the directory is unusable.
     pub async fn end_left(name: &str, state_directory: &Path) -> Result<usize, ServiceError> {
         let state_error = |source| ServiceError::StateDirectory { path: state_directory.to_owned(), source };
         if !state_directory.join("processes").is_dir() {
@@ -129,22 +126,21 @@ impl Supervisor {
     /// Starts the version in `slot`, waits until it is ready, then retires the version before it in the
     /// background. The same slot again is a restart without a gap.
     ///
-    /// A later switch or stop overtakes one that still waits for its process: a revert waits for nobody.
+    /// A later switch or stop supersedes a pending switch, so a revert never waits.
     ///
     /// # Errors
-    /// The new process could not be started, ended early, was not ready in time, or was overtaken. It is
-    /// gone then, and the version that served before serves on.
+    /// The new process failed to start, exited early, timed out or was superseded. The previous version keeps serving.
     pub async fn switch_to(&self, slot: &Path) -> Result<Switched, ServiceError> {
         let slot = absolute(slot)?;
         self.ask(|reply| Command::Switch { slot, reply }).await
     }
 
-    /// Runs the version in `slot` from now on, and starts it again until it runs: for going back to a version, and for
-    /// going on with one after the agent's own start. If it serves already nothing happens.
+    /// Keeps the version in `slot` running, retrying with backoff. Used for reverts and after the agent starts. Does
+    /// nothing if it is already serving.
     ///
     /// # Errors
-    /// The outcome of one start: it failed, and is tried again after a pause that grows. Asked meanwhile, this waits
-    /// for the next try. What served before serves until the version is ready.
+    /// One attempt failed, and retries continue; calling again waits for the next one. The previous version serves
+    /// meanwhile.
     pub async fn keep(&self, slot: &Path) -> Result<Switched, ServiceError> {
         let slot = absolute(slot)?;
         self.ask(|reply| Command::Keep { slot, reply }).await
@@ -159,9 +155,8 @@ impl Supervisor {
         answer.await.map_err(|_| ServiceError::Closed)?
     }
 
-    /// Ends every process of the component and returns when they are gone: after the grace and a few
-    /// seconds at most. The sockets stay: connections wait in their queues until a later switch, or are
-    /// refused once the supervisor is dropped.
+    /// Stops all of the component's processes and waits for them: at most the grace period plus a few seconds. The
+    /// sockets stay bound, but refuse connections until the next switch.
     pub async fn stop(&self) {
         let (reply, answer) = oneshot::channel();
         if self.commands.send(Command::Stop { reply }).await.is_ok() {
@@ -169,21 +164,20 @@ impl Supervisor {
         }
     }
 
-    /// Lets go of the component without ending its process, for an agent that is about to be replaced.
+    /// Stops supervising and leaves the process running, for the next agent.
     pub async fn leave(self) {
         drop(self.commands);
-        // An error would be a panic of the task, which has let go all the same.
+        // If the task panicked, it has released everything anyway.
         let _ = self.task.await;
     }
 
-    /// The process's state, and a way to be told of changes.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<ServiceStatus> {
         self.status.clone()
     }
 }
 
-/// The process that served when an earlier agent ended, if it runs as it would be started now.
+/// Adopts an earlier agent's serving process if its settings are unchanged.
 fn adopt(settings: &ServiceSettings, orphans: &mut Vec<Held>) -> Option<Process> {
     let serving = Serving::read(&settings.state_directory)?;
     let index = orphans.iter().position(|orphan| orphan.keeps(&serving))?;
@@ -192,7 +186,7 @@ fn adopt(settings: &ServiceSettings, orphans: &mut Vec<Held>) -> Option<Process>
     }
     let output = Output::reopen(&serving.output).ok()?;
     let process = Process::adopt(orphans.swap_remove(index), serving.slot, output);
-    tracing::info!(component = settings.name, pid = process.pid(), "a service that runs was taken over");
+    tracing::info!(component = settings.name, pid = process.pid(), "adopted a running service");
     Some(process)
 }
 

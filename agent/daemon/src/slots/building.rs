@@ -1,9 +1,10 @@
-//! Writing a new tree into a fresh directory, durably.
+//! [`NewFiles`] writes a tree into an empty directory, durably.
 //!
-//! The one door is [`NewFiles`]. What is finished is synced in batches: one wait for the disk serves many files, and a
-//! bounded amount is unwritten at a time, so that the short syncs of a switch or of the journal need not wait for a
-//! whole version. Files get the modes 0644 and 0755, and those that are not for everybody their own. They stay writable for
-//! the agent's own user: read-only bits do not stop root, and what a program did to its own slot is found all the same.
+//! Files are synced in bounded batches. That shares the wait among many files, and the short syncs of a switch or the
+//! journal never queue behind a whole version.
+//!
+//! Modes are 0644 and 0755, except for private files. Files stay writable for the owner: read-only bits do not stop
+//! root, and changes are detected anyway.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -19,35 +20,34 @@ use rustix::fs::{Mode, OFlags, fchmod, mkdirat, openat, symlinkat};
 use super::disk::{Step, step};
 use groundswell_release::tree_files::Directory;
 
-/// Most files that are open and wait to be synced.
+/// Open files that may await a sync.
 const UNSYNCED_FILES_MAX: usize = 32;
 /// Bytes of finished files after which they are synced.
 const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
-/// From so many files or directories on the file system is synced as a whole. That also waits for what other programs
-/// wrote, and is still far quicker than a sync for each.
+/// Above this many entries the whole file system is synced. That also waits for other programs' writes, but is still
+/// much faster than one sync each.
 const SYNCED_SINGLY_MAX: usize = 512;
 /// Threads that sync a batch together. Measured in November 2026 on a busy ext4: 200 files of 50 KB take 1.4 s with one
 /// thread, 0.4 s with eight, and no less with more.
 const SYNCING_THREADS: usize = 8;
-/// Bytes that are collected before a file is written to.
 const BUFFER_BYTES: usize = 128 << 10;
 
 const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
 const EXECUTABLE_MODE: Mode = Mode::from_raw_mode(0o755);
 const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 
-/// Told the bytes written so far; may break off the work.
+/// Called with the bytes written so far; may cancel the build.
 pub type Progress<'a> = dyn Fn(u64) -> ControlFlow<()> + 'a;
 
-/// Whoever watched the progress broke the work off.
+/// The caller cancelled the build.
 #[derive(Debug, thiserror::Error)]
-#[error("it was broken off")]
+#[error("the build was cancelled")]
 pub(super) struct BrokenOff;
 
 /// A directory that is being filled.
 pub struct NewFiles<'a> {
     root: Directory,
-    /// The directory that was written to last; files come sorted, so it mostly is the next one's too.
+    /// Caches the last parent directory. Files come sorted, so the next one usually shares it.
     last_parent: Option<(Option<String>, OwnedFd)>,
     directories: Vec<TreePath>,
     unsynced: Vec<(TreePath, File)>,
@@ -62,7 +62,7 @@ struct Meter<'a> {
 }
 
 impl<'a> NewFiles<'a> {
-    /// Fills an empty directory.
+    /// `root` must be empty.
     pub fn new(root: Directory, progress: &'a Progress<'a>) -> Self {
         Self {
             root,
@@ -75,7 +75,7 @@ impl<'a> NewFiles<'a> {
         }
     }
 
-    /// Waits until everything is on the disk: what files are left, then the directories, the innermost first.
+    /// Syncs the remaining files, then the directories, innermost first.
     pub fn complete(mut self) -> io::Result<()> {
         self.sync_files()?;
         if self.has_many() {

@@ -1,8 +1,7 @@
-//! What a program changed in its version's folder.
+//! Detects changes that a program made in its slot. Read-only.
 //!
-//! A look reads the sizes and times of all files, and the content of those alone whose times do not tell: whatever was
-//! written to while the version was built has a time between the making of its slot and that of its index, which is
-//! written last. The kernel sets that time (`ctime`), and no program can set it back.
+//! A scan stats every file, and hashes only those whose `ctime` is outside the build: between the creation of the slot
+//! and that of its index, which is written last. The kernel sets `ctime`, so no program can backdate it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +18,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 use crate::store::is_out_of_resources;
 use groundswell_release::tree_files::{Directory, is_executable};
 
-/// Additions that are counted; of more it is said that there are at least so many.
+/// Counting added files stops here.
 const COUNTED_MAX: u64 = 20_000;
 /// Marks a directory as a cache, by the convention of <https://bford.info/cachedir/>.
 const CACHE_TAG: &str = "CACHEDIR.TAG";
@@ -29,26 +28,24 @@ const PYTHON_CACHE: &[u8] = b"__pycache__";
 /// How a slot's files differ from its version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Files, links and directories of the version that are different or gone, in its order.
+    /// Entries of the version that differ or are missing, in tree order.
     pub altered: Vec<TreePath>,
-    /// What was added, relative to the slot: of a whole directory, only that.
+    /// Added paths, relative to the slot. An added directory is listed without its contents.
     pub added: Vec<PathBuf>,
-    /// Files in all that was added; at most a little more than `COUNTED_MAX`.
+    /// Number of files in `added`, capped near `COUNTED_MAX`.
     pub added_files: u64,
-    /// Their bytes.
     pub added_bytes: u64,
-    /// Added caches, which any program makes again: nobody is told of them.
+    /// Added caches. Programs recreate them, so they are not reported.
     pub caches: Vec<PathBuf>,
 }
 
 impl Changes {
-    /// Whether all that the version has is as it should be, and nothing was added but caches.
+    /// Whether nothing changed, apart from added caches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.altered.is_empty() && self.added.is_empty()
     }
 
-    /// What was changed, in a few words.
     #[must_use]
     pub fn words(&self) -> String {
         let names = |names: &mut dyn Iterator<Item = String>, count: usize| {
@@ -69,19 +66,19 @@ impl Changes {
     }
 }
 
-/// Names that are said of each sort.
+/// Paths listed per category in a description.
 const NAMED_MAX: usize = 4;
 
-/// A moment as the kernel keeps it: seconds and nanoseconds.
+/// Seconds and nanoseconds.
 pub(super) type Moment = (i64, i64);
 
-/// When a file last changed, by its content or otherwise.
+/// The file's `ctime`.
 pub(super) fn changed_at(file: &Path) -> io::Result<Moment> {
     let found = file.symlink_metadata()?;
     Ok((found.ctime(), found.ctime_nsec()))
 }
 
-/// What was found out by reading files whose times do not tell: by their place in the tree.
+/// Cached results of hashing files, by their index in the tree.
 #[derive(Debug, Default)]
 pub(super) struct Proven(BTreeMap<usize, Proof>);
 
@@ -93,7 +90,7 @@ struct Proof {
 }
 
 impl Proven {
-    /// The files that were read and found right, and when they had last changed.
+    /// The files whose hash matched, with their `ctime` at that check.
     pub(super) fn right_files(&self, tree: &Tree) -> BTreeMap<TreePath, Moment> {
         let right = self.0.iter().filter(|(_, proof)| proof.is_right);
         right
@@ -102,10 +99,9 @@ impl Proven {
     }
 }
 
-/// When a slot was built.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Built {
-    /// Not every file system tells.
+    /// `None` if the file system has no creation times.
     begun: Option<Moment>,
     complete: Moment,
 }
@@ -120,14 +116,13 @@ impl Built {
         })
     }
 
-    /// Whether a file that last changed at a moment was most likely not touched since its slot was built: for whoever looks
-    /// at its bytes anyway.
+    /// Like [`Self::covers`], but includes the last tick. For callers that verify the bytes anyway.
     pub(super) fn may_cover(&self, moment: Moment) -> bool {
         self.covers(moment) || moment == self.complete
     }
 
-    /// Whether a file that last changed at a moment did so while its slot was built. What changed in the moment that is the
-    /// index's own may have done so just after it: the kernel's clock for files ticks every few milliseconds.
+    /// Whether a `ctime` falls within the build. The index's own tick is excluded: timestamps advance only every few
+    /// milliseconds, so the change may have come just after it.
     fn covers(&self, moment: Moment) -> bool {
         self.begun.is_none_or(|begun| begun <= moment) && moment < self.complete
     }
@@ -140,7 +135,7 @@ pub(super) fn look(slot: &Path, index: &Path, tree: &Tree, proven: &mut Proven) 
     let mut is_right = vec![false; tree.entries().len()];
     let mut unread = vec![None];
     while let Some(within) = unread.pop() {
-        // A directory that goes while it is looked at is found to be missing by the next look.
+        // If a directory vanishes during the scan, the next scan reports it.
         let directory = match look.files.directory(within.as_ref().map(TreePath::as_str)) {
             Ok(directory) => directory,
             Err(error) if is_out_of_resources(&error) => return Err(error),
@@ -226,7 +221,7 @@ impl Look<'_> {
             return Ok(true);
         }
         let inode = found.st_ino;
-        // What a program writes to, it mostly writes to again: read once, it counts as changed until it is restored.
+        // A changed file tends to change again, so it counts as changed, without rehashing, until it is restored.
         match proven.0.get(&at) {
             Some(known) if !known.is_right => return Ok(false),
             Some(known) if (known.changed_at, known.inode) == (changed_at, inode) => return Ok(true),
@@ -246,13 +241,13 @@ impl Look<'_> {
     }
 }
 
-/// Whether what is not for everybody still is not. A program may close more.
+/// Whether a private entry still has its mode. A program may make other entries private.
 fn is_closed(private: Option<Private>, found: Option<Private>) -> bool {
     private.is_none() || private == found
 }
 
 impl Changes {
-    /// Takes note of something that is in no version.
+    /// Records a path that is not part of the version.
     fn add(&mut self, slot: &Path, path: PathBuf) {
         let place = slot.join(&path);
         let is_python = path.file_name().is_some_and(|name| name.as_bytes() == PYTHON_CACHE)

@@ -1,4 +1,5 @@
-//! One component: which slot is active, which it goes back to, and the switch.
+//! One component's slots: switches the `active`, `previous` and `anchor` links, removes unused slots and looks up
+//! chunks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -20,9 +21,8 @@ use groundswell_release::tree_files::Directory;
 /// A complete slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slot {
-    /// The tree in it.
     pub tree: Digest,
-    /// Its directory: the slot's own, not a link to it, so that it stays what it is when a link moves on.
+    /// The real directory, not a link, so that it stays valid after a switch.
     pub path: PathBuf,
 }
 
@@ -45,12 +45,11 @@ pub(super) struct State {
     pub(super) complete: BTreeMap<String, Arc<Inventory>>,
     /// The slot that a delta is being applied to.
     pub(super) in_use: Option<Digest>,
-    /// The active slot, if the right files wait beside it for its next activation.
+    /// The active slot, if repaired files are waiting for its next activation.
     pub(super) prepared: Option<Digest>,
 }
 
 impl Component {
-    /// The component's name.
     #[must_use]
     pub fn name(&self) -> &ComponentName {
         &self.0.name
@@ -74,30 +73,20 @@ impl Component {
         self.linked(Link::Anchor)
     }
 
-    /// The slot to start with: the active one or, should this disk have lost it, the previous one or the anchor. Changes
-    /// nothing.
-    #[must_use]
-    pub fn to_start(&self) -> Option<Slot> {
-        self.active().or_else(|| self.previous()).or_else(|| self.anchor())
-    }
-
     /// Whether a complete slot holds the tree.
     #[must_use]
     pub fn has(&self, tree: &Digest) -> bool {
         self.inventory(tree).is_some()
     }
 
-    /// All complete slots, in no order that means anything.
+    /// All complete slots, in no particular order.
     #[must_use]
     pub fn slots(&self) -> Vec<Slot> {
         self.lock().complete.values().map(|inventory| slot_of(inventory)).collect()
     }
 
-    /// Switches to a staged tree: `previous` becomes what is active now, `active` the tree. On return it is durable. If
-    /// the tree is active already, nothing changes but what [`restore`](Self::restore) has prepared.
-    ///
-    /// # Errors
-    /// When the tree is in no complete slot, or the disk fails; see [`SlotError`] for what is active then.
+    /// Durably switches to a staged tree; the active slot becomes `previous`. If the tree is already active, only
+    /// applies repairs prepared by [`restore`](Self::restore). See [`SlotError`] for the state after a failure.
     pub fn activate(&self, tree: &Digest) -> Result<PathBuf, SlotError> {
         self.put_prepared(tree)?;
         let state = self.lock();
@@ -110,11 +99,7 @@ impl Component {
         Ok(target.path.clone())
     }
 
-    /// Switches back to the slot that the trial began from: the previous one, else the anchor. Needs nothing but
-    /// this disk; on return it is durable. Doing it twice changes nothing more.
-    ///
-    /// # Errors
-    /// When there is neither, or the disk fails.
+    /// Durably switches back to the previous slot, or else the anchor. Idempotent, and needs no network.
     pub fn revert(&self) -> Result<Slot, SlotError> {
         let Some(target) = self.previous().or_else(|| self.anchor()) else {
             return Err(SlotError::NothingToRevertTo { component: self.0.name.to_string() });
@@ -123,11 +108,8 @@ impl Component {
         Ok(target)
     }
 
-    /// Switches back to a tree in a slot, leaving `previous` as it is. On return it is durable. The slot stays as its program
-    /// left it, which ran well with it: nothing is read or fetched first, and no data of its is taken away.
-    ///
-    /// # Errors
-    /// When the tree is in no complete slot, or the disk fails.
+    /// Durably switches back to a tree, leaving `previous` unchanged. The slot is not verified or restored: its program
+    /// ran well with those files, and keeps its data.
     pub fn revert_to(&self, tree: &Digest) -> Result<PathBuf, SlotError> {
         let state = self.lock();
         let target = self.require(&state, tree)?;
@@ -144,10 +126,7 @@ impl Component {
         Ok(target.path.clone())
     }
 
-    /// Makes nothing active: there is no version left that may run. Slots stay.
-    ///
-    /// # Errors
-    /// When the disk fails.
+    /// Removes the `active` link, for when no version may run. The slots stay.
     pub fn deactivate(&self) -> Result<(), SlotError> {
         let _state = self.lock();
         let link = self.0.layout.link(Link::Active);
@@ -156,21 +135,16 @@ impl Component {
             .map_err(SlotError::disk("remove", &link))
     }
 
-    /// Makes a tree the anchor. On return it is durable.
-    ///
-    /// # Errors
-    /// When the tree is in no complete slot, or the disk fails.
+    /// Durably makes a staged tree the anchor.
     pub fn set_anchor(&self, tree: &Digest) -> Result<(), SlotError> {
         let state = self.lock();
         self.require(&state, tree)?;
         self.point(Link::Anchor, tree)
     }
 
-    /// Removes all slots but those of a link, those in `keep`, those that were staged after `asked`, when whoever made that
-    /// list could not know of them, and one that a delta is being applied to. Gives the bytes of files freed.
-    ///
-    /// # Errors
-    /// When the disk fails; what was not removed yet is removed when the component is next opened.
+    /// Removes unused slots and returns the bytes freed. Spares those that are linked, in `keep`, staged after
+    /// `listed_at` (when `keep` was computed), or the base of a running delta. After a failure, the next open removes
+    /// the remains.
     pub fn collect(&self, keep: &[Digest], asked: Instant) -> Result<u64, SlotError> {
         let doomed = self.doomed(&self.lock(), keep, asked);
         // Outside the lock, since it reads files.
@@ -201,11 +175,8 @@ impl Component {
         doomed.map(|(_, inventory)| Arc::clone(inventory)).collect()
     }
 
-    /// Reads every file of a slot and compares it with its tree. If they differ the slot counts as complete no more, even if
-    /// it is active: it can be staged again, which replaces its files.
-    ///
-    /// # Errors
-    /// [`SlotError::Changed`] names the first difference.
+    /// Compares every file of a slot with its tree. On a mismatch, [`SlotError::Changed`] names the first difference
+    /// and the slot is no longer complete, even if active. Staging it again replaces its files.
     pub fn verify(&self, tree: &Digest) -> Result<(), SlotError> {
         let index = self.tree(tree)?;
         let path = self.require(&self.lock(), tree)?.path.clone();
@@ -218,10 +189,7 @@ impl Component {
         })
     }
 
-    /// The tree in a complete slot.
-    ///
-    /// # Errors
-    /// When it is in none, or its index cannot be read.
+    /// Reads the index of a complete slot.
     pub fn tree(&self, tree: &Digest) -> Result<Tree, SlotError> {
         self.require(&self.lock(), tree)?;
         let path = self.0.layout.index(&short(tree));
@@ -232,7 +200,7 @@ impl Component {
             .map_err(SlotError::disk("read", &path))
     }
 
-    /// Where a chunk lies in a complete slot.
+    /// Finds a chunk in any complete slot.
     #[must_use]
     pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkPlace> {
         self.inventories().iter().find_map(|inventory| inventory.locate(digest))
@@ -309,7 +277,7 @@ impl Component {
             .map_err(SlotError::disk("switch", &path))
     }
 
-    /// Makes a slot incomplete and moves its files out of the way; gives where they are.
+    /// Marks a slot incomplete and renames it for deletion. Returns the new path.
     pub(super) fn discard(&self, short: &str) -> Result<PathBuf, SlotError> {
         let layout = &self.0.layout;
         let (slot, index, trash) = (layout.slot(short), layout.index(short), layout.trash(short));
@@ -331,7 +299,7 @@ fn slot_of(inventory: &Inventory) -> Slot {
     Slot { tree: inventory.tree, path: inventory.path.clone() }
 }
 
-/// Reads an index of any origin; gives its digest too.
+/// Reads an untrusted index file, and returns its digest and tree.
 pub(super) fn read_tree(path: &Path) -> io::Result<(Digest, Tree)> {
     let mut bytes = Vec::new();
     File::open(path)?.take(TREE_ENCODING_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;

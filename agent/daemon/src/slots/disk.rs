@@ -1,5 +1,4 @@
-//! The operations by which this room changes the disk, one function each, so that a test can fail or "crash" at
-//! every one of them and see in which order they come.
+//! File system operations on slots. Each calls [`step`] first, so that tests can trace their order and inject failures.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -9,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-/// One kind of change.
+/// The type of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     MakeDirectory,
@@ -22,7 +21,7 @@ pub(super) enum Step {
     Remove,
 }
 
-/// Comes before each change.
+/// Fault injection hook, called before each operation.
 #[cfg(not(test))]
 #[expect(clippy::unnecessary_wraps, reason = "in tests it may fail")]
 pub(super) fn step(_: Step, _: &Path) -> io::Result<()> {
@@ -32,7 +31,7 @@ pub(super) fn step(_: Step, _: &Path) -> io::Result<()> {
 #[cfg(test)]
 pub(super) use super::tests::injection::step;
 
-/// Makes a directory if it is not there, durably.
+/// Durably creates a directory if it is missing.
 pub(super) fn ensure_directory(path: &Path) -> io::Result<()> {
     step(Step::MakeDirectory, path)?;
     match fs::create_dir(path) {
@@ -42,7 +41,7 @@ pub(super) fn ensure_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes a file under its final name, whole or not at all, and durably.
+/// Writes a file atomically and durably.
 pub(super) fn write_whole(path: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
     step(Step::Create, temporary)?;
     let mut file = File::create(temporary)?;
@@ -68,7 +67,8 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     move_to(from, to)
 }
 
-/// Overlayfs renames no directory of a lower layer, as in a container whose image has `data`.
+/// Renames, with a fallback for overlayfs, which cannot rename a directory of a lower layer (`data` in a container
+/// image).
 fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error)
@@ -90,7 +90,7 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     fs::remove_dir(from)
 }
 
-/// Swaps two names in one moment: at none is either missing. Where the file system cannot, as NFS, `other` is for a moment.
+/// Swaps two paths atomically. Where that is unsupported, as on NFS, `other` is briefly missing.
 pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     step(Step::Rename, other)?;
     match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
@@ -111,8 +111,8 @@ pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Removes a file, link or whole directory, following no link. Nothing there is fine. A directory in which something is
-/// mounted stays whole: what is behind the mount is somebody's data.
+/// Removes a file, link or directory tree, if present, without following links. Refuses a directory that contains a
+/// mount point, to protect the mounted data.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let Some(metadata) = existing(path)? else {
         return Ok(());
@@ -128,7 +128,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     fs::remove_dir_all(path)
 }
 
-/// The first mount point below a directory, in a table of mounts as the kernel writes it.
+/// The first mount point below a directory, given the text of `/proc/self/mountinfo`.
 fn mounted_below(directory: &Path, mounts: &str) -> Option<PathBuf> {
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(|point| {
         let plain = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
@@ -139,7 +139,7 @@ fn mounted_below(directory: &Path, mounts: &str) -> Option<PathBuf> {
     points.into_iter().find(|point| point != directory && point.starts_with(directory))
 }
 
-/// What is at a path, without following a link; `None` if nothing.
+/// A path's metadata, without following links; `None` if it does not exist.
 pub(super) fn existing(path: &Path) -> io::Result<Option<fs::Metadata>> {
     match fs::symlink_metadata(path) {
         Ok(metadata) => Ok(Some(metadata)),
@@ -148,8 +148,7 @@ pub(super) fn existing(path: &Path) -> io::Result<Option<fs::Metadata>> {
     }
 }
 
-/// Whether an error means that there is no room: on the disk, in a quota, or below the size that this process may
-/// give a file.
+/// Whether the error is a full disk, an exceeded quota or the file size limit.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,9 +1,9 @@
-//! What can go wrong with slots, and whose fault it is.
+//! Errors of slot operations and staging, and their classification for the core.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use groundswell_delta::{ApplyError, Fault, Reason, TreeError, VerifyError};
+use groundswell_delta::{ApplyError, Reason, TreeError, VerifyError};
 use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::Trouble;
@@ -12,53 +12,38 @@ use groundswell_protocol::trust::names::BadName;
 use super::building::BrokenOff;
 use super::disk;
 
-/// Why slots could not be opened, switched or freed. The slot that was active is active, unless the error came from
-/// the sync after a switch: then either is, as a whole.
+/// Why slots could not be opened, switched or freed. The active slot is unchanged, unless the sync after a switch
+/// failed: then either the old or the new one is active.
 #[derive(Debug, thiserror::Error)]
 pub enum SlotError {
-    /// The operator's or publisher's name for a component.
     #[error("{name:?} cannot be a component: {error}")]
     Name {
-        /// The name.
         name: String,
-        /// The rule.
         error: BadName,
     },
-    /// More components than a node may have.
     #[error("this node has {COMPONENTS_MAX} components, and no more are allowed")]
     TooMany,
-    /// No complete slot here has this tree.
     #[error("no complete slot of {component} holds the version {}: stage it first", tree.short())]
     NotHere {
-        /// The component.
         component: String,
-        /// The tree.
         tree: Digest,
     },
-    /// There is nothing to go back to.
     #[error("{component} has neither a previous slot nor an anchor to go back to")]
     NothingToRevertTo {
-        /// The component.
         component: String,
     },
-    /// The files are not what the version says any more: this disk, or a program that changed its own files.
+    /// The files no longer match the version: disk damage, or a program changed them.
     #[error("the slot of {component} with the version {} was changed on this disk: {error}; stage it again", tree.short())]
     Changed {
-        /// The component.
         component: String,
-        /// The tree.
         tree: Digest,
         /// The first difference.
         error: VerifyError,
     },
-    /// The disk.
     #[error("could not {doing} {}: {error}{}", path.display(), if disk::is_full(error) { "; free some space" } else { "" })]
     Disk {
-        /// What was tried.
         doing: &'static str,
-        /// Where.
         path: PathBuf,
-        /// The operating system's words.
         error: io::Error,
     },
 }
@@ -69,7 +54,7 @@ impl SlotError {
         move |error| Self::Disk { doing, path: path.to_owned(), error }
     }
 
-    /// The words for the core.
+    /// Classifies the error for the core.
     #[must_use]
     pub fn trouble(&self) -> Trouble {
         match self {
@@ -82,54 +67,43 @@ impl SlotError {
 /// Why a version was not staged. No slot became visible, and what was built was removed.
 #[derive(Debug, thiserror::Error)]
 pub enum StageError {
-    /// The index is no tree: the publisher's fault, for its digest was verified.
+    /// The index does not decode. Its digest was verified, so the publisher is at fault.
     #[error("the index of the version is wrong: {0} (the publisher is at fault)")]
     Index(#[from] TreeError),
-    /// The index is of another tree: fetch it again.
+    /// The index belongs to another tree: fetch it again.
     #[error("the index is of the version {}, and {} was asked for", found.short(), expected.short())]
     OtherIndex {
-        /// What it is.
         found: Digest,
-        /// What was asked for.
         expected: Digest,
     },
-    /// The files are more bytes than the manifest says.
     #[error(
         "the version has {found} bytes of files, and the manifest says {promised} (the publisher is at fault)"
     )]
     Size {
-        /// Bytes of the tree's files.
         found: u64,
-        /// Bytes in the manifest.
         promised: u64,
     },
-    /// The delta begins at a version that is not here.
     #[error("the delta begins at the version {}, which is in no slot here: build from chunks", .0.short())]
     OldNotHere(Digest),
-    /// Building failed.
     #[error("the version could not be built: {0}")]
     Build(ApplyError),
-    /// Found before anything was written.
+    /// Detected before anything is written.
     #[error(
         "the version needs {needed} bytes, and {} has {free} free: free some space",
         path.display()
     )]
     NoRoom {
-        /// Bytes that it needs, and the agent beside it.
+        /// In bytes, including the reserve for the agent.
         needed: u64,
-        /// Bytes that are free.
         free: u64,
-        /// A directory on the disk in question.
         path: PathBuf,
     },
-    /// Found before anything was written.
+    /// Detected before anything is written.
     #[error("the version needs {needed} inodes, and {} has {free} free (`df -i`): remove some files", path.display())]
     NoInodes {
         /// Its files and folders, and the chunks to fetch.
         needed: u64,
-        /// Inodes that are free.
         free: u64,
-        /// A directory on the disk in question.
         path: PathBuf,
     },
     /// Another version here shares the first digits of its digest.
@@ -137,13 +111,10 @@ pub enum StageError {
         "another version here has the same short name {short}: release this one with any change to its files (the publisher is at fault)"
     )]
     NameTaken {
-        /// The digits.
         short: String,
     },
-    /// Whoever watched the progress broke it off.
-    #[error("staging was broken off")]
+    #[error("staging was cancelled")]
     BrokenOff,
-    /// The disk.
     #[error(transparent)]
     Slot(#[from] SlotError),
 }
@@ -162,17 +133,7 @@ impl From<ApplyError> for StageError {
 }
 
 impl StageError {
-    /// Whether the old slot is to blame, so that building from chunks may work where the delta did not.
-    #[must_use]
-    pub fn blames_old(&self) -> bool {
-        match self {
-            Self::OldNotHere(_) => true,
-            Self::Build(error) => error.fault() == Fault::Old,
-            _ => false,
-        }
-    }
-
-    /// The words for the core.
+    /// Classifies the error for the core.
     #[must_use]
     pub fn trouble(&self) -> Trouble {
         let words = self.to_string();

@@ -1,4 +1,4 @@
-//! Which chunks a complete slot holds, and where.
+//! An in-memory index of the chunks in a complete slot, which skips changed and corrupt data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,7 +14,7 @@ use super::layout::INDEX_EXTENSION;
 use crate::store::is_out_of_resources;
 use groundswell_release::tree_files::Directory;
 
-/// A complete slot: its tree's name, its size, and its chunks. Some 48 bytes a chunk; the tree's encoding has 36.
+/// Takes about 48 bytes per chunk; the tree's encoding takes 36.
 #[derive(Debug)]
 pub(super) struct Inventory {
     pub(super) tree: Digest,
@@ -25,18 +25,17 @@ pub(super) struct Inventory {
     files: Vec<TreePath>,
     /// Sorted by digest, each once.
     places: Vec<Place>,
-    /// Chunks that were not what the tree says when they were read.
+    /// Chunks that failed verification when read.
     rotten: Mutex<BTreeSet<Digest>>,
     looked: Mutex<Looked>,
     built: Option<Built>,
 }
 
-/// What was found when the slot was last looked at.
 #[derive(Debug, Default)]
 struct Looked {
     changes: Arc<Changes>,
     proven: Proven,
-    /// Files that changed after their slot was built and are right, and when they did.
+    /// Files touched after the build whose hash still matches, with their `ctime`.
     right: BTreeMap<TreePath, Moment>,
 }
 
@@ -48,14 +47,11 @@ struct Place {
     offset: u64,
 }
 
-/// Where a chunk lies. Verify what is read there: programs can write to their own slots.
+/// A chunk's byte range in a file. Verify what is read there: programs can write to their slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkPlace {
-    /// The file.
     pub path: PathBuf,
-    /// Its offset there, in bytes.
     pub offset: u64,
-    /// Its size.
     pub bytes: u32,
 }
 
@@ -77,7 +73,7 @@ impl Inventory {
         places.sort_by_key(|place| place.digest);
         places.dedup_by_key(|place| place.digest);
         places.shrink_to_fit();
-        // What the process learns of a slot begins with its index in place.
+        // The index is always on disk by now.
         let built = Built::of(&path, &path.with_extension(INDEX_EXTENSION)).ok();
         Self {
             built,
@@ -92,20 +88,20 @@ impl Inventory {
         }
     }
 
-    /// Where a chunk lies; none in files that are known to have been changed.
+    /// Finds a chunk, unless its file may have changed.
     pub(super) fn locate(&self, digest: &Digest) -> Option<ChunkPlace> {
         let (place, file) = self.find(digest).filter(|(_, file)| !self.is_altered(file))?;
         Some(ChunkPlace { path: self.path.join(file), offset: place.offset, bytes: place.bytes })
     }
 
-    /// Whether a chunk is here. One in a changed file is read, to see whether it was spared.
+    /// Whether the slot has the chunk. If its file changed, reads the chunk to see whether it is intact.
     pub(super) fn holds(&self, digest: &Digest) -> bool {
         self.find(digest).is_some_and(|(_, file)| !self.is_altered(file) || self.read(digest).is_some())
     }
 
     /// Compares the slot with its tree. `index` is the file that marks it complete.
     pub(super) fn look(&self, index: &Path, tree: &Tree) -> io::Result<Arc<Changes>> {
-        // Taken out meanwhile: reading may take long, and peers ask for chunks.
+        // Do not hold the lock during a long scan: peers ask for chunks meanwhile.
         let mut proven = std::mem::take(&mut self.looked().proven);
         let changes = look(&self.path, index, tree, &mut proven).map(Arc::new);
         let right = proven.right_files(tree);
@@ -115,12 +111,12 @@ impl Inventory {
         Ok(Arc::clone(&looked.changes))
     }
 
-    /// What the last look found.
+    /// As of the last scan.
     pub(super) fn changes(&self) -> Arc<Changes> {
         Arc::clone(&self.looked().changes)
     }
 
-    /// Files were replaced: what was found out by reading counts no more.
+    /// Must be called after files were replaced.
     pub(super) fn forget_proofs(&self) {
         self.looked().proven = Proven::default();
         self.rotten.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -130,7 +126,7 @@ impl Inventory {
         self.looked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a file is known to have been changed, or was touched since the last look.
+    /// Whether a file is known to have changed, or was touched since the last scan.
     fn is_altered(&self, file: &TreePath) -> bool {
         let looked = self.looked();
         let Ok(changed_at) = changed_at(&self.path.join(file)) else { return true };
@@ -139,7 +135,7 @@ impl Inventory {
             || !is_untouched && looked.right.get(file) != Some(&changed_at)
     }
 
-    /// The chunk's bytes, verified. One that is not what it should be is not offered again.
+    /// Reads and verifies a chunk. A corrupt one is not offered again.
     pub(super) fn read(&self, digest: &Digest) -> Option<Vec<u8>> {
         let (place, file) = self.find(digest)?;
         let read = read_at(&self.path, file, place);

@@ -1,11 +1,11 @@
-//! What programs wrote into the folders of versions that are gone: kept aside for a while, so that nobody loses uploads or a
-//! database without having been told.
+//! Salvages files that programs wrote into slots before these are removed or restored, so that uploads or a database
+//! are never lost silently.
 //!
 //! ```text
 //! DIRECTORY/NAME/kept/0001766000000-0123456789abcdef/    seconds since 1970, and the slot: its changed and added files
 //! ```
-//! The newest of these folders stays unless it is large and the disk nearly full, older ones while all together have less than
-//! [`KEPT_BYTES_MAX`]; and all make room for a version that has none. Whatever goes is named in the log.
+//! The newest folder stays unless it is large and the disk nearly full. Older ones stay while the total is within
+//! [`KEPT_BYTES_MAX`]. Any may be deleted if a new version needs the space. Every deletion is logged.
 
 use std::fs;
 use std::io;
@@ -15,12 +15,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::disk;
 
-/// Bytes of all that is kept of one component beyond the newest folder.
+/// Per component. Only the newest folder may exceed it.
 const KEPT_BYTES_MAX: u64 = 1 << 30;
-/// Folders that are kept of one component.
+/// Per component.
 const KEPT_FOLDERS_MAX: usize = 8;
 
-/// A folder for what is taken out of one slot; made when there is something to keep.
+/// The folder for files salvaged from one slot; created on first use.
 pub(super) struct Keeping {
     folder: PathBuf,
     kept: usize,
@@ -32,10 +32,10 @@ impl Keeping {
         // The clock may have been set back, and the folder be there already.
         let free = (now..).map(|moment| directory.join(format!("{moment:013}-{short}")));
         let folder = free.into_iter().find(|folder| folder.symlink_metadata().is_err());
-        Self { folder: folder.expect("BUG: no second without such a folder"), kept: 0 }
+        Self { folder: folder.expect("BUG: no unused folder name"), kept: 0 }
     }
 
-    /// Moves something out of a slot.
+    /// Moves `path` out of the slot into this folder.
     pub(super) fn take(&mut self, slot: &Path, path: &Path) -> io::Result<()> {
         let place = self.folder.join(path);
         let parent = place.parent().unwrap_or(&self.folder);
@@ -46,7 +46,7 @@ impl Keeping {
         Ok(())
     }
 
-    /// Where things are kept, if there are any.
+    /// `None` if nothing was salvaged.
     pub(super) fn folder(&self) -> Option<&Path> {
         (self.kept > 0).then_some(&self.folder)
     }
@@ -59,29 +59,29 @@ pub(super) fn bound(directory: &Path) {
         let bytes = bytes_of(&folder);
         total = total.saturating_add(bytes);
         let is_beyond = total > KEPT_BYTES_MAX;
-        // A program that crashes again and again leaves its memory there each time.
+        // A crash loop may have filled it with core dumps.
         if number == 0 && is_beyond && free_bytes(&folder).is_some_and(|free| free < bytes) {
             remove(&folder, bytes, "it is large, and the disk nearly full");
         } else if number > 0 && (is_beyond || number >= KEPT_FOLDERS_MAX) {
-            remove(&folder, bytes, "later ones need its place");
+            remove(&folder, bytes, "newer ones exceed the limit");
         }
     }
 }
 
-/// Removes the oldest folder, for a version that has no room. Returns whether there was one.
+/// Returns whether a folder was removed.
 pub(super) fn make_room(directory: &Path) -> bool {
     let Some(oldest) = folders(directory).into_iter().next() else { return false };
-    remove(&oldest, bytes_of(&oldest), "a new version needs the room")
+    remove(&oldest, bytes_of(&oldest), "a new version needs the space")
 }
 
 fn remove(folder: &Path, bytes: u64, why: &str) -> bool {
     match disk::remove(folder) {
         Ok(()) => {
-            tracing::warn!(folder = %folder.display(), bytes, "What a program had written beside an old version was deleted: {why}.");
+            tracing::warn!(folder = %folder.display(), bytes, "Deleted files that a program had written into an old version: {why}.");
             true
         }
         Err(error) => {
-            tracing::warn!(folder = %folder.display(), %error, "What a program had written beside an old version cannot be deleted.");
+            tracing::warn!(folder = %folder.display(), %error, "Cannot delete files that a program had written into an old version.");
             false
         }
     }
@@ -100,7 +100,6 @@ fn folders(directory: &Path) -> Vec<PathBuf> {
     folders
 }
 
-/// What a folder takes on the disk.
 fn bytes_of(folder: &Path) -> u64 {
     let mut bytes = 0_u64;
     let mut unread = vec![folder.to_owned()];

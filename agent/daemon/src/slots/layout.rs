@@ -1,4 +1,4 @@
-//! Where things lie in a component's directory, by name.
+//! File names and paths in a component's directory.
 
 use std::path::{Path, PathBuf};
 
@@ -6,18 +6,17 @@ use groundswell_protocol::digest::Digest;
 
 /// Hexadecimal digits of a tree's digest in a slot's name.
 const SHORT_DIGITS: usize = 16;
-/// After a slot's name: the file with its tree's encoding, whose presence marks the slot complete.
+/// Suffix of a slot's index file, whose presence marks the slot complete.
 const INDEX_SUFFIX: &str = ".tree";
-/// The same without its dot.
 pub(super) const INDEX_EXTENSION: &str = "tree";
-/// Before a slot's name: it is being built.
+/// Marks a slot that is being built.
 pub(super) const STAGING_PREFIX: &str = "staging-";
-/// Before a slot's name: it is being removed.
+/// Marks a slot that is being removed.
 const TRASH_PREFIX: &str = "trash-";
-/// After a link's name: the link that will replace it.
+/// Marks the temporary link that will replace a link.
 const LINK_SUFFIX: &str = ".new";
 const SLOTS: &str = "slots";
-/// What programs wrote beside versions that are gone.
+/// Holds files salvaged from old slots.
 const KEPT: &str = "kept";
 
 /// The links of a component.
@@ -47,7 +46,7 @@ pub(super) struct Layout {
     pub(super) slots: PathBuf,
 }
 
-/// What a name in the directory of slots stands for.
+/// An entry of the slots directory, classified by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     /// A slot, by its short name; complete if it has an index.
@@ -56,7 +55,7 @@ pub(super) enum Found {
     Index(String),
     /// Left over from something interrupted.
     Leftover,
-    /// Nothing of this room's.
+    /// Not created by the agent.
     Foreign,
 }
 
@@ -71,7 +70,6 @@ fn is_short(name: &str) -> bool {
     name.len() == SHORT_DIGITS && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// Judges a name in the directory of slots.
 pub(super) fn judge(name: &str) -> Found {
     if name.starts_with(STAGING_PREFIX) || name.starts_with(TRASH_PREFIX) {
         return Found::Leftover;
@@ -109,7 +107,7 @@ impl Layout {
         self.slots.join(format!("{STAGING_PREFIX}{short}{INDEX_SUFFIX}"))
     }
 
-    /// A name that is free; an older leftover may have resisted removal.
+    /// Picks an unused name, since an older leftover may still exist.
     pub(super) fn trash(&self, short: &str) -> PathBuf {
         (0_u32..)
             .map(|number| self.slots.join(format!("{TRASH_PREFIX}{short}-{number}")))
@@ -125,7 +123,7 @@ impl Layout {
         self.directory.join(format!("{}{LINK_SUFFIX}", link.name()))
     }
 
-    /// What a link holds: relative, so that the whole directory can be moved.
+    /// Relative, so that the whole directory can be moved.
     pub(super) fn link_target(short: &str) -> PathBuf {
         Path::new(SLOTS).join(short)
     }

@@ -1,23 +1,22 @@
-//! Places on disk for the versions of a component, and the switch between them.
+//! Stores the versions of each component on disk, and switches between them atomically.
 //!
-//! The one door is [`Slots`], and for each component [`Component`]. On disk:
+//! The entry points are [`Slots`] and, per component, [`Component`]. On disk:
 //!
 //! ```text
 //! DIRECTORY/NAME/active, previous, anchor     symbolic links into slots/
-//! DIRECTORY/NAME/slots/0123456789abcdef/      a slot: the files of the tree whose digest begins so
+//! DIRECTORY/NAME/slots/0123456789abcdef/      a slot: the files of the tree with this digest prefix
 //! DIRECTORY/NAME/slots/0123456789abcdef.tree  its index; written last, removed first: it marks the slot complete
 //! DIRECTORY/NAME/slots/staging-…, trash-…     being built, being removed; swept when the component is opened
 //! DIRECTORY/NAME/kept/                        what programs wrote into slots that are gone or were restored
 //! ```
 //!
-//! # What holds, wherever the process is killed or the power fails
-//! - A slot is seen only when all its files were verified and synced; a half-built or half-removed one never.
-//! - A link points to a whole slot or is not there; it is replaced by a rename, and synced before success is reported.
-//! - What a link points to is never removed.
+//! # Guarantees across crashes and power failures
+//! - A slot is visible only when all its files are verified and synced.
+//! - A link is absent or points to a complete slot. It is replaced by a rename, and synced before success is reported.
+//! - A linked slot is never removed.
 //!
-//! Every call may wait for the disk, staging for long: call from a thread that may. Staging never makes a switch wait.
-//! One process has the directory: the agent's journal, which it opens before, is locked.
-//! Deliberately absent: which version should be active (the core), and the processes in it (the service room).
+//! Every call may block, staging for a long time, but staging never delays a switch. The journal's lock, taken earlier,
+//! keeps other agents out of the directory. The core decides which version is active, and `service` runs it.
 
 mod building;
 mod changes;
@@ -55,19 +54,14 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// Opens the directory of all components, making it if it is not there. Its parent must exist.
-    ///
-    /// # Errors
-    /// When it cannot be made.
+    /// Opens or creates the directory of all components. Its parent must exist.
     pub fn open(directory: &Path) -> Result<Self, SlotError> {
         disk::ensure_directory(directory).map_err(SlotError::disk("make", directory))?;
         Ok(Self { directory: directory.to_owned(), components: Mutex::default() })
     }
 
-    /// A component's slots. The first call for a name opens them: sweeps what was interrupted and reads the indexes.
-    ///
-    /// # Errors
-    /// When the name breaks the rules of [`ComponentName`], or the disk fails.
+    /// A component's slots. The first call for a name removes leftovers and reads the indexes. `name` must be a valid
+    /// [`ComponentName`].
     pub fn component(&self, name: &str) -> Result<Component, SlotError> {
         let name =
             ComponentName::new(name).map_err(|error| SlotError::Name { name: name.to_owned(), error })?;
@@ -83,12 +77,12 @@ impl Slots {
         Ok(component)
     }
 
-    /// Looks at all slots of the components opened so far for what programs changed there.
+    /// Scans the slots of all opened components.
     pub fn review(&self) {
         self.opened().iter().for_each(|component| drop(component.review()));
     }
 
-    /// What programs changed in the active slots, as of the last look.
+    /// Changes in the active slots, as of the last scan.
     #[must_use]
     pub fn changes(&self) -> Vec<(ComponentName, Digest, Arc<Changes>)> {
         let of = |component: &Component| {
@@ -104,7 +98,7 @@ impl Slots {
         self.opened().iter().any(|component| component.holds_chunk(digest))
     }
 
-    /// Where a chunk lies, in any slot of any component opened so far.
+    /// Finds a chunk in the slots of all opened components.
     #[must_use]
     pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkPlace> {
         self.opened().iter().find_map(|component| component.locate_chunk(digest))

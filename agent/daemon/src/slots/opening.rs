@@ -1,4 +1,4 @@
-//! Opening a component: what a crash left over is swept, what is complete is found.
+//! Opens a component's directory: removes the leftovers of a crash and loads the complete slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +17,7 @@ use super::inventory::Inventory;
 use super::layout::{Found, Layout, Link, judge, short};
 use groundswell_release::tree_files::Directory;
 
-/// What is in the directory of slots.
+/// A listing of the slots directory.
 #[derive(Debug, Default)]
 struct Contents {
     slots: BTreeSet<String>,
@@ -25,7 +25,7 @@ struct Contents {
     leftovers: Vec<PathBuf>,
 }
 
-/// Opens a component in its directory, making what is not there.
+/// Creates missing directories.
 pub(super) fn open(name: &ComponentName, directory: PathBuf) -> Result<Component, SlotError> {
     let layout = Layout::new(directory);
     for path in [&layout.directory, &layout.slots] {
@@ -63,7 +63,7 @@ fn list(layout: &Layout) -> io::Result<Contents> {
     Ok(contents)
 }
 
-/// Removes leftovers. One that resists costs room and nothing else, so that it must not keep the component from starting.
+/// Removes leftovers. A failure only wastes space, so it does not keep the component from starting.
 fn sweep(leftovers: &[PathBuf]) {
     for path in leftovers {
         if let Err(error) = disk::remove(path) {
@@ -72,7 +72,7 @@ fn sweep(leftovers: &[PathBuf]) {
     }
 }
 
-/// Reads the indexes. A slot without a right one was interrupted and goes; but never one that a link points to.
+/// Reads the indexes. A slot without a valid one is removed, unless a link points to it.
 fn find_complete(
     component: &Component,
     slots: &BTreeSet<String>,
@@ -110,12 +110,12 @@ fn take_stock(layout: &Layout, slot: &str) -> io::Result<Inventory> {
         return Err(io::Error::other("its index is of another version"));
     }
     if !layout.slot(slot).symlink_metadata()?.is_dir() {
-        return Err(io::Error::other("it is no directory"));
+        return Err(io::Error::other("it is not a directory"));
     }
     Ok(Inventory::new(&tree, digest, layout.slot(slot)))
 }
 
-/// Makes a slot's index of its files: if they are unchanged, it has the digest that the slot is named after.
+/// Rebuilds a slot's index from its files. Succeeds only if its digest matches the slot's name.
 fn restore_index(layout: &Layout, slot: &str) -> io::Result<Inventory> {
     let tree = scan(&Directory::open(&layout.slot(slot))?).map_err(io::Error::other)?;
     let encoding = tree.encode();

@@ -1,7 +1,7 @@
-//! Making a slot what its version says again, after a program has changed its own files.
+//! Restores a slot to its released content after a program has changed it.
 //!
-//! Only what differs is built anew. What was there instead is kept aside, never deleted without a word. In the slot that runs
-//! nothing changes before the version is switched to again: until then the new files wait beside it.
+//! Only differing files are rebuilt, and the replaced ones are salvaged. For the active slot the new files wait in the
+//! staging directory until the version is activated again.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -26,19 +26,19 @@ use super::staging::check_room;
 use groundswell_release::tree_files::Directory;
 
 impl Component {
-    /// Looks at all complete slots for what programs changed there, and gives what was found.
+    /// Scans all complete slots.
     pub fn review(&self) -> Vec<(Digest, Arc<Changes>)> {
         let look = |inventory: Arc<Inventory>| match self.look(&inventory) {
             Ok(changes) => Some((inventory.tree, changes)),
             Err(error) => {
-                tracing::debug!(component = %self.0.name, slot = %inventory.path.display(), %error, "A slot could not be looked at.");
+                tracing::debug!(component = %self.0.name, slot = %inventory.path.display(), %error, "Could not scan a slot.");
                 None
             }
         };
         self.inventories().into_iter().filter_map(look).collect()
     }
 
-    /// What programs changed in the active slot, as of the last look.
+    /// As of the last scan.
     #[must_use]
     pub fn active_changes(&self) -> Option<(Digest, Arc<Changes>)> {
         let active = self.active()?;
@@ -52,10 +52,7 @@ impl Component {
         inventory.look(&index, &tree).map_err(SlotError::disk("read", &inventory.path))
     }
 
-    /// The chunks without which a slot cannot be made what its version says: those of changed files that are in no slot.
-    ///
-    /// # Errors
-    /// When the tree is in no complete slot, or its files cannot be listed.
+    /// The chunks to fetch before a slot can be restored: those of changed files that no slot has.
     pub fn lost_chunks(&self, tree: &Digest) -> Result<Vec<ChunkRef>, SlotError> {
         let inventory = self.require_inventory(tree)?;
         let changes = self.look(&inventory)?;
@@ -72,11 +69,8 @@ impl Component {
         Ok(chunks.flatten().filter(is_lost).copied().collect())
     }
 
-    /// Sees to it that a version that is here runs with its own files when it is next activated. `blobs` gives chunks that
-    /// are in no slot; `None` for one that it has not.
-    ///
-    /// # Errors
-    /// When the tree is in no complete slot, a chunk is missing, or the disk fails.
+    /// Ensures that a staged version has its released files when next activated. `blobs` supplies chunks that are in no
+    /// slot; restoring fails if it returns `None`.
     pub fn restore(
         &self,
         tree: &Digest,
@@ -90,7 +84,7 @@ impl Component {
         }
         let prepared = self.prepare(&inventory, &changes, blobs);
         if prepared.is_err() {
-            // What resists is swept at the next start; the error says more.
+            // Report the original error. Leftovers are removed at the next start.
             let _ = disk::remove(&self.0.layout.staging(&short(tree)));
         }
         prepared?;
@@ -101,7 +95,7 @@ impl Component {
         Ok(self.put_in_place(&inventory)?)
     }
 
-    /// Builds the right versions of changed files beside the slot.
+    /// Rebuilds the changed files in the staging directory.
     fn prepare(
         &self,
         inventory: &Inventory,
@@ -120,12 +114,11 @@ impl Component {
         Ok(())
     }
 
-    /// Whether the next activation gives the version other files than it runs with now.
+    /// Whether the next activation will replace files of this version.
     pub fn is_prepared(&self, tree: &Digest) -> bool {
         self.lock().prepared == Some(*tree)
     }
 
-    /// Puts what was prepared for a slot into it, if anything was.
     pub(super) fn put_prepared(&self, tree: &Digest) -> Result<(), SlotError> {
         let is_prepared = self.lock().prepared.take_if(|prepared| prepared == tree).is_some();
         match self.inventory(tree).filter(|_| is_prepared) {
@@ -154,10 +147,10 @@ impl Component {
             component = %self.0.name,
             version = inventory.tree.short(),
             kept,
-            "A program had changed the files of its version, which begins again with those of its release: {}.",
+            "Restored the released files of a version that its program had changed: {}.",
             changes.words()
         );
-        // Swept at the next start if it resists.
+        // Leftovers are removed at the next start.
         let _ = disk::remove(exchange.prepared);
         inventory.forget_proofs();
         self.look(inventory)?;
@@ -165,7 +158,7 @@ impl Component {
         Ok(())
     }
 
-    /// Keeps what a program wrote into a slot that is about to be removed.
+    /// Salvages changed and added files from a slot that is about to be removed.
     pub(super) fn keep_additions(&self, inventory: &Inventory) {
         let Ok(changes) = self.look(inventory) else { return };
         let gone = |path: &TreePath| inventory.path.join(path).symlink_metadata().is_err();
@@ -176,11 +169,11 @@ impl Component {
         }
         let mut keeping = Keeping::of(&self.0.layout.kept(), &short(&inventory.tree));
         for path in written {
-            // A changed directory takes with it what is in it.
+            // The path may have moved already with its parent directory.
             if let Err(error) = keeping.take(&inventory.path, path)
                 && error.kind() != io::ErrorKind::NotFound
             {
-                tracing::warn!(component = %self.0.name, path = %inventory.path.join(path).display(), %error, "This cannot be kept, and goes with its version.");
+                tracing::warn!(component = %self.0.name, path = %inventory.path.join(path).display(), %error, "Could not salvage this path; it is deleted with its version.");
             }
         }
         if let Some(folder) = keeping.folder() {
@@ -196,7 +189,7 @@ impl Component {
     }
 }
 
-/// The files among `paths` with the directories that they are in, as a tree of its own.
+/// A tree of the files among `paths` and their parent directories.
 fn part_of(tree: &Tree, paths: &[TreePath]) -> Result<Tree, StageError> {
     let mut wanted: BTreeSet<&str> = BTreeSet::new();
     for path in paths {
@@ -210,7 +203,7 @@ fn part_of(tree: &Tree, paths: &[TreePath]) -> Result<Tree, StageError> {
     Ok(Tree::new(part.collect())?)
 }
 
-/// Files on their way into a slot, and out of it.
+/// Moves rebuilt files into a slot and salvages those they replace.
 struct Exchange<'a> {
     slot: &'a Path,
     prepared: &'a Path,
@@ -218,13 +211,13 @@ struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// Takes out what is in no version.
+    /// Deletes added caches and salvages other additions.
     fn clear(&mut self, changes: &Changes) -> io::Result<()> {
         changes.caches.iter().try_for_each(|path| disk::remove(&self.slot.join(path)))?;
         changes.added.iter().try_for_each(|path| self.keeping.take(self.slot, path))
     }
 
-    /// Puts one thing in its place, and keeps what was there.
+    /// Restores one entry and salvages what was there.
     fn put(&mut self, entry: &Entry) -> io::Result<()> {
         let place = self.slot.join(&entry.path);
         let found = disk::existing(&place)?;
@@ -232,13 +225,13 @@ impl Exchange<'_> {
             EntryKind::File { .. } => {
                 let prepared = self.prepared.join(&entry.path);
                 if disk::existing(&prepared)?.is_none() {
-                    // It was changed after the others were prepared: the look that follows finds it.
+                    // It changed after the repair was prepared; the next scan finds it.
                     return Ok(());
                 }
                 if found.is_none() {
                     return disk::rename(&prepared, &place);
                 }
-                // At no moment is it missing.
+                // Swap, so that the file is never missing.
                 disk::exchange(&prepared, &place)?;
                 self.keeping.take(self.prepared, Path::new(entry.path.as_str()))
             }

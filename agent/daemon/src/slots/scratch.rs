@@ -1,5 +1,4 @@
-//! Room for files that are needed only while a version is built: without a name, gone when they are closed or the
-//! process ends.
+//! Anonymous temporary files for building a version. They vanish when closed or when the process exits.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -15,7 +14,7 @@ use super::building::BrokenOff;
 use super::disk::{Step, step};
 use super::layout::STAGING_PREFIX;
 
-/// The disk of a directory.
+/// Creates scratch files on the file system of a directory.
 pub struct ScratchSpace {
     directory: PathBuf,
     cancelled: Arc<AtomicBool>,
@@ -26,7 +25,8 @@ impl ScratchSpace {
         Self { directory: directory.to_owned(), cancelled: Arc::default() }
     }
 
-    /// Its files fail once the flag is set. That interrupts work on a container, which has no other output for seconds.
+    /// Makes reads and writes fail once the flag is set. This interrupts work on a container, which reports no progress
+    /// for seconds.
     pub(super) fn cancelled_by(self, cancelled: Arc<AtomicBool>) -> Self {
         Self { cancelled, ..self }
     }
@@ -35,7 +35,7 @@ impl ScratchSpace {
 impl Scratch for ScratchSpace {
     fn file(&self) -> io::Result<Box<dyn ScratchFile>> {
         step(Step::Create, &self.directory)?;
-        // NFS, FUSE and overlays of older kernels know no files that never had a name.
+        // NFS, FUSE and overlayfs on older kernels lack `O_TMPFILE`.
         let file = nameless(&self.directory).or_else(|_| unlinked(&self.directory))?;
         Ok(Box::new(Unnamed { file, bytes: 0, cancelled: Arc::clone(&self.cancelled) }))
     }
@@ -46,14 +46,13 @@ fn nameless(directory: &Path) -> io::Result<File> {
     Ok(openat(CWD, directory, flags, Mode::RUSR | Mode::WUSR)?.into())
 }
 
-/// A file whose name is removed at once. Should the process end in between, the slots sweep a name that begins so.
+/// Creates a file and unlinks it. After a crash in between, its prefix marks it as a leftover.
 fn unlinked(directory: &Path) -> io::Result<File> {
     let (file, name) = tempfile::Builder::new().prefix(STAGING_PREFIX).tempfile_in(directory)?.into_parts();
     name.close()?;
     Ok(file)
 }
 
-/// A file without a name.
 struct Unnamed {
     file: File,
     bytes: u64,

@@ -1,4 +1,4 @@
-//! Staging: building a version in a slot of its own, verified and durable before it is seen.
+//! Builds a version in a new slot, from deltas or chunks. The slot becomes visible once it is verified and durable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,9 +22,9 @@ use super::layout::{Link, short};
 use super::scratch::ScratchSpace;
 use groundswell_release::tree_files::Directory;
 
-/// Bytes that must stay free beside a new version: for the journal, logs, and what else runs here.
+/// Must stay free after staging, for the journal, logs and other programs.
 const FREE_AFTER_BYTES: u64 = 64 << 20;
-/// What a file system takes beside the bytes of files, as their part: 1/32, for blocks that are not full.
+/// Allows 1/32 of the files' size for partly filled blocks.
 const OVERHEAD_PART: u64 = 32;
 
 /// Assumed for every file system: ZFS and NFS report far larger blocks than a small file takes.
@@ -33,34 +33,33 @@ const BLOCK_BYTES: u64 = 4096;
 /// What a version is built from.
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
-    /// Deltas in turn, from a version in a slot here.
+    /// A chain of deltas from a local version.
     Deltas {
-        /// The tree that the first one begins at.
+        /// The base of the first delta.
         old: Digest,
-        /// The deltas.
         steps: &'a [DeltaSource<'a>],
         /// Interrupts work that reports no progress.
         cancelled: Option<&'a Arc<AtomicBool>>,
     },
-    /// Its chunks: those in slots here are found without help.
+    /// Chunks, read from local slots where possible.
     Chunks {
         /// The tree's encoding. Its digest need not have been verified.
         index: &'a [u8],
-        /// Gives the other chunks; `None` for one that it has not.
+        /// Supplies the other chunks; `None` if unavailable.
         blobs: &'a dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
     },
 }
 
-/// A delta on the way to a version.
+/// One delta of a chain.
 #[derive(Clone, Copy)]
 pub struct DeltaSource<'a> {
-    /// The tree that it leads to.
+    /// The resulting tree.
     pub tree: Digest,
-    /// Most bytes of that tree's files.
+    /// Size limit for that tree's files.
     pub tree_bytes: u64,
-    /// The delta. Its digest need not have been verified.
+    /// Its digest need not have been verified.
     pub delta: &'a dyn ReadAt,
-    /// Most bytes of it.
+    /// Size limit for the delta.
     pub delta_bytes: u64,
 }
 
@@ -69,16 +68,12 @@ pub struct DeltaSource<'a> {
 pub struct Staged {
     /// The slot's directory.
     pub path: PathBuf,
-    /// Whether it was here before.
     pub was_here: bool,
 }
 
 impl Component {
-    /// Builds a tree in a slot, unless a complete one has it. `bytes` is the size of its files in the manifest: more
-    /// are not written. On return the slot is verified and durable. `progress` is told the bytes written so far.
-    ///
-    /// # Errors
-    /// No slot became visible, and what was built was removed; see [`StageError`] for whose fault it is.
+    /// Builds a tree in a verified, durable slot, unless one has it already. Writes at most `bytes`, the size in the
+    /// manifest. On error the partial build is removed.
     pub fn stage(
         &self,
         tree: &Digest,
@@ -105,18 +100,13 @@ impl Component {
         staged
     }
 
-    /// Whether so many bytes have room on the disk of the slots. Sets nothing aside.
-    ///
-    /// # Errors
-    /// [`StageError::NoRoom`], or that the disk cannot be measured.
+    /// Checks that `bytes` fit on the slots' disk, without reserving them.
     pub fn check_room(&self, bytes: u64) -> Result<(), StageError> {
         check_room(&self.0.layout.slots, bytes)
     }
 
-    /// The same for a tree and the chunks to fetch for it, by blocks and inodes: small files take more than their bytes.
-    ///
-    /// # Errors
-    /// [`StageError::NoRoom`], [`StageError::NoInodes`], or that the disk cannot be measured.
+    /// Checks that a tree and the chunks to fetch fit on disk. Counts blocks and inodes, since small files take more
+    /// than their size.
     pub fn check_room_for(
         &self,
         tree: &Tree,
@@ -134,13 +124,12 @@ impl Component {
         }
     }
 
-    /// Removes the oldest of what programs wrote beside versions that are gone.
+    /// Deletes the oldest folder of salvaged files.
     pub fn make_room(&self) {
         kept::make_room(&self.0.layout.kept());
     }
 
-    /// Removes what a failed staging left. What resists is swept at the next start; the error that brought us here says
-    /// more.
+    /// Removes the remains of a failed staging. Ignores errors, since the next start tries again.
     fn clean_up(&self, short: &str) {
         let layout = &self.0.layout;
         let _ = disk::remove(&layout.staging(short));
@@ -230,7 +219,7 @@ impl Component {
         Ok(new)
     }
 
-    /// Gives chunks: from a slot here, else from `blobs`.
+    /// A chunk reader that tries local slots first, then `blobs`.
     pub(super) fn chunks_or(
         &self,
         blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
@@ -246,7 +235,7 @@ impl Component {
         }
     }
 
-    /// Gives the finished directory its name, then the mark that makes it complete.
+    /// Renames the staging directory into place, then writes the index that marks it complete.
     fn publish(&self, tree: &Digest, index: &Tree) -> Result<Staged, StageError> {
         let layout = &self.0.layout;
         let short = short(tree);
@@ -254,7 +243,7 @@ impl Component {
         let mut state = self.lock();
         let failed = || SlotError::disk("complete", &path);
         if disk::existing(&path).map_err(failed())?.is_some() {
-            // A slot whose files or index were damaged, and perhaps a link points to it: at no moment may it be missing.
+            // This replaces a damaged slot. A link may point to it, so it must never be missing.
             disk::remove(&layout.index(&short))
                 .and_then(|()| disk::exchange(&staging, &path))
                 .map_err(failed())?;
@@ -269,7 +258,7 @@ impl Component {
         let inventory = Inventory::new(index, *tree, path.clone());
         state.complete.insert(short, Arc::new(inventory));
         drop(state);
-        // Only after an exchange something is left here.
+        // After an exchange this holds the damaged slot.
         let _ = disk::remove(&staging);
         Ok(Staged { path, was_here: false })
     }
@@ -302,7 +291,7 @@ fn check_index_bytes(index: &[u8]) -> Result<(), StageError> {
     Ok(())
 }
 
-/// Whether the disk has room for a version, before anything is written.
+/// Checks for free space for `bytes` plus overhead and reserve.
 pub(super) fn check_room(directory: &Path, bytes: u64) -> Result<(), StageError> {
     if bytes > TREE_BYTES_MAX {
         return Err(StageError::Size { found: bytes, promised: TREE_BYTES_MAX });

@@ -1,7 +1,6 @@
-//! Content that is not a blob file of its own: ranges of files in slots.
+//! Locates content outside the blob store, so that chunks can be served straight from the files in slots.
 //!
-//! Whoever holds a version can serve any chunk of it; the slots say where a chunk lies by [`Content`].
-//! What is found that way is hostile until verified: the disk may have changed under the slot.
+//! Such content is untrusted until verified: the files may have changed.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,19 +10,16 @@ use std::path::PathBuf;
 use groundswell_protocol::digest::Digest;
 use rustix::fs::OFlags;
 
-/// Where some content lies: a range of a file.
+/// A byte range of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Located {
-    /// The file.
     pub path: PathBuf,
-    /// Where the content begins in it, in bytes.
     pub offset: u64,
-    /// How long it is, in bytes.
     pub bytes: u64,
 }
 
 impl Located {
-    /// Opens the file. A program can put anything in its place: a named pipe or a device is refused and not waited for.
+    /// Opens the file. A program may have replaced it, so a named pipe or device is rejected without blocking.
     pub fn open(&self) -> io::Result<File> {
         let flags = (OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::NOCTTY).bits().cast_signed();
         let file = OpenOptions::new().read(true).custom_flags(flags).open(&self.path)?;
@@ -31,10 +27,8 @@ impl Located {
     }
 }
 
-/// Somebody who knows where content lies.
 pub trait Content: Send + Sync {
-    /// Where the content named `digest` lies, if it is known. Called often and from the transfer's own
-    /// task, so an implementation answers from memory, but for a look at one file's times. The answer is a hint:
-    /// its bytes are verified.
+    /// Called often from the transfer's task, so it may do no I/O beyond one `stat`. The result is only a hint: the
+    /// caller verifies the bytes.
     fn locate(&self, digest: &Digest) -> Option<Located>;
 }

@@ -1,4 +1,4 @@
-//! Content-addressed bytes, and the journal.
+//! Persistent storage: content-addressed blobs, and the journal of the core's records.
 
 pub mod blobs;
 mod content;

@@ -1,7 +1,7 @@
-//! Which blobs were asked for together: those of a release that somebody is publishing.
+//! Tracks which blobs belong to each release that is being published.
 //!
-//! A publisher asks which blobs are missing, brings them, and then the manifest. If the store runs out of room on the way it
-//! gives up, and what it has brought must not stand in the way of the next release.
+//! A publisher asks which blobs are missing, uploads them, then submits the manifest. If the store fills up it gives
+//! up, and its uploads must not block the next release.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,22 +10,22 @@ use groundswell_protocol::digest::Digest;
 
 use crate::control::api::DIGESTS_MAX;
 
-/// Blobs of all publications that are remembered; beyond, the oldest are forgotten.
+/// Limit over all publications; beyond it the oldest are forgotten.
 const BLOBS_MAX: usize = 262_144;
 
-/// The publications under way, the oldest first. Clones share them.
+/// Publications in progress, oldest first. Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Publications(Arc<Mutex<VecDeque<Publication>>>);
 
 #[derive(Debug, Default)]
 struct Publication {
     blobs: BTreeSet<Digest>,
-    /// Its last question was as long as one can be, so the next one goes on with it.
+    /// The last query had the maximum length, so the next one continues it.
     goes_on: bool,
 }
 
 impl Publications {
-    /// A publisher asks which of these are missing.
+    /// Records a publisher's query for missing blobs.
     pub(super) fn ask(&self, blobs: &BTreeSet<Digest>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !all.back().is_some_and(|last| last.goes_on) {
@@ -40,13 +40,13 @@ impl Publications {
         }
     }
 
-    /// The manifest of this tree came: that release is published.
+    /// Forgets the publication of a tree whose manifest has arrived.
     pub(super) fn end(&self, tree: &Digest) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|one| !one.blobs.contains(tree));
     }
 
-    /// Nobody brings this blob any more: gives all that belongs to it, and to no other publication.
+    /// Drops the publications that contain `blob`. Returns their blobs, except those shared with another publication.
     pub(super) fn give_up(&self, blob: &Digest) -> BTreeSet<Digest> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (given_up, others): (VecDeque<Publication>, _) =

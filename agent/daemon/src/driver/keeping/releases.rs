@@ -1,7 +1,7 @@
-//! Which trees and blobs the releases are made of that this node follows, and which of them are over: stopped, or overtaken.
+//! Tracks the trees and blobs of each known release, and finds those that are obsolete: stopped or superseded.
 //!
-//! The core names the blobs of all releases that it keeps, and it keeps those that were stopped, so that their stop spreads.
-//! Their bytes serve nobody. Which are whose is in the manifests, which the core has written down.
+//! The core keeps stopped releases so that the stop spreads, and still lists their blobs, which nobody needs. The
+//! manifests that it persists say which blob belongs to which release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -15,7 +15,6 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::names::ComponentName;
 
-/// What a manifest names.
 #[derive(Clone, Debug)]
 struct Named {
     component: ComponentName,
@@ -24,27 +23,27 @@ struct Named {
     learnt: Instant,
 }
 
-/// The manifests that this node has written down, as far as they name bytes.
+/// The blobs of every manifest that this node has persisted.
 #[derive(Clone, Debug, Default)]
 pub(in crate::driver) struct Releases(BTreeMap<RolloutId, Named>);
 
-/// What may go, and what must stay.
+/// Tells garbage collection what to keep and what it may remove.
 #[derive(Clone, Debug, Default)]
 pub(in crate::driver) struct Needs {
-    /// Trees that stay in slots, by component; components of which not all releases are known are absent.
+    /// Trees to keep in slots. A component is absent if the manifest of one of its releases is unknown.
     pub(in crate::driver) slots: BTreeMap<ComponentName, Vec<Digest>>,
-    /// Blobs that only releases name that are over, and when the last of their manifests came.
+    /// Blobs used only by obsolete releases, with the arrival time of the latest such manifest.
     pub(in crate::driver) over: BTreeMap<Digest, Instant>,
-    /// Trees that are over, and when their manifests came.
+    /// With the arrival times of their manifests.
     pub(in crate::driver) over_trees: BTreeMap<Digest, Instant>,
-    /// When the newest manifest came.
+    /// When the newest manifest arrived.
     pub(in crate::driver) newest: Option<Instant>,
     /// Trees that this node is about to fetch or build.
     pub(in crate::driver) wanted_trees: BTreeSet<Digest>,
 }
 
 impl Releases {
-    /// Takes note of a record of the core's if it is a manifest. Returns its tree.
+    /// If the record is a manifest, remembers its blobs and returns its tree.
     pub(in crate::driver) fn learn(&mut self, record: &Record) -> Option<Digest> {
         let Record::Fact(signed) = record else { return None };
         let Ok((_, Statement::Manifest(manifest))) = Fact::read_body(&signed.body, None) else { return None };
@@ -58,7 +57,7 @@ impl Releases {
         Some(manifest.tree)
     }
 
-    /// Compares what was learnt with how the rollouts stand, and forgets what is over for good.
+    /// Also forgets releases that the core no longer tracks.
     pub(in crate::driver) fn needs(&mut self, status: &Status) -> Needs {
         let newest = self.0.values().map(|named| named.learnt).max();
         let mut needs = Needs { newest, ..Needs::default() };
@@ -82,7 +81,7 @@ impl Releases {
             if !is_over(rollout) && !is_at_rest(rollout) {
                 needs.wanted_trees.insert(named.tree);
             }
-            // What is done elsewhere and failed here may be tried again.
+            // A rollout that completed elsewhere but failed here may be retried.
             let is_settled = is_at_rest(rollout) && rollout.my_stage != Stage::Failed;
             if !(is_over(rollout) || rollout.ending.is_some() && is_settled) {
                 needs.slots.entry(named.component.clone()).and_modify(|trees| trees.push(named.tree));
@@ -104,13 +103,13 @@ impl Releases {
     }
 }
 
-/// Whether nobody will ever want a release's bytes again, and this node has gone back from it.
+/// Whether the release was stopped or superseded, and this node neither runs nor builds it.
 fn is_over(rollout: &RolloutStatus) -> bool {
     matches!(rollout.ending, Some(Ending::Stopped | Ending::Superseded))
         && (is_at_rest(rollout) || matches!(rollout.my_stage, Stage::Known | Stage::Staged))
 }
 
-/// Whether this node does nothing more with a release that it does not run.
+/// Whether this node does not run the release and has stopped working on it.
 fn is_at_rest(rollout: &RolloutStatus) -> bool {
     matches!(
         rollout.my_stage,

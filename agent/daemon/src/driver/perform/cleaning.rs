@@ -1,4 +1,4 @@
-//! Cleaning up behind releases that ended, however they did.
+//! Schedules garbage collection after a release ends, whatever its outcome.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::super::Agent;
 use super::super::keeping::Stock;
 
-/// An end is seldom alone: the votes that follow a failure, and the switch back, come within this.
+/// Lets one clean-up cover related events, such as the votes and the revert after a failure.
 const AFTER: Duration = Duration::from_secs(1);
 
 /// When to clean up next.
@@ -19,12 +19,11 @@ const AFTER: Duration = Duration::from_secs(1);
 pub(in crate::driver) struct CleanUp(Option<Instant>);
 
 impl CleanUp {
-    /// At first once: a release may have ended while no agent ran.
+    /// Starts out scheduled: a release may have ended while no agent ran.
     pub(in crate::driver) fn at_start() -> Self {
         Self(Some(Instant::now() + AFTER))
     }
 
-    /// Something may be needed no more.
     pub(in crate::driver) fn soon(&mut self) {
         self.0.get_or_insert_with(|| Instant::now() + AFTER);
     }
@@ -34,7 +33,6 @@ impl CleanUp {
     }
 }
 
-/// Whether this node may now need less than before.
 pub(super) fn ends_something(event: &Event) -> bool {
     match event {
         Event::Stopped { .. } => true,
@@ -46,14 +44,14 @@ pub(super) fn ends_something(event: &Event) -> bool {
 }
 
 impl Agent {
-    /// What is due on the disk beside the core's effects. Every input comes by here, the clock's too.
+    /// Tracks new manifests and starts disk housekeeping that is due. Called for every input, including timers.
     pub(super) fn tidy_up(&mut self, effects: &Effects) {
         for effect in &effects.list {
             if let Effect::Persist { record, .. } = effect
                 && let Some(tree) = self.bytes.releases.learn(record)
             {
                 self.arrivals.published(&tree);
-                // What its publisher counted on is named by it now, or is not needed.
+                // Blobs that the publisher relied on are now either in the manifest or unneeded.
                 self.bytes.clean_up.soon();
             }
         }
@@ -61,18 +59,17 @@ impl Agent {
         self.watch_if_due();
     }
 
-    /// Removes versions and blobs that no release needs any more, if any may have ended.
     fn clean_if_due(&mut self) {
         if self.bytes.clean_up.take_due() {
             drop(self.clean_up());
         }
     }
 
-    /// Removes them now, and answers when that is done.
+    /// Cleans up now, and answers when done.
     pub(in crate::driver) fn make_room(&mut self, answer: oneshot::Sender<()>) {
         let work = self.clean_up();
         tokio::spawn(async move {
-            // Whoever asked may have gone away, and a panic on the way was logged.
+            // The client may have gone, and a panic has been logged already.
             let _ = work.await;
             let _ = answer.send(());
         });

@@ -1,5 +1,5 @@
-//! Builds a release's tree beside the loop. That may take further fetches, of which the core knows nothing: what a program
-//! has changed in files that are here already, or chunks that come sooner than a delta is applied.
+//! Builds a release's tree in the background. This may fetch chunks without the core's knowledge: to repair files that
+//! a program changed, or because fetching is faster than applying the delta.
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -24,12 +24,11 @@ use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
 use crate::transfer::Transfer;
 
-/// How long peers are waited for while nothing comes. The core tries again later.
+/// How long a fetch may go without progress. The core retries later.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between two looks at what has come.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
-/// Trees that are built at once. Each holds some 40 descriptors, and the usual limit is 1,024.
+/// Limits concurrent builds. Each holds about 40 descriptors, and the usual limit is 1,024.
 static BUILDS: Semaphore = Semaphore::const_new(8);
 
 impl Agent {
@@ -65,14 +64,13 @@ impl Agent {
     }
 }
 
-/// How far a build has come, and a way to end it.
 #[derive(Default)]
 struct BuildState {
     written: AtomicU64,
     cancelled: Arc<AtomicBool>,
 }
 
-/// Blobs that were asked for and have not come; cancelled when nobody waits for them any more.
+/// Outstanding blob requests; cancelled on drop.
 struct Asked<'a> {
     transfer: &'a Transfer,
     blobs: Vec<Digest>,
@@ -125,7 +123,7 @@ impl Stager {
         .await
     }
 
-    /// Applies the deltas. If that proves slower than the line, chunks are fetched beside it, and the first to end counts.
+    /// Applies the deltas. If that proves slow, fetches chunks in parallel and uses whichever finishes first.
     async fn apply_or_fetch(
         &self,
         work: &Work,
@@ -166,7 +164,7 @@ impl Stager {
         self.build(&chunks, Arc::default()).await
     }
 
-    /// Fetches the index and all chunks that are missing, if they have room beside the version.
+    /// Fetches the index and all missing chunks, if they fit on disk along with the version.
     async fn fetch_chunks(&self, work: &Work) -> Result<(), Trouble> {
         self.fetch(vec![(work.tree, work.index_bytes)]).await?;
         let missing = self.on_disk(work, |here, work| {
@@ -220,7 +218,6 @@ impl Stager {
         Ok(())
     }
 
-    /// Does work where blocking is allowed.
     async fn on_disk<T: Send + 'static>(
         &self,
         work: &Work,

@@ -1,5 +1,5 @@
-//! Watching for programs that write into the folder of their version: what they store there does not follow them to the next
-//! one.
+//! Periodically scans the slots and warns about programs that write into theirs: the next version will not have that
+//! data.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,28 +12,27 @@ use super::super::Agent;
 use crate::control::api::{WRITTEN_SHOWN, WrittenView};
 use crate::slots::{Changes, Slots};
 
-/// Pause between two looks.
 const EVERY: Duration = Duration::from_secs(10);
-/// A look may take one part in so many of the time.
+/// The pause after a scan is at least this multiple of its duration.
 const SHARE: u32 = 200;
 
-/// When folders are looked at next, and what was said of them. Clones share it.
+/// The scan schedule and latest results. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(in crate::driver) struct Watch(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// `None` before the first look.
+    /// `None` before the first scan.
     next: Option<Instant>,
     is_looking: bool,
-    /// How many changes were told of each version.
+    /// Number of changes in each version at its last warning.
     told: BTreeMap<(ComponentName, Digest), usize>,
-    /// What was found by the last look.
+    /// Results of the last scan.
     found: Vec<WrittenView>,
 }
 
 impl Agent {
-    /// Looks at the folders of all versions where blocking is allowed, if it is time.
+    /// Scans on a blocking thread.
     pub(super) fn watch_if_due(&self) {
         let watch = self.bytes.watch.clone();
         if watch.begin() {
@@ -44,7 +43,7 @@ impl Agent {
 }
 
 impl Watch {
-    /// What programs wrote into the folders of the versions that run, as of the last look.
+    /// Changes in the active slots, as of the last scan.
     pub(in crate::driver) fn views(&self) -> Vec<WrittenView> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).found.clone()
     }
@@ -71,13 +70,13 @@ impl Watch {
         for (component, tree, changes) in found {
             let count = changes.altered.len() + changes.added.len();
             let told = state.told.entry((component.clone(), tree)).or_default();
-            // A program that writes a file a day is not named every day.
+            // Warn again only when the count has doubled.
             if count >= *told * 2 {
                 *told = count.max(1);
                 tracing::warn!(
                     %component,
                     version = tree.short(),
-                    "A program writes into the folder of its version, and the next version begins without that: {}.",
+                    "A program writes into the folder of its version, and the next version will not have these changes: {}.",
                     changes.words()
                 );
             }

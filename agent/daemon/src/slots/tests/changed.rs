@@ -1,4 +1,4 @@
-//! Programs that write into the folder of their version.
+//! Tests of detecting, restoring and salvaging files that a program changed in its slot.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::*;
 
-/// What is kept aside of a component: relative paths of files, without the folder of their slot.
+/// Paths of the salvaged files, relative to their former slot.
 fn kept(room: &tempfile::TempDir) -> Vec<String> {
     let mut files = Vec::new();
     let mut unread = vec![room.path().join("components/web/kept")];
@@ -24,7 +24,7 @@ fn kept(room: &tempfile::TempDir) -> Vec<String> {
     files
 }
 
-/// What a program may do to its folder: other bytes of the same number, things deleted, replaced and added.
+/// Changes a slot as a program might: overwrites at the same size, deletes, replaces and adds.
 fn spoil(slot: &Path) {
     let settings = fs::read(slot.join("etc/deep/er/settings")).unwrap();
     fs::write(slot.join("etc/deep/er/settings"), vec![b'!'; settings.len()]).unwrap();
@@ -38,7 +38,7 @@ fn spoil(slot: &Path) {
     fs::write(slot.join("bin/__pycache__/server.pyc"), "compiled").unwrap();
 }
 
-/// After this the kernel's clock for files has gone on, wherever tests run.
+/// Long enough for file timestamps to advance on any kernel.
 const TICK: Duration = Duration::from_millis(30);
 
 fn no_blobs(_: &Digest) -> io::Result<Option<Vec<u8>>> {
@@ -52,7 +52,7 @@ fn what_a_program_changed_is_found_and_an_untouched_slot_is_not_suspected() {
     let one = Version::numbered(1);
     let slot = one.stage_by_chunks(&component).unwrap().path;
     assert!(component.review().iter().all(|(_, changes)| changes.is_empty()));
-    // Another time, the same bytes.
+    // Changes the ctime but not the content.
     fs::set_permissions(slot.join("share/data"), fs::Permissions::from_mode(0o644)).unwrap();
     assert!(component.review().iter().all(|(_, changes)| changes.is_empty()));
 
@@ -108,7 +108,7 @@ fn the_files_of_a_running_version_are_restored_when_it_is_activated_anew_and_not
     component.activate(&one.digest).unwrap();
     one.assert_in(&slot);
 
-    // An agent that ends in between forgets what it prepared: the release is staged again then.
+    // An agent restart drops the pending repair; the release is then staged again.
     spoil(&slot);
     component.restore(&one.digest, &blobs).unwrap();
     let component = open(&room);

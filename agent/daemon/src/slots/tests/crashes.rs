@@ -1,4 +1,4 @@
-//! A failure at every change of the disk, one after the other, for each thing that can be done.
+//! Injects a crash or a full disk at every step of each slot operation.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -18,7 +18,7 @@ struct Story {
 
 impl Story {
     fn new() -> Self {
-        // In memory where there is such a place: the order of changes is what counts here, and there are thousands.
+        // Prefer tmpfs: there are thousands of steps, and only their order matters.
         let room = tempfile::tempdir_in("/dev/shm").or_else(|_| tempdir()).unwrap();
         let versions = [1, 2, 3].map(|number| Version::sized(number, 40_000, 20_000));
         let delta = versions[2].delta_from(&versions[0]);
@@ -27,7 +27,7 @@ impl Story {
         story
     }
 
-    /// The beginning, whatever happened before.
+    /// Resets the slots to the initial state.
     fn set_up(&self) {
         let component = open(&self.room);
         for version in &self.versions[..2] {
@@ -40,7 +40,7 @@ impl Story {
         component.collect(&[self.versions[1].digest], Instant::now()).unwrap();
     }
 
-    /// Does something with a failure at each change it makes, in turn, and after each looks at the disk as a start would.
+    /// Runs `act` with a failure at each step in turn, then reopens and checks the slots.
     fn fail_everywhere(&self, failure: Failure, act: impl Fn(&Component) -> Result<(), String>) {
         for at in 0.. {
             let component = open(&self.room);
@@ -53,14 +53,14 @@ impl Story {
             if done.is_ok() && at > 0 && !self.meets(at, &act) {
                 return;
             }
-            // What was interrupted can be done.
+            // A retry must succeed.
             act(&open(&self.room)).unwrap();
             self.check(&open(&self.room));
             self.set_up();
         }
     }
 
-    /// Whether the act, from the beginning, makes a change of this number at all.
+    /// Whether `act`, run from the initial state, has a step number `at`.
     fn meets(&self, at: usize, act: &impl Fn(&Component) -> Result<(), String>) -> bool {
         self.set_up();
         let component = open(&self.room);
@@ -69,7 +69,7 @@ impl Story {
         trace.len() > at
     }
 
-    /// What must hold at any time: some good slot is active, and every slot that is seen is whole.
+    /// The invariant: a good slot is active, and every visible slot is intact.
     fn check(&self, component: &Component) {
         let active = component.active().expect("a slot is active");
         assert!(active.tree == self.versions[0].digest || active.tree == self.versions[1].digest);

@@ -1,3 +1,5 @@
+//! Tests of how special files and symbolic links are handled when a tree is read or written.
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixListener;

@@ -1,4 +1,4 @@
-//! Failing, "crashing" and recording at every change of the disk, in the thread of a test.
+//! Thread-local fault injection and tracing for disk operations.
 
 use std::cell::RefCell;
 use std::io;
@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 
 use super::super::disk::Step;
 
-/// What happens at the change with a given number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Failure {
-    /// It and all later ones fail, as if the process were gone.
+    /// This step and all later ones fail, as if the process had died.
     Crash,
-    /// It alone fails: the disk is full.
+    /// Only this step fails, with a full disk.
     Full,
 }
 
@@ -37,7 +36,7 @@ pub(in super::super) fn step(step: Step, path: &Path) -> io::Result<()> {
     })
 }
 
-/// Runs something that meets a failure at a change; gives the changes that it tried, too.
+/// Runs `work` with a failure at the given step. Also returns the steps attempted.
 pub(in super::super) fn with_failure<T>(
     at: Option<(usize, Failure)>,
     work: impl FnOnce() -> T,

@@ -1,3 +1,5 @@
+//! Tests of staging, switching, removing and reopening slots.
+
 mod changed;
 mod crashes;
 mod files;
@@ -16,6 +18,10 @@ use tempfile::tempdir;
 
 use super::*;
 use version::{Thing, Version, names, noise, open};
+
+fn is_base_damaged(error: &StageError) -> bool {
+    matches!(error, StageError::Build(error) if error.fault() == groundswell_delta::Fault::Old)
+}
 
 #[test]
 fn a_version_staged_by_chunks_and_the_next_by_delta_are_what_was_published() {
@@ -137,13 +143,13 @@ fn wrong_bytes_give_an_error_with_its_fault_and_nothing_is_seen() {
     assert!(matches!(error.trouble(), Trouble::Unreachable(_)), "{error}");
 
     let error = two.stage_by_delta(&component, &one.digest, &two.delta_from(&one)).unwrap_err();
-    assert!(matches!(error, StageError::OldNotHere(_)) && error.blames_old(), "{error}");
+    assert!(matches!(error, StageError::OldNotHere(_)), "{error}");
     assert_eq!(names(&room), [""; 0]);
 
     one.stage_by_chunks(&component).unwrap();
     let from_two = three.delta_from(&two);
     let error = three.stage_by_delta(&component, &one.digest, &from_two).unwrap_err();
-    assert!(matches!(error.trouble(), Trouble::BadBytes(_)) && !error.blames_old(), "{error}");
+    assert!(matches!(error.trouble(), Trouble::BadBytes(_)) && !is_base_damaged(&error), "{error}");
     let mut delta = two.delta_from(&one);
     delta.truncate(delta.len() - 1);
     let error = two.stage_by_delta(&component, &one.digest, &delta).unwrap_err();
@@ -153,7 +159,7 @@ fn wrong_bytes_give_an_error_with_its_fault_and_nothing_is_seen() {
     let path = component.slots()[0].path.join("share/data");
     fs::write(path, noise(3, 200_000)).unwrap();
     let error = two.stage_by_delta(&component, &one.digest, &two.delta_from(&one)).unwrap_err();
-    assert!(error.blames_old(), "{error}");
+    assert!(is_base_damaged(&error), "{error}");
     assert!(!component.has(&two.digest) && !component.has(&three.digest));
     assert_eq!(names(&room).len(), 2);
 }
@@ -248,7 +254,7 @@ fn activation_keeps_what_was_active_and_revert_goes_back_to_it_however_often() {
     component.deactivate().unwrap();
     component.deactivate().unwrap();
     assert_eq!(component.active(), None);
-    assert_eq!(component.to_start().unwrap().tree, two.digest);
+    assert_eq!(component.previous().unwrap().tree, two.digest);
 }
 
 #[test]
@@ -328,11 +334,11 @@ fn at_a_start_leftovers_and_slots_without_an_index_go_and_slots_in_use_are_resto
     let short = one.digest.to_string()[..16].to_owned();
     assert_eq!(names(&room), [short.clone(), format!("{short}.tree"), "lost+found".to_owned()]);
 
-    // Both gone at once: never removed, never used.
+    // With both index and files damaged, a linked slot is neither removed nor used.
     fs::write(index(one), b"rotten").unwrap();
     fs::write(index(one).with_extension("").join("share/data"), "changed").unwrap();
     let component = open(&room);
-    assert_eq!((component.active(), component.to_start()), (None, None));
+    assert_eq!([component.active(), component.previous(), component.anchor()], [None, None, None]);
     assert!(index(one).with_extension("").join("bin/server").exists());
     one.stage_by_chunks(&component).unwrap();
     one.assert_in(&component.active().unwrap().path);

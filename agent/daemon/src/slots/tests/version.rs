@@ -1,4 +1,4 @@
-//! Versions to stage, made of real files.
+//! Test fixtures: versions made of real files.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::super::{Component, DeltaSource, Slots, Source, StageError, Staged};
 use groundswell_release::tree_files::Directory;
 
-/// A version's files, and all that a peer would send of them.
+/// A version's files, with its index and chunks.
 pub(super) struct Version {
     room: TempDir,
     pub(super) tree: Tree,
@@ -31,7 +31,6 @@ pub(super) fn noise(seed: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// What is at a path of a version.
 pub(super) enum Thing {
     File(Vec<u8>),
     Program(Vec<u8>),
@@ -74,12 +73,12 @@ impl Version {
         Self { room, digest: Digest::of(&index), tree, index, chunks: held }
     }
 
-    /// A version with every kind of thing in it; versions of other numbers differ in a few of its bytes.
+    /// A version with files, links and directories. Different numbers differ in a few bytes.
     pub(super) fn numbered(number: u8) -> Self {
         Self::sized(number, 300_000, 200_000)
     }
 
-    /// The same with a program and data of these sizes in bytes.
+    /// Like [`Self::numbered`], with the given file sizes.
     pub(super) fn sized(number: u8, program_bytes: usize, data_bytes: usize) -> Self {
         let mut program = noise(1, program_bytes);
         program[program_bytes / 2] = number;
@@ -134,7 +133,7 @@ impl Version {
         self.stage_by_deltas(component, old, &[(self, delta)])
     }
 
-    /// Stages this version by deltas in turn, each with the version that it leads to.
+    /// Stages this version from a chain of deltas, each paired with its resulting version.
     pub(super) fn stage_by_deltas(
         &self,
         component: &Component,
@@ -159,13 +158,13 @@ impl Version {
         component.stage(&self.digest, self.tree.bytes(), source, &progress)
     }
 
-    /// That a slot holds exactly this version.
+    /// Asserts that a slot holds exactly this version.
     pub(super) fn assert_in(&self, path: &Path) {
         verify(&self.tree, &Directory::open(path).unwrap()).unwrap();
     }
 }
 
-/// The slots of a component in a fresh place, opened as at a start.
+/// Opens the component `web`, as a starting agent would.
 pub(super) fn open(room: &TempDir) -> Component {
     Slots::open(&room.path().join("components")).unwrap().component("web").unwrap()
 }

@@ -1,13 +1,12 @@
-//! The store's folder: its rooms, the names of files, and the order of writes that survives a power cut.
+//! The blob store's on-disk layout, and the write order that makes it safe against power cuts.
 //!
 //! ```text
 //! whole/ab/<hex>-<bytes>    complete blobs, fanned out by the first byte of their digest
-//! partial/<hex>-<bytes>     blobs under way, sparse
-//! outlines/<hex>-<bytes>    outlines of blobs of several pieces; only a cache, checked when read
-//! incoming/                 what is being written; emptied when the store opens
+//! partial/<hex>-<bytes>     partial blobs, as sparse files
+//! outlines/<hex>-<bytes>    piece hashes of multi-piece blobs; only a cache, checked when read
+//! incoming/                 temporary files; emptied when the store opens
 //! ```
-//! The size in the name tells a truncated file without reading it. Files that the store did not name are
-//! left alone and never served.
+//! The size in the name reveals truncation without reading the file. Files with other names are ignored.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -27,7 +26,7 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Makes the rooms and empties `incoming`.
+    /// Creates the subdirectories and empties `incoming`.
     pub(super) fn open(root: &Path) -> Result<Self, StoreError> {
         let folder = Self { root: root.to_owned() };
         for room in [folder.whole(), folder.partial(), folder.outlines(), folder.incoming()] {
@@ -64,7 +63,7 @@ impl Folder {
         self.partial().join(name_of(digest, bytes))
     }
 
-    /// The complete blobs. A file whose length is not what its name says is removed: it was damaged.
+    /// Lists the complete blobs. Removes files whose length does not match their name.
     pub(super) fn scan_whole(&self) -> Result<Vec<(Digest, u64)>, StoreError> {
         let mut found = Vec::new();
         for room in entries(&self.whole())? {
@@ -94,7 +93,7 @@ impl Folder {
         Ok(files.iter().filter(|path| path.is_file()).filter_map(|path| parse_name(path)).collect())
     }
 
-    /// Removes outlines of blobs that are neither whole nor under way.
+    /// Removes the piece hashes of blobs that are not in `known`.
     pub(super) fn sweep_outlines(&self, known: &BTreeSet<(Digest, u64)>) -> Result<(), StoreError> {
         for path in entries(&self.outlines())? {
             if parse_name(&path).is_some_and(|name| !known.contains(&name)) {
@@ -104,8 +103,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Whether the file system takes `bytes` more, found out before any of them is asked for: there is room, and
-    /// a file can be made.
+    /// Checks that `bytes` are free and that a file can be created.
     pub(super) fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
         let disk = rustix::fs::statvfs(&self.root).map_err(io::Error::from).during("measure", &self.root)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < bytes {
@@ -130,7 +128,7 @@ impl Folder {
         sync_folder(&room)
     }
 
-    /// The same for many files with their digests and sizes, with two syncs in all.
+    /// Publishes many files, given with digest and size, using only two syncs.
     pub(super) fn publish_all(&self, files: Vec<(TempPath, Digest, u64)>) -> Result<(), StoreError> {
         let root = File::open(&self.root).during("open", &self.root)?;
         let sync = || rustix::fs::syncfs(&root).map_err(io::Error::from).during("sync", &self.root);
@@ -142,7 +140,7 @@ impl Folder {
         sync()
     }
 
-    /// Writes a blob under its final name. One that a crash cuts short is removed by [`Self::scan_whole`].
+    /// Writes a blob under its final name. If a crash truncates it, [`Self::scan_complete`] removes it.
     pub(super) fn write_unsynced(&self, digest: &Digest, content: &[u8]) -> io::Result<()> {
         let path = self.whole_path(digest, content.len() as u64);
         let mut file =
@@ -150,7 +148,7 @@ impl Folder {
         file.write_all(content).inspect_err(|_| drop(fs::remove_file(&path)))
     }
 
-    /// Makes a filled partial file a complete blob, in the same order unless it is small.
+    /// Turns a filled partial file into a complete blob. Syncs like [`Self::publish`], unless the blob is small.
     pub(super) fn promote(&self, file: &File, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
         let from = self.partial_path(digest, bytes);
         let path = self.whole_path(digest, bytes);
@@ -176,7 +174,7 @@ impl Folder {
         Outline::checked(*digest, bytes, values).ok()
     }
 
-    /// Keeps an outline for later runs. It is checked when read, so it is neither synced nor required.
+    /// Caches piece hashes for later runs. They are verified on load, so no sync is needed.
     pub(super) fn save_outline(&self, outline: &Outline) -> Result<(), StoreError> {
         if outline.values().is_empty() {
             return Ok(());
@@ -209,19 +207,19 @@ impl Folder {
         self.outlines().join(name_of(digest, bytes))
     }
 
-    /// The fan-out folder of `path`, made and durable.
+    /// Durably creates the fan-out folder of `path` and returns it.
     fn make_room(&self, path: &Path) -> Result<PathBuf, StoreError> {
         let room = path.parent().map_or_else(|| self.whole(), Path::to_owned);
         if !room.is_dir() {
             fs::create_dir_all(&room).during("create the folder", &room)?;
         }
-        // Also if it was there: an unsynced blob may have made it.
+        // Sync even if it existed: an unsynced write may have created it.
         sync_folder(&self.whole())?;
         Ok(room)
     }
 }
 
-/// Makes the file at `path`, and first its folder if that is missing.
+/// Runs `make`. If the parent of `path` is missing, creates it and retries.
 fn in_folder<T>(path: &Path, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match (make(), path.parent()) {
         (Err(error), Some(folder)) if error.kind() == io::ErrorKind::NotFound => {
@@ -236,7 +234,7 @@ fn name_of(digest: &Digest, bytes: u64) -> String {
     format!("{digest}-{bytes}")
 }
 
-/// Reads a name that [`name_of`] wrote, and no other spelling of it.
+/// Accepts only the exact spelling of [`name_of`].
 fn parse_name(path: &Path) -> Option<(Digest, u64)> {
     let name = path.file_name()?.to_str()?;
     let (hex, bytes) = name.split_once('-')?;

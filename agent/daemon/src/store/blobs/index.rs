@@ -1,4 +1,4 @@
-//! What the store holds, in memory: names, sizes, reservations, and which blobs were read through.
+//! The blob store's in-memory state: sizes, quota reservations, verification flags and cached piece hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,22 +9,21 @@ use groundswell_protocol::transfer::Outline;
 
 use super::error::StoreError;
 
-/// Outlines kept in memory, at most. The largest weighs 2 MiB, that of a 20 MB blob 10 KiB.
+/// Blobs whose piece hashes are cached. An entry takes 10 KiB for a 20 MB blob, and 2 MiB at most.
 const OUTLINES_CACHED_MAX: usize = 64;
 
-/// Values in all cached outlines together, at most: 4 MiB.
+/// 4 MiB over all entries.
 const OUTLINE_VALUES_CACHED_MAX: usize = 4 * 1024 * 1024 / 32;
 
-/// Questions that are remembered, at most, and for how long: as those who publish may take.
+/// Limits on remembered queries, sized for a large and slow publication.
 const ASKED_MAX: usize = 262_144;
 const ASKED_KEPT: Duration = Duration::from_secs(3_600);
 
-/// A blob's name and size.
 pub(super) type Named = (Digest, u64);
 
 struct Whole {
     bytes: u64,
-    /// Read through and found right since the store was opened.
+    /// Verified in full since the store was opened.
     checked: bool,
     since: Instant,
 }
@@ -34,11 +33,11 @@ pub(super) struct Index {
     total: u64,
     whole: BTreeMap<Digest, Whole>,
     partial: BTreeSet<(Digest, u64)>,
-    /// Unfinished blobs that somebody is writing now.
+    /// Partial blobs that have a writer.
     open: BTreeSet<Digest>,
     outlines: BTreeMap<Digest, (u64, Arc<Outline>)>,
     uses: u64,
-    /// Blobs that were asked for, and when.
+    /// When a publisher last asked about each blob.
     asked: BTreeMap<Digest, Instant>,
 }
 
@@ -60,7 +59,7 @@ impl Index {
         }
     }
 
-    /// Whether a blob is here; remembers that somebody asked.
+    /// Whether the blob is complete. Records the query.
     pub(super) fn ask(&mut self, digest: &Digest) -> bool {
         if self.asked.len() < ASKED_MAX {
             self.asked.insert(*digest, Instant::now());
@@ -68,7 +67,7 @@ impl Index {
         self.whole.contains_key(digest)
     }
 
-    /// The blobs that were asked for after `since`; forgets all others.
+    /// The blobs queried after `since`. Forgets older and expired queries.
     pub(super) fn counted_on(&mut self, since: Option<Instant>) -> BTreeSet<Digest> {
         let is_recent = |at: &Instant| at.elapsed() < ASKED_KEPT && since.is_none_or(|since| *at > since);
         self.asked.retain(|_, at| is_recent(at));
@@ -101,7 +100,6 @@ impl Index {
         }
     }
 
-    /// Sets `bytes` aside, or refuses.
     pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), StoreError> {
         match self.total.checked_add(bytes).filter(|total| *total <= self.limit) {
             Some(total) => {
@@ -123,8 +121,7 @@ impl Index {
         self.total = self.total.saturating_sub(bytes);
     }
 
-    /// Enters a complete blob whose bytes were reserved. A blob that was entered meanwhile by somebody
-    /// else gives the reservation back.
+    /// Adds a blob whose bytes were reserved. Releases the reservation if another writer added it first.
     pub(super) fn enter_whole(&mut self, digest: Digest, bytes: u64) {
         self.asked.remove(&digest);
         if self.whole.insert(digest, Whole { bytes, checked: true, since: Instant::now() }).is_some() {
@@ -147,7 +144,7 @@ impl Index {
         self.partial.insert((digest, bytes));
     }
 
-    /// Forgets an unfinished blob and, unless it became a whole one, its reservation.
+    /// Also releases the reservation, unless the blob was completed.
     pub(super) fn forget_partial(&mut self, digest: Digest, bytes: u64, became_whole: bool) {
         if self.partial.remove(&(digest, bytes)) && !became_whole {
             self.release(bytes);
@@ -162,7 +159,7 @@ impl Index {
         self.open.remove(digest);
     }
 
-    /// Complete and unfinished blobs that are neither in `keep` nor being written, nor came after `asked`.
+    /// The complete and the partial blobs that are not in `keep`, not being written and not newer than `listed_at`.
     pub(super) fn not_in(&self, keep: &BTreeSet<Digest>, asked: Instant) -> (Vec<Named>, Vec<Named>) {
         let whole = self.whole.iter().filter(|(_, whole)| whole.since <= asked);
         let whole = whole.map(|(digest, whole)| (*digest, whole.bytes));
@@ -178,7 +175,7 @@ impl Index {
         Some(outline.clone())
     }
 
-    /// Caches an outline; those that were not used longest make room.
+    /// Evicts the least recently used entries.
     pub(super) fn cache_outline(&mut self, outline: &Arc<Outline>) {
         self.uses += 1;
         self.outlines.insert(outline.blob(), (self.uses, outline.clone()));

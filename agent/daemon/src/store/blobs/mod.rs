@@ -1,16 +1,13 @@
-//! The blob store: a node's bytes, each named by its digest.
+//! [`BlobStore`]: content-addressed storage in one directory.
 //!
-//! One door: [`BlobStore`]. A blob is visible when it is complete, verified and on disk, never before;
-//! a crash at any line leaves whole blobs, resumable unfinished ones, and nothing in between. Small blobs from
-//! peers alone are not synced: see `small`.
+//! A blob becomes visible only when it is complete, verified and on disk. A crash leaves only complete blobs and
+//! resumable partial ones. Small blobs from peers are not synced: see `small`.
 //!
-//! **A damaged disk never passes bad bytes on.** A whole blob is read through once per run, before
-//! [`BlobStore::open_blob`] hands out its file; [`BlobStore::read`] verifies each time, since it has all
-//! bytes in hand; [`BlobStore::read_piece`], which serves peers, verifies each piece against the blob's
-//! outline. A blob that fails is removed and reported as [`StoreError::Damaged`].
+//! **Corrupt data is never returned.** [`BlobStore::open_blob`] verifies a blob once per run, [`BlobStore::read`] every
+//! time, and [`BlobStore::read_piece`] checks each piece against its hash. A blob that fails is removed and reported as
+//! [`StoreError::Damaged`].
 //!
-//! Deliberately absent: what blobs mean, who wants them, and time. All calls block on the disk; async
-//! callers go through their runtime's blocking pool.
+//! The store does not know what blobs mean or who needs them. All calls block, so async callers use the blocking pool.
 
 mod error;
 mod folder;
@@ -39,13 +36,12 @@ use error::During;
 use folder::Folder;
 use index::Index;
 
-/// Bytes that [`BlobStore::read`] returns at most; larger blobs are opened as files.
+/// Size limit of [`BlobStore::read`]; larger blobs are opened as files.
 pub const READ_BYTES_MAX: u64 = 64 << 20;
 
-/// The operator's bounds on the store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreLimits {
-    /// Bytes of all blobs together, complete and under way (these count in full from their start).
+    /// Limit over all blobs. Partial ones count at their full size.
     pub total_bytes: u64,
 }
 
@@ -67,8 +63,7 @@ impl Inner {
 }
 
 impl BlobStore {
-    /// Opens or makes the store in `directory`. Removes leftovers of writes that were cut short and files
-    /// whose length is not what they should be; leaves alone what the store did not name.
+    /// Opens or creates the store. Removes temporary and truncated files, and ignores unknown ones.
     pub fn open(directory: &Path, limits: StoreLimits) -> Result<Self, StoreError> {
         let folder = Folder::open(directory)?;
         let (whole, partial) = (folder.scan_whole()?, folder.scan_partial()?);
@@ -77,23 +72,22 @@ impl BlobStore {
         Ok(Self { inner: Arc::new(Inner { folder, index: Mutex::new(index) }) })
     }
 
-    /// Whether the complete blob is here, for somebody who will not bring it if it is: see [`counted_on`](Self::counted_on).
+    /// Whether the blob is complete. Records the query for [`Self::queried_since`], since the publisher will skip the
+    /// upload.
     pub fn has(&self, digest: &Digest) -> bool {
         self.inner.index().ask(digest)
     }
 
-    /// Whether the complete blob is here.
     pub fn is_whole(&self, digest: &Digest) -> bool {
         self.bytes(digest).is_some()
     }
 
-    /// The blobs that were asked for after `since` and did not come then. A publisher asks before it sends, and leaves out
-    /// what is here, in the store or in a slot: until its manifest comes nothing else names these.
+    /// The blobs queried after `since` and not uploaded afterwards. A publisher skips blobs that the store or a slot
+    /// has, and until its manifest arrives nothing else protects them from removal.
     pub fn counted_on(&self, since: Option<Instant>) -> BTreeSet<Digest> {
         self.inner.index().counted_on(since)
     }
 
-    /// Whoever asked for these counts on them no more.
     pub fn forget_questions(&self, blobs: &BTreeSet<Digest>) {
         self.inner.index().forget_questions(blobs);
     }
@@ -108,19 +102,19 @@ impl BlobStore {
         self.inner.index().whole_digests()
     }
 
-    /// Whether `bytes` more have room, by the limit and on a disk that can be written. Sets nothing aside: it is for
-    /// saying so before the first byte is fetched.
+    /// Checks that `bytes` more fit within the limit and on a writable disk, so that a fetch can fail early. Reserves
+    /// nothing.
     pub fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
         self.inner.index().check(bytes)?;
         self.inner.folder.check_room(bytes)
     }
 
-    /// Bytes held and set aside, as counted against the limit.
+    /// Bytes stored or reserved.
     pub fn total_bytes(&self) -> u64 {
         self.inner.index().total()
     }
 
-    /// Stores `content` and returns its name. Nothing changes if it is there already.
+    /// Stores `content`, unless present, and returns its digest.
     pub fn insert(&self, content: &[u8]) -> Result<Digest, StoreError> {
         let outline = Outline::of(content)?;
         self.store(outline.blob(), outline.bytes(), |file| {
@@ -130,8 +124,7 @@ impl BlobStore {
         Ok(outline.blob())
     }
 
-    /// Stores what `reader` gives, if it is exactly `bytes` long and named `expected`. Streams; nothing is
-    /// read if the blob is there already.
+    /// Streams a blob into the store, verifying its size and digest. Reads nothing if it is present.
     pub fn import(&self, mut reader: impl Read, expected: Digest, bytes: u64) -> Result<(), StoreError> {
         self.store(expected, bytes, |file| copy_verified(&mut reader, file, expected, bytes))
     }
@@ -151,7 +144,7 @@ impl BlobStore {
         Ok(Some(content))
     }
 
-    /// The file of a blob, read through once per run before it is handed out; `None` if it is not here.
+    /// Opens a blob's file, verifying it on first use in this run; `None` if absent.
     pub fn open_blob(&self, digest: &Digest) -> Result<Option<File>, StoreError> {
         let Some(bytes) = self.bytes(digest) else { return Ok(None) };
         let file = self.open_file(digest, bytes)?;
@@ -173,7 +166,7 @@ impl BlobStore {
         Ok(Some(data))
     }
 
-    /// The outline of a complete blob: from memory, from an earlier run, or by reading the blob through.
+    /// The piece hashes of a complete blob: cached in memory or on disk, or else computed.
     pub fn outline(&self, digest: &Digest) -> Result<Option<Arc<Outline>>, StoreError> {
         let (cached, bytes) = {
             let mut index = self.inner.index();
@@ -194,8 +187,8 @@ impl BlobStore {
         Ok(Some(outline))
     }
 
-    /// Begins or resumes the writing of a blob of `bytes` piece by piece. What an earlier, killed run had
-    /// is found and verified again. Reserves the whole size. One writer a blob at a time.
+    /// Starts or resumes writing a blob piece by piece, verifying pieces from an earlier run. Reserves the full size. A
+    /// blob has one writer at a time.
     pub fn partial(&self, digest: Digest, bytes: u64) -> Result<PartialBlob, StoreError> {
         PartialBlob::open(self.inner.clone(), digest, bytes)
     }
@@ -206,7 +199,7 @@ impl BlobStore {
         self.retain_of(keep, Instant::now())
     }
 
-    /// The same, for a list that was made at `asked`: whatever came later stays too.
+    /// Like [`Self::retain`], but also keeps blobs that arrived after `listed_at`.
     pub fn retain_of(&self, keep: &BTreeSet<Digest>, asked: Instant) -> Result<(), StoreError> {
         let (whole, partial) = self.inner.index().not_in(keep, asked);
         let mut outcome = Ok(());
@@ -221,7 +214,7 @@ impl BlobStore {
         outcome
     }
 
-    /// Reserves, writes through `fill` into a file nobody sees, and publishes.
+    /// Reserves space, lets `fill` write a temporary file, and publishes it.
     fn store(
         &self,
         digest: Digest,
@@ -258,7 +251,7 @@ impl BlobStore {
         }
     }
 
-    /// Reads a whole file through; what it finds is good until the store is opened anew.
+    /// Hashes the whole file. The result is trusted until the store is reopened.
     fn read_through(&self, file: &File, digest: &Digest, bytes: u64) -> Result<Arc<Outline>, StoreError> {
         let outline = outline_of(file, 0, bytes).ok().filter(|outline| outline.blob() == *digest);
         let Some(outline) = outline else { return Err(self.damaged(digest, bytes)) };
@@ -267,7 +260,7 @@ impl BlobStore {
         Ok(Arc::new(outline))
     }
 
-    /// Removes a blob that the disk has spoilt, and says so.
+    /// Removes a corrupt blob and returns the error to report.
     fn damaged(&self, digest: &Digest, bytes: u64) -> StoreError {
         self.inner.index().forget_whole(digest);
         if let Err(refused) = self.inner.folder.remove_whole(digest, bytes) {
@@ -278,15 +271,15 @@ impl BlobStore {
 }
 
 impl Inner {
-    /// An outline is only a saving of time, so a disk that refuses it does no harm.
+    /// The file is only a cache, so failure is harmless.
     fn keep_outline(&self, outline: &Outline) {
         if let Err(refused) = self.folder.save_outline(outline) {
-            tracing::debug!(blob = %outline.blob().short(), error = %refused, "an outline was not kept");
+            tracing::debug!(blob = %outline.blob().short(), error = %refused, "could not save piece hashes");
         }
     }
 }
 
-/// The outline of `bytes` of a file from `offset` on, and with it their digest.
+/// Computes the piece hashes and digest of a file range.
 pub(crate) fn outline_of(file: &File, offset: u64, bytes: u64) -> Result<Outline, StoreError> {
     let mut builder = OutlineBuilder::new(bytes)?;
     let mut data = Vec::new();
@@ -319,7 +312,7 @@ fn copy_verified(
         file.write_all(&data).during("write", file_path(&expected).as_ref())?;
     }
     if reader.read(&mut [0]).map_err(StoreError::Source)? != 0 {
-        return Err(wrong(format!("it goes on beyond its announced {bytes} bytes")));
+        return Err(wrong(format!("it is longer than its announced {bytes} bytes")));
     }
     let outline = builder.finish()?;
     if outline.blob() != expected {
@@ -328,7 +321,7 @@ fn copy_verified(
     Ok(outline)
 }
 
-/// What an incoming file is called in errors: its own name is random and soon gone.
+/// Names a temporary file in errors, since its real name is random.
 fn file_path(digest: &Digest) -> String {
     format!("blob {}", digest.short())
 }

@@ -1,8 +1,7 @@
-//! A blob under way: written piece by piece, readable by piece at once, resumable after any death.
+//! A partial blob: written piece by piece, readable at once, and resumable after a crash.
 //!
-//! There is no journal of pieces: on resuming, each piece on disk is verified against the outline, which
-//! costs a reading of what is there and cannot be fooled by a torn write. A blob of a single piece is
-//! kept in memory until it is finished, so that many small chunks cost one file write each.
+//! There is no log of written pieces. Resuming verifies each piece on disk against its hash, which also catches torn
+//! writes. A single-piece blob stays in memory until finished, so a small chunk costs one file write.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -63,7 +62,6 @@ impl PartialBlob {
         bytes <= u64::from(PIECE_BYTES)
     }
 
-    /// The blob's name.
     pub fn digest(&self) -> Digest {
         self.digest
     }
@@ -73,7 +71,7 @@ impl PartialBlob {
         self.bytes
     }
 
-    /// The outline, once it is known.
+    /// `None` until they are known.
     pub fn outline(&self) -> Option<Arc<Outline>> {
         self.state().outline.clone()
     }
@@ -83,10 +81,10 @@ impl PartialBlob {
         self.state().held.clone()
     }
 
-    /// Keeps the outline, so that pieces can be written now and verified after a restart.
+    /// Saves the piece hashes, which are needed to write pieces and to verify them after a restart.
     pub fn set_outline(&self, outline: Arc<Outline>) -> Result<(), StoreError> {
         if outline.blob() != self.digest || outline.bytes() != self.bytes {
-            let why = format!("the outline is of blob {:?} of {} bytes", outline.blob(), outline.bytes());
+            let why = format!("the piece hashes belong to blob {:?} of {} bytes", outline.blob(), outline.bytes());
             return Err(StoreError::WrongContent { expected: self.digest, why });
         }
         self.store.folder.save_outline(&outline)?;
@@ -97,7 +95,7 @@ impl PartialBlob {
     /// Writes one piece, if it verifies. It can be read and served at once.
     pub fn write(&self, piece: u32, data: Vec<u8>) -> Result<(), StoreError> {
         let wrong = |why: &str| StoreError::WrongContent { expected: self.digest, why: why.to_owned() };
-        let outline = self.outline().ok_or_else(|| wrong("its outline is not known yet"))?;
+        let outline = self.outline().ok_or_else(|| wrong("its piece hashes are not known yet"))?;
         if !outline.verify(piece, &data) {
             return Err(wrong(&format!("piece {piece} does not verify")));
         }
@@ -119,8 +117,8 @@ impl PartialBlob {
         Ok(())
     }
 
-    /// One piece, verified; `None` if it is not here. A piece that the disk has spoilt is let go and
-    /// reported as [`StoreError::Damaged`].
+    /// Reads and verifies a piece; `None` if absent. A corrupt piece is dropped and reported as
+    /// [`StoreError::Damaged`].
     pub fn read(&self, piece: u32) -> Result<Option<Vec<u8>>, StoreError> {
         let (file, outline) = {
             let state = self.state();
@@ -146,8 +144,7 @@ impl PartialBlob {
         }
     }
 
-    /// Makes the blob a complete one, on disk and visible; an error if pieces are missing. After an error
-    /// it can be tried again.
+    /// Publishes the blob as complete. Fails if pieces are missing, and may be retried after any error.
     pub fn finish(&self) -> Result<(), StoreError> {
         let mut state = self.state();
         if !state.held.is_full() {
@@ -218,7 +215,7 @@ fn open_sized(path: &std::path::Path, bytes: u64) -> Result<File, StoreError> {
 fn pieces_on_disk(file: &File, outline: &Outline) -> PieceSet {
     let mut held = PieceSet::none(outline.pieces());
     let mut at = 0;
-    // A file system that cannot tell holes answers as if all were data.
+    // A file system without `SEEK_DATA` support reports everything as data.
     while let Ok(data) = rustix::fs::seek(file, SeekFrom::Data(at)) {
         let first = data / u64::from(PIECE_BYTES);
         let Ok(piece) = u32::try_from(first) else { break };

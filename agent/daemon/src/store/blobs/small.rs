@@ -1,6 +1,7 @@
-//! Small blobs, which come by the ten thousand: waiting for the disk once for each would take minutes.
+//! Fast paths for small blobs. They arrive by the ten thousand, so one sync each would take minutes.
 //!
-//! Those from a publisher share their syncs. Those from peers get none: peers still have them, and every read verifies.
+//! Blobs from a publisher are synced in batches. Blobs from peers are not synced: they can be fetched again, and every
+//! read verifies.
 
 use std::io::Write;
 
@@ -9,13 +10,13 @@ use groundswell_protocol::digest::Digest;
 use super::error::During;
 use super::{BlobStore, StoreError};
 
-/// Bytes of a small blob at most: every chunk is one.
+/// Every chunk counts as small.
 pub const SMALL_BYTES_MAX: u64 = groundswell_delta::CHUNK_BYTES_MAX as u64;
-/// So few are synced one by one: a sync of the file system also waits for what other programs wrote.
+/// Up to this many are synced individually, because `syncfs` also waits for other programs' writes.
 const SYNCED_SINGLY_MAX: usize = 16;
 
 impl BlobStore {
-    /// Stores all `blobs` durably. Nothing is stored if one is not what its name says, or they have no room together.
+    /// Stores all `blobs` durably. Stores none if a digest is wrong or they do not all fit.
     pub fn import_many(&self, blobs: &[(Digest, impl AsRef<[u8]>)]) -> Result<(), StoreError> {
         let mut new = Vec::new();
         for (digest, content) in blobs {
@@ -61,7 +62,7 @@ impl BlobStore {
         let bytes = content.len() as u64;
         self.inner.index().reserve(bytes)?;
         if self.inner.folder.write_unsynced(&digest, content).is_err() {
-            // The careful way replaces a leftover, and says what else is wrong.
+            // The synced path replaces a leftover file and reports any other error.
             self.inner.index().release(bytes);
             return self.insert(content).map(drop);
         }
@@ -69,8 +70,8 @@ impl BlobStore {
         Ok(())
     }
 
-    /// As [`Self::read`]. A power cut damages many chunks at once, so the first that is found has all others of earlier
-    /// runs checked: one more fetch then brings them all.
+    /// Like [`Self::read`], but on damage checks all unverified chunks. A power cut damages many at once, and one fetch
+    /// can then replace them all.
     pub fn read_chunk(&self, digest: &Digest) -> Result<Option<Vec<u8>>, StoreError> {
         self.read(digest).inspect_err(|error| {
             if !matches!(error, StoreError::Damaged { .. }) {

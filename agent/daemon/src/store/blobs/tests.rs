@@ -1,3 +1,5 @@
+//! Tests of the blob store: quota, corruption, resuming and crash safety.
+
 use std::fs;
 use std::path::PathBuf;
 
@@ -193,7 +195,7 @@ fn an_unfinished_blob_resumes_with_the_pieces_that_verify() {
     let first = store(&folder);
     let partial = first.partial(digest, bytes).unwrap();
     assert!(matches!(first.partial(digest, bytes), Err(StoreError::InUse { .. })));
-    assert!(partial.write(0, piece(0)).is_err(), "nothing can be written before the outline is known");
+    assert!(partial.write(0, piece(0)).is_err(), "nothing can be written before the piece hashes are known");
     partial.set_outline(Arc::new(Outline::of(&blob).unwrap())).unwrap();
     for number in [0, 3, 6] {
         partial.write(number, piece(number as usize)).unwrap();
@@ -299,10 +301,10 @@ proptest! {
     }
 }
 
-/// Names the folder for the run of [`a_child_that_writes_until_it_is_killed`] that really writes.
+/// Passes the store's folder to [`a_child_that_writes_until_it_is_killed`].
 const CHILD_FOLDER: &str = "GROUNDSWELL_TEST_CHILD_FOLDER";
 
-/// Not a test by itself: the process that the next test kills. Says what it has done line by line.
+/// Not a test itself: the child process that the next test kills. Prints a line per completed write.
 #[test]
 fn a_child_that_writes_until_it_is_killed() {
     let Some(folder) = std::env::var_os(CHILD_FOLDER) else { return };

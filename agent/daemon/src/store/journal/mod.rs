@@ -1,16 +1,16 @@
-//! The journal: the core's records, kept over crashes.
+//! [`Journal`]: a crash-safe key-value file for the core's records, which are opaque here.
 //!
-//! One file, one door: [`Journal`]. A record is opaque here: a key and bytes. [`Journal::commit`] makes a batch durable as
-//! a whole or not at all; [`Writer`] groups the batches that queue up while the disk is busy. The file is a redb
-//! database with two tables, `about` (`format` → 1, `writer` → the latest version that wrote here) and `records` (key → 16 bytes of BLAKE3 over key and value, then the
-//! value). Opening verifies all pages; the digest finds a record that rots later.
+//! [`Journal::commit`] writes a batch atomically, and [`Writer`] groups batches that queue up while the disk is busy.
+//! The file is a redb database with two tables:
+//! - `about`: `format` → 1, and `writer` → the newest agent version that wrote to it.
+//! - `records`: key → 16 bytes of BLAKE3 over key and value, then the value.
 //!
-//! Commits have two phases: values come from peers, and with one phase a peer that knows when this machine loses power
-//! could make a torn commit look whole. A journal whose last commit is damaged is then refused, where one phase would
-//! silently go back to the commit before, and forget a signature (invariant S10).
+//! Opening verifies all pages; the checksum catches later corruption.
 //!
-//! Deliberately absent: what a record means, and any repair of a damaged journal: a node that guesses what it
-//! has signed is worse than one that stands still.
+//! Commits are two-phase. With one phase, a peer that supplies values and can predict a power cut could make a torn
+//! commit look complete. A damaged last commit would also be rolled back silently, forgetting a signature (S10).
+//!
+//! A damaged journal is rejected, never repaired: a node must not guess what it has signed.
 
 mod error;
 mod writer;
@@ -30,20 +30,17 @@ use redb::{
 pub use error::JournalError;
 pub use writer::{Outcome, Outcomes, QUEUE_BYTES_MAX, QUEUE_RECORDS_MAX, Writer};
 
-/// Most bytes of a record's key.
 pub const KEY_BYTES_MAX: usize = 128;
-/// Most bytes of a record's value: a full census and what surrounds it.
+/// Enough for a full census and its envelope.
 pub const VALUE_BYTES_MAX: usize = 5 << 20;
 
 /// The format that this program writes and reads.
 const FORMAT: u64 = 1;
 /// Pages that redb may keep in memory. Records are read once, at the start; writing needs few.
 const CACHE_BYTES: usize = 2 << 20;
-/// Bytes that are read at once when a journal is copied for its check.
 const COPIED_AT_ONCE_BYTES: usize = 1 << 20;
-/// How a redb file begins.
+/// The first bytes of a redb file.
 const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
-/// Bytes of the digest before each value.
 const SEAL_BYTES: usize = 16;
 
 const ABOUT: TableDefinition<'_, &str, u64> = TableDefinition::new("about");
@@ -67,16 +64,13 @@ pub type StoredRecord = (Vec<u8>, Vec<u8>);
 #[derive(Debug)]
 pub struct Journal {
     path: PathBuf,
-    /// `None` after a failed commit: redb refuses all work after an error of the disk, so the next use opens the
-    /// file anew.
+    /// `None` after a failure: redb is unusable after an I/O error, so the next use reopens the file.
     database: Mutex<Option<Database>>,
 }
 
 impl Journal {
-    /// Opens the journal, or makes an empty one where there is none. Its directory must exist.
-    ///
-    /// # Errors
-    /// Another agent has it open; it is damaged, foreign or of a newer format (it is left as it is); the disk failed.
+    /// Opens or creates the journal. Its directory must exist. A file that is in use, damaged, foreign or of a newer
+    /// format is rejected and left unchanged.
     pub fn open(path: &Path) -> Result<Self, JournalError> {
         if !path.try_exists().map_err(|error| JournalError::disk("open", path, error))? {
             create(path)?;
@@ -85,10 +79,7 @@ impl Journal {
         Ok(Self { path: path.to_owned(), database: Mutex::new(Some(database)) })
     }
 
-    /// All records, in the order of their keys.
-    ///
-    /// # Errors
-    /// When a record is damaged or the disk failed.
+    /// All records, verified and sorted by key.
     pub fn read_all(&self) -> Result<Vec<StoredRecord>, JournalError> {
         self.with_database(|database, path| {
             let failed = |error: redb::Error| JournalError::redb("read", path, error);
@@ -98,17 +89,14 @@ impl Journal {
             for record in table.iter().map_err(|error| failed(error.into()))? {
                 let (key, sealed) = record.map_err(|error| failed(error.into()))?;
                 let value = unseal(key.value(), sealed.value())
-                    .ok_or_else(|| JournalError::damaged(path, "a record is not what was written"))?;
+                    .ok_or_else(|| JournalError::damaged(path, "a record fails its checksum"))?;
                 records.push((key.value().to_vec(), value.to_vec()));
             }
             Ok(records)
         })
     }
 
-    /// The latest version of a program that wrote here, as it named itself in [`Journal::note_writer`]; 0 if none did.
-    ///
-    /// # Errors
-    /// When the disk failed.
+    /// The highest version passed to [`Journal::record_writer`], or 0.
     pub fn latest_writer(&self) -> Result<u64, JournalError> {
         self.with_database(|database, path| {
             let failed = |error: redb::Error| JournalError::redb("read", path, error);
@@ -119,10 +107,7 @@ impl Journal {
         })
     }
 
-    /// Notes that a program of this version is about to write here, for earlier ones that may come after it.
-    ///
-    /// # Errors
-    /// When the disk failed.
+    /// Records that this agent version is about to write, so that an older one can name it after a downgrade.
     pub fn note_writer(&self, version: u64) -> Result<(), JournalError> {
         if self.latest_writer()? >= version {
             return Ok(());
@@ -132,11 +117,11 @@ impl Journal {
         })
     }
 
-    /// Writes a batch in one transaction, in its order. On return it is durable.
+    /// Durably writes a batch, in order, in one transaction.
     ///
     /// # Errors
-    /// When a record is beyond its bounds (nothing is written), or the disk failed. After an error of the disk the batch is
-    /// on disk as a whole or not at all, and the next call tries anew.
+    /// If a record is too large, nothing is written. After an I/O error the batch is on disk entirely or not at all,
+    /// and the next call may succeed.
     pub fn commit(&self, batch: &[Write]) -> Result<(), JournalError> {
         for write in batch {
             check_bounds(write)?;
@@ -146,7 +131,7 @@ impl Journal {
         })
     }
 
-    /// Runs `work` on the open database, opening it anew if an earlier failure closed it.
+    /// Runs `work` on the database, reopening it if an earlier failure closed it.
     fn with_database<T>(
         &self,
         work: impl FnOnce(&Database, &Path) -> Result<T, JournalError>,
@@ -198,8 +183,7 @@ fn note_writer_in(database: &Database, version: u64) -> Result<(), redb::Error> 
     Ok(())
 }
 
-/// Makes an empty journal under a temporary name and gives it its name when it is complete, so that a journal that
-/// exists always has its tables.
+/// Creates an empty journal under a temporary name first, so that an existing journal always has its tables.
 fn create(path: &Path) -> Result<(), JournalError> {
     let failed = |error| JournalError::disk("create", path, error);
     let temporary = path.with_extension("new");
@@ -231,8 +215,8 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Opens an existing journal of this format. All that may go wrong is tried on a copy in memory first: redb marks and
-/// repairs a file when it opens it, and what this program does not understand must stay as it is.
+/// Opens an existing journal after checking an in-memory copy. redb modifies a file on opening, and a rejected journal
+/// must stay unchanged.
 fn open_checked(path: &Path) -> Result<Database, JournalError> {
     check_magic(path)?;
     let failed = |error: DatabaseError| JournalError::redb("open", path, error.into());
@@ -241,7 +225,7 @@ fn open_checked(path: &Path) -> Result<Database, JournalError> {
             return Err(failed(error));
         }
         let copy = copy_of(path).map_err(|error| JournalError::disk("read", path, error))?;
-        // A copy in memory has no disk that could fail: what goes wrong is in the bytes.
+        // The copy cannot have I/O errors, so any error means damage.
         let damaged = |error: DatabaseError| JournalError::damaged(path, error.to_string());
         let mut copy = builder().create_with_backend(copy).map_err(damaged)?;
         copy.check_integrity().map_err(damaged)?;
@@ -250,7 +234,7 @@ fn open_checked(path: &Path) -> Result<Database, JournalError> {
     })
 }
 
-/// The file in memory: some megabytes, for the time of a check.
+/// Loads the file, typically a few megabytes.
 fn copy_of(path: &Path) -> io::Result<InMemoryBackend> {
     let copy = InMemoryBackend::new();
     let mut file = File::open(path)?;
@@ -267,17 +251,17 @@ fn copy_of(path: &Path) -> io::Result<InMemoryBackend> {
     }
 }
 
-/// Runs `work` on the file's pages. On pages that contradict each other redb panics here and there.
+/// Reports a panic in `work` as damage: redb sometimes panics on inconsistent pages.
 fn unless_damaged<T>(path: &Path, work: impl FnOnce() -> Result<T, JournalError>) -> Result<T, JournalError> {
     catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|_| Err(JournalError::damaged(path, "its pages contradict each other")))
+        .unwrap_or_else(|_| Err(JournalError::damaged(path, "its pages are inconsistent")))
 }
 
 fn check_format(database: &impl ReadableDatabase, path: &Path) -> Result<(), JournalError> {
     match format_of(database) {
         Ok(Some(FORMAT)) => Ok(()),
         Ok(Some(found)) => Err(JournalError::Newer { path: path.to_owned(), found, known: FORMAT }),
-        Ok(None) => Err(JournalError::damaged(path, "it is a database of something else")),
+        Ok(None) => Err(JournalError::damaged(path, "it is another program's database")),
         Err(error) => Err(JournalError::redb("open", path, error)),
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of the journal and its writer: limits, corruption, SIGKILL and a full disk.
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
@@ -106,7 +108,7 @@ fn a_missing_directory_is_named() {
     assert!(error.contains("deeper"), "{error}");
 }
 
-/// A journal with enough in it that damage anywhere may hit something.
+/// The bytes of a journal full enough for random damage to hit records.
 fn filled() -> &'static [u8] {
     static FILLED: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
     FILLED.get_or_init(|| {
@@ -162,12 +164,12 @@ proptest! {
     }
 }
 
-/// Where a journal is kept, in a process that a test started: see [`child`].
+/// Passes the journal's directory to a [`child`].
 const ROOM: &str = "JOURNAL_ROOM";
 
-/// This test once more, in a process of its own that can be killed, or run out of disk: there [`room_of_child`] is set.
+/// Reruns the named test in a child process, which can be killed or given a file size limit.
 fn child(name: &str, room: &Path, file_blocks_max: Option<u32>) -> Child {
-    // The shell's children inherit that it ignores the signal, so that they see the error instead.
+    // With SIGXFSZ ignored, the child gets an error instead of being killed.
     let limit = file_blocks_max.map_or(String::new(), |blocks| format!("trap '' XFSZ; ulimit -f {blocks}; "));
     Command::new("sh")
         .arg("-c")
@@ -179,12 +181,12 @@ fn child(name: &str, room: &Path, file_blocks_max: Option<u32>) -> Child {
         .unwrap()
 }
 
-/// The journal's place, in a child.
+/// `None` unless this process is a [`child`].
 fn room_of_child() -> Option<PathBuf> {
     std::env::var_os(ROOM).map(|room| PathBuf::from(room).join("journal"))
 }
 
-/// The lines that a child prints, as far as they are its own.
+/// The child's own output lines, without those of the test harness.
 fn said_by(child: &mut Child) -> impl Iterator<Item = String> + use<> {
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     lines.map_while(Result::ok).filter_map(|line| line.strip_prefix("said ").map(str::to_owned))
@@ -201,7 +203,7 @@ fn commit_until_killed(path: &Path) {
 }
 
 #[test]
-fn what_was_acknowledged_before_a_kill_is_there_and_batches_are_whole() {
+fn acknowledged_batches_survive_sigkill_and_are_never_torn() {
     if let Some(path) = room_of_child() {
         return commit_until_killed(&path);
     }
@@ -209,7 +211,7 @@ fn what_was_acknowledged_before_a_kill_is_there_and_batches_are_whole() {
     let mut acknowledged = 0;
     for kill in 0..6 {
         let mut running =
-            child("what_was_acknowledged_before_a_kill_is_there_and_batches_are_whole", room.path(), None);
+            child("acknowledged_batches_survive_sigkill_and_are_never_torn", room.path(), None);
         let mut said = said_by(&mut running);
         for _ in 0..=kill * 3 {
             acknowledged = said.next().expect("the child goes on").parse::<u64>().unwrap();
@@ -304,7 +306,7 @@ async fn after_a_failure_nothing_is_written_until_it_was_taken() {
     let (writer, mut outcomes) = Writer::start(Journal::open(&path).unwrap()).unwrap();
     writer.write(1, vec![put("a", "1")]);
     assert!(matches!(outcomes.next().await, Some(Outcome::Persisted(1))));
-    // Three writes in one batch: the failure is that of the first of them.
+    // A batch of three writes fails with the id of the first.
     writer
         .write(4, vec![put("a", "2"), put("a", "3"), Write { key: vec![0; KEY_BYTES_MAX + 1], value: None }]);
     writer.write(5, vec![put("a", "5")]);
@@ -313,7 +315,7 @@ async fn after_a_failure_nothing_is_written_until_it_was_taken() {
         Some(Outcome::Failed { first: 2, error: JournalError::TooLarge { .. } }) => {}
         other => panic!("{other:?}"),
     }
-    // The deletion was not lost, and goes before what is written later.
+    // The deletion is kept, and applied before later writes.
     writer.write(6, vec![put("b", "6")]);
     assert!(matches!(outcomes.next().await, Some(Outcome::Persisted(6))));
     drop(writer);

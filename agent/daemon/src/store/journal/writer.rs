@@ -1,9 +1,8 @@
-//! The journal's writer: a thread that commits what queued up while the disk was busy, as one transaction.
+//! Group commit for the journal: a thread writes all queued batches in one transaction.
 //!
-//! [`Writer::write`] never waits; [`Outcomes::next`] says what became durable. A write id rises with every write, and an
-//! outcome covers all writes up to its id. After a failure everything that was queued is thrown away, up to the moment
-//! when the failure is taken from [`Outcomes`]: whoever writes learns of it, and writes again what still matters.
-//! So no later success can be mistaken for a lost earlier write.
+//! [`Writer::write`] never blocks, and [`Outcomes::next`] reports the results. Write ids increase, and an outcome
+//! covers all writes up to its id. After a failure, writes are dropped until the caller has received it, so a later
+//! success cannot hide a lost write. The caller then repeats the writes that still matter.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -15,33 +14,30 @@ use tokio::sync::Notify;
 
 use super::{Journal, JournalError, Write, check_bounds};
 
-/// Most records that wait for the disk.
 pub const QUEUE_RECORDS_MAX: usize = 16_384;
-/// Most bytes that wait for the disk, beside one write that may exceed it alone.
+/// A single batch may exceed this if the queue is empty.
 pub const QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// What became of writes.
 #[derive(Debug)]
 pub enum Outcome {
     /// All writes up to this one are durable.
     Persisted(WriteId),
-    /// This write and all later ones up to now are not: write again what still matters.
+    /// This write and all later ones so far were lost.
     Failed {
-        /// The first write that failed: the first of a batch, not the id that it was handed in with.
+        /// The id of the batch's first write, not the `last` that it was queued with.
         first: WriteId,
-        /// Why.
         error: JournalError,
     },
 }
 
-/// Where writes go in. Dropped, it finishes what is queued and ends the thread.
+/// Queues writes. Dropping it flushes the queue and joins the thread.
 #[derive(Debug)]
 pub struct Writer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Where outcomes come out.
+/// Receives the results of writes.
 #[derive(Debug)]
 pub struct Outcomes {
     shared: Arc<Shared>,
@@ -59,13 +55,13 @@ struct State {
     queue: VecDeque<Queued>,
     queued_bytes: usize,
     queued_records: usize,
-    /// Deletions that failed; nobody repeats them, so they go with the next commit.
+    /// Callers do not repeat failed deletions, so they join the next commit.
     forgotten: BTreeSet<Vec<u8>>,
-    /// The last id of the last batch that was handed in.
+    /// The last id passed to `write`.
     last: WriteId,
     persisted: Option<WriteId>,
     failed: Option<(WriteId, JournalError)>,
-    /// From a failure until it is taken from `Outcomes`, writes are thrown away.
+    /// Set from a failure until `Outcomes` returns it. Writes are dropped meanwhile.
     refusing: bool,
     closed: bool,
     ended: bool,
@@ -79,10 +75,7 @@ struct Queued {
 }
 
 impl Writer {
-    /// Starts the thread.
-    ///
-    /// # Errors
-    /// When the system has no thread left.
+    /// Spawns the writer thread.
     pub fn start(journal: Journal) -> io::Result<(Self, Outcomes)> {
         let shared = Arc::new(Shared::default());
         let of_thread = Arc::clone(&shared);
@@ -91,8 +84,8 @@ impl Writer {
         Ok((Self { shared: Arc::clone(&shared), thread: Some(thread) }, Outcomes { shared }))
     }
 
-    /// Queues a batch with all writes after those of the batch before, up to the id `last`; ids rise. It is durable once
-    /// an [`Outcome::Persisted`] of this or a later id comes.
+    /// Queues the writes that follow the previous batch, up to the id `last`. They are durable once
+    /// [`Outcome::Persisted`] reports this id or a later one.
     pub fn write(&self, last: WriteId, batch: Vec<Write>) {
         let mut state = self.shared.lock();
         let first = state.last.saturating_add(1);
@@ -129,14 +122,14 @@ impl Drop for Writer {
         self.shared.lock().closed = true;
         self.shared.work.notify_one();
         if let Some(thread) = self.thread.take() {
-            // The thread has nothing to say beyond the outcomes; a panic in it was printed already.
+            // A panic in the thread has been printed already.
             let _ = thread.join();
         }
     }
 }
 
 impl Outcomes {
-    /// Waits for the next outcome; `None` once the writer has ended and all was said. May be dropped and called again.
+    /// Waits for the next outcome; `None` once the writer has exited and none is left. Cancel-safe.
     pub async fn next(&mut self) -> Option<Outcome> {
         loop {
             let changed = self.shared.outcome.notified();
@@ -165,7 +158,7 @@ impl Shared {
 }
 
 impl State {
-    /// Whether a batch may queue up.
+    /// Checks a batch against the record and queue limits.
     fn admit(&self, batch: &[Write]) -> Result<(), JournalError> {
         batch.iter().try_for_each(check_bounds)?;
         let has_room = self.queue.is_empty()
@@ -177,7 +170,7 @@ impl State {
         Ok(())
     }
 
-    /// From now on throws writes away, until the failure is taken.
+    /// Drops writes until the failure has been received.
     fn refuse(&mut self, first: WriteId, error: JournalError) {
         self.refusing = true;
         self.failed = Some((first, error));
@@ -225,7 +218,7 @@ impl State {
         group
     }
 
-    /// After a failed commit: throws the queue away, and refuses from now on if somebody waits for any of it.
+    /// Handles a failed commit: drops the queue except deletions, and reports the error if any write awaits an outcome.
     fn fail(&mut self, mut group: Group, error: JournalError) {
         for queued in self.take_queue() {
             group.first = group.first.or(queued.ids.map(|ids| ids.0));
@@ -242,7 +235,7 @@ impl State {
     }
 }
 
-/// What is committed together.
+/// The writes of one transaction.
 struct Group {
     first: Option<WriteId>,
     last: Option<WriteId>,
@@ -253,7 +246,7 @@ fn bytes_of(batch: &[Write]) -> usize {
     batch.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Vec::len)).sum()
 }
 
-/// The thread: takes all that is queued, commits it, says so.
+/// The writer thread.
 fn run(journal: &Journal, shared: &Shared) {
     let _ending = Ending(shared);
     while let Some(group) = wait_for_work(shared) {
@@ -282,7 +275,7 @@ fn wait_for_work(shared: &Shared) -> Option<Group> {
     }
 }
 
-/// Says that no outcome will follow, even if the thread panicked.
+/// Signals on drop that no outcome will follow, even if the thread panicked.
 struct Ending<'a>(&'a Shared);
 
 impl Drop for Ending<'_> {
