@@ -1,4 +1,4 @@
-//! What a mesh of twelve links costs: idle, and while every node gossips as in a live rollout.
+//! Measures the cost of a twelve-node mesh: idle, and while every node gossips as in a live rollout.
 //!
 //! ```text
 //! unshare -n sh -c 'ip link set lo up; cargo bench -p groundswell-daemon --bench mesh'
@@ -49,7 +49,7 @@ async fn main() {
     gossip(&links, listeners).await;
 }
 
-/// One node's link, and a task that accepts all it hears until it has heard every round of every other node.
+/// Starts a link, and a task that accepts gossip until it has received every round from every other node.
 async fn start(number: u8, members: &BTreeSet<NodeId>) -> (Link, JoinHandle<()>) {
     let mut settings = LinkSettings::new([number; 32], "mesh");
     settings.listen = ["/ip4/127.0.0.1/udp/0/quic-v1", "/ip4/127.0.0.1/tcp/0"]

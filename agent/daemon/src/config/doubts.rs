@@ -1,6 +1,6 @@
-//! What an agent can start from, and what can hardly be meant.
+//! Warnings about settings that are valid but probably unintended.
 //!
-//! These are no mistakes to the agent itself: it must start after an update from every file it started from before.
+//! They are never errors: after an upgrade the agent must still start from every file it accepted before.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -13,16 +13,16 @@ use crate::link::Multiaddr;
 /// Words that only a shell understands.
 const SHELL_WORDS: [&str; 6] = ["&&", "||", "|", ">", ">>", "2>&1"];
 
-/// Something that listens: the setting that says so, and where.
+/// A setting's description and the address it listens on.
 pub(super) type Listens = (String, SocketAddr);
 
-/// What can hardly be meant in a component's `run`. `written` tells an empty list from none.
+/// Checks a component's `run`. `written` distinguishes an empty list from a missing one.
 pub(super) fn of_run(component: &ComponentConfig, written: bool) -> Option<String> {
     let ComponentConfig { name, run, .. } = component;
     let Some(program) = run.first() else {
         return written.then(|| {
             format!(
-                "the component {name} has an empty `run`: say what runs, or leave `run` out for files alone"
+                "the component {name} has an empty `run`: name a program, or leave `run` out for a files-only component"
             )
         });
     };
@@ -55,7 +55,7 @@ pub(super) fn of_run(component: &ComponentConfig, written: bool) -> Option<Strin
     None
 }
 
-/// What can hardly be meant in a path.
+/// Warns about a leading `~` or `$`, which only a shell would expand.
 pub(super) fn of_path(path: &Path) -> Option<String> {
     let text = path.to_string_lossy();
     let first = text.split('/').next().unwrap_or_default();
@@ -73,7 +73,7 @@ fn no_home(text: &str) -> String {
     format!("no shell reads {text:?}, which names a folder called `~`: write the whole path, like {whole:?}")
 }
 
-/// Every address that two settings share, so that one of them will not get it.
+/// Warns about each address that two settings try to bind.
 pub(super) fn of_addresses(all: &[Listens]) -> Vec<String> {
     let mut doubts = Vec::new();
     for (place, (setting, address)) in all.iter().enumerate() {
@@ -91,14 +91,14 @@ pub(super) fn of_addresses(all: &[Listens]) -> Vec<String> {
     doubts
 }
 
-/// Whether one address is part of the other. The system chooses another port for each 0.
+/// Whether the addresses overlap. Port 0 never does: the system picks a free port.
 fn collide(one: SocketAddr, other: SocketAddr) -> bool {
     let covers = |all: IpAddr, one: IpAddr| all.is_unspecified() && (all.is_ipv6() || one.is_ipv4());
     let (a, b) = (one.ip(), other.ip());
     one.port() != 0 && one.port() == other.port() && (a == b || covers(a, b) || covers(b, a))
 }
 
-/// Where peers are listened for over TCP, if it is there.
+/// `None` unless the multiaddr is an IP address with a TCP port.
 pub(super) fn tcp_address(address: &Multiaddr) -> Option<SocketAddr> {
     let mut parts = address.iter();
     let ip = match parts.next()? {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_can_hardly_be_meant_is_told_with_what_to_write() {
+    fn suspicious_run_warns_and_suggests_a_fix() {
         for (run, todo) in [
             ("[]", "line 3: the component web has an empty `run`"),
             ("['']", "names the program"),
@@ -155,14 +155,14 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_only_a_shell_understands_is_told() {
+    fn path_that_needs_shell_expansion_warns() {
         assert!(doubts("data='~/d'\n")[0].starts_with("line 2: no shell reads \"~/d\""));
         assert!(doubts("data='d'\nsocket='$HOME/agent.sock'\n")[0].starts_with("line 3: "));
         assert_eq!(doubts("data='d~'\n"), [""; 0]);
     }
 
     #[test]
-    fn an_address_that_two_settings_share_is_told() {
+    fn address_shared_by_two_settings_warns() {
         let text = |first: &str, second: &str| {
             format!(
                 "data='d'\nlisten=['/ip4/0.0.0.0/tcp/7946']\nmetrics='127.0.0.1:9746'\n\

@@ -1,6 +1,6 @@
-//! Everything that is wrong with a TOML file at once, each with its line and the nearest known word.
+//! Collects all errors in a TOML file, each with its line and a suggested fix.
 //!
-//! serde stops at the first mistake. So what it refuses is noted, taken out, and the rest is read again.
+//! serde stops at the first error, so the rejected entry is recorded and removed, and the rest is parsed again.
 
 use std::fmt;
 use std::ops::Range;
@@ -12,12 +12,11 @@ use toml::de::{DeArray, DeTable, DeValue, Error};
 use super::component::elsewhere;
 use groundswell_release::nearest::nearest;
 
-/// Mistakes that are told at once.
 const MISTAKES_MAX: usize = 50;
 
-/// How serde begins to refuse a table that stands for one choice of several.
+/// Prefix of serde's error for an enum table that does not have exactly one entry.
 const ONE_ENTRY: &str = "wanted exactly 1 element";
-/// Settings that stand above all headings.
+/// Settings that belong above the first heading.
 const OF_FILE: [&str; 10] = [
     "data",
     "fleet",
@@ -30,13 +29,13 @@ const OF_FILE: [&str; 10] = [
     "store_bytes_max",
     "trials_at_once",
 ];
-/// Settings that a component alone has.
+/// Settings that are valid only in a component.
 const OF_COMPONENT: [&str; 6] = ["name", "run", "environment", "grace_ms", "ready", "switch"];
 
-/// One thing that is wrong with a file.
+/// An error or warning about the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Mistake {
-    /// Its line, from 1; none if no line is to blame.
+    /// 1-based; `None` if it concerns the whole file.
     pub line: Option<usize>,
     /// What is wrong, and what to write instead.
     pub what: String,
@@ -51,7 +50,6 @@ impl fmt::Display for Mistake {
     }
 }
 
-/// The mistakes that were found in a text.
 pub(super) struct Mistakes<'t> {
     text: &'t str,
     found: Vec<Mistake>,
@@ -63,24 +61,24 @@ impl<'t> Mistakes<'t> {
         Self { text, found: Vec::new(), doubts: Vec::new() }
     }
 
-    /// The text as a table, as far as it is one.
+    /// The text as a table; empty if it is not valid TOML.
     pub(super) fn table(&self) -> toml::Table {
         toml::from_str(self.text).unwrap_or_default()
     }
 
-    /// Notes what is wrong at a place of the text.
+    /// Records an error.
     pub(super) fn add(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
         let line = self.line(span);
         self.found.push(Mistake { line, what: what.into() });
     }
 
-    /// Notes what can hardly be meant, though the text can be used.
+    /// Records a warning; the file remains usable.
     pub(super) fn doubt(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
         let line = self.line(span);
         self.doubts.push(Mistake { line, what: what.into() });
     }
 
-    /// What can hardly be meant, by line.
+    /// Returns the warnings, sorted by line.
     pub(super) fn doubts(&mut self) -> Vec<Mistake> {
         let mut doubts = std::mem::take(&mut self.doubts);
         doubts.sort();
@@ -92,7 +90,7 @@ impl<'t> Mistakes<'t> {
         before.map(|before| before.matches('\n').count() + 1)
     }
 
-    /// Word processors and web pages put other quotes and spaces in place of those of the keyboard.
+    /// Points out typographic quotes and spaces, as pasted from word processors and web pages.
     fn typography(&self, span: Option<Range<usize>>) -> &'static str {
         let Some((before, after)) = span.and_then(|span| self.text.split_at_checked(span.start)) else {
             return "";
@@ -101,32 +99,32 @@ impl<'t> Mistakes<'t> {
         match line.flat_map(str::chars).find(|letter| "“”„‘’«»\u{a0}\u{2003}\u{3000}".contains(*letter))
         {
             Some(letter) if letter.is_whitespace() => {
-                " (the line holds a space that is none of the keyboard's)"
+                " (the line holds a non-ASCII space)"
             }
-            Some(_) => " (the line holds a quote that is none of the keyboard's: write \")",
+            Some(_) => " (the line holds a typographic quote: write \")",
             None => "",
         }
     }
 
-    /// All of them, by line; those of the whole file first.
+    /// Returns the errors sorted by line, whole-file errors first.
     pub(super) fn all(mut self) -> Vec<Mistake> {
         self.found.sort();
         self.found.dedup();
         self.found
     }
 
-    /// Reads the text as far as it is right. `needed` are the names that it must have, each with a value that
-    /// stands for it while the rest is read.
+    /// Deserialises the valid part of the text. `needed` lists the required keys, each with a placeholder to use if it
+    /// is missing.
     pub(super) fn read<T: for<'de> Deserialize<'de>>(
         &mut self,
         needed: &[(&'static str, &'static str)],
     ) -> Option<T> {
         let (mut root, errors) = DeTable::parse_recoverable(self.text);
         if !errors.is_empty() {
-            // What else seems wrong may follow from these.
+            // Further errors may only be consequences of these.
             for error in errors.iter().take(MISTAKES_MAX) {
                 let hint = self.typography(error.span());
-                self.add(error.span(), format!("this is no TOML: {}{hint}", error.message()));
+                self.add(error.span(), format!("this is not valid TOML: {}{hint}", error.message()));
             }
             return None;
         }
@@ -148,7 +146,7 @@ impl<'t> Mistakes<'t> {
                         self.add(None, words(&error, "", &absent));
                         return None;
                     };
-                    // What was wrong and is gone is not missing as well.
+                    // Do not report a removed entry as missing too.
                     let missing = error
                         .message()
                         .strip_prefix("missing field")
@@ -171,10 +169,10 @@ impl<'t> Mistakes<'t> {
     }
 }
 
-/// Takes out the innermost entry that holds this place, and gives its name: empty for an item of a list.
+/// Removes the innermost entry that contains `target` and returns its key (empty for a list item).
 fn take_out(table: &mut DeTable<'_>, place: &Range<usize>) -> Option<String> {
     for (_, value) in table.iter_mut() {
-        // A heading like `[[component]]` is all that a table's own place covers, so all of them are looked into.
+        // A table's span covers only its heading, such as `[[component]]`, so search every table.
         let inside = match value.get_mut() {
             DeValue::Table(inner) => take_out(inner, place),
             DeValue::Array(items) => take_out_of_list(items, place),
@@ -214,8 +212,7 @@ fn holds(span: &Range<usize>, place: &Range<usize>) -> bool {
     span.start <= place.start && place.end <= span.end
 }
 
-/// serde's words for people who have not seen the types behind them. `written` is what stands at the place, and `absent`
-/// are the names that the file must have and has not.
+/// Rewords a serde error for operators. `written` is the offending text; `absent` lists the missing required keys.
 fn words(error: &Error, written: &str, absent: &[&str]) -> String {
     let message = error.message();
     let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
@@ -226,7 +223,7 @@ fn words(error: &Error, written: &str, absent: &[&str]) -> String {
         let hint = match nearest(unknown, known) {
             Some(near) => format!("did you mean `{near}`?"),
             None if known.is_empty() => "nothing is expected here".to_owned(),
-            None => format!("known are {}", known.join(", ")),
+            None => format!("expected one of {}", known.join(", ")),
         };
         return format!("`{unknown}` is not known here: {hint}");
     }
@@ -245,10 +242,10 @@ fn words(error: &Error, written: &str, absent: &[&str]) -> String {
     }
 }
 
-/// Where a setting belongs that is not known where it stands.
+/// Suggests where a misplaced setting belongs.
 fn other_place(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String> {
     let (in_file, in_component) = (known.contains(&"fleet_id"), known.contains(&"run"));
-    // Fields of a component are known by the one that no other part has.
+    // Only a component has a `run` field.
     if let Some(todo) = elsewhere(unknown).filter(|_| in_component && !absent.contains(&unknown)) {
         return Some(todo.to_owned());
     }
@@ -271,10 +268,10 @@ fn no_socket_address(written: &str) -> String {
     let quoted = written.starts_with(['"', '\'']);
     let todo = if quoted { "an IP address and a port" } else { "one in quotes" };
     let name = if written.contains("localhost") { " (localhost is 127.0.0.1)" } else { "" };
-    format!("this is no address with a port: write {todo}, like \"127.0.0.1:9746\"{name}")
+    format!("this is not an address with a port: write {todo}, like \"127.0.0.1:9746\"{name}")
 }
 
-/// What is expected instead of a value of another type.
+/// Describes a type mismatch in TOML's terms.
 fn other_type(message: &str) -> Option<String> {
     let types = message.strip_prefix("invalid type: ").or_else(|| message.strip_prefix("invalid value: "))?;
     let (found, expected) = types.rsplit_once(", expected ")?;
@@ -292,7 +289,7 @@ fn other_type(message: &str) -> Option<String> {
         "u8" | "u16" | "u32" | "u64" | "usize" | "i64" => {
             "a whole number without quotes, like 200".to_owned()
         }
-        "a string" | "path string" => "a text in quotes".to_owned(),
+        "a string" | "path string" => "a string in quotes".to_owned(),
         "a boolean" => "true or false, without quotes".to_owned(),
         "a map" => "a table, like { NAME = \"value\" }".to_owned(),
         "a sequence" if found.starts_with('"') => format!("a list in brackets, like [{found}]"),

@@ -1,8 +1,7 @@
 //! The agent's configuration file, parsed once into validated types.
 //!
-//! One door: [`Config::read`]. Paths in the file are relative to the file. Unknown fields are refused,
-//! with a hint at the nearest known one, and all mistakes are told at once. Nothing here opens a socket or makes
-//! a directory.
+//! The entry point is [`Config::read`]. Paths are relative to the file. Unknown fields are rejected with a suggestion,
+//! and all errors are reported together. Nothing here opens a socket or creates a directory.
 
 mod component;
 mod doubts;
@@ -31,9 +30,8 @@ use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
 use groundswell_release::text;
 
-/// Bytes of a configuration file.
 const FILE_BYTES_MAX: usize = 1024 * 1024;
-/// What every file must say, with a value that stands for it while the rest is checked.
+/// Required keys, each with a placeholder that lets the rest be checked when it is missing.
 const NEEDED: [(&str, &str); 2] = [("data", "data"), ("fleet", "fleet.bundle")];
 
 /// An agent's settings.
@@ -47,7 +45,7 @@ pub struct Config {
     pub fleet_id: Option<FleetId>,
     /// Where to listen for peers.
     pub listen: Vec<Multiaddr>,
-    /// Addresses to tell peers instead of those.
+    /// Addresses to advertise instead of `listen`.
     pub announce: Vec<Multiaddr>,
     /// Peers to start from.
     pub bootstrap: Vec<Multiaddr>,
@@ -55,32 +53,29 @@ pub struct Config {
     pub socket: PathBuf,
     /// A TCP address that serves metrics and nothing else.
     pub metrics: Option<SocketAddr>,
-    /// How much of the line pieces may take, and when.
+    /// Bandwidth caps and their schedule.
     pub transfer: TransferConfig,
-    /// Bytes of blobs kept for peers and for fetches under way.
+    /// Limit on blobs kept for peers and for fetches in progress.
     pub store_bytes_max: u64,
     /// How many components may be on trial at once.
     pub trials_at_once: NonZeroU16,
-    /// How logs look.
     pub log: LogConfig,
-    /// What this node runs.
     pub components: Vec<ComponentConfig>,
-    /// All of it as it was written, to tell what has changed.
+    /// The raw file, to detect changes on reload.
     pub written: toml::Table,
-    /// What can hardly be meant, and keeps no agent from starting.
+    /// Suspicious settings that do not prevent startup.
     pub doubts: Vec<Mistake>,
 }
 
-/// How logs look.
+/// The `[log]` section.
 #[derive(Clone, Debug)]
 pub struct LogConfig {
-    /// Lines for people, or JSON for machines.
     pub format: LogFormat,
     /// What is logged: `info`, `debug`, or a filter like `info,groundswell_agent::link=debug`.
     pub level: String,
 }
 
-/// `[log]` as it is written.
+/// `[log]` before validation.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct LogFile {
@@ -88,7 +83,7 @@ struct LogFile {
     level: Option<Spanned<String>>,
 }
 
-/// The file as it is written.
+/// The file before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -103,7 +98,7 @@ struct File {
     bootstrap: Vec<Spanned<String>>,
     socket: Option<Spanned<PathBuf>>,
     metrics: Option<Spanned<SocketAddr>>,
-    /// Older files have these two here, and not in `[transfer]`.
+    /// These two duplicate `upload` and `download` in `[transfer]`; still read so that older files keep working.
     upload_bytes_per_second: Option<Spanned<u64>>,
     download_bytes_per_second: Option<Spanned<u64>>,
     transfer: Option<Spanned<transfer::TransferFile>>,
@@ -128,15 +123,12 @@ fn default_store_bytes_max() -> u64 {
 /// Why a configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
     #[error("{}: {}", .0.what, .0.why)]
     Unreadable(Problem),
-    /// The file is not what it should be.
     #[error("{path} is not a valid configuration{}", listed(.mistakes))]
     Invalid {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it, by line; never empty.
+        /// Sorted by line; never empty.
         mistakes: Vec<Mistake>,
     },
 }
@@ -149,16 +141,13 @@ fn listed(mistakes: &[Mistake]) -> String {
 }
 
 impl Config {
-    /// Reads a configuration file.
-    ///
-    /// # Errors
-    /// Everything that is wrong with it, and where.
+    /// Reads and validates a configuration file, reporting all errors with their lines.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let bytes = read_bounded(path, FILE_BYTES_MAX).map_err(ConfigError::Unreadable)?;
         let invalid = |mistakes| ConfigError::Invalid { path: path.to_owned(), mistakes };
         let text = text::decode(bytes)
             .map_err(|error| invalid(vec![Mistake { line: None, what: error.to_string() }]))?;
-        // A bare file name has an empty parent: what it names is relative to where it lies all the same.
+        // A bare file name has an empty parent, so make the path absolute first.
         let whole = std::path::absolute(path)
             .map_err(|error| ConfigError::Unreadable(Problem::reading(path, &error)))?;
         let base = whole.parent().unwrap_or(Path::new("/"));
@@ -174,7 +163,7 @@ impl Config {
         }
     }
 
-    /// What serde cannot see. What is noted as a mistake is left out of the result.
+    /// Validates what serde cannot. Invalid values are recorded and omitted from the result.
     fn check(file: File, base: &Path, mistakes: &mut Mistakes<'_>) -> Self {
         let written = mistakes.table();
         let mut names = BTreeSet::new();
@@ -240,22 +229,21 @@ impl Config {
         }
     }
 
-    /// The components whose programs have all rights that the agent has.
+    /// Components whose programs inherit all of the agent's privileges.
     pub fn run_with_all_rights(&self) -> Vec<&ComponentName> {
         let have = self.components.iter().filter(|one| one.has_process() && one.run_as().is_none());
         have.map(|component| &component.name).collect()
     }
 
-    /// The names of the configured components.
     pub fn component_names(&self) -> BTreeSet<ComponentName> {
         self.components.iter().map(|component| component.name.clone()).collect()
     }
 }
 
-/// What is said of programs that run as root.
+/// The warning for components that run as root.
 pub fn all_rights_words(components: &[&ComponentName]) -> String {
     let names = components.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    format!("programs of {names} run as root: say another `user` in the component, as in user = \"www-data\"")
+    format!("programs of {names} run as root: set another `user` in the component, as in user = \"www-data\"")
 }
 
 fn log(file: LogFile, mistakes: &mut Mistakes<'_>) -> LogConfig {
@@ -279,7 +267,7 @@ fn addresses(texts: &[Spanned<String>], mistakes: &mut Mistakes<'_>) -> Vec<Mult
     read
 }
 
-/// The caps of `[transfer]`, or the two of older files, which are for upload and download.
+/// Reads the caps from `[transfer]`, or from the legacy top-level upload and download keys.
 fn caps(
     older: [Option<Spanned<u64>>; 2],
     section: Option<Spanned<transfer::TransferFile>>,
@@ -312,7 +300,7 @@ fn caps(
 mod tests {
     use super::*;
 
-    /// What is wrong is told as people see it.
+    /// Returns errors formatted as the operator sees them.
     fn parse(text: &str) -> Result<Config, String> {
         Config::parse(text, Path::new("/etc/swell")).map_err(|mistakes| listed(&mistakes))
     }
@@ -325,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pinned_fleet_is_named_as_people_copy_it() {
+    fn fleet_id_ignores_case_and_surrounding_whitespace() {
         let id = "AB".repeat(32);
         let config = parse(&format!("data = 'd'\nfleet = 'f'\nfleet_id = ' {id}'\n")).expect("valid");
         assert_eq!(config.fleet_id.map(|id| id.0.to_string()), Some(id.to_lowercase()));
@@ -340,23 +328,23 @@ mod tests {
     }
 
     #[test]
-    fn a_component_twice_is_refused() {
+    fn duplicate_component_is_rejected() {
         let text = "data='d'\nfleet='f'\n[[component]]\nname='web'\n[[component]]\nname='web'\n";
         assert!(parse(text).expect_err("twice").contains("configured twice"));
     }
 
     #[test]
-    fn a_text_in_run_is_a_program_without_arguments() {
+    fn string_in_run_is_a_program_without_arguments() {
         let parse =
             |run: &str| parse(&format!("data='d'\nfleet='f'\n[[component]]\nname='web'\nrun={run}\n"));
         assert_eq!(parse("'./server'").expect("valid").components[0].run, ["./server"]);
         let error = parse("'./server --port 80'").expect_err("no shell reads it");
         assert!(error.contains(r#"run = ["./server", "--port", "80"]"#), "{error}");
-        assert!(parse("7").expect_err("a number").contains("`run` must be a list of texts"));
+        assert!(parse("7").expect_err("a number").contains("`run` must be a list of strings"));
     }
 
     #[test]
-    fn a_field_of_another_tool_is_answered_with_what_to_do_here() {
+    fn field_from_another_tool_suggests_the_equivalent() {
         for (field, todo) in [
             ("runAs='www-data'", "`user`"),
             ("WorkingDirectory='/srv'", "$STATE_DIRECTORY"),
@@ -379,9 +367,9 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_file_name_will_do() {
+    fn reading_a_file_resolves_paths_against_its_directory() {
         let _ = Config::read(Path::new("no such agent.toml")).expect_err("not there");
-        let directory = tempfile::tempdir().expect("a place for the test");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("agent.toml");
         std::fs::write(&path, "data='d'\nfleet='f'\n").expect("written");
         assert_eq!(Config::read(&path).expect("valid").data, directory.path().join("d"));
@@ -404,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn all_mistakes_are_told_at_once_with_their_lines() {
+    fn all_errors_are_reported_together_with_their_lines() {
         let text = "\
 data = 'd'
 botstrap = []
@@ -418,19 +406,19 @@ name = 'web'
 uplaod = '1 MB/s'
 download = 'fast'
 ";
-        let told = parse(text).expect_err("all wrong");
-        let lines: Vec<&str> = told.lines().skip(1).map(str::trim).collect();
+        let message = parse(text).expect_err("all wrong");
+        let lines: Vec<&str> = message.lines().skip(1).map(str::trim).collect();
         let expected = [
             "`fleet` is missing",
             "line 2: `botstrap` is not known here: did you mean `bootstrap`?",
             "line 3: ",
             "line 3: ",
-            "line 4: this is no address with a port",
+            "line 4: this is not an address with a port",
             "line 6: this is a list of tables",
             "line 10: `uplaod` is not known here: did you mean `upload`?",
             "line 11: ",
         ];
-        assert_eq!(lines.len(), expected.len(), "{told}");
+        assert_eq!(lines.len(), expected.len(), "{message}");
         for (line, words) in lines.iter().zip(expected) {
             assert!(line.starts_with(words), "{line:?} should begin with {words:?}");
         }
@@ -440,17 +428,17 @@ download = 'fast'
     fn a_mistake_in_one_component_hides_none_in_another() {
         let text =
             "data='d'\nfleet='f'\n[[component]]\nname='Web'\n[[component]]\nname='b'\nrun=7\n[[component]]\n";
-        let told = parse(text).expect_err("three mistakes");
+        let message = parse(text).expect_err("three mistakes");
         for line in ["line 4: component names are", "line 7: ", "line 8: `name` is missing"] {
-            assert!(told.contains(line), "no {line:?} in {told}");
+            assert!(message.contains(line), "no {line:?} in {message}");
         }
-        assert_eq!(told.lines().count(), 4, "{told}");
+        assert_eq!(message.lines().count(), 4, "{message}");
     }
 
     #[test]
-    fn values_of_another_type_are_told_in_words_for_people() {
+    fn type_mismatches_are_described_in_toml_terms() {
         let component = "data='d'\nfleet='f'\n[[component]]\nname='web'\nrun='./s'\n";
-        for (line, told) in [
+        for (line, message) in [
             (
                 "ready={ settle_ms = '200' }",
                 "expected a whole number without quotes, like 200, and found \"200\"",
@@ -464,9 +452,9 @@ download = 'fast'
             ("bootstrap=[]", "`bootstrap` is not known here: it belongs above the first heading"),
         ] {
             let error = parse(&format!("{component}{line}\n")).expect_err(line);
-            assert!(error.starts_with(&format!(": line 6: {told}")), "{line}: {error}");
+            assert!(error.starts_with(&format!(": line 6: {message}")), "{line}: {error}");
         }
-        for (line, told) in [
+        for (line, message) in [
             (
                 "metrics='localhost:47119'",
                 "write an IP address and a port, like \"127.0.0.1:9746\" (localhost is",
@@ -475,22 +463,22 @@ download = 'fast'
             ("store_bytes_max='8 GiB'", "expected a whole number"),
         ] {
             let error = parse(&format!("data='d'\nfleet='f'\n{line}\n")).expect_err(line);
-            assert!(error.starts_with(": line 3: ") && error.contains(told), "{line}: {error}");
+            assert!(error.starts_with(": line 3: ") && error.contains(message), "{line}: {error}");
         }
         let error = parse("fleet='f'\n[[component]]\nname='web'\ndata='d'\n").expect_err("below a heading");
         assert!(error.contains("`data` is missing") && error.contains("belongs above"), "{error}");
     }
 
     #[test]
-    fn quotes_of_a_word_processor_are_named() {
-        let told = parse("data='d'\nfleet=“f”\n").expect_err("no TOML");
-        assert!(told.contains("line 2: this is no TOML") && told.contains("write \""), "{told}");
-        assert!(parse("data\u{a0}='d'\n").expect_err("no TOML").contains("a space that is none"));
+    fn typographic_quotes_are_pointed_out() {
+        let message = parse("data='d'\nfleet=“f”\n").expect_err("no TOML");
+        assert!(message.contains("line 2: this is not valid TOML") && message.contains("write \""), "{message}");
+        assert!(parse("data\u{a0}='d'\n").expect_err("no TOML").contains("a non-ASCII space"));
     }
 
     #[test]
     fn a_file_reads_the_same_in_every_encoding() {
-        let directory = tempfile::tempdir().expect("a place for the test");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("agent.toml");
         let text = "data='dätä'\r\nfleet='f'\r\n";
         let wide: Vec<u8> =
@@ -502,7 +490,7 @@ download = 'fast'
     }
 
     #[test]
-    fn a_log_level_that_the_agent_would_refuse_is_a_mistake() {
+    fn invalid_log_level_is_rejected() {
         let error = parse("data='d'\nfleet='f'\n[log]\nlevel='inof'\n").expect_err("no level");
         assert!(error.contains("line 4") && error.contains("did you mean \"info\""), "{error}");
         assert!(parse("data='d'\nfleet='f'\n[log]\nlevel=' '\n").is_err());

@@ -1,4 +1,4 @@
-//! How much of the line the agent may take, and when: caps, per link and by the time of day, and what others leave.
+//! The `[transfer]` section: bandwidth caps, their weekly schedule, and yielding to other traffic.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,11 +9,10 @@ use serde::{Deserialize, Deserializer};
 
 use crate::transfer::Caps;
 
-/// Windows of a schedule, at most.
 const WINDOWS_MAX: usize = 64;
 const MINUTES_A_DAY: usize = 24 * 60;
 const MINUTES_A_WEEK: usize = 7 * MINUTES_A_DAY;
-/// Less than this carries no piece in a minute, so that peers give up.
+/// Bytes/s. Below this a piece takes over a minute, and peers give up.
 const RATE_MIN: u64 = 2_000;
 
 /// The caps, at every minute of the week.
@@ -21,21 +20,21 @@ const RATE_MIN: u64 = 2_000;
 pub struct TransferConfig {
     usual: Caps,
     windows: Vec<Window>,
-    /// The window of each minute from Monday on; empty without windows.
+    /// Index into `windows` for each minute since Monday 00:00; empty if there is no schedule.
     minutes: Vec<Option<u8>>,
     zone: Option<TimeZone>,
     yields: Option<Yields>,
     metered: bool,
 }
 
-/// Other programs of the machine come first.
+/// Gives priority to other programs' traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Yields {
-    /// The interface whose traffic counts; none for the one by which the machine reaches everywhere.
+    /// The interface to monitor; `None` for that of the default route.
     pub interface: Option<String>,
 }
 
-/// `[transfer]` as it is written.
+/// `[transfer]` before validation.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct TransferFile {
@@ -49,7 +48,7 @@ pub(super) struct TransferFile {
     schedule: Vec<Window>,
 }
 
-/// Which clock a schedule goes by.
+/// The time zone of a schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum ScheduleClock {
@@ -59,12 +58,12 @@ enum ScheduleClock {
     Utc,
 }
 
-/// Caps of their own between two times of the day.
+/// Overrides the caps between two times of day.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Window {
     from: DayTime,
-    /// Not included. Before `from`: on the next day.
+    /// Exclusive. If before `from`, it is on the next day.
     to: DayTime,
     #[serde(default)]
     days: Vec<Day>,
@@ -96,17 +95,17 @@ struct Rate(Option<u64>);
 struct DayTime(usize);
 
 impl TransferConfig {
-    /// Caps that hold at all times.
+    /// Caps without a schedule.
     pub fn always(caps: Caps) -> Self {
         Self { usual: caps, ..Self::default() }
     }
 
-    /// Whether other programs come first, and on which line.
+    /// `None` unless `yield_to_others` is set.
     pub fn yields(&self) -> Option<&Yields> {
         self.yields.as_ref()
     }
 
-    /// Whether bytes are paid for, so that none are spent to save time.
+    /// Whether traffic is billed, so extra bytes are never spent to save time.
     pub fn is_metered(&self) -> bool {
         self.metered
     }
@@ -118,7 +117,7 @@ impl TransferConfig {
             (false, Some(interface)) => {
                 return Err(format!(
                     "transfer.interface = \"{interface}\" says where to look for others' traffic, but nothing yields to \
-                     it: say yield_to_others = true, or leave it out"
+                     it: set yield_to_others = true, or leave it out"
                 ));
             }
         };
@@ -137,7 +136,7 @@ impl TransferConfig {
         }
         if file.schedule.len() > WINDOWS_MAX {
             let count = file.schedule.len();
-            return Err(format!("transfer.schedule has {count} windows; {WINDOWS_MAX} are the most"));
+            return Err(format!("transfer.schedule has {count} windows; the limit is {WINDOWS_MAX}"));
         }
         let mut minutes: Vec<Option<u8>> = vec![None; MINUTES_A_WEEK];
         for (number, window) in (0_u8..).zip(&file.schedule) {
@@ -156,7 +155,7 @@ impl TransferConfig {
         let zone = match file.clock {
             ScheduleClock::Utc => TimeZone::UTC,
             ScheduleClock::Local => TimeZone::try_system().map_err(|error| {
-                format!("the machine's time zone is not known ({error}): say transfer.clock = \"utc\"")
+                format!("the machine's time zone is not known ({error}): set transfer.clock = \"utc\"")
             })?,
         };
         Ok(Self { usual, windows: file.schedule, minutes, zone: Some(zone), ..Self::default() })
@@ -192,7 +191,7 @@ impl Window {
             ));
         }
         if self.from.0 >= MINUTES_A_DAY {
-            return Err(format!("transfer.schedule: the window {self} begins at 24:00: say 00:00"));
+            return Err(format!("transfer.schedule: the window {self} begins at 24:00: write 00:00"));
         }
         if self.upload.is_none() && self.download.is_none() && self.link_upload.is_none() {
             return Err(format!(
@@ -245,7 +244,7 @@ impl FromStr for DayTime {
             Some((hour, minute)) if minute < 60 && (hour < 24 || (hour, minute) == (24, 0)) => {
                 Ok(Self(hour * 60 + minute))
             }
-            _ => Err(format!("`{text}` is no time of the day: write it like `08:00`, from 00:00 to 24:00")),
+            _ => Err(format!("`{text}` is not a time of day: write it like `08:00`, from 00:00 to 24:00")),
         }
     }
 }
@@ -258,7 +257,7 @@ impl FromStr for Rate {
             return Ok(Self(None));
         }
         let wrong = || {
-            format!("`{text}` is no rate: write it like `2 MB/s`, `256 KiB/s`, `10 Mbit/s`, or `unlimited`")
+            format!("`{text}` is not a rate: write it like `2 MB/s`, `256 KiB/s`, `10 Mbit/s`, or `unlimited`")
         };
         let amount = text.trim().strip_suffix("/s").ok_or_else(wrong)?.trim_end();
         let digits = amount.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
@@ -285,7 +284,7 @@ impl FromStr for Rate {
         match u64::try_from(rate) {
             Ok(rate) if rate >= RATE_MIN => Ok(Self(Some(rate))),
             _ => Err(format!(
-                "`{text}` is too little: 2 kB/s is the least that carries anything in time; `unlimited` is no cap"
+                "`{text}` is too low: transfers time out below 2 kB/s; `unlimited` is no cap"
             )),
         }
     }
@@ -318,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_read_in_the_units_that_people_write() {
+    fn rates_parse_in_common_units() {
         for (text, rate) in [
             ("2 MB/s", Some(2_000_000)),
             ("2MB/s", Some(2_000_000)),
@@ -338,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_hold_from_their_first_minute_to_the_one_before_their_end() {
+    fn window_includes_its_start_and_excludes_its_end() {
         let config = read(
             "upload = '2 MB/s'\nlink_upload = '1 MB/s'\nclock = 'utc'\n\
              schedule = [{ from = '08:00', to = '18:00', days = ['mon', 'fri'], upload = '256 kB/s' },\n\
@@ -368,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn others_come_first_where_an_operator_says_so() {
+    fn yielding_is_enabled_only_when_configured() {
         let yields = |text| read(text).expect("valid").yields().cloned();
         assert_eq!(yields("upload = '1 MB/s'"), None);
         assert_eq!(yields("yield_to_others = true"), Some(Yields { interface: None }));
@@ -378,15 +377,15 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_in_words() {
+    fn invalid_settings_are_rejected_with_a_reason() {
         for (text, words) in [
-            ("upload = '2 MBps'", "`2 MBps` is no rate: write it like `2 MB/s`"),
-            ("upload = '0 MB/s'", "is too little"),
+            ("upload = '2 MBps'", "`2 MBps` is not a rate: write it like `2 MB/s`"),
+            ("upload = '0 MB/s'", "is too low"),
             (
                 "schedule = [{ from = '8:00', to = '18:00', upload = '1 MB/s' }]",
-                "`8:00` is no time of the day",
+                "`8:00` is not a time of day",
             ),
-            ("schedule = [{ from = '08:00', to = '24:01', upload = '1 MB/s' }]", "`24:01` is no time"),
+            ("schedule = [{ from = '08:00', to = '24:01', upload = '1 MB/s' }]", "`24:01` is not a time"),
             ("schedule = [{ from = '08:00', to = '08:00', upload = '1 MB/s' }]", "08:00 to 08:00 is empty"),
             ("schedule = [{ from = '08:00', to = '18:00' }]", "08:00 to 18:00 sets nothing"),
             (
@@ -401,7 +400,7 @@ mod tests {
             ),
             ("schedule = [{ from = '08:00', to = '18:00', day = 'mon' }]", "unknown field `day`"),
             ("clock = 'berlin'", "unknown variant `berlin`"),
-            ("interface = 'eth0'", "nothing yields to it: say yield_to_others = true"),
+            ("interface = 'eth0'", "nothing yields to it: set yield_to_others = true"),
         ] {
             let error = read(text).expect_err(text);
             assert!(error.contains(words), "{text}: {error}");
@@ -409,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_goes_by_the_clock_on_the_wall() {
+    fn schedule_follows_its_time_zone() {
         let summer = "schedule = [{ from = '00:00', to = '24:00', upload = '3 MB/s' }]";
         let config = read(summer).expect("a zone is known, or UTC is");
         assert_eq!(config.caps_at(at(3, 23, 59)).upload_bytes_per_second, Some(3_000_000));

@@ -1,4 +1,4 @@
-//! What the control API exchanges, and how much of it: version 1.
+//! Request and response types of the control API (version 1), and their size limits.
 //!
 //! | request | answer |
 //! |---|---|
@@ -15,8 +15,7 @@
 //! | `POST /v1/reload` | [`Reloaded`]; 422 if the configuration has mistakes |
 //! | `GET /metrics` | OpenMetrics text |
 //!
-//! Every other answer carries an [`ErrorAnswer`]. Fields may be added within version 1; readers pass
-//! over those that they do not know.
+//! Every other response carries an [`ErrorAnswer`]. Fields may be added within version 1; readers ignore unknown ones.
 
 use std::collections::BTreeMap;
 
@@ -41,15 +40,15 @@ pub const RELEASE_MAX: usize = FACT_BODY_MAX + MANIFEST_MAX;
 pub const JSON_BODY_MAX: usize = 8 * 1024 * 1024;
 /// Bytes of one uploaded blob.
 pub const BLOB_MAX: u64 = 16 * 1024 * 1024 * 1024;
-/// Digests in one question for missing blobs; 67 bytes each, so that they fit `JSON_BODY_MAX`.
+/// Digests per request; at 67 bytes each they fit in `JSON_BODY_MAX`.
 pub const DIGESTS_MAX: usize = 100_000;
 /// Bytes of a status, trust or metrics answer that a client reads: a fleet of 100,000 members fits.
 pub const ANSWER_MAX: usize = 128 * 1024 * 1024;
 /// Bytes of an error answer that a client reads.
 pub const ERROR_MAX: usize = 64 * 1024;
-/// Blobs with missing pieces that are shown of one fetch.
+/// Blobs with unavailable pieces listed per fetch.
 pub const SHORTAGES_SHOWN: usize = 4;
-/// Paths that are shown of what a program wrote into the folder of its version.
+/// Paths listed in a [`WrittenView`].
 pub const WRITTEN_SHOWN: usize = 8;
 /// Bytes of one line of the event stream that a client reads.
 pub const LINE_MAX: usize = 64 * 1024;
@@ -59,50 +58,43 @@ const _: () = assert!(DIGESTS_MAX * 67 + 64 <= JSON_BODY_MAX, "a full list of di
 /// The agent and the node inside it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentStatus {
-    /// The agent's version.
     pub version: String,
-    /// Its process.
     pub pid: u32,
-    /// When it started, in milliseconds since 1970-01-01 UTC. Tells one life of an agent from the next.
+    /// Start time. Distinguishes one boot of the agent from the next.
     pub started_unix_ms: u64,
-    /// When this was said, on the same clock.
+    /// When this status was taken.
     pub now_unix_ms: u64,
-    /// What the node knows.
     pub node: Status,
     /// The processes that the agent supervises.
     pub services: Vec<ServiceView>,
-    /// What programs wrote into the folders of the versions that run, as of the last look.
+    /// Files that programs wrote into their active slots, as of the last scan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written: Vec<WrittenView>,
-    /// The fetches under way.
+    /// Fetches in progress.
     pub transfers: Vec<TransferView>,
-    /// What the swarm's rules come to here.
     #[serde(default)]
     pub swarm: SwarmView,
-    /// What the agent has used since it started.
     pub counters: Counters,
 }
 
 /// A supervised process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceView {
-    /// The component.
     pub component: ComponentName,
     /// Its process, if one runs.
     pub pid: Option<u32>,
     /// Whether it is meant to run and does.
     pub running: bool,
-    /// How often it ended by itself since it was activated.
+    /// Unexpected exits since activation.
     pub restarts: u32,
-    /// Why it does not run although it should, in words: what it lacks, or how it ended.
+    /// Why it is not running although it should be: what it lacks, or how it exited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
 }
 
-/// What a program wrote into the folder of its version: the next version begins without it.
+/// Files that a program wrote into its slot. The next version starts without them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrittenView {
-    /// The component.
     pub component: ComponentName,
     /// The tree of the version that runs.
     pub tree: Digest,
@@ -112,19 +104,17 @@ pub struct WrittenView {
     pub count: u64,
 }
 
-/// A fetch under way.
+/// A fetch in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferView {
-    /// What it is for.
     pub rollout: RolloutId,
-    /// Bytes in all.
+    /// Total size.
     pub bytes: u64,
-    /// Bytes that are here and verified.
+    /// Bytes present and verified.
     pub done_bytes: u64,
-    /// Peers that it asks.
+    /// Peers it requests pieces from.
     pub peers: u32,
-    /// Blobs of which nobody who can be reached has every piece, for half a minute or longer; at most
-    /// `SHORTAGES_SHOWN`.
+    /// Blobs with pieces that no reachable peer has had for at least 30 s; at most `SHORTAGES_SHOWN`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<MissingView>,
     /// How many such blobs there are.
@@ -132,23 +122,22 @@ pub struct TransferView {
     pub missing_blobs: u32,
 }
 
-/// Pieces of a blob that nobody who can be reached has.
+/// Pieces of a blob that no reachable peer has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingView {
-    /// The blob.
     pub blob: Digest,
     /// Which pieces, how many, and for how long.
     #[serde(flatten)]
     pub shortage: Shortage,
 }
 
-/// The site of a node: the members of its zone that are there.
+/// A node's site: the members of its zone that are present.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SiteView {
     /// The zone's label; empty for none.
     pub zone: String,
-    /// Other members that are there.
+    /// Members present, excluding this node.
     pub members: u32,
     /// Payload that this node received from members of the site.
     pub inside_bytes: u64,
@@ -156,46 +145,42 @@ pub struct SiteView {
     pub outside_bytes: u64,
 }
 
-/// What other programs of the machine leave of its line.
+/// The background limit: bandwidth left over by other programs on this machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CourtesyView {
-    /// Whether they send now.
+    /// Whether other programs are sending now.
     pub others_send: bool,
-    /// What pieces may take, in bytes a second; none while the line is not there, or is not the one that they leave by.
+    /// Upload limit in bytes/s; absent if the interface is down or unused.
     pub bytes_per_second: Option<u64>,
 }
 
-/// What the swarm's rules come to on this node.
+/// State of piece transfer on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SwarmView {
-    /// The caps that hold now.
+    /// The caps currently in effect.
     pub caps: Caps,
-    /// What other programs of the machine leave of its line; none if the agent does not yield to them.
+    /// `None` if the agent does not yield to other traffic.
     pub courtesy: Option<CourtesyView>,
-    /// This node's site.
     pub site: SiteView,
-    /// What peers did that the piece protocol does not allow, by kind; kinds that never happened are left out.
+    /// Piece protocol violations by peers, counted by kind; zero counts are omitted.
     pub offences: BTreeMap<String, u64>,
     /// The budgets of releases that were published here, the oldest first.
     pub egress: Vec<EgressReport>,
     /// What is wrong with the network, and what to do about it.
     pub notices: Vec<Notice>,
-    /// How the newest version of each component came since the agent started, the newest last.
+    /// How each component's newest version was fetched since the agent started; newest last.
     pub choices: Vec<ChoiceView>,
 }
 
-/// How a version came to this machine.
+/// How a version was fetched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChoiceView {
-    /// The component.
     pub component: ComponentName,
-    /// The version's rollout.
     pub rollout: RolloutId,
-    /// What it was built from.
     pub method: Method,
-    /// Why, in words.
+    /// Human-readable reason for choosing `method`.
     pub why: String,
 }
 
@@ -209,8 +194,8 @@ pub enum Method {
     Chunks,
 }
 
-/// What the agent has used since it started. All but `links`, `gossip_mesh`,
-/// `egress_left_bytes` and `resident_bytes` only rise.
+/// Resource usage since the agent started. All but `links`, `gossip_mesh`, `egress_left_bytes` and `resident_bytes` are
+/// monotonic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counters {
@@ -218,7 +203,7 @@ pub struct Counters {
     pub uploaded_bytes: u64,
     /// Payload of pieces received from peers.
     pub downloaded_bytes: u64,
-    /// Of that, what came from this node's own site.
+    /// The part of `downloaded_bytes` from this node's own site.
     pub site_bytes: u64,
     /// Everything sent on links.
     pub link_sent_bytes: u64,
@@ -232,13 +217,13 @@ pub struct Counters {
     pub gossip_asked: u64,
     /// Neighbours in the gossip overlay's mesh.
     pub gossip_mesh: u64,
-    /// Pieces that were not what they should be.
+    /// Pieces that failed verification.
     pub corrupt_pieces: u64,
-    /// Payload sent of releases that have a budget.
+    /// Payload sent for releases with an egress budget.
     pub egress_sent_bytes: u64,
-    /// Of it, what was sent beyond a budget, because nobody else could be asked for it.
+    /// The part of `egress_sent_bytes` over budget, sent because there was no other source.
     pub egress_beyond_bytes: u64,
-    /// What the budgets have left, together. Rises and falls.
+    /// Remaining budget over all releases.
     pub egress_left_bytes: u64,
     /// Links that are up.
     pub links: u64,
@@ -248,17 +233,15 @@ pub struct Counters {
     pub cpu_ms: u64,
 }
 
-/// One event with its place in the stream.
+/// An event with its position in the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventLine {
-    /// Rises by one with every event of this agent's life; the first is 1.
+    /// Consecutive, starting at 1 on each boot.
     pub number: u64,
-    /// When, in milliseconds since 1970-01-01 UTC.
     pub unix_ms: u64,
-    /// What.
     #[serde(flatten)]
     pub event: Event,
-    /// Who signed the policy, census, release or command that it tells of.
+    /// Signers of the policy, census, release or command that the event is about.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signed_by: Vec<SignedBy>,
 }
@@ -267,23 +250,20 @@ pub struct EventLine {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum StreamLine {
-    /// An event.
     Event(Box<EventLine>),
-    /// The reader was too slow: so many events are lost to it here.
+    /// The reader fell behind and lost this many events.
     Missed {
-        /// How many.
         missed: u64,
     },
 }
 
-/// What became of a submitted fact that was not refused.
+/// The response to a submitted fact that was not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submission {
-    /// Whether it was news.
     pub verdict: Submitted,
 }
 
-/// See [`Submission`].
+/// Whether a submitted fact was new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Submitted {
@@ -293,7 +273,7 @@ pub enum Submitted {
     Known,
 }
 
-/// A question: which of these are missing?
+/// Asks which of these blobs the agent lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DigestList {
@@ -305,23 +285,20 @@ pub struct DigestList {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EgressRequest {
-    /// The release.
     pub release: RolloutId,
     /// The multiple of the payload, in thousandths.
     pub permille: u32,
-    /// Its blobs, at most `DIGESTS_MAX`; those that the agent does not have are passed over. More can
-    /// follow in further requests.
+    /// The release's blobs, at most `DIGESTS_MAX`; those the agent lacks are ignored. Further requests can add more.
     pub digests: Vec<Digest>,
 }
 
 /// The answer to a [`DigestList`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingAnswer {
-    /// Those that the agent does not have.
     pub missing: Vec<Digest>,
 }
 
-/// The question for events.
+/// Query parameters of `GET /v1/events`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EventsQuery {
@@ -330,28 +307,26 @@ pub struct EventsQuery {
     pub after: u64,
 }
 
-/// What became of a configuration that was read again.
+/// The result of reloading the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reloaded {
-    /// What has changed, by fields and components.
+    /// Fields and components that changed.
     pub changed: Vec<String>,
-    /// What is written otherwise than the agent goes by, until it is started again.
+    /// Changed settings that take effect only after a restart.
     pub restart: Vec<String>,
 }
 
-/// What every answer that is no success carries.
+/// The body of every error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorAnswer {
-    /// The error.
     pub error: ErrorView,
 }
 
-/// An error in words.
+/// A human-readable error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorView {
     /// What happened.
     pub what: String,
-    /// Why.
     pub why: String,
     /// What to do.
     pub todo: String,
@@ -417,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn every_event_survives_a_line_of_the_stream() {
+    fn every_event_round_trips_as_one_stream_line() {
         for event in one_of_each() {
             let line =
                 EventLine { number: u64::MAX, unix_ms: 1_800_000_000_000, event, signed_by: Vec::new() };

@@ -1,4 +1,4 @@
-//! What the control API needs of an agent.
+//! The interface that an agent implements to serve the control API.
 
 use std::future::Future;
 
@@ -14,49 +14,48 @@ use crate::history::RolloutRecord;
 
 /// An agent, as the control API's server sees it.
 pub trait Backend: Clone + Send + Sync + 'static {
-    /// The agent and its node as they are now.
     fn status(&self) -> impl Future<Output = AgentStatus> + Send;
-    /// Hands a fact in, as `Input::Submitted`.
+    /// Passes a fact to the node as `Input::Submitted`.
     fn submit(&self, fact: SignedFact) -> impl Future<Output = Verdict> + Send;
     /// The policy chain and the newest census.
     fn trust(&self) -> impl Future<Output = Vec<SignedFact>> + Send;
-    /// The manifest of a rollout and the census that it pins; nothing if it is not kept here.
+    /// A rollout's manifest and pinned census; empty if the rollout is not kept here.
     fn release(&self, rollout: RolloutId) -> impl Future<Output = Vec<SignedFact>> + Send;
-    /// What is kept of the events after this number, then the live ones.
+    /// Buffered events numbered above `after`, then live ones.
     fn events(&self, after: u64) -> EventStream;
     /// Those of `digests` that the store does not have.
     fn missing(&self, digests: Vec<Digest>) -> impl Future<Output = Vec<Digest>> + Send;
-    /// Takes a blob of exactly `bytes` bytes into the store. `body` yields at most that many, and an
-    /// error if the sender goes away before; after any error the store keeps nothing of it.
+    /// Stores a blob of exactly `bytes` bytes. `body` yields at most that many, and fails if the sender disconnects
+    /// early. Nothing is stored on error.
     fn import(
         &self,
         digest: Digest,
         bytes: u64,
         body: impl AsyncRead + Send + Unpin,
     ) -> impl Future<Output = Result<(), ImportError>> + Send;
-    /// Takes many small blobs into the store.
+    /// Stores a batch of small blobs.
     fn import_many(
         &self,
         blobs: Vec<(Digest, Bytes)>,
     ) -> impl Future<Output = Result<(), ImportError>> + Send;
     /// Sets a release's budget.
     fn set_egress(&self, request: EgressRequest) -> impl Future<Output = Result<(), String>> + Send;
-    /// Reads the configuration again; nothing has changed if it has mistakes.
+    /// Reloads the configuration; nothing changes if it is invalid.
     fn reload(&self) -> impl Future<Output = Result<Reloaded, String>> + Send;
-    /// What was recorded of rollouts, the newest first.
+    /// The rollout history, newest first.
     fn rollouts(&self) -> impl Future<Output = Vec<RolloutRecord>> + Send;
     /// The metrics as OpenMetrics text.
     fn metrics(&self) -> String;
 }
 
-/// Why a blob was not taken into the store; nothing was kept.
+/// Why a blob was not stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImportError {
-    /// The bytes have another digest: the sender's fault.
-    #[error("the bytes have another digest than the one they were sent under")]
+    /// The content does not match the digest: the sender's fault.
+    #[error("the content does not match its digest")]
     Mismatch,
     /// The sender stopped before the end.
-    #[error("the bytes ended early: {0}")]
+    #[error("the upload ended early: {0}")]
     Incomplete(String),
     /// This machine's disk is full, or the store is at its limit.
     #[error("{0}")]

@@ -3,9 +3,8 @@
 use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 
-/// Bytes of a batch at most.
+/// In bytes.
 pub(super) const BODY_MAX: usize = 16 << 20;
-/// Blobs of a batch at most.
 pub(super) const BLOBS_MAX: usize = 8_192;
 
 pub(super) fn encode(blobs: &[(Digest, Vec<u8>)]) -> Vec<u8> {
@@ -36,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_read_whole_or_refused() {
+    fn truncated_or_oversized_batch_is_rejected() {
         let (one, two) = (Digest([1; 32]), Digest([2; 32]));
         let body = Bytes::from(encode(&[(one, b"abc".to_vec()), (two, Vec::new())]));
         assert_eq!(decode(&body), Some(vec![(one, Bytes::from("abc")), (two, Bytes::new())]));

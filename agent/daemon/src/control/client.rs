@@ -1,7 +1,6 @@
-//! The client of the control API: one connection per request, everything that is read is bounded, and
-//! everything that is waited for has an end.
+//! The control API client. It uses one connection per request, with size limits and timeouts.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -30,11 +29,10 @@ use super::batch;
 use crate::history::{RolloutRecord, RolloutsAnswer};
 use groundswell_release::bundle::{BUNDLE_MAX, decode_facts};
 
-/// How long the agent may take to take a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the agent may take to begin its answer.
+/// Until the response headers arrive.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the agent may take to end its answer.
+/// Until the response body is complete.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long one blob may take in all: sending, verifying and flushing it.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -47,7 +45,7 @@ pub struct Client {
     socket: PathBuf,
 }
 
-/// What sort of thing went wrong: tells tools which exit code to use.
+/// Determines a tool's exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientErrorKind {
     /// No agent answers on the socket.
@@ -56,27 +54,23 @@ pub enum ClientErrorKind {
     NotPermitted,
     /// The fleet's rules refuse the fact.
     Refused,
-    /// What was sent is no good: not a fact, another digest, too large.
+    /// Invalid request: not a fact, wrong digest, or too large.
     BadInput,
-    /// The agent does not know such a thing.
     NotFound,
     /// The agent's disk is full, or failed.
     Disk,
-    /// The agent answered too late, or with something else than the API says.
+    /// The agent timed out, failed, or sent an invalid response.
     Trouble,
 }
 
-/// A request failed. Unless said otherwise the agent's state did not change.
+/// A failed request. Unless stated otherwise, the agent's state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {why}")]
 pub struct ClientError {
-    /// What sort of thing went wrong.
     pub kind: ClientErrorKind,
-    /// What happened.
     pub what: String,
-    /// Why.
     pub why: String,
-    /// What to do.
+    /// Suggested remedy.
     pub todo: String,
 }
 
@@ -88,7 +82,7 @@ impl ClientError {
     fn broken(why: impl Into<String>) -> Self {
         Self::new(
             ClientErrorKind::Trouble,
-            "the agent's answer broke off",
+            "the agent's response was interrupted",
             why,
             "look at the agent's log; if it was stopped meanwhile, start it and try again",
         )
@@ -97,7 +91,7 @@ impl ClientError {
     fn unclear(why: impl Into<String>) -> Self {
         Self::new(
             ClientErrorKind::Trouble,
-            "the agent's answer is not what the control API says",
+            "the agent's response does not follow the control API",
             why,
             "use the `swell` of the agent's own version; `swell status` names it",
         )
@@ -107,7 +101,7 @@ impl ClientError {
         Self::new(
             ClientErrorKind::Trouble,
             "the agent does not answer",
-            format!("it took the connection and said nothing for {} seconds", seconds.as_secs()),
+            format!("it accepted the connection but sent nothing for {} seconds", seconds.as_secs()),
             "look at the agent's log: its disk may be stuck, or the machine overloaded",
         )
     }
@@ -119,23 +113,11 @@ impl Client {
         Self { socket: socket.into() }
     }
 
-    /// The socket.
-    pub fn socket(&self) -> &Path {
-        &self.socket
-    }
-
-    /// The agent and its node as they are now.
-    ///
-    /// # Errors
-    /// See [`ClientErrorKind`].
     pub async fn status(&self) -> Result<AgentStatus, ClientError> {
         self.json(request(Method::GET, "/v1/status", Body::empty())).await
     }
 
-    /// What the agent recorded of rollouts, the newest first. Agents before 0.2.0 kept nothing.
-    ///
-    /// # Errors
-    /// See [`ClientErrorKind`].
+    /// The rollout history, newest first. Empty for agents before 0.2.0.
     pub async fn rollouts(&self) -> Result<Vec<RolloutRecord>, ClientError> {
         let asked: Result<RolloutsAnswer, _> =
             self.json(request(Method::GET, "/v1/rollouts", Body::empty())).await;
@@ -145,21 +127,14 @@ impl Client {
         }
     }
 
-    /// The events after the number `after` that are still kept (0: all of them), then the live ones,
-    /// for as long as the agent runs.
-    ///
-    /// # Errors
-    /// See [`ClientErrorKind`].
+    /// Streams buffered events numbered above `after` (0 for all), then live ones until the agent stops.
     pub async fn events(&self, after: u64) -> Result<EventReader, ClientError> {
         let path = format!("/v1/events?after={after}");
         let response = self.send(request(Method::GET, &path, Body::empty()), ANSWER_TIMEOUT).await?;
         Ok(EventReader { body: response.into_body(), buffer: Vec::new() })
     }
 
-    /// Hands a signed fact to the agent.
-    ///
-    /// # Errors
-    /// `Refused` with the rule that it breaks; see [`ClientErrorKind`].
+    /// Submits a signed fact. Fails with `Refused` and the violated rule if the node rejects it.
     pub async fn submit(&self, fact: &SignedFact) -> Result<Submitted, ClientError> {
         let body = Body::from(codec::encode(fact));
         let answer: Submission = self.json(request(Method::POST, "/v1/facts", body)).await?;
@@ -167,15 +142,12 @@ impl Client {
     }
 
     /// The policy chain and the newest census as the agent knows them. Read, not verified.
-    ///
-    /// # Errors
-    /// See [`ClientErrorKind`].
     pub async fn trust(&self) -> Result<Vec<SignedFact>, ClientError> {
         let bytes = self.bytes(request(Method::GET, "/v1/trust", Body::empty()), BUNDLE_MAX).await?;
         decode_facts(&bytes).map_err(|why| ClientError::unclear(format!("the fleet bundle: {why}")))
     }
 
-    /// What people signed for a rollout: its manifest, and the census that it pins. Read, not verified.
+    /// A rollout's signed manifest and pinned census. Decoded, not verified.
     ///
     /// # Errors
     /// `NotFound` if the agent does not keep the rollout, or is older than 0.2.0; see [`ClientErrorKind`].
@@ -186,9 +158,6 @@ impl Client {
     }
 
     /// Those of `digests` that the agent's store does not have.
-    ///
-    /// # Errors
-    /// See [`ClientErrorKind`].
     pub async fn missing(&self, digests: &[Digest]) -> Result<Vec<Digest>, ClientError> {
         let mut missing = Vec::new();
         for digests in digests.chunks(DIGESTS_MAX) {
@@ -217,10 +186,7 @@ impl Client {
         Ok(())
     }
 
-    /// Has the agent read its configuration again.
-    ///
-    /// # Errors
-    /// `BadInput` if it has mistakes; nothing changed then. See [`ClientErrorKind`].
+    /// Makes the agent reload its configuration. If that is invalid, fails with `BadInput` and changes nothing.
     pub async fn reload(&self) -> Result<Reloaded, ClientError> {
         self.json(request(Method::POST, "/v1/reload", Body::empty())).await
     }
@@ -228,8 +194,7 @@ impl Client {
     /// Uploads the `bytes` bytes of `reader`, whose digest is `digest`, into the agent's store.
     ///
     /// # Errors
-    /// `BadInput` if the reader holds fewer or more bytes, or others than the digest says; `Disk` if
-    /// there is no room; the store kept nothing then. See [`ClientErrorKind`].
+    /// `BadInput` if the length or digest is wrong; `Disk` if there is no space. Nothing is stored on error.
     pub async fn put_blob(
         &self,
         digest: Digest,
@@ -278,9 +243,6 @@ impl Client {
     }
 
     /// The agent's metrics as OpenMetrics text.
-    ///
-    /// # Errors
-    /// See [`ClientErrorKind`].
     pub async fn metrics(&self) -> Result<String, ClientError> {
         let mut request = request(Method::GET, "/metrics", Body::empty());
         request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/openmetrics-text"));
@@ -298,7 +260,7 @@ impl Client {
         read(response.into_body(), max).await
     }
 
-    /// Sends a request and hands on its answer if it is a success.
+    /// Sends a request and turns a non-success status into an error.
     async fn send(
         &self,
         request: Request<Body>,
@@ -326,7 +288,7 @@ impl Client {
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| ClientError::broken(error.to_string()))?;
-        // Its failure is seen by the request that it carries.
+        // Connection errors surface through the request.
         tokio::spawn(async move {
             let _ = connection.await;
         });
@@ -372,24 +334,23 @@ pub struct EventReader {
 }
 
 impl EventReader {
-    /// The next line. `None` when the agent has ended the stream because it stops. Waits for as long
-    /// as nothing happens; giving up waiting loses nothing.
+    /// Waits for the next line; `None` once the agent stops. Cancel-safe.
     ///
     /// # Errors
-    /// `Trouble` if the agent went away or says something else than the API. Read no further then.
+    /// `AgentFailure` if the agent disconnects or sends invalid data. Do not read further after an error.
     pub async fn next(&mut self) -> Result<Option<StreamLine>, ClientError> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 match serde_json::from_slice(&line) {
                     Ok(line) => return Ok(Some(line)),
-                    // A later agent may tell of more than this program knows.
+                    // A newer agent may send unknown kinds of event.
                     Err(_) if is_event(&line) => continue,
                     Err(error) => return Err(ClientError::unclear(error.to_string())),
                 }
             }
             if self.buffer.len() > LINE_MAX {
-                return Err(ClientError::unclear("a line of the event stream has no end"));
+                return Err(ClientError::unclear("a line of the event stream is too long"));
             }
             let Some(frame) = self.body.frame().await else { return Ok(None) };
             if let Ok(bytes) = frame.map_err(|error| ClientError::broken(error.to_string()))?.into_data() {
@@ -398,14 +359,14 @@ impl EventReader {
         }
     }
 
-    /// The line that is here already, if one is: lets a reader take a burst as one.
+    /// Returns the next line if it has already arrived, so that a burst can be handled together.
     pub fn ready(&mut self) -> Option<Result<StreamLine, ClientError>> {
         use futures::FutureExt;
         self.next().now_or_never()?.transpose()
     }
 }
 
-/// Whether a line is an event, if perhaps of a kind that this program does not know.
+/// Whether a line is an event, possibly of an unknown kind.
 fn is_event(line: &[u8]) -> bool {
     let line: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
     line["number"].is_u64() && line["event"].is_string()
@@ -455,7 +416,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> ClientError {
     }
 }
 
-/// Passes on a reader's bytes and insists that there are exactly so many.
+/// A reader that fails unless its source has exactly the expected length.
 struct Exactly<R> {
     reader: tokio::io::Take<R>,
     left: u64,
@@ -463,7 +424,7 @@ struct Exactly<R> {
 
 impl<R: AsyncRead> Exactly<R> {
     fn new(reader: R, bytes: u64) -> Self {
-        // One more is asked for, to see a reader that holds more.
+        // Read one extra byte to detect an overlong source.
         Self { reader: reader.take(bytes.saturating_add(1)), left: bytes }
     }
 }
@@ -496,7 +457,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_of_later_agents_are_passed_over_and_other_lines_are_not() {
+    fn unknown_event_kinds_count_as_events_but_other_lines_do_not() {
         assert!(is_event(br#"{"number":7,"unix_ms":1,"event":"something_new","more":[1]}"#));
         for line in
             ["", "{}", "[]", r#"{"event":"done"}"#, r#"{"number":"7","event":"done"}"#, "{\"number\":7"]

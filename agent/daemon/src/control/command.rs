@@ -1,4 +1,4 @@
-//! An operator's command, signed where the operator sits: no agent ever holds an operator's key.
+//! Builds and signs operator commands on the client side: no agent ever holds an operator's key.
 
 use std::sync::Arc;
 
@@ -17,23 +17,23 @@ use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
 use groundswell_release::vouched::VouchedRelease;
 
-/// What a command is about, and the documents by which it is signed.
+/// The rollout that a command targets, and the documents needed to sign it.
 #[derive(Clone, Debug)]
 pub struct Subject {
-    /// The rollout; what people signed of it is as they signed it.
+    /// If `vouched` is set, the signed fields come from the verified documents.
     pub rollout: RolloutStatus,
     /// The fleet's documents.
     pub bundle: Bundle,
-    /// Who vouches for the release; none if the agent's word was taken for all of it.
+    /// The verified release; `None` if the agent was trusted without verification.
     pub vouched: Option<VouchedRelease>,
 }
 
 impl Subject {
-    /// Looks up the rollout that an agent names. With a bundle of the operator's `own` nothing of the agent's is signed that
-    /// this one does not vouch for; the agent's may be newer, if it follows from it.
+    /// Looks up the rollout that an agent reports. Given the operator's `own` bundle, verifies the agent's claims
+    /// against it; the agent's bundle is used if it is a valid successor.
     ///
     /// # Errors
-    /// When the agent cannot be asked, or says what nobody signed.
+    /// If the request fails, or the agent's claims are not backed by signatures.
     pub async fn look_up(
         client: &Client,
         claimed: &RolloutStatus,
@@ -50,19 +50,19 @@ impl Subject {
             let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
             refused("your fleet bundle and the agent disagree", why, todo)
         })?;
-        let what = "cannot tell what the order would be for";
+        let what = "cannot verify which release the command is for";
         let documents = match client.release(claimed.rollout).await {
             Ok(documents) => documents,
             Err(error) if error.kind != ClientErrorKind::NotFound => return Err(error),
-            // Scripts go on while a fleet is updated. Once its policy leaves out old agents nobody can pose as one.
+            // Keeps scripts working during a fleet upgrade. Once the policy excludes old agents, none can pose as one.
             Err(_) if may_be_too_old(&client.status().await?.version, &bundle) => {
                 return Ok(Self { rollout: claimed.clone(), bundle, vouched: None });
             }
             Err(error) => {
                 return Err(ClientError {
                     what: what.to_owned(),
-                    why: format!("the agent does not show what people signed ({})", error.why),
-                    todo: "name the socket of another agent, or say --trust-agent to take this one's word"
+                    why: format!("the agent does not provide the signed release ({})", error.why),
+                    todo: "name the socket of another agent, or pass --trust-agent to skip verification"
                         .to_owned(),
                     ..error
                 });
@@ -76,17 +76,14 @@ impl Subject {
         Ok(Self { rollout, bundle, vouched: Some(vouched) })
     }
 
-    /// The version of the policy to sign a command under, and as many of `keys` as it asks for.
-    ///
-    /// # Errors
-    /// When there are too few.
+    /// Picks the policy version to sign under and as many of `keys` as it requires. Fails if there are too few.
     pub fn signers<'a, S: Signer>(&self, keys: &'a [S]) -> Result<(u32, Vec<&'a S>), Problem> {
         let choose = |policy: &Arc<Policy>| {
             let signers = choose_signers(policy, RoleName::Operator, keys, "cannot sign the command")?;
             Ok((policy.version, signers))
         };
         let newest = self.bundle.newest_policy();
-        // Under a policy that all members of the rollout understand the command reaches all of them.
+        // Prefer a policy that every member of the rollout understands, so that the command reaches them all.
         let mut understood = (1..=newest.version).rev().filter_map(|version| self.bundle.policy(version));
         match understood.find(|policy| policy.needs_agent <= self.rollout.needs_agent).map(choose) {
             Some(Ok(chosen)) => Ok(chosen),
@@ -94,10 +91,7 @@ impl Subject {
         }
     }
 
-    /// The command, signed by `signers` under the policy of that version.
-    ///
-    /// # Errors
-    /// When one of them cannot sign.
+    /// Signs the command under the given policy version.
     pub fn sign<S: Signer>(
         &self,
         instruction: Instruction,
@@ -110,7 +104,7 @@ impl Subject {
     }
 }
 
-/// Whether an agent of this version may be unable to show what people signed.
+/// Whether an agent of this version may be unable to serve the signed documents.
 fn may_be_too_old(agent: &str, bundle: &Bundle) -> bool {
     let is_old = agent.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::EXTENSIBLE);
     is_old && bundle.newest_policy().needs_agent < AgentVersion::EXTENSIBLE
@@ -120,7 +114,7 @@ fn refused(what: &str, why: String, todo: &str) -> ClientError {
     ClientError { kind: ClientErrorKind::BadInput, what: what.to_owned(), why, todo: todo.to_owned() }
 }
 
-/// `instruction` on `rollout`. What does not fit a note is cut from `note`.
+/// Builds the command statement, truncating `note` to fit.
 pub(super) fn statement(rollout: RolloutId, instruction: Instruction, note: &str, policy: u32) -> Statement {
     Statement::Command(Command { rollout, policy, instruction, note: to_note(note) })
 }
@@ -143,7 +137,7 @@ mod tests {
     use crate::control::testing::House;
 
     #[tokio::test]
-    async fn an_agent_that_shows_no_signatures_is_believed_only_where_that_is_wanted() {
+    async fn agent_without_signed_documents_is_trusted_only_on_request_or_when_old() {
         let (keys, bundle) = small_fleet();
         let (claimed, manifest) = released(&bundle, "web", &keys.release);
         let house = House::new().await;

@@ -1,7 +1,7 @@
-//! The ring of events behind the live stream.
+//! The ring buffer behind the live event stream.
 //!
-//! One ring serves every reader: a reader is a number, its place in the ring, so that a slow one costs
-//! nothing and is told exactly how many events it missed. Events are never waited for by the pusher.
+//! All readers share one ring and hold only a position in it. A slow reader never blocks the writer, and learns exactly
+//! how many events it missed.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -42,12 +42,12 @@ impl EventLog {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Adds an event, stamped with the wall clock, and returns its number. The oldest makes room.
+    /// Appends an event with the current time and returns its number. Evicts the oldest when full.
     pub fn push(&self, event: Event) -> u64 {
         self.push_signed(event, Vec::new())
     }
 
-    /// The same for an event about a document that people signed.
+    /// Like [`Self::push`], with the signers of the document that the event is about.
     pub fn push_signed(&self, event: Event, signed_by: Vec<SignedBy>) -> u64 {
         let mut ring = self.ring();
         let number = *self.shared.newest.borrow() + 1;
@@ -55,13 +55,13 @@ impl EventLog {
             ring.pop_front();
         }
         ring.push_back(EventLine { number, unix_ms: unix_ms(), event, signed_by });
-        // Under the ring's lock, so that numbers and places agree for every reader.
+        // Update under the ring's lock, so that readers see consistent numbers and positions.
         self.shared.newest.send_replace(number);
         number
     }
 
-    /// What is kept after the number `after`, then whatever comes. 0 stands for all that is kept, and
-    /// so does a number that was never given out: it stems from an earlier life of the agent.
+    /// Streams events numbered above `after`. Starts at the oldest buffered event if `after` is 0, or was never issued
+    /// and so comes from an earlier boot.
     pub fn subscribe(&self, after: u64) -> EventStream {
         let newest = self.shared.newest.subscribe();
         let known = *newest.borrow();
@@ -98,7 +98,7 @@ impl EventLog {
     }
 }
 
-/// One reader's place in the ring.
+/// One reader's position in the ring.
 pub struct EventStream {
     log: EventLog,
     newest: watch::Receiver<u64>,
@@ -106,8 +106,7 @@ pub struct EventStream {
 }
 
 impl EventStream {
-    /// The next lines, at least one and at most `BATCH_MAX` and a word on what was missed. Waits for as
-    /// long as there is none; giving up waiting loses nothing.
+    /// Waits for up to `BATCH_MAX` events, preceded by a `Missed` line if any were lost. Cancel-safe.
     pub async fn next(&mut self) -> Vec<StreamLine> {
         loop {
             self.newest.borrow_and_update();
@@ -121,7 +120,7 @@ impl EventStream {
     }
 }
 
-/// Now, in milliseconds since 1970-01-01 UTC; 0 on a clock that stands before.
+/// The current Unix time in milliseconds; 0 if the clock is before 1970.
 pub fn unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -146,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_gets_the_backlog_and_then_what_comes() {
+    async fn reader_gets_the_backlog_then_live_events() {
         let log = EventLog::new();
         assert_eq!(log.push(event(1)), 1);
         assert_eq!(log.push(event(2)), 2);
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_number_of_an_earlier_life_stands_for_all_that_is_kept() {
+    async fn number_from_an_earlier_boot_replays_all_buffered_events() {
         let log = EventLog::new();
         log.push(event(1));
         log.push(event(2));

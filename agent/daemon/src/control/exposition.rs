@@ -1,15 +1,14 @@
-//! Metrics in the form that was asked for: OpenMetrics, or Prometheus' own text format for everybody else.
+//! Content negotiation for metrics: OpenMetrics if requested, otherwise the Prometheus text format.
 
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 
-/// What OpenMetrics calls itself.
 const OPENMETRICS: &str = "application/openmetrics-text";
 const OPENMETRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The text and its type, for a reader that says what it takes. Prometheus names OpenMetrics; people with curl,
-/// and `promtool check metrics`, get the format that they can read.
+/// Returns the content type and body for the `Accept` header. Prometheus asks for OpenMetrics; curl and `promtool check
+/// metrics` get the older format.
 pub(super) fn for_reader(openmetrics: String, headers: &HeaderMap) -> (&'static str, String) {
     let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     if accepted.any(|value| value.contains(OPENMETRICS)) {
@@ -56,7 +55,7 @@ groundswell_links 3
 ";
 
     #[test]
-    fn who_does_not_ask_for_openmetrics_gets_prometheus_own_format() {
+    fn prometheus_format_is_served_unless_openmetrics_is_requested() {
         let (kind, text) = for_reader(OPEN.to_owned(), &HeaderMap::new());
         assert_eq!(kind, PROMETHEUS_TYPE);
         assert_eq!(

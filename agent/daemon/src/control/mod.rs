@@ -1,10 +1,11 @@
 //! The control API: how people and tools on this machine talk to a running agent.
 //!
-//! HTTP/1.1 with JSON over a Unix socket that only its owner can open; the file's mode is the access
-//! control. [`server::Server`] answers from a [`Backend`], [`client::Client`] asks, [`api`] is what
-//! they exchange, and [`events::EventLog`] is the ring behind the live stream. Deliberately absent:
-//! keys (operators' commands are signed by whoever sends them, see [`command`]), remote access (the
-//! optional TCP listener serves `GET /metrics` alone), and any knowledge of how the backend works.
+//! HTTP/1.1 with JSON over a Unix socket; the file mode restricts access to its owner. [`server::Server`] serves a
+//! [`Backend`], [`client::Client`] calls it, [`api`] defines the messages, and [`events::EventLog`] buffers the live
+//! stream.
+//!
+//! The server holds no keys: clients sign operator commands (see [`command`]). There is no remote access: the optional
+//! TCP listener serves only `GET /metrics`.
 
 pub mod api;
 pub mod backend;

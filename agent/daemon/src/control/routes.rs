@@ -1,4 +1,4 @@
-//! What the control API answers to which request.
+//! The control API's routes and request handlers.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ pub(super) fn metrics<B: Backend>(backend: B) -> Router {
         .with_state(Shared { backend, stop: CancellationToken::new() })
 }
 
-/// An answer that is no success.
+/// An error response.
 struct Problem {
     status: StatusCode,
     error: ErrorView,
@@ -125,7 +125,7 @@ async fn submit<B: Backend>(
     let body = read_body(request, FACT_BODY_MAX, "fact").await?;
     let fact: SignedFact = codec::decode(&body).map_err(|error| {
         let todo = "send the file that `swell release sign` or `swell fleet` wrote, unchanged";
-        Problem::bad_request("the body is no signed fact", error.to_string(), todo)
+        Problem::bad_request("the body is not a signed fact", error.to_string(), todo)
     })?;
     match shared.backend.submit(fact).await {
         Verdict::Accepted => Ok(Json(Submission { verdict: Submitted::Accepted })),
@@ -134,7 +134,7 @@ async fn submit<B: Backend>(
             StatusCode::CONFLICT,
             "the fleet's rules refuse it",
             why.words(),
-            "nothing has changed; `swell status` shows the policy and census that this node goes by",
+            "nothing has changed; `swell status` shows the policy and census that this node uses",
         )),
     }
 }
@@ -149,7 +149,7 @@ async fn release<B: Backend>(
     Path(rollout): Path<String>,
 ) -> Result<Response, Problem> {
     let rollout: Digest = rollout.parse().map_err(|error: groundswell_protocol::digest::NotHex| {
-        Problem::bad_request("the rollout has no proper name", error.to_string(), "name it by its whole id")
+        Problem::bad_request("the rollout id is invalid", error.to_string(), "use its full id")
     })?;
     let documents = shared.backend.release(RolloutId(rollout)).await;
     if documents.is_empty() {
@@ -193,7 +193,7 @@ async fn egress<B: Backend>(
     if request.digests.len() > DIGESTS_MAX {
         let why = format!("{} digests are named, more than {DIGESTS_MAX}", request.digests.len());
         let todo = "name the rest in further requests";
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "the budget names too much", why, todo));
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "the budget lists too many digests", why, todo));
     }
     let set = shared.backend.set_egress(request).await;
     set.map(|()| StatusCode::NO_CONTENT).map_err(|why| {
@@ -205,7 +205,7 @@ async fn egress<B: Backend>(
 async fn reload<B: Backend>(State(shared): State<Shared<B>>) -> Result<Json<Reloaded>, Problem> {
     shared.backend.reload().await.map(Json).map_err(|why| {
         let todo = "correct it, and try again; the agent goes on as before";
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the configuration was not taken", why, todo)
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the configuration was not applied", why, todo)
     })
 }
 
@@ -215,7 +215,7 @@ async fn import<B: Backend>(
     request: Request,
 ) -> Result<StatusCode, Problem> {
     let digest: Digest = digest.parse().map_err(|error: groundswell_protocol::digest::NotHex| {
-        Problem::bad_request("the blob has no proper name", error.to_string(), "name it by its BLAKE3 digest")
+        Problem::bad_request("the blob digest is invalid", error.to_string(), "name it by its BLAKE3 digest")
     })?;
     let bytes = blob_length(request.headers())?;
     let mut body = StreamReader::new(paced(request.into_body())).take(bytes);
@@ -240,25 +240,24 @@ async fn import_many<B: Backend>(
         .map_err(|error| import_problem("the blobs were not stored", &error))
 }
 
-/// A body piece by piece; one that stands still ends with an error.
+/// Streams a body, failing if the sender stalls for `PAUSE_MAX`.
 fn paced(body: Body) -> impl Stream<Item = std::io::Result<Bytes>> + Send + Unpin {
     let pieces = stream::unfold(body.into_data_stream(), |mut pieces| async move {
         let piece = match tokio::time::timeout(PAUSE_MAX, pieces.next()).await {
             Ok(piece) => piece?.map_err(std::io::Error::other),
-            Err(_) => Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "the sender stands still")),
+            Err(_) => Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "the sender stalled")),
         };
         Some((piece, pieces))
     });
     Box::pin(pieces)
 }
 
-/// Reads what is left of an upload that was refused, so that its sender, who writes before it reads,
-/// gets to see why.
+/// Discards the rest of a rejected upload. The sender writes before it reads, and would otherwise miss the error.
 async fn drain(mut rest: impl AsyncRead + Unpin, patience: Duration) {
     let _ = tokio::time::timeout(patience, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
 }
 
-/// A whole body of at most `max` bytes. `name` says what it should be.
+/// Reads a body of at most `max` bytes. `name` describes it in errors.
 async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, Problem> {
     let most = max as u64;
     let declared = declared_length(request.headers());
@@ -274,7 +273,7 @@ async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, Pr
     if too_large {
         drain(reader, DOCUMENT_DRAIN).await;
         let (status, what) = (StatusCode::PAYLOAD_TOO_LARGE, format!("the {name} is too large"));
-        let why = format!("{most} bytes are the most");
+        let why = format!("the limit is {most} bytes");
         return Err(Problem::new(status, &what, why, "check that this is the right file"));
     }
     Ok(body.into())
@@ -288,10 +287,10 @@ fn blob_length(headers: &HeaderMap) -> Result<u64, Problem> {
     let Some(bytes) = declared_length(headers) else {
         let status = StatusCode::LENGTH_REQUIRED;
         let why = "there is no Content-Length";
-        return Err(Problem::new(status, "the blob's size is not known", why, "say it before the bytes"));
+        return Err(Problem::new(status, "the blob's size is not known", why, "set that header"));
     };
     if bytes > BLOB_MAX {
-        let why = format!("it has {bytes} bytes; {BLOB_MAX} is the most");
+        let why = format!("it has {bytes} bytes; the limit is {BLOB_MAX}");
         let todo = "build the release again: its blobs are never that large";
         return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "the blob is too large", why, todo));
     }
@@ -331,6 +330,6 @@ async fn unknown_path(request: Request) -> Problem {
 }
 
 async fn wrong_method(request: Request) -> Problem {
-    let why = format!("{} cannot be asked with {}", request.uri().path(), request.method());
+    let why = format!("{} does not support {}", request.uri().path(), request.method());
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "no such request", why, "see the control API's table")
 }

@@ -1,4 +1,4 @@
-//! The control API's server: connections, their number and their end. What is answered: `routes`.
+//! The control API server: accepts, limits and shuts down connections. The handlers are in `routes`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,16 +21,16 @@ use super::socket::{self, SocketFile};
 
 pub use super::socket::BindError;
 
-/// Connections at a time, on each listener; more wait to be taken.
+/// Concurrent connections per listener; further ones wait in the backlog.
 pub const CONNECTIONS_MAX: usize = 64;
 /// How long a peer may take to send a request's head, and stay idle between two.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long answers under way may take to end once the agent stops.
+/// Time for in-flight responses to finish at shutdown.
 const GRACE: Duration = Duration::from_secs(2);
-/// Pause after a failure to take a connection, which is for want of file descriptors as a rule.
+/// Pause after a failed accept, usually caused by running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A server that listens and does not answer yet.
+/// A server that is bound but not yet serving.
 pub struct Server {
     control: UnixListener,
     metrics: Option<TcpListener>,
@@ -38,11 +38,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on `socket`, and on `metrics` for `GET /metrics` alone. A socket file that nobody
-    /// answers on is replaced; the new one has mode 0600 before anybody can reach it.
-    ///
-    /// # Errors
-    /// What is in the way; nothing was changed then.
+    /// Binds `socket`, and `metrics` for `GET /metrics` only. Replaces a stale socket file; the new one has mode 0600
+    /// before it is reachable. Changes nothing on error.
     pub async fn bind(socket: impl Into<PathBuf>, metrics: Option<SocketAddr>) -> Result<Self, BindError> {
         let socket = socket.into();
         // Before the socket, so that an error there leaves no file behind.
@@ -59,26 +56,24 @@ impl Server {
         self.metrics.as_ref().and_then(|listener| listener.local_addr().ok())
     }
 
-    /// Answers from `backend` until `stop`, then ends the live streams, lets other answers end for a
-    /// short while, and removes the socket file.
+    /// Serves `backend` until `stop`. Then ends live streams, removes the socket file, and briefly waits for in-flight
+    /// responses.
     pub async fn serve(self, backend: impl Backend, stop: CancellationToken) {
         let tasks = TaskTracker::new();
         if let Some(listener) = self.metrics {
             tasks.spawn(accept(listener, routes::metrics(backend.clone()), stop.clone(), tasks.clone()));
         }
         accept(self.control, routes::control(backend, stop.clone()), stop, tasks.clone()).await;
-        // No new agent is kept waiting for answers under way.
+        // Release the path first, so that a new agent need not wait for in-flight responses.
         drop(self.file);
         tasks.close();
         let _ = tokio::time::timeout(GRACE, tasks.wait()).await;
     }
 }
 
-/// What connections are taken from.
+/// A Unix or TCP listener.
 trait Listener {
-    /// A connection.
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
-    /// Takes the next one.
     fn accept(&self) -> impl Future<Output = std::io::Result<Self::Stream>> + Send;
 }
 
@@ -117,14 +112,14 @@ async fn accept(listener: impl Listener, router: Router, stop: CancellationToken
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "The control API cannot take a connection.");
+                tracing::warn!(%error, "The control API cannot accept a connection.");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 }
 
-/// Serves one connection to its end. How it ends is the peer's affair.
+/// Serves one connection until it closes, ignoring its errors.
 async fn converse(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     router: Router,

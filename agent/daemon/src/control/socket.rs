@@ -1,4 +1,4 @@
-//! The socket file: only its owner ever reaches it, one agent has it, and it goes when the agent goes.
+//! Creates the control socket file: owner-only, exclusive to one agent, and removed on exit.
 
 use std::fs::{File, Permissions};
 use std::io;
@@ -11,34 +11,27 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::net::UnixListener;
 
-/// Bytes of a socket's path that the kernel takes (`sun_path` without its zero).
+/// Longest socket path in bytes (`sun_path` without its NUL).
 pub(super) const SOCKET_PATH_MAX: usize = 107;
-/// Connections that wait to be taken.
 const BACKLOG: i32 = 64;
-/// How long another agent's binding in the same directory is waited for.
+/// How long to wait for another agent that is binding in the same directory.
 const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Why the control API cannot listen. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another agent has the socket.
     #[error("another agent answers on {}", .0.display())]
     InUse(PathBuf),
-    /// Something else than a socket is in the way.
-    #[error("{} exists and is no socket: move it away, or choose another `socket`", .0.display())]
+    #[error("{} exists and is not a socket: move it away, or choose another `socket`", .0.display())]
     NotASocket(PathBuf),
-    /// The kernel takes no path that long.
     #[error("the socket's path {} is too long: choose a `socket` of at most 96 bytes", .0.display())]
     TooLong(PathBuf),
-    /// The metrics' address cannot be listened on.
     #[error("cannot listen on {0} for metrics: {1}: choose another `metrics` address")]
     Metrics(std::net::SocketAddr, io::Error),
-    /// The directory or the disk.
+    /// A filesystem error.
     #[error("cannot make the socket {}: {error}: check that its directory exists and may be written to", path.display())]
     Local {
-        /// The socket.
         path: PathBuf,
-        /// What the system says.
         error: io::Error,
     },
 }
@@ -58,15 +51,12 @@ impl Drop for SocketFile {
     }
 }
 
-/// The name under which the socket is made.
+/// The socket is created under this name and then renamed.
 fn unseen(path: &Path) -> PathBuf {
     path.with_file_name(format!(".swell-{}", std::process::id()))
 }
 
-/// Whether the kernel takes such a path for a socket.
-///
-/// # Errors
-/// `BindError::TooLong`.
+/// Checks that both the path and its temporary name fit in `sun_path`.
 pub fn check_length(path: &Path) -> Result<(), BindError> {
     let too_long = |path: &Path| path.as_os_str().len() > SOCKET_PATH_MAX;
     if too_long(path) || too_long(&unseen(path)) { Err(BindError::TooLong(path.to_owned())) } else { Ok(()) }
@@ -114,7 +104,7 @@ fn refuse_if_taken(path: &Path) -> Result<(), BindError> {
     }
     match probe(path) {
         Ok(()) => Err(BindError::InUse(path.to_owned())),
-        // A full backlog: somebody has it and is busy.
+        // The backlog is full: the socket's owner is alive but busy.
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(BindError::InUse(path.to_owned())),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

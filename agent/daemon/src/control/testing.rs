@@ -1,4 +1,4 @@
-//! A backend of a few lines behind a real socket, for tests of both ends.
+//! A fake backend behind a real socket, for client and server tests.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,13 +32,13 @@ pub const ROOM_BYTES: u64 = 1_000_000;
 
 #[derive(Clone)]
 pub struct Fake {
-    /// Another one for each life.
+    /// Differs for each instance, like an agent's boots.
     started_unix_ms: u64,
     pub log: EventLog,
     pub blobs: Arc<Mutex<BTreeMap<Digest, Vec<u8>>>>,
     pub facts: Arc<Mutex<Vec<SignedFact>>>,
     pub budgets: Arc<Mutex<Vec<EgressRequest>>>,
-    /// What it gives out as the signed documents of any rollout.
+    /// Returned as the signed documents of any rollout.
     pub release: Arc<Mutex<Vec<SignedFact>>>,
     /// The agent's version.
     pub version: Arc<Mutex<&'static str>>,
@@ -235,7 +235,7 @@ impl House {
         Self::in_directory(tempfile::tempdir().unwrap()).await
     }
 
-    /// As an agent that starts anew.
+    /// Starts with a fresh backend, like a restarted agent.
     pub async fn in_directory(directory: tempfile::TempDir) -> Self {
         let socket = directory.path().join("agent.sock");
         let server = Server::bind(&socket, Some("127.0.0.1:0".parse().unwrap())).await.unwrap();

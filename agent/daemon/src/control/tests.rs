@@ -43,7 +43,7 @@ async fn status_and_metrics_are_served() {
 }
 
 #[tokio::test]
-async fn only_the_owner_may_open_the_socket_and_it_goes_with_the_agent() {
+async fn socket_is_owner_only_and_removed_on_shutdown() {
     let house = House::new().await;
     let mode = std::fs::symlink_metadata(house.socket()).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -60,7 +60,7 @@ async fn only_the_owner_may_open_the_socket_and_it_goes_with_the_agent() {
 }
 
 #[tokio::test]
-async fn a_second_agent_is_refused_and_the_first_goes_on() {
+async fn second_agent_is_refused_and_the_first_keeps_serving() {
     let house = House::new().await;
     let second = Server::bind(house.socket(), None).await;
     assert!(matches!(second, Err(BindError::InUse(_))));
@@ -82,7 +82,7 @@ async fn a_stale_socket_is_replaced() {
 }
 
 #[tokio::test]
-async fn what_is_no_socket_is_left_alone() {
+async fn unusable_socket_path_is_rejected_and_left_untouched() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("agent.sock");
     std::fs::write(&socket, "precious").unwrap();
@@ -133,7 +133,7 @@ async fn events_come_from_the_ring_and_then_live_until_the_agent_stops() {
 }
 
 #[tokio::test]
-async fn a_reader_that_lags_is_told_and_holds_nobody_up() {
+async fn lagging_reader_is_notified_and_does_not_block_the_writer() {
     let house = House::new().await;
     house.fake.log.push(Event::Policy { version: 1 });
     let mut events = house.client.events(0).await.unwrap();
@@ -162,7 +162,7 @@ async fn a_reader_that_lags_is_told_and_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn facts_get_the_node_s_verdict() {
+async fn submit_reports_accepted_known_or_refused() {
     let house = House::new().await;
     let rollout = rollout();
     let sign = |fleet, instruction| {
@@ -186,7 +186,7 @@ async fn facts_get_the_node_s_verdict() {
 }
 
 #[tokio::test]
-async fn a_blob_is_taken_whole_and_true_or_not_at_all() {
+async fn blob_is_stored_only_if_length_and_digest_match() {
     let house = House::new().await;
     let content: Vec<u8> = (0..300_000_u32).flat_map(u32::to_le_bytes).take(700_000).collect();
     let digest = Digest::of(&content);
@@ -208,7 +208,7 @@ async fn a_blob_is_taken_whole_and_true_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_told_to_a_sender_that_is_still_sending() {
+async fn full_disk_is_reported_to_a_client_that_is_still_uploading() {
     let house = House::new().await;
     let content = vec![1; 8_000_000];
     let outcome = house.client.put_blob(Digest::of(&content), 8_000_000, Cursor::new(content)).await;
@@ -219,7 +219,7 @@ async fn a_full_disk_is_told_to_a_sender_that_is_still_sending() {
 }
 
 #[tokio::test]
-async fn a_sender_that_vanishes_leaves_nothing() {
+async fn interrupted_upload_stores_nothing() {
     let house = House::new().await;
     let digest = Digest::of(b"hello");
     let mut stream = UnixStream::connect(house.socket()).await.unwrap();
@@ -231,7 +231,7 @@ async fn a_sender_that_vanishes_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn wrong_requests_are_refused_in_words() {
+async fn invalid_requests_get_a_status_and_a_remedy() {
     let house = House::new().await;
     let digest = Digest::of(b"x");
     let blob = format!("PUT /v1/blobs/{digest}");
@@ -258,7 +258,7 @@ async fn wrong_requests_are_refused_in_words() {
 }
 
 #[tokio::test]
-async fn hostile_bytes_leave_the_server_answering() {
+async fn server_survives_malformed_http() {
     let house = House::new().await;
     let long_head = [b"GET /".as_slice(), &[b'a'; 200_000], b" HTTP/1.1\r\n\r\n"].concat();
     for request in [&b"\0\x01\x02garbage\r\n\r\n"[..], &long_head, b"GET / HTTP/9.9\r\n\r\n"] {
@@ -270,7 +270,7 @@ async fn hostile_bytes_leave_the_server_answering() {
 }
 
 #[tokio::test]
-async fn the_tcp_address_serves_metrics_alone() {
+async fn tcp_listener_serves_only_metrics() {
     let house = House::new().await;
     let ask = async |path: &str| {
         let stream = TcpStream::connect(house.metrics).await.unwrap();
@@ -293,7 +293,7 @@ async fn the_tcp_address_serves_metrics_alone() {
 }
 
 #[tokio::test]
-async fn a_budget_arrives_whole_and_one_out_of_bounds_is_bad_input() {
+async fn large_budget_is_split_and_out_of_range_budget_is_rejected() {
     let house = House::new().await;
     let release = RolloutId(Digest::of(b"a release"));
     let digests: Vec<Digest> =

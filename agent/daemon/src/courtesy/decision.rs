@@ -1,71 +1,70 @@
-//! How much the agent may send, given what the line and the agent itself have sent.
+//! Computes the background upload limit from interface and agent byte counters. No IO.
 //!
-//! What the line carried beyond our own is of others. Our own bytes are counted when they are written, and leave later: the
-//! difference is a backlog, which the line's bytes are taken from first. A backlog that stays means a full line, whose speed
-//! is so learned; below it no queue stands before others' packets. Three states follow:
+//! Interface traffic beyond our own belongs to other programs. Our bytes are counted when written but leave later; the
+//! difference is a backlog, to which interface bytes are attributed first. A persistent backlog means that the uplink
+//! is saturated, which reveals its bandwidth. Staying below that keeps other programs' packets from queueing.
 //!
-//! - others send: a twentieth of the line is ours, at once and until they were quiet for a second. What shares a line slows
-//!   the others by its share, and by a tenth is what they may be slowed;
-//! - the line is full of ours alone: a little less than it carries, until it is tried again some seconds later;
-//! - else more and more, as long as what is allowed is used.
+//! - Others are sending: use 5% of the bandwidth, immediately and until they have been quiet for a second. Our share
+//!   slows them proportionally, and the goal is at most 10%.
+//! - We alone saturate the uplink: stay slightly below its bandwidth, and probe again after a few seconds.
+//! - Otherwise: raise the limit as long as it is being used.
 //!
-//! If hardly any of what we write leaves by this line, another one carries it, and nothing is held back.
+//! If hardly any of our traffic leaves through this interface, there is no limit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// With headers, tags and repetitions our bytes weigh so many thousandths on the line: at first, at least and at most.
+/// Wire bytes per 1,000 bytes written, including headers, tags and retransmissions: initial value and bounds.
 const WEIGHT: u64 = 1_050;
 const WEIGHT_MIN: u64 = 1_000;
 const WEIGHT_MAX: u64 = 1_120;
-/// What is received is acknowledged with so many hundredths of it.
+/// Acknowledgement traffic as a percentage of bytes received.
 const ACKNOWLEDGED_PERCENT: u64 = 3;
-/// The share of the line that is ours while others send: one part in so many.
+/// While others send, we use the bandwidth divided by this.
 const SHARE_BESIDE_OTHERS: u64 = 20;
-/// But never less, in bytes a second: pieces must arrive at all.
+/// Lowest limit in bytes/s, so that pieces still arrive.
 const CAP_MIN: u64 = 16 << 10;
-/// Where nothing is known of the line, in bytes a second.
+/// Limit in bytes/s while the bandwidth is unknown.
 const CAP_FIRST: u64 = 1 << 20;
-/// More than any line carries: growing ends there.
+/// Above any real bandwidth; stops the growth.
 const CAP_MAX: u64 = 1 << 36;
-/// Others send if it is more than this in a second, and than a fiftieth of the line, and than one part in 32 of what we
-/// sent: what ours weigh is not known better.
+/// Other traffic counts when it exceeds this many bytes/s, 1/50 of the bandwidth, and 1/32 of our own traffic (the
+/// error of the overhead estimate).
 const OTHERS_MIN: u64 = 16 << 10;
 const OTHERS_PART_OF_LINE: u64 = 50;
 const OTHERS_PART_OF_OWN: u64 = 32;
-/// That is judged over a second, and over so many looks, so that who begins is noticed early.
+/// Samples in the short window, checked alongside `WINDOW` to detect new traffic early.
 const LAST_LOOKS: usize = 3;
-/// And so long after they last did.
+/// Others count as sending for this long after they stop.
 const OTHERS_REST: Duration = Duration::from_secs(1);
-/// What is counted of late.
+/// The averaging window.
 const WINDOW: Duration = Duration::from_secs(1);
-/// A backlog of what the line carries in so many milliseconds means that it is full, and one part in so many of the time
-/// between two looks more: what was sent since the card counted last is not seen yet.
+/// The uplink is saturated when the backlog would take this long to send, plus 1/`COUNTER_LAG_DIVISOR` of the sample
+/// interval to allow for bytes that the network card has not counted yet.
 const FULL_MS: u64 = 60;
 const UNSEEN_PART: u32 = 8;
-/// Then what stands before others leaves in this time: the cap counts what left in the last second, so that a lower one
-/// lets nothing leave for a while.
+/// Time for our queue to drain after saturation. The cap covers the last second, so lowering it pauses sending briefly.
 const DRAIN: Duration = Duration::from_millis(500);
-/// No more than this stands there while nothing drains.
+/// A backlog that takes at most this long to send counts as drained.
 const DRAINED_MS: u64 = 10;
-/// A full line is kept to so many hundredths of what it carried, headers included: what is measured of it is no better.
+/// Share of a saturated uplink to use, headers included. The margin covers measurement error.
 const FULL_PERCENT: u64 = 94;
-/// And tried again after so long.
+/// Time after saturation before probing for more bandwidth.
 const FULL_REST: Duration = Duration::from_secs(5);
-/// After so long it may carry anything, as at the beginning.
+/// After this long without saturation the limit grows as fast as at startup.
 const NEVER_FULL: Duration = Duration::from_secs(60);
 
-/// Whether ours leave by this line at all is judged anew after so long, if they were so many bytes: if not, it carried less
-/// than one part in so many of them.
+/// How often to check that our traffic uses this interface. It does not if we sent at least `ROUTE_CHECK_BYTES_MIN` and
+/// the interface carried less than 1/`OTHER_ROUTE_DIVISOR` of that.
 const JUDGED_EVERY: Duration = Duration::from_secs(10);
 const JUDGED_BYTES_MIN: u64 = 64 << 10;
 const ELSEWHERE_PART: u64 = 8;
 
-/// What happened since the look before.
+/// Counter increments since the previous sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Look {
     pub(super) passed: Duration,
-    /// Sent by the line.
+    /// Sent by the interface.
     pub(super) line_bytes: u64,
     /// Written to our links.
     pub(super) own_sent_bytes: u64,
@@ -73,33 +72,33 @@ pub(super) struct Look {
     pub(super) own_received_bytes: u64,
 }
 
-/// What is known of the line so far.
+/// Estimates the uplink's bandwidth and derives the limit.
 #[derive(Debug)]
 pub(super) struct Decision {
     cap: u64,
-    /// Bytes a second that the line is known to carry.
+    /// Measured, in bytes/s.
     line: u64,
-    /// What ours weigh on it, in thousandths.
+    /// Estimated wire bytes per 1,000 bytes written.
     weight: u64,
-    /// Our bytes that were written and not seen on the line.
+    /// Bytes we wrote that the interface has not counted yet.
     backlog: u64,
     recent: VecDeque<Attributed>,
-    /// How long others have been quiet, and how long ago the line was last full.
+    /// How long others have been quiet.
     quiet: Duration,
     since_full: Duration,
-    /// What is judged next, and how the last was: whether ours leave by another line.
+    /// Traffic since the last route check.
     judged: Attributed,
     elsewhere: bool,
 }
 
-/// One look, or several together: whose bytes the line carried.
+/// Interface traffic over one or more samples, split into ours and others'.
 #[derive(Clone, Copy, Debug)]
 struct Attributed {
     passed: Duration,
     line: u64,
     own: u64,
     others: u64,
-    /// Of ours, after it.
+    /// Our backlog afterwards.
     backlog: u64,
 }
 
@@ -122,7 +121,7 @@ impl Default for Decision {
 impl Attributed {
     const NONE: Self = Self { passed: Duration::ZERO, line: 0, own: 0, others: 0, backlog: u64::MAX };
 
-    /// Both together; of the backlogs the less.
+    /// Sums the traffic and keeps the smaller backlog.
     fn and(self, other: Self) -> Self {
         Self {
             passed: self.passed + other.passed,
@@ -135,7 +134,7 @@ impl Attributed {
 }
 
 impl Decision {
-    /// Takes a look in; how many bytes a second the agent may send from now on. None if ours leave by another line.
+    /// Returns the new limit in bytes/s; `None` if our traffic uses another interface.
     pub(super) fn look(&mut self, look: Look) -> Option<u64> {
         let moment = self.attribute(look);
         self.judge_the_line(moment);
@@ -157,12 +156,12 @@ impl Decision {
         (!self.elsewhere).then_some(self.cap)
     }
 
-    /// Whether others count as being in the way.
+    /// Whether we currently yield to other traffic.
     pub(super) fn others_send_now(&self) -> bool {
         self.quiet < OTHERS_REST && !self.elsewhere
     }
 
-    /// Sees whether ours leave by this line.
+    /// Checks whether our traffic uses this interface.
     fn judge_the_line(&mut self, moment: Attributed) {
         self.judged = self.judged.and(moment);
         if self.judged.passed >= JUDGED_EVERY {
@@ -173,23 +172,23 @@ impl Decision {
         }
     }
 
-    /// Whose the line's bytes are.
+    /// Splits the interface's bytes into ours and others'.
     fn attribute(&mut self, look: Look) -> Attributed {
         let acknowledgements = look.own_received_bytes.saturating_mul(ACKNOWLEDGED_PERCENT) / 100;
         let own = (look.own_sent_bytes.saturating_mul(self.weight) / 1000).saturating_add(acknowledgements);
         self.backlog = self.backlog.saturating_add(own);
         let ours = look.line_bytes.min(self.backlog);
         self.backlog -= ours;
-        // What drains is ours, however much it was.
+        // While our queue drains, all traffic counts as ours.
         let others = if self.is_draining() { 0 } else { look.line_bytes - ours };
         if !self.pushes() {
-            // No queue grows now. What ours weigh is a guess, and a guess that is too high must not add up.
+            // No queue is building. Decay the backlog so that overestimated overhead does not accumulate.
             self.backlog -= self.backlog / 32;
         }
         Attributed { passed: look.passed, line: look.line_bytes, own, others, backlog: self.backlog }
     }
 
-    /// Whether we send more than the line is known to carry.
+    /// Whether we are sending above the known bandwidth.
     fn pushes(&self) -> bool {
         let lately = self.last(LAST_LOOKS);
         self.cap > self.below_full() && per_second(lately.own, lately.passed) >= self.cap / 5 * 4
@@ -199,7 +198,7 @@ impl Decision {
         self.since_full < DRAIN
     }
 
-    /// Learns what ours weigh, while nobody else sends and no queue grows or shrinks.
+    /// Learns only while nobody else sends and the queue is steady.
     fn weigh(&mut self, lately: Attributed) {
         let carried = per_second(lately.line, lately.passed);
         let steady = self.since_full > DRAIN + WINDOW && self.backlog <= carried_in(DRAINED_MS, carried);
@@ -221,7 +220,6 @@ impl Decision {
         }
     }
 
-    /// The last looks together.
     fn last(&self, looks: usize) -> Attributed {
         self.recent.iter().rev().take(looks).fold(Attributed::NONE, |sum, one| sum.and(*one))
     }
@@ -235,8 +233,8 @@ impl Decision {
         })
     }
 
-    /// Sees when the line is full: what is written at once is a backlog too, but a short one. Who sends next to nothing
-    /// fills no line, even if none of it is seen there.
+    /// Only a lasting backlog counts, since a burst causes a brief one. Very low traffic never counts, even if the
+    /// interface shows none of it.
     fn mind_the_backlog(&mut self, lately: Attributed) {
         let last = self.last(LAST_LOOKS);
         let unseen = self.last(1).passed / UNSEEN_PART;
@@ -246,18 +244,18 @@ impl Decision {
         let sends_much = lately.passed >= WINDOW / 2 && per_second(lately.own, lately.passed) >= much;
         if sends_much && !self.is_draining() && last.backlog > full {
             (self.since_full, self.backlog) = (Duration::ZERO, 0);
-            // The last looks alone: in the first of the second it may have been idle.
+            // Use the short window: the uplink may have been idle earlier in the second.
             self.line = per_second(last.line, last.passed).min(CAP_MAX);
         }
     }
 
-    /// What a full line of the known speed is kept to.
+    /// The limit that stays just below the known bandwidth.
     fn below_full(&self) -> u64 {
         self.line * FULL_PERCENT / self.weight * 10
     }
 
-    /// By half up to what the line is known to carry, or at once if looks are seldom; then by a hundredth, by half again if it was not full for long;
-    /// only if what is allowed is used.
+    /// Below the known bandwidth, grows by 50%, or jumps there if samples are infrequent. Above it, grows only while
+    /// the limit is used: by 1%, or by 50% if there was no recent saturation.
     fn grow(&mut self, lately: Attributed) {
         let (used, known) = (per_second(lately.own, lately.passed), self.below_full());
         if self.cap < known {
@@ -269,7 +267,6 @@ impl Decision {
     }
 }
 
-/// What a line of this speed carries in so many milliseconds.
 fn carried_in(milliseconds: u64, bytes_per_second: u64) -> u64 {
     bytes_per_second.saturating_mul(milliseconds) / 1000
 }
@@ -287,18 +284,17 @@ mod tests {
     const LOOK: Duration = Duration::from_millis(50);
     const LOOKS_A_SECOND: u64 = 20;
 
-    /// A line with a queue that never drops, a sender of ours that always has something to send, and others.
+    /// An uplink with a lossless queue, shared by others and an agent that always has data to send.
     struct Modelled {
         decision: Decision,
         bytes_per_second: u64,
-        /// What ours weigh on the line, in hundredths.
+        /// Wire bytes per 100 bytes written.
         weight: u64,
         queue: u64,
         cap: u64,
-        /// What was written in each look of the last second: the cap holds over any.
+        /// Bytes written in each step of the last second: the cap applies to a sliding window.
         written: VecDeque<u64>,
-        /// After how many looks the card counts anew, and what has happened since it did. What left in the last of them
-        /// is not in it yet, if there are several.
+        /// Steps between updates of the card's counter. If more than one, the counter also lags by a step.
         refreshed_every: u32,
         unseen: Vec<(u64, u64)>,
         late_bytes: u64,
@@ -319,14 +315,14 @@ mod tests {
             }
         }
 
-        /// A card that counts once a second.
+        /// A card that updates its counter once a second.
         fn coarse(bytes_per_second: u64, weight: u64) -> Self {
             Self { refreshed_every: 20, ..Self::new(bytes_per_second, weight) }
         }
 
-        /// One look later; payload of ours that was written.
+        /// Advances one sample interval and returns the payload we wrote.
         fn step(&mut self, others: u64) -> u64 {
-            // A connection's buffer is full at some time.
+            // The send buffer is finite.
             let room = (self.bytes_per_second / 4).saturating_sub(self.queue) * 100 / self.weight;
             if self.written.len() as u64 >= LOOKS_A_SECOND {
                 self.written.pop_front();
@@ -368,7 +364,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn alone_most_of_the_line_is_used(line in lines(), weight in 102_u64..110) {
+        fn uses_most_of_the_bandwidth_when_alone(line in lines(), weight in 102_u64..110) {
             let mut world = Modelled::new(line, weight);
             world.seconds(10, |_| 0);
             let sent = world.seconds(60, |_| 0);
@@ -377,14 +373,14 @@ mod tests {
         }
 
         #[test]
-        fn beside_others_a_twentieth_is_used_and_soon_all_of_it_again(
+        fn yields_to_other_traffic_and_recovers_soon_after(
             line in 400_000_u64..200_000_000,
             share in 8_u64..90,
         ) {
             let mut world = Modelled::new(line, 104);
             world.seconds(15, |_| 0);
             let others = line * share / 100 / LOOKS_A_SECOND;
-            // Until what stood before them has gone.
+            // Let our queue drain.
             world.steps(24, |_| others);
             let sent = world.seconds(10, |_| others);
             prop_assert!(sent <= line, "{} of {}", sent, line * 10);
@@ -394,7 +390,7 @@ mod tests {
         }
 
         #[test]
-        fn a_card_that_counts_once_a_second_will_do(line in 400_000_u64..200_000_000, share in 8_u64..90) {
+        fn works_with_counters_that_update_once_a_second(line in 400_000_u64..200_000_000, share in 8_u64..90) {
             let mut world = Modelled::coarse(line, 104);
             world.seconds(30, |_| 0);
             let sent = world.seconds(60, |_| 0);
@@ -409,7 +405,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_that_counters_say_does_harm(
+        fn limit_stays_in_bounds_for_any_counter_values(
             looks in prop::collection::vec((0_u64..3_000, any::<u64>(), any::<u64>(), any::<u64>()), 1..60),
         ) {
             let mut decision = Decision::default();
@@ -422,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_to_send_is_noticed_within_three_looks() {
+    fn other_traffic_is_detected_within_three_samples() {
         let mut world = Modelled::new(4 << 20, 104);
         world.seconds(10, |_| 0);
         while world.decision.is_draining() || world.cap < 3 << 20 {
@@ -433,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_pause_for_less_than_a_second_are_in_the_way_all_the_time() {
+    fn keeps_yielding_between_bursts_less_than_a_second_apart() {
         let mut world = Modelled::new(4 << 20, 104);
         world.seconds(20, |_| 0);
         let bursts = |step: u64| if step.is_multiple_of(16) { 64 << 10 } else { 0 };
@@ -445,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_little_is_never_held_to_it() {
+    fn light_own_traffic_does_not_lower_the_limit() {
         let mut decision = Decision::default();
         for look in 0..2_000_u64 {
             // A piece now and then, and some of it is seen late.
@@ -461,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_at_rest_fills_no_line_even_if_it_leaves_by_another() {
+    fn idle_traffic_on_another_interface_is_not_saturation() {
         let mut decision = Decision::default();
         for _ in 0..600 {
             let look = Look {
@@ -475,17 +471,17 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_held_back_for_a_line_that_ours_do_not_leave_by() {
+    fn no_limit_applies_while_our_traffic_uses_another_interface() {
         let mut decision = Decision::default();
         let mut cap = Some(CAP_FIRST);
         for _ in 0..60 * LOOKS_A_SECOND {
-            // As much as may be, and some chatter of others here.
+            // We send at the limit; this interface carries only a little other traffic.
             let own_sent_bytes = cap.unwrap_or(8 << 20) / LOOKS_A_SECOND;
             cap =
                 decision.look(Look { passed: LOOK, line_bytes: 300, own_sent_bytes, own_received_bytes: 0 });
         }
         assert_eq!((cap, decision.others_send_now()), (None, false));
-        // The way to them has changed.
+        // The route changes to this interface.
         for _ in 0..30 * LOOKS_A_SECOND {
             let own_sent_bytes = cap.unwrap_or(8 << 20) / LOOKS_A_SECOND;
             let line_bytes = own_sent_bytes * 104 / 100;
@@ -495,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn a_little_chatter_is_not_in_the_way() {
+    fn does_not_yield_to_negligible_traffic() {
         let mut world = Modelled::new(4 << 20, 104);
         world.seconds(20, |_| 400);
         let sent = world.seconds(30, |_| 400);

@@ -1,11 +1,11 @@
-//! What the kernel counts on a network interface.
+//! Reads a network interface's transmit counter from `/proc/net/dev`.
 
 use std::fs;
 use std::path::PathBuf;
 
 use super::routes::{KERNEL, default_interfaces};
 
-/// The interface by which the machine reaches others.
+/// The network interface to monitor.
 #[derive(Clone, Debug)]
 pub struct Line {
     name: Option<String>,
@@ -14,24 +14,23 @@ pub struct Line {
 }
 
 impl Line {
-    /// The interface of this name, or the one by which the machine reaches everywhere. It need not be there yet.
+    /// The named interface, or that of the default route. It need not exist yet.
     pub fn new(name: Option<String>) -> Self {
         Self { name, kernel: PathBuf::from(KERNEL) }
     }
 
-    /// The interface of this name where a process is, which may be in another network namespace.
+    /// The named interface in the network namespace of `process`.
     pub fn of_process(process: u32, name: &str) -> Self {
         Self { name: Some(name.to_owned()), kernel: PathBuf::from(format!("/proc/{process}/net")) }
     }
 
-    /// Bytes that it has sent since the machine started, headers included. None while there is no such interface, or
-    /// where the kernel does not tell: that is known of Linux alone.
+    /// Bytes sent since boot, headers included. `None` if the interface does not exist or the system is not Linux.
     pub fn sent_bytes(&self) -> Option<u64> {
         let name = self.name.clone().or_else(|| default_interfaces(&self.kernel).next())?;
         let counters = fs::read_to_string(self.kernel.join("dev")).ok()?;
         let counted =
             counters.lines().find_map(|line| line.trim_start().strip_prefix(&name)?.strip_prefix(':'))?;
-        // Eight numbers are of what was received.
+        // Skip the eight receive columns.
         counted.split_whitespace().nth(8)?.parse().ok()
     }
 }
@@ -61,7 +60,7 @@ lo\t0002A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
     }
 
     #[test]
-    fn the_way_to_everywhere_is_counted_unless_another_is_named() {
+    fn default_route_interface_is_used_unless_one_is_named() {
         for (name, sent) in
             [(None, 12_345_678), (Some("eth0"), 12_345_678), (Some("eth01"), 2), (Some("lo"), 500)]
         {
@@ -70,7 +69,7 @@ lo\t0002A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
     }
 
     #[test]
-    fn what_is_not_there_is_not_counted() {
+    fn missing_interface_or_counter_gives_none() {
         assert_eq!(line(Some("eth"), DEV, ROUTE).1.sent_bytes(), None);
         assert_eq!(line(Some("wlan0"), DEV, ROUTE).1.sent_bytes(), None);
         assert_eq!(line(None, DEV, "").1.sent_bytes(), None, "no route to everywhere");

@@ -1,10 +1,9 @@
-//! Other programs of this machine come first: while they send, the agent sends little.
+//! The background limit: throttles the agent's uploads while other programs on this machine are sending.
 //!
-//! One door: [`Courtesy::begin`]. Twenty times a second, or as often as the network card counts, it compares what the machine's
-//! line has sent with what the agent's own links have sent; the rest is what others send. `decision` turns that into a cap beside the operator's own. `line` reads the kernel's counters.
+//! [`BackgroundLimit::start`] compares the uplink's transmit counter (`uplink`) with the agent's own, up to twenty
+//! times a second. `controller` turns the difference into a cap that applies in addition to the operator's.
 //!
-//! Deliberately absent: what is received, for which an operator has a cap; and other machines behind the same router, whose
-//! traffic no counter here shows.
+//! It does not limit downloads, which have a configured cap, and cannot see other machines behind the same router.
 
 mod decision;
 mod line;
@@ -19,19 +18,19 @@ use tokio::time::{Instant, MissedTickBehavior};
 use decision::{Decision, Look};
 pub use line::Line;
 
-/// How often the line is looked at while pieces move.
+/// While pieces are being uploaded.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// And while none do: an agent at rest hardly wakes.
+/// Longer, so that an idle agent rarely wakes.
 const LOOK_EVERY_AT_REST: Duration = Duration::from_secs(1);
-/// Many network cards count anew once a second only: until the count has moved, a look says nothing. After so long
-/// nothing was sent.
+/// Many network cards update their counters only once a second. An unchanged counter means no traffic only after this
+/// long.
 const COUNTED_WITHIN: Duration = Duration::from_millis(2_500);
-/// Pieces count as moving until so long after the last.
+/// The agent counts as idle this long after its last upload.
 const MOVING: Duration = Duration::from_secs(3);
-/// A cap is told anew when it changed by more than one part in so many.
+/// A new cap is applied when it differs by more than the old one divided by this.
 const CHANGE_PART: u64 = 50;
 
-/// What the agent has moved since it began.
+/// The agent's traffic since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Own {
     /// Bytes that its links have sent, all protocols.
@@ -42,24 +41,23 @@ pub struct Own {
     pub uploaded_bytes: u64,
 }
 
-/// How things stand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// What the agent may send, in bytes a second; none while the line is not there, or is not the one that pieces leave by.
+    /// Upload limit in bytes/s; `None` if the interface is down or unused.
     pub bytes_per_second: Option<u64>,
-    /// Whether others send.
+    /// Whether other programs are sending.
     pub others_send: bool,
 }
 
-/// The watch over the line. It ends when this is dropped, and what was told last stays.
+/// The monitoring task. Dropping this stops it and leaves the last limit in place.
 pub struct Courtesy {
     standing: watch::Receiver<Standing>,
     _watch: JoinSet<()>,
 }
 
 impl Courtesy {
-    /// Watches `line`. `own` says what the agent has moved; `tell` is told, whenever that has changed, how many bytes a
-    /// second of pieces may be sent (none: as many as can be), and says whether it has taken it.
+    /// Monitors `uplink`; `own` reads the agent's counters. `set_limit` receives each new upload limit in bytes/s
+    /// (`None` for unlimited) and returns whether it was applied.
     pub fn begin(
         line: Line,
         own: impl Fn() -> Own + Send + Sync + 'static,
@@ -71,7 +69,6 @@ impl Courtesy {
         Self { standing, _watch: watch }
     }
 
-    /// How things stand now.
     pub fn standing(&self) -> Standing {
         *self.standing.borrow()
     }
@@ -101,18 +98,17 @@ async fn watch_over(
         if now.line_bytes == before.line_bytes && now.at - before.at < COUNTED_WITHIN {
             continue;
         }
-        // While the line is not there nobody can be in the way.
+        // No limit applies while the interface is missing.
         let cap = now.since(&before).and_then(|look| decision.look(look));
         before = now;
         stands.send_replace(Standing { bytes_per_second: cap, others_send: decision.others_send_now() });
         if differs(told, cap) && tell(cap) {
-            tracing::trace!(bytes_per_second = cap, "Others leave another part of the line.");
+            tracing::trace!(bytes_per_second = cap, "The background upload limit changed.");
             told = cap;
         }
     }
 }
 
-/// What the counters say at one moment.
 struct Seen {
     at: Instant,
     line_bytes: Option<u64>,
@@ -120,7 +116,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// What happened since an earlier look, if the line was there at both.
+    /// `None` unless the interface existed at both readings.
     fn since(&self, earlier: &Self) -> Option<Look> {
         Some(Look {
             passed: self.at - earlier.at,
@@ -143,7 +139,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_line_nothing_is_held_back() {
+    async fn no_limit_applies_without_an_interface() {
         let (told, mut hear) = tokio::sync::mpsc::unbounded_channel();
         let line = Line::new(Some("no such interface".to_owned()));
         let courtesy = Courtesy::begin(line, Own::default, move |cap| told.send(cap).is_ok());
@@ -155,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cap_is_told_when_it_changed_by_more_than_a_fiftieth() {
+    fn cap_is_applied_when_it_changes_by_more_than_two_percent() {
         assert!(!differs(None, None) && differs(None, Some(1)) && differs(Some(1), None));
         assert!(!differs(Some(1_000), Some(1_020)) && differs(Some(1_000), Some(1_021)));
     }

@@ -1,12 +1,11 @@
-//! By which interfaces the machine reaches all networks, as Linux tells in `/proc/net`.
+//! Finds the interfaces of the default routes in Linux's `/proc/net`.
 
 use std::fs;
 use std::path::Path;
 
-/// What the kernel says of the network that this process sees.
 pub(crate) const KERNEL: &str = "/proc/net";
 
-/// The interfaces of the default routes that cost least: that of IPv4, then that of IPv6, if there are any.
+/// The interface of the lowest-metric default route for IPv4, then for IPv6, where one exists.
 pub(crate) fn default_interfaces(kernel: &Path) -> impl Iterator<Item = String> {
     let read = |name| fs::read_to_string(kernel.join(name)).unwrap_or_default();
     [over_ipv4(&read("route")), over_ipv6(&read("ipv6_route"))].into_iter().flatten()
@@ -26,7 +25,7 @@ fn over_ipv6(routes: &str) -> Option<String> {
     let defaults = routes.lines().filter_map(|route| {
         let columns: Vec<&str> = route.split_whitespace().collect();
         let [destination, length, _, _, _, metric, _, _, _, name] = columns[..] else { return None };
-        // What has no route is sent to `lo`, where it is refused.
+        // The kernel's reject route uses `lo`.
         let is_default = length == "00" && destination.bytes().all(|digit| digit == b'0') && name != "lo";
         is_default.then(|| Some((u64::from_str_radix(metric, 16).ok()?, name.to_owned()))).flatten()
     });
@@ -50,7 +49,7 @@ fd000000000000000000000000000000 40 00000000000000000000000000000000 00 00000000
 ";
 
     #[test]
-    fn the_default_route_that_costs_least_counts_of_each_kind() {
+    fn lowest_metric_default_route_wins_for_each_ip_version() {
         let folder = tempfile::tempdir().unwrap();
         let ways = || default_interfaces(folder.path()).collect::<Vec<_>>();
         assert!(ways().is_empty(), "the kernel does not tell");

@@ -1,4 +1,4 @@
-//! The exec probe: a command in the release's tree, with an end for all that it starts.
+//! The exec probe: runs a command in the release's tree, then kills everything it started.
 
 use super::monitor::Subject;
 use super::note::{Complaint, last_line, shorten};
@@ -12,13 +12,13 @@ use std::time::Duration;
 use tokio::net::unix::pipe::Receiver;
 use tokio_util::sync::CancellationToken;
 
-/// How much of the output's end is kept for its last line.
+/// Trailing output bytes kept to find the last line.
 const TAIL_MAX: usize = 1_024;
-/// How much is read at a time.
+/// Bytes per read.
 const READ_MAX: usize = 4 * 1024;
-/// How much is read after the end: what a pipe holds.
+/// Bytes read after exit: a pipe's capacity.
 const REST_MAX: usize = 64 * 1024;
-/// How much of the command and of its last line go into the note.
+/// Bytes of the command, and of its last line, shown in messages.
 const COMMAND_MAX: usize = 60;
 const LINE_MAX: usize = 120;
 
@@ -28,8 +28,8 @@ enum Outcome {
     Stopped,
 }
 
-/// Whether the command exits with 0 within `time`. When it returns, whatever the command had started has been killed;
-/// cancelling `stop` ends it early.
+/// Passes if the command exits with 0 within `time`. All its descendants are killed before this returns. Cancelling
+/// `stop` ends it early.
 pub(super) async fn run(
     command: &[String],
     subject: &Subject,
@@ -65,7 +65,7 @@ fn start(words: &[String], subject: &Subject) -> io::Result<(Errand, Receiver)> 
     let mut program = OsString::from(name);
     if name.contains('/') {
         program = slot.join(name).into_os_string();
-        // The usual mistake, in fewer words than the shim has for it.
+        // Report a missing program here: the shim's message is longer.
         std::fs::metadata(&program)?;
     }
     let (reader, writer) = io::pipe()?;
@@ -83,7 +83,7 @@ fn start(words: &[String], subject: &Subject) -> io::Result<(Errand, Receiver)> 
     Ok((errand, Receiver::from_owned_fd(OwnedFd::from(reader))?))
 }
 
-/// Keeps the pipe empty, so that a talkative command does not hang on it; never returns.
+/// Drains the pipe so that the command never blocks on it. Never returns.
 async fn drain(output: &mut Receiver, tail: &mut Vec<u8>) {
     loop {
         if output.readable().await.is_err() {
@@ -97,7 +97,7 @@ async fn drain(output: &mut Receiver, tail: &mut Vec<u8>) {
             Err(_) => break,
         }
     }
-    // It closed its output; that is not its end.
+    // Closing its output does not mean that the command has exited.
     std::future::pending::<()>().await;
 }
 

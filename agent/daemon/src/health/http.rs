@@ -1,4 +1,4 @@
-//! The network probes: to this machine alone, and little is read.
+//! The HTTP and TCP probes. They connect only to this machine and bound what they read.
 
 use super::note::{Complaint, shorten};
 use super::place::Place;
@@ -13,50 +13,50 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use url::{Position, Url};
 
-/// Longest head of an answer; hyper refuses a longer one.
+/// Longest response head in bytes; hyper rejects a longer one.
 const HEAD_MAX: usize = 16 * 1024;
-/// How much of a failing answer's body is read for its first line, and how long that may take.
+/// Size and time limits for reading the first line of a failed response's body.
 const BODY_MAX: usize = 1_024;
 const BODY_TIME: Duration = Duration::from_millis(100);
-/// Redirects that are followed in one try.
+/// Redirects followed per attempt.
 const REDIRECTS_MAX: usize = 10;
-/// How much of that line, or of a URL, goes into the note.
+/// Bytes of a body line or URL shown in messages.
 const LINE_MAX: usize = 120;
 
-/// Whether a connection is accepted.
-pub(super) async fn connect(place: Place) -> Result<TcpStream, String> {
+/// Connects to the first candidate address that accepts.
+pub(super) async fn connect(endpoint: Place) -> Result<TcpStream, String> {
     let mut refused = None;
-    for address in place.candidates() {
+    for address in endpoint.candidates() {
         match TcpStream::connect(address).await {
             Ok(stream) => return Ok(stream),
             Err(error) => refused = refused.or(Some(error)),
         }
     }
     let error = refused.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into());
-    Err(format!("no connection to {place}: {error}"))
+    Err(format!("no connection to {endpoint}: {error}"))
 }
 
-/// What an answer that is no failure means.
+/// A response that does not fail the probe.
 enum Answer {
-    /// It passes, with a remark where it is no plain success.
+    /// With a remark unless it is a plain success.
     Passes(Option<String>),
-    /// The same is asked at this reference, as the header `Location` has it.
+    /// The value of the `Location` header.
     Redirects(String),
 }
 
-/// Whether `GET path` ends in a status from 200 to 399, as the kubelet of Kubernetes judges it: redirects to the same
-/// host are followed; one to another host passes and is not. Returns what people should know of a pass.
-pub(super) async fn get(place: Place, path: &str) -> Result<Option<String>, Complaint> {
-    let mut stream = connect(place).await?;
-    let mut peer = stream.peer_addr().map_err(|error| format!("no connection to {place}: {error}"))?;
-    // Without the scope of an IPv6 address, which has no place in a URL.
+/// Passes if `GET path` ends in a status from 200 to 399, as in Kubernetes. Same-host redirects are followed; a
+/// redirect to another host passes without being followed. A pass may return a remark.
+pub(super) async fn get(endpoint: Place, path: &str) -> Result<Option<String>, Complaint> {
+    let mut stream = connect(endpoint).await?;
+    let mut peer = stream.peer_addr().map_err(|error| format!("no connection to {endpoint}: {error}"))?;
+    // Drop the IPv6 scope, which a URL cannot hold.
     let start = format!("http://{}{path}", SocketAddr::new(peer.ip(), peer.port()));
     let mut url = Url::parse(&start).map_err(|error| format!("GET {path} cannot be asked: {error}"))?;
     let mut target = path.to_owned();
     let mut followed = 0;
     loop {
         let at = Place::At(peer);
-        let answer = ask(stream, if followed == 0 { place } else { at }, &url, &target).await;
+        let answer = ask(stream, if followed == 0 { endpoint } else { at }, &url, &target).await;
         let redirected = |complaint: Complaint| match followed {
             0 => complaint,
             _ => Complaint { why: format!("GET {path} was redirected: {}", complaint.why), ..complaint },
@@ -87,10 +87,9 @@ pub(super) async fn get(place: Place, path: &str) -> Result<Option<String>, Comp
     }
 }
 
-/// One request and its answer.
-async fn ask(stream: TcpStream, place: Place, url: &Url, target: &str) -> Result<Answer, Complaint> {
+async fn ask(stream: TcpStream, endpoint: Place, url: &Url, target: &str) -> Result<Answer, Complaint> {
     let title = shorten(target, LINE_MAX);
-    let broken = |error: hyper::Error| format!("GET {title} on {place} broke off: {error}");
+    let broken = |error: hyper::Error| format!("GET {title} on {endpoint} broke off: {error}");
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
         .max_buf_size(HEAD_MAX)
         .handshake(TokioIo::new(stream))
@@ -107,13 +106,13 @@ async fn ask(stream: TcpStream, place: Place, url: &Url, target: &str) -> Result
         judge(&title, response).await
     };
     let transport = async {
-        // Its errors reach the exchange, which alone decides.
+        // Connection errors surface through the exchange.
         let _ = connection.await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         outcome = exchange => outcome,
-        () = transport => Err(format!("GET {title} on {place} broke off").into()),
+        () = transport => Err(format!("GET {title} on {endpoint} broke off").into()),
     }
 }
 

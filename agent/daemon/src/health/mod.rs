@@ -1,20 +1,17 @@
-//! The probes that judge a release on this node.
+//! Health probes for the release that runs on this node.
 //!
-//! One door: [`Monitor::start`]. It asks a component's probes in the words and with the meaning of
-//! Kubernetes (initial delay, period, timeout, success and failure thresholds) and reports a
-//! [`HealthReport`](groundswell_protocol::facts::health::HealthReport) at once when the verdict changes, and with fresh numbers every second.
+//! [`Monitor::start`] runs a component's probes with Kubernetes semantics (initial delay, period, timeout, success and
+//! failure thresholds). It sends a [`HealthReport`](groundswell_protocol::facts::health::HealthReport) whenever the
+//! health changes, and every second with fresh numbers.
 //!
-//! What holds:
-//! - **One failing probe is enough** for `Unhealthy`; `Healthy` needs every probe to pass; `Unknown` is
-//!   what has not reached a threshold yet.
-//! - **Only this machine is asked**, at the address that the service listens on. Redirects are followed on that
-//!   address alone, and the last answer counts; one to another host passes with a note.
-//! - **What is asked may be hostile**: answers, output and notes are read up to a bound, a command is killed with all that it started when its time is over or the monitor is dropped.
-//! - **Without probes** a component with a process gets one `process` probe; one without a process has
-//!   nothing that could fail and is healthy once it was asked.
+//! - One failing probe means `Unhealthy`; `Healthy` needs all to pass; `Unknown` means a threshold is not reached yet.
+//! - Probes connect only to the service's address on this machine. Redirects are followed only there, and the final
+//!   response counts; a redirect to another host passes with a note.
+//! - The service is untrusted: responses, output and notes are bounded. A command and its descendants are killed on
+//!   timeout or when the monitor is dropped.
+//! - Without configured probes, a component with a process gets a `process` probe; one without is healthy at once.
 //!
-//! Deliberately absent: what follows from a verdict (the core's), restarts (the `service` room's), and
-//! statistics over time.
+//! The core acts on the reports and `service` restarts processes. No long-term statistics are kept.
 
 mod exec;
 mod http;

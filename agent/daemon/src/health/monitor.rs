@@ -1,4 +1,4 @@
-//! One component's probes at work: a task for each, and one that gathers their tries into reports.
+//! Runs a component's probes: one task per probe, and one that aggregates their results into reports.
 
 use super::note::{Complaint, note};
 use super::place::place_of;
@@ -16,26 +16,25 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How often numbers are reported while the verdict stays the same.
+/// Report interval while the health is unchanged.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
-/// Tries that may wait to be gathered; a probe waits for a place, its next try comes later then.
+/// Queued results. A full queue delays a probe's next attempt.
 const TRIES_MAX: usize = 32;
-/// The probe of a service without probes: half a second apart, a second look before it passes, and no
-/// second chance, since a process that ended was already seen to have ended.
+/// The default process probe. One failure is enough, because an observed exit is conclusive.
 const IMPLICIT_PERIOD_MS: u32 = 500;
 const IMPLICIT_SUCCESSES: u32 = 2;
 const IMPLICIT_FAILURES: u32 = 1;
 
-/// What is probed.
+/// The component version to probe.
 #[derive(Clone, Debug)]
 pub struct Subject {
     /// The tree of the version that runs; exec probes run inside it.
     pub slot: PathBuf,
-    /// What the agent listens on for the component. Port 0 in a probe stands for the first of them.
+    /// Addresses the agent listens on for the component. Port 0 in a probe means the first.
     pub addresses: Vec<SocketAddr>,
-    /// The folders that the component keeps over its versions, for exec probes.
+    /// The component's persistent directories, for exec probes.
     pub folders: Option<Folders>,
-    /// Whom exec probes run as; none: the agent's own user.
+    /// The account for exec probes; `None` for the agent's own.
     pub account: Option<Account>,
     /// The component's process, `None` for a component that has none.
     pub service: Option<watch::Receiver<ServiceStatus>>,
@@ -44,25 +43,24 @@ pub struct Subject {
     pub shim: PathBuf,
 }
 
-/// Probes one version for as long as it lives; dropped, it stops and kills the commands it was running.
+/// Probes one version. Dropping it stops the probes and kills their commands.
 #[derive(Debug)]
 pub struct Monitor {
     _stop: DropGuard,
 }
 
-/// One try's outcome: how long a success took and what is to be said of it, or why it failed.
+/// The result of one attempt: its duration and an optional remark, or why it failed.
 struct Try {
     probe: usize,
     outcome: Result<(Duration, Option<String>), String>,
 }
 
 impl Monitor {
-    /// Starts to probe. Delays count from now, so call it when the version was switched to. Reports go to
-    /// `reports` in order; when nobody receives them any more the probes stop. Must be called inside a
-    /// tokio runtime.
+    /// Starts probing; needs a tokio runtime. Delays count from now, so call it right after activation. Probing stops
+    /// when the receiver of `reports` is dropped.
     ///
     /// # Errors
-    /// A probe is out of its bounds; nothing is started then.
+    /// If a probe's settings are out of range. Nothing is started.
     pub fn start(
         probes: Vec<Probe>,
         subject: Subject,
@@ -123,7 +121,7 @@ impl Prober {
             let tried = self.try_once().await.map(|remark| (begun.elapsed(), remark));
             let outcome = tried.map_err(|complaint| {
                 if let Some(said) = complaint.said.filter(|said| logged.as_ref() != Some(said)) {
-                    tracing::info!("The probe failed: {}. It said: {}", complaint.why, note(&said));
+                    tracing::info!("The probe failed: {}. Output: {}", complaint.why, note(&said));
                     logged = Some(said);
                 }
                 complaint.why
@@ -138,17 +136,17 @@ impl Prober {
         let time = milliseconds(self.probe.timeout_ms);
         match &self.probe.action {
             ProbeAction::Http { port, path } => {
-                let place = place_of(*port, &self.subject.addresses)?;
-                let answer = timeout(time, http::get(place, path)).await;
+                let endpoint = place_of(*port, &self.subject.addresses)?;
+                let answer = timeout(time, http::get(endpoint, path)).await;
                 answer.unwrap_or_else(|_| Err(format!("GET {path} did not answer within {time:?}").into()))
             }
             ProbeAction::Tcp { port } => {
-                let place = place_of(*port, &self.subject.addresses)?;
-                let connected = timeout(time, http::connect(place)).await;
-                let late = |_| Err(format!("{place} did not accept within {time:?}"));
+                let endpoint = place_of(*port, &self.subject.addresses)?;
+                let connected = timeout(time, http::connect(endpoint)).await;
+                let late = |_| Err(format!("{endpoint} did not accept within {time:?}"));
                 Ok(connected.unwrap_or_else(late).map(|_| None)?)
             }
-            // It ends its processes itself, so it must not be dropped half way.
+            // No outer timeout: `run` must finish to kill its processes.
             ProbeAction::Exec { command } => {
                 exec::run(command, &self.subject, time, &self.stop).await.map(|()| None)
             }
@@ -157,7 +155,7 @@ impl Prober {
     }
 }
 
-/// The task that counts tries and reports.
+/// The task that counts attempts and sends reports.
 struct Gatherer {
     tallies: Vec<Tally>,
     numbers: HealthNumbers,
@@ -180,7 +178,7 @@ impl Gatherer {
     }
 
     async fn run(mut self, mut tries: mpsc::Receiver<Try>, stop: CancellationToken) {
-        // A component without anything to probe is healthy from its first report on, which is now.
+        // A component with nothing to probe is reported healthy immediately.
         let first = if self.tallies.is_empty() { self.started } else { self.started + REPORT_PERIOD };
         let mut refresh = interval_at(first, REPORT_PERIOD);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -199,7 +197,7 @@ impl Gatherer {
         stop.cancel();
     }
 
-    /// Counts a try; true if it changed the verdict.
+    /// Counts an attempt; true if the overall health changed.
     fn count(&mut self, tried: Try) -> bool {
         let before = verdict(&self.tallies);
         let Some(tally) = self.tallies.get_mut(tried.probe) else { return false };
@@ -219,7 +217,7 @@ impl Gatherer {
         verdict(&self.tallies) != before
     }
 
-    /// Sends a report; false if nobody wants one any more.
+    /// Sends a report; false if the receiver is gone or the monitor has stopped.
     async fn report(&mut self, stop: &CancellationToken) -> bool {
         if let Some(service) = &self.service {
             let restarts = service.borrow().restarts;

@@ -1,13 +1,12 @@
-//! Notes for people, made of what strangers printed: bounded and harmless.
+//! Truncates and sanitises untrusted program output for notes and logs.
 
 use groundswell_protocol::facts::health::NOTE_MAX;
 
-/// Why a probe failed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Complaint {
-    /// In words that the whole fleet may read.
+    /// Safe to share with the fleet.
     pub(super) why: String,
-    /// What a program said, which can hold secrets: it stays on this machine.
+    /// May contain secrets, so it stays on this machine.
     pub(super) said: Option<String>,
 }
 
@@ -48,7 +47,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn terminal_escapes_do_not_survive() {
+    fn terminal_escapes_are_replaced() {
         assert_eq!(note("\u{1b}[2Jbad\n"), "\u{b7}[2Jbad\u{b7}");
         assert_eq!(last_line(b"one\n  two \n\n"), Some("two".to_owned()));
         assert_eq!(last_line(b" \n"), None);

@@ -1,20 +1,19 @@
-//! Where on this machine a service is asked.
+//! Resolves a probe's port to the local addresses to connect to.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::service::listening_addresses;
 
-/// Where a probe connects to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Here: the agent itself opened the socket.
+    /// A socket that the agent opened.
     At(SocketAddr),
-    /// At this port, which the service opened: on the loopback address, or on whichever address listens.
+    /// A port that the service opened, on loopback or any other local address.
     Port(u16),
 }
 
-/// The place that a probe's port stands for.
+/// Port 0 means the first of `addresses`.
 pub(super) fn place_of(port: u16, addresses: &[SocketAddr]) -> Result<Place, String> {
     let known = addresses.iter().copied().find(|address| port == 0 || address.port() == port);
     match known {
@@ -26,7 +25,7 @@ pub(super) fn place_of(port: u16, addresses: &[SocketAddr]) -> Result<Place, Str
     }
 }
 
-/// Where a socket that listens on this address is reached from this machine.
+/// Maps a wildcard listen address to loopback.
 pub(super) fn reached_at(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -45,7 +44,7 @@ impl Place {
             Self::At(address) => address,
             Self::Port(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
         };
-        // Asked of the kernel only when nobody answers on the loopback address.
+        // Lazy: the kernel is queried only if loopback does not answer.
         let others = std::iter::once(self).flat_map(move |place| match place {
             Self::At(_) => Vec::new(),
             Self::Port(port) => listening_addresses(port),
@@ -72,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_stands_for_the_address_that_listens_on_it() {
+    fn port_resolves_to_the_address_that_listens_on_it() {
         let addresses: Vec<SocketAddr> =
             ["192.0.2.10:8080", "[::]:81", "0.0.0.0:82"].map(|text| text.parse().expect("address")).to_vec();
         let at = |text: &str| Ok(Place::At(text.parse().expect("address")));

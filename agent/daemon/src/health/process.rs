@@ -3,7 +3,7 @@
 use crate::service::{ServiceState, ServiceStatus};
 use tokio::sync::watch;
 
-/// One process probe's memory between two tries.
+/// Remembers the restart count between attempts.
 #[derive(Debug)]
 pub(super) struct ProcessWatch {
     service: Option<watch::Receiver<ServiceStatus>>,
@@ -17,7 +17,7 @@ impl ProcessWatch {
         Self { service, restarts }
     }
 
-    /// Whether it runs and did not end by itself since the last try.
+    /// Passes if the process is running and has not exited since the last check.
     pub(super) fn look(&mut self) -> Result<(), String> {
         let Some(service) = &self.service else {
             return Err("the component has no process that could be probed".to_owned());

@@ -1,9 +1,9 @@
-//! From single tries to a verdict: thresholds, counted in a row. No clock, no IO.
+//! Derives health from consecutive probe successes and failures. No clock, no IO.
 
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::trust::probe::Probe;
 
-/// One probe's tries so far.
+/// One probe's results so far.
 #[derive(Clone, Debug)]
 pub(super) struct Tally {
     success_threshold: u32,
@@ -12,12 +12,11 @@ pub(super) struct Tally {
     failures: u32,
     verdict: Health,
     failure: String,
-    /// What is to be said of the last success.
+    /// From the last success.
     remark: Option<String>,
 }
 
 impl Tally {
-    /// No try yet.
     pub(super) fn new(probe: &Probe) -> Self {
         Self {
             success_threshold: probe.success_threshold,
@@ -30,7 +29,6 @@ impl Tally {
         }
     }
 
-    /// Counts a success and remembers what is to be said of it.
     pub(super) fn succeeded(&mut self, remark: Option<String>) {
         self.remark = remark;
         self.failures = 0;
@@ -40,7 +38,6 @@ impl Tally {
         }
     }
 
-    /// Counts a failure and remembers why.
     pub(super) fn failed(&mut self, why: String) {
         self.successes = 0;
         self.failures = self.failures.saturating_add(1);
@@ -50,7 +47,6 @@ impl Tally {
         }
     }
 
-    /// Failures in a row up to now.
     pub(super) fn failures_in_a_row(&self) -> u32 {
         self.failures
     }
@@ -67,7 +63,7 @@ impl Tally {
     }
 }
 
-/// The verdict of all probes together: the worst, and "not known yet" is worse than healthy.
+/// The worst health of all probes; `Unknown` is worse than `Healthy`.
 pub(super) fn verdict(tallies: &[Tally]) -> Health {
     let worst = |health| tallies.iter().any(|tally| tally.verdict == health);
     if worst(Health::Unhealthy) {
@@ -79,7 +75,7 @@ pub(super) fn verdict(tallies: &[Tally]) -> Health {
     }
 }
 
-/// The verdict in words.
+/// Describes the overall health.
 pub(super) fn explanation(tallies: &[Tally]) -> String {
     if let Some(failing) = tallies.iter().find(|tally| tally.verdict == Health::Unhealthy) {
         return failing.complaint();
@@ -114,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn thresholds_count_in_a_row() {
+    fn thresholds_count_consecutive_results() {
         let mut one = tally(2, 3);
         for _ in 0..2 {
             fail(&mut one);
@@ -150,7 +146,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_verdict_is_that_of_the_last_run_that_reached_its_threshold(
+        fn health_follows_the_last_streak_that_reached_its_threshold(
             success in 1_u32..4, failure in 1_u32..4, tries in proptest::collection::vec(any::<bool>(), 0..40)
         ) {
             let mut tally = tally(success, failure);

@@ -29,7 +29,7 @@ impl Watched {
         Self { reports, _monitor }
     }
 
-    /// The first report with this verdict.
+    /// Waits for a report with this health.
     async fn until(&mut self, health: Health) -> HealthReport {
         timeout(DEADLINE, async {
             loop {
@@ -68,7 +68,7 @@ fn slot() -> TempDir {
     tempfile::tempdir().expect("directory")
 }
 
-/// Answers every connection with these bytes, `repeat` times the last part, and then waits for its end.
+/// Answers each connection with `head` and `filler` blocks of 64 KiB, then waits for it to close.
 async fn answering(head: &'static str, filler: usize) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let port = listener.local_addr().expect("address").port();
@@ -175,7 +175,7 @@ async fn an_http_probe_fails_at_its_threshold_and_says_why() {
 }
 
 #[tokio::test]
-async fn an_answer_that_never_comes_or_is_garbage_is_a_failure() {
+async fn missing_or_malformed_response_fails_the_probe() {
     let silent = answering("", 0).await;
     let garbage = answering("SSH-2.0-OpenSSH_9.9\r\n", 0).await;
     let endless_head = answering("HTTP/1.1 200 OK\r\nX-Filler: ", 100_000).await;
@@ -204,7 +204,7 @@ async fn a_tcp_probe_follows_the_listener() {
 }
 
 #[tokio::test]
-async fn probes_ask_where_the_service_listens() {
+async fn probes_connect_to_the_address_the_service_listens_on() {
     for (bound, known) in
         [("127.0.0.2:0", true), ("127.0.0.2:0", false), ("[::1]:0", true), ("[::1]:0", false)]
     {
@@ -215,7 +215,7 @@ async fn probes_ask_where_the_service_listens() {
         };
         let address = listener.local_addr().expect("address");
         let slot = slot();
-        // A service that opens its own port is found by it alone.
+        // A service that opens its own socket is found by port number.
         let addresses = if known { vec![address] } else { Vec::new() };
         let action = ProbeAction::Tcp { port: if known { 0 } else { address.port() } };
         let subject = Subject { addresses, ..bare(slot.path()) };
@@ -251,7 +251,7 @@ async fn a_service_without_probes_is_judged_by_its_process() {
 }
 
 #[tokio::test]
-async fn a_component_without_process_and_probes_is_healthy_when_asked() {
+async fn component_without_process_or_probes_is_healthy() {
     let slot = slot();
     let report = Watched::start(Vec::new(), bare(slot.path())).until(Health::Healthy).await;
     assert_eq!(report.note, "there is nothing to probe");

@@ -1,6 +1,6 @@
-//! The file behind the history: a record a line as JSON, only ever appended to, and shortened when it is long.
+//! The history file: append-only JSON lines, compacted when it grows too long.
 //!
-//! A crash can cut off the last line alone. It is passed over, and the next record begins a line of its own.
+//! A crash can truncate only the last line. Readers skip it, and the next record starts on a new line.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -16,9 +16,9 @@ use groundswell_release::disk::{parent, sync_directory, write_atomic};
 
 /// Rollouts that are kept.
 pub const ROLLOUTS_MAX: usize = 500;
-/// Lines at which the file is shortened: a rollout has one for its beginning and one for its end.
+/// Line count that triggers compaction. A rollout has one line for its start and one for its end.
 const LINES_MAX: usize = 4 * ROLLOUTS_MAX;
-/// Bytes that are read at most; the largest records of all lines fit.
+/// Read limit; enough for `LINES_MAX` records of the largest size.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 const MODE: u32 = 0o600;
 
@@ -30,24 +30,18 @@ pub struct HistoryFile {
 }
 
 impl HistoryFile {
-    /// Takes up the file at `path`, which need not exist, and gives the last record of each rollout.
-    ///
-    /// # Errors
-    /// When it exists and cannot be read.
+    /// Opens the file, which need not exist, and returns the last record of each rollout.
     pub fn open(path: &Path) -> io::Result<(Self, Vec<RolloutRecord>)> {
         let text = read_text(path)?;
         Ok((Self { path: path.to_owned(), lines: text.lines().count() }, newest(&text)))
     }
 
-    /// The file at `path`, whose lines nobody has read.
+    /// A handle for appending to a file that could not be read.
     pub(super) fn unread(path: PathBuf) -> Self {
         Self { path, lines: 0 }
     }
 
-    /// Adds records. They are on disk on return.
-    ///
-    /// # Errors
-    /// When the disk refuses; the file is as before then.
+    /// Appends and syncs records. A failed write is rolled back.
     pub fn append(&mut self, records: &[RolloutRecord]) -> io::Result<()> {
         let mut lines = Vec::new();
         for record in records {
@@ -61,7 +55,7 @@ impl HistoryFile {
             lines.insert(0, b'\n');
         }
         if let Err(error) = file.write_all(&lines).and_then(|()| file.sync_data()) {
-            // Half a record is passed over by readers, and only takes room.
+            // Best effort: readers skip a partial record anyway.
             let _ = file.set_len(before);
             return Err(error);
         }
@@ -72,8 +66,8 @@ impl HistoryFile {
         if self.lines > LINES_MAX { self.shorten() } else { Ok(()) }
     }
 
-    /// Keeps the last line of each of the newest rollouts, as it is. Lines of a later agent, which cannot be read
-    /// here, stay as long as others of their age.
+    /// Keeps the last line of each of the newest rollouts verbatim. Unreadable lines, perhaps from a newer agent, age
+    /// out like any other.
     fn shorten(&mut self) -> io::Result<()> {
         let text = read_text(&self.path)?;
         let mut seen = BTreeSet::new();
@@ -88,10 +82,7 @@ impl HistoryFile {
     }
 }
 
-/// The last record of each rollout, the newest first; none if there is no file.
-///
-/// # Errors
-/// When it exists and cannot be read.
+/// The last record of each rollout, newest first; empty if the file does not exist.
 pub fn read(path: &Path) -> io::Result<Vec<RolloutRecord>> {
     Ok(newest(&read_text(path)?))
 }
@@ -142,8 +133,8 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_was_cut_off_costs_no_other_record() {
-        let place = tempfile::tempdir().expect("a place");
+    fn truncated_line_does_not_affect_other_records() {
+        let place = tempfile::tempdir().expect("a temporary directory");
         let path = place.path().join("history.jsonl");
         let (mut file, before) = HistoryFile::open(&path).expect("none yet");
         assert!(before.is_empty());
@@ -160,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_file_is_bounded_and_keeps_the_newest() {
-        let place = tempfile::tempdir().expect("a place");
+        let place = tempfile::tempdir().expect("a temporary directory");
         let path = place.path().join("history.jsonl");
         let (mut file, _) = HistoryFile::open(&path).expect("none yet");
         let all: Vec<RolloutRecord> = (1..=LINES_MAX as u64).map(record).collect();

@@ -1,6 +1,6 @@
-//! Finds in a node's status what has begun and ended since the last look.
+//! Detects rollouts that started or ended since the previous node status.
 //!
-//! It compares states and counts no events, so whatever was missed in a crash is found at the next start.
+//! It compares states rather than counting events, so anything missed in a crash is found at the next start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use groundswell_protocol::node::status::Status;
 
 use super::{RolloutRecord, Stopper};
 
-/// What is recorded already.
+/// Tracks which rollouts are already recorded.
 #[derive(Debug)]
 pub struct Keeper {
-    /// Rollouts that go on, as they last stood.
+    /// The latest state of each rollout in progress.
     live: BTreeMap<RolloutId, RolloutRecord>,
     ended: BTreeSet<RolloutId>,
     /// Operators' keys behind a stop that was not recorded yet.
@@ -23,7 +23,7 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Goes on from what an earlier run recorded, the last record of each rollout.
+    /// Resumes from the last stored record of each rollout.
     pub fn new(recorded: Vec<RolloutRecord>) -> Self {
         let next_number = recorded.iter().map(|record| record.number).max().unwrap_or(0) + 1;
         let (ended, live): (Vec<_>, Vec<_>) =
@@ -41,8 +41,8 @@ impl Keeper {
         self.operators.insert(rollout, keys);
     }
 
-    /// What is to be recorded now, at `unix_ms`. At an agent's start nobody knows when what is new to this history began
-    /// or ended: then `starting` is true.
+    /// Returns the new records to write. Set `starting` at agent startup, when the times of rollouts new to this
+    /// history are unknown.
     pub fn look(&mut self, status: &Status, unix_ms: u64, starting: bool) -> Vec<RolloutRecord> {
         let mut news = Vec::new();
         for rollout in status.rollouts.iter().filter(|rollout| !self.ended.contains(&rollout.rollout)) {
@@ -77,7 +77,7 @@ impl Keeper {
         news
     }
 
-    /// Rollouts that the node has put away since, as they last stood.
+    /// Final records for rollouts that the node has retired, from their last known state.
     fn put_away(&self, status: &Status, unix_ms: u64) -> Vec<RolloutRecord> {
         let kept: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
         let gone = self.live.values().filter(|record| !kept.contains(&record.rollout));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_away_before_anybody_looked_is_recorded_as_it_last_stood() {
+    fn rollout_retired_between_updates_is_recorded_with_its_last_state() {
         let (older, newer) = (rollout("web", 1), rollout("web", 2));
         let mut keeper = Keeper::new(Vec::new());
         keeper.look(&status(vec![older.clone(), newer.clone()]), 1_000, false);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_that_a_crash_kept_from_being_written_is_found_at_the_next_start() {
+    fn ending_missed_in_a_crash_is_recorded_at_the_next_start() {
         let mut first = Keeper::new(Vec::new());
         let begun = first.look(&status(vec![rollout("web", 1)]), 1_000, false);
         let mut done = rollout("web", 1);

@@ -1,8 +1,8 @@
-//! What became of rollouts, kept on each machine for longer than the fleet remembers.
+//! The local rollout history, which outlasts the fleet's replicated state.
 //!
-//! The core keeps a rollout until a later one is done; then only how it ended is left. Here the newest
-//! [`ROLLOUTS_MAX`](file::ROLLOUTS_MAX) stay readable: [`RolloutRecord`] says what is kept of one, [`keeper`] finds in a
-//! node's status what is new, [`mod@file`] keeps it over restarts and crashes, and [`writer`] does so beside the agent's loop.
+//! Once a later rollout is done, the core remembers only how a rollout ended. This module keeps a [`RolloutRecord`] for
+//! the newest [`ROLLOUTS_MAX`](file::ROLLOUTS_MAX): [`tracker`] detects changes, [`mod@file`] stores them durably, and
+//! [`writer`] does the IO on its own thread.
 //!
 //! Records have rising numbers and are never changed once written, so that a later version can chain and sign them.
 

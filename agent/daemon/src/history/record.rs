@@ -1,4 +1,4 @@
-//! What is kept of one rollout.
+//! The stored record of one rollout.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,19 @@ use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
-/// Votes that are kept with their numbers and words; of more, failures first, the rest is only counted.
+/// Votes kept in full, failures first. The rest are only counted.
 const VOTES_MAX: usize = 32;
 
-/// A rollout as this agent saw it begin or, once it has ended, as it stood then.
+/// A snapshot of a rollout at its start or end, as seen by this agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRecord {
     /// Rises by one with every record that this agent writes.
     #[serde(default)]
     pub number: u64,
-    /// Its name.
     pub rollout: RolloutId,
-    /// The component.
     pub component: ComponentName,
-    /// The release's name.
     pub version: String,
-    /// Its place in the component's order.
+    /// Position among the component's releases.
     pub order: ReleaseOrder,
     /// The signers' note.
     #[serde(default)]
@@ -34,25 +31,23 @@ pub struct RolloutRecord {
     /// Who signed and approved the release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signed_by: Vec<SignedBy>,
-    /// Members.
     pub members: u32,
-    /// How many of them were open.
+    /// Members that were open.
     pub open: u32,
-    /// When this agent heard of it, in milliseconds since 1970-01-01 UTC; none if nobody noted it.
+    /// When this agent learned of it; `None` if unknown.
     pub began_unix_ms: Option<u64>,
-    /// When this agent heard of its end, on the same clock; none if it goes on, or nobody noted it.
+    /// When this agent learned of its end; `None` if in progress or unknown.
     pub ended_unix_ms: Option<u64>,
-    /// How it ended; none if it goes on.
+    /// `None` while in progress.
     pub ending: Option<Ending>,
-    /// Why it was stopped, in words.
     pub stopped_why: Option<String>,
-    /// Who stopped it, as far as this agent heard.
+    /// As far as this agent knows.
     #[serde(default)]
     pub stopped_by: Vec<Stopper>,
-    /// How many nodes voted what when it ended.
+    /// Number of nodes in each vote state.
     #[serde(default)]
     pub counts: BTreeMap<String, u32>,
-    /// Votes by rank; of a large fleet only some, failures first.
+    /// Sorted by rank; at most `VOTES_MAX`, preferring failures.
     #[serde(default)]
     pub votes: Vec<VoteStatus>,
 }
@@ -60,11 +55,11 @@ pub struct RolloutRecord {
 /// What `GET /v1/rollouts` answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutsAnswer {
-    /// The newest first; of each the last record.
+    /// The last record of each rollout, newest first.
     pub rollouts: Vec<RolloutRecord>,
 }
 
-/// Somebody who said stop.
+/// A juror or operator who stopped a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stopper {
@@ -75,7 +70,7 @@ pub enum Stopper {
 }
 
 impl RolloutRecord {
-    /// The rollout as it stands in a status. Nothing is known of times.
+    /// Builds a record from a status, without timestamps.
     pub fn of(status: &RolloutStatus) -> Self {
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
         for vote in status.votes.iter().filter_map(|vote| vote.state) {
@@ -111,7 +106,7 @@ fn votes(all: &[VoteStatus]) -> Vec<VoteStatus> {
     votes.into_iter().cloned().collect()
 }
 
-/// One word for a vote, as programs compare it.
+/// A stable key for `counts`.
 fn case(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",

@@ -1,4 +1,4 @@
-//! Writes records beside the agent's loop, which waits for no disk.
+//! Writes history records on a separate thread, so that the agent's loop never waits for the disk.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -10,7 +10,7 @@ use super::file::HistoryFile;
 
 /// Batches that wait for the disk.
 const QUEUE_MAX: usize = 256;
-/// Pause before a disk that refused is tried again.
+/// Delay before retrying a failed write.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 /// The thread that writes. Dropping it lets the thread finish what is queued.
@@ -21,10 +21,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts the thread, and gives what earlier runs recorded. A file that cannot be read is said, and added to.
-    ///
-    /// # Errors
-    /// When the system gives no thread.
+    /// Starts the thread and returns the existing records. An unreadable file is logged and still appended to. Fails
+    /// only if the thread cannot be spawned.
     pub fn start(path: PathBuf) -> std::io::Result<(Self, Vec<RolloutRecord>)> {
         let (file, recorded) = match HistoryFile::open(&path) {
             Ok((file, recorded)) => (file, recorded),
@@ -39,14 +37,14 @@ impl Writer {
         Ok((Self { queue, thread }, recorded))
     }
 
-    /// Has records written soon.
+    /// Queues records without blocking; drops them if the queue is full.
     pub fn write(&self, records: Vec<RolloutRecord>) {
         if !records.is_empty() && self.queue.try_send(records).is_err() {
-            tracing::warn!("The history of rollouts is not written: its disk takes nothing.");
+            tracing::warn!("The history of rollouts is not written: the write queue is full.");
         }
     }
 
-    /// Waits until everything is written, or the disk has refused it. Blocks.
+    /// Blocks until the queued records are written or the write has failed.
     pub fn end(self) {
         drop(self.queue);
         if self.thread.join().is_err() {

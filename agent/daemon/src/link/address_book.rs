@@ -1,8 +1,7 @@
-//! The address book: where nodes were last said to be, and when to try them again.
+//! The address book: each node's known addresses and dial backoff.
 //!
-//! A pure table: the caller brings the time and the random numbers. Its one door for the swarm's task is
-//! [`AddressBook::due`]. Deliberately absent: who may be dialled (the gate) and who is linked (the
-//! connection table); a wrong address costs a dial that the key check ends.
+//! No IO: the caller supplies time and randomness, and polls [`AddressBook::due`]. Admission is in `gate`, open links
+//! in `connections`. A wrong address only costs a dial that fails the key check.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,25 +15,24 @@ use super::identity::node_of;
 use super::restraint::{Moves, SilentHosts};
 use super::settings::{ADDRESSES_MAX, ip_of, other_transport, transport_of};
 
-/// Nodes whose addresses are kept. Beyond it a new node displaces another.
+/// Beyond this, a new node evicts another.
 pub(super) const NODES_MAX: usize = 16_384;
 /// Longest address, bytes in its binary form; a DNS name has at most 253.
 const ADDRESS_BYTES_MAX: usize = 320;
-/// Addresses remembered of a node at which another one answered.
+/// Per node: remembered addresses at which a different node answered.
 const OTHERS_MAX: usize = 16;
-/// Wait after a first failure; a fleet of agents starts at once and in any order.
+/// Short, because a fleet's agents often start together in any order.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-/// Longest wait between two tries.
 const RETRY_LAST: Duration = Duration::from_secs(30);
-/// Longest wait while this node has no link at all.
+/// Longest backoff while this node has no link.
 const RETRY_LONELY: Duration = Duration::from_secs(5);
-/// Head start of the node with the smaller key when two could call each other at the same time.
+/// Head start for the node with the smaller key, to avoid simultaneous dials.
 const GIVE_WAY: Duration = Duration::from_millis(250);
 
-/// Who said where a node is. A lower one never replaces what a higher one said.
+/// Where an address came from. A lower source never overrides a higher one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// Another peer, unsigned. Goes no further than this node.
+    /// Another peer, unsigned. Never forwarded.
     Hint,
     /// The node itself, on a connection with its key.
     Itself,
@@ -45,15 +43,15 @@ pub(super) enum Source {
 struct Entry {
     /// From the configuration: never forgotten.
     fixed: Vec<Multiaddr>,
-    /// Where a connection with it was last seen to work from here, whatever is said of it.
+    /// The last address known to work from here.
     reached: Option<Multiaddr>,
-    /// What `source` said, at most [`ADDRESSES_MAX`].
+    /// Reported by `source`; at most [`ADDRESSES_MAX`].
     learned: Vec<Multiaddr>,
     source: Source,
     moves: Moves,
-    /// Addresses where another node answered of late.
+    /// Addresses at which a different node answered recently.
     others: Vec<Multiaddr>,
-    /// Since when it does not answer, and why.
+    /// When dials began to fail, and the last error. Bootstrap peers only.
     silent: Option<(Instant, String)>,
     failures: u32,
     due: Instant,
@@ -80,7 +78,7 @@ impl AddressBook {
         self.entry(node, due).fixed.push(address);
     }
 
-    /// Adds what was known of a node before this one started, the address that worked first.
+    /// Adds addresses cached by an earlier run. The first is the one that worked.
     pub(super) fn remember(
         &mut self,
         node: NodeId,
@@ -94,7 +92,7 @@ impl AddressBook {
         }
     }
 
-    /// A connection that this node made to it works over this address.
+    /// Records a successful dial.
     pub(super) fn reached(&mut self, node: &NodeId, address: Multiaddr) {
         self.silent_hosts.answered(&address);
         if let Some(entry) = self.entries.get_mut(node) {
@@ -106,7 +104,7 @@ impl AddressBook {
         }
     }
 
-    /// The node called from this address: most likely it is found there too, at a port that it named.
+    /// The node connected from `ip`, so it is probably reachable there on a port it advertised.
     pub(super) fn called_from(&mut self, node: &NodeId, ip: IpAddr) {
         self.silent_hosts.answered(&Multiaddr::from(ip));
         if let Some(entry) = self.entries.get_mut(node)
@@ -117,7 +115,6 @@ impl AddressBook {
         }
     }
 
-    /// A dial has failed.
     pub(super) fn failed(&mut self, node: &NodeId, why: String, now: Instant) {
         if let Some(entry) = self.entries.get_mut(node).filter(|entry| !entry.fixed.is_empty()) {
             let since = entry.silent.as_ref().map_or(now, |(since, _)| *since);
@@ -125,7 +122,7 @@ impl AddressBook {
         }
     }
 
-    /// Another node answered at this address: the other addresses of the node are tried next, at once.
+    /// A different node answered at this address. The remaining addresses become due immediately.
     pub(super) fn is_another(&mut self, node: &NodeId, address: &Multiaddr, now: Instant) {
         let address: Multiaddr = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         let known = self.addresses(node);
@@ -140,10 +137,9 @@ impl AddressBook {
         }
     }
 
-    /// Takes what `source` says of a node, in place of what the same or a lower source said; only a beacon
-    /// adds to the configuration. Unusable addresses are left out; an empty list changes nothing, and neither does a node
-    /// that moves all the time. A new address is tried without waiting for the end of the backoff, unless it is one
-    /// more hint.
+    /// Replaces addresses from the same or a lower source; for a bootstrap peer only beacons count. Ignores unusable
+    /// addresses, empty lists and too frequent changes. New addresses reset the backoff, unless they are just another
+    /// hint.
     pub(super) fn learn(
         &mut self,
         node: NodeId,
@@ -177,17 +173,17 @@ impl AddressBook {
     fn takes(&self, node: &NodeId, source: Source) -> bool {
         match (self.entries.get(node), source) {
             (_, Source::Beacon) => true,
-            // Hints displace nobody.
+            // A hint never causes an eviction.
             (None, Source::Hint) => self.entries.len() < NODES_MAX,
             (None, Source::Itself) => true,
             (Some(entry), _) if !entry.fixed.is_empty() => false,
-            // A liar can be corrected, but a hint that has not been tried yet gets its chance.
+            // Another hint can correct a wrong one, but only after it has been tried.
             (Some(entry), Source::Hint) => entry.source == Source::Hint && entry.failures > 0,
             (Some(entry), Source::Itself) => entry.source <= Source::Itself,
         }
     }
 
-    /// Drops what was learned about nodes that are no longer welcome.
+    /// Drops the learned addresses of nodes that are no longer admitted.
     pub(super) fn keep_only(&mut self, welcome: impl Fn(&NodeId) -> bool) {
         self.entries.retain(|node, entry| {
             let keep = welcome(node);
@@ -200,7 +196,7 @@ impl AddressBook {
         });
     }
 
-    /// Forgets past failures: what refused this node before may take it now.
+    /// Resets all backoffs: peers that refused this node may accept it now.
     pub(super) fn retry_all(&mut self, now: Instant) {
         let own = self.own;
         for (node, entry) in &mut self.entries {
@@ -211,8 +207,7 @@ impl AddressBook {
         }
     }
 
-    /// Where a node is: what worked first, then what was learned, which is fresher than the configuration. Empty when
-    /// nothing is known.
+    /// A node's addresses, best first: last working, learned, configured.
     pub(super) fn addresses(&self, node: &NodeId) -> Vec<Multiaddr> {
         let Some(entry) = self.entries.get(node) else { return Vec::new() };
         let mut all: Vec<Multiaddr> = Vec::new();
@@ -224,9 +219,8 @@ impl AddressBook {
         all
     }
 
-    /// Where to dial a node. Once it did not answer, the other transport is tried at each address too: a firewall may
-    /// drop UDP, and QUIC needs a clock that is right. Hosts where nobody answers are called rarely, unless the
-    /// address is configured or has worked.
+    /// After a failure, includes the other transport for each address: a firewall may drop UDP, and QUIC needs a
+    /// correct clock. Unresponsive hosts are rate-limited unless the address is configured or has worked.
     pub(super) fn places_to_dial(&mut self, node: &NodeId, now: Instant) -> Vec<Multiaddr> {
         let mut all = self.addresses(node);
         let Some(entry) = self.entries.get_mut(node) else { return all };
@@ -248,7 +242,7 @@ impl AddressBook {
         all
     }
 
-    /// Where to tell others that a node is. What works from here alone is left out if anything else is known.
+    /// Omits loopback addresses unless there are no others.
     pub(super) fn addresses_to_tell(&self, node: &NodeId) -> Vec<Multiaddr> {
         let mut all = self.addresses(node);
         if !all.iter().all(is_loopback) {
@@ -258,7 +252,7 @@ impl AddressBook {
         all
     }
 
-    /// Peers of the configuration that have not answered for so long, their configured addresses, and why.
+    /// Bootstrap peers unreachable for at least `least`, with their configured addresses and last error.
     pub(super) fn silent(
         &self,
         now: Instant,
@@ -270,7 +264,7 @@ impl AddressBook {
         })
     }
 
-    /// Nodes whose addresses may be passed on: from the configuration, or said by the nodes themselves.
+    /// Nodes whose addresses may be shared: configured or self-reported.
     pub(super) fn vouched(&self) -> impl Iterator<Item = &NodeId> {
         self.entries
             .iter()
@@ -278,7 +272,7 @@ impl AddressBook {
             .map(|(node, _)| node)
     }
 
-    /// A dial begins: the next one is due only after a backoff, whatever comes of this one.
+    /// Starts the backoff when a dial begins, whatever its outcome.
     pub(super) fn dialled(&mut self, node: &NodeId, now: Instant, lonely: bool, random: u64) {
         let own = self.own;
         if let Some(entry) = self.entries.get_mut(node) {
@@ -287,7 +281,7 @@ impl AddressBook {
         }
     }
 
-    /// A link that lasted has ended: begin again with short waits.
+    /// A stable link ended: restarts the backoff.
     pub(super) fn lost(&mut self, node: &NodeId, now: Instant, random: u64) {
         let own = self.own;
         if let Some(entry) = self.entries.get_mut(node) {
@@ -296,8 +290,8 @@ impl AddressBook {
         }
     }
 
-    /// Up to `limit` nodes that `wanted` names and whose time has come, and when the next one's comes.
-    /// `random` says where to begin, so that the nodes of a large fleet do not all choose the same ones.
+    /// Up to `limit` wanted nodes that are due for a dial, and when the next one is. `random` picks the starting key,
+    /// so that the nodes of a large fleet choose different peers.
     pub(super) fn due(
         &self,
         now: Instant,
@@ -320,7 +314,7 @@ impl AddressBook {
         (due, next)
     }
 
-    /// Whether a node that both may have just heard of is left to call first.
+    /// Whether the other node still has its head start for dialling first.
     pub(super) fn gives_way(&self, node: &NodeId, now: Instant) -> bool {
         let waits = |entry: &Entry| entry.failures == 0 && now < entry.due && entry.due <= now + GIVE_WAY;
         self.own > *node && self.entries.get(node).is_some_and(waits)
@@ -344,8 +338,7 @@ impl AddressBook {
         })
     }
 
-    /// Makes room by forgetting the next node in key order that no configuration names. Keys are
-    /// random, so nobody can choose who is forgotten.
+    /// Evicts the next non-bootstrap node in key order. Keys are random, so nobody can choose the victim.
     fn displace_neighbour(&mut self, node: &NodeId) {
         let neighbour = self
             .entries
@@ -363,7 +356,7 @@ fn head_start(own: &NodeId, node: &NodeId) -> Duration {
     if own < node { Duration::ZERO } else { GIVE_WAY }
 }
 
-/// Doubles from [`RETRY_FIRST`], between three and five quarters of that, so that many do not come at once.
+/// Doubles from [`RETRY_FIRST`], with ±25% jitter.
 fn backoff(failures: u32, lonely: bool, random: u64) -> Duration {
     let longest = if lonely { RETRY_LONELY } else { RETRY_LAST };
     let whole = RETRY_FIRST.saturating_mul(1 << failures.min(16)).min(longest);
@@ -417,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_key_leaves_the_first_call_to_the_smaller_and_then_calls_itself() {
+    fn larger_key_defers_only_during_the_head_start() {
         let (small, large, now) = (node(2), node(7), Instant::now());
         for (own, other, waits) in [(large, small, true), (small, large, false)] {
             let mut book = AddressBook::new(own);
@@ -490,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_moves_all_the_time_is_not_followed() {
+    fn frequent_address_changes_are_ignored() {
         let (mut book, now) = (AddressBook::new(node(1)), Instant::now());
         for port in 1..100 {
             book.learn(node(2), std::iter::once(quic(port)), Source::Beacon, now);
@@ -499,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_key_gives_way() {
+    fn larger_key_dials_later() {
         let now = Instant::now();
         let mut book = AddressBook::new(node(5));
         book.learn(node(2), std::iter::once(quic(1)), Source::Beacon, now);
@@ -514,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_never_replaces_what_is_configured_or_what_the_node_said() {
+    fn hint_never_replaces_a_configured_or_self_reported_address() {
         let mut book = AddressBook::new(node(1));
         book.add_bootstrap(node(2), quic(1), Instant::now());
         assert_eq!(said(&mut book, 2, 9, Source::Hint), [quic(1)]);
@@ -540,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_are_not_passed_on_and_displace_nobody() {
+    fn hints_are_not_shared_and_never_evict() {
         let mut book = AddressBook::new(node(1));
         book.add_bootstrap(node(2), quic(1), Instant::now());
         said(&mut book, 3, 1, Source::Hint);
@@ -558,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_forgotten_but_the_configuration_is_not() {
+    fn unadmitted_nodes_keep_only_configured_addresses() {
         let now = Instant::now();
         let mut book = AddressBook::new(node(1));
         book.add_bootstrap(node(2), quic(1), now);

@@ -1,8 +1,7 @@
-//! Which of this machine's addresses to tell others.
+//! Chooses which local addresses to advertise.
 //!
-//! A machine has many, and most of them mean nothing elsewhere: each Docker network adds a bridge whose address is the
-//! same on every host. Few can be told, so those come first at which peers have seen this node, then those of the default
-//! routes, and bridges last.
+//! Most are useless to other hosts: each Docker network adds a bridge with the same address everywhere. Only a few fit,
+//! so addresses observed by peers come first, then those of default routes, and bridges last.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +13,9 @@ use libp2p::Multiaddr;
 use super::settings::{ADDRESSES_MAX, ip_of, transport_of};
 use crate::courtesy::routes::{KERNEL, default_interfaces};
 
-/// Own addresses that peers have seen: no machine has more of use.
 const SEEN_MAX: usize = 16;
 
-/// How likely others reach an address, the best first.
+/// How likely an address is to be reachable, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Worth {
     Seen,
@@ -26,24 +24,24 @@ enum Worth {
     Bridge,
 }
 
-/// The addresses at which peers have seen this node.
+/// Local addresses at which peers have observed this node.
 #[derive(Default)]
 pub(super) struct Seen(BTreeSet<IpAddr>);
 
 impl Seen {
-    /// A peer has seen this node at `ip`. Whether that is news.
+    /// Returns whether `ip` was added.
     pub(super) fn add(&mut self, ip: IpAddr) -> bool {
         !ip.is_loopback() && self.0.len() < SEEN_MAX && self.0.insert(ip)
     }
 }
 
-/// What to tell others: at most [`ADDRESSES_MAX`], loopback only when there is nothing else (a fleet on one machine),
-/// link-local never (it means nothing elsewhere).
+/// At most [`ADDRESSES_MAX`] addresses. Loopback only if there is nothing else (a fleet on one machine); never
+/// link-local.
 pub(super) fn public(listening: &BTreeSet<Multiaddr>, seen: &Seen) -> Vec<String> {
     choose(listening, seen, &interfaces())
 }
 
-/// The worth of each address of this machine, by its interface. Empty where the system does not tell.
+/// Ranks each local address by its interface. Empty if interfaces cannot be listed.
 fn interfaces() -> BTreeMap<IpAddr, Worth> {
     let ways: Vec<String> = default_interfaces(Path::new(KERNEL)).collect();
     let found = if_addrs::get_if_addrs().unwrap_or_default();
@@ -76,8 +74,8 @@ fn choose(listening: &BTreeSet<Multiaddr>, seen: &Seen, interfaces: &BTreeMap<Ip
         usable.retain(|(ip, ..)| !ip.is_loopback());
     }
     usable.sort_by_key(|(ip, transport, _)| (worth(ip), *ip, *transport));
-    // The best one with all its transports, then each of the others once: a second way is worth more than a second
-    // transport of a way that may lead nowhere.
+    // All transports of the best IP, then each other IP once: another route helps more than a second transport on a
+    // route that may not work.
     let best = usable.first().map(|(ip, ..)| *ip);
     let mut once = BTreeSet::new();
     usable.sort_by_cached_key(|(ip, ..)| Reverse(Some(*ip) == best || once.insert(*ip)));
@@ -96,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_is_told_only_when_there_is_nothing_else() {
+    fn loopback_is_advertised_only_when_there_is_nothing_else() {
         let loopback = "/ip4/127.0.0.1/udp/1/quic-v1";
         assert_eq!(told(&[loopback], &[], &[]), [loopback]);
         assert_eq!(told(&[loopback, "/ip4/10.0.0.1/tcp/1"], &[], &[]), ["/ip4/10.0.0.1/tcp/1"]);
@@ -115,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn bridges_come_last_and_what_peers_have_seen_first() {
+    fn observed_addresses_come_first_and_bridges_last() {
         let hosts = ["172.17.0.1", "172.18.0.1", "192.168.1.5", "192.168.9.5", "192.168.7.5"];
         let listening: Vec<String> = hosts
             .iter()
@@ -138,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_peers_claim_to_have_seen_is_bounded() {
+    fn observed_addresses_are_bounded() {
         let mut seen = Seen::default();
         assert!(!seen.add([127, 0, 0, 1].into()));
         assert!(seen.add([10, 0, 0, 1].into()) && !seen.add([10, 0, 0, 1].into()));

@@ -1,9 +1,8 @@
-//! When linked peers are asked where other nodes are.
+//! Schedules peer exchange: when to ask linked peers for other nodes' addresses.
 //!
-//! A pure table: the caller brings the time and the random numbers, and knows whether links are missing.
-//! A new link is asked soon and a few times, because a fleet that starts at once is learned about one node
-//! after another; from then on one peer is asked now and then. A schedule, not a promise: what was due
-//! while no link was missing is not made up for later.
+//! No IO: the caller supplies time and randomness. A new peer is asked several times in quick succession, because nodes
+//! that start together become known one by one; later one peer is asked occasionally. Queries that fall due while no
+//! link is missing are skipped.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,15 +12,14 @@ use groundswell_protocol::identity::NodeId;
 /// After a link is up, its peer is asked at these times.
 const QUICK: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(300), Duration::from_secs(1), Duration::from_secs(3)];
-/// Afterwards one peer of all is asked this often. A node that stays away for weeks must cost next to
-/// nothing: an answer of 1 KiB each time is 35 bytes/s.
+/// Afterwards one peer is asked this often. A node that is down for weeks must cost little: 1 KiB per answer is 35
+/// bytes/s.
 const SLOW: Duration = Duration::from_secs(30);
 
 struct Peer {
     since: Instant,
-    /// How many of the [`QUICK`] times have passed.
+    /// How many of the [`INITIAL_DELAYS`] have passed.
     passed: usize,
-    /// It has been asked and has not answered.
     asked: bool,
 }
 
@@ -31,7 +29,6 @@ impl Peer {
     }
 }
 
-/// What was asked of whom.
 pub(super) struct Asking {
     peers: BTreeMap<NodeId, Peer>,
     slow_due: Instant,
@@ -42,24 +39,22 @@ impl Asking {
         Self { peers: BTreeMap::new(), slow_due: now + SLOW }
     }
 
-    /// A link is up.
     pub(super) fn linked(&mut self, node: NodeId, now: Instant) {
         self.peers.insert(node, Peer { since: now, passed: 0, asked: false });
     }
 
-    /// A link has ended.
     pub(super) fn unlinked(&mut self, node: &NodeId) {
         self.peers.remove(node);
     }
 
-    /// An ask of a peer is over, whatever came of it.
+    /// A query finished, successfully or not.
     pub(super) fn answered(&mut self, node: &NodeId) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.asked = false;
         }
     }
 
-    /// Other nodes count from now on: what was answered before may have been ignored.
+    /// Restarts the schedule after a census change: earlier answers about new members were ignored.
     pub(super) fn begin_again(&mut self, now: Instant) {
         for peer in self.peers.values_mut() {
             peer.since = now;
@@ -67,7 +62,7 @@ impl Asking {
         }
     }
 
-    /// The peers to ask now; never one that has not answered yet. `missing`: whether this node lacks links.
+    /// The peers to ask now, except those with a query in flight. `missing`: whether this node lacks links.
     pub(super) fn due(&mut self, now: Instant, missing: bool, random: u64) -> Vec<NodeId> {
         let mut due = Vec::new();
         for (node, peer) in &mut self.peers {
@@ -94,7 +89,7 @@ impl Asking {
         due
     }
 
-    /// When somebody is due next.
+    /// When the next query is due.
     pub(super) fn next(&self) -> Instant {
         let quick = self.peers.values().filter_map(Peer::next).min();
         quick.map_or(self.slow_due, |quick| quick.min(self.slow_due))
@@ -123,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_link_is_asked_soon_and_then_now_and_then() {
+    fn new_peer_is_asked_quickly_and_then_rarely() {
         let begin = Instant::now();
         let mut asking = Asking::new(begin);
         asking.linked(ONE, begin);
@@ -131,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_asked_while_no_link_is_missing_and_nothing_is_made_up_for() {
+    fn queries_are_skipped_while_no_link_is_missing() {
         let begin = Instant::now();
         let mut asking = Asking::new(begin);
         asking.linked(ONE, begin);
@@ -152,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn slowly_only_one_of_all_is_asked() {
+    fn only_one_peer_is_asked_per_steady_interval() {
         let begin = Instant::now();
         let mut asking = Asking::new(begin);
         for byte in 1..=9 {
@@ -165,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_census_is_a_new_beginning() {
+    fn new_census_restarts_the_schedule() {
         let begin = Instant::now();
         let mut asking = Asking::new(begin);
         asking.linked(ONE, begin);

@@ -1,8 +1,7 @@
-//! Events on their way to the driver, bounded however slow it is.
+//! The bounded queue of events for the driver.
 //!
-//! The swarm's task must never wait for the driver, so events wait here. Frames beyond the bounds are
-//! refused, and the caller says so to whom it concerns; the state of a link is never lost, because it is
-//! merged instead: an `Up` that nobody has seen and its `Down` cancel each other.
+//! The swarm task must never wait for the driver, so frames beyond the limits are rejected. Link state is merged rather
+//! than dropped: an undelivered `Up` and its `Down` cancel out.
 
 use std::collections::VecDeque;
 
@@ -10,12 +9,11 @@ use super::{LinkEvent, Via};
 
 /// Gossiped frames that wait; each has at most [`GOSSIP_FRAME_BYTES_MAX`](super::GOSSIP_FRAME_BYTES_MAX).
 const GOSSIP_MAX: usize = 1024;
-/// Bytes of direct frames that wait, beyond which no further one is taken from its stream.
+/// Queued bytes of direct frames at which reading from their streams pauses.
 const DIRECT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// News of listeners and refusals that wait.
+/// Queued `Listening` and `Refused` events.
 const NEWS_MAX: usize = 64;
 
-/// The queue.
 #[derive(Default)]
 pub(super) struct Backlog {
     events: VecDeque<LinkEvent>,
@@ -25,7 +23,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Adds an event. False: there is no room for it, and it is dropped.
+    /// Returns false if the event was dropped for lack of capacity.
     pub(super) fn push(&mut self, event: LinkEvent) -> bool {
         let room = match &event {
             LinkEvent::Down { node } => {
@@ -40,7 +38,7 @@ impl Backlog {
             }
             LinkEvent::Up { .. } => true,
             LinkEvent::Runs { node, .. } => {
-                // A peer may say it as often as it likes: only the last word counts.
+                // A peer can repeat this at will; keep only the latest.
                 let is_older =
                     |event: &LinkEvent| matches!(event, LinkEvent::Runs { node: of, .. } if of == node);
                 self.events.retain(|event| !is_older(event));
@@ -57,7 +55,6 @@ impl Backlog {
         room
     }
 
-    /// Whether there is room for a direct frame.
     pub(super) fn takes_direct(&self) -> bool {
         self.direct_bytes < DIRECT_BYTES_MAX
     }
@@ -101,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn direct_frames_are_bounded_by_bytes_and_room_returns() {
+    fn direct_frames_are_bounded_by_queued_bytes() {
         let mut backlog = Backlog::default();
         assert!(backlog.push(direct(DIRECT_BYTES_MAX - 1)) && backlog.push(direct(10)));
         assert!(!backlog.takes_direct() && !backlog.push(direct(1)));
@@ -110,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn news_is_bounded_but_the_state_of_links_is_not_lost() {
+    fn info_events_are_bounded_but_link_state_is_never_dropped() {
         let mut backlog = Backlog::default();
         let refused = || LinkEvent::Refused { peer: None, why: "test".into() };
         assert_eq!((0..1000).filter(|_| backlog.push(refused())).count(), NEWS_MAX);
@@ -118,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_a_peer_says_it_runs_only_the_last_word_waits() {
+    fn only_the_latest_version_of_a_peer_is_queued() {
         let mut backlog = Backlog::default();
         for patch in 0..1000 {
             assert!(backlog.push(LinkEvent::Runs { node: NODE, version: AgentVersion::new(1, 0, patch) }));

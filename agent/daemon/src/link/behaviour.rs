@@ -1,17 +1,15 @@
-//! The protocols on a connection, and the order in which they see it.
+//! Configures the libp2p behaviours that run on each connection.
 //!
-//! The gate stands first: its refusal ends a connection before any other behaviour, and so any protocol,
-//! is set up on it. The share of each address and the limits follow.
+//! The gate comes first, so a refused connection closes before any protocol is set up. The per-address handshake limit
+//! and the connection limits follow.
 //!
-//! **Gossip carries facts that are already signed.** So messages go without author, sequence number and
-//! second signature (`Anonymous`): a hop would add 100 bytes and a verification that proves nothing the
-//! fact's own signature does not. A message is named by the BLAKE3 hash of its bytes, so the same fact
-//! from two nodes is one message. Nothing is forwarded before the core has judged it.
+//! **Gossip is `Anonymous`**, because facts are already signed: author, sequence number and a second signature would
+//! add 100 bytes and a redundant verification per hop. The message id is the BLAKE3 hash of the content, so the same
+//! fact from two nodes is one message. Nothing is forwarded until the core has validated it.
 //!
-//! **Peer scoring is off.** It exists for open networks, where anybody may join under any number of
-//! names. Here the census names who may connect, invalid facts are traced to their signer, and a liar
-//! leaves with the next census; what scoring would add is a penalty on nodes that share an address,
-//! which is every fleet behind one router and every fleet on loopback.
+//! **Peer scoring is off.** It is meant for open networks. Here the census controls who connects, invalid facts are
+//! traced to their signer, and the next census can remove it. Scoring would only penalise nodes that share an address,
+//! as behind one router or on loopback.
 
 use std::time::Duration;
 
@@ -27,35 +25,34 @@ use super::gate::Gate;
 use super::settings::{GOSSIP_FRAME_BYTES_MAX, LinkError};
 use super::topics::{Audience, Topics};
 
-/// Between the pings of one connection. Pings and QUIC's keep-alives are nearly all of what an idle node
-/// sends and receives: with 15 s and 7 s, 700 bytes/s in a mesh of 12, headers included, measured.
+/// Pings and QUIC keep-alives are nearly all idle traffic: measured at 700 bytes/s with headers in a mesh of 12, with
+/// intervals of 15 s and 7 s.
 pub(super) const PING_EVERY: Duration = Duration::from_secs(20);
-/// After which a ping counts as unanswered. The swarm's task ends connections on which nothing was answered for both
-/// together: a dead peer is noticed within about 30 s whatever the transport says.
+/// The swarm task closes a connection after `PING_EVERY` plus this without a reply, so a dead peer is detected in about
+/// 30 s on any transport.
 pub(super) const PING_FOR: Duration = Duration::from_secs(8);
-/// Who listens where changes rarely and comes with beacons too.
+/// Listen addresses rarely change, and beacons carry them too.
 const IDENTIFY_EVERY: Duration = Duration::from_secs(3600);
 /// Mesh upkeep and lazy gossip; also how soon a message lost on all eager paths is asked for.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Messages are kept for this many heartbeats, for those who ask, and for the core's verdict.
+/// Heartbeats for which a message stays cached, for IWANT requests and the core's validation.
 const HISTORY: usize = 8;
-/// How long a message is recognised as seen.
 const SEEN_FOR: Duration = Duration::from_secs(60);
-/// Messages from this size on are announced as received, so that they are not sent twice, bytes.
+/// Messages of at least this size trigger IDONTWANT, to avoid duplicates.
 const ANNOUNCED_FROM_BYTES: usize = 512;
-/// Messages announced or asked for at once. Each name takes 34 bytes, and the first agents end gossip with who sends
-/// more than 16 KiB of them.
+/// Message ids per IHAVE or IWANT. Each takes 34 bytes, and the first agent version stops gossiping with a peer that
+/// sends more than 16 KiB of them.
 const ANNOUNCED_MAX: usize = 400;
-/// What is taken at once, bytes: those agents announce up to 5,000 messages. What a message itself may have is checked
-/// when it has come.
+/// Largest gossipsub RPC accepted: the first agent version announces up to 5,000 messages at once. Each message's own
+/// size is checked on receipt.
 const RECEIVED_BYTES_MAX: usize = 256 * 1024;
 const _: () =
     assert!(RECEIVED_BYTES_MAX > GOSSIP_FRAME_BYTES_MAX + 1024, "a full frame fits, with its envelope");
 /// Messages waiting for one slow peer.
 const QUEUE_PER_PEER_MAX: usize = 512;
-/// Connections that are still shaking hands, in each direction.
+/// Handshakes in progress, per direction.
 pub(super) const PENDING_MAX: u32 = 64;
-/// Connections per node: one, and a second for as long as crossed calls need to be told apart.
+/// One connection, plus a second until simultaneous dials are resolved.
 const PER_NODE_MAX: u32 = 2;
 /// Connections beyond the links wanted: peers that chose this node, and links for one exchange.
 const SPARE_CONNECTIONS: u32 = 24;
@@ -106,21 +103,20 @@ impl Behaviour {
     }
 }
 
-/// What identify calls the protocols of the link, before the name of the fleet. The first agents do not say the fleet.
+/// Identify's protocol version, followed by the fleet name. The first agent version omits the fleet.
 const PROTOCOL: &str = "/groundswell/1/";
 
-/// The fleet of a peer that speaks `protocol`, if it says so.
+/// The fleet named in a peer's identify protocol version.
 pub(super) fn fleet_of(protocol: &str) -> Option<&str> {
     protocol
         .strip_prefix(PROTOCOL)
         .filter(|fleet| !fleet.is_empty() && fleet.bytes().all(|b| b.is_ascii_hexdigit()))
 }
 
-/// What identify calls this program, before its version.
+/// Prefix of identify's agent version.
 const PROGRAM: &str = "groundswell/";
 
-/// The version of an agent that calls itself `name`. One of another name is taken for one of the first, which understand
-/// least.
+/// Parses identify's agent version. Anything unrecognised counts as the oldest version.
 pub(super) fn version_of(name: &str) -> AgentVersion {
     name.strip_prefix(PROGRAM).and_then(|version| version.parse().ok()).unwrap_or_default()
 }
@@ -148,8 +144,8 @@ fn gossip(topics: &Topics, registry: &mut Registry) -> Result<Gossip, LinkError>
         .heartbeat_interval(HEARTBEAT)
         .history_length(HISTORY)
         .history_gossip(3)
-        // Half the usual six eager copies: every node sends that many of every fact, and who begins sends
-        // it to all its peers anyhow. Lazy announcements and the core's sync close the gaps.
+        // Half the usual six eager copies: every node forwards that many of each fact, and the origin floods all its
+        // peers anyway. Lazy gossip and the core's sync fill the gaps.
         .mesh_outbound_min(1)
         .mesh_n_low(2)
         .mesh_n(3)

@@ -1,4 +1,4 @@
-//! A share for each address in the places for handshakes: who calls and stays silent keeps only its own share from others.
+//! Limits concurrent inbound handshakes per IP address, so that a stalling client cannot lock others out.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,17 +16,17 @@ use libp2p::{Multiaddr, PeerId};
 use super::behaviour::PENDING_MAX;
 use super::settings::ip_of;
 
-/// Handshakes of one address at a time. A whole site may call from behind one router, and tries again when it is full.
+/// Handshakes per address. A whole site may be behind one router; refused nodes retry.
 const SHARE: usize = PENDING_MAX as usize / 4;
-/// Of an IPv6 address this many bits name a network, and whoever has one has all of its addresses.
+/// An IPv6 /64 counts as one address, since its owner controls all of it.
 const NETWORK_BITS: u32 = 64;
 
-/// Who is shaking hands.
+/// The source address of each handshake in progress.
 #[derive(Debug, Default)]
 pub(super) struct Callers(BTreeMap<ConnectionId, IpAddr>);
 
 #[derive(Debug, thiserror::Error)]
-#[error("{SHARE} others from {0} are shaking hands already")]
+#[error("{SHARE} handshakes from {0} are already in progress")]
 struct ShareFull(IpAddr);
 
 impl Callers {
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_its_share_and_a_network_counts_as_one() {
+    fn handshakes_are_limited_per_address_and_per_ipv6_network() {
         let mut callers = Callers::default();
         let mut number = 0;
         let mut call = |callers: &mut Callers, from: String| {

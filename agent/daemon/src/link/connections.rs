@@ -1,11 +1,10 @@
-//! The table of established connections, and which of two to the same node stays.
+//! Tracks established connections and resolves duplicates. No IO: the caller supplies the time and acts on the result.
 //!
-//! Pure: the caller brings the time and performs what is decided. One connection per pair of nodes is
-//! wanted; two arise in two ways. Both called at the same moment: both ends keep the call of the smaller
-//! key, and close the other a little later, when what was said on it has been heard. Or the peer
-//! restarted before its old connection was noticed dead: then nothing that the old one carried (which
-//! topics the peer listens to, open streams) is true of the new process, and all are closed to begin
-//! again.
+//! A pair of nodes should have one connection. A second arises in two ways:
+//! - Both dialled simultaneously. Both keep the one dialled by the smaller key, and close the other after in-flight
+//!   data has arrived.
+//! - The peer restarted before its old connection timed out. Its subscriptions and streams are stale, so all its
+//!   connections are closed and the link starts again.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,18 +15,17 @@ use libp2p::swarm::ConnectionId;
 
 use super::gate::Direction;
 
-/// Two connections that begin within this time are two calls that crossed.
+/// Two connections opened within this time count as simultaneous dials.
 const CROSSING: Duration = Duration::from_secs(1);
 
-/// One established connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) direction: Direction,
     pub(super) since: Instant,
-    /// When the peer last answered a ping on it; at first when it began.
+    /// Time of the last ping reply; initially `since`.
     pub(super) answered: Instant,
-    /// The address of the peer, if it called.
+    /// The peer's IP address, for inbound connections.
     pub(super) called_from: Option<IpAddr>,
 }
 
@@ -36,7 +34,7 @@ pub(super) struct Connection {
 pub(super) enum Opened {
     /// The first one to this node.
     Link,
-    /// Two calls crossed: close this one in a while.
+    /// Simultaneous dials: close this connection shortly.
     Surplus(ConnectionId),
     /// The older ones are dead: close all.
     Restarted,
@@ -51,7 +49,6 @@ pub(super) enum Closed {
     Last(Duration),
 }
 
-/// All established connections.
 pub(super) struct Connections {
     own: NodeId,
     by_node: BTreeMap<NodeId, Vec<Connection>>,
@@ -101,23 +98,22 @@ impl Connections {
             .is_some_and(|present| present.len() > 1 && present.iter().any(|connection| connection.id == id))
     }
 
-    /// Where the peer called from on a connection, if it did.
+    /// The peer's IP address, if the connection is inbound.
     pub(super) fn called_from(&self, node: &NodeId, id: ConnectionId) -> Option<IpAddr> {
         self.by_node.get(node)?.iter().find(|connection| connection.id == id)?.called_from
     }
 
-    /// The peer has answered a ping on a connection.
     pub(super) fn answered(&mut self, node: &NodeId, id: ConnectionId, now: Instant) {
         let present = self.by_node.get_mut(node).into_iter().flatten();
         present.filter(|connection| connection.id == id).for_each(|connection| connection.answered = now);
     }
 
-    /// This machine stood still until now: nobody could have answered.
+    /// Call after this process was paused, when no reply could have been received.
     pub(super) fn begin_again(&mut self, now: Instant) {
         self.by_node.values_mut().flatten().for_each(|connection| connection.answered = now);
     }
 
-    /// Connections on which no ping was answered for so long.
+    /// Connections without a ping reply for at least `least`.
     pub(super) fn unanswered(&self, now: Instant, least: Duration) -> Vec<ConnectionId> {
         let all = self.by_node.values().flatten();
         all.filter(|connection| now.duration_since(connection.answered) >= least)
@@ -155,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_crossed_calls_keep_the_same_one_in_either_order() {
+    fn both_ends_keep_the_same_connection_after_simultaneous_dials() {
         let now = Instant::now();
         // Connection 1 is the call of the smaller key, connection 2 that of the larger.
         for order in [[1, 2], [2, 1]] {
@@ -171,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_without_an_answer_is_named_unless_this_machine_stood_still() {
+    fn connection_times_out_unless_ping_timers_were_reset() {
         let (begin, most) = (Instant::now(), Duration::from_secs(28));
         let mut table = Connections::new(SMALL);
         table.opened(LARGE, connection(1, Direction::Outbound, begin));

@@ -1,9 +1,8 @@
 //! Direct frames: one long-lived substream per peer and direction, `/groundswell/frames/1`.
 //!
-//! On the stream, after the greeting: a length of four bytes, big-endian, 1 to
-//! [`DIRECT_FRAME_BYTES_MAX`], then that many bytes; again and again. A length outside the range ends
-//! the link: what follows cannot be told apart from data. Memory is taken as bytes arrive, from the room that all frames
-//! on their way in share.
+//! After the greeting, each frame is a four-byte big-endian length (1 to [`DIRECT_FRAME_BYTES_MAX`]) followed by that
+//! many bytes. An invalid length closes the link, because framing is lost. Memory is reserved from a shared budget as
+//! bytes arrive.
 
 use std::collections::HashMap;
 use std::io;
@@ -25,19 +24,17 @@ use super::settings::{DIRECT_FRAME_BYTES_MAX, INCOMING_BYTES_MAX};
 use super::streams;
 use super::traffic::Counters;
 
-/// The protocol's name.
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/frames/1");
 /// How long a peer may take over each [`PART_BYTES`] of a frame, in either direction.
 const PART_FOR: Duration = Duration::from_secs(20);
-/// A frame is read and written in parts of this size: memory follows what has really arrived.
+/// Frames are read and written in parts, so that memory use follows the bytes actually received.
 const PART_BYTES: usize = 64 * 1024;
-/// Streams on which one frame is tried, before it is dropped.
+/// Attempts per frame; a retry uses a new stream.
 const DELIVERY_TRIES: u32 = 2;
 
-/// What the readers tell the link's task.
+/// A message from a reader to the swarm task.
 #[derive(Debug)]
 pub(super) enum Inbound {
-    /// A whole frame.
     Frame { from: NodeId, bytes: Vec<u8> },
     /// The peer broke the protocol; its stream is closed.
     Misbehaved { node: NodeId, why: String },
@@ -90,8 +87,7 @@ async fn in_time<T>(transfer: impl Future<Output = io::Result<T>>) -> io::Result
     timeout(PART_FOR, transfer).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-/// Takes the streams that peers open, one per peer (a newer one replaces the older), and passes on the
-/// frames. Ends with the link.
+/// Accepts one stream per peer (a newer one replaces the older) and forwards its frames until the link shuts down.
 pub(super) async fn accept(
     mut incoming: IncomingStreams,
     inbound: mpsc::Sender<Inbound>,
@@ -216,7 +212,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(size in 1usize..200_000) {
+        fn frames_round_trip(size in 1usize..200_000) {
             let frame: Vec<u8> = (0..=250).cycle().take(size).collect();
             let mut wire = Cursor::new(Vec::new());
             run(write_frame(&mut wire, &frame)).unwrap();

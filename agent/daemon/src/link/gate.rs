@@ -1,8 +1,7 @@
-//! The gate: which keys may have a link at all.
+//! Admission control: which keys may connect.
 //!
-//! It stands first among the behaviours, so its refusal ends a connection before any protocol on it is
-//! set up: nothing that a stranger says is read. Its one door is [`Gate::allows`]; the swarm's task
-//! closes what was allowed and is no longer. Deliberately absent: rates, reputations, addresses.
+//! The gate is the first behaviour, so a refused connection closes before any protocol reads from it. [`Gate::allows`]
+//! decides by key and direction only; the swarm task closes connections that are no longer allowed.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -21,12 +20,9 @@ use libp2p::{Multiaddr, PeerId};
 
 use super::identity::node_of;
 
-/// Who called whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// They called this node.
     Inbound,
-    /// This node called them.
     Outbound,
 }
 
@@ -38,12 +34,12 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    /// A gate that knows no census yet: only the keys that the operator configured pass.
+    /// Until a census is known, only bootstrap peers pass.
     pub(super) fn new(own: NodeId, bootstrap: BTreeSet<NodeId>) -> Self {
         Self { own, bootstrap, members: None }
     }
 
-    /// From now on the members of the census pass, and bootstrap peers that this node calls itself.
+    /// From now on, admits census members, and bootstrap peers on outbound connections.
     pub(super) fn admit(&mut self, members: Arc<BTreeSet<NodeId>>) {
         self.members = Some(members);
     }
@@ -60,17 +56,15 @@ impl Gate {
         }
     }
 
-    /// Whether a census is known.
     pub(super) fn has_census(&self) -> bool {
         self.members.is_some()
     }
 
-    /// Whether the census has this node.
     pub(super) fn is_member(&self, node: &NodeId) -> bool {
         self.members.as_ref().is_some_and(|members| members.contains(node))
     }
 
-    /// Whether the nodes in `linked` are all that a link is wanted to.
+    /// Whether `linked` includes every other member, or before a census every bootstrap peer.
     pub(super) fn is_complete<'a>(&self, linked: impl Iterator<Item = &'a NodeId>) -> bool {
         let expected = self.members.as_deref().unwrap_or(&self.bootstrap);
         let others = expected.len() - usize::from(expected.contains(&self.own));
@@ -85,10 +79,10 @@ impl Gate {
     }
 }
 
-/// A peer came to the gate whose key does not pass.
+/// The gate refused a peer.
 #[derive(Debug)]
 pub(super) struct NotAdmitted {
-    /// Its key, if it has one that can be a node's.
+    /// `None` if the key is not ed25519.
     pub(super) node: Option<NodeId>,
 }
 
@@ -177,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_census_members_pass_and_bootstrap_peers_only_when_called() {
+    fn with_a_census_members_pass_and_bootstrap_peers_only_outbound() {
         let mut gate = Gate::new(OWN, [FRIEND].into());
         gate.admit(Arc::new([MEMBER, OWN].into()));
         assert!(gate.allows(&MEMBER, Direction::Inbound) && gate.allows(&MEMBER, Direction::Outbound));

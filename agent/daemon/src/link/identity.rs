@@ -1,4 +1,4 @@
-//! Node names and libp2p peer ids: two spellings of the same 32 bytes.
+//! Converts between node ids and libp2p peer ids, which encode the same 32-byte key.
 //!
 //! A libp2p peer id of an ed25519 key carries the key itself (an "identity" multihash over a small
 //! protobuf), so the conversion needs no table and no lookup. Peer ids of other key types, or hashed
@@ -40,7 +40,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_node_has_a_peer_id_and_back(bytes: [u8; 32]) {
+        fn node_id_round_trips_through_peer_id(bytes: [u8; 32]) {
             prop_assert_eq!(node_of(&peer_of(PublicKey(bytes))), Some(PublicKey(bytes)));
         }
 

@@ -1,4 +1,4 @@
-//! Opening the listening sockets, and those that cannot be opened yet.
+//! Opens the listening sockets, and retries those that cannot be opened yet.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,32 +13,30 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 use super::behaviour::Behaviour;
 use super::settings::{LinkError, Transport, ip_of, other_transport, port_of, transport_of};
 
-/// How long the system may take to say which addresses a socket has.
+/// Time for all listeners to report their first address.
 const OPEN_FOR: Duration = Duration::from_secs(5);
-/// The certificates of libp2p's QUIC are valid from 1975 to 4096, in seconds since 1970. TCP with noise knows no time.
+/// Validity of libp2p's QUIC certificates in Unix seconds: 1975 to 4096. TCP with Noise ignores the clock.
 const QUIC_FROM: u64 = 157_766_400;
 const QUIC_UNTIL: u64 = 67_090_118_400;
 
-/// Whether this machine's clock is such that QUIC takes the certificates of others.
+/// Whether the local clock is within the validity of QUIC certificates.
 pub(super) fn clock_is_plausible() -> bool {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     (QUIC_FROM..QUIC_UNTIL).contains(&now)
 }
 
-/// What is to be listened on, and how far that has come.
+/// The configured listen addresses and their state.
 #[derive(Debug, Default)]
 pub(super) struct Listeners {
     wanted: Vec<Multiaddr>,
-    /// Of these, what cannot be opened yet: the machine does not have the address, or its clock is wrong.
+    /// Not open yet, because the machine lacks the address or its clock is wrong.
     postponed: Vec<Multiaddr>,
     has_tcp_beside: bool,
 }
 
 impl Listeners {
-    /// Opens all listeners that can be opened, and waits until each has said its first address.
-    ///
-    /// # Errors
-    /// The address and why; the sockets already open close with the swarm.
+    /// Opens every listener that it can, and waits for each to report an address. After an error, sockets already open
+    /// close with the swarm.
     pub(super) async fn open(
         swarm: &mut Swarm<Behaviour>,
         wanted: &[Multiaddr],
@@ -75,18 +73,16 @@ impl Listeners {
         Ok((listeners, open))
     }
 
-    /// Tries again what was postponed.
     pub(super) fn retry(&mut self, swarm: &mut Swarm<Behaviour>) {
         self.postponed.retain(|address| !matches!(listen(swarm, address), Ok(Some(_))));
     }
 
-    /// What could not be opened so far.
     pub(super) fn postponed(&self) -> &[Multiaddr] {
         &self.postponed
     }
 
-    /// Listens on TCP too wherever only QUIC is asked for, for a peer that QUIC does not take: one of the two clocks is
-    /// wrong. Ports that other programs have stay theirs.
+    /// Adds a TCP listener for each QUIC-only address, for when a wrong clock on either side breaks QUIC. Skips ports
+    /// in use.
     pub(super) fn listen_on_tcp_beside(&mut self, swarm: &mut Swarm<Behaviour>) {
         if std::mem::replace(&mut self.has_tcp_beside, true) {
             return;
@@ -107,7 +103,7 @@ impl Listeners {
     }
 }
 
-/// Each address once, and none that another one, on all addresses of the machine, has with it.
+/// Removes duplicates, and addresses that a wildcard address covers.
 fn without_repetitions(wanted: &[Multiaddr]) -> Vec<Multiaddr> {
     let key = |address: &Multiaddr| (transport_of(address), port_of(address));
     let covers = |all: &Multiaddr, one: &Multiaddr| {
@@ -125,7 +121,7 @@ fn without_repetitions(wanted: &[Multiaddr]) -> Vec<Multiaddr> {
     kept
 }
 
-/// Begins to listen. None: it is too early for that.
+/// Starts a listener; `None` if it must be postponed.
 fn listen(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<Option<ListenerId>, LinkError> {
     match refuse_taken_port(address) {
         Err(LinkError::Listen { source, .. }) if source.kind() == io::ErrorKind::AddrNotAvailable => {
@@ -134,7 +130,7 @@ fn listen(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<Option<Li
         tried => tried?,
     }
     if transport_of(address) == Some(Transport::Quic) && !clock_is_plausible() {
-        // Who calls there would be refused after it took the link for up.
+        // A dialler would see the link come up and then be refused.
         return Ok(None);
     }
     let listening = swarm.listen_on(address.clone());
@@ -144,9 +140,8 @@ fn listen(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<Option<Li
     })
 }
 
-/// Tries the port with a plain socket. libp2p shares TCP ports among sockets of one user (it dials from
-/// the port it listens on), so a second agent with the same port would start and steal connections; a
-/// plain socket does not share. And its errors come without libp2p's layers around them.
+/// Test-binds the port with a plain socket. libp2p shares TCP ports among a user's sockets (it dials from its listening
+/// port), so a second agent would otherwise start and steal connections. It also gives clearer errors.
 fn refuse_taken_port(address: &Multiaddr) -> Result<(), LinkError> {
     let not_listenable = || LinkError::NotListenable { address: address.clone() };
     let ip = ip_of(address).ok_or_else(not_listenable)?;
@@ -167,7 +162,7 @@ fn bind_once(place: SocketAddr, transport: Transport) -> io::Result<()> {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }
     if is_tcp {
-        // Connections that have just ended are nobody's.
+        // Ignore connections in TIME_WAIT.
         sockopt::set_socket_reuseaddr(&socket, true)?;
     }
     rustix::net::bind(&socket, &place)?;
@@ -190,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_for_twice_is_opened_once() {
+    fn duplicate_listen_addresses_are_opened_once() {
         let kept = |wanted: &[&str]| {
             let wanted: Vec<Multiaddr> = wanted.iter().map(|text| text.parse().unwrap()).collect();
             without_repetitions(&wanted).iter().map(ToString::to_string).collect::<Vec<_>>()

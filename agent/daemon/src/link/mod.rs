@@ -1,33 +1,25 @@
-//! The link: everything between this node and its peers, behind one narrow seam.
+//! Peer-to-peer networking: gossip, direct frames and piece streams over libp2p.
 //!
-//! # Tour
-//! [`Link::start`] opens the listening sockets and runs a libp2p swarm in a task of its own. From then
-//! on the driver knows three things: a [`Link`] to say what is to be sent, a channel of [`LinkEvent`]s,
-//! and a channel of piece streams that peers opened.
-//! - `gate` refuses keys that are not admitted, before anything they say is read;
-//!   `behaviour` says which protocols run behind it, `transport` what they run on, `identity` turns
-//!   keys into peer ids and back;
-//! - `address_book` knows where nodes are and when to try them again, `neighbours` keeps that over a restart,
-//!   `names` resolves names; `connections` knows which link exists;
-//! - `listeners` opens the sockets, `announcing` says which of their addresses others are told;
-//! - `notices` are for the operator: what is wrong, and what to do;
-//! - `streams` opens and greets substreams; `frames`, `pieces` and `peers` are what goes over them;
-//!   `asking` says when a peer is asked where other nodes are;
-//! - `topics` say whom gossip is for;
-//! - `outgoing`, `unpublished` and `backlog` are the queues: to a peer, to the topic, to the driver;
-//! - `swarm` is the task that ties them together, in `swarm/upkeep` with what
-//!   time brings and in `swarm/introductions` what linked peers tell each other about the others.
+//! [`Link::start`] opens the listening sockets and runs a swarm in its own task. The driver gets a [`Link`] for
+//! sending, a channel of [`LinkEvent`]s, and a channel of incoming piece streams.
 //!
-//! # What holds
-//! - **Only node ids and byte frames cross the seam.** No type of libp2p does, except the addresses in
-//!   the settings.
-//! - **Nothing here blocks the driver, and the driver blocks nothing here.** Every queue has a named bound;
-//!   what does not fit is dropped and counted ([`Traffic`]). The link promises speed, not delivery:
-//!   the core's sync is what makes facts arrive.
-//! - **What arrives is hostile.** The link bounds its size and says whose connection it came over; what it
-//!   means is the core's to judge.
+//! # Modules
+//! - Setup: `settings`, `start`, `transport`, `dns`, `behaviour`, `topics`, `identity`, `listeners`.
+//! - Admission: `gate` refuses unknown keys before reading from them; `handshake_limit` bounds handshakes.
+//! - Discovery: `address_book`, `peer_cache` (on disk), `dial_limits`, `announcing` (our own addresses), `peers` and
+//!   `query_schedule` (peer exchange).
+//! - Data: `streams` opens substreams for `frames`, `pieces` and `peers`; `receive_budget` bounds memory.
+//! - Queues: `outgoing` to a peer, `unpublished` to a topic, `backlog` to the driver.
+//! - Reporting: `notices` for the operator, `traffic` for metrics.
+//! - `swarm` is the event loop that ties these together, using `connections` and `starvation`.
 //!
-//! Absent on purpose: facts, census, retries of lost frames, and any safety argument.
+//! # Guarantees
+//! - The interface uses node ids and byte frames. The only libp2p type in it is the address in the settings.
+//! - The link and the driver never block each other. Every queue is bounded; overflow is dropped and counted in
+//!   [`Traffic`].
+//! - Delivery is best effort. Lost frames are not resent; the core's sync ensures that facts arrive.
+//! - Input is untrusted. The link bounds its size and identifies the peer; the core validates it. No safety property
+//!   depends on this module.
 
 mod address_book;
 mod announcing;
@@ -86,80 +78,74 @@ use traffic::Counters;
 /// How long [`Link::open_pieces`] waits for a link to a node that is known but not linked.
 const LINK_FOR: Duration = Duration::from_secs(5);
 
-/// Names one gossiped frame, for the verdict on it.
+/// Identifies a gossiped frame when reporting its validation result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GossipToken {
     /// BLAKE3 of the frame.
     message: [u8; 32],
-    /// Who passed it on.
+    /// The peer that forwarded it.
     from: NodeId,
 }
 
-/// How a frame came.
+/// How a frame arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
-    /// By gossip: `from` is only who passed it on. It goes no further before [`Link::verdict`] says so,
-    /// within 8 s; later verdicts have no effect.
+    /// `from` is only the forwarding peer. The frame is forwarded only if [`Link::report_validation`] accepts it within
+    /// 8 s.
     Gossip(GossipToken),
     /// On the sender's own stream.
     Direct,
 }
 
-/// What the core thinks of a gossiped frame.
+/// The core's validation result for a gossiped frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Valid and new: pass it on.
+    /// Valid and new: forward it.
     Accept,
-    /// Of no interest: do not pass it on.
+    /// Not useful: do not forward it.
     Ignore,
-    /// Invalid: do not pass it on; whoever passed it on should have known.
+    /// Invalid: do not forward it. The sender is at fault.
     Reject,
 }
 
-/// What happens on the link.
+/// An event for the driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkEvent {
     /// The first connection to an admitted node is established.
     Up {
-        /// The node.
         node: NodeId,
     },
-    /// A linked node said which version of the agent it runs.
+    /// A linked node reported its agent version.
     Runs {
-        /// The node.
         node: NodeId,
-        /// Its version.
         version: AgentVersion,
     },
-    /// The last connection to a node has ended. Frames of it may still follow.
+    /// The last connection to a node closed. Queued frames from it may still follow.
     Down {
-        /// The node.
         node: NodeId,
     },
     /// A frame, not empty, of at most [`GOSSIP_FRAME_BYTES_MAX`] or [`DIRECT_FRAME_BYTES_MAX`] bytes.
     Frame {
         /// The admitted node whose connection it came over.
         from: NodeId,
-        /// How it came.
         via: Via,
-        /// What it says: unverified.
+        /// Unverified.
         bytes: Vec<u8>,
     },
     /// This node can be reached at one more address.
     Listening {
-        /// The address.
         address: String,
     },
-    /// A peer was turned away, or broke the protocol. Nothing that it said counts.
+    /// A peer was refused, or violated the protocol.
     Refused {
-        /// Its key, when it has one that can be a node's.
+        /// `None` if the key is not ed25519.
         peer: Option<NodeId>,
         /// The reason, for the log.
         why: String,
     },
 }
 
-/// What the driver asks of the swarm's task.
+/// A request from the driver to the swarm task.
 enum Command {
     Send {
         to: NodeId,
@@ -171,7 +157,7 @@ enum Command {
         node: NodeId,
         addresses: Vec<Multiaddr>,
     },
-    /// A link to this node is wanted now.
+    /// Dial this node now unless it is linked.
     Want(NodeId),
 }
 
@@ -189,7 +175,7 @@ struct Shared {
     addresses: watch::Receiver<Arc<Vec<String>>>,
     notices: watch::Receiver<Arc<Vec<Notice>>>,
     streams: libp2p_stream::Control,
-    /// Room for outgoing frames, bytes.
+    /// One permit per byte of outgoing frames.
     room: Arc<Semaphore>,
     counters: Arc<Counters>,
     registry: Registry,
@@ -212,9 +198,9 @@ impl Link {
         self.shared.own
     }
 
-    /// Sends a frame to one node: best effort, in order while the link lasts, never waits. When the node
-    /// is not linked and an address is known it is dialled, and the frame waits for up to 5 s. A frame
-    /// that is empty, too large or finds no room is dropped and counted in [`Traffic::frames_dropped`].
+    /// Sends a frame to one node without blocking: best effort, in order while the link lasts. An unlinked node with a
+    /// known address is dialled, and the frame waits up to 5 s. A frame that is empty, too large or overflows a queue
+    /// is dropped and counted in [`Traffic::frames_dropped`].
     pub fn send(&self, to: NodeId, frame: Vec<u8>) {
         let queued = Some(frame)
             .filter(|frame| !frame.is_empty() && frame.len() <= DIRECT_FRAME_BYTES_MAX)
@@ -226,14 +212,14 @@ impl Link {
         }
     }
 
-    /// Gossips a frame to the fleet. While no linked peer listens it waits, for up to a minute. A frame
-    /// that is empty, larger than [`GOSSIP_FRAME_BYTES_MAX`] or finds no room is dropped and counted in
-    /// [`Traffic::gossip_dropped`]. The same bytes again within a minute are not sent again.
+    /// Gossips a frame to the fleet, holding it for up to a minute if no peer is subscribed. A frame that is empty,
+    /// exceeds [`GOSSIP_FRAME_BYTES_MAX`] or overflows a queue is dropped and counted in [`Traffic::gossip_dropped`].
+    /// Duplicates within a minute are suppressed.
     pub fn broadcast(&self, frame: Vec<u8>) {
         self.broadcast_to(AgentVersion::FIRST, frame);
     }
 
-    /// The same, to agents alone that understand what agents of this version do.
+    /// Like [`Self::broadcast`], but only to agents that can read frames meant for version `agents`.
     pub fn broadcast_to(&self, agents: AgentVersion, frame: Vec<u8>) {
         let queued = Some(frame)
             .filter(|frame| !frame.is_empty() && frame.len() <= GOSSIP_FRAME_BYTES_MAX)
@@ -247,19 +233,19 @@ impl Link {
         }
     }
 
-    /// Says what the core thinks of a gossiped frame; only an accepted one is passed on.
+    /// Only an accepted frame is forwarded.
     pub fn verdict(&self, token: GossipToken, verdict: Verdict) {
         self.command(Command::Verdict(token, verdict));
     }
 
-    /// Names the nodes that may have a link: the members of the census. Replaces the set before it; the
-    /// links of nodes no longer in it are closed. Until the first call only bootstrap peers are admitted.
+    /// Replaces the set of admitted nodes (the census members) and closes links to those removed. Until the first call
+    /// only bootstrap peers are admitted.
     pub fn admit(&self, members: BTreeSet<NodeId>) {
         self.shared.members.send_replace(Some(Arc::new(members)));
     }
 
-    /// Says where a node can be found, from its signed beacon. Replaces what was known, and above all what
-    /// peers said of it; unusable addresses are left out, at most [`ADDRESSES_MAX`] are kept.
+    /// Sets a node's addresses from its signed beacon, replacing learned ones. Keeps at most [`ADDRESSES_MAX`] usable
+    /// addresses.
     pub fn learn(&self, node: NodeId, addresses: &[String]) {
         let addresses: Vec<_> =
             addresses.iter().take(2 * ADDRESSES_MAX).filter_map(|text| text.parse().ok()).collect();
@@ -271,8 +257,8 @@ impl Link {
     /// Opens a stream for pieces to one node, dialling it when it is not linked and an address is known.
     ///
     /// # Errors
-    /// `NotConnected` when there is no link within 5 s, `ConnectionRefused` when the peer has no room for
-    /// another stream, `TimedOut` or `ConnectionReset` when it went away. Nothing else is affected.
+    /// `NotConnected` if there is no link within 5 s, `ConnectionRefused` if the peer is at its stream limit,
+    /// `TimedOut` or `ConnectionReset` if it went away.
     pub async fn open_pieces(&self, to: NodeId) -> io::Result<PieceStream> {
         let mut linked = self.shared.linked.clone();
         if !linked.borrow_and_update().contains(&to) {
@@ -303,7 +289,7 @@ impl Link {
         self.shared.notices.borrow().to_vec()
     }
 
-    /// What went over the link so far.
+    /// Counters since the link started.
     pub fn traffic(&self) -> Traffic {
         self.shared.counters.snapshot(&self.shared.registry)
     }

@@ -1,7 +1,7 @@
-//! Dials addresses that begin with a name: the system says each time which IP addresses it stands for.
+//! A transport wrapper that resolves DNS names through the system resolver on every dial.
 //!
-//! libp2p's own transport for names reads the system's settings once. An agent that starts before the network would
-//! then resolve nothing for as long as it runs, and an entry in `/etc/hosts` would never count.
+//! libp2p's DNS transport reads the system configuration only once. An agent started before the network would never
+//! resolve anything, and `/etc/hosts` would be ignored.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,12 +15,10 @@ use libp2p::Multiaddr;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, TransportError, TransportEvent};
 use libp2p::core::{Transport, multiaddr::Protocol};
 
-/// IP addresses tried of one name.
 const TRIED_MAX: usize = 8;
-/// Between the first tries of two of them: both are tried at once if the first does not answer by then.
+/// Delay between starting parallel dials to a name's addresses.
 const TRIED_AFTER: Duration = Duration::from_millis(250);
 
-/// A transport that dials names too.
 pub(super) struct Named<O> {
     inner: Arc<Mutex<Boxed<O>>>,
 }
@@ -36,7 +34,7 @@ impl<O> Named<O> {
 }
 
 fn locked<O>(inner: &Mutex<Boxed<O>>) -> MutexGuard<'_, Boxed<O>> {
-    // Nothing panics in between; if it did, the transport would be as good as before.
+    // A panic under the lock would leave the transport intact.
     inner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -94,10 +92,10 @@ fn plain(error: TransportError<io::Error>) -> io::Error {
     }
 }
 
-/// Which IP addresses of a name count.
+/// Selects IPv4, IPv6 or both.
 type Wanted = fn(&IpAddr) -> bool;
 
-/// The name that an address begins with, and which IP addresses of it count.
+/// The DNS name that an address starts with, and its IP version filter.
 fn name_of(address: &Multiaddr) -> Option<(String, Wanted)> {
     match address.iter().next()? {
         Protocol::Dns(name) => Some((name.into_owned(), |_| true)),
@@ -107,7 +105,7 @@ fn name_of(address: &Multiaddr) -> Option<(String, Wanted)> {
     }
 }
 
-/// What a name stands for now, at least one address.
+/// Returns at least one address.
 async fn resolve(name: &str, wanted: Wanted) -> io::Result<Vec<IpAddr>> {
     let unknown = |why: String| io::Error::new(io::ErrorKind::NotFound, format!("the name {name} {why}"));
     let found = tokio::net::lookup_host((name, 0)).await;
@@ -118,7 +116,7 @@ async fn resolve(name: &str, wanted: Wanted) -> io::Result<Vec<IpAddr>> {
             ips.push(ip);
         }
     }
-    if ips.is_empty() { Err(unknown("has no address of the wanted kind".to_owned())) } else { Ok(ips) }
+    if ips.is_empty() { Err(unknown("has no address of the requested IP version".to_owned())) } else { Ok(ips) }
 }
 
 #[cfg(test)]
@@ -126,7 +124,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_name_stands_for_addresses_of_the_wanted_kind_alone() {
+    async fn name_resolves_only_to_the_requested_ip_version() {
         let address = "/dns4/localhost/tcp/1".parse().unwrap();
         let (name, wanted) = name_of(&address).unwrap();
         assert_eq!(resolve(&name, wanted).await.unwrap(), [IpAddr::from([127, 0, 0, 1])]);

@@ -1,8 +1,8 @@
-//! Where other nodes are, kept on disk: after a power cut machines find each other again, even if those that they start
-//! from are gone.
+//! Caches peer addresses on disk, so that nodes find each other after a power cut even if their bootstrap peers are
+//! gone.
 //!
-//! A text file of one address a line, each with the key of its node, the best ones first. It is only a hint: what
-//! cannot be read is passed over, and a wrong address costs a dial.
+//! A text file with one address and peer id per line, best first. It is only a hint: unreadable lines are skipped, and
+//! a wrong address costs a dial.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,14 +15,13 @@ use super::identity::peer_of;
 use super::settings::split_bootstrap;
 use groundswell_release::disk::{read_bounded, write_atomic};
 
-/// Nodes that are kept: any one of them leads to the others.
+/// A few suffice: any one node leads to the others.
 pub(super) const KEPT_MAX: usize = 64;
-/// Bytes of the file that are read.
 const FILE_BYTES_MAX: usize = 256 * 1024;
-/// Between two times that it is written: links change often while a fleet starts.
+/// Minimum time between writes: links change often while a fleet starts.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The file, and when it is due.
+/// Writes the cache file at a limited rate.
 pub(super) struct Neighbours {
     path: PathBuf,
     written: String,
@@ -44,7 +43,7 @@ impl Neighbours {
         Some(self.due).filter(|due| *due > now)
     }
 
-    /// Keeps these nodes, if they are others than before. Blocks nobody.
+    /// Writes the nodes in the background if they changed.
     pub(super) fn keep(&mut self, nodes: &[(NodeId, Vec<Multiaddr>)], now: Instant) {
         let text = write(nodes);
         if text.is_empty() || text == self.written {
@@ -56,7 +55,7 @@ impl Neighbours {
         tokio::task::spawn_blocking(move || {
             if let Err(problem) = write_atomic(&path, text.as_bytes(), 0o600) {
                 tracing::warn!(
-                    "The addresses of other nodes are not kept: {}: {}.",
+                    "Cannot save the peer address cache: {}: {}.",
                     problem.what,
                     problem.why
                 );
@@ -65,14 +64,14 @@ impl Neighbours {
     }
 }
 
-/// What was kept. Empty if there is no such file; what is damaged is passed over.
+/// Empty if the file is missing. Damaged lines are skipped.
 pub(super) fn read(path: &Path) -> Vec<(NodeId, Vec<Multiaddr>)> {
     let bytes = match read_bounded(path, FILE_BYTES_MAX) {
         Ok(bytes) => bytes,
         Err(problem) => {
             if path.exists() {
                 tracing::warn!(
-                    "The addresses kept of other nodes are passed over: {}: {}.",
+                    "Ignoring the peer address cache: {}: {}.",
                     problem.what,
                     problem.why
                 );
@@ -111,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_kept_is_read_again_and_bounded() {
+    async fn cache_round_trips_and_is_bounded() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("neighbours");
         assert!(read(&path).is_empty(), "there is none yet");
@@ -127,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_damaged_is_passed_over() {
+    fn damaged_cache_content_is_skipped() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("neighbours");
         let mut bytes = write(&nodes(3)).into_bytes();

@@ -1,7 +1,7 @@
-//! What an operator must know of the network: what is wrong, and what to do.
+//! Notices for the operator about network problems, each with a remedy.
 //!
-//! A notice stands in `swell status` for as long as it holds, and is logged when it begins and then now and then. How many
-//! there are is bounded, because strangers can cause them.
+//! An active notice appears in `swell status`, and is logged when raised and periodically after. Their number is
+//! bounded, because non-members can cause them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +11,10 @@ use groundswell_protocol::identity::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// Notices of one kind at one time.
 const OF_A_KIND_MAX: usize = 8;
-/// What still holds is logged this often.
+/// Log interval for a notice that stays active.
 const LOGGED_EVERY: Duration = Duration::from_secs(600);
-/// What was not seen again for so long holds no more. Peers that are turned away come again within 30 s.
+/// A notice expires unless it is raised again within this time. Refused peers retry within 30 s.
 const HOLDS_FOR: Duration = Duration::from_secs(90);
 
 /// What a notice is about.
@@ -34,15 +33,14 @@ pub enum NoticeKind {
     Stranger,
     /// A peer has the bundle of another fleet.
     OtherFleet,
-    /// Something that only a later agent tells of.
+    /// A kind added by a newer agent.
     #[serde(other)]
     Other,
 }
 
-/// Something that an operator must know of the network.
+/// A network problem that needs the operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// What it is about.
     pub kind: NoticeKind,
     /// The other node that it is about, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,7 +58,6 @@ struct Kept {
     holds: bool,
 }
 
-/// The notices of a link.
 pub(super) struct Notices {
     kept: BTreeMap<(NoticeKind, Option<NodeId>), Kept>,
     told: watch::Sender<Arc<Vec<Notice>>>,
@@ -71,7 +68,7 @@ impl Notices {
         Self { kept: BTreeMap::new(), told }
     }
 
-    /// Something is wrong now. Said again it holds on.
+    /// Raises or refreshes a notice.
     pub(super) fn raise(&mut self, notice: Notice, now: Instant) {
         let key = (notice.kind, notice.node);
         let of_this_kind = self.kept.keys().filter(|(kind, _)| *kind == notice.kind).count();
@@ -90,7 +87,6 @@ impl Notices {
         }
     }
 
-    /// It is not so any more.
     pub(super) fn clear(&mut self, kind: NoticeKind, node: Option<NodeId>) {
         if let Some(kept) = self.kept.get_mut(&(kind, node))
             && std::mem::replace(&mut kept.holds, false)
@@ -99,7 +95,7 @@ impl Notices {
         }
     }
 
-    /// Forgets what was not seen again.
+    /// Deactivates notices that were not refreshed.
     pub(super) fn expire(&mut self, now: Instant) {
         let mut any = false;
         for kept in self.kept.values_mut().filter(|kept| now.duration_since(kept.seen) >= HOLDS_FOR) {
@@ -128,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_notice_holds_until_it_is_cleared_or_not_seen_again() {
+    fn notice_stays_active_until_cleared_or_expired() {
         let (sender, told) = watch::channel(Arc::default());
         let (mut notices, now) = (Notices::new(sender), Instant::now());
         notices.raise(notice(1), now);
@@ -143,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_cannot_cause_any_number() {
+    fn notices_per_kind_are_bounded() {
         let (sender, told) = watch::channel(Arc::default());
         let (mut notices, now) = (Notices::new(sender), Instant::now());
         (0..100).for_each(|node| notices.raise(notice(node), now));
@@ -153,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_a_later_agent_can_be_read() {
+    fn unknown_kind_deserialises_as_other() {
         let text = r#"{"kind":"solar_flare","what":"w","todo":"t"}"#;
         assert_eq!(serde_json::from_str::<Notice>(text).unwrap().kind, NoticeKind::Other);
     }

@@ -1,8 +1,7 @@
-//! Direct frames on their way out: one bounded queue per peer.
+//! Outgoing direct frames: one bounded queue per peer.
 //!
-//! A queue exists from the first frame for a peer until its link ends. While the peer is being dialled
-//! the queue is parked; when the link is up a writer drains it. Room is counted in frames and in bytes,
-//! per peer and over all, so a stalled peer costs a known amount and stops nobody else.
+//! A queue exists from the first frame until the link ends. It is parked while the peer is dialled; then a writer
+//! drains it. Limits on frames and bytes, per peer and in total, keep a stalled peer from blocking others.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::settings::{OUTGOING_PEER_BYTES_MAX, OUTGOING_PEER_FRAMES_MAX, PARKED_FOR};
 
-/// A frame with the room that it takes; dropping it gives the room back.
+/// A frame with its share of the send budgets, released on drop.
 pub(super) struct Queued {
     pub(super) frame: Vec<u8>,
     room: OwnedSemaphorePermit,
@@ -21,13 +20,13 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    /// Takes room for `frame`, or `None` when there is not enough.
+    /// `None` if the budget is exhausted.
     pub(super) fn new(frame: Vec<u8>, room: &Arc<Semaphore>) -> Option<Self> {
         let room = take(room, &frame)?;
         Some(Self { frame, room, peer_room: None })
     }
 
-    /// The frame alone; its room is free again.
+    /// Releases the budgets and returns the frame.
     pub(super) fn into_frame(self) -> Vec<u8> {
         drop((self.room, self.peer_room));
         self.frame
@@ -41,7 +40,7 @@ fn take(room: &Arc<Semaphore>, frame: &[u8]) -> Option<OwnedSemaphorePermit> {
 struct Queue {
     sender: mpsc::Sender<Queued>,
     room: Arc<Semaphore>,
-    /// The other end, while no writer has it.
+    /// The receiver, until a writer takes it.
     parked: Option<(mpsc::Receiver<Queued>, Instant)>,
     last_used: Instant,
 }
@@ -53,8 +52,7 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Puts a frame into the peer's queue, which begins parked. False: the queue is full, and the frame
-    /// is dropped.
+    /// Queues a frame; a new queue starts parked. Returns false if it is full and the frame was dropped.
     pub(super) fn push(&mut self, to: NodeId, mut queued: Queued, now: Instant) -> bool {
         let queue = self.queues.entry(to).or_insert_with(|| {
             let (sender, receiver) = mpsc::channel(OUTGOING_PEER_FRAMES_MAX);
@@ -66,7 +64,7 @@ impl Outgoing {
         queued.peer_room.is_some() && queue.sender.try_send(queued).is_ok()
     }
 
-    /// The end to read from, when it is parked: a writer is due.
+    /// Takes a parked queue's receiver. The caller must start a writer.
     pub(super) fn unpark(&mut self, to: &NodeId) -> Option<mpsc::Receiver<Queued>> {
         Some(self.queues.get_mut(to)?.parked.take()?.0)
     }
@@ -76,7 +74,7 @@ impl Outgoing {
         self.queues.remove(to);
     }
 
-    /// Removes queues parked for too long; says how many frames were dropped with them.
+    /// Removes queues parked for too long, and returns the number of frames dropped.
     pub(super) fn expire(&mut self, now: Instant) -> usize {
         let mut dropped = 0;
         self.queues.retain(|_, queue| match &queue.parked {
@@ -89,7 +87,6 @@ impl Outgoing {
         dropped
     }
 
-    /// Whether any queue is parked.
     pub(super) fn any_parked(&self) -> bool {
         self.queues.values().any(|queue| queue.parked.is_some())
     }
@@ -110,7 +107,7 @@ mod tests {
     const OTHER: NodeId = PublicKey([2; 32]);
 
     #[test]
-    fn a_stalled_peer_fills_only_its_own_room() {
+    fn stalled_peer_fills_only_its_own_queue() {
         let all = Arc::new(Semaphore::new(OUTGOING_BYTES_MAX));
         let mut outgoing = Outgoing::default();
         let now = Instant::now();
@@ -124,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn parked_frames_expire_and_their_room_returns() {
+    fn parked_frames_expire_and_release_their_budget() {
         let all = Arc::new(Semaphore::new(100));
         let mut outgoing = Outgoing::default();
         let now = Instant::now();

@@ -1,10 +1,10 @@
-//! Where other nodes are, asked of a linked peer: substreams of `/groundswell/peers/1`.
+//! The peer exchange protocol, `/groundswell/peers/1`: asks a linked peer for other nodes' addresses.
 //!
-//! Opening the stream is the question. After the greeting comes the answer: a length of four bytes,
-//! big-endian, 1 to [`ANSWER_BYTES_MAX`], then the list in the core's codec; then the stream ends. What it
-//! says is hearsay: the address book keeps it apart from what nodes say of themselves.
+//! Opening the stream is the request. After the greeting comes a four-byte big-endian length (1 to
+//! [`ANSWER_BYTES_MAX`]) and the list in the core's codec; then the stream ends. The address book treats the answer as
+//! unverified hints.
 //!
-//! Absent on purpose: who is asked and when (`asking`), what is told and believed (`swarm/introductions`).
+//! `query_schedule` decides whom to ask and when; `swarm/peer_exchange` decides what to share and accept.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,46 +24,40 @@ use super::identity::node_of;
 use super::settings::ADDRESSES_MAX;
 use super::streams;
 
-/// The protocol's name.
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/peers/1");
-/// Nodes named in one answer.
 pub(super) const NODES_TOLD_MAX: usize = 32;
 /// Longest answer, bytes: 32 nodes with four addresses of 80 bytes.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
-/// An answer is written and read within this time.
 const ANSWER_FOR: Duration = Duration::from_secs(5);
 /// One peer is answered at most this often.
 const ANSWER_PAUSE: Duration = Duration::from_millis(200);
-/// Answers under way at one time, over all peers.
+/// Answers in flight over all peers.
 const ANSWERS_MAX: usize = 64;
 
-/// Where one node is said to be.
+/// A node's addresses as reported by a peer.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(super) struct Whereabouts {
-    /// The node.
     pub(super) node: NodeId,
     /// Its addresses in their binary form, at most [`ADDRESSES_MAX`].
     pub(super) addresses: Vec<Vec<u8>>,
 }
 
-/// What the streams bring to the link's task.
+/// A message from a peer exchange stream to the swarm task.
 pub(super) enum Introduction {
-    /// A peer asks; without a reply its stream ends.
+    /// Dropping `reply` closes the stream.
     Asked { by: NodeId, reply: oneshot::Sender<Vec<Whereabouts>> },
-    /// What a peer answered.
     Told { by: NodeId, answer: Result<Vec<Whereabouts>, AskError> },
 }
 
-/// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AskError {
     /// The peer broke the protocol.
-    #[error("it told of nodes in a message of {length} bytes, outside 1 to {ANSWER_BYTES_MAX}")]
+    #[error("it sent a peer list of {length} bytes, outside 1 to {ANSWER_BYTES_MAX}")]
     Length { length: usize },
     /// The peer broke the protocol.
-    #[error("it told of nodes in a message that is malformed or beyond its bounds")]
+    #[error("it sent a peer list that is malformed or beyond its bounds")]
     Malformed,
-    /// The link ended, or the peer had no room.
+    /// The link ended, or the peer was busy.
     #[error(transparent)]
     Stream(#[from] io::Error),
 }
@@ -91,7 +85,7 @@ async fn read_answer(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<Wherea
     if bounded { Ok(told) } else { Err(AskError::Malformed) }
 }
 
-/// Answers the peers that ask. Ends with the link.
+/// Serves requests until the link shuts down.
 pub(super) async fn accept(mut incoming: IncomingStreams, task: mpsc::Sender<Introduction>) {
     let mut answers = JoinSet::new();
     let mut answered = Answered::default();
@@ -99,7 +93,7 @@ pub(super) async fn accept(mut incoming: IncomingStreams, task: mpsc::Sender<Int
         tokio::select! {
             Some((peer, stream)) = incoming.next() => {
                 let Some(node) = node_of(&peer) else { continue };
-                // A dropped stream tells its opener that there is no room.
+                // Dropping the stream tells the peer that we are busy.
                 if answers.len() < ANSWERS_MAX && answered.may(node, Instant::now()) {
                     answers.spawn(answer(node, stream, task.clone()));
                 }
@@ -110,12 +104,12 @@ pub(super) async fn accept(mut incoming: IncomingStreams, task: mpsc::Sender<Int
     }
 }
 
-/// Who was answered a moment ago.
+/// When each recently served peer was answered.
 #[derive(Default)]
 struct Answered(BTreeMap<NodeId, Instant>);
 
 impl Answered {
-    /// Whether a peer may be answered now; if so it is noted.
+    /// Returns whether the peer may be answered now, and records it if so.
     fn may(&mut self, node: NodeId, now: Instant) -> bool {
         self.0.retain(|_, at| now.duration_since(*at) < ANSWER_PAUSE);
         let may = !self.0.contains_key(&node);
@@ -135,7 +129,7 @@ async fn answer(to: NodeId, mut stream: Stream, task: mpsc::Sender<Introduction>
     })
     .await;
     if !matches!(said, Ok(Ok(()))) {
-        tracing::debug!(node = %to.short(), "a peer that asked for others was not answered");
+        tracing::debug!(node = %to.short(), "a peer exchange request was not answered");
     }
 }
 
@@ -147,7 +141,7 @@ async fn write_answer(stream: &mut (impl AsyncWrite + Unpin), told: Vec<Whereabo
     stream.close().await
 }
 
-/// As many as fit into an answer, from the first on.
+/// Encodes the longest prefix that fits in an answer.
 fn encode(mut told: Vec<Whereabouts>) -> Vec<u8> {
     told.truncate(NODES_TOLD_MAX);
     loop {
@@ -186,7 +180,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_told_is_heard(nodes in 0..=NODES_TOLD_MAX, addresses in 0..=ADDRESSES_MAX, bytes in 0usize..80) {
+        fn answers_round_trip(nodes in 0..=NODES_TOLD_MAX, addresses in 0..=ADDRESSES_MAX, bytes in 0usize..80) {
             let told = told(nodes, addresses, bytes);
             let mut wire = Cursor::new(Vec::new());
             run(write_answer(&mut wire, told.clone())).unwrap();
@@ -231,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_answered_once_in_a_while() {
+    fn answers_are_rate_limited_per_peer() {
         let (one, other) = (PublicKey([1; 32]), PublicKey([2; 32]));
         let now = Instant::now();
         let mut answered = Answered::default();

@@ -1,7 +1,7 @@
 //! Piece streams: substreams of `/groundswell/pieces/1`, handed on as plain readers and writers.
 //!
-//! What is said on them is the transfer's business. Here is only the bound on streams that nobody has
-//! taken yet: beyond it the opener is told that there is no room.
+//! The `transfer` module defines their content. This file only bounds the streams waiting to be picked up, and refuses
+//! further ones.
 
 use std::io;
 use std::pin::Pin;
@@ -19,7 +19,6 @@ use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
 use super::identity::node_of;
 use super::streams;
 
-/// The protocol's name.
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/pieces/1");
 
 /// Streams that peers have opened to ask for pieces, with the key of the peer.
@@ -64,14 +63,14 @@ impl AsyncWrite for PieceStream {
     }
 }
 
-/// Takes the streams that peers open, greets them and passes them on. Ends with the link.
+/// Accepts, greets and forwards incoming streams until the link shuts down.
 pub(super) async fn accept(mut incoming: IncomingStreams, taken: mpsc::Sender<(NodeId, PieceStream)>) {
     let mut greetings = JoinSet::new();
     loop {
         tokio::select! {
             Some((peer, stream)) = incoming.next() => {
                 let Some(node) = node_of(&peer) else { continue };
-                // Without room the stream is dropped, and its opener sees it end ungreeted.
+                // If the queue is full, drop the stream; the peer sees it end without a greeting.
                 let Ok(place) = taken.clone().try_reserve_owned() else { continue };
                 greetings.spawn(async move {
                     let mut stream = stream;

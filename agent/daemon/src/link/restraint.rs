@@ -1,5 +1,5 @@
-//! Restraint in calling where members say that nodes are. One that is wrong, or lies, must not have a whole fleet call
-//! somebody again and again.
+//! Rate limits on dialling addresses that members report, so that a mistaken or malicious member cannot make the fleet
+//! flood a host.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,18 +7,17 @@ use std::time::{Duration, Instant};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
-/// Tries at a host where nobody has answered yet, before they become rare: the machines of a fleet start in any order.
+/// Dials to a silent host before backoff starts: a fleet's machines boot in any order.
 const TRIES_FREE: u32 = 32;
-/// The first pause after them; each doubles it.
+/// The backoff doubles with each further dial.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_LAST: Duration = Duration::from_secs(600);
-/// Hosts that are remembered.
 const HOSTS_MAX: usize = 4_096;
-/// How often a node may say other addresses at once, and how long until it may do so once more.
+/// Address changes allowed in a burst; one more is allowed every `CHANGE_INTERVAL`.
 const MOVES_FREE: u32 = 8;
 const MOVE_EVERY: Duration = Duration::from_secs(60);
 
-/// Hosts that were called and have not answered.
+/// Backoff for hosts that were dialled and have not answered.
 #[derive(Debug, Default)]
 pub(super) struct SilentHosts(BTreeMap<String, Silent>);
 
@@ -29,7 +28,7 @@ struct Silent {
 }
 
 impl SilentHosts {
-    /// Whether to call at this address now; if so it is counted.
+    /// Returns whether the address may be dialled now, and counts the dial if so.
     pub(super) fn may_call(&mut self, address: &Multiaddr, now: Instant) -> bool {
         let Some(host) = host_of(address) else { return true };
         if self.0.len() >= HOSTS_MAX && !self.0.contains_key(&host) {
@@ -46,14 +45,14 @@ impl SilentHosts {
         true
     }
 
-    /// A member is there.
+    /// Clears the host's backoff: a member answered there.
     pub(super) fn answered(&mut self, address: &Multiaddr) {
         if let Some(host) = host_of(address) {
             self.0.remove(&host);
         }
     }
 
-    /// Makes room: the host that may be called soonest is forgotten.
+    /// Evicts the host whose backoff ends first.
     fn forget_one(&mut self) {
         if let Some(host) = self.0.iter().min_by_key(|(_, silent)| silent.due).map(|(host, _)| host.clone()) {
             self.0.remove(&host);
@@ -70,15 +69,15 @@ fn host_of(address: &Multiaddr) -> Option<String> {
     }
 }
 
-/// How often a node has said other addresses of late.
+/// A token bucket for one node's address changes.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
-    /// When it may do so as often as at first.
+    /// When the bucket is full again.
     rested: Option<Instant>,
 }
 
 impl Moves {
-    /// Whether to believe that it has moved once more; if so it is counted.
+    /// Returns whether another change is allowed, and counts it if so.
     pub(super) fn may_move(&mut self, now: Instant) -> bool {
         let rested = self.rested.map_or(now, |rested| rested.max(now)) + MOVE_EVERY;
         let may = rested <= now + MOVE_EVERY * MOVES_FREE;
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_where_nobody_answers_is_called_more_and_more_rarely_at_any_port() {
+    fn silent_host_is_backed_off_across_all_ports() {
         let (mut hosts, begin) = (SilentHosts::default(), Instant::now());
         let calls_within = |hosts: &mut SilentHosts, from: u64, seconds: u64| {
             let at = |second: u64| begin + Duration::from_secs(from + second);
@@ -127,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_move_often_at_once_and_then_now_and_then() {
+    fn address_changes_are_rate_limited_after_a_burst() {
         let (mut moves, now) = (Moves::default(), Instant::now());
         assert_eq!((0..100).filter(|_| moves.may_move(now)).count(), 8);
         assert!(!moves.may_move(now + MOVE_EVERY / 2) && moves.may_move(now + MOVE_EVERY));

@@ -1,7 +1,7 @@
-//! Room in memory for frames on their way in, shared by all peers and taken as their bytes arrive.
+//! A memory budget for incoming frames, shared by all peers and reserved as bytes arrive.
 //!
-//! Whoever finds none for a while takes it from the frame that arrives most slowly, so that peers which send a little now
-//! and then keep nobody waiting. That frame is lost, and the core's next sync makes up for it.
+//! A reader that waits too long evicts the slowest frame, so that peers that trickle data cannot block others. The
+//! core's next sync recovers the lost frame's content.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,10 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long a frame waits before another one makes way for it.
+/// How long a frame waits for memory before it evicts the slowest.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// The room of all frames.
 #[derive(Debug)]
 pub(super) struct Room {
     free: Arc<Semaphore>,
@@ -36,7 +35,7 @@ struct Arriving {
 }
 
 impl Arriving {
-    /// Bytes a second. A frame that has just begun counts as one that has taken the usual wait.
+    /// Bytes/s, measured over at least `EVICT_AFTER`.
     fn speed(&self, now: Instant) -> u64 {
         let taken = now.duration_since(self.since).max(WAIT).as_millis();
         u64::from(self.bytes) * 1_000 / u64::try_from(taken).unwrap_or(u64::MAX)
@@ -48,7 +47,7 @@ impl Room {
         Arc::new(Self { free: Arc::new(Semaphore::new(bytes)), frames: Mutex::default() })
     }
 
-    /// A place for a frame, of no size yet.
+    /// Starts an empty reservation for a frame.
     pub(super) fn place(self: &Arc<Self>) -> Place {
         let make_way = CancellationToken::new();
         let mut frames = self.lock();
@@ -62,7 +61,7 @@ impl Room {
 
     fn end_slowest(&self) {
         let (frames, now) = (self.lock(), Instant::now());
-        // Many may wait at once, and one at a time is enough.
+        // Evict one frame at a time, however many are waiting.
         if frames.arriving.values().any(|frame| frame.make_way.is_cancelled()) {
             return;
         }
@@ -77,7 +76,7 @@ impl Room {
     }
 }
 
-/// One frame's place, free again when it is dropped.
+/// One frame's share of the budget, released on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     room: Arc<Room>,
@@ -87,10 +86,10 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Takes room for so many bytes more, and waits for them to arrive.
+    /// Reserves `bytes` more, then waits for them to arrive.
     ///
     /// # Errors
-    /// Those of `arrival`, and `TimedOut` if the frame had to make way for another.
+    /// Those of `arrival`, or `TimedOut` if the frame was evicted.
     pub(super) async fn fill(
         &mut self,
         bytes: usize,
@@ -127,7 +126,7 @@ impl Place {
         Ok(())
     }
 
-    /// The frame is there: nobody takes its room any more.
+    /// A complete frame can no longer be evicted.
     pub(super) fn has_arrived(&self) {
         self.room.lock().arriving.remove(&self.number);
     }
@@ -147,7 +146,7 @@ mod tests {
     const FULL: usize = 1_000;
 
     #[tokio::test(start_paused = true)]
-    async fn slow_frames_make_way_and_quick_ones_do_not() {
+    async fn slowest_frame_is_evicted_and_faster_ones_continue() {
         let room = Room::new(FULL);
         let (mut slow, mut quick) = (room.place(), room.place());
         slow.fill(200, ready(Ok(()))).await.expect("room");
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn frames_that_all_wait_for_room_do_not_wait_for_ever() {
+    async fn frames_competing_for_memory_do_not_deadlock() {
         let room = Room::new(FULL);
         async fn arrive(room: Arc<Room>) -> io::Result<()> {
             let mut place = room.place();

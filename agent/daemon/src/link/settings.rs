@@ -1,4 +1,4 @@
-//! What the link is started with, what can be wrong with it, and every bound that the link keeps.
+//! The link's settings, limits and startup errors, and address parsing.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,16 +19,16 @@ pub const DIRECT_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024 + 64 * 1024;
 pub const CONNECTIONS_TARGET: usize = 24;
 /// Resident memory above which new connections are refused, bytes.
 pub const MEMORY_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Own addresses that are told to others, and addresses remembered of each node.
+/// Addresses advertised for this node, and remembered for each other node.
 pub const ADDRESSES_MAX: usize = 4;
 /// Listen and bootstrap addresses in the settings.
 pub const CONFIGURED_ADDRESSES_MAX: usize = 64;
 
 /// Commands waiting for the link's task.
 pub(super) const COMMANDS_MAX: usize = 1024;
-/// Bytes of frames that the driver has handed over and that have not left yet, over all peers.
+/// Queued outgoing bytes over all peers.
 pub(super) const OUTGOING_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The same for one peer, so that one stalled peer cannot use up the room of all.
+/// Queued outgoing bytes per peer, so that a stalled peer cannot exhaust the total.
 pub(super) const OUTGOING_PEER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Frames waiting for one peer.
 pub(super) const OUTGOING_PEER_FRAMES_MAX: usize = 256;
@@ -36,11 +36,11 @@ pub(super) const OUTGOING_PEER_FRAMES_MAX: usize = 256;
 pub(super) const INCOMING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Events in the channel to the driver. Small, because one may hold a direct frame.
 pub(super) const EVENTS_MAX: usize = 8;
-/// Piece streams that peers have opened and nobody has taken yet.
+/// Incoming piece streams waiting to be picked up.
 pub(super) const INCOMING_PIECES_MAX: usize = 64;
 /// Gossip that waits for the first subscribed peer.
 pub(super) const UNPUBLISHED_MAX: usize = 256;
-/// How long it waits. Sync brings what is older.
+/// How long gossip waits for a subscriber. Sync delivers anything older.
 pub(super) const UNPUBLISHED_FOR: Duration = Duration::from_secs(60);
 /// How long frames wait for a link that is being dialled.
 pub(super) const PARKED_FOR: Duration = Duration::from_secs(5);
@@ -50,7 +50,6 @@ const _: () = assert!(OUTGOING_BYTES_MAX >= OUTGOING_PEER_BYTES_MAX);
 const _: () = assert!(INCOMING_BYTES_MAX >= DIRECT_FRAME_BYTES_MAX, "a full frame can be received");
 const _: () = assert!(DIRECT_FRAME_BYTES_MAX <= u32::MAX as usize, "a length fits its prefix");
 
-/// What a link is started with.
 #[derive(Clone)]
 pub struct LinkSettings {
     /// Seed of the node's ed25519 key: its network identity and its signing key are one.
@@ -60,13 +59,12 @@ pub struct LinkSettings {
     /// Addresses to listen on: `/ip4|ip6/IP/udp/PORT/quic-v1` or `/ip4|ip6/IP/tcp/PORT`. Port 0 takes
     /// any free port. At most [`CONFIGURED_ADDRESSES_MAX`]; none: this node only dials.
     pub listen: Vec<Multiaddr>,
-    /// Addresses to tell others in place of those listened on (a node behind a port forwarding).
+    /// Addresses to advertise instead of `listen`, for instance behind port forwarding.
     pub announce: Vec<Multiaddr>,
-    /// Peers to start from; each must end in `/p2p/ID`. Always allowed when this node dials them;
-    /// their own calls are taken until [`admit`](super::Link::admit) is called for the first time, and
-    /// as those of any member from then on.
+    /// Peers to start from; each must end in `/p2p/ID`. They may always be dialled. Their inbound connections are
+    /// accepted until the first [`admit`](super::Link::admit), and after that only if they are members.
     pub bootstrap: Vec<Multiaddr>,
-    /// A file that keeps where other nodes are over a restart; none: they are found through `bootstrap` alone.
+    /// File that caches peer addresses across restarts; without it discovery starts from `bootstrap` only.
     pub neighbours: Option<PathBuf>,
     /// Keep about this many links. Fleets up to this size are fully meshed.
     pub connections_target: usize,
@@ -93,62 +91,49 @@ impl LinkSettings {
 /// Why a link cannot start. Nothing is left running and no port is held.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The operator wrote something that is no address.
     #[error("\"{text}\" is not an address ({why}); {todo}")]
     NotAnAddress {
-        /// What was written.
         text: String,
-        /// What is wrong with it.
         why: String,
         /// What to write instead.
         todo: String,
     },
-    /// An address of a kind that cannot be listened on.
     #[error(
         "cannot listen on {address}: only /ip4 or /ip6 followed by /tcp/PORT or /udp/PORT/quic-v1 is supported"
     )]
     NotListenable {
-        /// The address from the configuration.
         address: Multiaddr,
     },
     /// Another process, perhaps another agent, has the port.
     #[error("cannot listen on {address}: the port is in use; stop the other process or choose another port")]
     AddressInUse {
-        /// The address from the configuration.
         address: Multiaddr,
     },
     /// The system refused the address for another reason.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address from the configuration.
         address: Multiaddr,
-        /// What the system said.
         source: io::Error,
     },
-    /// A bootstrap address that does not say whose it is.
+    /// A bootstrap address without `/p2p/ID`.
     #[error(
-        "the bootstrap address {address} does not say whose it is, so anybody could answer there: add /p2p/ and the `peer` \
+        "the bootstrap address {address} has no peer id, so anybody could answer there: add /p2p/ and the `peer` \
          that `swell identity` prints on that machine"
     )]
     BootstrapWithoutKey {
-        /// The address from the configuration.
         address: Multiaddr,
     },
-    /// A bootstrap address of a kind that cannot be dialled.
     #[error(
         "the bootstrap address {address} cannot be dialled: write /ip4, /ip6 or /dns4, then /udp/PORT/quic-v1 or \
          /tcp/PORT, then /p2p/ID"
     )]
     BootstrapNotDialable {
-        /// The address from the configuration.
         address: Multiaddr,
     },
-    /// More addresses than any configuration needs.
     #[error("{count} {what} addresses are configured; at most {CONFIGURED_ADDRESSES_MAX} are allowed")]
     TooManyAddresses {
         /// Listen, announce or bootstrap.
         what: &'static str,
-        /// How many were given.
         count: usize,
     },
     /// The system has no randomness, or the network stack cannot be set up.
@@ -156,10 +141,7 @@ pub enum LinkError {
     Setup(String),
 }
 
-/// Reads an address as operators write it. After `/p2p/` the id of a node will do as well as that of a peer.
-///
-/// # Errors
-/// [`LinkError::NotAnAddress`] with what is wrong.
+/// Parses a configured address. `/p2p/` may be followed by a node id or a peer id.
 pub fn parse_address(text: &str) -> Result<Multiaddr, LinkError> {
     let text = text.trim();
     let (place, node) = match text.rsplit_once("/p2p/") {
@@ -176,13 +158,13 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, LinkError> {
     })
 }
 
-/// What to write instead of something that is no address.
+/// Suggests a correction for text that does not parse.
 fn instead_of(text: &str) -> String {
     if let Some((place, peer)) = text.rsplit_once('/')
         && peer.parse::<PeerId>().is_ok()
         && place.parse::<Multiaddr>().is_ok()
     {
-        return format!("the id of a peer stands after /p2p/: write {place}/p2p/{peer}");
+        return format!("the id of a peer goes after /p2p/: write {place}/p2p/{peer}");
     }
     let place = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let (kind, host, port) = match place {
@@ -199,7 +181,6 @@ fn instead_of(text: &str) -> String {
     )
 }
 
-/// How packets of an address travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Transport {
     /// QUIC over UDP: preferred, one round trip less and no head-of-line blocking.
@@ -233,7 +214,6 @@ pub(super) fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
-/// The port of an address.
 pub(super) fn port_of(address: &Multiaddr) -> Option<u16> {
     address.iter().find_map(|part| match part {
         Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),
@@ -241,7 +221,7 @@ pub(super) fn port_of(address: &Multiaddr) -> Option<u16> {
     })
 }
 
-/// The same place over the other transport: TCP instead of QUIC, or the other way round.
+/// The same host and port with TCP and QUIC swapped.
 pub(super) fn other_transport(address: &Multiaddr) -> Option<Multiaddr> {
     let (transport, port) = (transport_of(address)?, port_of(address)?);
     let host: Multiaddr = address.iter().take(1).collect();
@@ -283,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_address_is_named_with_what_to_write_instead() {
+    fn invalid_address_error_suggests_a_correction() {
         let peer = peer_of(groundswell_protocol::identity::PublicKey([3; 32]));
         for (text, instead) in [
             ("localhost:7400".to_owned(), "/dns4/localhost/udp/7400/quic-v1".to_owned()),
@@ -298,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn the_id_of_a_node_names_a_peer_too() {
+    fn node_id_is_accepted_as_a_peer_id() {
         let node = groundswell_protocol::identity::PublicKey([3; 32]);
         let address = parse_address(&format!(" /ip4/192.0.2.7/tcp/1/p2p/{node}\n")).unwrap();
         assert_eq!(address.to_string(), format!("/ip4/192.0.2.7/tcp/1/p2p/{}", peer_of(node)));

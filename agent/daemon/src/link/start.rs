@@ -1,4 +1,4 @@
-//! From settings to a running link: checks them, builds the swarm, opens the listeners, starts the task.
+//! Starts a link: validates the settings, builds the swarm, opens the listeners and spawns the task.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::topics::Topics;
 use super::traffic::Counters;
 use super::{IncomingPieces, Link, LinkEvent, Shared, frames, neighbours, peers, pieces, transport};
 
-/// A link is kept for as long as both ends want it, so silence alone never ends one.
+/// Effectively disabled: idle links stay open.
 const IDLE_FOR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) async fn start(

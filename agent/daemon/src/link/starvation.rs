@@ -1,16 +1,16 @@
-//! Whether this process gets too little processor time, as its timers show.
+//! Detects CPU starvation of this process from late timers.
 //!
-//! Late answers then say nothing about peers, and each link that is closed costs a handshake that makes it worse.
+//! While starved, late replies say nothing about peers, and closing links only adds handshake load.
 
 use std::time::Duration;
 
-/// A timer that fires so late has waited for the processor.
+/// A timer this late was waiting for the CPU.
 const LATE: Duration = Duration::from_millis(150);
 /// What a late timer adds to the score; a punctual one takes 1 away.
 const LATE_WEIGHT: u32 = 4;
 const STARVED_FROM: u32 = 2 * LATE_WEIGHT;
 const SCORE_MAX: u32 = 32;
-/// How many times longer a starved process waits for its peers.
+/// Timeouts are multiplied by this while starved.
 const PATIENCE_TIMES: u32 = 20;
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub(super) struct Starvation {
 }
 
 impl Starvation {
-    /// A timer fired so much after its time.
+    /// Records how late a timer fired.
     pub(super) fn note(&mut self, late: Duration) {
         self.score = if late >= LATE {
             (self.score + LATE_WEIGHT).min(SCORE_MAX)
@@ -32,7 +32,7 @@ impl Starvation {
         self.score >= STARVED_FROM
     }
 
-    /// How long to wait for what usually has `usual`.
+    /// Extends `usual` while starved.
     pub(super) fn patience(&self, usual: Duration) -> Duration {
         if self.is_starved() { usual * PATIENCE_TIMES } else { usual }
     }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_stall_is_no_starvation_and_one_punctual_timer_does_not_end_it() {
+    fn starvation_needs_repeated_delays_and_ends_gradually() {
         let (mut starvation, usual) = (Starvation::default(), Duration::from_secs(8));
         starvation.note(Duration::from_secs(60));
         assert_eq!(starvation.patience(usual), usual);

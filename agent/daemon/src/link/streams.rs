@@ -1,8 +1,8 @@
 //! Opening and accepting substreams, with a greeting.
 //!
-//! Negotiating a protocol does not say that anybody took the stream: libp2p drops an inbound stream,
-//! silently, when the one before it has not been fetched yet. So whoever takes a stream writes one byte,
-//! and whoever opened it waits for that byte before it sends, and tries again if the stream ends first.
+//! Protocol negotiation does not prove that a stream was accepted: libp2p silently drops an inbound stream if the
+//! previous one is still unclaimed. So the acceptor writes one byte; the opener waits for it before sending, and
+//! retries if the stream ends first.
 
 use std::io;
 use std::time::Duration;
@@ -15,20 +15,19 @@ use tokio::time::timeout;
 
 use super::identity::peer_of;
 
-/// The byte that says: taken.
+/// Sent by the acceptor.
 const GREETING: u8 = 1;
 /// From asking for a stream to the greeting.
 const OPEN_FOR: Duration = Duration::from_secs(10);
-/// How often a stream is asked for; the reason for more than once is explained above.
 const OPEN_TRIES: u32 = 4;
-/// Wait before asking again, times the number of the try.
+/// Multiplied by the attempt number.
 const OPEN_PAUSE: Duration = Duration::from_millis(30);
 
 /// Opens a stream to a linked node.
 ///
 /// # Errors
-/// The kind is `NotConnected` or `ConnectionReset` when the link ended, `TimedOut` when the peer said
-/// nothing, `Unsupported` when it does not speak the protocol, `ConnectionRefused` when it has no room.
+/// `NotConnected` or `ConnectionReset` if the link ended, `TimedOut` if the peer did not respond, `Unsupported` if it
+/// lacks the protocol, `ConnectionRefused` if it is at its stream limit.
 pub(super) async fn open(control: &mut Control, to: NodeId, protocol: StreamProtocol) -> io::Result<Stream> {
     let mut tries = 1;
     loop {
@@ -55,11 +54,11 @@ async fn open_once(control: &mut Control, to: NodeId, protocol: StreamProtocol) 
     match stream.read_exact(&mut byte).await {
         Ok(()) if byte[0] == GREETING => Ok(stream),
         Ok(()) => Err(failed(io::ErrorKind::InvalidData, to, "began the stream with an unknown byte")),
-        Err(_) => Err(failed(io::ErrorKind::ConnectionRefused, to, "has no room for another stream")),
+        Err(_) => Err(failed(io::ErrorKind::ConnectionRefused, to, "cannot accept another stream")),
     }
 }
 
-/// Tells the opener that its stream is taken.
+/// Confirms to the opener that its stream was accepted.
 pub(super) async fn greet(stream: &mut Stream) -> io::Result<()> {
     let greeting = async {
         stream.write_all(&[GREETING]).await?;

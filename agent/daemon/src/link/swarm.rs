@@ -1,7 +1,7 @@
-//! The task that owns the swarm: performs the driver's commands, reports what happens, keeps the links up.
+//! The task that owns the libp2p swarm: executes driver commands, reports events and maintains links.
 //!
-//! It never waits for anybody but the select loop of [`SwarmTask::run`]. What it decides is decided in the
-//! pure tables beside it; here they are only asked and obeyed.
+//! It waits only in the select loop of [`SwarmTask::run`]. The decisions are made by the IO-free tables in sibling
+//! modules.
 
 mod introductions;
 mod trouble;
@@ -42,9 +42,9 @@ use super::traffic::Counters;
 use super::unpublished::Unpublished;
 use super::{Command, GossipToken, LinkEvent, Notice, Verdict, Via, announcing, behaviour};
 
-/// A link that lasted this long was a success; a shorter one (the peer refused this node) was not.
+/// A link that lasts this long counts as stable; a shorter one was probably refused by the peer.
 const LASTING: Duration = Duration::from_secs(5);
-/// How long the surplus of two crossed connections stays, so that what was said on it is heard.
+/// How long a duplicate connection stays open, so that in-flight data arrives.
 const LINGER: Duration = Duration::from_secs(2);
 /// The ends of the channels that the task holds.
 pub(super) struct Channels {
@@ -52,7 +52,7 @@ pub(super) struct Channels {
     pub(super) admitted: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
     pub(super) inbound: mpsc::Receiver<Inbound>,
     pub(super) introductions: mpsc::Receiver<Introduction>,
-    /// For the helpers that ask peers.
+    /// For the tasks that query peers.
     pub(super) to_introductions: mpsc::Sender<Introduction>,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) linked: watch::Sender<Arc<BTreeSet<NodeId>>>,
@@ -81,7 +81,6 @@ impl Random {
     }
 }
 
-/// The task's state.
 pub(super) struct SwarmTask {
     swarm: Swarm<Behaviour>,
     own: NodeId,
@@ -98,7 +97,7 @@ pub(super) struct SwarmTask {
     /// Nodes that this node dialled for one exchange, not to be meshed with.
     spare: BTreeSet<NodeId>,
     surplus: BTreeMap<ConnectionId, (NodeId, Instant)>,
-    /// How often in a row a peer ended a link at once.
+    /// Consecutive links that each peer closed immediately.
     turned_away: BTreeMap<NodeId, u32>,
     notices: Notices,
     neighbours: Option<Neighbours>,
@@ -108,22 +107,19 @@ pub(super) struct SwarmTask {
     backlog: Backlog,
     listeners: Listeners,
     listening: BTreeSet<Multiaddr>,
-    /// At which of these peers have seen this node.
     seen: Seen,
     announced: Vec<String>,
     helpers: JoinSet<()>,
     upkeep_at: Instant,
-    /// When it was last done.
     kept_up: Instant,
     starvation: Starvation,
     trouble_due: Instant,
 }
 
-/// What the task begins with.
 pub(super) struct Beginning {
     pub(super) swarm: Swarm<Behaviour>,
     pub(super) own: NodeId,
-    /// What the fleet is called in the link.
+    /// The shortened fleet id used in topics and identify.
     pub(super) fleet: String,
     pub(super) topics: Topics,
     pub(super) target: usize,
@@ -173,7 +169,7 @@ impl SwarmTask {
         }
     }
 
-    /// Tells others these addresses instead of those listened on; none: those listened on.
+    /// Advertises these addresses; if empty, the listen addresses.
     pub(super) fn announce_only(&mut self, addresses: &[Multiaddr]) {
         self.announced = addresses.iter().take(ADDRESSES_MAX).map(ToString::to_string).collect();
         self.publish_addresses();
@@ -198,8 +194,8 @@ impl SwarmTask {
                 Some(inbound) = self.channels.inbound.recv(), if self.backlog.takes_direct() => self.on_inbound(inbound),
                 Some(introduction) = self.channels.introductions.recv() => self.on_introduction(introduction),
                 Ok(()) = self.channels.admitted.changed() => self.on_admitted(),
-                place = events.reserve(), if !self.backlog.is_empty() => match place {
-                    Ok(place) => if let Some(event) = self.backlog.pop() { place.send(event) },
+                permit = events.reserve(), if !self.backlog.is_empty() => match permit {
+                    Ok(permit) => if let Some(event) = self.backlog.pop() { permit.send(event) },
                     Err(_) => return,
                 },
                 Some(_) = self.helpers.join_next() => {}
@@ -209,7 +205,7 @@ impl SwarmTask {
     }
 
     fn on_command(&mut self, command: Command) {
-        // The members come another way than commands, and what the driver did first must count first.
+        // Members arrive on a separate channel. Apply them first to preserve the driver's order.
         if self.channels.admitted.has_changed().unwrap_or(false) {
             self.on_admitted();
         }
@@ -252,7 +248,7 @@ impl SwarmTask {
         }
     }
 
-    /// Hands a frame to gossipsub. False: nobody took it, and it must be tried again.
+    /// Hands a frame to gossipsub. Returns false if it must be retried.
     fn publish(&mut self, audience: Audience, frame: &[u8], again: bool) -> bool {
         let topic = self.topics.of(audience).hash();
         match self.swarm.behaviour_mut().gossip.publish(topic, frame) {
@@ -263,7 +259,7 @@ impl SwarmTask {
             Err(PublishError::NoPeersSubscribedToTopic | PublishError::AllQueuesFull(_)) => false,
             Err(PublishError::Duplicate) => {
                 if again {
-                    // All queues were full. Gossipsub has kept it, and sends it as it passes on what others say.
+                    // All queues were full, but gossipsub cached the message. Accepting it makes gossipsub forward it.
                     let token = GossipToken { message: *blake3::hash(frame).as_bytes(), from: self.own };
                     self.judge(token, Verdict::Accept);
                     self.counters.gossip_published.add_one();
@@ -349,7 +345,7 @@ impl SwarmTask {
                 if let Some(cause) = &cause {
                     tracing::debug!(peer = %peer_id, %cause, "connection ended");
                 }
-                // Without a cause it was this node that ended it.
+                // No cause means that this node closed it.
                 self.on_closed(&peer_id, connection_id, endpoint.is_dialer() && cause.is_some());
             }
             SwarmEvent::OutgoingConnectionError { peer_id, error, .. } => {
@@ -394,7 +390,7 @@ impl SwarmTask {
         }
     }
 
-    /// A peer says who it is, and how it sees this node.
+    /// Handles a peer's version, fleet and addresses, and the address it observes for this node.
     fn on_introduced(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
         let version = behaviour::version_of(&info.agent_version);
         self.report(LinkEvent::Runs { node, version });
@@ -452,10 +448,10 @@ impl SwarmTask {
             Opened::Surplus(surplus) => {
                 self.surplus.insert(surplus, (node, now + LINGER));
             }
-            // Calls that cross take longer then. If it has restarted, the first connection ends by itself.
+            // While starved, simultaneous dials look like a restart. After a real one the old connection times out.
             Opened::Restarted if self.starvation.is_starved() => {}
             Opened::Restarted => {
-                tracing::debug!(node = %node.short(), "the peer restarted: linking anew");
+                tracing::debug!(node = %node.short(), "the peer restarted: reconnecting");
                 self.disconnect(node);
             }
         }
@@ -481,7 +477,6 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
-    /// One more address is listened on.
     pub(super) fn listening(&mut self, address: &Multiaddr) {
         let unqualified: Multiaddr =
             address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
@@ -491,7 +486,7 @@ impl SwarmTask {
     }
 
     fn disconnect(&mut self, node: NodeId) {
-        // An error says that it is not connected any more, which is what is wanted.
+        // An error only means that it is already disconnected.
         let _ = self.swarm.disconnect_peer_id(peer_of(node));
     }
 
@@ -505,7 +500,7 @@ impl SwarmTask {
         self.report(LinkEvent::Refused { peer, why });
     }
 
-    /// Queues an event. Only news can find no room here; its counters have it.
+    /// Queues an event. Only `Listening` and `Refused` can be dropped here, and refusals are counted anyway.
     fn report(&mut self, event: LinkEvent) {
         let _ = self.backlog.push(event);
     }
@@ -519,7 +514,7 @@ impl SwarmTask {
         self.channels.linked.send_replace(Arc::new(linked));
     }
 
-    /// Tells the driver, for the beacon, and every peer that this node links to where it can be found.
+    /// Publishes this node's addresses to the driver (for the beacon) and to peers (through identify).
     fn publish_addresses(&mut self) {
         let addresses = if self.announced.is_empty() {
             announcing::public(&self.listening, &self.seen)

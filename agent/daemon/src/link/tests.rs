@@ -17,7 +17,7 @@ use super::*;
 
 const FLEET: &str = "f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee";
 const SOON: Duration = Duration::from_secs(30);
-/// How long the absence of something is watched for.
+/// How long to wait when asserting that nothing happens.
 const A_WHILE: Duration = Duration::from_millis(1500);
 
 struct Peer {
@@ -149,14 +149,14 @@ async fn frames_arrive_both_ways_over_quic_and_over_tcp() {
     }
 }
 
-/// Six in a row, each linked to its neighbours only, so that gossip must be passed on.
+/// A chain of six nodes, so that gossip must be forwarded.
 async fn row(members: &BTreeSet<NodeId>) -> Vec<Peer> {
     let mut peers = Vec::new();
     for number in 1..=6 {
         peers.push(start(number, members).await);
     }
     for number in 1..6 {
-        // Only neighbours admit each other, so that no other link comes to be.
+        // Only neighbours admit each other, so no other links form.
         let around = |at: usize| nodes([at, at + 1, at + 2].map(|number| u8::try_from(number).unwrap()));
         peers[number].link.admit(around(number));
         peers[number - 1].link.admit(around(number - 1));
@@ -165,7 +165,7 @@ async fn row(members: &BTreeSet<NodeId>) -> Vec<Peer> {
     for (at, peer) in peers.iter().enumerate() {
         let neighbours = if at == 0 || at == 5 { 1 } else { 2 };
         linked(peer, neighbours).await;
-        // Who is linked and has not said yet that it listens is passed over by who accepts meanwhile.
+        // A linked peer that has not subscribed yet would miss forwarded gossip.
         let is_meshed = || (peer.link.traffic().gossip_mesh == neighbours as u64).then_some(());
         wait_for("gossip's mesh", is_meshed).await;
     }
@@ -173,7 +173,7 @@ async fn row(members: &BTreeSet<NodeId>) -> Vec<Peer> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gossip_is_passed_on_when_accepted_and_only_then() {
+async fn gossip_is_forwarded_only_when_accepted() {
     let mut peers = row(&nodes(1..=6)).await;
     peers[0].link.broadcast(b"a fact".to_vec());
     for peer in &mut peers[1..] {
@@ -192,7 +192,7 @@ async fn gossip_is_passed_on_when_accepted_and_only_then() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gossip_said_before_anybody_listens_is_not_lost() {
+async fn gossip_published_before_any_subscriber_is_not_lost() {
     let members = nodes([1, 2]);
     let one = start(1, &members).await;
     one.link.broadcast(b"early".to_vec());
@@ -204,7 +204,7 @@ async fn gossip_said_before_anybody_listens_is_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_is_refused_both_ways_and_never_heard() {
+async fn non_member_is_refused_in_both_directions() {
     let members = nodes([1, 2]);
     let mut one = start(1, &members).await;
     let two = start(2, &members).await;
@@ -226,7 +226,7 @@ async fn a_stranger_is_refused_both_ways_and_never_heard() {
         .await;
     assert_eq!(refused.0, Some(node(66)));
     assert!(refused.1.contains("not in the census"), "{}", refused.1);
-    // Nor is it called, though its address is known.
+    // It is not dialled either, although its address is known.
     introduce(&one, &stranger);
     one.link.send(node(66), b"to a stranger".to_vec());
     wait_for("the drop", || (one.link.traffic().frames_dropped == 1).then_some(())).await;
@@ -252,7 +252,7 @@ async fn an_address_with_another_key_behind_it_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bootstrap_peers_are_called_before_a_census_is_known() {
+async fn bootstrap_peers_are_dialled_before_a_census_is_known() {
     let two = start(2, &nodes([1, 2])).await;
     let mut knows_two = settings(1);
     knows_two.bootstrap =
@@ -283,7 +283,7 @@ async fn peers_beyond_the_bootstrap_list_are_found_and_meshed_in_any_order() {
     for peer in &peers {
         peer.link.admit(members.clone());
     }
-    // What beacons would bring, to everybody, at the same moment.
+    // Simulate all beacons arriving everywhere at once.
     for peer in &peers {
         for other in &peers {
             introduce(peer, other);
@@ -292,7 +292,7 @@ async fn peers_beyond_the_bootstrap_list_are_found_and_meshed_in_any_order() {
     for peer in &peers {
         linked(peer, 4).await;
     }
-    // Gossip reaches everybody, though calls have crossed.
+    // Gossip reaches every node despite simultaneous dials.
     let began = peers.remove(0);
     let mut heard = BTreeSet::new();
     let mut number = 0u32;
@@ -339,7 +339,7 @@ async fn an_oversized_frame_is_refused_on_both_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_a_peer_is_noticed_and_its_return_too() {
+async fn peer_shutdown_and_restart_are_reported() {
     let members = nodes([1, 2]);
     let mut one = start(1, &members).await;
     let mut settings = settings(2);
@@ -363,11 +363,11 @@ async fn the_end_of_a_peer_is_noticed_and_its_return_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_vanishes_without_a_word_is_noticed() {
+async fn peer_that_dies_without_closing_is_detected() {
     let members = nodes([1, 2]);
     for over_tcp in [true, false] {
         let mut one = if over_tcp { start_over_tcp(1, &members).await } else { start(1, &members).await };
-        // A runtime of its own, thrown away at once: its tasks say no goodbye.
+        // Use a separate runtime and drop it abruptly, so that connections are not closed cleanly.
         let apart =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (starting, to_start) = (members.clone(), apart.handle().clone());
@@ -407,7 +407,7 @@ async fn a_port_in_use_is_a_clear_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_settings_are_named() {
+async fn invalid_listen_and_bootstrap_addresses_are_rejected() {
     let mut with_listen = settings(1);
     with_listen.listen = vec!["/ip4/127.0.0.1/udp/1".parse().unwrap()];
     assert!(matches!(Link::start(with_listen).await.err(), Some(LinkError::NotListenable { .. })));

@@ -1,21 +1,20 @@
-//! Whom gossip is for: one topic of the fleet for all agents, and one for those that came later.
+//! The fleet's two gossip topics: one for all agents, and one for those that read extensions.
 //!
-//! The first agents refuse documents with extensions, and blame whoever passed them on. So these go where those agents
-//! do not listen.
+//! The first agent version rejects documents with extensions and blames the forwarding peer, so those use a topic that
+//! it does not subscribe to.
 
 use std::collections::HashSet;
 
 use groundswell_protocol::version::AgentVersion;
 use libp2p::gossipsub::{IdentTopic, TopicHash};
 
-/// Longest part of the fleet's name in a topic, bytes. The topic goes with every copy of every message. Should two
-/// fleets share it, nothing is mixed up: every fact is signed for its fleet.
+/// Bytes of the fleet id in a topic, which is sent with every message. A collision is harmless: every fact is signed
+/// for its fleet.
 const TOPIC_BYTES_MAX: usize = 16;
 
 /// Whom a gossiped frame is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Audience {
-    /// All agents.
     Everybody,
     /// Agents that read extensions.
     LaterAgents,
@@ -24,13 +23,12 @@ pub(super) enum Audience {
 impl Audience {
     pub(super) const ALL: [Self; 2] = [Self::Everybody, Self::LaterAgents];
 
-    /// Those who understand what agents of this version do.
+    /// The audience for a frame that needs this agent version.
     pub(super) fn of(agents: AgentVersion) -> Self {
         if agents.is_first() { Self::Everybody } else { Self::LaterAgents }
     }
 }
 
-/// The fleet's topics.
 pub(super) struct Topics {
     fleet: String,
     everybody: IdentTopic,
@@ -38,7 +36,6 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    /// Of the fleet with this name.
     pub(super) fn new(fleet: &str) -> Self {
         let short = fleet.get(..TOPIC_BYTES_MAX).unwrap_or(fleet);
         Self {
@@ -48,12 +45,11 @@ impl Topics {
         }
     }
 
-    /// What the fleet is called in the link.
+    /// The shortened fleet id.
     pub(super) fn fleet(&self) -> &str {
         &self.fleet
     }
 
-    /// The topic that an audience listens to.
     pub(super) fn of(&self, audience: Audience) -> &IdentTopic {
         match audience {
             Audience::Everybody => &self.everybody,
@@ -61,7 +57,6 @@ impl Topics {
         }
     }
 
-    /// All of them.
     pub(super) fn hashes(&self) -> HashSet<TopicHash> {
         Audience::ALL.into_iter().map(|audience| self.of(audience).hash()).collect()
     }

@@ -1,4 +1,4 @@
-//! What went over the link: counters for the metrics and for the demo's table.
+//! Link traffic counters, for the metrics and the demo's table.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,7 +17,7 @@ pub struct Traffic {
     pub frames_received: u64,
     /// Direct frames dropped here: no address, no link in time, a full queue, a broken stream.
     pub frames_dropped: u64,
-    /// Gossip that this node began.
+    /// Gossip that this node originated.
     pub gossip_published: u64,
     /// Gossip received, each content counted once.
     pub gossip_received: u64,
@@ -25,7 +25,7 @@ pub struct Traffic {
     pub gossip_copies: u64,
     /// Times that peers were asked for gossip that they had announced.
     pub gossip_asked: u64,
-    /// Neighbours now in the mesh of the topic that has most.
+    /// Current mesh peers, for the topic with the most.
     pub gossip_mesh: u64,
     /// Gossip dropped here: nobody subscribed in time, or the driver too slow.
     pub gossip_dropped: u64,
@@ -41,7 +41,6 @@ pub struct Traffic {
     pub peers_unresponsive: u64,
 }
 
-/// One counter.
 #[derive(Default)]
 pub(super) struct Counter(AtomicU64);
 
@@ -95,18 +94,18 @@ impl Counters {
     }
 }
 
-/// libp2p's own counters in their text form: they have no other way out.
+/// libp2p's counters as text, the only form in which they can be read.
 struct Text(String);
 
 impl Text {
     fn of(registry: &Registry) -> Self {
         let mut text = String::new();
-        // Nothing fails that writes to memory; if it did, the counters would show nothing.
+        // Writing to a `String` cannot fail.
         let _ = prometheus_client::encoding::text::encode(&mut text, registry);
         Self(text)
     }
 
-    /// The sum of the samples whose lines begin like this and have this label.
+    /// Sums the samples whose lines start with `prefix` and contain `label`.
     fn sum(&self, begin: &str, label: &str) -> u64 {
         self.samples(begin, label).sum()
     }

@@ -1,4 +1,4 @@
-//! The transports: QUIC, and TCP with noise and yamux; names as the system resolves them.
+//! Builds the transport: QUIC, and TCP with Noise and yamux, with DNS through the system resolver.
 
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ pub(super) fn build(keypair: &Keypair, registry: &mut Registry) -> Result<Boxed<
     Ok(TransportTimeout::new(counted, HANDSHAKE_FOR).boxed())
 }
 
-/// Handshakes draw from a generator that first measures jitter for 25 ms of processor time: better now than
-/// when the first peer waits.
+/// The handshake RNG spends 25 ms of CPU on jitter entropy when first used. Pay that now rather than while a peer
+/// waits.
 fn seed_randomness() -> Result<(), LinkError> {
     aws_lc_rs::rand::fill(&mut [0; 32]).map_err(|_| LinkError::Setup("no randomness".to_owned()))
 }

@@ -1,5 +1,5 @@
-//! Gossip that could not leave yet, because no linked peer listens to the topic. Bounded; the oldest
-//! goes first, and what is too old goes unsaid: sync brings it.
+//! A bounded queue of gossip waiting for a subscribed peer. The oldest frames are dropped on overflow or expiry; sync
+//! delivers their content.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -13,7 +13,7 @@ pub(super) struct Unpublished {
 }
 
 impl Unpublished {
-    /// Adds a frame; says how many others were dropped for it.
+    /// Returns the number of older frames evicted.
     pub(super) fn push(&mut self, frame: Vec<u8>, now: Instant) -> usize {
         let surplus = (self.frames.len() + 1).saturating_sub(UNPUBLISHED_MAX);
         self.frames.drain(..surplus);
@@ -21,8 +21,7 @@ impl Unpublished {
         surplus
     }
 
-    /// Tries each frame again with `publish`, until one still cannot leave; says how many were dropped
-    /// because they had become too old.
+    /// Publishes frames in order until one fails. Returns the number that had expired.
     pub(super) fn retry(&mut self, now: Instant, mut publish: impl FnMut(&[u8]) -> bool) -> usize {
         let before = self.frames.len();
         self.frames.retain(|(since, _)| now.duration_since(*since) < UNPUBLISHED_FOR);
@@ -46,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_frames_stay_and_leave_in_order() {
+    fn newest_frames_are_kept_and_published_in_order() {
         let now = Instant::now();
         let mut waiting = Unpublished::default();
         let dropped: usize = (0..300u32).map(|number| waiting.push(number.to_be_bytes().to_vec(), now)).sum();
@@ -62,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_old_goes_unsaid() {
+    fn expired_frames_are_not_published() {
         let now = Instant::now();
         let mut waiting = Unpublished::default();
         waiting.push(vec![1], now);

@@ -29,32 +29,26 @@ pub enum LogFormat {
 /// Logging cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum LogSetupError {
-    /// The level does not parse: the operator's configuration.
+    /// The configured level does not parse.
     #[error(
         "the log level {level:?} is not understood: {why}; use one such as \"info\" or \"info,groundswell=debug\""
     )]
     Level {
-        /// As configured.
         level: String,
-        /// What the parser says.
         why: String,
     },
-    /// Something set up logging in this process before.
     #[error("logging was set up before in this process")]
     Twice,
 }
 
 /// Sets up logging for this process. `level` is in `tracing`'s env-filter syntax.
-///
-/// # Errors
-/// See [`LogSetupError`]; nothing is logged then.
 pub fn init(format: LogFormat, level: &str) -> Result<(), LogSetupError> {
     let filter = filter(level)?;
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
-        // It would say on the same standard error that a line could not be written there, and panic if that fails too.
+        // Otherwise a failed write is reported on the same stderr, and panics if that fails too.
         .log_internal_errors(false);
     let set = match format {
         LogFormat::Text => lines.with_ansi(colour).with_target(false).try_init(),
@@ -63,10 +57,7 @@ pub fn init(format: LogFormat, level: &str) -> Result<(), LogSetupError> {
     set.map_err(|_| LogSetupError::Twice)
 }
 
-/// Whether logging can be set up with such a level.
-///
-/// # Errors
-/// What is wrong with it.
+/// Validates a level without setting up logging.
 pub fn check_level(level: &str) -> Result<(), LogSetupError> {
     filter(level).map(drop)
 }
@@ -81,8 +72,8 @@ fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
     EnvFilter::try_new(format!("libp2p_gossipsub=error,{directives}")).map_err(|error| bad(error.to_string()))
 }
 
-/// The filter with the names of levels that `tracing` knows. It takes any other word for a module, of which all is logged,
-/// and of everything else nothing.
+/// Maps level aliases to the names that `tracing` knows. It would take an unknown word for a module, and log only that
+/// module.
 fn usual_words(filter: &str) -> Result<String, String> {
     // Within brackets a comma separates fields.
     if filter.contains('[') {
@@ -103,7 +94,7 @@ fn usual_words(filter: &str) -> Result<String, String> {
     Ok(directives.collect::<Result<Vec<_>, String>>()?.join(","))
 }
 
-/// The level that a word means, whichever program somebody knows it from.
+/// Also accepts level names from other logging systems.
 fn level_named(word: &str) -> Option<&'static str> {
     Some(match word.trim().to_ascii_lowercase().as_str() {
         "off" | "none" | "0" => "off",
@@ -125,7 +116,7 @@ fn unknown(word: &str) -> String {
     let levels = ["off", "error", "warn", "info", "debug", "trace"];
     let near = nearest(&word.trim().to_ascii_lowercase(), &levels);
     let hint = near.map(|near| format!(" (did you mean {near:?}?)")).unwrap_or_default();
-    format!("{:?} is no level{hint}; the levels are {}", word.trim(), levels.join(", "))
+    format!("{:?} is not a level{hint}; the levels are {}", word.trim(), levels.join(", "))
 }
 
 /// Writes an event to the log.
@@ -210,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_details() {
+    fn refusals_are_logged_at_debug_level() {
         use groundswell_protocol::node::event::Refusal;
         let refused = Event::Refused { from: None, why: Refusal::Unsigned };
         assert_eq!(logged("info", std::slice::from_ref(&refused)), "");
@@ -225,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_has_the_names_that_other_programs_give_it() {
+    fn level_aliases_are_accepted() {
         for (written, meant) in [
             ("warning", "warn"),
             ("VERBOSE", "debug"),
@@ -242,9 +233,9 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_level_is_refused_with_the_nearest_one() {
+    fn unknown_level_is_rejected_with_a_suggestion() {
         assert!(filter("inof").unwrap_err().to_string().contains("did you mean \"info\""));
-        assert!(filter("info,loud").unwrap_err().to_string().contains("\"loud\" is no level"));
+        assert!(filter("info,loud").unwrap_err().to_string().contains("\"loud\" is not a level"));
         assert!(filter("groundswell=loud").is_err());
     }
 }

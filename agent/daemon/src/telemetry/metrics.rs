@@ -1,5 +1,5 @@
-//! Metrics for Prometheus: counted from events alone, so that every driver of the core exports the same
-//! names; what holds now, copied from the node's status; and what the agent used, copied from its counters.
+//! Prometheus metrics. Protocol counters derive only from events, so every driver of the core exports the same names.
+//! Current state is copied from the node's status, and resource usage from the agent's counters.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -22,7 +22,7 @@ use prometheus_client::registry::Registry;
 use crate::control::api::Counters;
 use crate::transfer::{Offence, Offences};
 
-/// One word that tells the cases of a metric apart; from closed lists, so that their number is bounded.
+/// Values come from fixed lists, which bounds cardinality.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Case {
     case: &'static str,
@@ -30,13 +30,13 @@ struct Case {
 
 type Cases = Family<Case, Counter>;
 
-/// One of the configured components, so that their number is bounded.
+/// Values are configured components, which bounds cardinality.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct OfComponent {
     component: String,
 }
 
-/// A component and what runs of it now.
+/// A component and its running version.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 struct Running {
     component: String,
@@ -61,85 +61,52 @@ struct All {
 struct ComponentMetrics {
     /// 1 for each component and the version that runs.
     info: Family<Running, Gauge>,
-    /// Whether its probes call it healthy; absent until they have.
+    /// Absent until the probes have a result.
     healthy: Family<OfComponent, Gauge>,
-    /// Whether what runs is on trial.
     on_trial: Family<OfComponent, Gauge>,
-    /// What `info` says now.
+    /// The label sets currently in `info`.
     running: Arc<Mutex<BTreeSet<Running>>>,
 }
 
 #[derive(Clone, Default)]
 struct EventMetrics {
-    /// Releases accepted.
     rollouts: Counter,
-    /// Votes that arrived, this node's among them.
+    /// Includes this node's own votes.
     votes: Cases,
-    /// Times that more ranks were opened.
     openings: Counter,
-    /// Times that another term counted.
     terms: Counter,
-    /// Proposals that this node made as a leader.
     proposals: Counter,
-    /// Stop ballots that this node signed as a juror.
     stop_ballots: Counter,
-    /// How rollouts ended.
     ended: Cases,
-    /// Operators' commands that came to hold.
     commands: Cases,
-    /// Switches of active slots.
     switches: Cases,
-    /// Changes of the probes' verdicts.
     health: Cases,
-    /// Fetches, stagings and switches that failed.
     troubles: Counter,
-    /// Frames and facts refused, by whose fault it was.
     refused: Cases,
-    /// Writes that the disk refused.
     persist_failures: Counter,
-    /// Syncs that ended.
     syncs: Counter,
-    /// Facts that syncs brought.
     facts_learned: Counter,
-    /// Alarms.
     alarms: Cases,
-    /// Version of the newest policy.
     policy: Gauge,
-    /// Version of the newest census.
     census: Gauge,
-    /// Members of the newest census.
     members: Gauge,
-    /// When the newest policy expires.
     policy_expires: Gauge,
 }
 
 #[derive(Clone, Default)]
 struct UsageMetrics {
-    /// Payload of pieces sent to peers.
     uploaded: Counter,
-    /// Payload of pieces received from peers.
     downloaded: Counter,
-    /// Of it, what came from the node's own site.
     site: Counter,
-    /// Everything sent on links.
     link_sent: Counter,
-    /// Everything received on links.
     link_received: Counter,
-    /// Pieces that were not what they should be.
     corrupt_pieces: Counter,
-    /// Payload sent of releases that have a budget.
     egress_sent: Counter,
-    /// Of it, what was sent beyond a budget.
     egress_beyond: Counter,
-    /// What the budgets have left.
     egress_left: Gauge,
-    /// What peers did that the piece protocol does not allow.
     offences: Cases,
-    /// Links that are up.
     links: Gauge,
-    /// Memory of the agent's own process.
     resident: Gauge,
-    /// Processor time of the agent's own process.
     cpu: Counter<f64, std::sync::atomic::AtomicU64>,
 }
 
@@ -155,7 +122,7 @@ impl Metrics {
         Self { all: Arc::new(All { registry, events, components, usage }) }
     }
 
-    /// Copies what holds now: no event says again after a restart what held before it.
+    /// Sets gauges from the status, because events are not replayed after a restart.
     pub fn set_status(&self, status: &Status) {
         let All { events, components, .. } = self.all.as_ref();
         events.policy.set(i64::from(status.policy));
@@ -165,17 +132,15 @@ impl Metrics {
         components.set(&status.components);
     }
 
-    /// Counts an event.
     pub fn observe(&self, event: &Event) {
         self.all.events.observe(event);
     }
 
-    /// Copies what the agent has used.
     pub fn set_counters(&self, counters: &Counters) {
         self.all.usage.set(counters);
     }
 
-    /// Copies what peers did that they may not.
+    /// Copies the counts of piece protocol violations.
     pub fn set_offences(&self, offences: &Offences) {
         for offence in Offence::ALL {
             let case = Case { case: offence.word() };
@@ -205,7 +170,7 @@ impl ComponentMetrics {
         );
         registry.register(
             "component_on_trial",
-            "Whether what runs of a component is on trial",
+            "Whether a component's running version is on trial",
             self.on_trial.clone(),
         );
     }
@@ -239,7 +204,7 @@ impl ComponentMetrics {
 }
 
 impl EventMetrics {
-    /// A counter that appears with its first event hides that event from whoever looks for a rise.
+    /// A counter that first appears at 1 would hide that event from `increase()` queries.
     fn begin_at_zero(&self) {
         let cases: [(&Cases, &[&'static str]); 7] = [
             (
@@ -271,13 +236,13 @@ impl EventMetrics {
     fn register(&self, registry: &mut Registry) {
         self.begin_at_zero();
         registry.register("rollouts", "Releases accepted", self.rollouts.clone());
-        registry.register("votes", "Votes that arrived, by what they say", self.votes.clone());
+        registry.register("votes", "Votes received, by state", self.votes.clone());
         registry.register("openings", "Times that more ranks were opened", self.openings.clone());
-        registry.register("terms", "Times that another leader's term counted", self.terms.clone());
+        registry.register("terms", "Changes of leader term", self.terms.clone());
         registry.register("proposals", "Proposals made by this node as a leader", self.proposals.clone());
         registry.register("stop_ballots", "Stop ballots signed by this node", self.stop_ballots.clone());
         registry.register("rollouts_ended", "Rollouts that ended, by how", self.ended.clone());
-        registry.register("commands", "Operators' commands that came to hold", self.commands.clone());
+        registry.register("commands", "Operators' commands that took effect", self.commands.clone());
         registry.register("switches", "Switches of active slots on this node", self.switches.clone());
         registry.register(
             "health_changes",
@@ -288,8 +253,8 @@ impl EventMetrics {
         registry.register("refused", "Frames and facts refused, by whose fault", self.refused.clone());
         registry.register("persist_failures", "Writes that the disk refused", self.persist_failures.clone());
         registry.register("syncs", "Syncs with peers that ended", self.syncs.clone());
-        registry.register("facts_learned", "Facts that syncs brought", self.facts_learned.clone());
-        registry.register("alarms", "What needs a person to look", self.alarms.clone());
+        registry.register("facts_learned", "Facts learned through sync", self.facts_learned.clone());
+        registry.register("alarms", "Conditions that need an operator", self.alarms.clone());
         registry.register("policy_version", "Version of the newest policy", self.policy.clone());
         registry.register(
             "policy_expires_timestamp_seconds",
@@ -335,7 +300,7 @@ impl EventMetrics {
                 self.members.set(i64::from(*members));
             }
             Event::Health { report, .. } => count_case(&self.health, health_case(report.health)),
-            // What a node says of itself and of what holds it is in its status.
+            // These are visible in the node's status.
             Event::Recovered { .. }
             | Event::Holding { .. }
             | Event::Stage { .. }
@@ -358,7 +323,7 @@ impl UsageMetrics {
         );
         registry.register("link_sent_bytes", "Everything sent on links", self.link_sent.clone());
         registry.register("link_received_bytes", "Everything received on links", self.link_received.clone());
-        registry.register("corrupt_pieces", "Pieces that were not as named", self.corrupt_pieces.clone());
+        registry.register("corrupt_pieces", "Pieces that failed verification", self.corrupt_pieces.clone());
         registry.register(
             "egress_sent_bytes",
             "Payload sent of releases with a budget",
@@ -369,10 +334,10 @@ impl UsageMetrics {
             "Payload sent beyond a budget, because nobody else could be asked for it",
             self.egress_beyond.clone(),
         );
-        registry.register("egress_left_bytes", "What the budgets have left", self.egress_left.clone());
+        registry.register("egress_left_bytes", "Remaining egress budget", self.egress_left.clone());
         registry.register(
             "piece_offences",
-            "What peers did that the piece protocol does not allow",
+            "Piece protocol violations by peers",
             self.offences.clone(),
         );
         registry.register("links", "Links to peers that are up", self.links.clone());
@@ -469,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn events_and_counters_are_rendered_under_the_fleet_s_prefix() {
+    fn events_and_counters_are_rendered_with_the_groundswell_prefix() {
         let metrics = Metrics::new();
         metrics.observe(&vote(VoteState::Healthy));
         metrics.observe(&vote(VoteState::Healthy));
@@ -495,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_is_there_after_a_restart_and_an_old_version_is_gone() {
+    fn status_sets_gauges_and_removes_the_old_version() {
         let metrics = Metrics::new();
         let mut status = sample::status(Vec::new());
         status.components = vec![sample::component("web", "1.0")];
@@ -516,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn every_case_is_there_before_its_first_event() {
+    fn every_label_is_exported_before_its_first_event() {
         let metrics = Metrics::new();
         let text = metrics.render();
         assert!(text.contains("groundswell_alarms_total{case=\"cloned\"} 0"), "{text}");
@@ -543,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_is_ours_and_documented() {
+    fn every_metric_has_the_groundswell_prefix() {
         let text = Metrics::new().render();
         for line in text.lines().filter(|line| *line != "# EOF") {
             let name = line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ");

@@ -1,7 +1,7 @@
-//! Logs and metrics: what an agent tells about itself, all of it from the one stream of events.
+//! The agent's logs and metrics, both derived from its event stream.
 //!
-//! [`logs`] writes a line for each event, [`metrics`] counts them, [`words`] says them as sentences,
-//! and [`process`] measures the agent's own memory and time. Deliberately absent: any decision.
+//! [`logs`] writes a line per event, [`metrics`] counts events, [`describe`] turns them into text, and [`process`]
+//! measures memory and CPU time. Nothing here affects the agent's behaviour.
 
 pub mod logs;
 pub mod metrics;

@@ -1,9 +1,8 @@
-//! What the agent's own process uses, from `/proc/self`.
+//! Reads the agent's memory and CPU usage from `/proc/self`.
 
 use std::io;
 use std::time::Duration;
 
-/// What a process uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Resident memory in bytes.
@@ -12,10 +11,7 @@ pub struct Usage {
     pub cpu: Duration,
 }
 
-/// What this process uses now.
-///
-/// # Errors
-/// `/proc` is not there or not what it should be: a machine without it, or a container that hides it.
+/// Current usage. Fails if `/proc` is missing or malformed, as in some containers.
 pub fn usage() -> io::Result<Usage> {
     let statm = std::fs::read_to_string("/proc/self/statm")?;
     let stat = std::fs::read_to_string("/proc/self/stat")?;
@@ -51,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_uses_something() {
+    fn own_resident_memory_is_reported() {
         assert!(usage().unwrap().resident_bytes > 100_000);
     }
 }

@@ -1,4 +1,4 @@
-//! How what a member runs stands, as far as one agent can tell.
+//! Classifies the health of a member's release from one agent's status.
 
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::facts::{BeaconInstalled, VoteState};
@@ -6,7 +6,7 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::SlotRecord;
 use groundswell_protocol::node::status::MemberStatus;
 
-/// How one release does on one member.
+/// The health of one release on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// Its probes pass.
@@ -15,13 +15,13 @@ pub enum Standing {
     OnTrial,
     /// Its probes fail.
     Unhealthy,
-    /// The member does not call it healthy: it may have started just now, or fail since its trial.
+    /// Not reported healthy: it may have just started, or have failed since its trial.
     Unproven,
 }
 
 impl Standing {
-    /// Members say no more of themselves than whether their probes have passed. On a trial they have not yet, and the
-    /// member's vote tells that from a failure. Of itself an agent knows more.
+    /// A beacon says only whether the probes have passed, so the member's vote distinguishes a trial from a failure.
+    /// For the local node the probe results are used.
     pub fn of(status: &Status, member: &MemberStatus, installed: &BeaconInstalled) -> Self {
         if installed.healthy {
             return Self::Healthy;
@@ -53,7 +53,6 @@ impl Standing {
         }
     }
 
-    /// It in words.
     pub fn words(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",

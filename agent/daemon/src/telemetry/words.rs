@@ -1,4 +1,4 @@
-//! Events and states as people read them: the same words in logs, on the console and in tools.
+//! Human-readable text for events and states, shared by logs, console and command line.
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
@@ -10,7 +10,6 @@ use groundswell_protocol::node::{DocumentName, Event};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::version::AgentVersion;
 
-/// What a vote says of its node.
 pub fn vote_words(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",
@@ -26,7 +25,6 @@ pub fn vote_words(state: VoteState) -> &'static str {
     }
 }
 
-/// What stands between a rollout and its next step.
 pub fn hold_words(hold: Hold) -> &'static str {
     match hold {
         Hold::None => "nothing holds it",
@@ -53,7 +51,6 @@ pub fn signer_words(signed_by: &[SignedBy]) -> String {
     signed_by.iter().map(SignedBy::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// How a rollout ended.
 pub fn ending_words(ending: Ending) -> &'static str {
     match ending {
         Ending::Done => "done",
@@ -62,7 +59,7 @@ pub fn ending_words(ending: Ending) -> &'static str {
     }
 }
 
-/// Where a rollout stands, in a word or two.
+/// A rollout's state in a word or two.
 pub fn state_words(rollout: &RolloutStatus) -> &'static str {
     match (rollout.ending, rollout.paused, rollout.hold) {
         (Some(ending), ..) => ending_words(ending),
@@ -72,7 +69,6 @@ pub fn state_words(rollout: &RolloutStatus) -> &'static str {
     }
 }
 
-/// How far a node has come.
 pub fn stage_words(stage: Stage) -> &'static str {
     match stage {
         Stage::NotMine => "not for this node",
@@ -95,15 +91,13 @@ pub fn stage_words(stage: Stage) -> &'static str {
     }
 }
 
-/// Why a juror stops a rollout.
 pub fn stop_words(reason: StopReason) -> &'static str {
     match reason {
-        StopReason::Expired => "it stood still for too long",
+        StopReason::Expired => "it made no progress for too long",
         StopReason::Evidence => "enough nodes failed",
     }
 }
 
-/// What an operator ordered.
 pub fn instruction_words(instruction: Instruction) -> String {
     match instruction {
         Instruction::Flow { pause: true, .. } => "pause".to_owned(),
@@ -118,7 +112,6 @@ pub fn nodes(number: u32) -> String {
     if number == 1 { "1 node".to_owned() } else { format!("{number} nodes") }
 }
 
-/// Whose fault something is.
 pub fn blame_words(blame: Blame) -> &'static str {
     match blame {
         Blame::Peer => "the peer",
@@ -128,7 +121,7 @@ pub fn blame_words(blame: Blame) -> &'static str {
     }
 }
 
-/// The numbers behind a vote, in short; empty before the first try.
+/// Summarises probe statistics; empty before the first attempt.
 pub fn numbers_words(numbers: &HealthNumbers) -> String {
     let HealthNumbers { passed, failed, restarts, slowest_micros, .. } = *numbers;
     if passed == 0 && failed == 0 && restarts == 0 {
@@ -152,7 +145,6 @@ fn micros_words(micros: u32) -> String {
     }
 }
 
-/// A verdict of probes, in words.
 pub fn health_words(health: Health) -> &'static str {
     match health {
         Health::Unknown => "not judged yet",
@@ -195,7 +187,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
     }
 }
 
-/// An event as one full sentence, without the name of its rollout, which stands beside it.
+/// An event as one sentence. The caller shows the rollout id separately.
 pub fn sentence(event: &Event) -> String {
     match event {
         Event::Recovered { boot } => format!("Recovered: this node signs again (start {boot})."),
@@ -203,9 +195,9 @@ pub fn sentence(event: &Event) -> String {
             let from = from.map_or("this machine".to_owned(), |from| from.short());
             format!("Refused something from {from}: {}; at fault: {}.", why.words(), blame_words(why.blame()))
         }
-        Event::Policy { version } => format!("Policy {version} holds now."),
+        Event::Policy { version } => format!("Policy {version} is active."),
         Event::Census { version, members } => {
-            format!("Census {version} holds now: {members} members.")
+            format!("Census {version} is active: {members} members.")
         }
         Event::Conflict { what } => format!("Conflict: {what}."),
         Event::Cloned => {
@@ -223,11 +215,11 @@ pub fn sentence(event: &Event) -> String {
         Event::Term { term, leader, .. } => format!("Term {term}: {} leads.", leader.short()),
         Event::Proposed { term, open, .. } => format!("Proposed to open {}, in term {term}.", nodes(*open)),
         Event::StopBallot { reason, .. } => {
-            format!("This juror says stop: {}.", stop_words(*reason))
+            format!("This juror votes to stop: {}.", stop_words(*reason))
         }
         Event::Stopped { why, .. } => format!("Stopped: {why}."),
         Event::StopTakenBack { .. } => {
-            "Its stop counts no more: the fleet's policy removed the keys that had caused it.".to_owned()
+            "Its stop no longer applies: the fleet's policy removed the keys that had caused it.".to_owned()
         }
         Event::Done { .. } => "Done: the release is complete on the fleet.".to_owned(),
         Event::Commanded { instruction, note, .. } => {
@@ -244,19 +236,19 @@ pub fn sentence(event: &Event) -> String {
         Event::Health { component, report } => {
             format!("{component} is {}{}.", health_words(report.health), aside(&report.note))
         }
-        Event::Trouble { what, .. } => format!("Trouble: {what}; it is tried again."),
+        Event::Trouble { what, .. } => format!("Error: {what}; will retry."),
         Event::PersistFailed => {
             "The disk refused a write: nothing that depends on it was sent, and it is tried again.".to_owned()
         }
         Event::FreezeSuspected { heard, needed } => format!(
-            "No fresh news from enough electors ({heard} of {needed}): perhaps this node is kept from them."
+            "No fresh news from enough electors ({heard} of {needed}): this node may be cut off from them."
         ),
         Event::NeedsAgent { needs, name } => needs_agent_sentence(*needs, name),
         Event::Synced { with, learned } => format!("Synced with {}: {learned} new facts.", with.short()),
     }
 }
 
-/// Why this agent takes no part in what a document says.
+/// Explains that a document needs a newer agent.
 pub fn needs_agent_sentence(needs: AgentVersion, name: &DocumentName) -> String {
     let what = match name {
         DocumentName::Release { .. } => "it takes no part, and keeps what it runs",

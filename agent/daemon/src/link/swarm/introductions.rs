@@ -1,9 +1,8 @@
-//! Linked peers tell each other where admitted nodes can be found.
+//! Peer exchange: linked peers share the addresses of admitted nodes.
 //!
-//! Without it a fleet cannot begin: a node signs its beacon only when it has heard enough electors, and it
-//! finds them by their beacons. What a peer tells is believed as far as a dial goes: the connection's key
-//! check does the rest. Passed on is only what the configuration or the nodes themselves said, so a wrong
-//! hint dies where it was told.
+//! A fleet needs this to start: a node signs its beacon only after hearing from enough electors, whom it would
+//! otherwise find by their beacons. A hint causes at most a dial, which verifies the key. Only configured and
+//! self-reported addresses are shared, so a wrong hint does not spread.
 
 use std::time::Instant;
 
@@ -16,7 +15,7 @@ use super::super::peers::{self, AskError, Introduction, NODES_TOLD_MAX, Whereabo
 use super::{Random, SwarmTask};
 
 impl SwarmTask {
-    /// Asks the peers that are due; says when the next is.
+    /// Queries the peers that are due, and returns when the next one is.
     pub(super) fn ask_due(&mut self, now: Instant) -> Option<Instant> {
         let missing = self.is_missing_links();
         for node in self.asking.due(now, missing, self.random.next()) {
@@ -25,7 +24,7 @@ impl SwarmTask {
             let told = self.channels.to_introductions.clone();
             self.adopt(async move {
                 let answer = peers::ask(node, control).await;
-                // The task that would hear it ends together with this one.
+                // Fails only when the swarm task is shutting down.
                 let _ = told.send(Introduction::Told { by: node, answer }).await;
             });
         }
@@ -36,7 +35,7 @@ impl SwarmTask {
         match introduction {
             Introduction::Asked { by, reply } => {
                 if self.may_link(&by) {
-                    // An asker that has gone needs no answer.
+                    // The requester may have disconnected.
                     let _ = reply.send(self.known_to(&by));
                 }
             }
@@ -45,7 +44,7 @@ impl SwarmTask {
                 match answer {
                     Ok(told) => self.take_hints(told),
                     Err(AskError::Stream(error)) => {
-                        tracing::debug!(node = %by.short(), %error, "the peer did not say where others are");
+                        tracing::debug!(node = %by.short(), %error, "peer exchange failed");
                     }
                     Err(error) => self.misbehaved(by, error.to_string()),
                 }
@@ -58,7 +57,7 @@ impl SwarmTask {
         self.connections.count() < self.target && !self.swarm.behaviour().gate.is_complete(linked)
     }
 
-    /// What this node tells a peer: linked nodes first, they are surely there.
+    /// The answer for `asker`. Linked nodes come first, since they are known to be up.
     fn known_to(&mut self, asker: &NodeId) -> Vec<Whereabouts> {
         let gate = &self.swarm.behaviour().gate;
         let (mut told, mut others): (Vec<_>, Vec<_>) = self
@@ -90,7 +89,7 @@ impl SwarmTask {
     }
 }
 
-/// Keeps `count` of all at random, or all if there are no more.
+/// Keeps a random sample of at most `count` nodes.
 fn choose(nodes: &mut Vec<NodeId>, count: usize, random: &mut Random) {
     for at in 0..count.min(nodes.len()) {
         let other = at + random.below(nodes.len() - at);

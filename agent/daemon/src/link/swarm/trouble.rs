@@ -1,4 +1,4 @@
-//! What goes wrong between this node and others, noticed and put into words for the operator.
+//! Diagnoses connection problems and raises notices for the operator.
 
 use std::error::Error as _;
 use std::net::IpAddr;
@@ -17,16 +17,14 @@ use super::super::notices::{Notice, NoticeKind};
 use super::super::settings::{Transport, ip_of, transport_of};
 use super::{LASTING, SwarmTask};
 
-/// A peer of the configuration that does not answer for so long is told of. A fleet that starts at once needs some
-/// seconds.
+/// A bootstrap peer is reported after this long without an answer. A fleet that starts together needs a few seconds.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// How often it is looked for.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// So many links in a row that a peer ended at once mean that it turns this node away.
+/// Consecutive immediate closes that mean a peer is rejecting this node.
 const TURNED_AWAY_TIMES: u32 = 2;
 
 impl SwarmTask {
-    /// Looks for what is wrong now, and mends what time has made possible.
+    /// Updates the notices and retries postponed listeners.
     pub(super) fn look_for_trouble(&mut self, now: Instant) {
         if now < self.trouble_due {
             return;
@@ -35,8 +33,8 @@ impl SwarmTask {
         if clock_is_plausible() {
             self.notices.clear(NoticeKind::Clock, None);
         } else {
-            let year = jiff::Timestamp::now().strftime("%Y-%m-%d").to_string();
-            let what = format!("this machine's clock says {year}, so QUIC refuses every peer");
+            let date = jiff::Timestamp::now().strftime("%Y-%m-%d").to_string();
+            let what = format!("this machine's clock says {date}, so QUIC refuses every peer");
             let todo = "set the clock, or give the machine a time server; until then links go over TCP alone";
             self.raise(NoticeKind::Clock, None, what, todo.to_owned(), now);
             self.listeners.listen_on_tcp_beside(&mut self.swarm);
@@ -47,12 +45,12 @@ impl SwarmTask {
             .book
             .silent(now, SILENT_FOR)
             .filter(|(node, ..)| !self.connections.is_linked(node))
-            .map(|(node, places, why)| (*node, places.to_vec(), why.to_owned()))
+            .map(|(node, addresses, why)| (*node, addresses.to_vec(), why.to_owned()))
             .collect();
-        for (node, places, why) in silent {
-            let places: Vec<String> = places.iter().map(ToString::to_string).collect();
-            let what = format!("nobody answers at {} ({why})", places.join(" or "));
-            let todo = "see that the agent there runs, that its address in `bootstrap` is right, and that firewalls let \
+        for (node, addresses, why) in silent {
+            let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+            let what = format!("nobody answers at {} ({why})", addresses.join(" or "));
+            let todo = "check that the agent there runs, that its address in `bootstrap` is right, and that firewalls let \
                         its port through, UDP or TCP";
             self.raise(NoticeKind::Silent, Some(node), what, todo.to_owned(), now);
         }
@@ -81,7 +79,7 @@ impl SwarmTask {
         self.notices.raise(Notice { kind, node, what, todo }, now);
     }
 
-    /// What was wrong between this node and those that it has a lasting link with is over.
+    /// Clears rejection notices for peers that now have a stable link.
     fn make_peace(&mut self, now: Instant) {
         let lasts = |connections: &[Connection]| {
             connections.iter().any(|one| now.duration_since(one.since) >= LASTING)
@@ -94,12 +92,12 @@ impl SwarmTask {
         }
     }
 
-    /// A peer that this node called has ended the link at once.
+    /// A dialled peer closed the link immediately.
     pub(super) fn turned_away(&mut self, node: NodeId) {
         let times = self.turned_away.entry(node).or_default();
         *times = times.saturating_add(1);
         let is_member = self.swarm.behaviour().gate.is_member(&self.own);
-        // A peer that has as many links as it can bear ends them too; a member finds others then.
+        // A peer at its connection limit does this too; a member then finds other peers.
         if *times < TURNED_AWAY_TIMES || (is_member && self.connections.count() > 0) {
             return;
         }
@@ -120,7 +118,7 @@ impl SwarmTask {
         self.raise(NoticeKind::TurnedAway, Some(node), what, todo, Instant::now());
     }
 
-    /// What a peer says of its fleet, if it says it.
+    /// Raises a notice if the peer reports a different fleet.
     pub(super) fn hear_fleet(&mut self, node: NodeId, fleet: Option<&str>) {
         match fleet {
             Some(theirs) if theirs != self.fleet => {
@@ -158,35 +156,34 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
-    /// Somebody called, and no link came of it.
     pub(super) fn on_call_failed(&mut self, error: &ListenError, from: &Multiaddr) {
         match error {
             ListenError::Denied { cause } => self.on_denied(cause, Some(from)),
             ListenError::Transport(TransportError::Other(error)) => {
                 let why = innermost(error);
-                tracing::debug!(%from, why, "a call failed");
+                tracing::debug!(%from, why, "an inbound connection failed");
                 if transport_of(from) == Some(Transport::Quic) && is_about_certificates(&why) {
                     self.listeners.listen_on_tcp_beside(&mut self.swarm);
                 }
             }
-            _ => tracing::debug!(%from, %error, "a call failed"),
+            _ => tracing::debug!(%from, %error, "an inbound connection failed"),
         }
     }
 
-    /// A connection was not taken; `from`: the address of who called.
+    /// A behaviour denied a connection. `from` is the remote address of an inbound one.
     pub(super) fn on_denied(&mut self, cause: &ConnectionDenied, from: Option<&Multiaddr>) {
         let Some(refusal) = cause.downcast_ref::<NotAdmitted>() else {
-            tracing::debug!(%cause, "a connection was not taken");
+            tracing::debug!(%cause, "a connection was denied");
             return;
         };
         self.counters.peers_refused.add_one();
         self.refused(refusal.node, refusal.to_string());
-        // Before a census is known everybody but the configured peers is a stranger.
+        // Before a census is known, every non-bootstrap peer is refused, so raise no notice.
         if let (Some(node), Some(from), true) = (refusal.node, from, self.swarm.behaviour().gate.has_census())
         {
-            let place = ip_of(from).map_or_else(|| from.to_string(), |ip: IpAddr| ip.to_string());
+            let host = ip_of(from).map_or_else(|| from.to_string(), |ip: IpAddr| ip.to_string());
             let what =
-                format!("node {} at {place} was turned away: it is not in this fleet's census", node.short());
+                format!("node {} at {host} was turned away: it is not in this fleet's census", node.short());
             let todo = format!(
                 "if it is yours, enrol it where the fleet's keys are, with `swell fleet enrol {node} --socket SOCKET`, the \
                  socket of this agent or of another one; if it is of another fleet, correct its `bootstrap`"
@@ -196,12 +193,12 @@ impl SwarmTask {
     }
 }
 
-/// Whether QUIC failed because one end does not take the other's certificate: one of the two clocks is wrong.
+/// Whether QUIC rejected a certificate, which means that one of the two clocks is wrong.
 fn is_about_certificates(why: &str) -> bool {
     why.contains("certificate") || why.contains("cryptographic handshake failed")
 }
 
-/// Why nobody was reached, each reason once.
+/// Lists each distinct reason once.
 fn words(error: &DialError) -> String {
     let DialError::Transport(errors) = error else {
         return match error {
@@ -224,7 +221,7 @@ fn words(error: &DialError) -> String {
     reasons.join("; ")
 }
 
-/// What happened in the end, without libp2p's layers around it.
+/// The root cause, without libp2p's wrappers.
 fn innermost(error: &std::io::Error) -> String {
     let mut deepest: &dyn std::error::Error = error;
     while let Some(source) = deepest.source() {

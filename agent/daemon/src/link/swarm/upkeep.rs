@@ -1,4 +1,4 @@
-//! What time brings: dials that are due, frames that waited too long, connections that are not needed.
+//! Periodic work of the swarm task: dials peers, expires queued frames, and closes dead or unneeded connections.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,21 +13,21 @@ use super::super::neighbours::KEPT_MAX;
 use super::super::topics::Audience;
 use super::SwarmTask;
 
-/// Dials under way at one time.
+/// Dials in flight.
 const DIALS_MAX: usize = 16;
 const STARVED_DIALS_MAX: usize = 2;
-/// A linked peer that has not said by then that it listens to the fleet's gossip is linked anew: what it
-/// said was lost with a connection, and gossipsub never repeats it.
+/// A peer that has not subscribed by then is reconnected: its subscription was lost with a connection, and gossipsub
+/// never resends it.
 const SUBSCRIBED_WITHIN: Duration = Duration::from_secs(8);
-/// A link beyond the target that this node made for one exchange is closed after this silence.
+/// Idle time after which an on-demand link beyond the target is closed.
 const SPARE_IDLE_FOR: Duration = Duration::from_secs(30);
 /// Upkeep happens at least this often.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
-/// And at most this often.
+/// Minimum time between upkeep runs.
 const UPKEEP_PAUSE: Duration = Duration::from_millis(20);
 
 impl SwarmTask {
-    /// Does what is due now and says when to come again.
+    /// Does the work that is due and schedules the next run.
     pub(super) fn upkeep(&mut self) {
         let now = Instant::now();
         self.starvation.note(now.saturating_duration_since(self.upkeep_at));
@@ -56,7 +56,7 @@ impl SwarmTask {
         self.upkeep_at = self.upkeep_at.min(Instant::now() + UPKEEP_PAUSE);
     }
 
-    /// Dials nodes that should be linked; says when the next is due.
+    /// Dials the nodes that are due, and returns when the next one is.
     fn dial_due(&mut self, now: Instant) -> Option<Instant> {
         let links = self.connections.count() + self.dialling.len();
         let most = if self.starvation.is_starved() { STARVED_DIALS_MAX } else { DIALS_MAX };
@@ -75,7 +75,7 @@ impl SwarmTask {
         next.filter(|_| free > 0)
     }
 
-    /// Dials a node for one exchange, beyond the links that are kept. False: it cannot be dialled.
+    /// Dials a node for one exchange, even beyond the link target. Returns false if it cannot be dialled.
     pub(super) fn dial_for_exchange(&mut self, node: NodeId) -> bool {
         if self.connections.is_linked(&node) || self.dialling.contains(&node) {
             return true;
@@ -91,8 +91,8 @@ impl SwarmTask {
         if self.connections.count() >= self.target {
             self.spare.insert(node);
         } else if self.book.gives_way(&node, now) {
-            // It is about to call, or was called by us a moment later: two calls would cost two handshakes, and
-            // what was asked on the one that is closed would be asked again.
+            // The peer is about to dial, or we will shortly. Simultaneous dials would cost a second handshake and
+            // repeated requests.
             return true;
         }
         self.dial(node, now);
@@ -103,7 +103,7 @@ impl SwarmTask {
         let lonely = self.connections.count() == 0;
         let random = self.random.next();
         self.book.dialled(&node, now, lonely, random);
-        // Bridges have the same addresses on every host: what this node listens on leads to itself.
+        // Bridges have the same address on every host, so skip addresses that lead back to this node.
         let mut places = self.book.places_to_dial(&node, now);
         places.retain(|place| !self.listening.contains(place));
         let opts = DialOpts::peer_id(peer_of(node))
@@ -118,7 +118,7 @@ impl SwarmTask {
         }
     }
 
-    /// Ends connections whose other end is gone. A ping that failed is reported after the next one alone.
+    /// Closes connections to dead peers. libp2p would report a failed ping only after the next one.
     fn close_unanswered(&mut self, now: Instant) {
         if now.duration_since(std::mem::replace(&mut self.kept_up, now)) > UPKEEP_EVERY * 2 {
             self.connections.begin_again(now);
@@ -129,7 +129,7 @@ impl SwarmTask {
         }
     }
 
-    /// Writes down where others are, those first that are linked.
+    /// Saves peer addresses, linked peers first.
     fn keep_neighbours(&mut self, now: Instant) {
         let Some(neighbours) = self.neighbours.as_mut().filter(|neighbours| neighbours.is_due(now)) else {
             return;
@@ -202,7 +202,7 @@ impl SwarmTask {
             .map(|(node, _)| *node)
             .collect();
         for node in deaf {
-            tracing::debug!(node = %node.short(), "the peer never subscribed: linking anew");
+            tracing::debug!(node = %node.short(), "the peer never subscribed: reconnecting");
             self.disconnect(node);
         }
     }

@@ -1,4 +1,4 @@
-//! Nodes find each other through the peers they are linked to, without a word from the driver.
+//! Peer exchange: nodes discover each other through linked peers, without the driver's help.
 
 use futures::{AsyncWriteExt as _, StreamExt as _};
 use groundswell_protocol::wire::codec;
@@ -14,7 +14,7 @@ use super::super::topics::Topics;
 use super::super::{peers, streams, transport};
 use super::*;
 
-/// Longer than every wait between two asks of a new link.
+/// Longer than any gap between the initial queries on a new link.
 const ASKING_ENDS_WITHIN: Duration = Duration::from_secs(4);
 
 fn bootstrap_of(peer: &Peer) -> Multiaddr {
@@ -23,7 +23,7 @@ fn bootstrap_of(peer: &Peer) -> Multiaddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn twelve_that_know_three_become_a_full_mesh_and_stop_asking() {
+async fn twelve_nodes_with_three_bootstrap_peers_form_a_full_mesh_and_stop_querying() {
     let members = nodes(1..=12);
     let mut peers: Vec<Peer> = Vec::new();
     for number in 1..=12 {
@@ -53,7 +53,7 @@ async fn twelve_that_know_three_become_a_full_mesh_and_stop_asking() {
     timeout(SOON, silence).await.expect("nobody asks when no link is missing");
 }
 
-/// A member that does as the link does, except that it answers every ask with `answer`.
+/// Starts a member that replies to every peer exchange request with `answer`.
 async fn teller(number: u8, members: &BTreeSet<NodeId>, answer: Vec<u8>) -> (String, JoinHandle<()>) {
     let keypair = keypair(seed(number));
     let gate = Gate::new(node(number), members.clone());
@@ -99,7 +99,7 @@ fn whereabouts(about: u8, addresses: &[String]) -> Whereabouts {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hints_about_strangers_count_only_once_they_are_admitted() {
+async fn hints_about_non_members_count_only_after_admission() {
     let everybody = nodes([1, 2, 3, 66]);
     let three = start(3, &everybody).await;
     let stranger = start(66, &everybody).await;
@@ -120,7 +120,7 @@ async fn hints_about_strangers_count_only_once_they_are_admitted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_false_hint_costs_a_dial_and_hides_nobody() {
+async fn wrong_hint_does_not_prevent_a_later_link() {
     let members = nodes([1, 2, 3]);
     let three = start(3, &members).await;
     let nowhere = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -1,10 +1,10 @@
-//! A node starts whatever is missing around it, finds others, and says what is wrong.
+//! Startup, discovery and notices when the network is incomplete or misconfigured.
 
 use std::net::{TcpListener, UdpSocket};
 
 use super::*;
 
-/// A port that nobody has over UDP and TCP.
+/// A port that is free for both UDP and TCP.
 fn free_port() -> u16 {
     loop {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -25,7 +25,7 @@ async fn notice(peer: &Peer, kind: NoticeKind) -> Notice {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neighbours_are_found_again_without_whom_they_were_found_through() {
+async fn cached_peers_reconnect_without_their_bootstrap_peer() {
     let folder = tempfile::tempdir().unwrap();
     let members = nodes([1, 2, 3]);
     let first = start(1, &members).await;
@@ -51,7 +51,7 @@ async fn neighbours_are_found_again_without_whom_they_were_found_through() {
         let text = std::fs::read_to_string(folder.path().join(number.to_string())).unwrap_or_default();
         text.contains(&peer_of(node(of)).to_string()).then_some(())
     };
-    // Written at once with the first link, and anew a little later.
+    // Written on the first link, and again shortly after.
     wait_for("the other's address on disk", || kept(2, 3).or(kept(3, 2))).await;
     drop((peers, first));
     let mut peers = Vec::new();
@@ -85,7 +85,7 @@ async fn the_other_transport_is_tried_at_the_same_port_and_names_are_resolved() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_kinds_of_ip_share_a_port_and_an_address_that_is_not_there_yet_stops_nothing() {
+async fn ipv4_and_ipv6_share_a_port_and_a_missing_address_does_not_block_startup() {
     let port = free_port();
     let mut settings = settings(1);
     let all = [
@@ -117,7 +117,7 @@ async fn another_node_at_an_address_does_not_keep_the_right_one_from_being_found
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_not_enrolled_is_told_of_on_both_sides() {
+async fn unenrolled_node_raises_a_notice_on_both_sides() {
     let one = start(1, &nodes([1, 2])).await;
     let mut newcomer = settings(3);
     newcomer.bootstrap = vec![at(&one.link.own_addresses()[0], 1)];
@@ -125,18 +125,18 @@ async fn who_is_not_enrolled_is_told_of_on_both_sides() {
     newcomer.link.admit(nodes([1, 2]));
     let (stranger, turned_away) =
         (notice(&one, NoticeKind::Stranger).await, notice(&newcomer, NoticeKind::TurnedAway).await);
-    for told in [stranger, turned_away] {
-        assert!(told.todo.contains(&format!("swell fleet enrol {}", node(3))), "{told:?}");
+    for raised in [stranger, turned_away] {
+        assert!(raised.todo.contains(&format!("swell fleet enrol {}", node(3))), "{raised:?}");
     }
     // Once it is enrolled nothing is wrong any more.
     one.link.admit(nodes([1, 2, 3]));
     newcomer.link.admit(nodes([1, 2, 3]));
-    wait_for("peace", || (one.link.notices().is_empty() && newcomer.link.notices().is_empty()).then_some(()))
+    wait_for("all notices cleared", || (one.link.notices().is_empty() && newcomer.link.notices().is_empty()).then_some(()))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_with_the_bundle_of_another_fleet_are_told_of_on_both_sides() {
+async fn fleet_mismatch_raises_a_notice_on_both_sides() {
     let members = nodes([1, 2]);
     let one = start(1, &members).await;
     let mut foreign = settings(2);
@@ -145,13 +145,13 @@ async fn members_with_the_bundle_of_another_fleet_are_told_of_on_both_sides() {
     two.link.admit(members);
     introduce(&two, &one);
     for (peer, other) in [(&one, "a1ee7a1ee7"), (&two, "f1ee7f1ee7")] {
-        let told = notice(peer, NoticeKind::OtherFleet).await;
-        assert!(told.what.contains(other), "{told:?}");
+        let raised = notice(peer, NoticeKind::OtherFleet).await;
+        assert!(raised.what.contains(other), "{raised:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_of_the_configuration_that_does_not_answer_is_told_of_until_it_does() {
+async fn unreachable_bootstrap_peer_raises_a_notice_until_it_answers() {
     let port = free_port();
     let address = format!("/ip4/127.0.0.1/udp/{port}/quic-v1");
     let mut alone = settings(1);
@@ -165,7 +165,7 @@ async fn a_peer_of_the_configuration_that_does_not_answer_is_told_of_until_it_do
     let two = start_with(late).await;
     two.link.admit(nodes([1, 2]));
     linked(&one, 1).await;
-    wait_for("peace", || one.link.notices().is_empty().then_some(())).await;
+    wait_for("all notices cleared", || one.link.notices().is_empty().then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -202,7 +202,7 @@ async fn gossip_goes_on_after_more_messages_than_fit_one_announcement() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
-    // Two heartbeats later all of them were announced, and whoever ends gossip for that has done so.
+    // After two heartbeats all were announced, and any peer that stops gossiping over that has done so.
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     first.link.broadcast(b"the last one".to_vec());
     for peer in listening {
