@@ -477,12 +477,7 @@ impl Fact {
         Self { signed, statement, short: key.short(), key, rank, id, needs, mixed }
     }
 
-    /// Whether the author's own signature holds. Only for what nodes say.
-    pub fn author_signed(&self) -> bool {
-        self.author_signed_if(|one| self.is_signed(one))
-    }
-
-    /// As [`Fact::author_signed`], where `holds` says which signatures hold.
+    /// Whether its author, and nobody else, signed it; `holds` says which signatures hold.
     pub fn author_signed_if(&self, holds: impl Fn(&KeySignature) -> bool) -> bool {
         if mutations::is(Mutation::SkipSignature) {
             return true;

@@ -15,7 +15,7 @@ pub mod statements;
 pub use body::{Body, Signatures};
 pub use fact::{BadFact, Fact, KeySignature, SignedFact, Statement};
 pub use key::Key;
-pub use registers::{Merged, Registers};
+pub use registers::Registers;
 pub use relayed::Relayed;
 pub use statements::{
     Ballot, BallotKind, Beacon, BeaconActive, BeaconInstalled, Failure, Heads, Propose, RolloutId, Say,

@@ -16,17 +16,6 @@ use crate::identity::NodeId;
 use crate::sorted::Sorted;
 use crate::version::AgentVersion;
 
-/// What a merge did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Merged {
-    /// The register rose.
-    Rose,
-    /// The very same fact was there.
-    Same,
-    /// A greater one was there.
-    Older,
-}
-
 /// One register.
 #[derive(Clone, Debug)]
 struct Register {
@@ -91,14 +80,12 @@ pub struct Registers {
 
 impl Registers {
     /// Puts `fact` into its register.
-    pub fn merge(&mut self, fact: &Arc<Fact>) -> Merged {
+    pub fn merge(&mut self, fact: &Arc<Fact>) {
         let mark = self.mark(&fact.key);
         let held = self.all.get_mut(mark, |held| held.fact.key == fact.key).map(|held| &mut held.fact);
         let before = match held {
-            Some(held) if held.id == fact.id => return Merged::Same,
-            Some(held) if (held.rank, &held.signed.body) > (fact.rank, &fact.signed.body) => {
-                return Merged::Older;
-            }
+            Some(held) if held.id == fact.id => return,
+            Some(held) if (held.rank, &held.signed.body) > (fact.rank, &fact.signed.body) => return,
             Some(held) => Some(std::mem::replace(held, Arc::clone(fact))),
             None => {
                 let register = Register { fact: Arc::clone(fact), relayed: Relayed::default() };
@@ -108,20 +95,19 @@ impl Registers {
             }
         };
         self.note(before.as_ref(), Some(fact));
-        Merged::Rose
     }
 
-    /// How `fact` would merge, without doing it: for refusing before a signature is verified.
-    pub fn compare(&self, fact: &Fact) -> Merged {
+    /// Whether `fact` would raise its register. Cheap, so it is asked before a signature is verified.
+    pub fn is_new(&self, fact: &Fact) -> bool {
         // Where many nodes share a process they share what they read: most that comes again is the very same.
         let is_same = |held: &Arc<Fact>| std::ptr::eq(&**held, fact);
         let mut held = self.all.of(self.mark(&fact.key)).map(|held| &held.fact);
         match held.find(|held| is_same(held) || held.key == fact.key) {
-            Some(held) if is_same(held) => Merged::Same,
-            Some(held) if held.rank < fact.rank => Merged::Rose,
-            Some(held) if held.id == fact.id => Merged::Same,
-            Some(held) if (held.rank, &held.signed.body) > (fact.rank, &fact.signed.body) => Merged::Older,
-            _ => Merged::Rose,
+            Some(held) if is_same(held) => false,
+            Some(held) if held.rank < fact.rank => true,
+            Some(held) if held.id == fact.id => false,
+            Some(held) if (held.rank, &held.signed.body) > (fact.rank, &fact.signed.body) => false,
+            _ => true,
         }
     }
 

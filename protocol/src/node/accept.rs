@@ -9,7 +9,7 @@ use super::Node;
 use super::event::Refusal;
 use super::withdrawn::Ruling;
 use crate::bounds::{COMPONENTS_MAX, POLICIES_MAX};
-use crate::facts::{BadFact, Fact, Key, Merged, Say, SignedFact, Statement};
+use crate::facts::{BadFact, Fact, Key, Say, SignedFact, Statement};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::{self, Mutation};
@@ -19,22 +19,14 @@ use crate::trust::limits::Approval;
 use crate::trust::manifest::Manifest;
 use crate::trust::policy::{Policy, RoleName};
 
-/// A fact that passed every check, and what it would do.
-pub(super) enum Judged {
-    /// It raises its register.
-    Rises(Arc<Fact>),
-    /// It is there already, or a greater one is.
-    Known,
-}
-
 impl Node {
     /// Judges a fact as it travels. No state changes.
-    pub(super) fn judge(&self, signed: &SignedFact) -> Result<Judged, Refusal> {
+    pub(super) fn judge(&self, signed: &SignedFact) -> Result<Option<Arc<Fact>>, Refusal> {
         self.judge_read(self.reader.fact(self.fleet, signed))
     }
 
     /// Judges a fact that was read. No state changes.
-    pub(super) fn judge_read(&self, fact: Result<Arc<Fact>, BadFact>) -> Result<Judged, Refusal> {
+    pub(super) fn judge_read(&self, fact: Result<Arc<Fact>, BadFact>) -> Result<Option<Arc<Fact>>, Refusal> {
         let fact = fact.map_err(|bad| match bad {
             BadFact::OtherFleet => Refusal::OtherFleet,
             BadFact::Signatures => Refusal::Unsigned,
@@ -44,16 +36,16 @@ impl Node {
         if !self.understands(&fact) {
             return Err(Refusal::NeedsAgent);
         }
-        if self.registers.compare(&fact) != Merged::Rose {
+        if !self.registers.is_new(&fact) {
             mark!(EquivocationRefused if self.registers.get(&fact.key)
                 .is_some_and(|held| held.rank == fact.rank && held.id != fact.id));
-            return Ok(Judged::Known);
+            return Ok(None);
         }
         let checked = self.check(&fact);
         mark!(NoSeatRefused if checked == Err(Refusal::NoSeat));
         mark!(CollectedRefused if checked == Err(Refusal::Collected));
         checked?;
-        Ok(Judged::Rises(fact))
+        Ok(Some(fact))
     }
 
     fn check(&self, fact: &Arc<Fact>) -> Result<(), Refusal> {

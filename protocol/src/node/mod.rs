@@ -60,7 +60,6 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use self::accept::Judged;
 use self::beacons::{Beacons, FreezeWatch};
 use self::entropy::Generator;
 use self::hand::Hand;
@@ -349,8 +348,8 @@ impl Node {
         out: &mut impl Outbox,
     ) -> Verdict {
         match self.judge_read(fact) {
-            Ok(Judged::Known) => Verdict::Known,
-            Ok(Judged::Rises(fact)) => {
+            Ok(None) => Verdict::Known,
+            Ok(Some(fact)) => {
                 self.take(now, &fact, out);
                 let relayed = self.registers.relayed_mut(&fact.key);
                 if relayed.is_none_or(|relayed| self.relays.may_pass(&fact, relayed, now)) {
@@ -372,8 +371,8 @@ impl Node {
 
     fn submitted(&mut self, now: Time, signed: &SignedFact, out: &mut impl Outbox) {
         let verdict = match self.judge(signed) {
-            Ok(Judged::Known) => Verdict::Known,
-            Ok(Judged::Rises(fact)) => {
+            Ok(None) => Verdict::Known,
+            Ok(Some(fact)) => {
                 self.take(now, &fact, out);
                 self.publish(&fact, out);
                 Verdict::Accepted

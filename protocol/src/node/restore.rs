@@ -21,7 +21,6 @@ use super::versions::Versions;
 use super::writes::Writes;
 use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, Statement};
 use crate::few::{Few, FewOf};
-use crate::node::accept::Judged;
 use crate::rollout::freshness::Freshness;
 use crate::time::Time;
 use crate::trust::names::ComponentName;
@@ -114,7 +113,7 @@ impl Node {
         }
         readable.sort_by(|a, b| a.key.cmp(&b.key));
         for fact in readable {
-            if let Ok(Judged::Rises(fact)) = self.judge_read(Ok(fact)) {
+            if let Ok(Some(fact)) = self.judge_read(Ok(fact)) {
                 self.take_fact_back(&fact);
             }
         }

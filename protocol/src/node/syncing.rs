@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::Node;
-use super::accept::Judged;
 use super::event::{Event, Refusal};
 use super::outbox::Outbox;
 use crate::bounds::{
@@ -375,13 +374,13 @@ impl Node {
             let read = self.reader.fact(self.fleet, signed);
             let asked = read.as_ref().ok().filter(|_| confirm).map(Arc::clone);
             match self.judge_read(read) {
-                Ok(Judged::Rises(fact)) => {
+                Ok(Some(fact)) => {
                     self.take(now, &fact, out);
                     if let Some(session) = self.syncs.session_mut(&from, version) {
                         session.learned = session.learned.saturating_add(1);
                     }
                 }
-                Ok(Judged::Known) => {}
+                Ok(None) => {}
                 Err(why) => {
                     out.report(Event::Refused { from: Some(from), why });
                     self.refuse_newer(why, signed, out);
@@ -410,9 +409,9 @@ impl Node {
         };
         let beacon = beacon.filter(watched);
         match beacon.map(|signed| self.judge(signed)) {
-            Some(Ok(Judged::Rises(fact))) => self.take(now, &fact, out),
+            Some(Ok(Some(fact))) => self.take(now, &fact, out),
             Some(Err(why)) => out.report(Event::Refused { from: Some(from), why }),
-            Some(Ok(Judged::Known)) | None => {}
+            Some(Ok(None)) | None => {}
         }
     }
 

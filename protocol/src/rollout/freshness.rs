@@ -61,11 +61,6 @@ impl Freshness {
         self.last(node).is_some_and(|at| now < at + period.times(FRESH_PERIODS))
     }
 
-    /// When the node will cease to be fresh unless it is heard from.
-    pub fn stale_at(&self, node: &NodeId, period: Span) -> Option<Time> {
-        self.last(node).map(|at| at + period.times(FRESH_PERIODS))
-    }
-
     /// How many nodes were heard from.
     pub fn len(&self) -> usize {
         self.count

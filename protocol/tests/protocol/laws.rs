@@ -81,7 +81,7 @@ proptest! {
         let plain = merged(of(&before).iter().chain(&of(&after)));
         let mut hushed = merged(&of(&before));
         hushed.hush(rollout);
-        of(&after).iter().for_each(|fact| _ = hushed.merge(fact));
+        of(&after).iter().for_each(|fact| hushed.merge(fact));
         for (key, fact) in plain.iter() {
             prop_assert_eq!(hushed.get(key).map(|held| held.id), Some(fact.id));
         }
