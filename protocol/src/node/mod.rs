@@ -28,6 +28,7 @@
 
 mod accept;
 mod beacons;
+mod effects;
 pub mod entropy;
 pub mod event;
 mod far;
@@ -89,6 +90,7 @@ use crate::trust::store::Trust;
 use crate::version::AgentVersion;
 use crate::wire::frame::{BadFrame, FRAME_VERSION, Frame};
 
+pub use effects::{Effect, Effects};
 pub use entropy::Entropy;
 pub use event::{Event, Refusal};
 pub use input::{Input, Trouble, Via, WriteId};

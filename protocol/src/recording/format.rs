@@ -17,10 +17,9 @@
 
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::effects::Effects;
 use crate::digest::Digest;
 use crate::identity::NodeId;
-use crate::node::{Input, Record};
+use crate::node::{Effects, Input, Record};
 use crate::time::Time;
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;

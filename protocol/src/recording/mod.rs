@@ -3,7 +3,6 @@
 //!
 //! | file | its job |
 //! |---|---|
-//! | `effects` | what one `handle` call asked for, as values |
 //! | `format` | from values to bytes and back, to the last whole block of a file that was torn |
 //! | `replay` | hands the inputs to a node as it was and compares what it decides, byte for byte |
 //! | `words` | inputs and effects in a few words, for people |
@@ -15,12 +14,11 @@
 //!
 //! Deliberately absent: files and clocks. Whoever records writes the bytes; whoever replays hands them in.
 
-mod effects;
 pub mod format;
 mod replay;
 mod words;
 
-pub use effects::{Effect, Effects};
+pub use crate::node::{Effect, Effects};
 pub use format::{Block, Closing, Head, Recording, Unreadable};
 pub use replay::{Difference, Replayed, replay};
 pub use words::{effect_words, input_words};

@@ -1,10 +1,9 @@
 //! Plays a recording again: the same inputs at the same times, and whatever the node decides compared with what
 //! was recorded.
 
-use super::effects::{Effect, Effects};
 use super::format::{Block, Closing, Recording, Unreadable};
 use super::words::{effect_words, input_words};
-use crate::node::{Entropy, Input, Node};
+use crate::node::{Effect, Effects, Entropy, Input, Node};
 use crate::time::Time;
 use crate::wire::codec;
 

@@ -1,10 +1,9 @@
 //! Inputs and effects in a few words, for people.
 
-use super::effects::Effect;
 use crate::digest::Digest;
 use crate::facts::{Fact, SignedFact, Statement};
 use crate::node::input::Via;
-use crate::node::{Input, Trouble, Work};
+use crate::node::{Effect, Input, Trouble, Work};
 use crate::wire::frame::Frame;
 
 /// An input in a few words.

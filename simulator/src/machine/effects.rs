@@ -10,41 +10,15 @@ use groundswell_protocol::trust::probe::Probe;
 
 use super::message::{Message, Payload};
 
-/// One decision of the core.
-#[derive(Clone, Debug)]
-pub enum Effect {
-    /// See `Outbox::send`.
-    Send(NodeId, Payload),
-    /// See `Outbox::broadcast`.
-    Broadcast(Payload),
-    /// See `Outbox::verdict`.
-    Verdict(Verdict),
-    /// See `Outbox::persist`.
-    Persist(WriteId, Record),
-    /// See `Outbox::forget`.
-    Forget(Vec<u8>),
-    /// See `Outbox::fetch`.
-    Fetch(Box<Work>, Vec<NodeId>),
-    /// See `Outbox::stage`.
-    Stage(Box<Work>),
-    /// See `Outbox::cancel`.
-    Cancel(RolloutId),
-    /// See `Outbox::activate`.
-    Activate(ComponentName, Digest),
-    /// See `Outbox::revert`.
-    Revert(ComponentName, Option<Digest>),
-    /// See `Outbox::confirm`.
-    Confirm(ComponentName, Digest, Vec<Digest>),
-    /// See `Outbox::probe`.
-    Probe(ComponentName, Digest, Vec<Probe>),
-    /// See `Outbox::report`.
-    Report(Event),
-}
+/// The core's effect, with frames shared among machines.
+pub type Effect = groundswell_protocol::node::Effect<Payload>;
 
 /// The effects of `handle` calls; emptied and used again.
 pub struct Effects {
     /// In the order in which they were decided.
     pub all: Vec<Effect>,
+    /// The verdict on the input, and how many effects preceded it.
+    pub verdict: Option<(Verdict, usize)>,
     /// Frames that were sent lately, by their names: the name alone until it comes a second time, so that those of which
     /// there is but one are let go of when they have come.
     sent: Vec<(u64, Option<Payload>)>,
@@ -59,7 +33,7 @@ const SENT_BYTES_MAX: usize = 1024;
 
 impl Default for Effects {
     fn default() -> Self {
-        Self { all: Vec::new(), sent: vec![(0, None); SENT_REMEMBERED] }
+        Self { all: Vec::new(), verdict: None, sent: vec![(0, None); SENT_REMEMBERED] }
     }
 }
 
@@ -90,15 +64,15 @@ impl Outbox for Effects {
     fn send(&mut self, to: NodeId, frame: Vec<u8>) {
         // One frame to many: it is held once.
         let frame = match self.all.last() {
-            Some(Effect::Send(_, last)) if last.bytes() == frame => Payload::clone(last),
+            Some(Effect::Send { frame: last, .. }) if last.bytes() == frame => Payload::clone(last),
             _ => self.direct(frame),
         };
-        self.all.push(Effect::Send(to, frame));
+        self.all.push(Effect::Send { to, frame });
     }
 
     fn send_all(&mut self, to: impl Iterator<Item = NodeId>, frame: Vec<u8>) {
         let frame = Message::new(frame);
-        self.all.extend(to.map(|to| Effect::Send(to, Payload::clone(&frame))));
+        self.all.extend(to.map(|to| Effect::Send { to, frame: Payload::clone(&frame) }));
     }
 
     fn broadcast(&mut self, frame: Vec<u8>) {
@@ -106,11 +80,11 @@ impl Outbox for Effects {
     }
 
     fn verdict(&mut self, verdict: Verdict) {
-        self.all.push(Effect::Verdict(verdict));
+        self.verdict = Some((verdict, self.all.len()));
     }
 
     fn persist(&mut self, id: WriteId, record: Record) {
-        self.all.push(Effect::Persist(id, record));
+        self.all.push(Effect::Persist { id, record });
     }
 
     fn forget(&mut self, key: Vec<u8>) {
@@ -118,11 +92,11 @@ impl Outbox for Effects {
     }
 
     fn fetch(&mut self, work: &Work, holders: &[NodeId]) {
-        self.all.push(Effect::Fetch(Box::new(work.clone()), holders.to_vec()));
+        self.all.push(Effect::Fetch { work: work.clone(), holders: holders.to_vec() });
     }
 
     fn stage(&mut self, work: &Work) {
-        self.all.push(Effect::Stage(Box::new(work.clone())));
+        self.all.push(Effect::Stage(work.clone()));
     }
 
     fn cancel(&mut self, rollout: RolloutId) {
@@ -130,19 +104,19 @@ impl Outbox for Effects {
     }
 
     fn activate(&mut self, component: &ComponentName, tree: Digest) {
-        self.all.push(Effect::Activate(component.clone(), tree));
+        self.all.push(Effect::Activate { component: component.clone(), tree });
     }
 
     fn revert(&mut self, component: &ComponentName, tree: Option<Digest>) {
-        self.all.push(Effect::Revert(component.clone(), tree));
+        self.all.push(Effect::Revert { component: component.clone(), tree });
     }
 
     fn confirm(&mut self, component: &ComponentName, tree: Digest, keep: &[Digest]) {
-        self.all.push(Effect::Confirm(component.clone(), tree, keep.to_vec()));
+        self.all.push(Effect::Confirm { component: component.clone(), tree, keep: keep.to_vec() });
     }
 
     fn probe(&mut self, component: &ComponentName, tree: Digest, probes: &[Probe]) {
-        self.all.push(Effect::Probe(component.clone(), tree, probes.to_vec()));
+        self.all.push(Effect::Probe { component: component.clone(), tree, probes: probes.to_vec() });
     }
 
     // Links need no addresses here, and every machine of a run is a member or an adversary that the

@@ -38,7 +38,7 @@ use crate::checkers::{Property, Referees};
 use crate::fleet::{Fleet, Release};
 use crate::generator::Generator;
 use crate::machine::Machine;
-use crate::machine::effects::{Effect, Effects};
+use crate::machine::effects::Effects;
 use crate::machine::message::Payload;
 use crate::machine::reader::Remembering;
 use crate::machine::records::Name;
@@ -456,23 +456,21 @@ impl World {
         let life = self.machines[node as usize].life;
         self.machines[node as usize].handle(self.now, input, &mut self.effects);
         let mut effects = std::mem::take(&mut self.effects.all);
-        self.fingerprint.mix(u64::from(node) << 32 | effects.len() as u64);
-        let mut verdict = None;
-        for effect in effects.drain(..) {
-            if self.machines[node as usize].life != life {
-                // It lost its power in the middle of its work: the rest of it never happens.
-                break;
-            }
-            if let Effect::Verdict(one) = &effect {
-                verdict = Some(one.clone());
-            }
+        let mut verdict = self.effects.verdict.take();
+        self.fingerprint.mix(u64::from(node) << 32 | (effects.len() as u64 + u64::from(verdict.is_some())));
+        for (index, effect) in effects.drain(..).enumerate() {
             self.recorder.effect(self.now, node, &effect);
             self.perform(node, effect);
+            if self.machines[node as usize].life != life {
+                // It lost power midway: later effects, and a later verdict, never happen.
+                verdict.take_if(|(_, preceding)| index < *preceding);
+                break;
+            }
         }
         self.effects.all = effects;
         self.recorder.dealt(self.now, node);
         self.rearm(node);
-        verdict
+        verdict.map(|(verdict, _)| verdict)
     }
 
     fn push(&mut self, at: Moment, source: Source, what: Happening) {

@@ -22,7 +22,7 @@ const COMMIT_MICROS: (u64, u64) = (3_000, 6_000);
 impl World {
     pub(super) fn perform(&mut self, node: u32, effect: Effect) {
         match effect {
-            Effect::Send(to, frame) => {
+            Effect::Send { to, frame } => {
                 self.referees.sent(self.now, node, &frame);
                 if let Some(to) = self.fleet.place(to)
                     && !self.hushes(node, Some(to), &frame)
@@ -31,15 +31,15 @@ impl World {
                     self.send(node, to, written.as_ref().unwrap_or(&frame));
                 }
             }
-            Effect::Broadcast(frame) => {
+            Effect::Broadcast(frame) | Effect::BroadcastTo { frame, .. } => {
                 self.referees.sent(self.now, node, &frame);
                 if !self.hushes(node, None, &frame) {
                     let written = self.in_its_version(node, &frame);
                     self.broadcast(node, written.as_ref().unwrap_or(&frame));
                 }
             }
-            Effect::Verdict(_) => {}
-            Effect::Persist(id, record) => {
+            Effect::Admit(_) | Effect::Learn { .. } => {}
+            Effect::Persist { id, record } => {
                 if self.trips(node, CrashPoint::BeforePersist) {
                     return;
                 }
@@ -47,16 +47,16 @@ impl World {
                 self.write(node, Write::Keep { id, key, record });
             }
             Effect::Forget(key) => self.write(node, Write::Forget(key.into())),
-            Effect::Fetch(work, holders) => self.fetch(node, work, holders),
-            Effect::Stage(work) => self.stage(node, work),
+            Effect::Fetch { work, holders } => self.fetch(node, Box::new(work), holders),
+            Effect::Stage(work) => self.stage(node, Box::new(work)),
             Effect::Cancel(rollout) => {
                 self.referees.cancelled(node, rollout);
                 self.cancel(node, rollout);
             }
-            Effect::Activate(component, tree) => self.activate(node, component, tree),
-            Effect::Revert(component, tree) => self.revert(node, component, tree),
-            Effect::Confirm(component, tree, keep) => self.confirm(node, &component, tree, &keep),
-            Effect::Probe(component, tree, probes) => self.probe_anew(node, component, tree, probes),
+            Effect::Activate { component, tree } => self.activate(node, component, tree),
+            Effect::Revert { component, tree } => self.revert(node, component, tree),
+            Effect::Confirm { component, tree, keep } => self.confirm(node, &component, tree, &keep),
+            Effect::Probe { component, tree, probes } => self.probe_anew(node, component, tree, probes),
             Effect::Report(event) => self.report(node, &event),
         }
     }

@@ -331,8 +331,8 @@ impl Recording {
     fn effect(&mut self, now: Moment, node: u32, effect: &Effect) {
         match effect {
             Effect::Broadcast(frame) => self.says(now, node, frame.bytes(), true),
-            Effect::Send(_, frame) => self.says(now, node, frame.bytes(), false),
-            Effect::Persist(_, record) => self.writes(node, record),
+            Effect::Send { frame, .. } => self.says(now, node, frame.bytes(), false),
+            Effect::Persist { record, .. } => self.writes(node, record),
             Effect::Report(event) => self.reports(now, node, event),
             _ => {}
         }

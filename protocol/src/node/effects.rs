@@ -10,88 +10,41 @@ use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
 use crate::version::AgentVersion;
 
-/// One thing to do: the calls of [`Outbox`].
+/// A call of [`Outbox`] as a value. `Bytes` holds a frame: the simulator shares one copy among its machines.
+///
+/// Recordings store variants by position, so new ones go last.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Effect {
+pub enum Effect<Bytes = Vec<u8>> {
     /// See [`Outbox::send`].
-    Send {
-        /// To whom.
-        to: NodeId,
-        /// What.
-        frame: Vec<u8>,
-    },
+    Send { to: NodeId, frame: Bytes },
     /// See [`Outbox::broadcast`].
-    Broadcast(Vec<u8>),
+    Broadcast(Bytes),
     /// See [`Outbox::persist`].
-    Persist {
-        /// The write's number.
-        id: WriteId,
-        /// What is kept.
-        record: Record,
-    },
+    Persist { id: WriteId, record: Record },
     /// See [`Outbox::forget`].
     Forget(Vec<u8>),
     /// See [`Outbox::fetch`].
-    Fetch {
-        /// What for.
-        work: Work,
-        /// Who has it.
-        holders: Vec<NodeId>,
-    },
+    Fetch { work: Work, holders: Vec<NodeId> },
     /// See [`Outbox::stage`].
     Stage(Work),
     /// See [`Outbox::cancel`].
     Cancel(RolloutId),
     /// See [`Outbox::activate`].
-    Activate {
-        /// The component.
-        component: ComponentName,
-        /// Its tree.
-        tree: Digest,
-    },
+    Activate { component: ComponentName, tree: Digest },
     /// See [`Outbox::revert`].
-    Revert {
-        /// The component.
-        component: ComponentName,
-        /// Its tree; `None`: nothing is left to go back to.
-        tree: Option<Digest>,
-    },
+    Revert { component: ComponentName, tree: Option<Digest> },
     /// See [`Outbox::confirm`].
-    Confirm {
-        /// The component.
-        component: ComponentName,
-        /// Its tree.
-        tree: Digest,
-        /// Trees that must stay.
-        keep: Vec<Digest>,
-    },
+    Confirm { component: ComponentName, tree: Digest, keep: Vec<Digest> },
     /// See [`Outbox::probe`].
-    Probe {
-        /// The component.
-        component: ComponentName,
-        /// Its tree.
-        tree: Digest,
-        /// How.
-        probes: Vec<Probe>,
-    },
+    Probe { component: ComponentName, tree: Digest, probes: Vec<Probe> },
     /// See [`Outbox::admit`].
     Admit(Vec<NodeId>),
     /// See [`Outbox::learn`].
-    Learn {
-        /// Who.
-        node: NodeId,
-        /// Where.
-        addresses: Vec<String>,
-    },
+    Learn { node: NodeId, addresses: Vec<String> },
     /// See [`Outbox::report`].
     Report(Event),
     /// See [`Outbox::broadcast_to`].
-    BroadcastTo {
-        /// To whom.
-        agents: AgentVersion,
-        /// What.
-        frame: Vec<u8>,
-    },
+    BroadcastTo { agents: AgentVersion, frame: Bytes },
 }
 
 /// The effects of one `handle` call.
