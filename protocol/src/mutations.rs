@@ -1,11 +1,25 @@
-//! Planted bugs: the simulator's own exam.
+//! Planted bugs, which the simulator's exam must find.
 //!
-//! Each [`Mutation`] breaks one rule of the core on purpose. Where the rule is kept the code asks `is`,
-//! which is the constant `false` unless the feature `mutations` is on: no branch is left in a build that
-//! is shipped. With the feature one mutation at a time is planted for a thread, by `with`, so that a
-//! program can play one story on the honest core and on each broken one.
+//! A rule that the exam can break is an ordinary function whose first line is `swappable!(name(arguments))`. Its
+//! broken twin has the same name in `mutations/twins.rs`, and runs instead while `with` plants its [`Mutation`] in
+//! the thread. Without the feature `mutations` that line compiles to nothing.
 //!
-//! A mutation that no checker of the simulator finds is a hole in the checkers or in the stories.
+//! A mutation that goes unnoticed shows a gap in the checkers or the scenarios.
+
+#[cfg(feature = "mutations")]
+pub(crate) mod twins;
+
+/// Returns the result of the rule's broken twin, if one is planted.
+macro_rules! swappable {
+    ($rule:ident($($argument:expr),*)) => {
+        #[cfg(feature = "mutations")]
+        if let Some(broken) = $crate::mutations::twins::$rule($($argument),*) {
+            return broken;
+        }
+    };
+}
+
+pub(crate) use swappable;
 
 /// Lists the mutations once: name, what breaks, and the properties that must catch it.
 macro_rules! mutations {

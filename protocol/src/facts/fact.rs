@@ -23,7 +23,7 @@ use super::statements::{Ballot, Beacon, Propose, RolloutId, Vote};
 use crate::bounds::{CENSUS_MAX, MANIFEST_MAX, POLICY_MAX, SIGNATURES_MAX, STATEMENT_MAX};
 use crate::digest::Digest;
 use crate::identity::{KeyPair, NodeId, PublicKey, Signature};
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::trust::census::Census;
 use crate::trust::command::Command;
 use crate::trust::manifest::Manifest;
@@ -479,9 +479,7 @@ impl Fact {
 
     /// Whether its author, and nobody else, signed it; `holds` says which signatures hold.
     pub fn author_signed_if(&self, holds: impl Fn(&KeySignature) -> bool) -> bool {
-        if mutations::is(Mutation::SkipSignature) {
-            return true;
-        }
+        swappable!(author_signed_if());
         match (self.statement.author(), self.signed.signatures.as_slice()) {
             (Some(author), [one]) => one.key == author && holds(one),
             _ => false,
@@ -501,8 +499,7 @@ impl Fact {
 
     /// As [`Fact::role_signed`], where `holds` says which signatures hold.
     pub fn role_signed_if(&self, role: &Role, holds: impl Fn(&KeySignature) -> bool) -> bool {
-        let less = u8::from(mutations::is(Mutation::TooFewSigners));
-        let threshold = usize::from(role.threshold.saturating_sub(less).max(1));
+        let threshold = usize::from(role.signatures_needed());
         let ours = self.signed.signatures.iter().filter(|one| role.keys.contains(&one.key));
         let valid = ours.filter(|one| holds(one)).take(threshold);
         valid.count() >= threshold

@@ -12,7 +12,6 @@ use crate::bounds::{COMPONENTS_MAX, POLICIES_MAX};
 use crate::facts::{BadFact, Fact, Key, Say, SignedFact, Statement};
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
 use crate::rollout::roster::Roster;
 use crate::trust::command::{Command, Instruction};
 use crate::trust::limits::Approval;
@@ -81,9 +80,7 @@ impl Node {
             }
             Statement::Propose(propose) => {
                 let roster = self.roster_of(fact)?;
-                let second = mutations::is(Mutation::TwoLeaders)
-                    && roster.leader(propose.term + 1) == Some(propose.leader);
-                if roster.leader(propose.term) != Some(propose.leader) && !second {
+                if !roster.is_leader(propose.term, propose.leader) {
                     return Err(Refusal::NoSeat);
                 }
                 if propose.open > roster.done() {

@@ -24,7 +24,7 @@ use super::tracked::Tracked;
 use crate::bounds::{COUNT_EVERY, FREEZE_AFTER, JURY_MAX, SYNC_EVERY_IDLE};
 use crate::facts::{Fact, Key, RolloutId, Statement};
 use crate::identity::NodeId;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::rollout::gate::wave;
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
@@ -47,7 +47,8 @@ impl Tracked {
     /// Whether the wave has a place for an open member. Another may have been opened instead of it while it was away,
     /// fetched, or tried another component; and while failures hold the rollout only those try it that try it again.
     pub(super) fn has_place_for(&self, rank: u32) -> bool {
-        if rank < self.said.promoted() || self.is_done() || mutations::is(Mutation::LateStartersIgnored) {
+        swappable!(has_place_for());
+        if rank < self.said.promoted() || self.is_done() {
             return true;
         }
         let (open, wave) = (self.derived.open, wave(&self.roster, &self.tally));

@@ -12,7 +12,7 @@ use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_LATELY, SEQUENCE_LEA
 use crate::facts::{Ballot, BallotKind, Key, Propose, RolloutId, Say, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::rollout::derived::said;
 use crate::rollout::gate::{Shut, allowed, runs};
 use crate::rollout::view::Scene;
@@ -165,8 +165,7 @@ impl Node {
         self.rollouts.values().any(|other| {
             other.manifest.component == manifest.component
                 && other.is_for(tracked.needs)
-                && other.manifest.order > manifest.order
-                && !mutations::is(Mutation::LowerSequence)
+                && other.manifest.order.supersedes(manifest.order)
                 && !other.is_stopped()
                 && other.review.as_ref().is_none_or(|review| review.outside_limits.is_none())
                 && !self.too_far(&other.manifest.component, other.manifest.order)
@@ -208,13 +207,7 @@ impl Node {
         } else if !tracked.derived.paused && !shut.superseded && !waits {
             tracked.watch.still.0 = tracked.watch.still.0.saturating_add(passed.0);
         }
-        let hold = match tracked.allowed.hold {
-            hold if mutations::is(Mutation::TooFewUnsaid) => hold,
-            Hold::None if !tracked.view.runs() => Hold::TooFewJurors,
-            Hold::None if self.proposal(tracked).is_none_or(|p| p.open <= open) => Hold::WaitingForLeader,
-            Hold::WaitingForHealth if !tracked.view.runs() => Hold::TooFewJurors,
-            hold => hold,
-        };
+        let hold = self.hold_to_report(tracked);
         // A leader needs a moment to propose, and a quorum to open: only what lasts is worth a word.
         let passing = matches!(hold, Hold::None | Hold::WaitingForLeader)
             && tracked.watch.hold == Hold::WaitingForHealth
@@ -229,6 +222,17 @@ impl Node {
         let soonest = if tracked.is_far() { tracked.count_every() } else { Span(1) };
         let by_clock = tracked.tally.next.map(|next| tracked.view.at(now, next));
         tracked.look_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
+    }
+
+    fn hold_to_report(&self, tracked: &Tracked) -> Hold {
+        swappable!(hold_to_report(tracked.allowed.hold));
+        let open = tracked.derived.open;
+        match tracked.allowed.hold {
+            Hold::None if !tracked.view.runs() => Hold::TooFewJurors,
+            Hold::None if self.proposal(tracked).is_none_or(|p| p.open <= open) => Hold::WaitingForLeader,
+            Hold::WaitingForHealth if !tracked.view.runs() => Hold::TooFewJurors,
+            hold => hold,
+        }
     }
 
     /// The proposal of the leader of the term that counts.
@@ -253,8 +257,7 @@ impl Node {
 
     fn stop_if_called_for(&mut self, tracked: &Tracked, out: &mut impl Outbox) {
         let hold = Span::seconds(u64::from(tracked.manifest.plan.hold_s));
-        let evidence = tracked.tally.bad >= tracked.tally.stop_at;
-        let reason = if evidence && !mutations::is(Mutation::EvidenceIgnored) {
+        let reason = if tracked.tally.failures_stop() {
             StopReason::Evidence
         } else if tracked.watch.still >= hold {
             StopReason::Expired
@@ -277,9 +280,14 @@ impl Node {
             self.ballot(tracked, Say::Term(tracked.derived.hinted_term), out);
             return;
         }
-        if mine > term || !tracked.view.runs() || mutations::is(Mutation::LeaderForLife) {
-            return;
+        if mine <= term && tracked.view.runs() && self.should_replace_leader(tracked, now) {
+            self.ballot(tracked, Say::Term(term.saturating_add(1)), out);
         }
+    }
+
+    fn should_replace_leader(&self, tracked: &Tracked, now: Time) -> bool {
+        swappable!(should_replace_leader());
+        let term = tracked.derived.term;
         // A leader speaks at the plan's pace, and as a juror that was not heard from at any pace it is not waited for.
         let plan = &tracked.manifest.plan;
         let heard_since = |period: Span, since: Time| {
@@ -291,19 +299,14 @@ impl Node {
         let clock = tracked.view.clock();
         let impatient =
             tracked.watch.impatient_since.is_some_and(|since| clock.0 - since.0 >= tracked.watch.patience.0);
-        if silent || impatient {
-            mark!(LeaderSilent if silent);
-            mark!(LeaderStuck if impatient && !silent);
-            self.ballot(tracked, Say::Term(term.saturating_add(1)), out);
-        }
+        mark!(LeaderSilent if silent);
+        mark!(LeaderStuck if impatient && !silent);
+        silent || impatient
     }
 
     fn propose_if_leading(&mut self, tracked: &mut Tracked, now: Time, out: &mut impl Outbox) {
         let (term, open) = (tracked.derived.term, tracked.allowed.open);
-        let leads = tracked.roster.leader(term) == Some(self.me)
-            || mutations::is(Mutation::ProposeWithoutLeading)
-            || mutations::is(Mutation::TwoLeaders) && tracked.roster.leader(term + 1) == Some(self.me);
-        if !leads || open <= tracked.derived.open {
+        if !tracked.may_propose(self.me) || open <= tracked.derived.open {
             return;
         }
         let propose = Propose { rollout: tracked.id, term, leader: self.me, open };

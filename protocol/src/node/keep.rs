@@ -10,7 +10,7 @@ use super::writes::Then;
 use crate::bounds::{CENSUSES_MAX, PUT_AWAY_AFTER, ROLLOUTS_KEPT_MAX, ROLLOUTS_MAX};
 use crate::facts::{Key, RolloutId};
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::time::Time;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
@@ -32,7 +32,7 @@ impl Node {
         mark!(TombstoneKeepsOut if self.tombstones.contains(id) && done.is_none_or(|done| order >= done));
         mark!(OlderThanDone if done.is_some_and(|done| order < done) && !self.rollouts.contains_key(&id));
         self.tombstones.contains(id)
-            || done.is_some_and(|done| order < done && !mutations::is(Mutation::LowerSequence))
+            || done.is_some_and(|done| done.supersedes(order))
             || (done != Some(order) && self.later_than(component, order, needs) >= ROLLOUTS_KEPT_MAX)
     }
 
@@ -110,11 +110,8 @@ impl Node {
                 let record = Record::Binding { component: place.0, order: place.1, rollout: id };
                 out.forget(record.key(self.fleet));
             }
-        } else if !mutations::is(Mutation::TombstonesDropped) {
-            self.writes.write(tombstone.record(), Then::Nothing, out);
-            if let Some(oldest) = self.tombstones.add(tombstone) {
-                out.forget(Record::tombstone_key(oldest.rollout));
-            }
+        } else {
+            self.add_tombstone(tombstone, out);
         }
         self.forget_bindings(&tracked.manifest.component, out);
         let of_rollout = |key: &&Key| key.rollout() == Some(id);
@@ -128,6 +125,14 @@ impl Node {
         self.registers.unhush(id);
         self.registers.forget_needs(id.0);
         self.forget_later_beacons(tracked.needs);
+    }
+
+    fn add_tombstone(&mut self, tombstone: Tombstone, out: &mut impl Outbox) {
+        swappable!(add_tombstone());
+        self.writes.write(tombstone.record(), Then::Nothing, out);
+        if let Some(oldest) = self.tombstones.add(tombstone) {
+            out.forget(Record::tombstone_key(oldest.rollout));
+        }
     }
 
     /// Bindings below the newest done order bind nothing any more: such manifests are refused.

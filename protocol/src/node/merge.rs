@@ -15,7 +15,7 @@ use crate::facts::{
 };
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::rollout::derived::{Derived, Stop};
 use crate::time::Time;
 use crate::trust::command::Command;
@@ -308,6 +308,7 @@ impl Node {
 
     /// Whether another manifest claims the same place in the component's order.
     pub(super) fn conflicts(&self, id: RolloutId) -> bool {
+        swappable!(conflicts());
         let Some(this) = self.rollouts.get(&id) else { return false };
         let twin = |other: &Tracked| {
             other.id != id
@@ -315,9 +316,7 @@ impl Node {
                 && other.manifest.component == this.manifest.component
                 && self.ruling(other) != Some(Ruling::Void)
         };
-        if mutations::is(Mutation::TwinsIgnored) {
-            return false;
-        }
+
         // A twin that was put away is no less a twin: a stop is never unsaid.
         let buried = self.tombstones.iter().any(|t| {
             t.rollout != id && t.order == this.manifest.order && t.component == this.manifest.component
@@ -344,17 +343,15 @@ impl Node {
     fn keep_ballots(&mut self, id: RolloutId, out: &mut impl Outbox) {
         let Some(tracked) = self.rollouts.get(&id) else { return };
         let open = tracked.derived.open;
-        let behind = |say: &Say| match *say {
-            Say::Open(said) => said >= open,
-            Say::Stop(_) => !mutations::is(Mutation::StopForgotten),
-            Say::Term(_) => false,
-        };
+
         let others = tracked.roster.jury.iter().filter(|juror| **juror != self.me);
         let keys = others
             .flat_map(|juror| [BallotKind::Open, BallotKind::Stop].map(|kind| Key::Ballot(id, *juror, kind)));
         let kept: Vec<SignedFact> = keys
             .filter_map(|key| self.registers.get(&key))
-            .filter(|fact| matches!(&fact.statement, Statement::Ballot(ballot) if behind(&ballot.say)))
+            .filter(
+                |fact| matches!(&fact.statement, Statement::Ballot(ballot) if is_decisive(ballot.say, open)),
+            )
             .map(|fact| fact.signed.clone())
             .collect();
         for signed in kept {
@@ -435,9 +432,19 @@ fn report_change(tracked: &mut Tracked, before: &Derived, now: Time, out: &mut i
 /// Facts that must survive a restart as soon as they are here, whoever signed them: trust and commands.
 /// Ballots are kept when they add up to something; votes and proposals come back by sync.
 fn is_kept(statement: &Statement) -> bool {
+    swappable!(is_kept(statement));
     match statement {
-        Statement::Command(_) if mutations::is(Mutation::StopForgotten) => false,
         Statement::Policy(_) | Statement::Census(_) | Statement::Manifest(_) | Statement::Command(_) => true,
         Statement::Ballot(_) | Statement::Vote(_) | Statement::Propose(_) | Statement::Beacon(_) => false,
+    }
+}
+
+/// Whether a ballot supports the current opening, or a stop.
+fn is_decisive(say: Say, open: u32) -> bool {
+    swappable!(is_decisive(say));
+    match say {
+        Say::Open(said) => said >= open,
+        Say::Stop(_) => true,
+        Say::Term(_) => false,
     }
 }

@@ -16,7 +16,7 @@ use crate::facts::{Beacon, Fact, Statement};
 use crate::few::{Few, FewOf};
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::rollout::quorum::Quorum;
 use crate::time::Time;
 use crate::version::AgentVersion;
@@ -123,10 +123,7 @@ impl Node {
         if self.signer.boot.is_some() || !self.enrolled {
             return;
         }
-        let needed = match self.electors().confirmers() {
-            _ if mutations::is(Mutation::SignBeforeRecovered) => 0,
-            needed => needed,
-        };
+        let needed = self.syncs_needed_to_recover();
         let Some((_, census)) = self.trust.newest_census() else { return };
         let elector = |node: &&NodeId| **node != self.me && census.is_elector(node);
         let heard = self.signer.heard.iter().filter(elector).count();
@@ -138,6 +135,11 @@ impl Node {
                 self.beacons.hurry(now);
             }
         }
+    }
+
+    fn syncs_needed_to_recover(&self) -> u32 {
+        swappable!(syncs_needed_to_recover());
+        self.electors().confirmers()
     }
 
     /// Sees a beacon under my own key: news of my past, or of a clone.
@@ -232,9 +234,11 @@ impl Node {
             return false;
         }
         let fact = self.sign(statement, out);
-        if mutations::is(Mutation::SendBeforePersisted) {
-            self.publish(&fact, out);
-        }
+        self.publish_when_durable(fact, out)
+    }
+
+    fn publish_when_durable(&mut self, fact: Arc<Fact>, out: &mut impl Outbox) -> bool {
+        swappable!(publish_when_durable(self, &fact, out));
         self.writes.write(Record::Fact(fact.signed.clone()), Then::Publish(fact), out)
     }
 
@@ -269,7 +273,7 @@ impl Node {
     }
 
     /// Gossips a fact, if it fits a gossiped frame; larger ones travel by sync.
-    pub(super) fn publish(&mut self, fact: &Fact, out: &mut impl Outbox) {
+    pub(crate) fn publish(&mut self, fact: &Fact, out: &mut impl Outbox) {
         let frame = Frame::Gossip(fact.signed.clone()).encode();
         if frame.len() > crate::bounds::FRAME_MAX {
             return;

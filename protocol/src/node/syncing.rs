@@ -14,7 +14,7 @@ use crate::bounds::{
 use crate::facts::{Beacon, Fact, SignedFact};
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::places::first_bytes;
 use crate::sync::summary::{self, Page};
 use crate::time::{Span, Time};
@@ -198,7 +198,7 @@ impl Node {
     }
 
     fn sync_every(&self, now: Time) -> Span {
-        if self.is_recovering() || self.may_be_told_more() || mutations::is(Mutation::NeverIdle) {
+        if self.needs_recovery_syncs() {
             return SYNC_EVERY_RECOVERING;
         }
         let live = || self.rollouts.values().filter(|tracked| Self::is_live(tracked, now));
@@ -209,6 +209,11 @@ impl Node {
         } else {
             SYNC_EVERY_IDLE
         }
+    }
+
+    fn needs_recovery_syncs(&self) -> bool {
+        swappable!(needs_recovery_syncs());
+        self.is_recovering() || self.may_be_told_more()
     }
 
     /// A uniform member of the census, so that nobody can choose with whom I sync; while
@@ -368,9 +373,31 @@ impl Node {
         last: bool,
         out: &mut impl Outbox,
     ) {
-        let mut seen: Vec<Entry> = Vec::new();
-        let deaf = mutations::is(Mutation::SyncDeaf) && !confirm;
-        for signed in facts.iter().filter(|_| !deaf) {
+        let seen = self.merge_received(now, from, version, facts, confirm, out);
+        if confirm {
+            out.send(from, Frame::Seen { entries: seen }.encode());
+        }
+        if last {
+            if let Some(session) = self.syncs.session_mut(&from, version) {
+                session.open_pages = session.open_pages.saturating_sub(1);
+            }
+            self.end_sync_if_over(now, from, out);
+        }
+    }
+
+    /// With `confirm`, returns what the registers of these facts hold afterwards.
+    fn merge_received(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        version: AgentVersion,
+        facts: &[SignedFact],
+        confirm: bool,
+        out: &mut impl Outbox,
+    ) -> Vec<Entry> {
+        swappable!(merge_received(confirm));
+        let mut seen = Vec::new();
+        for signed in facts {
             let read = self.reader.fact(self.fleet, signed);
             let asked = read.as_ref().ok().filter(|_| confirm).map(Arc::clone);
             match self.judge_read(read) {
@@ -392,15 +419,7 @@ impl Node {
                 seen.push(summary::entry(held));
             }
         }
-        if confirm {
-            out.send(from, Frame::Seen { entries: seen }.encode());
-        }
-        if last {
-            if let Some(session) = self.syncs.session_mut(&from, version) {
-                session.open_pages = session.open_pages.saturating_sub(1);
-            }
-            self.end_sync_if_over(now, from, out);
-        }
+        seen
     }
 
     fn take_beacon(&mut self, now: Time, from: NodeId, beacon: Option<&SignedFact>, out: &mut impl Outbox) {

@@ -10,6 +10,7 @@ use super::signers::SignedBy;
 use crate::bounds::PATIENCE;
 use crate::facts::{Fact, RolloutId};
 use crate::identity::NodeId;
+use crate::mutations::swappable;
 use crate::rollout::derived::{Derived, Said};
 use crate::rollout::gate::Allowed;
 use crate::rollout::roster::Roster;
@@ -142,6 +143,11 @@ impl Tracked {
         self.i_judge
             || self.roster.everybody_judges
             || self.my_rank.is_some_and(|rank| rank < self.derived.open)
+    }
+
+    pub(super) fn may_propose(&self, me: NodeId) -> bool {
+        swappable!(may_propose());
+        self.roster.is_leader(self.derived.term, me)
     }
 
     /// What a juror's view of it is computed from.

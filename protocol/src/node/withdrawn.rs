@@ -11,7 +11,7 @@ use super::outbox::Outbox;
 use super::record::Record;
 use super::tracked::Tracked;
 use crate::facts::{Fact, Key, RolloutId, Statement};
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::rollout::derived::{Derived, Said, Stop};
 use crate::time::Time;
 use crate::trust::policy::RoleName;
@@ -28,9 +28,7 @@ pub(super) enum Ruling {
 impl Node {
     /// Whether a document counts no more because the newest policy takes away keys that signed it.
     pub(super) fn is_withdrawn(&self, fact: &Arc<Fact>, rollout: RolloutId, role: RoleName) -> bool {
-        if mutations::is(Mutation::RemovedKeysCount) {
-            return false;
-        }
+        swappable!(is_withdrawn());
         let Some(policy) = self.trust.newest_policy().filter(|policy| policy.ended.is_some()) else {
             return false;
         };
@@ -40,7 +38,8 @@ impl Node {
 
     /// What the newest policy says of a rollout, if it says anything. What a quorum has opened for everybody is done.
     pub(super) fn ruling(&self, tracked: &Tracked) -> Option<Ruling> {
-        let policy = self.trust.newest_policy().filter(|_| !mutations::is(Mutation::RemovedKeysCount))?;
+        swappable!(ruling());
+        let policy = self.trust.newest_policy()?;
         match policy.ending(tracked.id.0) {
             Some(ending) if ending.done => Some(Ruling::Done),
             Some(_) => Some(Ruling::Stopped),

@@ -9,7 +9,7 @@ use super::record::Record;
 use crate::bounds::{PENDING_MAX, PERSIST_RETRY};
 use crate::facts::{Fact, Key, RolloutId};
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::time::Time;
 
 /// What waits for a write.
@@ -65,16 +65,19 @@ impl Writes {
     /// All writes up to `id` are durable; returns what waited for them, in order.
     pub(super) fn persisted(&mut self, id: WriteId) -> Vec<Then> {
         let done = self.waiting.partition_point(|(waits, ..)| *waits <= id);
-        if mutations::is(Mutation::WritesNeverLetGo) {
-            let done = self.waiting.range_mut(..done);
-            return done.map(|(.., then)| std::mem::replace(then, Then::Nothing)).collect();
-        }
-        let done = self.waiting.drain(..done).map(|(.., then)| then).collect();
+        let next =
+            self.waiting.range_mut(..done).map(|(.., then)| std::mem::replace(then, Then::Nothing)).collect();
+        self.dequeue(done);
+        next
+    }
+
+    fn dequeue(&mut self, count: usize) {
+        swappable!(dequeue());
+        self.waiting.drain(..count);
         if self.waiting.is_empty() {
             // Nearly always: a node at rest has nothing under way.
             self.waiting = VecDeque::new();
         }
-        done
     }
 
     /// The write `id` and all after it failed.

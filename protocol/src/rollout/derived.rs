@@ -1,11 +1,8 @@
 //! What follows from a rollout's registers, on whatever node they lie. All of it only rises.
 
-use std::borrow::Cow;
-
 use super::roster::Roster;
 use crate::facts::{BallotKind, Key, Registers, RolloutId, Say, Statement, StopReason};
 use crate::identity::NodeId;
-use crate::mutations::{self, Mutation};
 use crate::trust::command::{CommandKind, Instruction};
 
 /// Why a rollout is stopped.
@@ -124,18 +121,14 @@ impl Derived {
 
     /// What follows after this, now that jurors and operators say so: see [`Derived::read`].
     pub fn after(&self, said: &Said, roster: &Roster, conflict: bool) -> Self {
-        let mut opens = Cow::Borrowed(&said.opens);
-        if mutations::is(Mutation::VoteCountedTwice) {
-            opens.to_mut().extend_from_slice(&said.opens);
-        }
         let terms = &said.terms;
         let stops = || said.stops.iter().flatten().copied();
-        let stoppers = if mutations::is(Mutation::OneJurorStops) { 1 } else { roster.quorum.stoppers() };
+
         let jury_stop =
-            (stops().count() as u64 >= u64::from(stoppers)).then(|| stops().max().map(Stop::Jury)).flatten();
+            roster.quorum.enough_to_stop(stops().count()).then(|| stops().max().map(Stop::Jury)).flatten();
         let operator_stop = said.stopped.then_some(Stop::Operator);
         Self {
-            open: roster.quorum.reached(self.open, &opens).max(said.promoted),
+            open: roster.quorum.opened_by_quorum(self.open, &said.opens).max(said.promoted),
             term: roster.quorum.reached(self.term, terms),
             hinted_term: roster.quorum.hinted(self.hinted_term, terms),
             stop: operator_stop.or(jury_stop).or(conflict.then_some(Stop::Conflict)),

@@ -7,7 +7,7 @@ use super::derived::Derived;
 use super::roster::Roster;
 use super::view::Tally;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 
 /// Why a rollout is not going on now: the closed list.
 #[derive(
@@ -100,9 +100,25 @@ pub struct Allowed {
 
 /// The size of the wave that is under way.
 fn target(roster: &Roster, tally: &Tally) -> u32 {
-    let early = u32::from(mutations::is(Mutation::GateOneEarly));
-    let reached = roster.targets.iter().filter(|target| **target <= tally.good + early).count();
+    let reached = roster.targets.iter().filter(|target| tally.wave_is_complete(**target)).count();
     roster.targets.get(reached).copied().unwrap_or_else(|| roster.count())
+}
+
+impl Tally {
+    fn wave_is_complete(&self, target: u32) -> bool {
+        swappable!(wave_is_complete(self.good, target));
+        target <= self.good
+    }
+
+    fn failures_hold(&self) -> bool {
+        swappable!(failures_hold());
+        self.bad + self.doubt >= self.hold_at
+    }
+
+    pub(crate) fn failures_stop(&self) -> bool {
+        swappable!(failures_stop());
+        self.bad >= self.stop_at
+    }
 }
 
 /// Whether it runs on some machine beyond doubt. Where others cannot get it, faulty ones alone may say that it does.
@@ -136,7 +152,7 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, shut: &Shut) -
         mark!(HeldBySuccessor if hold == Hold::Superseded);
         return closed(hold);
     }
-    if tally.bad + tally.doubt >= tally.hold_at && !mutations::is(Mutation::HoldIgnored) {
+    if tally.failures_hold() {
         mark!(HeldByFailures);
         return closed(Hold::Failures);
     }

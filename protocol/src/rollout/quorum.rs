@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 
 /// How many jurors there are, how many of them may fail or lie, and how many must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +35,23 @@ impl Quorum {
 
     /// The `quorum`-th largest of the jurors' numbers: what a quorum has reached, which was `before` and never falls.
     pub fn reached(self, before: u32, numbers: &[u32]) -> u32 {
-        let less = u32::from(mutations::is(Mutation::QuorumOneSmall));
-        risen(before, numbers, self.quorum - less)
+        risen(before, numbers, self.ballots_needed())
+    }
+
+    fn ballots_needed(self) -> u32 {
+        swappable!(ballots_needed(self));
+        self.quorum
+    }
+
+    /// The number of open ranks, given one `Open` ballot per juror.
+    pub(crate) fn opened_by_quorum(self, before: u32, opens: &[u32]) -> u32 {
+        swappable!(opened_by_quorum(self, before, opens));
+        self.reached(before, opens)
+    }
+
+    pub(crate) fn enough_to_stop(self, stops: usize) -> bool {
+        swappable!(enough_to_stop(stops));
+        stops as u64 >= u64::from(self.stoppers())
     }
 
     /// The number that at least one honest juror has reached, which was `before` and never falls.

@@ -5,6 +5,7 @@ use crate::bounds::{BAKE_PERIODS, BEACON_QUIET, JURY_MAX, JURY_NEWS_PER_SECOND};
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
+use crate::mutations::swappable;
 use crate::places::Places;
 use crate::time::Span;
 use crate::trust::census::{Census, Member};
@@ -143,6 +144,11 @@ impl Roster {
         let seats = u32::try_from(self.jury.len()).unwrap_or(u32::MAX);
         let seat = term.checked_rem(seats)?;
         self.jury.get(usize::try_from(seat).ok()?).copied()
+    }
+
+    pub(crate) fn is_leader(&self, term: u32, node: NodeId) -> bool {
+        swappable!(is_leader(self, term, node));
+        self.leader(term) == Some(node)
     }
 
     /// The members whose rank is below `open`, by rank.

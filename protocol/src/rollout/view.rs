@@ -16,7 +16,7 @@ use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, REPROBE, SILENCE, TRIAL_EXTRA};
 use crate::facts::{Failure, SkipReason, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::time::{Span, Time};
 use crate::trust::plan::Plan;
 
@@ -113,7 +113,7 @@ const NEVER: Span = Span(u64::MAX);
 
 /// As what an open node is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Counted {
+pub(crate) enum Counted {
     /// As nothing yet.
     #[default]
     Open,
@@ -129,6 +129,17 @@ enum Counted {
     Silent,
     Doubt,
     Lost,
+}
+
+/// The release may have hung the machine, so silence counts against it.
+fn silent_in_trial() -> Counted {
+    swappable!(silent_in_trial());
+    Counted::Silent
+}
+
+fn has_baked(clock: Span, bake_ends: Span) -> bool {
+    swappable!(has_baked());
+    clock >= bake_ends
 }
 
 /// How many open nodes are counted as what.
@@ -496,7 +507,7 @@ impl View {
                 let endless = wait_until(Span(since.0.saturating_add(trials).saturating_add(TRIAL_EXTRA.0)));
                 if wait_until(silent_limit) && !here {
                     mark!(SilentWhileTrying);
-                    if mutations::is(Mutation::SilenceIsHealthy) { Counted::Good } else { Counted::Silent }
+                    silent_in_trial()
                 } else if endless {
                     // It cannot go back, or lies: others must not wait for it.
                     Counted::Doubt
@@ -506,8 +517,9 @@ impl View {
             }
             Some(VoteState::Healthy) => {
                 freshness_matters = true;
-                let baked = wait_until(Span(since.0.saturating_add(seconds(scene.plan.bake_s).0)))
-                    || mutations::is(Mutation::BakeIgnored);
+                let bake_ends = Span(since.0.saturating_add(seconds(scene.plan.bake_s).0));
+                wait_until(bake_ends);
+                let baked = has_baked(clock, bake_ends);
                 seen.baked |= baked && fresh;
                 // Of one that is gone, its word that it had proved itself counts: who started late did not see all of
                 // its bake, and would hold against the release what others do not.

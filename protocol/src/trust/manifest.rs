@@ -9,6 +9,7 @@ use super::names::{ComponentName, is_label, is_note};
 use super::plan::{BadPlan, Plan};
 use crate::bounds::MANIFEST_LIST_MAX;
 use crate::digest::Digest;
+use crate::mutations::swappable;
 use crate::time::UnixSeconds;
 use crate::version::AgentVersion;
 
@@ -113,6 +114,14 @@ pub struct ReleaseOrder {
     pub epoch: u32,
     /// Rises with every release of a component.
     pub sequence: u64,
+}
+
+impl ReleaseOrder {
+    /// Whether this release makes `other` obsolete.
+    pub(crate) fn supersedes(self, other: Self) -> bool {
+        swappable!(supersedes());
+        self > other
+    }
 }
 
 /// A release, as its signers vouch for it.

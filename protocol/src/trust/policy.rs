@@ -8,6 +8,7 @@ use super::names::is_label;
 use crate::bounds::{ENDED_MAX, ROLE_KEYS_MAX};
 use crate::digest::Digest;
 use crate::identity::PublicKey;
+use crate::mutations::swappable;
 use crate::time::UnixSeconds;
 use crate::version::AgentVersion;
 use crate::wire::codec;
@@ -63,6 +64,11 @@ pub struct Role {
 }
 
 impl Role {
+    pub(crate) fn signatures_needed(&self) -> u8 {
+        swappable!(signatures_needed(self));
+        self.threshold.max(1)
+    }
+
     /// A role of `keys` of which `threshold` must sign. Sorts and deduplicates the keys.
     pub fn new(mut keys: Vec<PublicKey>, threshold: u8) -> Self {
         keys.sort_unstable();

@@ -1,0 +1,75 @@
+//! The broken twin of every swappable rule: what it returns under each [`Mutation`].
+
+use super::{Mutation, PLANTED};
+use crate::facts::{Fact, Say, Statement};
+use crate::identity::NodeId;
+use crate::node::event::Hold;
+use crate::node::{Node, Outbox};
+use crate::rollout::quorum::Quorum;
+use crate::rollout::roster::Roster;
+use crate::rollout::view::Counted;
+use crate::trust::policy::Role;
+
+/// Defines a function for each rule. It returns `None` where the honest rule is to run.
+macro_rules! twins {
+    ($($rule:ident$(<$generic:ident>)?($($parameter:ident: $type:ty),*) -> $result:ty {
+        $($mutation:ident $(if $guard:expr)? => $broken:expr),+ $(,)?
+    })+) => {$(
+        pub(crate) fn $rule$(<$generic>)?($($parameter: $type),*) -> Option<$result> {
+            match PLANTED.get()? {
+                $(Mutation::$mutation $(if $guard)? => Some($broken),)+
+                _ => None,
+            }
+        }
+    )+};
+}
+
+twins! {
+    // Trust
+    author_signed_if() -> bool { SkipSignature => true }
+    signatures_needed(role: &Role) -> u8 { TooFewSigners => role.threshold.saturating_sub(1).max(1) }
+    is_withdrawn() -> bool { RemovedKeysCount => false }
+    ruling<T>() -> Option<T> { RemovedKeysCount => None }
+    supersedes() -> bool { LowerSequence => false }
+    conflicts() -> bool { TwinsIgnored => false }
+
+    // Ballots and leaders
+    ballots_needed(quorum: Quorum) -> u32 { QuorumOneSmall => quorum.quorum - 1 }
+    opened_by_quorum(quorum: Quorum, before: u32, opens: &[u32]) -> u32 {
+        VoteCountedTwice => quorum.reached(before, &opens.repeat(2)),
+    }
+    enough_to_stop(stops: usize) -> bool { OneJurorStops => stops >= 1 }
+    is_leader(roster: &Roster, term: u32, node: NodeId) -> bool {
+        TwoLeaders if roster.leader(term + 1) == Some(node) => true,
+    }
+    may_propose() -> bool { ProposeWithoutLeading => true }
+    should_replace_leader() -> bool { LeaderForLife => false }
+
+    // The gate
+    wave_is_complete(good: u32, target: u32) -> bool { GateOneEarly => target <= good + 1 }
+    has_baked() -> bool { BakeIgnored => true }
+    silent_in_trial() -> Counted { SilenceIsHealthy => Counted::Good }
+    failures_hold() -> bool { HoldIgnored => false }
+    failures_stop() -> bool { EvidenceIgnored => false }
+    hold_to_report(of_gate: Hold) -> Hold { TooFewUnsaid => of_gate }
+    has_place_for() -> bool { LateStartersIgnored => true }
+
+    // Durability
+    is_kept(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }
+    is_decisive(say: Say) -> bool { StopForgotten if matches!(say, Say::Stop(_)) => false }
+    add_tombstone() -> () { TombstonesDropped => () }
+    dequeue() -> () { WritesNeverLetGo => () }
+    syncs_needed_to_recover() -> u32 { SignBeforeRecovered => 0 }
+
+    // Sync
+    merge_received<T>(confirm: bool) -> Vec<T> { SyncDeaf if !confirm => Vec::new() }
+    needs_recovery_syncs() -> bool { NeverIdle => true }
+}
+
+/// Sends the fact early, then lets the honest rule run as well.
+pub(crate) fn publish_when_durable(node: &mut Node, fact: &Fact, out: &mut impl Outbox) -> Option<bool> {
+    if PLANTED.get() == Some(Mutation::SendBeforePersisted) {
+        node.publish(fact, out);
+    }
+    None
+}
