@@ -45,13 +45,13 @@ macro_rules! marks {
 
 marks! {
     /// The term changes while a wave is open and others are still to come.
-    TermInMidWave in "node/merge.rs";
+    TermInMidWave in "node/tracked.rs";
     /// A stop becomes known in the very reading that opens more.
-    StopRacesGrant in "node/merge.rs";
+    StopRacesGrant in "node/tracked.rs";
     /// A stop becomes known after done: it wins.
-    StopAfterDone in "node/merge.rs";
+    StopAfterDone in "node/tracked.rs";
     /// An operator promotes what failures hold.
-    PromoteDuringHold in "node/merge.rs";
+    PromoteDuringHold in "node/tracked.rs";
     /// Two manifests of one order are here.
     TwinsMeet in "node/merge.rs";
     /// A manifest's twin was put away before it came.
@@ -59,7 +59,7 @@ marks! {
     /// A node hears what it signed in an earlier life and had lost.
     OwnFactComesBack in "node/merge.rs";
     /// A member that was silent is back.
-    MemberComesBack in "node/merge.rs";
+    MemberComesBack in "node/tracked.rs";
     /// A juror asks another for signs of life of jurors that it does not hear itself.
     JurorMissed in "node/inquiry.rs";
     /// A juror asks another for news of open members that it does not hear itself.
@@ -139,23 +139,23 @@ marks! {
     /// A member waits for bytes or for its turn for longer than silence would be borne.
     WaitsForItsTurn in "rollout/view.rs";
     /// A member is open and leaves its place in the wave to one that was opened instead of it.
-    PlaceIsTaken in "node/install/trial.rs";
+    PlaceIsTaken in "node/install/announce.rs";
     /// A member that had announced its trial gives way to another.
-    AnnouncementTakenBack in "node/install/back.rs";
+    AnnouncementTakenBack in "node/install/announce.rs";
     /// A juror's clock stands, because too few others are fresh.
     ClockStands in "rollout/view.rs";
     /// A rank that was open may not go on while it waits for news.
-    NewsComesTooLate in "node/install/trial.rs";
+    NewsComesTooLate in "node/install/announce.rs";
     /// A juror's fresh news shows a stop that this node lacks.
-    NewsShowsStop in "node/install/trial.rs";
+    NewsShowsStop in "node/install/announce.rs";
     /// A stop comes between a node's word to jurors and its switch.
-    StopBeforeSwitch in "node/install/trial.rs";
+    StopBeforeSwitch in "node/install/announce.rs";
     /// A pause comes between a node's word to jurors and its switch.
-    PauseBeforeSwitch in "node/install/trial.rs";
+    PauseBeforeSwitch in "node/install/announce.rs";
     /// A later release is done before a node's switch.
-    OvertakenBeforeSwitch in "node/install/trial.rs";
+    OvertakenBeforeSwitch in "node/install/announce.rs";
     /// Jurors have to be told again.
-    ToldAgain in "node/install/trial.rs";
+    ToldAgain in "node/install/announce.rs";
     /// A stop comes in the middle of a trial.
     StopInTrial in "node/install/trial.rs";
     /// A healthy node fails while it bakes.
@@ -175,13 +175,13 @@ marks! {
     /// A stop comes while bytes are on their way.
     StopWhileFetching in "node/install/mod.rs";
     /// The agent ended inside a trial and goes on with it.
-    TrialResumed in "node/install/back.rs";
+    TrialResumed in "node/install/resume.rs";
     /// The agent ended too often inside a trial.
-    TrialGivenUp in "node/install/back.rs";
+    TrialGivenUp in "node/install/resume.rs";
     /// The rollout was stopped while the agent was away from its trial.
-    StopFoundInResume in "node/install/back.rs";
+    StopFoundInResume in "node/install/resume.rs";
     /// The release had failed here before the agent ended.
-    FailureRecalled in "node/install/back.rs";
+    FailureRecalled in "node/install/resume.rs";
     /// A healthy node waits for its turn to go back.
     RevertWaitsItsTurn in "node/install/back.rs";
     /// There is nothing older to go back to.

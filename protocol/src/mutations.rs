@@ -139,18 +139,6 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Mutation>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether this mutation is planted in this thread.
-#[cfg(feature = "mutations")]
-pub(crate) fn is(mutation: Mutation) -> bool {
-    PLANTED.get() == Some(mutation)
-}
-
-/// Whether this mutation is planted: never, in a build without the feature `mutations`.
-#[cfg(not(feature = "mutations"))]
-pub(crate) const fn is(_: Mutation) -> bool {
-    false
-}
-
 /// Runs `play` with `mutation` planted in this thread, and takes it out again, also if `play` panics.
 #[cfg(feature = "mutations")]
 pub fn with<R>(mutation: Option<Mutation>, play: impl FnOnce() -> R) -> R {

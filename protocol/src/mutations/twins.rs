@@ -4,6 +4,8 @@ use super::{Mutation, PLANTED};
 use crate::facts::{Fact, Say, Statement};
 use crate::identity::NodeId;
 use crate::node::event::Hold;
+use crate::node::install::Installer;
+use crate::node::record::{Installed, SlotRecord};
 use crate::node::{Node, Outbox};
 use crate::rollout::quorum::Quorum;
 use crate::rollout::roster::Roster;
@@ -53,6 +55,26 @@ twins! {
     failures_stop() -> bool { EvidenceIgnored => false }
     hold_to_report(of_gate: Hold) -> Hold { TooFewUnsaid => of_gate }
     has_place_for() -> bool { LateStartersIgnored => true }
+
+    // Installing
+    is_upgrade_from() -> bool { LowerSequence => true }
+    admits_late_joiners() -> bool { LateJoinerUngated => true }
+    stop_blocks_switch() -> bool { ActivateAfterStop => false }
+    pause_blocks_switch() -> bool { PauseIgnored => false }
+    has_fresh_news() -> bool { FreshnessIgnored => true }
+    is_acknowledged() -> bool { NobodyTold => true }
+    switch(installer: &mut Installer<'_, impl Outbox>) -> () {
+        SwitchBeforePersisted => {
+            installer.save_slots(|slots| slots.trial_boots = 1);
+            installer.await_switch("enough jurors know");
+            installer.activate();
+        },
+    }
+    trial_is_over() -> bool { TrialWithoutEnd => false }
+    too_many_boots() -> bool { BootsUncounted => false }
+    revert_target(slots: &Installed) -> Option<SlotRecord> { WrongSlot => slots.previous.clone() }
+    trees_to_keep<T>() -> Vec<T> { SlotsDropped => Vec::new() }
+    clear_expired_deadline() -> () { DeadlineStands => () }
 
     // Durability
     is_kept(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }

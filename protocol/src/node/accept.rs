@@ -137,13 +137,10 @@ impl Node {
         if self.is_withdrawn(fact, *rollout, RoleName::Release) {
             return Err(Refusal::StalePolicy);
         }
-        let of_component: Vec<_> = self
-            .rollouts
-            .values()
-            .filter(|r| r.manifest.component == *component && self.ruling(r) != Some(Ruling::Void))
-            .collect();
+        let of_component: Vec<_> =
+            self.rollouts.of_component(component).filter(|r| self.ruling(r) != Some(Ruling::Void)).collect();
         let twins = of_component.iter().filter(|r| r.manifest.order == *order).count();
-        let components: BTreeSet<_> = self.rollouts.values().map(|r| &r.manifest.component).collect();
+        let components: BTreeSet<_> = self.rollouts.iter().map(|r| &r.manifest.component).collect();
         mark!(ThirdTwinRefused if twins >= 2);
         if twins >= 2 || (of_component.is_empty() && components.len() >= COMPONENTS_MAX) {
             return Err(Refusal::Full);
@@ -157,7 +154,7 @@ impl Node {
     }
 
     fn check_command(&self, fact: &Arc<Fact>, command: &Command) -> Result<(), Refusal> {
-        let rollout = self.rollouts.get(&command.rollout).ok_or_else(|| self.unknown(fact))?;
+        let rollout = self.rollouts.get(command.rollout).ok_or_else(|| self.unknown(fact))?;
         if command.policy < rollout.manifest.policy {
             return Err(Refusal::StalePolicy);
         }
@@ -179,7 +176,7 @@ impl Node {
     }
 
     fn roster_of(&self, fact: &Fact) -> Result<&Roster, Refusal> {
-        let rollout = fact.key.rollout().and_then(|id| self.rollouts.get(&id));
+        let rollout = fact.key.rollout().and_then(|id| self.rollouts.get(id));
         rollout.map(|r| r.roster.as_ref()).ok_or_else(|| self.unknown(fact))
     }
 

@@ -7,8 +7,7 @@ use super::event::Event;
 use super::outbox::Outbox;
 use super::tracked::Tracked;
 use crate::bounds::{
-    BEACON_ACTIVE_MAX, BEACON_FAR, BEACON_IDLE, BEACON_ON_DEMAND_EVERY, FREEZE_AFTER, LIVE_LINGER,
-    NEWS_AT_PLANS_PACE,
+    BEACON_ACTIVE_MAX, BEACON_FAR, BEACON_IDLE, BEACON_ON_DEMAND_EVERY, FREEZE_AFTER, NEWS_AT_PLANS_PACE,
 };
 use crate::facts::health::Health;
 use crate::facts::{Beacon, BeaconActive, BeaconInstalled, Fact, Heads, SignedFact, Statement};
@@ -94,11 +93,6 @@ impl Node {
         self.freeze.suspected = suspected;
     }
 
-    /// Whether the rollout asks for the live pace: it goes on, or has ended so lately that others may not know.
-    pub(super) fn is_live(tracked: &Tracked, now: Time) -> bool {
-        tracked.settled_at.is_none_or(|at| now < at + LIVE_LINGER)
-    }
-
     fn period_in(&self, tracked: &Tracked, now: Time) -> Span {
         let (plan, roster, open) = (&tracked.manifest.plan, &tracked.roster, tracked.derived.open);
         let leads = || roster.leader(tracked.derived.term) == Some(self.me);
@@ -115,7 +109,7 @@ impl Node {
     }
 
     fn my_period(&self, now: Time) -> Span {
-        let live = || self.rollouts.values().filter(|tracked| Self::is_live(tracked, now));
+        let live = || self.rollouts.live(now);
         match live().filter(|tracked| tracked.takes_part()).map(|tracked| self.period_in(tracked, now)).min()
         {
             Some(period) => period,
@@ -215,8 +209,7 @@ impl Node {
     fn compose_beacon(&self, agent: AgentVersion) -> Beacon {
         let mut live: Vec<&Tracked> = self
             .rollouts
-            .values()
-            .map(|tracked| &**tracked)
+            .iter()
             .filter(|tracked| tracked.needs <= agent)
             .filter(|tracked| tracked.settled_at.is_none() || tracked.is_stopped())
             .collect();

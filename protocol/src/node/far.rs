@@ -22,7 +22,7 @@ use super::Node;
 use super::outbox::Outbox;
 use super::tracked::Tracked;
 use crate::bounds::{COUNT_EVERY, FREEZE_AFTER, JURY_MAX, SYNC_EVERY_IDLE};
-use crate::facts::{Fact, Key, RolloutId, Statement};
+use crate::facts::{Fact, Key, Statement};
 use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::rollout::gate::wave;
@@ -53,7 +53,7 @@ impl Tracked {
         }
         let (open, wave) = (self.derived.open, wave(&self.roster, &self.tally));
         // If others go on, or do not stop it in time, they do not see what I see.
-        let hold = Span::seconds(u64::from(self.manifest.plan.hold_s));
+        let hold = self.manifest.plan.hold_time();
         let is_held = self.watch.failures.is_some_and(|(since, open_then)| {
             open <= open_then && self.view.clock().0 < since.0.saturating_add(hold.0)
         });
@@ -85,7 +85,7 @@ impl Node {
     /// Whether anything here turns on a node's signs of life.
     pub(super) fn is_watched(&self, node: &NodeId) -> bool {
         !self.is_large()
-            || self.rollouts.values().any(|tracked| {
+            || self.rollouts.iter().any(|tracked| {
                 !tracked.is_far()
                     || tracked.roster.is_juror(node)
                     || tracked.i_judge && tracked.roster.rank(node).is_some()
@@ -95,32 +95,29 @@ impl Node {
     /// Whether it is noted here when a node was last heard from.
     pub(super) fn keeps_fresh(&self, node: &NodeId) -> bool {
         let near = |tracked: &Tracked| !tracked.is_far() || tracked.roster.is_juror(node);
-        !self.is_large() || self.rollouts.values().any(|tracked| near(tracked))
+        !self.is_large() || self.rollouts.iter().any(near)
     }
 
     /// Whether everybody hears from everybody: in a small fleet, or for a rollout that all electors judge.
     pub(super) fn is_near(&self) -> bool {
-        !self.is_large() || self.rollouts.values().any(|tracked| !tracked.is_far())
+        !self.is_large() || self.rollouts.iter().any(|tracked| !tracked.is_far())
     }
 
     /// Whether others turn on this node's signs of life, so that a sync is to carry one.
     pub(super) fn is_watched_by_all(&self) -> bool {
-        self.is_near() || self.rollouts.values().any(|tracked| tracked.i_judge)
+        self.is_near() || self.rollouts.iter().any(|tracked| tracked.i_judge)
     }
 
     /// The rollouts, of those that are live, whose jurors must hear from this node.
     fn juries(&self, now: Time) -> impl Iterator<Item = &Tracked> {
-        self.rollouts
-            .values()
-            .map(|tracked| &**tracked)
-            .filter(move |tracked| tracked.is_far() && Self::is_live(tracked, now) && tracked.takes_part())
+        self.rollouts.live(now).filter(|tracked| tracked.is_far() && tracked.takes_part())
     }
 
     /// Sends this node's newest beacon to those who must hear it.
     pub(super) fn spread_beacon(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         let of_version = |tracked: &Tracked| tracked.needs == fact.needs;
-        let small = |tracked: &Tracked| !tracked.is_far() && Self::is_live(tracked, now);
-        if !self.is_large() || self.rollouts.values().any(|tracked| of_version(tracked) && small(tracked)) {
+        let small = |tracked: &Tracked| !tracked.is_far() && tracked.is_live(now);
+        if !self.is_large() || self.rollouts.iter().any(|tracked| of_version(tracked) && small(tracked)) {
             self.publish(fact, out);
         }
         if self.is_large() {
@@ -135,23 +132,21 @@ impl Node {
     /// Whether anybody waits for this node's beacon for agents of this version.
     pub(super) fn is_awaited(&self, version: AgentVersion, now: Time) -> bool {
         let of_version = |tracked: &Tracked| tracked.needs == version;
-        let small = |tracked: &Tracked| !tracked.is_far() && Self::is_live(tracked, now);
+        let small = |tracked: &Tracked| !tracked.is_far() && tracked.is_live(now);
         !self.is_large()
-            || self.rollouts.values().any(|tracked| of_version(tracked) && small(tracked))
+            || self.rollouts.iter().any(|tracked| of_version(tracked) && small(tracked))
             || self.juries(now).any(of_version)
     }
 
     /// Sends a fact of mine that has become durable to those who must hear it.
     pub(super) fn spread(&mut self, fact: &Arc<Fact>, out: &mut impl Outbox) {
-        let far = |id: &RolloutId| self.rollouts.get(id).filter(|tracked| tracked.is_far());
-        match &fact.statement {
-            Statement::Vote(vote) if far(&vote.rollout).is_some() => {
-                if let Some(tracked) = far(&vote.rollout) {
-                    self.tell_jury(tracked, &[fact], out);
-                    self.beacons.repeat_news();
-                }
-            }
-            _ => self.publish(fact, out),
+        if let Statement::Vote(vote) = &fact.statement
+            && let Some(tracked) = self.rollouts.get(vote.rollout).filter(|tracked| tracked.is_far())
+        {
+            self.tell_jury(tracked, &[fact], out);
+            self.beacons.repeat_news();
+        } else {
+            self.publish(fact, out);
         }
     }
 
@@ -171,7 +166,7 @@ impl Node {
     /// begun. It asks for news to begin one rollout and does not say which, so it is kept back if it may begin none.
     fn is_kept_back(&self, member: &NodeId) -> bool {
         let mut is_kept_back = false;
-        for tracked in self.rollouts.values().filter(|tracked| tracked.is_far() && !tracked.ended()) {
+        for tracked in self.rollouts.unfinished().filter(|tracked| tracked.is_far()) {
             let rank = tracked.roster.rank(member).filter(|rank| *rank < tracked.derived.open);
             let Some(rank) = rank.filter(|_| tracked.i_judge) else { continue };
             if tracked.has_place_for(rank) {
@@ -195,7 +190,7 @@ impl Node {
             return;
         }
         if let Some(beacon) = self.beacon_on_demand(now, version, out) {
-            let of_asker = self.rollouts.values().filter(|tracked| tracked.is_far() && !tracked.ended());
+            let of_asker = self.rollouts.unfinished().filter(|tracked| tracked.is_far());
             let of_asker = of_asker.filter(|tracked| tracked.needs <= version);
             let votes = of_asker.filter_map(|tracked| self.registers.get(&Key::Vote(tracked.id, to)));
             let facts = votes.map(|vote| vote.signed.clone()).chain([beacon]).collect();

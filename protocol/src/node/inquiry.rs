@@ -127,14 +127,13 @@ impl Node {
         ranks: &[u32],
         out: &mut impl Outbox,
     ) {
-        let Some(tracked) = self.rollouts.get_mut(&rollout).filter(|tracked| tracked.roster.is_juror(&from))
-        else {
-            return;
-        };
-        if !tracked.inquiry.may_answer(now, from, tracked.manifest.plan.beacon_period()) {
+        let Some(position) = self.rollouts.position(rollout) else { return };
+        let tracked = self.rollouts.at_mut(position);
+        let period = tracked.manifest.plan.beacon_period();
+        if !tracked.roster.is_juror(&from) || !tracked.inquiry.may_answer(now, from, period) {
             return;
         }
-        let Some(tracked) = self.rollouts.get(&rollout) else { return };
+        let tracked = self.rollouts.at(position);
         let ranks = ranks.iter().filter_map(|rank| usize::try_from(*rank).ok());
         let members: Vec<(usize, NodeId)> =
             ranks.filter_map(|rank| Some((rank, *tracked.roster.members.get(rank)?))).collect();

@@ -53,7 +53,7 @@ impl Node {
     }
 
     fn component_named(&self, rollout: RolloutId) -> Option<&ComponentName> {
-        let kept = self.rollouts.get(&rollout).map(|tracked| &tracked.manifest.component);
+        let kept = self.rollouts.get(rollout).map(|tracked| &tracked.manifest.component);
         kept.or_else(|| self.tombstones.find(rollout).map(|tombstone| &tombstone.component))
     }
 }

@@ -1,15 +1,14 @@
 //! A juror's duties: look, stop, stand in a term, propose as leader, open.
 
-use std::sync::Arc;
-
 use super::Node;
 use super::event::{Event, Hold};
 use super::outbox::Outbox;
 use super::record::Record;
-use super::tracked::{Review, Tracked};
+use super::rollouts::Position;
+use super::tracked::Tracked;
 use super::writes::Then;
 use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_LATELY, SEQUENCE_LEAD_MAX};
-use crate::facts::{Ballot, BallotKind, Key, Propose, RolloutId, Say, Statement, StopReason};
+use crate::facts::{Ballot, BallotKind, Key, Propose, Registers, Say, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
@@ -17,26 +16,26 @@ use crate::rollout::derived::said;
 use crate::rollout::gate::{Shut, allowed, runs};
 use crate::rollout::view::Scene;
 use crate::time::{Span, Time};
-use crate::trust::limits::ReleaseLimits;
 use crate::trust::manifest::{Manifest, ReleaseOrder, Requirement};
 use crate::trust::names::ComponentName;
-use crate::trust::policy::Role;
 use crate::version::AgentVersion;
 
 impl Node {
-    /// Looks at a rollout as a juror would, and does a juror's duties if this node is one.
-    pub(super) fn look_as_juror(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
-        if self.rollouts.get(&id).is_none_or(|r| r.ended() || now < r.look_at) {
+    /// Recounts a rollout if that is due, and does a juror's duties if this node is one.
+    pub(super) fn look_as_juror(&mut self, position: Position, now: Time, out: &mut impl Outbox) {
+        let tracked = self.rollouts.at_mut(position);
+        if tracked.ended() || now < tracked.look_at {
             return;
         }
-        if let Some(tracked) = self.rollouts.get_mut(&id).filter(|tracked| !tracked.counts()) {
+        if !tracked.counts() {
             tracked.look_at = Time(u64::MAX);
             return;
         }
-        self.review(id);
-        let shut = self.shut(id, now);
-        let Some(mut tracked) = self.rollouts.remove(&id) else { return };
-        self.look(&mut tracked, &shut, now, out);
+        tracked.check_policy(&self.trust, &*self.reader);
+        let shut = self.shut(self.rollouts.at(position), now);
+        // Taken out so that it can be borrowed beside the node; it returns to the same position.
+        let mut tracked = self.rollouts.remove(position);
+        tracked.look(&self.registers, self.me, &shut, now, out);
         if tracked.i_judge {
             self.ask_for_what_is_missed(&mut tracked, now, out);
         }
@@ -46,38 +45,16 @@ impl Node {
             self.propose_if_leading(&mut tracked, now, out);
             self.open_if_proposed(&tracked, &shut, out);
         }
-        self.rollouts.insert(id, tracked);
-    }
-
-    /// Asks the newest policy about the manifest. What a signature merely claims to be counts for nothing.
-    pub(super) fn review(&mut self, id: RolloutId) {
-        let (Some(policy), Some(tracked)) = (self.trust.newest_policy(), self.rollouts.get_mut(&id)) else {
-            return;
-        };
-        if tracked.review.as_ref().is_none_or(|review| !Arc::ptr_eq(&review.policy, policy)) {
-            let release = &policy.roles.release;
-            let (fact, manifest, members) = (&tracked.fact, &tracked.manifest, tracked.roster.count());
-            let is_signed = |role: &Role| fact.role_signed_if(role, |one| self.reader.is_signed(fact, one));
-            let check = |limits: &ReleaseLimits| {
-                let pace = limits.check(manifest.kind, &manifest.plan, members);
-                pace.and_then(|()| limits.check_approvals(is_signed)).err()
-            };
-            tracked.review = Some(Review {
-                policy: Arc::clone(policy),
-                accepts_signers: is_signed(release),
-                outside_limits: policy.limits.as_ref().and_then(check),
-            });
-        }
+        self.rollouts.insert(tracked);
     }
 
     /// What shuts the gate, beside what the votes say.
-    fn shut(&self, id: RolloutId, now: Time) -> Shut {
-        let Some(tracked) = self.rollouts.get(&id) else { return Shut::default() };
-        let manifest = &tracked.manifest;
+    fn shut(&self, tracked: &Tracked, now: Time) -> Shut {
+        let (id, manifest) = (tracked.id, &tracked.manifest);
         let bound = self.bindings.get(&(manifest.component.clone(), manifest.order));
         let opened = said(&self.registers, id, self.me, BallotKind::Open).is_some();
         let newer_census = self.trust.newest_census().is_some_and(|(newest, _)| newest != manifest.census);
-        let hold = Span::seconds(u64::from(manifest.plan.hold_s));
+        let hold = manifest.plan.hold_time();
         let requirement_not_done = self.missing(manifest).next().is_some();
         Shut {
             bound: bound.is_some_and(|rollout| *rollout != id),
@@ -109,7 +86,7 @@ impl Node {
                 })
             })
         };
-        let mut others: Vec<_> = self.rollouts.values().filter(|other| !other.ended()).collect();
+        let mut others: Vec<_> = self.rollouts.unfinished().collect();
         loop {
             let before = live.len();
             others.retain(|other| {
@@ -132,7 +109,7 @@ impl Node {
 
     /// The newest order of a component that was done.
     pub(super) fn done_order(&self, component: &ComponentName) -> Option<ReleaseOrder> {
-        let kept = self.rollouts.values().filter(|r| r.manifest.component == *component && r.is_done());
+        let kept = self.rollouts.of_component(component).filter(|r| r.is_done());
         kept.map(|r| r.manifest.order).chain(self.tombstones.done(component)).max()
     }
 
@@ -146,7 +123,7 @@ impl Node {
             return self.done_order(component);
         }
         // The newest that is done for some agents is kept until a later one is done for them.
-        let done = self.rollouts.values().filter(|r| r.manifest.component == *component && r.is_done());
+        let done = self.rollouts.of_component(component).filter(|r| r.is_done());
         done.filter(|r| r.is_for(agent)).map(|r| r.manifest.order).max()
     }
 
@@ -162,9 +139,8 @@ impl Node {
     /// come to its end for them.
     fn superseded(&self, tracked: &Tracked) -> bool {
         let manifest = &tracked.manifest;
-        self.rollouts.values().any(|other| {
-            other.manifest.component == manifest.component
-                && other.is_for(tracked.needs)
+        self.rollouts.of_component(&manifest.component).any(|other| {
+            other.is_for(tracked.needs)
                 && other.manifest.order.supersedes(manifest.order)
                 && !other.is_stopped()
                 && other.review.as_ref().is_none_or(|review| review.outside_limits.is_none())
@@ -172,91 +148,12 @@ impl Node {
         })
     }
 
-    /// Counts the open ranks and moves the stopwatches.
-    fn look(&mut self, tracked: &mut Tracked, shut: &Shut, now: Time, out: &mut impl Outbox) {
-        let open = tracked.derived.open;
-        let scene = Scene { roster: &tracked.roster, plan: &tracked.manifest.plan, me: self.me, open, now };
-        tracked.tally = tracked.view.tally(&scene, open);
-        tracked.allowed = allowed(&tracked.roster, &tracked.derived, &tracked.tally, shut);
-        let clock = tracked.view.clock();
-        let fails = tracked.tally.bad + tracked.tally.doubt >= tracked.tally.hold_at;
-        tracked.watch.failures = fails.then(|| tracked.watch.failures.unwrap_or((clock, open)));
-        let passed = Span(clock.0.saturating_sub(tracked.watch.clock.0));
-        tracked.watch.clock = clock;
-        let more = tracked.allowed.open > open;
-        if more {
-            tracked.watch.impatient_since.get_or_insert(clock);
-        } else {
-            tracked.watch.impatient_since = None;
-        }
-        // What I have opened and too few others open stands as still as what nobody may open. While a leader
-        // keeps me waiting nothing is opened: no liar can let a good release expire by proposing nothing.
-        let alone = self.my_number(tracked, BallotKind::Open) > open;
-        // Bytes that arrive and a trial of another component are no standstill, and neither is a release that runs
-        // wherever it could begin, or requires one that is going live.
-        let tally = &tracked.tally;
-        let runs_elsewhere = tally.overdue > 0
-            && runs(&tracked.roster, tally)
-            && tally.good + tally.lost >= tracked.roster.count();
-        let receives = tracked.watch.received_at.is_some_and(|at| now < at + RECEIVING_LATELY);
-        // Nobody begins what failures hold, so that nobody is waited for.
-        let waits = tracked.allowed.hold != Hold::Failures
-            && (tally.waiting > 0 || receives || runs_elsewhere || shut.requirement_goes_live);
-        if more && !alone {
-            tracked.watch.still = Span(0);
-        } else if !tracked.derived.paused && !shut.superseded && !waits {
-            tracked.watch.still.0 = tracked.watch.still.0.saturating_add(passed.0);
-        }
-        let hold = self.hold_to_report(tracked);
-        // A leader needs a moment to propose, and a quorum to open: only what lasts is worth a word.
-        let passing = matches!(hold, Hold::None | Hold::WaitingForLeader)
-            && tracked.watch.hold == Hold::WaitingForHealth
-            && tracked.watch.impatient_since.is_some_and(|since| {
-                Span(clock.0.saturating_sub(since.0)) < tracked.manifest.plan.beacon_period()
-            });
-        if hold != tracked.watch.hold && !passing {
-            tracked.watch.hold = hold;
-            out.report(Event::Holding { rollout: tracked.id, hold });
-        }
-        let period = tracked.manifest.plan.beacon_period();
-        let soonest = if tracked.is_far() { tracked.count_every() } else { Span(1) };
-        let by_clock = tracked.tally.next.map(|next| tracked.view.at(now, next));
-        tracked.look_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
-    }
-
-    fn hold_to_report(&self, tracked: &Tracked) -> Hold {
-        swappable!(hold_to_report(tracked.allowed.hold));
-        let open = tracked.derived.open;
-        match tracked.allowed.hold {
-            Hold::None if !tracked.view.runs() => Hold::TooFewJurors,
-            Hold::None if self.proposal(tracked).is_none_or(|p| p.open <= open) => Hold::WaitingForLeader,
-            Hold::WaitingForHealth if !tracked.view.runs() => Hold::TooFewJurors,
-            hold => hold,
-        }
-    }
-
-    /// The proposal of the leader of the term that counts.
-    pub(super) fn proposal(&self, tracked: &Tracked) -> Option<&Propose> {
-        let leader = tracked.roster.leader(tracked.derived.term)?;
-        match &self.registers.get(&Key::Propose(tracked.id, leader))?.statement {
-            Statement::Propose(propose) if propose.term == tracked.derived.term => Some(propose),
-            _ => None,
-        }
-    }
-
     fn ballot(&mut self, tracked: &Tracked, say: Say, out: &mut impl Outbox) -> bool {
         self.state(Statement::Ballot(Ballot { rollout: tracked.id, juror: self.me, say }), out)
     }
 
-    fn my_number(&self, tracked: &Tracked, kind: BallotKind) -> u32 {
-        match said(&self.registers, tracked.id, self.me, kind) {
-            Some(Say::Term(number) | Say::Open(number)) => number,
-            _ => 0,
-        }
-    }
-
     fn stop_if_called_for(&mut self, tracked: &Tracked, out: &mut impl Outbox) {
-        let hold = Span::seconds(u64::from(tracked.manifest.plan.hold_s));
+        let hold = tracked.manifest.plan.hold_time();
         let reason = if tracked.tally.failures_stop() {
             StopReason::Evidence
         } else if tracked.watch.still >= hold {
@@ -267,14 +164,15 @@ impl Node {
         if self.ballot(tracked, Say::Stop(reason), out) {
             mark!(StopExpired if reason == StopReason::Expired);
             mark!(StopNotFollowed if reason == StopReason::Expired
-                && self.my_number(tracked, BallotKind::Open) > tracked.derived.open);
+                && tracked.ballot_number(&self.registers, self.me, BallotKind::Open) > tracked.derived.open);
             mark!(StopOnEvidence if reason == StopReason::Evidence);
             out.report(Event::StopBallot { rollout: tracked.id, reason });
         }
     }
 
     fn stand_in_term(&mut self, tracked: &Tracked, now: Time, out: &mut impl Outbox) {
-        let (term, mine) = (tracked.derived.term, self.my_number(tracked, BallotKind::Term));
+        let (term, mine) =
+            (tracked.derived.term, tracked.ballot_number(&self.registers, self.me, BallotKind::Term));
         if tracked.derived.hinted_term > mine {
             mark!(TermFollowed if tracked.derived.hinted_term > tracked.derived.term);
             self.ballot(tracked, Say::Term(tracked.derived.hinted_term), out);
@@ -322,8 +220,11 @@ impl Node {
     }
 
     fn open_if_proposed(&mut self, tracked: &Tracked, shut: &Shut, out: &mut impl Outbox) {
-        let Some(open) = self.proposal(tracked).map(|propose| propose.open) else { return };
-        if open > tracked.allowed.open || open <= self.my_number(tracked, BallotKind::Open) || shut.bound {
+        let Some(open) = tracked.proposal(&self.registers).map(|propose| propose.open) else { return };
+        if open > tracked.allowed.open
+            || open <= tracked.ballot_number(&self.registers, self.me, BallotKind::Open)
+            || shut.bound
+        {
             return;
         }
         if self.bind(tracked, out) {
@@ -344,5 +245,86 @@ impl Node {
             self.bindings.insert(key, tracked.id);
         }
         taken
+    }
+}
+
+impl Tracked {
+    /// Counts the open ranks and moves the stopwatches.
+    fn look(&mut self, registers: &Registers, me: NodeId, shut: &Shut, now: Time, out: &mut impl Outbox) {
+        let open = self.derived.open;
+        let scene = Scene { roster: &self.roster, plan: &self.manifest.plan, me, open, now };
+        self.tally = self.view.tally(&scene, open);
+        self.allowed = allowed(&self.roster, &self.derived, &self.tally, shut);
+        let clock = self.view.clock();
+        let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
+        self.watch.failures = fails.then(|| self.watch.failures.unwrap_or((clock, open)));
+        let passed = Span(clock.0.saturating_sub(self.watch.clock.0));
+        self.watch.clock = clock;
+        let more = self.allowed.open > open;
+        if more {
+            self.watch.impatient_since.get_or_insert(clock);
+        } else {
+            self.watch.impatient_since = None;
+        }
+        // What I have opened and too few others open stands as still as what nobody may open. While a leader
+        // keeps me waiting nothing is opened: no liar can let a good release expire by proposing nothing.
+        let alone = self.ballot_number(registers, me, BallotKind::Open) > open;
+        // Bytes that arrive and a trial of another component are no standstill, and neither is a release that runs
+        // wherever it could begin, or requires one that is going live.
+        let tally = &self.tally;
+        let runs_elsewhere =
+            tally.overdue > 0 && runs(&self.roster, tally) && tally.good + tally.lost >= self.roster.count();
+        let receives = self.watch.received_at.is_some_and(|at| now < at + RECEIVING_LATELY);
+        // Nobody begins what failures hold, so that nobody is waited for.
+        let waits = self.allowed.hold != Hold::Failures
+            && (tally.waiting > 0 || receives || runs_elsewhere || shut.requirement_goes_live);
+        if more && !alone {
+            self.watch.still = Span(0);
+        } else if !self.derived.paused && !shut.superseded && !waits {
+            self.watch.still.0 = self.watch.still.0.saturating_add(passed.0);
+        }
+        let hold = self.hold_to_report(registers);
+        // A leader needs a moment to propose, and a quorum to open: only what lasts is worth a word.
+        let passing = matches!(hold, Hold::None | Hold::WaitingForLeader)
+            && self.watch.hold == Hold::WaitingForHealth
+            && self.watch.impatient_since.is_some_and(|since| {
+                Span(clock.0.saturating_sub(since.0)) < self.manifest.plan.beacon_period()
+            });
+        if hold != self.watch.hold && !passing {
+            self.watch.hold = hold;
+            out.report(Event::Holding { rollout: self.id, hold });
+        }
+        let period = self.manifest.plan.beacon_period();
+        let soonest = if self.is_far() { self.count_every() } else { Span(1) };
+        let by_clock = self.tally.next.map(|next| self.view.at(now, next));
+        self.look_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
+    }
+
+    fn hold_to_report(&self, registers: &Registers) -> Hold {
+        swappable!(hold_to_report(self.allowed.hold));
+        let open = self.derived.open;
+        match self.allowed.hold {
+            Hold::None if !self.view.runs() => Hold::TooFewJurors,
+            Hold::None if self.proposal(registers).is_none_or(|p| p.open <= open) => Hold::WaitingForLeader,
+            Hold::WaitingForHealth if !self.view.runs() => Hold::TooFewJurors,
+            hold => hold,
+        }
+    }
+
+    /// The proposal of the leader of the term that counts.
+    pub(super) fn proposal<'a>(&self, registers: &'a Registers) -> Option<&'a Propose> {
+        let leader = self.roster.leader(self.derived.term)?;
+        match &registers.get(&Key::Propose(self.id, leader))?.statement {
+            Statement::Propose(propose) if propose.term == self.derived.term => Some(propose),
+            _ => None,
+        }
+    }
+
+    /// The term or rank count on a juror's ballot; 0 without one.
+    pub(super) fn ballot_number(&self, registers: &Registers, juror: NodeId, kind: BallotKind) -> u32 {
+        match said(registers, self.id, juror, kind) {
+            Some(Say::Term(number) | Say::Open(number)) => number,
+            _ => 0,
+        }
     }
 }

@@ -30,16 +30,14 @@ impl Node {
     ) -> bool {
         let done = self.done_order_for(component, needs);
         mark!(TombstoneKeepsOut if self.tombstones.contains(id) && done.is_none_or(|done| order >= done));
-        mark!(OlderThanDone if done.is_some_and(|done| order < done) && !self.rollouts.contains_key(&id));
+        mark!(OlderThanDone if done.is_some_and(|done| order < done) && self.rollouts.get(id).is_none());
         self.tombstones.contains(id)
             || done.is_some_and(|done| done.supersedes(order))
             || (done != Some(order) && self.later_than(component, order, needs) >= ROLLOUTS_KEPT_MAX)
     }
 
     fn later_than(&self, component: &ComponentName, order: ReleaseOrder, needs: AgentVersion) -> usize {
-        let of_component =
-            self.rollouts.values().filter(|r| r.manifest.component == *component && r.needs <= needs);
-        of_component.filter(|r| r.manifest.order > order).count()
+        self.rollouts.of_component(component).filter(|r| r.needs <= needs && r.manifest.order > order).count()
     }
 
     /// Whether enough later rollouts have pushed this one out. The newest that is done keeps its place:
@@ -56,7 +54,7 @@ impl Node {
     pub(super) fn next_put_away(&self, now: Time) -> Time {
         let mut next = Time(u64::MAX);
         if self.rollouts.len() > ROLLOUTS_MAX {
-            let times = self.rollouts.values().map(|tracked| tracked.watch.since + PUT_AWAY_AFTER);
+            let times = self.rollouts.iter().map(|tracked| tracked.watch.since + PUT_AWAY_AFTER);
             next = times.filter(|at| *at > now).min().unwrap_or(next);
         }
         next
@@ -66,7 +64,7 @@ impl Node {
     pub(super) fn collect(&mut self, now: Time, out: &mut impl Outbox) {
         let over: Vec<RolloutId> = self
             .rollouts
-            .values()
+            .iter()
             .filter(|r| !r.install.is_under_way())
             .filter(|r| {
                 self.is_collected(&r.manifest.component, r.manifest.order, r.id, r.needs)
@@ -75,12 +73,10 @@ impl Node {
             })
             .map(|r| r.id)
             .collect();
-        mark!(PutAwayWaits if self.rollouts.values().any(|r| r.install.is_under_way()
+        mark!(PutAwayWaits if self.rollouts.iter().any(|r| r.install.is_under_way()
             && (self.is_pushed_out(r, now)
                 || self.is_collected(&r.manifest.component, r.manifest.order, r.id, r.needs))));
         for id in &over {
-            mark!(PushedOut if self.rollouts.get(id).is_some_and(|r| !r.ended()
-                && !self.is_collected(&r.manifest.component, r.manifest.order, *id, r.needs)));
             self.put_away(*id, out);
         }
         if !over.is_empty() || self.trust.census_count() > CENSUSES_MAX {
@@ -89,16 +85,14 @@ impl Node {
     }
 
     fn put_away(&mut self, id: RolloutId, out: &mut impl Outbox) {
-        let is_void = self.rollouts.get(&id).is_some_and(|r| self.ruling(r) == Some(Ruling::Void));
-        let Some(tracked) = self.rollouts.remove(&id) else { return };
+        let Some(position) = self.rollouts.position(id) else { return };
+        let tracked = self.rollouts.at(position);
+        mark!(PushedOut if !tracked.ended()
+            && !self.is_collected(&tracked.manifest.component, tracked.manifest.order, id, tracked.needs));
+        let is_void = self.ruling(tracked) == Some(Ruling::Void);
+        let tracked = self.rollouts.remove(position);
         out.cancel(id);
-        let ending = if tracked.is_stopped() {
-            Ending::Stopped
-        } else if tracked.is_done() {
-            Ending::Done
-        } else {
-            Ending::Superseded
-        };
+        let ending = tracked.ending().unwrap_or(Ending::Superseded);
         let component = tracked.manifest.component.clone();
         let tombstone = Tombstone { rollout: id, component, order: tracked.manifest.order, ending };
         // Nobody can hand in again what the policy withdrew, and it must stand in no other release's way.
@@ -157,7 +151,7 @@ impl Node {
         let older = names.len().saturating_sub(CENSUSES_MAX);
         for (version, id) in names.into_iter().take(older) {
             let newest = self.trust.newest_census().is_some_and(|(newest, _)| newest == id);
-            if !newest && self.rollouts.values().all(|r| r.manifest.census != id) {
+            if !newest && self.rollouts.iter().all(|r| r.manifest.census != id) {
                 self.trust.remove_census(version, id);
                 let key = Key::Census(version, id);
                 self.registers.remove(&key);

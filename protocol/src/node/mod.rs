@@ -35,7 +35,7 @@ mod far;
 mod hand;
 pub mod input;
 mod inquiry;
-mod install;
+pub(crate) mod install;
 mod installed;
 mod juror;
 mod keep;
@@ -47,6 +47,7 @@ mod relays;
 mod report;
 mod rest;
 mod restore;
+mod rollouts;
 mod signers;
 mod signing;
 mod sizes;
@@ -69,10 +70,10 @@ use self::installed::InstalledElsewhere;
 use self::reader::{Heard, Reader, Strict};
 use self::relays::Relays;
 use self::rest::Rest;
+use self::rollouts::Rollouts;
 use self::signing::Signer;
 use self::syncing::Syncs;
 use self::tombstones::Tombstones;
-use self::tracked::Tracked;
 use self::versions::Versions;
 use self::writes::Writes;
 use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, FRAME_MAX};
@@ -119,7 +120,7 @@ pub struct Node {
     me: NodeId,
     trust: Trust,
     registers: Registers,
-    rollouts: Few<RolloutId, Box<Tracked>>,
+    rollouts: Rollouts,
     components: Few<ComponentName, Box<Component>>,
     bindings: BTreeMap<(ComponentName, ReleaseOrder), RolloutId>,
     tombstones: Tombstones,
@@ -210,13 +211,17 @@ impl Node {
                 out.report(Event::PersistFailed);
             }
             Input::Receiving(rollout) => {
-                if let Some(tracked) = self.rollouts.get_mut(&rollout) {
+                if let Some(tracked) = self.rollouts.get_mut(rollout) {
                     tracked.watch.received_at = Some(now);
                 }
             }
             Input::TrialsAtOnce(count) => self.trials_at_once = count.max(1),
-            Input::Stored { rollout, outcome } => self.stored(now, rollout, outcome, out),
-            Input::Staged { rollout, outcome } => self.staged(now, rollout, outcome, out),
+            Input::Stored { rollout, outcome } => {
+                self.with_installer(rollout, now, out, |installer| installer.handle_stored(outcome));
+            }
+            Input::Staged { rollout, outcome } => {
+                self.with_installer(rollout, now, out, |installer| installer.handle_staged(outcome));
+            }
             Input::Activated { component, tree, outcome } => {
                 self.activated(now, &component, tree, outcome, out);
             }
@@ -244,7 +249,7 @@ impl Node {
     fn due(&self) -> Option<Time> {
         let mut due = Time(u64::MAX);
         let mut at = |time: Option<Time>| due = time.map_or(due, |time| time.min(due));
-        for tracked in self.rollouts.values() {
+        for tracked in self.rollouts.iter() {
             at((!tracked.ended()).then_some(tracked.look_at));
             at(tracked.install.deadline);
         }
@@ -267,7 +272,7 @@ impl Node {
     fn start(&mut self, now: Time, out: &mut impl Outbox) {
         self.last_change = now;
         self.census_since = now;
-        for tracked in self.rollouts.values_mut() {
+        for tracked in self.rollouts.iter_mut() {
             (tracked.watch.since, tracked.watch.led_since) = (now, now);
         }
         self.freeze.start(now);
@@ -285,25 +290,16 @@ impl Node {
         self.recover(now, out);
         self.refresh(now, out);
         self.collect(now, out);
-        let mut last = None;
-        while let Some(id) = self.rollout_after(last) {
-            self.look_as_juror(id, now, out);
-            last = Some(id);
+        for position in self.rollouts.positions() {
+            self.look_as_juror(position, now, out);
         }
-        let mut last = None;
-        while let Some(id) = self.rollout_after(last) {
-            self.drive_install(id, now, out);
-            last = Some(id);
+        for position in self.rollouts.positions() {
+            self.installer(position, now, out).advance();
         }
         self.beacon_if_due(now, out);
         self.watch_for_freeze(now, out);
         self.sync_if_due(now, out);
         self.relay_if_due(now, out);
-    }
-
-    /// The next rollout by name.
-    fn rollout_after(&self, last: Option<RolloutId>) -> Option<RolloutId> {
-        self.rollouts.key_after(last.as_ref()).copied()
     }
 
     fn receive(&mut self, now: Time, from: NodeId, via: Via, bytes: &[u8], out: &mut impl Outbox) {

@@ -43,6 +43,12 @@ pub struct Installed {
     pub attempts: u8,
 }
 
+impl Installed {
+    pub(super) fn clear_trial(&mut self) {
+        (self.trial, self.trial_boots) = (None, 0);
+    }
+}
+
 /// How a rollout ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::Node;
 use super::event::Hold;
-use super::record::Ending;
 use super::status::{
     BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutStatus,
     Standing, Status, VoteStatus,
@@ -16,7 +15,7 @@ use crate::facts::health::HealthNumbers;
 use crate::facts::{BallotKind, Key, RolloutId, Say, SignedFact, Statement, Vote};
 use crate::identity::NodeId;
 use crate::rollout::derived::{Derived, Stop, said};
-use crate::time::{Span, Time};
+use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::{Manifest, Requirement};
@@ -71,7 +70,7 @@ impl Node {
     /// Where this node stands with one rollout; `None` if it does not follow it. Costs next to nothing, beside
     /// [`Node::status`].
     pub fn standing(&self, rollout: RolloutId) -> Option<Standing> {
-        let tracked = self.rollouts.get(&rollout)?;
+        let tracked = self.rollouts.get(rollout)?;
         let Derived { open, term, .. } = tracked.derived;
         Some(Standing { open, term, stage: tracked.install.stage })
     }
@@ -87,7 +86,7 @@ impl Node {
 
     /// What people signed for a rollout: the manifest, and the census that it pins. Nothing if it is not kept here.
     pub fn release_facts(&self, rollout: RolloutId) -> Vec<SignedFact> {
-        let Some(tracked) = self.rollouts.get(&rollout) else { return Vec::new() };
+        let Some(tracked) = self.rollouts.get(rollout) else { return Vec::new() };
         let manifest = &tracked.manifest;
         let census = self.trust.census(manifest.census).map(|census| census.version);
         let keys = [
@@ -105,7 +104,7 @@ impl Node {
 
     /// The blobs that the rollouts kept here name: indexes of trees, and deltas.
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
-        let manifests = || self.rollouts.values().map(|tracked| &tracked.manifest);
+        let manifests = || self.rollouts.iter().map(|tracked| &tracked.manifest);
         let deltas = manifests().flat_map(|manifest| manifest.deltas.iter().map(|delta| delta.blob));
         manifests().map(|manifest| manifest.tree).chain(deltas).collect()
     }
@@ -135,14 +134,10 @@ impl Node {
     pub fn scarce_trees(&self) -> BTreeSet<Digest> {
         let is_scarce = |tracked: &&Tracked| {
             let others = (tracked.roster.count() as usize).saturating_sub(1);
-            !tracked.ended() && self.holders(tracked.id).len() < COPIES_ENOUGH.min(others.max(1))
+            !tracked.ended() && self.holders(tracked).len() < COPIES_ENOUGH.min(others.max(1))
         };
         let far = |tracked: &&Tracked| tracked.is_far() && !tracked.ended();
-        let scarce = self
-            .rollouts
-            .values()
-            .map(|tracked| &**tracked)
-            .filter(|tracked| far(tracked) || is_scarce(tracked));
+        let scarce = self.rollouts.iter().filter(|tracked| far(tracked) || is_scarce(tracked));
         scarce.map(|tracked| tracked.manifest.tree).collect()
     }
 
@@ -171,7 +166,7 @@ impl Node {
     }
 
     fn rollout_statuses(&self, now: Time) -> Vec<RolloutStatus> {
-        let mut tracked: Vec<&Tracked> = self.rollouts.values().map(|tracked| &**tracked).collect();
+        let mut tracked: Vec<&Tracked> = self.rollouts.iter().collect();
         tracked.sort_by(|a, b| {
             (&a.manifest.component, a.manifest.order, a.id).cmp(&(
                 &b.manifest.component,
@@ -185,14 +180,8 @@ impl Node {
     fn rollout_status(&self, tracked: &Tracked, now: Time) -> RolloutStatus {
         let (manifest, derived, roster) = (&tracked.manifest, &tracked.derived, &tracked.roster);
         let plan = &manifest.plan;
-        let ending = if tracked.is_stopped() {
-            Some(Ending::Stopped)
-        } else if tracked.is_done() {
-            Some(Ending::Done)
-        } else {
-            None
-        };
-        let hold_left = Span::seconds(u64::from(plan.hold_s)).0.saturating_sub(tracked.watch.still.0);
+        let ending = tracked.ending();
+        let hold_left = plan.hold_time().0.saturating_sub(tracked.watch.still.0);
         RolloutStatus {
             rollout: tracked.id,
             component: manifest.component.clone(),
@@ -210,7 +199,7 @@ impl Node {
             open: derived.open,
             term: derived.term,
             leader: roster.leader(derived.term).unwrap_or(self.me),
-            proposed: self.proposal(tracked).map(|propose| propose.open),
+            proposed: tracked.proposal(&self.registers).map(|propose| propose.open),
             quorum: roster.quorum,
             tally: tracked.tally,
             allowed: tracked.allowed.open,
@@ -262,10 +251,7 @@ impl Node {
     }
 
     fn vote_status(&self, tracked: &Tracked, node: NodeId, rank: u32) -> VoteStatus {
-        let vote = match self.registers.get(&Key::Vote(tracked.id, node)).map(|fact| &fact.statement) {
-            Some(Statement::Vote(vote)) => Some(vote),
-            _ => None,
-        };
+        let vote = tracked.vote_of(&self.registers, node);
         VoteStatus {
             rank,
             node,
@@ -277,10 +263,7 @@ impl Node {
     }
 
     fn ballot_status(&self, tracked: &Tracked, juror: NodeId, now: Time) -> BallotStatus {
-        let number = |kind| match said(&self.registers, tracked.id, juror, kind) {
-            Some(Say::Term(number) | Say::Open(number)) => number,
-            _ => 0,
-        };
+        let number = |kind| tracked.ballot_number(&self.registers, juror, kind);
         let period = tracked.roster.juror_period(&tracked.manifest.plan);
         BallotStatus {
             juror,

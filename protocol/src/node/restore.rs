@@ -13,14 +13,14 @@ use super::reader::Reader;
 use super::record::Record;
 use super::relays::Relays;
 use super::rest::Rest;
+use super::rollouts::Rollouts;
 use super::signing::Signer;
 use super::syncing::Syncs;
 use super::tombstones::{Tombstone, Tombstones};
-use super::tracked::Tracked;
 use super::versions::Versions;
 use super::writes::Writes;
-use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, Statement};
-use crate::few::{Few, FewOf};
+use crate::facts::{BadFact, Fact, Registers, SignedFact, Statement};
+use crate::few::FewOf;
 use crate::rollout::freshness::Freshness;
 use crate::time::Time;
 use crate::trust::names::ComponentName;
@@ -44,7 +44,7 @@ pub(super) fn node(
         me,
         trust: Trust::default(),
         registers: Registers::default(),
-        rollouts: Few::default(),
+        rollouts: Rollouts::default(),
         components,
         bindings: BTreeMap::new(),
         tombstones: Tombstones::default(),
@@ -127,20 +127,15 @@ impl Node {
             Statement::Policy(policy) => self.trust.add_policy(fact.id, Arc::clone(policy)),
             Statement::Census(census) => self.trust.add_census(fact.id, Arc::clone(census)),
             Statement::Manifest(manifest) => {
-                let id = RolloutId(fact.id);
-                if let Some(census) = self.trust.census(manifest.census) {
-                    let roster = self.reader.roster(id, manifest, census);
-                    let mut tracked =
-                        Tracked::new(id, Arc::clone(fact), Arc::clone(manifest), roster, &self.me, Time(0));
-                    tracked.needs = self.registers.document_needs(fact.id);
-                    self.hush_if_far(&tracked);
-                    self.rollouts.insert(id, Box::new(tracked));
+                if let Some(tracked) = self.new_rollout(fact, manifest, Time(0)) {
+                    self.rollouts.insert(tracked);
                 }
             }
-            Statement::Vote(vote) => self.note_vote(vote),
-            Statement::Ballot(ballot) => self.note_ballot(ballot),
-            Statement::Command(command) => self.note_command(command),
-            Statement::Propose(_) | Statement::Beacon(_) => {}
+            statement => {
+                if let Some(tracked) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
+                    tracked.record(statement);
+                }
+            }
         }
     }
 }

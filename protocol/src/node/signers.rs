@@ -49,7 +49,7 @@ impl Node {
                 let (id, _) = self.trust.censuses(*version).max_by_key(|(_, census)| census.policy)?;
                 self.registers.get(&Key::Census(*version, *id))
             }
-            Event::Rollout { rollout, .. } => Some(&self.rollouts.get(rollout)?.fact),
+            Event::Rollout { rollout, .. } => Some(&self.rollouts.get(*rollout)?.fact),
             Event::Commanded { rollout, instruction, .. } => {
                 let fact = self.registers.get(&Key::Command(*rollout, instruction.kind()))?;
                 matches!(&fact.statement, Statement::Command(held) if held.instruction == *instruction)

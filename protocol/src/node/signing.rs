@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::event::Event;
 use super::input::WriteId;
+use super::install::Installer;
 use super::outbox::Outbox;
 use super::record::Record;
 use super::status::Signing;
@@ -167,7 +168,7 @@ impl Node {
 
     /// Whether this node has heard what it may have signed earlier in a rollout. Agents that are too old for the rollout
     /// cannot tell it: so many of its jurors must have as are asked for news.
-    fn may_speak_in(&self, tracked: &Tracked) -> bool {
+    pub(super) fn may_speak_in(&self, tracked: &Tracked) -> bool {
         let Some(told_all) = self.signer.told_all.as_ref().filter(|_| !tracked.needs.is_first()) else {
             return true;
         };
@@ -180,7 +181,7 @@ impl Node {
     /// Whether a rollout waits for this node to hear what it may have signed.
     pub(super) fn is_kept_silent(&self) -> bool {
         self.signer.told_all.is_some()
-            && self.rollouts.values().any(|tracked| !tracked.ended() && !self.may_speak_in(tracked))
+            && self.rollouts.unfinished().any(|tracked| !self.may_speak_in(tracked))
     }
 
     /// The same, and somebody is linked who may tell it.
@@ -220,10 +221,7 @@ impl Node {
         }
         // Most of what a node states again and again it has stated before: that costs no signature.
         let (Some(key), rank) = (statement.key_as_said(), statement.rank()) else { return false };
-        let rollout = key.rollout().and_then(|rollout| self.rollouts.get(&rollout));
-        if rollout.is_some_and(|tracked| !self.may_speak_in(tracked)) {
-            return false;
-        }
+
         if self.writes.pending(&key).is_some_and(|pending| pending.rank >= rank) {
             return false;
         }
@@ -263,7 +261,7 @@ impl Node {
                         out.report(Event::Recovered { boot });
                     }
                 }
-                Then::Switch(rollout) => self.switch_on_record(rollout, now, out),
+                Then::Switch(rollout) => self.with_installer(rollout, now, out, Installer::activate),
                 Then::Publish(fact) => {
                     self.merge(now, &fact, out);
                     self.spread(&fact, out);

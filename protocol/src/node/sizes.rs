@@ -25,14 +25,14 @@ impl Node {
     pub fn sizes(&self) -> Vec<Size> {
         let size = |name, count, most| Size { name, count, most };
         let mut of_component: BTreeMap<&ComponentName, usize> = BTreeMap::new();
-        for tracked in self.rollouts.values() {
+        for tracked in self.rollouts.iter() {
             *of_component.entry(&tracked.manifest.component).or_default() += 1;
         }
         let bound: BTreeSet<&ComponentName> = self.bindings.keys().map(|(component, _)| component).collect();
         let lead = usize::try_from(SEQUENCE_LEAD_MAX).unwrap_or(usize::MAX);
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
         let registers = self.registers_max();
-        let seen = self.rollouts.values().map(|r| r.view.seen().saturating_sub(r.roster.members.len())).max();
+        let seen = self.rollouts.iter().map(|r| r.view.seen().saturating_sub(r.roster.members.len())).max();
         vec![
             size(
                 "rollouts of a component",
@@ -65,7 +65,7 @@ impl Node {
 
     /// What the registers may hold: they are countable, because every author is.
     fn registers_max(&self) -> usize {
-        let of_rollouts = self.rollouts.values().map(|tracked| {
+        let of_rollouts = self.rollouts.iter().map(|tracked| {
             let jury = tracked.roster.jury.len().min(JURY_MAX);
             // Term, open, stop and proposal of each juror; a vote of each member; three commands; the manifest.
             4 * jury + tracked.roster.members.len() + 4

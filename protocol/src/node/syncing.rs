@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::Node;
 use super::event::{Event, Refusal};
 use super::outbox::Outbox;
+use super::tracked::Tracked;
 use crate::bounds::{
     FACTS_PER_FRAME_MAX, FRAME_MAX, PAGES_MAX, SETTLED_AFTER, SYNC_EVERY_ACTIVE, SYNC_EVERY_FAR,
     SYNC_EVERY_IDLE, SYNC_EVERY_RECOVERING, SYNC_EXTRA_EVERY, SYNC_TIMEOUT, SYNCS_MAX,
@@ -169,8 +170,7 @@ impl Node {
 
     /// Whether the beacon names a stop that this node does not know.
     pub(super) fn knows_a_stop(&self, beacon: &Beacon) -> bool {
-        let news =
-            |id| self.rollouts.get(&id).is_none_or(|r| !r.is_stopped()) && !self.tombstones.contains(id);
+        let news = |id| !self.rollouts.is_stopped(id) && !self.tombstones.contains(id);
         beacon.active.iter().any(|active| active.stop && news(active.rollout))
     }
 
@@ -178,7 +178,7 @@ impl Node {
     /// releases that claim one place each node knows two.
     pub(super) fn stops_what_goes_on_here(&self, beacon: &Beacon) -> bool {
         let goes_on = |id| self.rollouts.get(id).is_some_and(|tracked| !tracked.is_stopped());
-        beacon.active.iter().any(|active| active.stop && goes_on(&active.rollout))
+        beacon.active.iter().any(|active| active.stop && goes_on(active.rollout))
     }
 
     pub(super) fn sync_if_due(&mut self, now: Time, out: &mut impl Outbox) {
@@ -201,8 +201,8 @@ impl Node {
         if self.needs_recovery_syncs() {
             return SYNC_EVERY_RECOVERING;
         }
-        let live = || self.rollouts.values().filter(|tracked| Self::is_live(tracked, now));
-        if live().any(|tracked| tracked.takes_part()) {
+        let live = || self.rollouts.live(now);
+        if live().any(Tracked::takes_part) {
             SYNC_EVERY_ACTIVE
         } else if live().next().is_some() {
             SYNC_EVERY_FAR

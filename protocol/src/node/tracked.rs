@@ -3,22 +3,29 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use super::event::Hold;
+use super::event::{Event, Hold};
 use super::inquiry::Inquiry;
 use super::install::Install;
+use super::outbox::Outbox;
+use super::reader::Reader;
+use super::record::Ending;
+use super::rest::Rest;
 use super::signers::SignedBy;
-use crate::bounds::PATIENCE;
-use crate::facts::{Fact, RolloutId};
+use crate::bounds::{COUNT_AT_ONCE_MAX, FRESH_PERIODS, LIVE_LINGER, PATIENCE, PATIENCE_MAX};
+use crate::facts::{Fact, Key, Registers, RolloutId, SkipReason, Statement, Vote, VoteState};
 use crate::identity::NodeId;
+use crate::marks::mark;
 use crate::mutations::swappable;
-use crate::rollout::derived::{Derived, Said};
+use crate::rollout::derived::{Derived, Said, Stop};
+use crate::rollout::freshness::Freshness;
 use crate::rollout::gate::Allowed;
 use crate::rollout::roster::Roster;
 use crate::rollout::view::{Scene, Tally, View};
 use crate::time::{Span, Time};
-use crate::trust::limits::OutsideLimits;
+use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::Manifest;
-use crate::trust::policy::Policy;
+use crate::trust::policy::{Policy, Role};
+use crate::trust::store::Trust;
 use crate::version::AgentVersion;
 
 /// One rollout as this node follows it.
@@ -171,5 +178,156 @@ impl Tracked {
 
     pub(super) fn is_stopped(&self) -> bool {
         self.derived.stop.is_some()
+    }
+
+    /// Whether the rollout asks for the live pace: it goes on, or has ended so lately that others may not know.
+    pub(super) fn is_live(&self, now: Time) -> bool {
+        self.settled_at.is_none_or(|at| now < at + LIVE_LINGER)
+    }
+
+    pub(super) fn ending(&self) -> Option<Ending> {
+        if self.is_stopped() { Some(Ending::Stopped) } else { self.is_done().then_some(Ending::Done) }
+    }
+
+    pub(super) fn vote_of<'a>(&self, registers: &'a Registers, node: NodeId) -> Option<&'a Vote> {
+        match &registers.get(&Key::Vote(self.id, node))?.statement {
+            Statement::Vote(vote) => Some(vote),
+            _ => None,
+        }
+    }
+
+    /// Checks the manifest against the newest policy, once per policy. Only verified signatures count.
+    pub(super) fn check_policy(&mut self, trust: &Trust, reader: &dyn Reader) {
+        let Some(policy) = trust.newest_policy() else { return };
+        if self.review.as_ref().is_none_or(|review| !Arc::ptr_eq(&review.policy, policy)) {
+            let is_signed =
+                |role: &Role| self.fact.role_signed_if(role, |one| reader.is_signed(&self.fact, one));
+            let check = |limits: &ReleaseLimits| {
+                let pace = limits.check(self.manifest.kind, &self.manifest.plan, self.roster.count());
+                pace.and_then(|()| limits.check_approvals(is_signed)).err()
+            };
+            self.review = Some(Review {
+                policy: Arc::clone(policy),
+                accepts_signers: is_signed(&policy.roles.release),
+                outside_limits: policy.limits.as_ref().and_then(check),
+            });
+        }
+    }
+
+    /// Adds a vote, ballot or command, new or restored, to the counts.
+    pub(super) fn record(&mut self, statement: &Statement) {
+        match statement {
+            Statement::Vote(vote) if self.counts() => {
+                if let Some(rank) = self.roster.rank(&vote.node) {
+                    self.view.voted(rank, vote.attempt, vote.standing(), vote.says_baked());
+                }
+            }
+            Statement::Ballot(ballot) => self.said.says(&self.roster, &ballot.juror, ballot.say),
+            Statement::Command(command) => self.said.orders(command.instruction),
+            _ => {}
+        }
+    }
+
+    /// Schedules the work that a new statement about this rollout calls for.
+    pub(super) fn schedule_review(&mut self, statement: &Statement, now: Time, rest: &mut Rest) {
+        match statement {
+            Statement::Vote(vote) => {
+                let large = self.roster.count() > COUNT_AT_ONCE_MAX;
+                self.look_at = self.look_at.min(if large { now + self.count_every() } else { now });
+                self.install.holders_grew |= vote.state != VoteState::Skip(SkipReason::NoComponent);
+            }
+            Statement::Ballot(ballot) if self.derived.may_rise(ballot.say) => {
+                self.stale = true;
+                rest.unread();
+            }
+            Statement::Propose(_) => self.look_at = now,
+            Statement::Command(_command) => {
+                mark!(PromoteDuringHold if self.watch.hold == Hold::Failures
+                    && _command.kind() == crate::trust::command::CommandKind::Promote);
+                self.stale = true;
+                if self.counts() {
+                    self.look_at = now;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes a beacon from a node whose previous one arrived at `last`. Schedules a review if it had been silent.
+    pub(super) fn record_beacon(&mut self, node: &NodeId, last: Option<Time>, now: Time) {
+        let was_silent = self.roster.rank(node).is_some_and(|rank| self.view.heard(rank, now));
+        let seat = self.roster.seat(node);
+        if let Some(seat) = seat {
+            self.view.jurors().heard(seat, now);
+        }
+        let silent_after = self.roster.juror_period(&self.manifest.plan).times(FRESH_PERIODS);
+        let came_back = self.settled_at.is_none() && last.is_none_or(|at| now >= at + silent_after);
+        mark!(MemberComesBack if came_back);
+        let due = match self.is_far() && seat.is_none() {
+            true => was_silent.then(|| now + self.count_every()),
+            false => came_back.then_some(now),
+        };
+        self.look_at = due.map_or(self.look_at, |at| at.min(self.look_at));
+    }
+
+    pub(super) fn record_earlier_beacons(&mut self, freshness: &Freshness) {
+        if self.counts() {
+            for (node, at) in freshness.heard() {
+                if let Some(rank) = self.roster.rank(node) {
+                    self.view.heard(rank, at);
+                }
+                if let Some(seat) = self.roster.seat(node) {
+                    self.view.jurors().heard(seat, at);
+                }
+            }
+        }
+    }
+
+    /// Adopts a newly derived state and reports what changed.
+    pub(super) fn advance(&mut self, after: Derived, now: Time, out: &mut impl Outbox) {
+        let (id, before) = (self.id, std::mem::replace(&mut self.derived, after));
+        self.stale = false;
+        if after != before && self.counts() {
+            self.look_at = now;
+        }
+        mark!(TermInMidWave if after.term != before.term && (1..self.roster.count()).contains(&after.open));
+        mark!(StopRacesGrant if after.stop.is_some() && before.stop.is_none()
+            && (1..after.open).contains(&before.open));
+        mark!(StopAfterDone if after.stop.is_some() && before.done(&self.roster));
+        if after.term != before.term
+            && let Some(leader) = self.roster.leader(after.term)
+        {
+            out.report(Event::Term { rollout: id, term: after.term, leader });
+            self.watch.led_since = now;
+            self.watch.impatient_since = None;
+            self.watch.proposed_at = None;
+            self.watch.patience = self.watch.patience.times(2).min(PATIENCE_MAX);
+        }
+        if after.open != before.open {
+            self.watch.patience = PATIENCE;
+            self.watch.impatient_since = None;
+            self.watch.still = Span(0);
+            let count = self.roster.count();
+            if after.open.min(count) != before.open.min(count) {
+                out.report(Event::Opened {
+                    rollout: id,
+                    from: before.open.min(count),
+                    to: after.open.min(count),
+                });
+            }
+        }
+        if after.stop.is_some() && before.stop.is_none() {
+            let why = after.stop.map_or("", Stop::words).to_owned();
+            if after.stop == Some(Stop::Conflict) {
+                out.report(Event::Conflict { what: why.clone() });
+            }
+            out.report(Event::Stopped { rollout: id, why });
+        }
+        if after.stop.is_none() && before.stop.is_some() {
+            out.report(Event::StopTakenBack { rollout: id });
+        }
+        if after.done(&self.roster) && !before.done(&self.roster) {
+            out.report(Event::Done { rollout: id });
+        }
     }
 }

@@ -168,8 +168,7 @@ impl Node {
         if version < AgentVersion::EXTENSIBLE || version >= self.versions.own {
             return;
         }
-        let live =
-            self.rollouts.values().filter(|tracked| !tracked.is_stopped()).map(|tracked| &tracked.fact);
+        let live = self.rollouts.iter().filter(|tracked| !tracked.is_stopped()).map(|tracked| &tracked.fact);
         let newest = self.trust.newest_census().map(|(id, census)| Key::Census(census.version, id));
         let policy = self.trust.newest_policy().map(|policy| policy.version);
         let policies = policy
@@ -303,7 +302,7 @@ impl Node {
 
     /// The versions, later than the first, that rollouts here need; some more than once.
     fn later_versions(&self) -> impl Iterator<Item = AgentVersion> + '_ {
-        self.rollouts.values().map(|tracked| tracked.needs).filter(|needs| !needs.is_first())
+        self.rollouts.iter().map(|tracked| tracked.needs).filter(|needs| !needs.is_first())
     }
 
     /// Whether a node's sign of life is its newest. One for other agents may be held back and come after a later one: then
@@ -340,7 +339,7 @@ impl Node {
     /// For which agents signs of life are due, the first ones' first. Those hear of this node as if nothing were live
     /// that they do not understand.
     pub(super) fn beacons_due(&self, now: Time) -> Vec<AgentVersion> {
-        let live = self.rollouts.values().filter(|tracked| Self::is_live(tracked, now));
+        let live = self.rollouts.live(now);
         let mut due: Vec<AgentVersion> = live.map(|tracked| tracked.needs).collect();
         if due.is_empty() || self.beacons.first_agents_heard().is_none_or(|at| now >= at + BEACON_IDLE) {
             due.push(AgentVersion::FIRST);

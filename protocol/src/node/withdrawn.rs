@@ -53,7 +53,7 @@ impl Node {
     /// What follows for a rollout from its registers and from the newest policy.
     pub(super) fn derive(&self, tracked: &Tracked) -> Derived {
         let ruling = self.ruling(tracked);
-        let conflict = ruling != Some(Ruling::Done) && self.conflicts(tracked.id);
+        let conflict = ruling != Some(Ruling::Done) && self.conflicts(tracked);
         let mut derived = tracked.derived.after(&tracked.said, &tracked.roster, conflict);
         match ruling {
             Some(Ruling::Done) => {
@@ -83,11 +83,11 @@ impl Node {
         for (key, rollout) in withdrawn {
             self.registers.remove(&key);
             out.forget(Record::fact_key(&key));
-            if let Some(tracked) = self.rollouts.get_mut(&rollout) {
+            if let Some(tracked) = self.rollouts.get_mut(rollout) {
                 tracked.said = Said::read(rollout, &tracked.roster, &self.registers);
             }
         }
-        for tracked in self.rollouts.values_mut() {
+        for tracked in self.rollouts.iter_mut() {
             tracked.stale = true;
             tracked.look_at = tracked.look_at.min(now);
         }

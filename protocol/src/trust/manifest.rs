@@ -122,6 +122,12 @@ impl ReleaseOrder {
         swappable!(supersedes());
         self > other
     }
+
+    /// Whether this release may replace `running` (S2).
+    pub(crate) fn is_upgrade_from(self, running: Self) -> bool {
+        swappable!(is_upgrade_from());
+        self > running
+    }
 }
 
 /// A release, as its signers vouch for it.

@@ -171,4 +171,16 @@ impl Plan {
     pub fn beacon_period(&self) -> Span {
         Span::milliseconds(u64::from(self.beacon_ms))
     }
+
+    pub(crate) fn trial_time(&self) -> Span {
+        Span::seconds(u64::from(self.trial_s))
+    }
+
+    pub(crate) fn bake_time(&self) -> Span {
+        Span::seconds(u64::from(self.bake_s))
+    }
+
+    pub(crate) fn hold_time(&self) -> Span {
+        Span::seconds(u64::from(self.hold_s))
+    }
 }

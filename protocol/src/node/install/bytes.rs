@@ -1,110 +1,163 @@
 //! From known to staged: which recipe, from whom, and what to do when it fails.
 
 use super::recipes::recipes;
-use super::{Install, Node, Part};
+use super::{Installer, Node, Part};
 use crate::bounds::{HOLDERS_MAX, NOBODY_HOLDS, STAGE_RETRY, STAGE_RETRY_MAX};
 use crate::digest::Digest;
-use crate::facts::{RolloutId, SkipReason, Statement, VoteState};
+use crate::facts::{SkipReason, Statement, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
 use crate::node::event::{Event, Stage};
 use crate::node::input::Trouble;
 use crate::node::outbox::{Outbox, Recipe, Work};
-use crate::time::{Span, Time};
+use crate::node::tracked::Tracked;
+use crate::time::Span;
 use crate::trust::manifest::Manifest;
 
-impl Node {
-    pub(super) fn begin_staging(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
-        let Some(tracked) = self.rollouts.get(&id) else { return };
-        if tracked.is_stopped() || tracked.install.deadline.is_some_and(|at| now < at) {
+impl<O: Outbox> Installer<'_, O> {
+    pub(super) fn begin_staging(&mut self) {
+        let rollout = self.rollout();
+        if rollout.is_stopped() || rollout.install.is_waiting(self.now) {
             return;
         }
-        match self.part(tracked) {
+        match self.node.part(rollout) {
             Part::Member(_) => {}
-            Part::Late if tracked.is_done() || mutations::is(Mutation::LateJoinerUngated) => {
+            Part::Late if rollout.admits_late_joiners() => {
                 mark!(LateJoinerTakes);
             }
             Part::Late | Part::None => {
-                mark!(LateJoinerWaits if self.part(tracked) == Part::Late && tracked.derived.open > 0);
-                return self.enter(id, Stage::NotMine, None, "not for this node, or not yet", out);
+                mark!(LateJoinerWaits if self.node.part(rollout) == Part::Late && rollout.derived.open > 0);
+                return self.enter(Stage::NotMine, None, "not for this node, or not yet");
             }
         }
-        let manifest = &tracked.manifest;
-        let Some(component) = self.components.get(&manifest.component) else {
-            return self.skip(id, SkipReason::NoComponent, "the component is not configured here", out);
+        let Some(component) = self.component() else {
+            return self.skip(SkipReason::NoComponent, "the component is not configured here");
         };
-        if component.installed.active.as_ref().is_some_and(|slot| slot.rollout == id) {
+        if self.is_active() {
             // The manifest came back to a machine that runs its release.
-            return self.enter(id, Stage::Healthy, None, "runs here already", out);
+            return self.enter(Stage::Healthy, None, "runs here already");
         }
-        let not_older = component.installed.active.as_ref().is_some_and(|slot| slot.order >= manifest.order);
-        mark!(SkipsOlder if not_older);
-        if not_older && !mutations::is(Mutation::LowerSequence) {
-            return self.skip(id, SkipReason::Newer, "what runs here is not older", out);
+        let manifest = &rollout.manifest;
+        if self.active_slot().is_some_and(|slot| !manifest.order.is_upgrade_from(slot.order)) {
+            mark!(SkipsOlder);
+            return self.skip(SkipReason::Newer, "what runs here is not older");
         }
         let slots: Vec<Digest> = component.slots().map(|slot| slot.tree).collect();
-        let earlier: Vec<&Manifest> = self.earlier_than(manifest).collect();
+        let earlier: Vec<&Manifest> = self.node.rollouts.earlier_than(manifest).collect();
         let choices = recipes(manifest, &earlier, &slots);
-        let Some(recipe) = choices.get(tracked.install.choice % choices.len()).cloned() else { return };
+        let Some(recipe) = choices.get(rollout.install.choice % choices.len()).cloned() else { return };
         let work = Work {
-            rollout: id,
+            rollout: rollout.id,
             component: manifest.component.clone(),
             tree: manifest.tree,
             index_bytes: manifest.index_bytes,
             bytes: manifest.bytes,
             recipe,
         };
-        let here = work.recipe == Recipe::Present;
-        if let Some(install) = self.install(id) {
-            install.work = Some(work.clone());
-            install.holders_grew = false;
-        }
-        if here {
-            out.stage(&work);
-            self.enter(id, Stage::Staging, None, "the tree is here already", out);
+        if work.recipe == Recipe::Present {
+            self.out.stage(&work);
+            self.enter(Stage::Staging, None, "the tree is here already");
         } else {
-            let holders = self.holders(id);
-            out.fetch(&work, &holders);
-            let ask_all_at = holders.is_empty().then(|| now + NOBODY_HOLDS);
-            self.enter(id, Stage::Fetching, ask_all_at, "", out);
+            let holders = self.node.holders(rollout);
+            self.out.fetch(&work, &holders);
+            self.enter(Stage::Fetching, holders.is_empty().then(|| self.now + NOBODY_HOLDS), "");
+        }
+        self.state_mut().work = Some(work);
+        self.state_mut().holders_grew = false;
+    }
+
+    pub(super) fn skip(&mut self, reason: SkipReason, note: &str) {
+        note.clone_into(&mut self.state_mut().note);
+        self.state_mut().last_error = None;
+        self.ensure_vote(VoteState::Skip(reason));
+        self.enter(Stage::Skipped, None, note);
+    }
+
+    /// Passes new holders to the fetch. If none turns up in time it tries the linked peers: the release may have been
+    /// published to a node that takes no part in it.
+    pub(super) fn update_holders(&mut self) {
+        let grew = std::mem::take(&mut self.state_mut().holders_grew);
+        let timed_out = self.state().is_due(self.now);
+        if !grew && !timed_out {
+            return;
+        }
+        let mut holders = self.node.holders(self.rollout());
+        if holders.is_empty() && timed_out {
+            holders = self.node.links.iter().take(HOLDERS_MAX).copied().collect();
+            self.state_mut().deadline = Some(self.now + NOBODY_HOLDS);
+        }
+        if let Some(work) = self.state().work.clone().filter(|_| grew || !holders.is_empty()) {
+            mark!(HoldersGrew);
+            self.out.fetch(&work, &holders);
         }
     }
 
-    /// Releases of the same component before this one, whose deltas may lead on.
-    fn earlier_than(&self, manifest: &Manifest) -> impl Iterator<Item = &Manifest> {
-        let of_component = self.rollouts.values().filter(|r| r.manifest.component == manifest.component);
-        let earlier = of_component.filter(|r| r.manifest.order < manifest.order && !r.is_stopped());
-        earlier.map(|r| &*r.manifest)
-    }
-
-    pub(super) fn skip(&mut self, id: RolloutId, reason: SkipReason, note: &str, out: &mut impl Outbox) {
-        self.set_words(id, note);
-        self.install(id).into_iter().for_each(|install| install.last_error = None);
-        self.ensure_vote(id, VoteState::Skip(reason), out);
-        self.enter(id, Stage::Skipped, None, note, out);
-    }
-
-    pub(super) fn set_words(&mut self, id: RolloutId, note: &str) {
-        if let Some(install) = self.install(id) {
-            note.clone_into(&mut install.note);
+    pub(in crate::node) fn handle_stored(&mut self, outcome: Result<(), Trouble>) {
+        if self.state().stage != Stage::Fetching {
+            return;
+        }
+        if let Err(error) = outcome {
+            self.retry_staging_later(&error);
+        } else if let Some(work) = self.state().work.clone() {
+            self.out.stage(&work);
+            self.enter(Stage::Staging, None, "");
         }
     }
 
+    pub(in crate::node) fn handle_staged(&mut self, outcome: Result<(), Trouble>) {
+        if self.state().stage != Stage::Staging {
+            return;
+        }
+        if let Err(error) = outcome {
+            return self.retry_staging_later(&error);
+        }
+        let state = self.state_mut();
+        state.note.clear();
+        state.retries = 0;
+        state.trouble_since = None;
+        state.last_error = None;
+        self.enter(Stage::Staged, None, "");
+    }
+
+    /// Tries the next recipe after a backoff. A node that is out of space, or has kept failing for the plan's
+    /// `stage_s`, votes to skip, so that others are opened instead.
+    fn retry_staging_later(&mut self, error: &Trouble) {
+        let (now, message) = (self.now, error.words());
+        self.out.report(Event::Trouble { rollout: self.rollout().id, what: message.to_owned() });
+        let timeout = Span::seconds(u64::from(self.rollout().manifest.plan.stage_s));
+        let state = self.state_mut();
+        message.clone_into(&mut state.note);
+        state.last_error = Some(message.into());
+        let retry_at = now + STAGE_RETRY.times(1 << state.retries.min(8)).min(STAGE_RETRY_MAX);
+        state.retries = state.retries.saturating_add(1);
+        let timed_out = now >= *state.trouble_since.get_or_insert(now) + timeout;
+        let no_space = matches!(error, Trouble::NoSpace(_));
+        if !no_space {
+            mark!(DeltaFallsBack);
+            state.choice = state.choice.wrapping_add(1);
+        }
+        if no_space || timed_out {
+            self.ensure_vote(VoteState::Skip(SkipReason::NoSpace));
+        }
+        self.enter(if no_space { Stage::Skipped } else { Stage::Known }, Some(retry_at), message);
+    }
+}
+
+impl Node {
     /// A peer is linked that may hold what this node looks for.
     pub(in crate::node) fn linked_holder(&mut self) {
-        for tracked in self.rollouts.values_mut().filter(|tracked| tracked.is_far()) {
+        for tracked in self.rollouts.iter_mut().filter(|tracked| tracked.is_far()) {
             tracked.install.holders_grew = true;
         }
     }
 
     /// Members that say they hold the whole tree; where nobody hears that, the peers that are linked.
-    pub(in crate::node) fn holders(&self, id: RolloutId) -> Vec<NodeId> {
-        if self.rollouts.get(&id).is_some_and(|tracked| tracked.is_far()) {
+    pub(in crate::node) fn holders(&self, tracked: &Tracked) -> Vec<NodeId> {
+        if tracked.is_far() {
             return self.links.iter().take(HOLDERS_MAX).copied().collect();
         }
         self.registers
-            .votes(id)
+            .votes(tracked.id)
             .into_iter()
             .filter_map(|fact| match &fact.statement {
                 Statement::Vote(vote) if !matches!(vote.state, VoteState::Skip(_)) => Some(vote.node),
@@ -114,95 +167,4 @@ impl Node {
             .take(HOLDERS_MAX)
             .collect()
     }
-
-    /// Names members that hold the tree since the last fetch was asked for. If nobody says so for long, a peer may have it
-    /// that takes no part in the release: whoever it was handed to.
-    pub(super) fn name_new_holders(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
-        let Some(install) = self.install(id) else { return };
-        let grew = std::mem::take(&mut install.holders_grew);
-        let in_vain = install.deadline.is_some_and(|at| at <= now);
-        let mut holders = if grew || in_vain { self.holders(id) } else { Vec::new() };
-        if holders.is_empty() && in_vain {
-            holders = self.links.iter().take(HOLDERS_MAX).copied().collect();
-            self.install(id).into_iter().for_each(|install| install.deadline = Some(now + NOBODY_HOLDS));
-        }
-        let work = self.install(id).and_then(|install| install.work.clone());
-        if let Some(work) = work.filter(|_| grew || !holders.is_empty()) {
-            mark!(HoldersGrew);
-            out.fetch(&work, &holders);
-        }
-    }
-
-    pub(in crate::node) fn stored(
-        &mut self,
-        now: Time,
-        id: RolloutId,
-        outcome: Result<(), Trouble>,
-        out: &mut impl Outbox,
-    ) {
-        if self.stage(id) != Some(Stage::Fetching) {
-            return;
-        }
-        match (outcome, self.install(id).and_then(|install| install.work.clone())) {
-            (Ok(()), Some(work)) => {
-                out.stage(&work);
-                self.enter(id, Stage::Staging, None, "", out);
-            }
-            (Ok(()), None) => {}
-            (Err(trouble), _) => self.stage_again_later(id, now, &trouble, out),
-        }
-    }
-
-    pub(in crate::node) fn staged(
-        &mut self,
-        now: Time,
-        id: RolloutId,
-        outcome: Result<(), Trouble>,
-        out: &mut impl Outbox,
-    ) {
-        if self.stage(id) != Some(Stage::Staging) {
-            return;
-        }
-        match outcome {
-            Ok(()) => {
-                if let Some(install) = self.install(id) {
-                    install.note.clear();
-                    install.retries = 0;
-                    install.trouble_since = None;
-                    install.last_error = None;
-                }
-                self.enter(id, Stage::Staged, None, "", out);
-            }
-            Err(trouble) => self.stage_again_later(id, now, &trouble, out),
-        }
-    }
-
-    /// Tries the next recipe after a pause. A node without room says so, as does one that has tried in vain for the
-    /// plan's `stage_s`: others are opened in its place, and the rollout does not wait for it.
-    fn stage_again_later(&mut self, id: RolloutId, now: Time, trouble: &Trouble, out: &mut impl Outbox) {
-        out.report(Event::Trouble { rollout: id, what: trouble.words().to_owned() });
-        self.set_words(id, trouble.words());
-        let patience = self.rollouts.get(&id).map(|r| Span::seconds(u64::from(r.manifest.plan.stage_s)));
-        let (Some(install), Some(patience)) = (self.install(id), patience) else { return };
-        install.last_error = Some(trouble.words().into());
-        let at = now + pause(install);
-        let in_vain = now >= *install.trouble_since.get_or_insert(now) + patience;
-        if matches!(trouble, Trouble::NoSpace(_)) {
-            self.ensure_vote(id, VoteState::Skip(SkipReason::NoSpace), out);
-            self.enter(id, Stage::Skipped, Some(at), trouble.words(), out);
-        } else {
-            mark!(DeltaFallsBack);
-            install.choice = install.choice.wrapping_add(1);
-            if in_vain {
-                self.ensure_vote(id, VoteState::Skip(SkipReason::NoSpace), out);
-            }
-            self.enter(id, Stage::Known, Some(at), trouble.words(), out);
-        }
-    }
-}
-
-fn pause(install: &mut Install) -> Span {
-    let pause = STAGE_RETRY.times(1 << install.retries.min(8)).min(STAGE_RETRY_MAX);
-    install.retries = install.retries.saturating_add(1);
-    pause
 }

@@ -10,9 +10,11 @@
 //! | `sharing` | which trials may run on one machine at once |
 //! | `back` | failing, stopping, starting again after a crash |
 
+mod announce;
 mod back;
 mod bytes;
 mod recipes;
+mod resume;
 mod sharing;
 mod trial;
 
@@ -20,18 +22,19 @@ use super::Node;
 use super::event::{Event, Stage};
 use super::outbox::{Outbox, Work};
 use super::record::{Installed, Record, SlotRecord};
+use super::rollouts::Position;
 use super::status::LocalError;
 use super::tracked::Tracked;
 use super::writes::Then;
 use crate::digest::Digest;
 use crate::facts::health::{HealthNumbers, HealthReport};
-use crate::facts::{Failure, Key, RolloutId, Statement, Vote, VoteState};
+use crate::facts::{Failure, RolloutId, Statement, Vote, VoteState};
 use crate::few::FewOf;
 use crate::identity::NodeId;
 use crate::marks::mark;
-use crate::mutations::{self, Mutation};
+use crate::mutations::swappable;
 use crate::sorted::Sorted;
-use crate::time::{Span, Time};
+use crate::time::Time;
 use crate::trust::names::{ComponentName, to_note};
 use crate::trust::plan::Plan;
 
@@ -160,7 +163,7 @@ impl Install {
     /// Whether jurors must hear soon if this node falls silent: it tries the release, or its bake has not ended for
     /// long. After a restart its bake counts from `since`, as jurors' does that have restarted.
     pub(super) fn is_on_trial(&self, plan: &Plan, since: Time, now: Time) -> bool {
-        let bake = Span::seconds(u64::from(plan.bake_s));
+        let bake = plan.bake_time();
         let bakes_until = self.trial_ends.unwrap_or(since) + bake + plan.beacon_period();
         self.is_under_way() || self.stage == Stage::Healthy && now < bakes_until
     }
@@ -189,6 +192,20 @@ impl Install {
     pub(super) fn trial_ends(&self) -> Option<Time> {
         self.trial_ends.filter(|_| self.stage == Stage::Trial)
     }
+
+    fn is_due(&self, now: Time) -> bool {
+        self.deadline.is_some_and(|at| at <= now)
+    }
+
+    fn is_waiting(&self, now: Time) -> bool {
+        self.deadline.is_some_and(|at| now < at)
+    }
+
+    /// Its work is done or waits for an input; asking to be woken for it again would spin.
+    fn clear_expired_deadline(&mut self, now: Time) {
+        swappable!(clear_expired_deadline());
+        self.deadline.take_if(|at| *at <= now);
+    }
 }
 
 /// A node's part in a rollout.
@@ -202,77 +219,168 @@ enum Part {
     None,
 }
 
-impl Node {
-    /// Does what is due for one rollout on this machine.
-    pub(super) fn drive_install(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
+/// Drives one rollout on this machine during one input. It never adds or removes a rollout, so `position` stays valid.
+pub(crate) struct Installer<'a, O> {
+    node: &'a mut Node,
+    position: Position,
+    now: Time,
+    out: &'a mut O,
+}
+
+impl<O: Outbox> Installer<'_, O> {
+    /// Steps through the stages until one has to wait.
+    pub(super) fn advance(&mut self) {
         // No path through the stages is longer than their number.
         for _ in 0..16 {
-            let Some(stage) = self.stage(id) else { return };
-            self.step(id, stage, now, out);
-            if self.stage(id) == Some(stage) {
+            let stage = self.state().stage;
+            self.step(stage);
+            if self.state().stage == stage {
                 break;
             }
         }
-        if let Some(tracked) = self.rollouts.get_mut(&id) {
-            // What a deadline was for has been done or waits for an input now: asking for it again would spin.
-            tracked.install.deadline =
-                tracked.install.deadline.filter(|at| *at > now || mutations::is(Mutation::DeadlineStands));
-            let rests = tracked.ended() && tracked.install.at_rest(tracked.is_stopped());
-            match (rests, tracked.settled_at) {
-                (true, None) => tracked.settled_at = Some(now),
-                (false, Some(_)) => tracked.settled_at = None,
-                _ => {}
-            }
-        }
+        let rollout = self.node.rollouts.at_mut(self.position);
+        rollout.install.clear_expired_deadline(self.now);
+        let is_settled = rollout.ended() && rollout.install.at_rest(rollout.is_stopped());
+        rollout.settled_at = is_settled.then(|| rollout.settled_at.unwrap_or(self.now));
     }
 
-    fn step(&mut self, id: RolloutId, stage: Stage, now: Time, out: &mut impl Outbox) {
+    fn step(&mut self, stage: Stage) {
+        let rollout = self.node.rollouts.at_mut(self.position);
         if matches!(stage, Stage::Staged | Stage::Freshening) {
             // Its rank may have been opened before the policy set limits.
-            self.review(id);
+            rollout.check_policy(&self.node.trust, &*self.node.reader);
         }
         match stage {
-            Stage::Known | Stage::NotMine | Stage::Skipped => self.begin_staging(id, now, out),
-            Stage::Fetching | Stage::Staging
-                if self.rollouts.get(&id).is_some_and(|tracked| tracked.is_stopped()) =>
-            {
+            Stage::Known | Stage::NotMine | Stage::Skipped => self.begin_staging(),
+            Stage::Fetching | Stage::Staging if rollout.is_stopped() => {
                 mark!(StopWhileFetching);
-                out.cancel(id);
-                self.enter(id, Stage::Known, None, "the rollout was stopped", out);
+                self.out.cancel(rollout.id);
+                self.enter(Stage::Known, None, "the rollout was stopped");
             }
-            Stage::Fetching => self.name_new_holders(id, now, out),
-            Stage::Staging => {}
-            Stage::Staged => self.consider_activation(id, now, out),
-            Stage::Freshening => self.freshen(id, now, out),
-            Stage::Announcing => self.announce(id, now, out),
-            Stage::Activating => self.await_switch(id, now, out),
-            Stage::Trial => self.watch_trial(id, now, out),
-            Stage::Healthy | Stage::Confirmed => self.watch_healthy(id, now, out),
-            Stage::Reverting => self.retry_revert(id, now, out),
-            Stage::Reprobing => self.watch_reprobe(id, now, out),
-            Stage::Failed => self.consider_another_trial(id, now, out),
-            // A policy can take back a stop that a removed key had signed.
-            Stage::Reverted if self.rollouts.get(&id).is_some_and(|tracked| !tracked.is_stopped()) => {
-                self.enter(id, Stage::Known, None, "its stop counts no more", out);
+            Stage::Fetching => self.update_holders(),
+            Stage::Staged => self.consider_activation(),
+            Stage::Freshening => self.freshen(),
+            Stage::Announcing => self.announce(),
+            Stage::Activating if rollout.install.is_due(self.now) => {
+                self.fail(None, "the switch did not end in time");
             }
-            Stage::Reverted | Stage::Stuck => {}
+            Stage::Trial => self.watch_trial(),
+            Stage::Healthy | Stage::Confirmed => self.watch_healthy(),
+            Stage::Reverting => self.retry_revert(),
+            Stage::Reprobing => self.watch_reprobe(),
+            Stage::Failed => self.consider_another_trial(),
+            // A policy can void a stop that a removed key had signed.
+            Stage::Reverted if !rollout.is_stopped() => {
+                self.enter(Stage::Known, None, "its stop counts no more");
+            }
+            Stage::Staging | Stage::Activating | Stage::Reverted | Stage::Stuck => {}
         }
     }
 
-    fn stage(&self, id: RolloutId) -> Option<Stage> {
-        self.rollouts.get(&id).map(|r| r.install.stage)
-    }
-
-    fn install(&mut self, id: RolloutId) -> Option<&mut Install> {
-        self.rollouts.get_mut(&id).map(|r| &mut r.install)
-    }
-
-    fn enter(&mut self, id: RolloutId, to: Stage, deadline: Option<Time>, note: &str, out: &mut impl Outbox) {
-        let Some(install) = self.install(id) else { return };
-        let from = std::mem::replace(&mut install.stage, to);
-        install.deadline = deadline;
+    fn enter(&mut self, to: Stage, deadline: Option<Time>, note: &str) {
+        let from = std::mem::replace(&mut self.state_mut().stage, to);
+        self.state_mut().deadline = deadline;
         if from != to {
-            out.report(Event::Stage { rollout: id, from, to, note: to_note(note) });
+            self.out.report(Event::Stage { rollout: self.rollout().id, from, to, note: to_note(note) });
+        }
+    }
+
+    fn rollout(&self) -> &Tracked {
+        self.node.rollouts.at(self.position)
+    }
+
+    fn state(&self) -> &Install {
+        &self.rollout().install
+    }
+
+    fn state_mut(&mut self) -> &mut Install {
+        &mut self.node.rollouts.at_mut(self.position).install
+    }
+
+    /// `None` if the component is not configured on this machine.
+    fn component(&self) -> Option<&Component> {
+        self.node.components.get(&self.rollout().manifest.component).map(|component| &**component)
+    }
+
+    fn component_mut(&mut self) -> Option<&mut Component> {
+        let name = &self.node.rollouts.at(self.position).manifest.component;
+        self.node.components.get_mut(name).map(|component| &mut **component)
+    }
+
+    fn active_slot(&self) -> Option<&SlotRecord> {
+        self.component()?.installed.active.as_ref()
+    }
+
+    /// Whether this release has passed its trial here and has not been replaced.
+    fn is_active(&self) -> bool {
+        self.active_slot().is_some_and(|slot| slot.rollout == self.rollout().id)
+    }
+
+    pub(crate) fn save_slots(&mut self, change: impl FnOnce(&mut Installed)) {
+        self.save_slots_then(Then::Nothing, change);
+    }
+
+    /// Changes the component's slots and persists them. Returns whether the write was queued.
+    fn save_slots_then(&mut self, then: Then, change: impl FnOnce(&mut Installed)) -> bool {
+        let Some(component) = self.component_mut() else { return false };
+        change(&mut component.installed);
+        let name = self.rollout().manifest.component.clone();
+        self.node.keep_installed_then(&name, then, self.out)
+    }
+
+    fn my_vote(&self) -> Option<&Vote> {
+        self.rollout().vote_of(&self.node.registers, self.node.me)
+    }
+
+    /// Raises this node's vote to at least `state`. Returns true once that is durable, or if no vote is needed.
+    fn ensure_vote(&mut self, state: VoteState) -> bool {
+        self.ensure_vote_with(state, 0)
+    }
+
+    fn ensure_vote_with(&mut self, state: VoteState, beat: u32) -> bool {
+        let rollout = self.rollout();
+        // A drawn jury treats `Staged` like no vote, so it is not worth a signature.
+        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.is_far() {
+            return true;
+        }
+        let Install { attempt, voted, numbers, .. } = rollout.install;
+        let rank = Vote::rank_of(attempt, state, beat);
+        if voted >= rank {
+            return true;
+        }
+        if self.my_vote().is_some_and(|held| held.rank() >= rank) {
+            self.state_mut().voted = rank;
+            return true;
+        }
+        if self.node.may_speak_in(rollout) {
+            let note = to_note(&rollout.install.note);
+            let vote = Vote { rollout: rollout.id, node: self.node.me, state, attempt, beat, numbers, note };
+            self.node.state(Statement::Vote(vote), self.out);
+        }
+        false
+    }
+}
+
+impl Node {
+    pub(super) fn installer<'a, O>(
+        &'a mut self,
+        position: Position,
+        now: Time,
+        out: &'a mut O,
+    ) -> Installer<'a, O> {
+        Installer { node: self, position, now, out }
+    }
+
+    /// Does nothing if the rollout has been retired meanwhile.
+    pub(super) fn with_installer<'a, O>(
+        &'a mut self,
+        id: RolloutId,
+        now: Time,
+        out: &'a mut O,
+        act: impl FnOnce(&mut Installer<'a, O>),
+    ) {
+        if let Some(position) = self.rollouts.position(id) {
+            act(&mut self.installer(position, now, out));
         }
     }
 
@@ -289,54 +397,6 @@ impl Node {
             census.member(&self.me).is_some_and(|member| tracked.manifest.select.includes(census, member))
         });
         if late && !was_there { Part::Late } else { Part::None }
-    }
-
-    /// Sees to it that my vote says at least `state`. Returns whether it does, durably; without a seat
-    /// there is nothing to say.
-    fn ensure_vote(&mut self, id: RolloutId, state: VoteState, out: &mut impl Outbox) -> bool {
-        self.ensure_vote_with(id, state, 0, out)
-    }
-
-    /// The same, with this beat.
-    fn ensure_vote_with(
-        &mut self,
-        id: RolloutId,
-        state: VoteState,
-        beat: u32,
-        out: &mut impl Outbox,
-    ) -> bool {
-        let Some(tracked) = self.rollouts.get(&id) else { return false };
-        // A drawn jury takes `Staged` for silence: it would be signed for nobody.
-        if tracked.my_rank.is_none() || state == VoteState::Staged && tracked.is_far() {
-            return true;
-        }
-        let install = &tracked.install;
-        let attempt = install.attempt;
-        let rank = Vote::rank_of(attempt, state, beat);
-        if install.voted >= rank {
-            return true;
-        }
-        if self.my_vote(id).is_some_and(|held| held.rank() >= rank) {
-            self.install(id).into_iter().for_each(|install| install.voted = rank);
-            return true;
-        }
-        let (numbers, note) = (install.numbers, to_note(&install.note));
-        self.state(
-            Statement::Vote(Vote { rollout: id, node: self.me, state, attempt, beat, numbers, note }),
-            out,
-        );
-        false
-    }
-
-    fn my_vote(&self, id: RolloutId) -> Option<&Vote> {
-        match &self.registers.get(&Key::Vote(id, self.me))?.statement {
-            Statement::Vote(vote) => Some(vote),
-            _ => None,
-        }
-    }
-
-    fn component_of(&self, id: RolloutId) -> Option<ComponentName> {
-        self.rollouts.get(&id).map(|r| r.manifest.component.clone())
     }
 
     /// Keeps what is installed of a component over restarts.
@@ -360,17 +420,6 @@ impl Node {
         let names: Vec<ComponentName> = unsaved.map(|(name, _)| name.clone()).collect();
         for name in names {
             self.keep_installed(&name, out);
-        }
-    }
-
-    /// The slot that a rollout's release has or will have.
-    fn slot_of(tracked: &Tracked) -> SlotRecord {
-        SlotRecord {
-            rollout: tracked.id,
-            order: tracked.manifest.order,
-            version: tracked.manifest.version.clone(),
-            tree: tracked.manifest.tree,
-            probes: tracked.manifest.plan.probes.clone(),
         }
     }
 }

@@ -11,7 +11,7 @@ impl Node {
     /// The trials on this machine that keep this one from beginning, if any do.
     pub(super) fn trials_in_the_way(&self, tracked: &Tracked) -> Option<TrialWait> {
         let manifest = &tracked.manifest;
-        let others = self.rollouts.values().filter(|other| {
+        let others = self.rollouts.iter().filter(|other| {
             // An old version that does not start, because its port is taken, keeps its own component waiting.
             let cannot_end = other.install.cannot_go_back() && other.manifest.component != manifest.component;
             other.id != tracked.id && other.install.is_under_way() && !cannot_end
@@ -50,7 +50,7 @@ impl Node {
         let mut required: Vec<_> = one.requires.iter().map(|required| &required.component).collect();
         let mut place = 0;
         while let Some(&component) = required.get(place) {
-            let releases = self.rollouts.values().filter(|tracked| tracked.manifest.component == *component);
+            let releases = self.rollouts.of_component(component);
             for next in releases.flat_map(|tracked| &tracked.manifest.requires) {
                 if !required.contains(&&next.component) {
                     required.push(&next.component);

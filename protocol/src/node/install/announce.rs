@@ -1,0 +1,292 @@
+//! From staged to the switch: waits until the rank is open, gets fresh news from jurors, and announces the trial.
+
+use std::cmp::Ordering;
+
+use super::{Installer, Node, Part};
+use crate::bounds::{ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT};
+use crate::facts::health::HealthNumbers;
+use crate::facts::{Key, SkipReason, Statement, VoteState};
+use crate::identity::NodeId;
+use crate::marks::mark;
+use crate::mutations::swappable;
+use crate::node::event::Stage;
+use crate::node::outbox::Outbox;
+use crate::node::record::{Installed, SlotRecord};
+use crate::node::syncing::send_facts;
+use crate::node::tracked::Tracked;
+use crate::sorted::Sorted;
+use crate::trust::manifest::Manifest;
+use crate::version::AgentVersion;
+use crate::wire::frame::Entry;
+
+impl<O: Outbox> Installer<'_, O> {
+    /// Every condition for a trial except fresh news.
+    fn may_activate(&self) -> bool {
+        let (node, rollout) = (&*self.node, self.rollout());
+        let manifest = &rollout.manifest;
+        let is_open = match node.part(rollout) {
+            Part::Member(rank) => rank < rollout.derived.open && !rollout.is_limited_at(rank),
+            Part::Late => rollout.admits_late_joiners(),
+            Part::None => false,
+        };
+        is_open
+            && self.component().is_some()
+            && self.active_slot().is_none_or(|slot| manifest.order.is_upgrade_from(slot.order))
+            && node.trials_in_the_way(rollout).is_none()
+            && rollout.wave_admits_me()
+            && self.may_still_switch()
+            && node.requirements_confirmed(manifest)
+            && node.done_order(&manifest.component).is_none_or(|done| !done.supersedes(manifest.order))
+    }
+
+    pub(super) fn may_still_switch(&self) -> bool {
+        self.node.may_sign() && !self.rollout().stop_blocks_switch() && !self.rollout().pause_blocks_switch()
+    }
+
+    pub(super) fn consider_activation(&mut self) {
+        self.ensure_vote(VoteState::Staged);
+        self.retract_announcement();
+        let rollout = self.rollout();
+        if self.active_slot().is_some_and(|active| active.order.supersedes(rollout.manifest.order)) {
+            return self.skip(SkipReason::Newer, "a later release runs here");
+        }
+        if rollout.install.is_waiting(self.now) || !self.may_activate() {
+            return;
+        }
+        let mut base = Sorted::default();
+        for juror in rollout.roster.jury.iter().filter(|juror| **juror != self.node.me) {
+            base.put(*juror, self.node.heard_of(juror), |_| Ordering::Equal);
+        }
+        self.state_mut().base = base;
+        self.state_mut().asks_since = Some(self.now);
+        self.enter(Stage::Freshening, Some(self.now), "its rank is open");
+    }
+
+    /// Waits until enough jurors' beacons have risen since the rank opened, none naming a stop or a document that this
+    /// node lacks. A replayed beacon does not rise, so no clock or nonce is needed.
+    pub(super) fn freshen(&mut self) {
+        if !self.may_activate() {
+            mark!(NewsComesTooLate);
+            return self.enter(Stage::Staged, None, "may not go on now");
+        }
+        self.record_first_beacons();
+        let (now, rollout) = (self.now, self.rollout());
+        let (mut fresh, mut missing) = (0, Vec::new());
+        for (juror, base) in rollout.install.base.iter() {
+            match base {
+                Some(base) if self.node.gave_news(juror, *base, rollout.needs) => fresh += 1,
+                _ => missing.push(*juror),
+            }
+        }
+        if rollout.has_fresh_news(fresh) {
+            return self.begin_announcing();
+        }
+        if rollout.install.is_waiting(now) {
+            return;
+        }
+        let (is_drawn, needed) = (rollout.is_far(), rollout.roster.quorum.confirmers() as usize);
+        if is_drawn && rollout.install.asks_since.is_some_and(|since| now >= since + FRESHEN_TIMEOUT) {
+            return self.enter(Stage::Staged, Some(now + FRESHEN_PAUSE), "jurors give no news");
+        }
+        // Linked jurors answer fastest. Start at a random one to spread the load.
+        missing.sort_by_key(|juror| !self.node.links.contains(juror));
+        let linked = missing.iter().filter(|juror| self.node.links.contains(juror)).count();
+        if linked > 1 {
+            missing[..linked].rotate_left(self.node.draw(linked));
+        }
+        for juror in missing.into_iter().take(needed + 2) {
+            if is_drawn {
+                self.node.ask_for_news(juror, self.out);
+            } else {
+                self.node.begin_sync(now, juror, self.out);
+            }
+        }
+        self.state_mut().deadline = Some(now + FRESHEN_EVERY);
+    }
+
+    /// The first beacon from a juror may be a replay, so it only sets the baseline.
+    fn record_first_beacons(&mut self) {
+        let unheard = self.state().base.iter().filter(|(_, base)| base.is_none());
+        let ranks = unheard.map(|(juror, _)| (*juror, self.node.freshness.rank(juror)));
+        for (juror, rank) in ranks.filter(|(_, rank)| *rank > 0).collect::<Vec<_>>() {
+            self.state_mut().base.put(juror, Some(rank), |_| Ordering::Equal);
+        }
+    }
+
+    fn begin_announcing(&mut self) {
+        let (now, slot, attempt) = (self.now, self.rollout().slot(), self.state().attempt);
+        self.save_slots(|slots| (slots.trial, slots.trial_boots, slots.attempts) = (Some(slot), 0, attempt));
+        let state = self.state_mut();
+        state.announced_at = Some(now);
+        state.base = Sorted::default();
+        state.acknowledged.clear();
+        state.old_version_failed = false;
+        state.numbers = HealthNumbers::default();
+        state.note.clear();
+        self.enter(Stage::Announcing, Some(now), "news is fresh");
+    }
+
+    /// `Trying` must be durable and acknowledged before the switch, so that jurors can tell a machine that the release
+    /// hung from one that never tried it.
+    pub(super) fn announce(&mut self) {
+        let timed_out = self.state().announced_at.is_some_and(|since| self.now >= since + ANNOUNCE_TIMEOUT);
+        if !self.may_still_switch() || self.successor_is_done() || timed_out {
+            return self.abandon_trial();
+        }
+        let beat = self.announced_beat().map_or(0, |beat| beat.next_multiple_of(2));
+        if !self.ensure_vote_with(VoteState::Trying, beat) {
+            return;
+        }
+        let (me, rollout) = (self.node.me, self.node.rollouts.at(self.position));
+        if rollout.is_acknowledged() {
+            // Another node may have announced a trial at the same moment.
+            return if rollout.wave_admits_me() { self.switch() } else { self.abandon_trial() };
+        }
+        if rollout.install.is_waiting(self.now) {
+            return;
+        }
+        let (jury, acknowledged) = (&rollout.roster.jury, &rollout.install.acknowledged);
+        mark!(ToldAgain if !acknowledged.is_empty());
+        if let Some(vote) = self.node.registers.get(&Key::Vote(rollout.id, me)) {
+            for juror in jury.iter().filter(|juror| **juror != me && !acknowledged.contains(juror)) {
+                send_facts(*juror, std::slice::from_ref(vote), true, false, self.out);
+            }
+        }
+        self.state_mut().deadline = Some(self.now + ANNOUNCE_EVERY);
+    }
+
+    /// The beat of this attempt's `Trying` vote: even while announced, odd once retracted.
+    fn announced_beat(&self) -> Option<u32> {
+        let vote = self.my_vote()?;
+        (vote.state == VoteState::Trying && vote.attempt == self.state().attempt).then_some(vote.beat)
+    }
+
+    /// Two nodes that announce at once both back off; unless retracted, their votes would block each other.
+    fn retract_announcement(&mut self) {
+        // An announcement known only from peers may not be this node's latest vote.
+        let trial = self.component().and_then(|component| component.installed.trial.as_ref());
+        let is_known_here = self.state().announced_at.is_some()
+            || trial.is_some_and(|slot| slot.rollout == self.rollout().id);
+        if is_known_here && let Some(beat) = self.announced_beat().filter(|beat| beat % 2 == 0) {
+            mark!(AnnouncementTakenBack);
+            self.ensure_vote_with(VoteState::Trying, beat.saturating_add(1));
+        }
+    }
+
+    /// Jurors then retire this rollout and no longer acknowledge its votes.
+    fn successor_is_done(&self) -> bool {
+        let manifest = &self.rollout().manifest;
+        self.node.done_order(&manifest.component).is_some_and(|done| done > manifest.order)
+    }
+
+    pub(super) fn abandon_trial(&mut self) {
+        self.save_slots(Installed::clear_trial);
+        let stopped = self.rollout().is_stopped();
+        mark!(StopBeforeSwitch if stopped);
+        mark!(PauseBeforeSwitch if !stopped && self.rollout().derived.paused);
+        mark!(OvertakenBeforeSwitch if self.successor_is_done());
+        self.enter(if stopped { Stage::Reverted } else { Stage::Staged }, None, "held before the switch");
+    }
+}
+
+impl Tracked {
+    pub(super) fn stop_blocks_switch(&self) -> bool {
+        swappable!(stop_blocks_switch());
+        self.is_stopped()
+    }
+
+    fn pause_blocks_switch(&self) -> bool {
+        swappable!(pause_blocks_switch());
+        self.derived.paused && !self.is_done()
+    }
+
+    pub(super) fn admits_late_joiners(&self) -> bool {
+        swappable!(admits_late_joiners());
+        self.is_done()
+    }
+
+    fn has_fresh_news(&self, fresh_jurors: u32) -> bool {
+        swappable!(has_fresh_news());
+        fresh_jurors >= self.roster.quorum.confirmers()
+    }
+
+    /// A late joiner casts no vote, so it needs no acknowledgement.
+    fn is_acknowledged(&self) -> bool {
+        swappable!(is_acknowledged());
+        self.my_rank.is_none() || self.install.acknowledged.len() >= self.roster.quorum.confirmers() as usize
+    }
+
+    /// True on a node that counts no votes: the jurors decide for it.
+    fn wave_admits_me(&self) -> bool {
+        let admits = !self.counts() || self.my_rank.is_none_or(|rank| self.has_place_for(rank));
+        mark!(PlaceIsTaken if !admits);
+        admits
+    }
+
+    fn slot(&self) -> SlotRecord {
+        SlotRecord {
+            rollout: self.id,
+            order: self.manifest.order,
+            version: self.manifest.version.clone(),
+            tree: self.manifest.tree,
+            probes: self.manifest.plan.probes.clone(),
+        }
+    }
+}
+
+impl Node {
+    /// Whether what the release requires is confirmed on this machine; what is not configured here is not in its way.
+    fn requirements_confirmed(&self, manifest: &Manifest) -> bool {
+        manifest.requires.iter().all(|requirement| match self.components.get(&requirement.component) {
+            Some(component) => component
+                .installed
+                .anchor
+                .as_ref()
+                .is_some_and(|slot| slot.order.sequence >= requirement.min_sequence),
+            None => true,
+        })
+    }
+
+    /// How far a juror's beacons had come when this node last heard of them, if ever.
+    fn heard_of(&self, juror: &NodeId) -> Option<u64> {
+        let held = self.newest_beacon(juror, |_| true).map_or(0, |fact| fact.rank);
+        Some(held.max(self.freshness.rank(juror))).filter(|rank| *rank > 0)
+    }
+
+    /// Whether a juror's beacon has risen since it stood at `base`, and shows nothing that this node lacks. It must be one
+    /// that speaks of rollouts that need agents of this version.
+    fn gave_news(&self, juror: &NodeId, base: u64, needs: AgentVersion) -> bool {
+        // Whatever a register shows beyond that has risen since, and was noted when it did.
+        if self.freshness.rank(juror) <= base {
+            return false;
+        }
+        let newest = self.newest_beacon(juror, |agents| agents >= needs);
+        match newest.map(|fact| (&fact.statement, fact.rank)) {
+            Some((Statement::Beacon(beacon), rank)) => {
+                let heads = self.heads(beacon.needs_agent);
+                mark!(NewsShowsStop if rank > base && self.stops_what_goes_on_here(beacon));
+                rank > base
+                    && beacon.heads.policy <= heads.policy
+                    && beacon.heads.census <= heads.census
+                    && !self.stops_what_goes_on_here(beacon)
+            }
+            _ => false,
+        }
+    }
+
+    /// A juror says what it holds of my vote.
+    pub(in crate::node) fn acknowledged(&mut self, from: NodeId, entries: &[Entry]) {
+        let me = self.me;
+        self.rest.stir();
+        for tracked in self.rollouts.iter_mut() {
+            if tracked.install.stage != Stage::Announcing || !tracked.roster.is_juror(&from) {
+                continue;
+            }
+            let key = Key::Vote(tracked.id, me);
+            let rank = self.registers.get(&key).map_or(u64::MAX, |fact| fact.rank);
+            if entries.iter().any(|entry| entry.key == key.short() && entry.rank >= rank) {
+                tracked.install.acknowledged.insert(from);
+            }
+        }
+    }
+}

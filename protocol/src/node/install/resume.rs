@@ -1,0 +1,120 @@
+//! Restarts components when the agent starts, and continues or reverts interrupted trials.
+
+use super::{Installer, Node};
+use crate::bounds::{ATTEMPTS_MAX, REPROBE, START_RETRY, TRIAL_BOOTS_MAX};
+use crate::digest::Digest;
+use crate::facts::{Failure, Vote, VoteState};
+use crate::marks::mark;
+use crate::mutations::swappable;
+use crate::node::event::Stage;
+use crate::node::outbox::Outbox;
+use crate::node::writes::Then;
+use crate::time::Time;
+use crate::trust::names::ComponentName;
+
+impl Node {
+    pub(in crate::node) fn resume_components(&mut self, now: Time, out: &mut impl Outbox) {
+        self.read_again(now, out);
+        for position in self.rollouts.positions() {
+            self.installer(position, now, out).restore_failure();
+        }
+        for name in self.components.keys().cloned().collect::<Vec<_>>() {
+            self.resume(&name, now, out);
+        }
+    }
+
+    fn resume(&mut self, name: &ComponentName, now: Time, out: &mut impl Outbox) {
+        let Some(component) = self.components.get_mut(name) else { return };
+        let slots = component.installed.clone();
+        let trial = slots.trial.as_ref().filter(|_| slots.trial_boots > 0);
+        let Some(slot) = trial.or(slots.active.as_ref()) else { return };
+        match self.rollouts.position(slot.rollout) {
+            Some(position) if trial.is_some() => {
+                self.installer(position, now, out).resume_trial(slots.attempts, slots.trial_boots);
+            }
+            Some(position) => self.installer(position, now, out).resume_active(name, slot.tree),
+            None if trial.is_some() => {
+                component.installed.clear_trial();
+                self.keep_installed(name, out);
+                out.revert(name, slots.active.map(|slot| slot.tree));
+            }
+            None => out.activate(name, slot.tree),
+        }
+    }
+
+    /// What was running before the agent ended did not start: again, until it does.
+    pub(in crate::node) fn start_again(&mut self, now: Time, out: &mut impl Outbox) {
+        for (name, component) in self.components.iter_mut() {
+            if component.start_again_at.is_some_and(|at| at <= now) {
+                component.start_again_at = None;
+                let Some(active) = component.installed.active.as_ref().filter(|_| component.runs.is_none())
+                else {
+                    continue;
+                };
+                // It would take the place of a new version that is just starting.
+                if self.rollouts.trials_of(name).next().is_some() {
+                    component.start_again_at = Some(now + START_RETRY);
+                } else {
+                    out.activate(name, active.tree);
+                }
+            }
+        }
+    }
+}
+
+impl<O: Outbox> Installer<'_, O> {
+    /// A release that failed here before the restart is not tried as if it were new.
+    fn restore_failure(&mut self) {
+        let Some(&Vote { attempt, state, .. }) = self.my_vote() else { return };
+        self.state_mut().attempt = attempt;
+        let VoteState::Failed(failure) = state else { return };
+        mark!(FailureRecalled);
+        self.state_mut().failed_here = true;
+        if failure == Failure::Unknown && self.active_slot().is_some() && !self.is_active() {
+            // The old version has yet to start.
+            self.begin_reprobe(REPROBE.times(2));
+        } else {
+            self.conclude(failure, "failed before the agent ended");
+        }
+    }
+
+    fn voted_failed(&self) -> bool {
+        self.my_vote().is_some_and(|vote| matches!(vote.state, VoteState::Failed(_)))
+    }
+
+    fn resume_active(&mut self, name: &ComponentName, tree: Digest) {
+        if self.voted_failed() {
+            self.revert(true, "it had failed before the agent ended");
+        } else if self.node.was_stopped(self.rollout().id) {
+            // It is down anyway, so it need not wait for its turn. With nothing older, running it beats an outage.
+            self.revert_after_stop();
+            if self.state().stage == Stage::Stuck {
+                self.out.activate(name, tree);
+            }
+        } else {
+            self.out.activate(name, tree);
+            self.enter(Stage::Healthy, None, "runs since before the agent started");
+        }
+    }
+
+    fn resume_trial(&mut self, attempt: u8, boots: u8) {
+        self.state_mut().attempt = attempt.clamp(1, ATTEMPTS_MAX);
+        if self.rollout().is_stopped() {
+            mark!(StopFoundInResume);
+            return self.revert_after_stop();
+        }
+        if self.voted_failed() || too_many_boots(boots) {
+            mark!(TrialGivenUp if !self.voted_failed());
+            return self.fail(None, "the agent ended too often inside the trial");
+        }
+        mark!(TrialResumed);
+        let switch = Then::Switch(self.rollout().id);
+        self.save_slots_then(switch, |slots| slots.trial_boots = boots.saturating_add(1));
+        self.await_switch("the agent ended inside the trial");
+    }
+}
+
+fn too_many_boots(boots: u8) -> bool {
+    swappable!(too_many_boots());
+    boots > TRIAL_BOOTS_MAX
+}

@@ -1,0 +1,119 @@
+//! The rollouts that a node tracks, and queries across them.
+
+use super::event::Stage;
+use super::tracked::Tracked;
+use crate::facts::RolloutId;
+use crate::time::Time;
+use crate::trust::manifest::Manifest;
+use crate::trust::names::ComponentName;
+
+/// Sorted by id, which fixes the order of effects.
+#[derive(Default)]
+pub(super) struct Rollouts(Vec<(RolloutId, Box<Tracked>)>);
+
+/// Where a rollout is in [`Rollouts`]. Valid until one is added or removed.
+#[derive(Clone, Copy)]
+pub(super) struct Position(usize);
+
+impl Rollouts {
+    fn search(&self, id: RolloutId) -> Result<usize, usize> {
+        self.0.binary_search_by(|(other, _)| other.cmp(&id))
+    }
+
+    pub(super) fn position(&self, id: RolloutId) -> Option<Position> {
+        self.search(id).ok().map(Position)
+    }
+
+    pub(super) fn positions(&self) -> impl Iterator<Item = Position> + use<> {
+        (0..self.0.len()).map(Position)
+    }
+
+    pub(super) fn at(&self, position: Position) -> &Tracked {
+        &self.0[position.0].1
+    }
+
+    pub(super) fn at_mut(&mut self, position: Position) -> &mut Tracked {
+        &mut self.0[position.0].1
+    }
+
+    pub(super) fn get(&self, id: RolloutId) -> Option<&Tracked> {
+        Some(self.at(self.position(id)?))
+    }
+
+    pub(super) fn get_mut(&mut self, id: RolloutId) -> Option<&mut Tracked> {
+        Some(self.at_mut(self.position(id)?))
+    }
+
+    pub(super) fn insert(&mut self, rollout: Box<Tracked>) {
+        match self.search(rollout.id) {
+            Ok(index) => self.0[index].1 = rollout,
+            Err(index) => {
+                // Most simulated nodes only ever hold one.
+                self.0.reserve_exact(1);
+                self.0.insert(index, (rollout.id, rollout));
+            }
+        }
+    }
+
+    pub(super) fn remove(&mut self, position: Position) -> Box<Tracked> {
+        self.0.remove(position.0).1
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Tracked> {
+        self.0.iter().map(|(_, rollout)| &**rollout)
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Tracked> {
+        self.0.iter_mut().map(|(_, rollout)| &mut **rollout)
+    }
+
+    pub(super) fn of_component(&self, name: &ComponentName) -> impl Iterator<Item = &Tracked> {
+        self.iter().filter(move |rollout| rollout.manifest.component == *name)
+    }
+
+    /// Neither done nor stopped.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Tracked> {
+        self.iter().filter(|rollout| !rollout.ended())
+    }
+
+    pub(super) fn live(&self, now: Time) -> impl Iterator<Item = &Tracked> {
+        self.iter().filter(move |rollout| rollout.is_live(now))
+    }
+
+    pub(super) fn any_in_stage(&self, stage: Stage) -> bool {
+        self.iter().any(|rollout| rollout.install.stage == stage)
+    }
+
+    /// False for an unknown rollout.
+    pub(super) fn is_stopped(&self, id: RolloutId) -> bool {
+        self.get(id).is_some_and(Tracked::is_stopped)
+    }
+
+    pub(super) fn trials_of(&self, name: &ComponentName) -> impl Iterator<Item = &Tracked> {
+        self.of_component(name).filter(|rollout| rollout.install.is_under_way())
+    }
+
+    /// The rollout that is waiting for the driver to switch this component.
+    pub(super) fn switching(&self, name: &ComponentName) -> Option<Position> {
+        self.iter()
+            .position(|r| {
+                r.manifest.component == *name
+                    && matches!(r.install.stage, Stage::Activating | Stage::Reverting)
+            })
+            .map(Position)
+    }
+
+    /// Earlier releases of the same component that were not stopped.
+    pub(super) fn earlier_than(&self, manifest: &Manifest) -> impl Iterator<Item = &Manifest> {
+        let all = self.of_component(&manifest.component);
+        all.filter(|r| r.manifest.order < manifest.order && !r.is_stopped()).map(|r| &*r.manifest)
+    }
+
+    pub(super) fn review_all_at(&mut self, now: Time) {
+        self.iter_mut().for_each(|rollout| rollout.look_at = now);
+    }
+}
