@@ -53,6 +53,7 @@ mod signing;
 mod sizes;
 pub mod status;
 mod syncing;
+mod timers;
 mod tombstones;
 mod tracked;
 mod versions;
@@ -246,29 +247,6 @@ impl Node {
         self.rest.deadline()
     }
 
-    fn due(&self) -> Option<Time> {
-        let mut due = Time(u64::MAX);
-        let mut at = |time: Option<Time>| due = time.map_or(due, |time| time.min(due));
-        for tracked in self.rollouts.iter() {
-            at((!tracked.ended()).then_some(tracked.look_at));
-            at(tracked.install.deadline);
-        }
-        for component in self.components.values() {
-            at(component.start_again_at);
-        }
-        at(self.beacons.deadline());
-        at(self.syncs.deadline());
-        at(self.relays.deadline());
-        at(self.writes.deadline());
-        Some(due).filter(|due| *due < Time(u64::MAX))
-    }
-
-    /// Works out when time alone will make something due. For some of it nobody need wake this node.
-    fn rest_until_due(&mut self, now: Time) {
-        let look = self.freeze.next_look().min(self.next_put_away(now));
-        self.rest.until(self.due(), look);
-    }
-
     fn start(&mut self, now: Time, out: &mut impl Outbox) {
         self.last_change = now;
         self.census_since = now;
@@ -280,26 +258,6 @@ impl Node {
         self.admit_members(out);
         self.name_restored(out);
         self.resume_components(now, out);
-    }
-
-    /// Does what is due, until nothing is.
-    fn settle(&mut self, now: Time, out: &mut impl Outbox) {
-        self.writes.retry(now, out);
-        self.keep_unsaved(out);
-        self.start_again(now, out);
-        self.recover(now, out);
-        self.refresh(now, out);
-        self.collect(now, out);
-        for position in self.rollouts.positions() {
-            self.look_as_juror(position, now, out);
-        }
-        for position in self.rollouts.positions() {
-            self.installer(position, now, out).advance();
-        }
-        self.beacon_if_due(now, out);
-        self.watch_for_freeze(now, out);
-        self.sync_if_due(now, out);
-        self.relay_if_due(now, out);
     }
 
     fn receive(&mut self, now: Time, from: NodeId, via: Via, bytes: &[u8], out: &mut impl Outbox) {

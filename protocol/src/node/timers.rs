@@ -1,0 +1,84 @@
+//! All timers of a node. Each is a stored time; the driver sees only the earliest, as [`Node::next_deadline`].
+//! Constants are in [`crate::bounds`]; lower-case durations come from the release's plan.
+//!
+//! | timer | after | what happens |
+//! |---|---|---|
+//! | **Per node** | | |
+//! | write retry | `PERSIST_RETRY` | Failed writes are issued again, in order. |
+//! | beacon | beacon period to `BEACON_IDLE` | The node signs and sends a beacon. |
+//! | sync | `SYNC_EVERY_*` | The node syncs with a random member. |
+//! | relay | the rate limit's window | A change that was held back is gossiped. |
+//! | restart | `START_RETRY` | A component that did not start is activated again. |
+//! | **Per rollout** | | |
+//! | review | beacon period, or sooner | Votes are recounted, and a juror checks the next four timers. |
+//! | inquiry | up to `INQUIRY_PAUSE_MAX` | A juror asks another about nodes that it has not heard from. |
+//! | proposal | `PROPOSE_EVERY` | The leader repeats its proposal. |
+//! | leader | `FRESH_PERIODS`, `LEADER_TIMEOUT` | A juror votes to replace a silent or stalled leader. |
+//! | hold | `hold_s` | A juror votes to stop a rollout that makes no progress. |
+//! | **Per install, one at a time** | | |
+//! | staging retry | `STAGE_RETRY`, doubling | Fetching or building is tried again. |
+//! | no holder | `NO_HOLDER_TIMEOUT` | The fetch falls back to the linked peers. |
+//! | freshen | `FRESHEN_EVERY` | Jurors are asked for news again; a drawn jury only until `FRESHEN_TIMEOUT`. |
+//! | freshen pause | `FRESHEN_PAUSE` | Asking resumes after that timeout. |
+//! | announce | `ANNOUNCE_EVERY` | The `Trying` vote is sent again, until `ANNOUNCE_TIMEOUT`. |
+//! | switch | `SWITCH_TIMEOUT` | An unanswered activation fails; an unanswered revert is repeated. |
+//! | trial | `trial_s` | A healthy release passes; without a verdict it gets one extension, then fails. |
+//! | bake | `bake_s` | The node votes that it has baked. |
+//! | revert turn | share of `revert_spread_s` | A healthy node reverts a stopped release. |
+//! | revert retry | `REVERT_RETRY` | A failed revert is repeated. |
+//! | reprobe | `REPROBE` | With no verdict on the old version, the failure counts as doubtful. |
+//! | next attempt | `DOUBT_BACKOFF` | A doubtful failure gets another trial. |
+//! | **Passive: never wake the node** | | |
+//! | freeze check | `BEACON_IDLE` | The node warns if it has heard from too few electors. |
+//! | retire | `RETIRE_AFTER` | A rollout that later ones have displaced is dropped. |
+//! | linger | `LIVE_LINGER` | A finished rollout stops keeping beacons and syncs fast. |
+//! | sync timeout | `SYNC_TIMEOUT` | An unfinished sync is dropped when the next one begins. |
+
+use super::{Node, Outbox};
+use crate::time::Time;
+
+impl Node {
+    /// The earliest timer that wakes the node.
+    pub(super) fn due(&self) -> Option<Time> {
+        let mut due = Time(u64::MAX);
+        let mut at = |time: Option<Time>| due = time.map_or(due, |time| time.min(due));
+        at(self.writes.deadline());
+        at(self.beacons.deadline());
+        at(self.syncs.deadline());
+        at(self.relays.deadline());
+        for component in self.components.values() {
+            at(component.start_again_at);
+        }
+        for tracked in self.rollouts.iter() {
+            at((!tracked.ended()).then_some(tracked.look_at));
+            at(tracked.install.deadline);
+        }
+        Some(due).filter(|due| *due < Time(u64::MAX))
+    }
+
+    /// Works out when time alone will make something due. For some of it nobody need wake this node.
+    pub(super) fn rest_until_due(&mut self, now: Time) {
+        let look = self.freeze.next_look().min(self.next_put_away(now));
+        self.rest.until(self.due(), look);
+    }
+
+    /// Does what is due, until nothing is.
+    pub(super) fn settle(&mut self, now: Time, out: &mut impl Outbox) {
+        self.writes.retry(now, out);
+        self.keep_unsaved(out);
+        self.start_again(now, out);
+        self.recover(now, out);
+        self.refresh(now, out);
+        self.collect(now, out);
+        for position in self.rollouts.positions() {
+            self.look_as_juror(position, now, out);
+        }
+        for position in self.rollouts.positions() {
+            self.installer(position, now, out).advance();
+        }
+        self.beacon_if_due(now, out);
+        self.watch_for_freeze(now, out);
+        self.sync_if_due(now, out);
+        self.relay_if_due(now, out);
+    }
+}
