@@ -1,21 +1,42 @@
 //! The rules of a Groundswell fleet as one pure state machine.
 //!
-//! # Tour
-//! A fleet agrees on [`facts`]: signed statements in registers, one per author, subject and kind, that
-//! merge by maximum. So any peer may relay any fact, in any order, twice, late, and all who hold the same
-//! facts conclude the same.
+//! A fleet agrees on *facts*: signed statements, kept in one register per author, subject and kind. Registers merge
+//! by maximum, so any peer may relay any fact late, twice or out of order, and nodes that hold the same facts reach
+//! the same conclusions.
 //!
-//! | what people sign | [`trust`]: policy, census, manifest with its plan, command |
+//! # One release, from publishing to confirmed
+//! 1. **Publish.** An operator signs a [manifest](trust::manifest::Manifest) and
+//!    [submits](node::Input::Submitted) it to any node, which checks it against the fleet's policy and gossips it.
+//!    Nodes that miss the gossip get it by sync.
+//! 2. **Rank.** From the manifest and its census every node computes the same [roster](rollout::roster::Roster):
+//!    the members in rank order, the sizes of the waves, and a jury with one leader per term.
+//! 3. **Stage.** Each member picks the cheapest [recipe](node::Recipe), and has its driver
+//!    [fetch](node::Outbox::fetch) the bytes and [build](node::Outbox::stage) the files in a spare slot.
+//! 4. **Open.** The leader [proposes](facts::Propose) the first wave. Each juror whose own [gate](rollout::gate)
+//!    agrees signs a [ballot](facts::Ballot), and a quorum of ballots opens those ranks.
+//! 5. **Activate.** An open member gets fresh [beacons](facts::Beacon) from jurors, to learn of any stop. It
+//!    [votes](facts::Vote) `Trying`, waits for acknowledgements, persists the trial and
+//!    [switches](node::Outbox::activate).
+//! 6. **Trial.** If the [probes](node::Outbox::probe) pass, the member votes `Healthy`. Otherwise it
+//!    [reverts](node::Outbox::revert) by itself and votes `Failed`.
+//! 7. **Widen or stop.** Once a wave has stayed healthy for the bake time, step 4 repeats with the next. Failures hold
+//!    the gate; with enough of them the jury stops the rollout and members revert.
+//! 8. **Confirm.** After the last wave a quorum declares the rollout done. Each member
+//!    [confirms](node::Outbox::confirm) the release as its anchor, the last fallback for later releases.
+//!
+//! # Modules
+//! | module | contents |
 //! |---|---|
-//! | what nodes say | [`facts`]: vote, ballot, proposal, beacon |
-//! | what follows from them | [`rollout`]: line, jury, leader, open, stop; a juror's view and gate |
-//! | what a node does | [`node`]: judges, opens, proposes, stages, tries, confirms, reverts, signs |
-//! | how facts find their way | [`sync`] with random members; gossip is the driver's, for speed |
-//! | which piece to ask of whom | [`transfer`] |
-//! | what a node was told and what it decided, written down and played again | [`recording`] |
-//! | how it all looks in bytes | [`wire`] |
+//! | [`node`] | the state machine that takes these steps; start here |
+//! | [`trust`] | documents that people sign: policy, census, manifest with its plan, command |
+//! | [`facts`] | statements that nodes sign (vote, ballot, proposal, beacon), and the registers |
+//! | [`rollout`] | what facts imply: ranks, jury, leader, open ranks, stop; a juror's view and gate |
+//! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
+//! | [`transfer`] | which piece to request from which peer |
+//! | [`recording`] | recording and replay of a node's inputs and effects |
+//! | [`wire`] | the codec and the frames |
 //!
-//! # The one door
+//! # Driving a node
 //! ```
 //! use groundswell_protocol::identity::KeyPair;
 //! use groundswell_protocol::node::{Config, Entropy, Node};
