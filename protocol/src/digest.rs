@@ -1,4 +1,4 @@
-//! BLAKE3 digests: the names of bytes.
+//! BLAKE3 digests, which identify all content.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -6,18 +6,16 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wincode::{SchemaRead, SchemaWrite};
 
-/// The BLAKE3 digest of some bytes; the name under which the fleet knows them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, SchemaRead, SchemaWrite)]
 pub struct Digest(pub [u8; 32]);
 
-/// The order of 32 bytes. Digests and keys are as good as random, so the first eight decide nearly always: what is
-/// looked up by them all the time is not to call for a comparison of memory.
+/// Lexicographic order. Digests and keys are near random, so eight bytes almost always decide without a `memcmp`.
 pub(crate) fn order(one: &[u8; 32], other: &[u8; 32]) -> Ordering {
     let rest = || if one == other { Ordering::Equal } else { one.cmp(other) };
     first_number(one).cmp(&first_number(other)).then_with(rest)
 }
 
-/// The first eight bytes as a number, in the order of all 32.
+/// The first eight bytes, big-endian so that order is preserved.
 pub(crate) fn first_number(bytes: &[u8; 32]) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = *bytes;
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
@@ -70,12 +68,10 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The text is not 64 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected 64 hexadecimal digits")]
 pub struct NotHex;
 
-/// Parses 64 hexadecimal digits.
 pub(crate) fn parse_hex_32(text: &str) -> Result<[u8; 32], NotHex> {
     let mut bytes = [0; 32];
     hex::decode_to_slice(text, &mut bytes).map_err(|_| NotHex)?;

@@ -1,7 +1,6 @@
-//! Maps and sets of few entries: one list, as long as it must be. A tree's smallest node has room for eleven, and a
-//! hundred thousand machines of one process each have one component and follow one rollout.
+//! Small maps and sets in exactly sized sorted vectors. A B-tree node has eleven slots, which is wasteful when each of
+//! 100,000 simulated machines holds one entry.
 
-/// Values by rising key.
 #[derive(Clone, Debug)]
 pub struct Few<K, V>(Vec<(K, V)>);
 
@@ -16,17 +15,14 @@ impl<K: Ord, V> Few<K, V> {
         self.0.binary_search_by(|(held, _)| held.cmp(key))
     }
 
-    /// The value of a key.
     pub fn get(&self, key: &K) -> Option<&V> {
         self.place(key).ok().map(|place| &self.0[place].1)
     }
 
-    /// The value of a key.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.place(key).ok().map(|place| &mut self.0[place].1)
     }
 
-    /// The value of a key, which is made if there is none.
     pub fn get_or_insert_with(&mut self, key: &K, make: impl FnOnce() -> V) -> &mut V
     where
         K: Clone,
@@ -42,7 +38,6 @@ impl<K: Ord, V> Few<K, V> {
         &mut self.0[place].1
     }
 
-    /// Puts a value in the place of the one of this key.
     pub fn insert(&mut self, key: K, value: V) {
         match self.place(&key) {
             Ok(place) => self.0[place].1 = value,
@@ -53,7 +48,7 @@ impl<K: Ord, V> Few<K, V> {
         }
     }
 
-    /// Takes the value of a key out. What holds nothing takes no room.
+    /// Frees the allocation with the last entry.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let (_, value) = self.0.remove(self.place(key).ok()?);
         if self.0.is_empty() {
@@ -62,53 +57,38 @@ impl<K: Ord, V> Few<K, V> {
         Some(value)
     }
 
-    /// Whether there is a value of this key.
     pub fn contains_key(&self, key: &K) -> bool {
         self.place(key).is_ok()
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The first key after this one, or the first of all.
-    pub fn key_after(&self, key: Option<&K>) -> Option<&K> {
-        let place = key.map_or(0, |key| self.0.partition_point(|(held, _)| held <= key));
-        self.0.get(place).map(|(key, _)| key)
-    }
-
-    /// The keys, rising.
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.0.iter().map(|(key, _)| key)
     }
 
-    /// The values, by rising key.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.0.iter().map(|(_, value)| value)
     }
 
-    /// The values, by rising key.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.0.iter_mut().map(|(_, value)| value)
     }
 
-    /// Keys and values, by rising key.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.0.iter().map(|(key, value)| (key, value))
     }
 
-    /// Keys and values, by rising key.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         self.0.iter_mut().map(|(key, value)| (&*key, value))
     }
 
-    /// Forgets all.
     pub fn clear(&mut self) {
         self.0 = Vec::new();
     }
@@ -122,7 +102,6 @@ impl<K: Ord, V> FromIterator<(K, V)> for Few<K, V> {
     }
 }
 
-/// A set of few.
 #[derive(Clone, Debug)]
 pub struct FewOf<T>(Few<T, ()>);
 
@@ -133,42 +112,34 @@ impl<T> Default for FewOf<T> {
 }
 
 impl<T: Ord> FewOf<T> {
-    /// Puts one in.
     pub fn insert(&mut self, one: T) {
         self.0.insert(one, ());
     }
 
-    /// Takes one out, if it is there.
     pub fn remove(&mut self, one: &T) {
         self.0.remove(one);
     }
 
-    /// Whether this one is there.
     pub fn contains(&self, one: &T) -> bool {
         self.0.contains_key(one)
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All, rising.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.keys()
     }
 
-    /// Forgets those for which `keep` is false.
     pub fn retain(&mut self, keep: impl Fn(&T) -> bool) {
         self.0.0.retain(|(one, ())| keep(one));
     }
 
-    /// Forgets all.
     pub fn clear(&mut self) {
         self.0.clear();
     }
@@ -204,8 +175,6 @@ mod tests {
                 few.iter().eq(tree.iter()) && few.keys().eq(tree.keys()) && few.values().eq(tree.values())
             );
             assert_eq!((few.len(), few.contains_key(&3)), (tree.len(), tree.contains_key(&3)));
-            assert_eq!(few.key_after(None), tree.keys().next());
-            assert_eq!(few.key_after(Some(&7)), tree.range(8..).map(|(key, _)| key).next());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Keys: who signs, and the one way in which a signature is checked.
+//! Ed25519 keys, signing and strict verification.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -10,8 +10,7 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use crate::digest::{NotHex, order, parse_hex_32};
 
-/// An ed25519 public key. A node is named by its key, which is also the key of its network identity;
-/// the holders of roles are named the same way.
+/// Identifies a node, on the network too, or the holder of a role.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, SchemaRead, SchemaWrite)]
 pub struct PublicKey(pub [u8; 32]);
 
@@ -27,7 +26,6 @@ impl PartialOrd for PublicKey {
     }
 }
 
-/// A node's name: its public key.
 pub type NodeId = PublicKey;
 
 impl PublicKey {
@@ -75,7 +73,6 @@ impl<'de> Deserialize<'de> for PublicKey {
     }
 }
 
-/// An ed25519 signature.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct Signature(pub [u8; 64]);
 
@@ -85,7 +82,7 @@ impl fmt::Debug for Signature {
     }
 }
 
-/// A secret key with its public half. Never printed. Held once in memory, however many have a copy.
+/// The secret is never printed, and clones share one copy of it.
 #[derive(Clone)]
 pub struct KeyPair(Arc<SigningKey>);
 
@@ -100,12 +97,10 @@ impl KeyPair {
         self.0.to_bytes()
     }
 
-    /// The public half.
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
 
-    /// Signs `message`.
     pub fn sign(&self, message: &[u8]) -> Signature {
         Signature(self.0.sign(message).to_bytes())
     }

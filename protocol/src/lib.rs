@@ -47,13 +47,12 @@
 //! // Then: node.handle(now, input, &mut outbox) for every input, and again at node.next_deadline().
 //! assert_eq!(node.next_deadline(), None, "nothing is due before the first input");
 //! ```
-//! A driver implements [`node::Outbox`], hands in [`node::Input`]s, and keeps [`node::Record`]s. It decides
-//! nothing. Two drivers exist: the agent, on tokio and libp2p, and the simulator, in virtual time.
+//! A driver implements [`node::Outbox`], supplies [`node::Input`]s and stores [`node::Record`]s. It makes no decisions.
+//! There are two: the agent, on tokio and libp2p, and the simulator, in virtual time.
 //!
 //! # What is deliberately absent
-//! A clock, IO, threads, randomness and hash-ordered maps: `clippy.toml` refuses them here. Logging: the
-//! one stream of [`node::Event`]s says what happened. Floating point: no float decides anything.
-//! Retries of lost frames: what is due is looked at again after every input.
+//! Clocks, IO, threads, randomness and hash-ordered maps are banned by `clippy.toml`. [`node::Event`]s replace logging.
+//! No decision uses floating point. Lost frames need no retry queue, since due work is re-evaluated after every input.
 
 pub mod bounds;
 pub mod digest;

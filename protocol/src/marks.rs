@@ -1,13 +1,11 @@
-//! Rare branches, by name: the ones that the simulator's seeds in CI must reach.
+//! Coverage marks: rare branches that the simulator's CI seeds must reach.
 //!
-//! `mark!(Name)` stands where the branch is; `mark!(Name if condition)` where only some of what comes by
-//! is meant. Both are nothing at all unless the feature `marks` is on, which no shipped build enables.
-//! With it, `collect` says which marks one call reached in its thread.
+//! `mark!(Name)` records that a line was reached, `mark!(Name if condition)` only if the condition holds. Both compile
+//! to nothing without the feature `marks`, which no shipped build enables.
 
-/// Lists the marks once: name, what it means to be there, and the file that has it.
+/// Defines each mark with its description and file.
 macro_rules! marks {
     ($($(#[doc = $what:literal])+ $name:ident in $file:literal;)+) => {
-        /// A rare branch of the core.
         #[cfg(feature = "marks")]
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Mark {
@@ -16,24 +14,21 @@ macro_rules! marks {
 
         #[cfg(feature = "marks")]
         impl Mark {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name),+];
 
-            /// Its name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)+
                 }
             }
 
-            /// What it means to be there, in a sentence.
             pub fn means(self) -> &'static str {
                 match self {
                     $(Self::$name => concat!($($what),+).trim_ascii(),)+
                 }
             }
 
-            /// The file that has it, below the crate's `src`.
+            /// Relative to the crate's `src`.
             pub fn file(self) -> &'static str {
                 match self {
                     $(Self::$name => $file,)+
@@ -46,25 +41,25 @@ macro_rules! marks {
 marks! {
     /// The term changes while a wave is open and others are still to come.
     TermInMidWave in "node/tracked.rs";
-    /// A stop becomes known in the very reading that opens more.
+    /// A stop arrives in the same update that opens more ranks.
     StopRacesGrant in "node/tracked.rs";
     /// A stop becomes known after done: it wins.
     StopAfterDone in "node/tracked.rs";
-    /// An operator promotes what failures hold.
+    /// An operator promotes a rollout that failures hold.
     PromoteDuringHold in "node/tracked.rs";
-    /// Two manifests of one order are here.
+    /// Two manifests have the same sequence.
     TwinsMeet in "node/merge.rs";
-    /// A manifest's twin was put away before it came.
+    /// A manifest duplicates the sequence of a retired one.
     TwinOfBuried in "node/merge.rs";
-    /// A node hears what it signed in an earlier life and had lost.
+    /// A node receives a fact that it signed in an earlier boot and lost.
     OwnFactComesBack in "node/merge.rs";
     /// A member that was silent is back.
     MemberComesBack in "node/tracked.rs";
-    /// A juror asks another for signs of life of jurors that it does not hear itself.
+    /// A juror asks another for beacons of jurors that it does not hear from.
     JurorMissed in "node/inquiry.rs";
     /// A juror asks another for news of open members that it does not hear itself.
     MemberMissed in "node/inquiry.rs";
-    /// A beacon from later than the disk knows: the disk was restored.
+    /// The node's own beacon is newer than its disk: the disk was restored.
     RestoredDiskDetected in "node/signing.rs";
     /// A statement is not signed because its register holds more already.
     LowerStatementNotSigned in "node/signing.rs";
@@ -74,23 +69,23 @@ marks! {
     TooFewSignersRefused in "node/accept.rs";
     /// A proposal in a term that its author does not lead, or a vote without a seat.
     NoSeatRefused in "node/accept.rs";
-    /// Somebody has said two things of one rank: the lesser of them is not taken.
+    /// An author signed two facts of equal rank; the lesser is ignored.
     EquivocationRefused in "node/accept.rs";
-    /// A third manifest of one order finds no room.
+    /// A third manifest with the same sequence is refused.
     ThirdTwinRefused in "node/accept.rs";
-    /// A fact of a rollout that was put away.
+    /// A fact about a retired rollout is refused.
     CollectedRefused in "node/accept.rs";
-    /// A manifest below what is done.
+    /// A manifest is older than the newest done release.
     OlderThanDone in "node/keep.rs";
     /// A manifest whose ending is known comes again.
     TombstoneKeepsOut in "node/keep.rs";
     /// Later releases push out one that never ended.
     PushedOut in "node/keep.rs";
-    /// A release has no place any more, but is in the middle of a trial.
+    /// Retiring a rollout waits for its trial to end.
     PutAwayWaits in "node/keep.rs";
-    /// A binding below done binds nothing any more.
+    /// A binding older than the newest done release is dropped.
     BindingForgotten in "node/keep.rs";
-    /// A manifest comes before what it names.
+    /// A fact arrives before a document that it refers to.
     MissingParent in "node/mod.rs";
     /// A register changes faster than it is passed on.
     RelayHeldBack in "node/relays.rs";
@@ -104,7 +99,7 @@ marks! {
     SyncGivenUp in "node/syncing.rs";
     /// A beacon shows a stop that is not known here.
     StopSeenInBeacon in "node/syncing.rs";
-    /// Digests differ although nothing moves.
+    /// Digests differ although nothing has changed recently.
     GapFound in "node/syncing.rs";
     /// Jurors change the term because its leader is silent.
     LeaderSilent in "node/juror.rs";
@@ -112,9 +107,9 @@ marks! {
     LeaderStuck in "node/juror.rs";
     /// A juror follows others into a later term.
     TermFollowed in "node/juror.rs";
-    /// A juror stops what stands still for too long.
+    /// A juror stops a rollout that has stalled for too long.
     StopExpired in "node/juror.rs";
-    /// What a juror opened was not opened by enough others for too long.
+    /// Too few jurors joined a juror's opening in time.
     StopNotFollowed in "node/juror.rs";
     /// A juror's own count of failures stops it.
     StopOnEvidence in "node/juror.rs";
@@ -136,25 +131,25 @@ marks! {
     GoneAfterBake in "rollout/view.rs";
     /// An open node did not stage in time.
     StagedTooLate in "rollout/view.rs";
-    /// A member waits for bytes or for its turn for longer than silence would be borne.
+    /// A staged member waits for another trial for longer than `stage_s`.
     WaitsForItsTurn in "rollout/view.rs";
-    /// A member is open and leaves its place in the wave to one that was opened instead of it.
+    /// An open member yields to its replacement.
     PlaceIsTaken in "node/install/announce.rs";
     /// A member that had announced its trial gives way to another.
     AnnouncementTakenBack in "node/install/announce.rs";
-    /// A juror's clock stands, because too few others are fresh.
+    /// A juror's clock pauses because too few jurors are fresh.
     ClockStands in "rollout/view.rs";
-    /// A rank that was open may not go on while it waits for news.
+    /// An open member becomes blocked while it waits for news.
     NewsComesTooLate in "node/install/announce.rs";
     /// A juror's fresh news shows a stop that this node lacks.
     NewsShowsStop in "node/install/announce.rs";
-    /// A stop comes between a node's word to jurors and its switch.
+    /// A stop arrives between announcement and switch.
     StopBeforeSwitch in "node/install/announce.rs";
-    /// A pause comes between a node's word to jurors and its switch.
+    /// A pause arrives between announcement and switch.
     PauseBeforeSwitch in "node/install/announce.rs";
     /// A later release is done before a node's switch.
     OvertakenBeforeSwitch in "node/install/announce.rs";
-    /// Jurors have to be told again.
+    /// An announcement is repeated.
     ToldAgain in "node/install/announce.rs";
     /// A stop comes in the middle of a trial.
     StopInTrial in "node/install/trial.rs";
@@ -162,23 +157,23 @@ marks! {
     FailsInBake in "node/install/trial.rs";
     /// A later release has taken the place of one that was not done.
     TakenOver in "node/install/trial.rs";
-    /// Who was enrolled later finds the wave closed.
+    /// A late joiner waits for the rollout to be done.
     LateJoinerWaits in "node/install/bytes.rs";
-    /// Who was enrolled later takes what is done.
+    /// A late joiner installs a done release.
     LateJoinerTakes in "node/install/bytes.rs";
-    /// A delta could not be had: the next way is tried.
+    /// A recipe failed and the next is tried.
     DeltaFallsBack in "node/install/bytes.rs";
-    /// What runs here is not older than what is released.
+    /// The running release is not older than the new one.
     SkipsOlder in "node/install/bytes.rs";
-    /// New holders are named to a fetch under way.
+    /// A running fetch gets new holders.
     HoldersGrew in "node/install/bytes.rs";
-    /// A stop comes while bytes are on their way.
+    /// A stop arrives during fetching or staging.
     StopWhileFetching in "node/install/mod.rs";
-    /// The agent ended inside a trial and goes on with it.
+    /// The agent restarts during a trial and resumes it.
     TrialResumed in "node/install/resume.rs";
-    /// The agent ended too often inside a trial.
+    /// The agent restarted too often during a trial.
     TrialGivenUp in "node/install/resume.rs";
-    /// The rollout was stopped while the agent was away from its trial.
+    /// The agent restarts during a trial and finds the rollout stopped.
     StopFoundInResume in "node/install/resume.rs";
     /// The release had failed here before the agent ended.
     FailureRecalled in "node/install/resume.rs";
@@ -207,7 +202,7 @@ mod reached {
         REACHED.with_borrow_mut(|reached| reached.insert(mark));
     }
 
-    /// Runs `play` and says which marks it reached in this thread.
+    /// Runs `play` and returns the marks that it reached in this thread.
     pub fn collect<R>(play: impl FnOnce() -> R) -> (R, BTreeSet<Mark>) {
         let before = REACHED.take();
         let result = play();

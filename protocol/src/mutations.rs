@@ -32,10 +32,8 @@ macro_rules! mutations {
 
         #[cfg(feature = "mutations")]
         impl Mutation {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name),+];
 
-            /// Its name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)+
@@ -49,7 +47,7 @@ macro_rules! mutations {
                 }
             }
 
-            /// The properties of the design of which one must catch it, the likeliest first.
+            /// One of these properties must catch it; the likeliest is first.
             pub fn caught_by(self) -> &'static [&'static str] {
                 match self {
                     $(Self::$name => &[$($caught),+],)+
@@ -76,7 +74,7 @@ mutations! {
     SilenceIsHealthy: ["S4"];
     /// Failures do not hold the gate.
     HoldIgnored: ["S4"];
-    /// Who was enrolled after the release does not wait until it is done.
+    /// A late joiner does not wait until the rollout is done.
     LateJoinerUngated: ["S4"];
     /// A member begins although another was opened instead of it.
     LateStartersIgnored: ["S4"];
@@ -88,29 +86,29 @@ mutations! {
     PauseIgnored: ["S5"];
     /// A node activates without fresh news from jurors.
     FreshnessIgnored: ["S5"];
-    /// A node switches before jurors have seen that it tries.
+    /// A node switches before jurors have acknowledged its announcement.
     NobodyTold: ["L3"];
-    /// An own fact leaves before it is durable.
+    /// A node sends its own fact before it is durable.
     SendBeforePersisted: ["S9"];
-    /// The switch begins before the trial is on record.
+    /// The switch begins before the trial is durable.
     SwitchBeforePersisted: ["S9"];
-    /// What was put away is forgotten.
+    /// Retired rollouts leave no tombstone.
     TombstonesDropped: ["S9"];
-    /// What removed keys have signed counts on.
+    /// Signatures of removed keys still count.
     RemovedKeysCount: ["S1"];
-    /// A node signs before others have told it what it signed earlier.
+    /// A node signs before it has recovered its earlier facts.
     SignBeforeRecovered: ["S10"];
     /// A juror proposes in terms that it does not lead.
     ProposeWithoutLeading: ["S3"];
     /// Two jurors count as a term's leader.
     TwoLeaders: ["S3"];
-    /// The order of releases means nothing.
+    /// The order of releases is ignored.
     LowerSequence: ["S2"];
     /// A node goes back to the slot before the one that its trial began from.
     WrongSlot: ["S2"];
     /// A completed release keeps no slot but its anchor.
     SlotsDropped: ["S6"];
-    /// Two releases of one place in the order are no conflict.
+    /// Two releases with the same sequence do not conflict.
     TwinsIgnored: ["S8"];
     /// Writes that are durable stay in the queue.
     WritesNeverLetGo: ["S7"];
@@ -124,13 +122,13 @@ mutations! {
     LeaderForLife: ["L2", "L1"];
     /// Failed nodes stop nothing.
     EvidenceIgnored: ["L3"];
-    /// One juror's word stops a release.
+    /// A single juror can stop a release.
     OneJurorStops: ["S5", "L3"];
-    /// What a sync brings is not taken.
+    /// Facts received by sync are dropped.
     SyncDeaf: ["L1", "S10"];
-    /// Syncs keep their quickest pace for ever.
+    /// Syncs never slow down.
     NeverIdle: ["L5"];
-    /// That too few jurors are there is not said.
+    /// A lack of fresh jurors is not reported.
     TooFewUnsaid: ["L6"];
 }
 
@@ -139,7 +137,7 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Mutation>> = const { std::cell::Cell::new(None) };
 }
 
-/// Runs `play` with `mutation` planted in this thread, and takes it out again, also if `play` panics.
+/// Runs `play` with `mutation` planted in this thread. The previous state is restored even on panic.
 #[cfg(feature = "mutations")]
 pub fn with<R>(mutation: Option<Mutation>, play: impl FnOnce() -> R) -> R {
     struct Uproot(Option<Mutation>);

@@ -1,25 +1,23 @@
-//! Finds names in lists that are ordered by them.
+//! Interpolation search for node ids.
 //!
-//! Names are keys, and keys are as good as random: where one stands follows nearly from its first bytes. Nobody
-//! has to keep to that: of names that were chosen to stand elsewhere each costs no more than halving the list.
+//! Ids are near uniform, so their first bytes predict their position. Adversarial ids only degrade it to logarithmic
+//! time.
 
 use crate::digest::first_number;
 use crate::identity::NodeId;
 
-/// A name's first eight bytes, in the order of names.
 pub fn first_bytes(node: &NodeId) -> u64 {
     first_number(&node.0)
 }
 
-/// The first place in a list of `length`, ordered by the numbers that `at` gives, whose number is at least `wanted`.
+/// The first index whose value, given by `at`, is at least `wanted`. Values must be sorted.
 pub fn first_from(length: usize, wanted: u64, at: impl Fn(usize) -> u64) -> usize {
     let guess = (u128::from(wanted) * length as u128) >> 64;
     let guess = usize::try_from(guess).unwrap_or(length);
     first_near(length, guess, 8, |place| at(place) < wanted)
 }
 
-/// The first place in a list of `length` that does not lie `before` what is wanted. It is looked for around `guess`,
-/// at steps that begin with `step` and grow.
+/// The first index for which `before` is false. Gallops outwards from `guess`, starting with `step`.
 pub(crate) fn first_near(length: usize, guess: usize, step: usize, before: impl Fn(usize) -> bool) -> usize {
     let (mut low, mut high, mut step) = (0, length, step);
     if guess < length && before(guess) {
@@ -50,29 +48,29 @@ pub(crate) fn first_near(length: usize, guess: usize, step: usize, before: impl 
     low
 }
 
-/// The place of `node` in a list of `length` that is ordered by the names that `at` gives.
+/// The ids that `at` returns must be sorted.
 pub fn place_of<'a>(length: usize, node: &NodeId, at: impl Fn(usize) -> &'a NodeId) -> Option<usize> {
     let wanted = first_bytes(node);
     let from = first_from(length, wanted, |place| first_bytes(at(place)));
     (from..length).take_while(|place| at(*place) <= node).find(|place| at(*place) == node)
 }
 
-/// The places of names in a list that has an order of its own.
+/// An index into an unsorted list of node ids.
 #[derive(Clone, Debug, Default)]
 pub struct Places {
-    /// The names' first bytes and their places, ordered.
+    /// Id prefixes with their positions, sorted.
     list: Vec<(u64, u32)>,
 }
 
 impl Places {
-    /// The places of `nodes`, which are all different.
+    /// `nodes` must be distinct.
     pub fn of(nodes: &[NodeId]) -> Self {
         let mut list: Vec<(u64, u32)> = (0..).zip(nodes).map(|(place, n)| (first_bytes(n), place)).collect();
         list.sort_unstable();
         Self { list }
     }
 
-    /// The place of `node` in `nodes`, the list that these places are of.
+    /// `nodes` must be the list that this index was built from.
     pub fn find(&self, nodes: &[NodeId], node: &NodeId) -> Option<u32> {
         let wanted = first_bytes(node);
         let from = first_from(self.list.len(), wanted, |place| self.list[place].0);
@@ -86,7 +84,7 @@ mod tests {
     use super::*;
     use crate::digest::Digest;
 
-    /// Names as keys are, names that differ late alone, names that crowd at both ends.
+    /// Shape 0 is uniform, 1 shares a long prefix, and 2 clusters at both ends.
     fn names(count: u32, sort: u32) -> Vec<NodeId> {
         let name = |number: u32| {
             let mut bytes = Digest::of(&number.to_be_bytes()).0;

@@ -1,23 +1,19 @@
-//! A sorted list in short pieces: holds many small things close together, and takes one in or lets one go without
-//! moving many. A thousand nodes in one process hold the same few hundred facts each; with a tree's nodes half of
-//! that memory would be room for more.
+//! A sorted multimap stored in short segments: compact, with cheap insertion and removal. Thousands of simulated nodes
+//! hold hundreds of facts each, and a B-tree would leave half of that memory unused.
 
 use std::cmp::Ordering;
 
 use crate::identity::NodeId;
 use crate::places::{first_bytes, first_near};
 
-/// Entries of one piece.
 const PIECE_MAX: usize = 64;
-/// Entries from a guess to the next look, at first: about as far as a guess is off.
+/// The first galloping step: about the error of a guess.
 const STEP: usize = 3;
-/// A piece makes room for so many more entries at once.
+/// Entries by which a full segment grows.
 const ROOM: usize = 16;
 
-/// A key with its place among all keys as a number, in the order of keys. Keys are as good as random: where one stands
-/// in a piece follows nearly from its number, and whoever looks there first touches little memory.
+/// A key with an order-preserving, near uniform number, for interpolation search.
 pub(crate) trait Ranked: Ord + Copy {
-    /// The number.
     fn number(&self) -> u64;
 }
 
@@ -33,7 +29,7 @@ impl Ranked for NodeId {
     }
 }
 
-/// Some entries, at least one, with the keys of the first and of the last: who looks for another touches no more of it.
+/// Never empty. Caches its first and last key, so that a search need not touch the entries.
 #[derive(Clone, Debug)]
 struct Piece<K, V> {
     first: K,
@@ -42,13 +38,12 @@ struct Piece<K, V> {
 }
 
 impl<K: Copy, V> Piece<K, V> {
-    /// Of no entries there is none.
     fn of(entries: Vec<(K, V)>) -> Option<Self> {
         let (first, last) = (entries.first()?.0, entries.last()?.0);
         Some(Self { first, last, entries })
     }
 
-    /// Notes which keys are first and last. Whether there are any.
+    /// Returns false if the segment is empty.
     fn note_ends(&mut self) -> bool {
         let ends = self.entries.first().zip(self.entries.last()).map(|(first, last)| (first.0, last.0));
         (self.first, self.last) = ends.unwrap_or((self.first, self.last));
@@ -56,7 +51,7 @@ impl<K: Copy, V> Piece<K, V> {
     }
 }
 
-/// Values by keys. Several may share a key: they stand in an order of their own.
+/// Values that share a key are ordered by the caller's comparison.
 #[derive(Clone, Debug)]
 pub(crate) struct Sorted<K, V> {
     pieces: Vec<Piece<K, V>>,
@@ -68,16 +63,15 @@ impl<K, V> Default for Sorted<K, V> {
     }
 }
 
-/// Where an entry stands: its piece, and its place there.
+/// A segment's index, and an index within it.
 type Place = (usize, usize);
 
 impl<K: Ranked, V> Sorted<K, V> {
-    /// Whether nothing is held.
     pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
 
-    /// The first place whose key is at least this one; it may be the end of a piece.
+    /// The first position with at least this key; may be the end of a segment.
     fn first_from(&self, key: K) -> Place {
         let guess = (u128::from(key.number()) * self.pieces.len() as u128) >> 64;
         let guess = usize::try_from(guess).unwrap_or(0);
@@ -86,13 +80,13 @@ impl<K: Ranked, V> Sorted<K, V> {
         let Some(Piece { first, last, entries }) = self.pieces.get(piece) else { return (piece, 0) };
         let span = last.number().saturating_sub(first.number());
         let ahead = key.number().saturating_sub(first.number());
-        // Without their last bits, so that the product fits.
+        // Drop the low bits so that the product fits.
         let guess = (ahead >> 8) * entries.len() as u64 / ((span >> 8) + 1);
         let guess = usize::try_from(guess).unwrap_or(entries.len());
         (piece, first_near(entries.len(), guess, STEP, |place| entries[place].0 < key))
     }
 
-    /// The entry at a place, or at the beginning of the next piece if the place is the end of one.
+    /// The end of a segment resolves to the start of the next.
     fn at(&self, (piece, place): Place) -> Option<(Place, &(K, V))> {
         match self.pieces.get(piece)?.entries.get(place) {
             Some(entry) => Some(((piece, place), entry)),
@@ -100,8 +94,7 @@ impl<K: Ranked, V> Sorted<K, V> {
         }
     }
 
-    /// Where the value stands that is equal in `order`, or where it belongs. `order` says how a held value of
-    /// this key compares to the one that is looked for.
+    /// Like `binary_search_by`. `order` compares a stored value of this key with the wanted one.
     fn search(&self, key: K, order: impl Fn(&V) -> Ordering) -> Result<Place, Place> {
         let mut end = self.first_from(key);
         while let Some((place, (held, value))) = self.at(end) {
@@ -117,7 +110,7 @@ impl<K: Ranked, V> Sorted<K, V> {
         Err(end)
     }
 
-    /// Puts a value in the place of the one that is equal in this order, or beside the others of its key.
+    /// Inserts a value, replacing the one of this key that `order` finds equal.
     pub(crate) fn put(&mut self, key: K, value: V, order: impl Fn(&V) -> Ordering) -> Option<V> {
         match self.search(key, order) {
             Ok((piece, place)) => Some(std::mem::replace(&mut self.pieces[piece].entries[place].1, value)),
@@ -128,7 +121,6 @@ impl<K: Ranked, V> Sorted<K, V> {
         }
     }
 
-    /// Puts a value at a place where it belongs.
     fn insert(&mut self, (piece, place): Place, key: K, value: V) {
         let Some(Piece { entries, .. }) = self.pieces.get_mut(piece) else {
             return self.pieces.extend(Piece::of(vec![(key, value)]));
@@ -148,7 +140,7 @@ impl<K: Ranked, V> Sorted<K, V> {
         }
     }
 
-    /// The first value of this key for which `is` is true. What puts it in order must not change.
+    /// The first value of this key that matches. The caller must not change its order.
     pub(crate) fn get_mut(&mut self, key: K, is: impl Fn(&V) -> bool) -> Option<&mut V> {
         let (piece, place) = self.first_of(key, is)?;
         Some(&mut self.pieces[piece].entries[place].1)
@@ -196,12 +188,10 @@ impl<K: Ranked, V> Sorted<K, V> {
         here.iter().chain(later).take_while(move |(key, _)| *key <= last).map(|(_, value)| value)
     }
 
-    /// All, by rising key.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.pieces.iter().flat_map(|piece| &piece.entries)
     }
 
-    /// Keeps those for which `keep` is true.
     pub(crate) fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
         self.pieces.retain_mut(|piece| {
             piece.entries.retain(|(key, value)| keep(key, value));

@@ -1,4 +1,4 @@
-//! The core's own time: integers that the driver hands in. Nothing here reads a clock.
+//! Time as integers supplied by the driver. Nothing here reads a clock.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -17,15 +17,12 @@ pub struct Span(pub u64);
 pub type UnixSeconds = u64;
 
 impl Span {
-    /// `seconds` as a span.
     pub const fn seconds(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1000))
     }
-    /// `milliseconds` as a span.
     pub const fn milliseconds(milliseconds: u64) -> Self {
         Self(milliseconds)
     }
-    /// This span `factor` times over.
     pub const fn times(self, factor: u64) -> Self {
         Self(self.0.saturating_mul(factor))
     }

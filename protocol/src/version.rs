@@ -1,4 +1,4 @@
-//! Versions of agents: what a signed document may ask for, and what peers say that they run.
+//! Agent versions, as required by documents and reported by peers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,37 +9,31 @@ use wincode::{SchemaRead, SchemaWrite};
 /// The version of an agent, such as `0.2.0`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite)]
 pub struct AgentVersion {
-    /// The first number.
     pub major: u16,
-    /// The second.
     pub minor: u16,
-    /// The third.
     pub patch: u16,
 }
 
-/// Not the version of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("\"{0}\" is not the version of an agent: write three numbers, such as 0.2.0")]
 pub struct BadVersion(String);
 
 impl AgentVersion {
-    /// The first agents that were released. They understand documents without extensions alone.
+    /// The first release, which reads only documents without extensions.
     pub const FIRST: Self = Self::new(0, 1, 0);
     /// The first agents that read extensions.
     pub const EXTENSIBLE: Self = Self::new(0, 2, 0);
-    /// This program.
+    /// This build.
     pub const OWN: Self = Self::new(
         number(env!("CARGO_PKG_VERSION_MAJOR")),
         number(env!("CARGO_PKG_VERSION_MINOR")),
         number(env!("CARGO_PKG_VERSION_PATCH")),
     );
 
-    /// A version.
     pub const fn new(major: u16, minor: u16, patch: u16) -> Self {
         Self { major, minor, patch }
     }
 
-    /// Whether it is [`Self::FIRST`]: for what is left out where nothing else is said.
     pub fn is_first(&self) -> bool {
         *self == Self::FIRST
     }

@@ -1,5 +1,5 @@
-//! A body's bytes and their signatures, shared by all who hold them: a fact lies in a register, in a record and
-//! in frames at once, and a census has megabytes.
+//! Reference-counted bodies and signatures. A fact is in a register, a record and frames at once, and a census can take
+//! megabytes.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -9,7 +9,7 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::fact::KeySignature;
 
-/// Bytes that are copied only when somebody changes them. Encoded like a plain list of bytes.
+/// Copy-on-write; encoded like a plain list of bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct Body(Arc<Vec<u8>>);
 
@@ -38,7 +38,7 @@ impl fmt::Debug for Body {
     }
 }
 
-/// Signatures that are copied only when somebody changes them. Encoded like a plain list.
+/// Copy-on-write; encoded like a plain list.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct Signatures(Arc<Vec<KeySignature>>);
 

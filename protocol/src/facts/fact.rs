@@ -7,8 +7,7 @@
 //! | 32 | fleet |
 //! | rest | 1: the statement in the codec's canonical form; 2: the same as a list of bytes, then the list of extensions |
 //!
-//! What is signed is `SIGNED_DOMAIN` followed by the body. A fact is named by the digest of its body
-//! alone: signatures are no part of its identity.
+//! Signatures cover `SIGNED_DOMAIN` followed by the body. A fact's id is the digest of its body, without signatures.
 
 use std::sync::Arc;
 
@@ -39,96 +38,75 @@ const PLAIN: u8 = 1;
 const EXTENDED: u8 = 2;
 const HEADER_BYTES: usize = 34;
 
-/// One key's signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct KeySignature {
-    /// Whose.
     pub key: PublicKey,
     /// Over `SIGNED_DOMAIN` and the body.
     pub signature: Signature,
 }
 
-/// A fact as it travels and as it lies on disk: not yet verified.
+/// A fact as sent and stored; not yet verified.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct SignedFact {
-    /// See the table above.
+    /// Laid out as in the module's table.
     pub body: Body,
-    /// By rising key; at most `SIGNATURES_MAX`.
+    /// Sorted by key; at most `SIGNATURES_MAX`.
     pub signatures: Signatures,
 }
 
 impl SignedFact {
-    /// Whether its signatures are few enough, and each key's is there once.
     fn has_sound_list(&self) -> bool {
         (1..=SIGNATURES_MAX).contains(&self.signatures.len())
             && self.signatures.is_sorted_by(|one, next| one.key < next.key)
     }
 }
 
-/// What a fact states.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Statement {
-    /// Who may sign what.
     Policy(Arc<Policy>),
-    /// Who takes part.
     Census(Arc<Census>),
-    /// What is released.
     Manifest(Arc<Manifest>),
-    /// How a node fares.
     Vote(Vote),
-    /// What a juror says.
     Ballot(Ballot),
-    /// What a leader proposes.
     Propose(Propose),
-    /// What an operator orders.
     Command(Command),
-    /// That a node lives.
     Beacon(Beacon),
 }
 
-/// A decoded fact with its place in the merged state. Whether it is *accepted* is another matter.
+/// A decoded fact. It has not necessarily been accepted.
 #[derive(Clone, Debug)]
 pub struct Fact {
-    /// As it travels.
     pub signed: SignedFact,
-    /// What it states.
     pub statement: Statement,
-    /// Its register.
+    /// Identifies its register.
     pub key: Key,
-    /// [`Key::short`] of its register, so that it is computed once.
+    /// Cached [`Key::short`].
     pub short: u64,
-    /// Its place in the register's order.
+    /// Within a register the higher rank wins.
     pub rank: u64,
     /// Digest of the body.
     pub id: Digest,
-    /// The least agent that understands it.
+    /// Minimum agent version.
     pub needs: AgentVersion,
-    /// What the fact adds to the digest of all registers: its id, hashed apart.
+    /// Contribution to the digest of all registers: the id, hashed under another domain.
     pub(super) mixed: Digest,
 }
 
-/// Why bytes are no fact of this fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadFact {
-    /// Longer than its sort allows.
-    #[error("the fact is larger than its sort allows")]
+    #[error("the fact is larger than its type allows")]
     TooLarge,
-    /// A newer format, or none.
     #[error("the fact has an unknown tag or format version")]
     UnknownFormat,
-    /// It has an extension that this program does not understand, and must.
+    /// It has a mandatory extension that this version does not know.
     #[error("it needs version {0} or later of this program, which is {own}", own = AgentVersion::OWN)]
     NeedsAgent(AgentVersion),
-    /// Another fleet's.
     #[error("the fact belongs to another fleet")]
     OtherFleet,
-    /// Not canonical.
     #[error("the fact is not in canonical form")]
     Malformed,
-    /// A bound inside it is broken.
-    #[error("the fact breaks a bound of its sort")]
+    #[error("the fact exceeds a limit of its type")]
     OutOfBounds,
-    /// Signatures are missing, too many, unsorted or doubled.
     #[error("the fact's signatures are missing, too many or out of order")]
     Signatures,
 }
@@ -160,7 +138,6 @@ impl Statement {
         }
     }
 
-    /// What stands beside the fixed form.
     fn extensions(&self) -> Vec<Extension> {
         let mut extensions = Vec::new();
         let needs = match self {
@@ -189,13 +166,12 @@ impl Statement {
         extensions
     }
 
-    /// The least agent that understands it.
+    /// Minimum agent version.
     pub fn needs(&self) -> AgentVersion {
         let extensions = self.extensions();
         if extensions.is_empty() { AgentVersion::FIRST } else { least_agent_of(&extensions) }
     }
 
-    /// Takes in what stands beside the fixed form.
     fn extend(&mut self, extensions: &[Extension]) -> Result<(), BadFact> {
         for Extension { number, needs, value } in extensions {
             match (number, &mut *self, needs) {
@@ -231,7 +207,6 @@ impl Statement {
         }
     }
 
-    /// The body that is signed for this statement in `fleet`.
     pub fn body(&self, fleet: FleetId) -> Body {
         let (statement, extensions) = (self.payload(), self.extensions());
         let (format, payload) = match extensions.is_empty() {
@@ -272,7 +247,7 @@ impl Statement {
         }
     }
 
-    /// The node that speaks, for what nodes say; `None` for what people sign.
+    /// `None` for documents that people sign.
     pub fn author(&self) -> Option<NodeId> {
         match self {
             Self::Vote(x) => Some(x.node),
@@ -283,12 +258,12 @@ impl Statement {
         }
     }
 
-    /// The register of what a node says; `None` for what people sign.
+    /// `None` for documents that people sign.
     pub(crate) fn key_as_said(&self) -> Option<Key> {
         self.author().map(|_| self.key(Digest([0; 32])))
     }
 
-    /// The rollout that it speaks of. A manifest speaks of itself: `id` is its body's digest.
+    /// `id` is the body's digest, which is part of a document's key.
     fn key(&self, id: Digest) -> Key {
         match self {
             Self::Policy(x) => Key::Policy(x.version, id),
@@ -324,33 +299,27 @@ fn body_max(tag: u8) -> usize {
     }
 }
 
-/// Digest that names a body.
 pub fn body_id(body: &[u8]) -> Digest {
     Digest::of_parts("groundswell 2026 body", &[body])
 }
 
-/// What keys sign for a body.
 pub fn signed_message(body: &[u8]) -> Vec<u8> {
     [SIGNED_DOMAIN, body].concat()
 }
 
-/// `key`'s signature over `body`: for signers that add theirs to a document that others have signed.
+/// For adding a signature to a document that others have signed.
 pub fn sign_body(body: &[u8], key: &KeyPair) -> KeySignature {
     KeySignature { key: key.public(), signature: key.sign(&signed_message(body)) }
 }
 
 impl Fact {
-    /// States `statement` in `fleet`, signed by `keys`.
     pub fn sign(fleet: FleetId, statement: Statement, keys: &[&KeyPair]) -> Self {
         let body = statement.body(fleet);
         let signatures = keys.iter().map(|key| sign_body(&body, key)).collect();
         Self::with_signatures(statement, body, signatures)
     }
 
-    /// States `statement` in `fleet`, signed by keys that lie elsewhere: `sign` goes from the message to their signatures.
-    ///
-    /// # Errors
-    /// What `sign` says.
+    /// Signs with external keys: `sign` maps the message to their signatures.
     pub fn sign_elsewhere<E>(
         fleet: FleetId,
         statement: Statement,
@@ -368,7 +337,7 @@ impl Fact {
         Self::assemble(SignedFact { body, signatures: signatures.into() }, statement, needs)
     }
 
-    /// States what the node `author` says, signed by `sign`: from the message to the signature.
+    /// Signs as the node `author`: `sign` maps the message to its signature.
     pub fn sign_as(
         fleet: FleetId,
         statement: Statement,
@@ -383,9 +352,6 @@ impl Fact {
     }
 
     /// Reads a fact: sizes first, then form, then bounds. Signatures are not verified here.
-    ///
-    /// # Errors
-    /// What is wrong with it; nothing was kept.
     pub fn read(fleet: FleetId, signed: SignedFact) -> Result<Self, BadFact> {
         let (_, statement, needs) = Self::read_parts(&signed.body, Some(fleet))?;
         let signatures = &signed.signatures;
@@ -402,14 +368,10 @@ impl Fact {
 
     /// Reads a body that may still lack signatures: for the tools that sign documents.
     /// With `fleet` the body must belong to it.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn read_body(body: &[u8], fleet: Option<FleetId>) -> Result<(FleetId, Statement), BadFact> {
         Self::read_parts(body, fleet).map(|(fleet, statement, _)| (fleet, statement))
     }
 
-    /// The fleet, the statement, and the least agent that understands it.
     fn read_parts(
         body: &[u8],
         fleet: Option<FleetId>,
@@ -440,8 +402,8 @@ impl Fact {
         Ok((named, statement, needs))
     }
 
-    /// Reads a document that this program does not understand, as far as its fixed form goes: to tell people what it is.
-    /// `None` if it is damaged, or no document that people sign.
+    /// Reads only the fixed form of a document that needs a newer agent, in order to name it. `None` if it is malformed
+    /// or not a policy, census or manifest.
     pub(crate) fn read_newer(signed: &SignedFact) -> Option<Self> {
         let (&tag, payload) = (signed.body.first()?, signed.body.get(HEADER_BYTES..)?);
         let extended: Extended = codec::decode(payload).ok()?;
@@ -477,7 +439,7 @@ impl Fact {
         Self { signed, statement, short: key.short(), key, rank, id, needs, mixed }
     }
 
-    /// Whether its author, and nobody else, signed it; `holds` says which signatures hold.
+    /// Whether exactly its author signed it. `verify` checks one signature.
     pub fn author_signed_if(&self, holds: impl Fn(&KeySignature) -> bool) -> bool {
         swappable!(author_signed_if());
         match (self.statement.author(), self.signed.signatures.as_slice()) {
@@ -486,18 +448,16 @@ impl Fact {
         }
     }
 
-    /// Whether at least the role's threshold of its keys signed. Stops at the threshold, so the cost
-    /// is bounded by it; signatures of other keys are passed over.
+    /// Whether the role's threshold is met. Verification stops at the threshold and skips other keys.
     pub fn role_signed(&self, role: &Role) -> bool {
         self.role_signed_if(role, |one| self.is_signed(one))
     }
 
-    /// Whether one signature over the body holds.
     pub fn is_signed(&self, one: &KeySignature) -> bool {
         one.key.verify(&signed_message(&self.signed.body), &one.signature)
     }
 
-    /// As [`Fact::role_signed`], where `holds` says which signatures hold.
+    /// Like [`Fact::role_signed`], with `verify` checking each signature.
     pub fn role_signed_if(&self, role: &Role, holds: impl Fn(&KeySignature) -> bool) -> bool {
         let threshold = usize::from(role.signatures_needed());
         let ours = self.signed.signatures.iter().filter(|one| role.keys.contains(&one.key));

@@ -1,4 +1,4 @@
-//! What a node measures of a release on itself.
+//! Results of a node's health probes.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -6,7 +6,7 @@ use wincode::{SchemaRead, SchemaWrite};
 /// Longest note of a health report, in bytes of UTF-8; a vote carries it to the whole fleet.
 pub const NOTE_MAX: usize = 256;
 
-/// The verdict of a node's probes on what runs now.
+/// The combined verdict of the probes on the running version.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -14,7 +14,6 @@ pub const NOTE_MAX: usize = 256;
 pub enum Health {
     /// No probe has reached its threshold yet.
     Unknown,
-    /// Every probe passes.
     Healthy,
     /// At least one probe fails.
     Unhealthy,
@@ -39,13 +38,10 @@ pub struct HealthNumbers {
     pub after_ms: u32,
 }
 
-/// A report of the node's own probes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// The verdict.
     pub health: Health,
-    /// The numbers behind it.
     pub numbers: HealthNumbers,
-    /// Why, in words, for people: "GET /health answered 500 three times". At most [`NOTE_MAX`] bytes.
+    /// For example "GET /health answered 500 three times". At most [`NOTE_MAX`] bytes.
     pub note: String,
 }

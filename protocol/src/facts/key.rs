@@ -1,5 +1,4 @@
-//! Registers' names. Their order is the order in which facts depend on each other, so that a list of
-//! facts sorted by key can be accepted from front to back.
+//! Register keys. They sort in dependency order, so facts sorted by key can be accepted front to back.
 
 use super::statements::{BallotKind, RolloutId};
 use crate::digest::{Digest, first_number};
@@ -9,33 +8,24 @@ use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
 use crate::version::AgentVersion;
 
-/// The name of a register. Documents of one number but other bytes get registers of their own: both
-/// are kept, and the pair is the proof of a conflict.
+/// Different documents with the same version get separate registers: the pair proves a conflict.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
-    /// A policy of this version.
     Policy(u32, Digest),
-    /// A census of this version.
     Census(u32, Digest),
-    /// A release of a component.
     Manifest(ComponentName, ReleaseOrder, RolloutId),
-    /// An operator's register of a rollout.
     Command(RolloutId, CommandKind),
-    /// A juror's register of a rollout.
     Ballot(RolloutId, NodeId, BallotKind),
-    /// A leader's register of a rollout.
     Propose(RolloutId, NodeId),
-    /// A node's register of a rollout.
     Vote(RolloutId, NodeId),
-    /// A node's sign of life.
     Beacon(NodeId),
-    /// The same for agents of at least this version, of all that they understand.
+    /// A beacon for agents of at least this version, covering all that they understand.
     LaterBeacon(NodeId, AgentVersion),
 }
 
 impl Key {
-    /// Eight bytes that stand for the key in summaries. The first two bits keep the order of
-    /// dependence, the rest is a digest; two keys that share them are synced as one page's worth of both.
+    /// The key as used in summaries: two bits for dependency order, the rest a digest. Keys that collide are synced
+    /// together.
     pub fn short(&self) -> u64 {
         let numbers;
         let (class, parts): (u64, Vec<&[u8]>) = match self {
@@ -56,7 +46,6 @@ impl Key {
         class << 62 | first_number(&digest.0) >> 2
     }
 
-    /// The rollout that the register belongs to.
     pub fn rollout(&self) -> Option<RolloutId> {
         match self {
             Self::Manifest(_, _, rollout)
@@ -68,7 +57,7 @@ impl Key {
         }
     }
 
-    /// The document that people signed and that the register is about; none for signs of life.
+    /// The policy, census or manifest that the register is about; `None` for beacons.
     pub fn document(&self) -> Option<Digest> {
         match self {
             Self::Policy(_, id) | Self::Census(_, id) => Some(*id),
@@ -76,7 +65,6 @@ impl Key {
         }
     }
 
-    /// Whether it is of a node's signs of life.
     pub fn is_beacon(&self) -> bool {
         matches!(self, Self::Beacon(_) | Self::LaterBeacon(..))
     }

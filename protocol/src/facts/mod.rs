@@ -1,7 +1,6 @@
-//! What the fleet agrees on: signed facts in registers that merge by maximum.
+//! The replicated state: signed facts in registers that merge by maximum.
 //!
-//! A [`fact::Fact`] is a [`fact::Statement`] with signatures; its [`key::Key`] names its register and its
-//! rank its place there; [`registers::Registers`] keep the greatest of each.
+//! A [`Fact`] is a signed [`Statement`]. [`Registers`] keep the highest-ranked fact for each [`Key`].
 
 pub mod body;
 pub mod extension;

@@ -16,16 +16,14 @@ use crate::identity::NodeId;
 use crate::sorted::Sorted;
 use crate::version::AgentVersion;
 
-/// One register.
 #[derive(Clone, Debug)]
 struct Register {
     fact: Arc<Fact>,
     relayed: Relayed,
 }
 
-/// A number that stands for a key: some of the first bits of the names in it, which are keys and digests, then which of
-/// several registers it is, and in the last four bits its sort. So numbers are as good as random, and what one juror says
-/// stands together.
+/// Sort key of a register: a prefix of the ids in its key, two bits for the ballot or command kind, and four for the
+/// category. Values are near uniform, and one juror's ballots are adjacent.
 fn mark(key: &Key, hushed: &[RolloutId]) -> u64 {
     let both = |rollout: &RolloutId, node: &NodeId| {
         first_number(&rollout.0.0).rotate_left(17) ^ first_number(&node.0)
@@ -46,12 +44,11 @@ fn mark(key: &Key, hushed: &[RolloutId]) -> u64 {
 
 const SORT_BITS: u32 = 4;
 
-/// The sort in a number.
 fn sort_of(mark: u64) -> u64 {
     mark & ((1 << SORT_BITS) - 1)
 }
 
-/// The sorts of keys that are walked through. Syncs carry those before beacons.
+/// Syncs carry the categories below `BEACONS`.
 const VOTES: u64 = 6;
 const BEACONS: u64 = 7;
 const HUSHED_VOTES: u64 = 8;
@@ -60,26 +57,25 @@ fn votes_of(rollout: RolloutId, hushed: &[RolloutId]) -> u64 {
     if hushed.contains(&rollout) { HUSHED_VOTES } else { VOTES }
 }
 
-/// All registers of a node. Iteration follows the names in keys, so its order is the same on all nodes.
+/// All registers of a node. Iteration order depends only on the keys, so it is the same on all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Registers {
     all: Sorted<u64, Register>,
-    /// Rollouts whose votes syncs do not carry either.
+    /// Rollouts whose votes are excluded from sync.
     hushed: Vec<RolloutId>,
-    /// Documents that the first agents do not understand, and so nothing that is said about them.
+    /// Minimum agent version of documents that need more than the first. It applies to all facts about them.
     later: Few<Digest, AgentVersion>,
-    /// Policies that the first agents do not understand, by version: commands name them so.
+    /// Minimum agent version by policy version, which is how commands refer to a policy.
     later_policies: Few<u32, AgentVersion>,
-    /// Of all that the first agents understand.
+    /// Covers the facts that every agent understands.
     digest: [u8; 32],
-    /// Of what needs a later agent, by that agent.
+    /// Cover the other facts, by minimum agent version.
     later_digests: Few<AgentVersion, [u8; 32]>,
-    /// How many there are.
     count: usize,
 }
 
 impl Registers {
-    /// Puts `fact` into its register.
+    /// Stores `fact` unless its register holds the same or a greater one.
     pub fn merge(&mut self, fact: &Arc<Fact>) {
         let mark = self.mark(&fact.key);
         let held = self.all.get_mut(mark, |held| held.fact.key == fact.key).map(|held| &mut held.fact);
@@ -99,7 +95,7 @@ impl Registers {
 
     /// Whether `fact` would raise its register. Cheap, so it is asked before a signature is verified.
     pub fn is_new(&self, fact: &Fact) -> bool {
-        // Where many nodes share a process they share what they read: most that comes again is the very same.
+        // Simulated nodes share decoded facts, so most duplicates are the same allocation.
         let is_same = |held: &Arc<Fact>| std::ptr::eq(&**held, fact);
         let mut held = self.all.of(self.mark(&fact.key)).map(|held| &held.fact);
         match held.find(|held| is_same(held) || held.key == fact.key) {
@@ -111,18 +107,15 @@ impl Registers {
         }
     }
 
-    /// The fact in a register.
     pub fn get(&self, key: &Key) -> Option<&Arc<Fact>> {
         self.all.of(self.mark(key)).map(|held| &held.fact).find(|fact| fact.key == *key)
     }
 
-    /// How often changes of a register were passed on lately.
     pub fn relayed_mut(&mut self, key: &Key) -> Option<&mut Relayed> {
         let register = self.all.get_mut(self.mark(key), |held| held.fact.key == *key)?;
         Some(&mut register.relayed)
     }
 
-    /// Forgets a register.
     pub fn remove(&mut self, key: &Key) -> Option<Arc<Fact>> {
         let Register { fact, .. } = self.all.take(self.mark(key), |held| held.fact.key == *key)?;
         self.count -= 1;
@@ -147,36 +140,31 @@ impl Registers {
         votes
     }
 
-    /// The beacons.
     pub fn beacons(&self) -> impl Iterator<Item = &Arc<Fact>> {
         self.of_sorts(BEACONS..=BEACONS)
     }
 
-    /// All registers.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Arc<Fact>)> {
         self.all.iter().map(|(_, held)| (&held.fact.key, &held.fact))
     }
 
-    /// How many registers there are.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// Digest of all facts but beacons, which never rest. Equal exactly when the facts are: it is the
-    /// exclusive or of the facts' ids, hashed apart, so that a change costs one step and not a walk.
+    /// Digest of all facts except beacons, which change constantly. It is the XOR of the hashed ids, so updates are
+    /// O(1).
     ///
-    /// A member could search for facts that cancel each other here; what it wins is that one sync is
-    /// skipped, with one peer, until anything changes.
+    /// A member could craft facts that cancel out, but would only suppress sync with one peer until anything changes.
     pub fn digest(&self) -> Digest {
         self.digest_for(AgentVersion::OWN)
     }
 
-    /// The same of what agents of this version understand.
+    /// Digest of the facts that this agent version understands.
     pub fn digest_for(&self, agent: AgentVersion) -> Digest {
         let mut digest = self.digest;
         for (_, later) in self.later_digests.iter().filter(|(needs, _)| **needs <= agent) {
@@ -185,18 +173,18 @@ impl Registers {
         Digest(digest)
     }
 
-    /// What syncs with an agent of this version carry: all that it understands but beacons and hushed votes.
+    /// The facts that this agent version understands, without beacons and excluded votes.
     pub fn synced_for(&self, agent: AgentVersion) -> impl Iterator<Item = &Arc<Fact>> {
         let all = self.later.is_empty();
         self.of_sorts(0..=BEACONS - 1).filter(move |fact| all || self.needs(fact) <= agent)
     }
 
-    /// The least agent that understands a document with all that it names; the first one if nothing else was noted.
+    /// Minimum agent version for a document and all that it refers to.
     pub fn document_needs(&self, document: Digest) -> AgentVersion {
         self.later.get(&document).copied().unwrap_or_default()
     }
 
-    /// The least agent that understands a fact with the document that it is about.
+    /// Minimum agent version for a fact and the document that it is about.
     pub fn needs(&self, fact: &Fact) -> AgentVersion {
         let Some(document) = fact.key.document().filter(|_| !self.later.is_empty()) else {
             return fact.needs;
@@ -208,49 +196,46 @@ impl Registers {
         self.document_needs(document).max(fact.needs).max(policy.unwrap_or_default())
     }
 
-    /// The same of a policy. To be called before it is merged.
+    /// Call before merging the policy.
     pub fn note_policy_needs(&mut self, version: u32, needs: AgentVersion) {
         if !needs.is_first() {
             self.later_policies.insert(version, needs);
         }
     }
 
-    /// Notes which agents understand a document. To be called before it is merged.
+    /// Call before merging the document.
     pub fn note_needs(&mut self, document: Digest, needs: AgentVersion) {
         if !needs.is_first() {
             self.later.insert(document, needs);
         }
     }
 
-    /// A document was removed, with all that was said of it.
+    /// Call after removing the document and all facts about it.
     pub fn forget_needs(&mut self, document: Digest) {
         self.later.remove(&document);
     }
 
-    /// From now on syncs do not carry this rollout's votes.
     pub fn hush(&mut self, rollout: RolloutId) {
         if !self.hushed.contains(&rollout) {
             let here = self.take_votes(rollout);
             self.hushed.reserve_exact(1);
             self.hushed.push(rollout);
-            here.iter().for_each(|vote| _ = self.merge(vote));
+            here.iter().for_each(|vote| self.merge(vote));
         }
     }
 
-    /// From now on syncs carry them again.
     pub fn unhush(&mut self, rollout: RolloutId) {
         let here = self.take_votes(rollout);
         self.hushed.retain(|hushed| *hushed != rollout);
-        here.iter().for_each(|vote| _ = self.merge(vote));
+        here.iter().for_each(|vote| self.merge(vote));
     }
 
-    /// Those of a hushed rollout stand elsewhere.
+    /// Exclusion changes the votes' sort keys, so they must be reinserted.
     fn take_votes(&mut self, rollout: RolloutId) -> Vec<Arc<Fact>> {
         let keys: Vec<Key> = self.votes(rollout).into_iter().map(|fact| fact.key.clone()).collect();
         keys.iter().filter_map(|key| self.remove(key)).collect()
     }
 
-    /// Notes in the digest what a register held and what it holds.
     fn note(&mut self, before: Option<&Arc<Fact>>, after: Option<&Arc<Fact>>) {
         let sort = before.or(after).map_or(BEACONS, |fact| sort_of(self.mark(&fact.key)));
         if sort >= BEACONS {
@@ -265,7 +250,6 @@ impl Registers {
     }
 }
 
-/// Adds something to a digest, or takes it out again.
 fn add(digest: &mut [u8; 32], change: &[u8; 32]) {
     for (have, change) in digest.iter_mut().zip(change) {
         *have ^= change;

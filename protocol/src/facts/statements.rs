@@ -1,4 +1,4 @@
-//! What nodes say: votes, ballots, proposals and beacons.
+//! Statements that nodes sign: votes, ballots, proposals and beacons.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -19,13 +19,13 @@ pub use crate::trust::manifest::RolloutId;
 pub enum SkipReason {
     /// The component is not configured on this node.
     NoComponent,
-    /// There is no room for it, or it could not be fetched or built for long: the note says which.
+    /// Out of disk space, or fetching or building kept failing; the note says which.
     NoSpace,
     /// What runs here is newer.
     Newer,
 }
 
-/// What a failure was found to be, once the old version had been probed again.
+/// The cause of a failure, judged by probing the old version again.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -33,13 +33,13 @@ pub enum SkipReason {
 pub enum Failure {
     /// The old version has not answered yet, or there is none.
     Unknown,
-    /// The old version fails too: a bad day rather than a bad release.
+    /// The old version fails too, so the release may not be at fault.
     Doubt,
     /// The old version is healthy: the release is bad.
     Recovered,
 }
 
-/// How far a node has come with a release.
+/// A node's progress with a release.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -47,33 +47,25 @@ pub enum Failure {
 pub enum VoteState {
     /// The version is built, verified and on disk.
     Staged,
-    /// Takes no part.
     Skip(SkipReason),
     /// Is about to switch, or on trial.
     Trying,
-    /// Passed its trial.
     Healthy,
-    /// Failed, and went back.
     Failed(Failure),
 }
 
-/// A node's report of a release on itself.
+/// A node's report on its own progress with a release.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Vote {
-    /// The release.
     pub rollout: RolloutId,
-    /// Who reports.
     pub node: NodeId,
-    /// How far it has come.
     pub state: VoteState,
-    /// Which try this is, from 1 to `ATTEMPTS_MAX`.
+    /// From 1 to `ATTEMPTS_MAX`.
     pub attempt: u8,
-    /// Rises when a node repeats a state: [`Vote::BAKED`] once it has been healthy for the plan's bake, and with each
-    /// trial that it announces or, by an odd number, takes back before its switch.
+    /// Orders votes with the same state. `Healthy`: [`Vote::BAKED`] after the bake. `Trying`: even when announced, odd
+    /// when retracted before the switch.
     pub beat: u32,
-    /// The numbers.
     pub numbers: HealthNumbers,
-    /// Why, for people.
     pub note: String,
 }
 
@@ -81,22 +73,20 @@ impl Vote {
     /// The beat of a node that has been healthy for the plan's bake on its own clock.
     pub const BAKED: u32 = 1;
 
-    /// Whether the node says that it has been healthy for the plan's bake.
     pub fn says_baked(&self) -> bool {
         self.state == VoteState::Healthy && self.beat >= Self::BAKED
     }
 
-    /// As what it counts: a node that took its announcement back has not begun.
+    /// A retracted `Trying` counts as `Staged`.
     pub fn standing(&self) -> VoteState {
         if self.state == VoteState::Trying && self.beat % 2 == 1 { VoteState::Staged } else { self.state }
     }
 
-    /// Its place in the register's order: `Failed{Recovered}` is the top, then attempt, state, beat.
+    /// `Failed(Recovered)` outranks everything; otherwise by attempt, state and beat.
     pub fn rank(&self) -> u64 {
         Self::rank_of(self.attempt, self.state, self.beat)
     }
 
-    /// The rank of a vote of this try, state and beat.
     pub fn rank_of(attempt: u8, state: VoteState, beat: u32) -> u64 {
         let number: u64 = match state {
             VoteState::Staged => 0,
@@ -124,19 +114,16 @@ impl Vote {
 pub enum StopReason {
     /// Nothing could be opened for the plan's hold time.
     Expired,
-    /// Enough nodes failed.
     Evidence,
 }
 
-/// What a juror's register says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Say {
-    /// The election number that the juror stands in.
+    /// The term that the juror votes for.
     Term(u32),
-    /// How many ranks the juror has opened; one more than there are members is `done`.
+    /// How many ranks the juror has opened; the member count plus one means done.
     Open(u32),
-    /// The rollout must end.
     Stop(StopReason),
 }
 
@@ -146,27 +133,19 @@ pub enum Say {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum BallotKind {
-    /// `Say::Term`.
     Term,
-    /// `Say::Open`.
     Open,
-    /// `Say::Stop`.
     Stop,
 }
 
-/// A juror's signed register.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Ballot {
-    /// The rollout.
     pub rollout: RolloutId,
-    /// The juror.
     pub juror: NodeId,
-    /// What it says.
     pub say: Say,
 }
 
 impl Ballot {
-    /// Which register it is for.
     pub fn kind(&self) -> BallotKind {
         match self.say {
             Say::Term(_) => BallotKind::Term,
@@ -175,7 +154,6 @@ impl Ballot {
         }
     }
 
-    /// Its place in the register's order: the number.
     pub fn rank(&self) -> u64 {
         match self.say {
             Say::Term(number) | Say::Open(number) => u64::from(number),
@@ -184,30 +162,24 @@ impl Ballot {
     }
 }
 
-/// A leader's proposal to open so many ranks.
+/// A leader's proposal to open the first `open` ranks.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Propose {
-    /// The rollout.
     pub rollout: RolloutId,
     /// The term that the author leads.
     pub term: u32,
-    /// The author.
     pub leader: NodeId,
-    /// How many ranks.
     pub open: u32,
 }
 
 impl Propose {
-    /// Its place in the register's order: term, then number.
     pub fn rank(&self) -> u64 {
         u64::from(self.term) << 32 | u64::from(self.open)
     }
 }
 
-/// What a beacon says of a live rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct BeaconActive {
-    /// The rollout.
     pub rollout: RolloutId,
     /// How many ranks the author knows to be open.
     pub open: u32,
@@ -215,7 +187,6 @@ pub struct BeaconActive {
     pub stop: bool,
 }
 
-/// What a beacon says of an installed component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct BeaconInstalled {
     /// The release in the component's active slot.
@@ -224,7 +195,7 @@ pub struct BeaconInstalled {
     pub healthy: bool,
 }
 
-/// The newest that a beacon's author knows.
+/// A summary of the author's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Heads {
     /// Version of the newest policy.
@@ -235,33 +206,27 @@ pub struct Heads {
     pub facts: u64,
 }
 
-/// A node's signed sign of life.
+/// A node's signed heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Beacon {
-    /// The author.
     pub node: NodeId,
     /// How many times the agent has started.
     pub boot: u32,
-    /// Drawn anew at each start: two of them in one boot betray a cloned key.
+    /// Random for each start: two values with one boot number reveal a cloned key.
     pub incarnation: u64,
     /// Rises with every beacon of this boot.
     pub count: u32,
-    /// The newest that the author knows.
     pub heads: Heads,
-    /// Live rollouts.
     pub active: Vec<BeaconActive>,
-    /// What is installed.
     pub installed: Vec<BeaconInstalled>,
-    /// Where the author can be reached.
     pub addresses: Vec<String>,
-    /// The least agent that it is for: it speaks of all that such an agent understands.
+    /// Minimum agent version. The beacon covers all that this version understands.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "AgentVersion::is_first")]
     pub needs_agent: AgentVersion,
 }
 
 impl Beacon {
-    /// Its place in the register's order: boot, then count.
     pub fn rank(&self) -> u64 {
         u64::from(self.boot) << 32 | u64::from(self.count)
     }

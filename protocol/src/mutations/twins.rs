@@ -54,7 +54,7 @@ twins! {
     failures_hold() -> bool { HoldIgnored => false }
     failures_stop() -> bool { EvidenceIgnored => false }
     hold_to_report(of_gate: Hold) -> Hold { TooFewUnsaid => of_gate }
-    has_place_for() -> bool { LateStartersIgnored => true }
+    wave_admits() -> bool { LateStartersIgnored => true }
 
     // Installing
     is_upgrade_from() -> bool { LowerSequence => true }
@@ -77,7 +77,7 @@ twins! {
     clear_expired_deadline() -> () { DeadlineStands => () }
 
     // Durability
-    is_kept(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }
+    must_persist(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }
     is_decisive(say: Say) -> bool { StopForgotten if matches!(say, Say::Stop(_)) => false }
     add_tombstone() -> () { TombstonesDropped => () }
     dequeue() -> () { WritesNeverLetGo => () }

@@ -1,4 +1,5 @@
-//! Accepting facts: whether a fact is valid depends on its bytes and what they name, never on who reads it or when.
+//! Validates facts without changing any state. Validity depends on a fact's bytes and the documents that it refers to,
+//! never on the reader or the time.
 //!
 //! Cheap checks come first and the signature last, so that refusing costs less than sending.
 
@@ -19,12 +20,11 @@ use crate::trust::manifest::Manifest;
 use crate::trust::policy::{Policy, RoleName};
 
 impl Node {
-    /// Judges a fact as it travels. No state changes.
+    /// Returns the fact if it is valid and new, and `None` if its register already holds the same or a greater one.
     pub(super) fn judge(&self, signed: &SignedFact) -> Result<Option<Arc<Fact>>, Refusal> {
         self.judge_read(self.reader.fact(self.fleet, signed))
     }
 
-    /// Judges a fact that was read. No state changes.
     pub(super) fn judge_read(&self, fact: Result<Arc<Fact>, BadFact>) -> Result<Option<Arc<Fact>>, Refusal> {
         let fact = fact.map_err(|bad| match bad {
             BadFact::OtherFleet => Refusal::OtherFleet,
@@ -146,7 +146,7 @@ impl Node {
             return Err(Refusal::Full);
         }
         self.signed_by(fact, policy, RoleName::Release)?;
-        // Signatures are no part of a fact's id: a copy without its approvals would keep the whole one out.
+        // Signatures are not part of a fact's id, so a copy stripped of approvals would shut out the complete one.
         let is_given = |approval: &Approval| {
             fact.role_signed_if(&approval.role(), |one| self.reader.is_signed(fact, one))
         };
@@ -169,7 +169,7 @@ impl Node {
         self.signed_by(fact, policy, RoleName::Operator)
     }
 
-    /// What is said of a rollout needs no later agent than the rollout: its other members could not read it.
+    /// A fact must not need a newer agent than its rollout does, or other members could not read it.
     fn check_form(&self, fact: &Fact) -> Result<(), Refusal> {
         let document = fact.key.document().map(|document| self.registers.document_needs(document));
         if fact.needs > document.unwrap_or_default() { Err(Refusal::OutOfRange) } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! Signs of life: when this node sends its own.
+//! Schedules, composes and signs this node's beacons, and warns when too few arrive from others.
 
 use std::sync::Arc;
 
@@ -15,16 +15,15 @@ use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 
-/// When the next beacon is due, and what the last one was.
 #[derive(Debug, Default)]
 pub(super) struct Beacons {
     count: u32,
     next_at: Option<Time>,
     last_at: Option<Time>,
     latest: Option<(AgentVersion, SignedFact)>,
-    /// When the latest one was signed that the first agents understand.
+    /// When the last beacon that every agent understands was signed.
     first_agents_heard: Option<Time>,
-    /// So many more come at the plan's pace, whatever the fleet's size.
+    /// Beacons still to be sent at the plan's period, whatever the fleet's size.
     at_plans_pace: u8,
 }
 
@@ -33,7 +32,6 @@ impl Beacons {
         self.next_at
     }
 
-    /// A beacon is due at once.
     pub(super) fn hurry(&mut self, now: Time) {
         self.next_at = Some(now);
     }
@@ -43,18 +41,17 @@ impl Beacons {
         self.next_at = Some(self.next_at.map_or(at, |next| next.min(at)));
     }
 
-    /// A vote was sent: until it was said again some more times beacons come at the plan's pace.
+    /// The next beacons repeat the vote, in case it was lost.
     pub(super) fn repeat_news(&mut self) {
         self.at_plans_pace = NEWS_AT_PLANS_PACE;
     }
 
-    /// When the first agents last heard of this node.
     pub(super) fn first_agents_heard(&self) -> Option<Time> {
         self.first_agents_heard
     }
 }
 
-/// Watches for a node that is kept from fresh news.
+/// Detects that the node is being cut off from updates.
 #[derive(Debug, Default)]
 pub(super) struct FreezeWatch {
     next_at: Time,
@@ -66,14 +63,13 @@ impl FreezeWatch {
         self.next_at = now + FREEZE_AFTER;
     }
 
-    /// When it is time to look again.
     pub(super) fn next_look(&self) -> Time {
         self.next_at
     }
 }
 
 impl Node {
-    /// Looks now and then whether enough electors were heard from lately, and says so once if not.
+    /// Reports once if too few electors were heard from recently.
     pub(super) fn watch_for_freeze(&mut self, now: Time, out: &mut impl Outbox) {
         if now < self.freeze.next_at {
             return;
@@ -96,7 +92,7 @@ impl Node {
     fn period_in(&self, tracked: &Tracked, now: Time) -> Span {
         let (plan, roster, open) = (&tracked.manifest.plan, &tracked.roster, tracked.derived.open);
         let leads = || roster.leader(tracked.derived.term) == Some(self.me);
-        // The end of a rollout, and a new vote, are to be known soon.
+        // The end of a rollout and a new vote should spread quickly.
         if self.beacons.at_plans_pace > 0 || tracked.ended() || leads() {
             return plan.beacon_period();
         }
@@ -140,14 +136,13 @@ impl Node {
                 let fact = self.sign_beacon(now, version, out);
                 self.spread_beacon(now, &fact, out);
             }
-            // A little unevenness keeps a fleet that started at once from speaking at once.
+            // Jitter keeps nodes that started together from sending together.
             let jitter = self.generator.below(period.0 / 8 + 1);
             self.beacons.next_at = Some(now + period - Span(jitter));
         }
     }
 
-    /// A beacon for a peer that asks for news of all that agents of this version understand: newly signed, so that it
-    /// rises, but not for every question.
+    /// A beacon for a peer of this agent version. Newly signed to prove freshness, subject to a rate limit.
     pub(super) fn beacon_on_demand(
         &mut self,
         now: Time,
@@ -167,8 +162,7 @@ impl Node {
         }
     }
 
-    /// A beacon for a peer that syncs. Where it may be that others wait for it, it is newly signed; whoever waits for
-    /// news of a drawn jury asks for them.
+    /// Newly signed if the peer may be waiting for it. With a drawn jury, peers request beacons explicitly instead.
     pub(super) fn beacon_for_sync(
         &mut self,
         now: Time,
@@ -178,12 +172,12 @@ impl Node {
         if self.is_near() { self.beacon_on_demand(now, agent, out) } else { self.beacon_at_hand(agent) }
     }
 
-    /// The newest beacon that agents of this version understand, if others turn on this node's signs of life.
+    /// `None` unless all nodes track this node's beacons.
     pub(super) fn beacon_at_hand(&self, agent: AgentVersion) -> Option<SignedFact> {
         self.latest_beacon(agent).map(|(_, signed)| signed).filter(|_| self.is_watched_by_all())
     }
 
-    /// The newest beacon that agents of this version understand, and the least agent that does.
+    /// The newest beacon that `agent` understands, with its minimum version.
     fn latest_beacon(&self, agent: AgentVersion) -> Option<(AgentVersion, SignedFact)> {
         let (needs, signed) = self.beacons.latest.clone()?;
         if needs <= agent {
@@ -192,7 +186,6 @@ impl Node {
         self.newest_beacon(&self.me, |needs| needs <= agent).map(|fact| (fact.needs, fact.signed.clone()))
     }
 
-    /// Signs a beacon for agents of this version.
     fn sign_beacon(&mut self, now: Time, agent: AgentVersion, out: &mut impl Outbox) -> Arc<Fact> {
         self.beacons.count = self.beacons.count.saturating_add(1);
         self.beacons.last_at = Some(now);
@@ -213,14 +206,14 @@ impl Node {
             .filter(|tracked| tracked.needs <= agent)
             .filter(|tracked| tracked.settled_at.is_none() || tracked.is_stopped())
             .collect();
-        // There is room for so many: stops that others may not know come first, and old ones last.
+        // Space is limited: recent stops go first, settled ones last.
         live.sort_by_key(|tracked| match (tracked.is_stopped(), tracked.settled_at) {
             (true, None) => (0, Time(0)),
             (false, _) => (1, Time(0)),
             (true, Some(at)) => (2, Time(u64::MAX - at.0)),
         });
         if live.len() > BEACON_ACTIVE_MAX {
-            // Whoever is about to switch relies on hearing of a stop, also of one that has come to rest here.
+            // A node about to switch must learn of every stop, even a settled one.
             live.sort_by_key(|tracked| !tracked.is_stopped());
         }
         let active = live.into_iter().map(|tracked| BeaconActive {
@@ -246,7 +239,7 @@ impl Node {
         }
     }
 
-    /// The newest that this node knows of what agents of this version understand.
+    /// Covers only the facts that `agent` understands.
     pub(super) fn heads(&self, agent: AgentVersion) -> Heads {
         let mut facts = [0; 8];
         facts.copy_from_slice(&self.registers.digest_for(agent).0[..8]);

@@ -1,4 +1,4 @@
-//! What one `handle` call asks for, kept in order: for drivers that perform it afterwards, and for recordings.
+//! Effects as values, shared by the agent, the simulator and recordings.
 
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -10,56 +10,41 @@ use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
 use crate::version::AgentVersion;
 
-/// A call of [`Outbox`] as a value. `Bytes` holds a frame: the simulator shares one copy among its machines.
+/// A call of the [`Outbox`] method of the same name, as a value. `Bytes` holds a frame: the simulator shares one
+/// copy among its machines.
 ///
 /// Recordings store variants by position, so new ones go last.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Effect<Bytes = Vec<u8>> {
-    /// See [`Outbox::send`].
     Send { to: NodeId, frame: Bytes },
-    /// See [`Outbox::broadcast`].
     Broadcast(Bytes),
-    /// See [`Outbox::persist`].
     Persist { id: WriteId, record: Record },
-    /// See [`Outbox::forget`].
     Forget(Vec<u8>),
-    /// See [`Outbox::fetch`].
     Fetch { work: Work, holders: Vec<NodeId> },
-    /// See [`Outbox::stage`].
     Stage(Work),
-    /// See [`Outbox::cancel`].
     Cancel(RolloutId),
-    /// See [`Outbox::activate`].
     Activate { component: ComponentName, tree: Digest },
-    /// See [`Outbox::revert`].
     Revert { component: ComponentName, tree: Option<Digest> },
-    /// See [`Outbox::confirm`].
     Confirm { component: ComponentName, tree: Digest, keep: Vec<Digest> },
-    /// See [`Outbox::probe`].
     Probe { component: ComponentName, tree: Digest, probes: Vec<Probe> },
-    /// See [`Outbox::admit`].
     Admit(Vec<NodeId>),
-    /// See [`Outbox::learn`].
     Learn { node: NodeId, addresses: Vec<String> },
-    /// See [`Outbox::report`].
     Report(Event),
-    /// See [`Outbox::broadcast_to`].
     BroadcastTo { agents: AgentVersion, frame: Bytes },
 }
 
 /// The effects of one `handle` call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Effects {
-    /// What to do, in the order in which it must take effect.
+    /// In the order in which they must be performed.
     pub list: Vec<Effect>,
-    /// What became of the frame or fact that the input brought.
+    /// On the input's frame or fact, if it had one.
     pub verdict: Option<Verdict>,
-    /// What the node signed, in its order.
+    /// In the order in which they were made.
     pub signatures: Vec<Signature>,
 }
 
 impl Effects {
-    /// The last write that was asked for.
     pub fn last_write(&self) -> Option<WriteId> {
         self.list.iter().rev().find_map(|effect| match effect {
             Effect::Persist { id, .. } => Some(*id),

@@ -1,6 +1,6 @@
-//! Randomness that is handed in: used for jitter and the choice of sync partners, never for a verdict.
+//! Randomness supplied by the driver, for jitter and the choice of peers. No verdict depends on it.
 
-/// 32 bytes that no other start of any node shares.
+/// Must be unique to each start of each node.
 #[derive(Clone, Copy)]
 pub struct Entropy(pub [u8; 32]);
 
@@ -9,7 +9,7 @@ pub struct Entropy(pub [u8; 32]);
 pub struct Generator(u64);
 
 impl Generator {
-    /// A generator for one purpose, so that one purpose's draws leave the others' unmoved.
+    /// Each purpose gets an independent stream.
     pub fn new(entropy: &Entropy, purpose: &str) -> Self {
         let digest = crate::digest::Digest::of_parts(purpose, &[&entropy.0]);
         let mut seed = [0; 8];
@@ -17,7 +17,6 @@ impl Generator {
         Self(u64::from_le_bytes(seed))
     }
 
-    /// The next 64 bits.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;

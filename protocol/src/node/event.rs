@@ -1,4 +1,4 @@
-//! The one stream of what happened: logs, metrics, the console and the simulator's checkers read it.
+//! The event stream behind logs, metrics, the console and the simulator's checkers.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -20,11 +20,9 @@ use crate::version::AgentVersion;
 pub enum Blame {
     /// The peer that sent it.
     Peer,
-    /// Whoever signed it.
     Signer,
-    /// Nobody: something that it names has not arrived yet.
+    /// For example, a document that it refers to has not arrived yet.
     Nobody,
-    /// This machine's disk.
     Disk,
 }
 
@@ -34,40 +32,35 @@ pub enum Blame {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// Not a frame.
     BadFrame,
-    /// Too large, not canonical, of an unknown sort, or beyond a bound.
+    /// Too large, not canonical, of an unknown type, or out of bounds.
     BadFact,
-    /// Of another fleet.
     OtherFleet,
     /// A signature is missing or wrong, or too few of the role's keys signed.
     Unsigned,
-    /// The author is not in the census that counts.
+    /// The author is not in the newest census.
     NotAMember,
     /// The author has no such seat: not a juror, not a member of the rollout, not that term's leader.
     NoSeat,
-    /// The number is above what can be meant.
     OutOfRange,
     /// It names a policy, census or rollout that is not here yet.
     MissingParent,
-    /// Its rollout ended and was put away.
+    /// Its rollout has been retired.
     Collected,
     /// It does not follow from the policy or census before it.
     BrokenChain,
-    /// The policy that it names may not sign for this: it is older than its rollout's.
+    /// Its keys were removed, or its policy is older than its rollout's.
     StalePolicy,
-    /// There is no room for another one.
+    /// The limit on such documents is reached.
     Full,
-    /// This machine's disk would not keep it.
+    /// It could not be written to disk.
     NotKept,
-    /// A frame of a later version than this node speaks.
+    /// The frame's version is newer than this node supports.
     NewerFrame,
-    /// It needs a later agent than this one.
     NeedsAgent,
 }
 
 impl Refusal {
-    /// Whose fault it is.
     pub fn blame(self) -> Blame {
         match self {
             Self::BadFrame
@@ -87,7 +80,7 @@ impl Refusal {
         }
     }
 
-    /// What happened and what to do, for people.
+    /// The cause and remedy, for users.
     pub fn words(self) -> &'static str {
         match self {
             Self::BadFrame => "the frame is damaged",
@@ -96,28 +89,30 @@ impl Refusal {
             Self::Unsigned => {
                 "too few of the role's keys have signed it, or a signature is wrong: sign it with the keys that the policy names"
             }
-            Self::NotAMember => "its author is not enrolled in the census that counts",
+            Self::NotAMember => "its author is not enrolled in the current census",
             Self::NoSeat => "its author has no such seat in this rollout",
-            Self::OutOfRange => "its number is higher than can be meant",
+            Self::OutOfRange => "its number is out of range",
             Self::MissingParent => {
                 "it names a policy, census or rollout that this node does not have: publish that first, or wait for it to arrive"
             }
-            Self::Collected => "its rollout ended and was put away",
+            Self::Collected => "its rollout ended and was retired",
             Self::BrokenChain => "it does not follow from the policy or census before it",
             Self::StalePolicy => {
-                "its keys were removed, or it names a policy older than its rollout's: sign it anew under the newest policy"
+                "its keys were removed, or it names a policy older than its rollout's: sign it again under the newest policy"
             }
-            Self::Full => "there is no room for another one of its sort",
+            Self::Full => "the limit on documents of its type is reached",
             Self::NewerFrame => "the frame is of a later version than this agent speaks: update this agent",
             Self::NeedsAgent => {
-                "it needs a later agent than this one: update this agent, or hand it to a later one"
+                "it needs a later agent than this one: update this agent, or submit it to a later one"
             }
-            Self::NotKept => "this agent could not keep it: free some room on its disk, and hand it in again",
+            Self::NotKept => {
+                "this agent could not store it: free some space on its disk, and submit it again"
+            }
         }
     }
 }
 
-/// Where a node stands with one rollout.
+/// This node's progress with one rollout.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -125,9 +120,7 @@ impl Refusal {
 pub enum Stage {
     /// Not for this node.
     NotMine,
-    /// Known; nothing begun.
     Known,
-    /// Bytes are on their way.
     Fetching,
     /// The tree is being built.
     Staging,
@@ -135,215 +128,153 @@ pub enum Stage {
     Staged,
     /// Open; waits for fresh news from jurors.
     Freshening,
-    /// Tells jurors that it is about to switch.
+    /// Waits for jurors to acknowledge that it is about to switch.
     Announcing,
-    /// Switches.
     Activating,
-    /// On trial.
     Trial,
-    /// Passed the trial.
     Healthy,
-    /// Goes back.
     Reverting,
     /// Back on the old version, which is being probed.
     Reprobing,
     /// Failed; perhaps tries again later.
     Failed,
-    /// Went back because the rollout was stopped.
+    /// Reverted because the rollout was stopped.
     Reverted,
     /// Completed fleet-wide, and runs here.
     Confirmed,
-    /// Takes no part.
     Skipped,
-    /// Unhealthy, with nowhere to go back to.
+    /// Should revert, but has no older version.
     Stuck,
 }
 
-/// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     /// The node has heard from enough electors to sign.
     Recovered {
-        /// This start's number.
         boot: u32,
     },
     /// A frame or fact was refused.
     Refused {
-        /// Who sent it; `None` if it was handed in here.
+        /// `None` if it was submitted locally.
         from: Option<NodeId>,
-        /// Why.
         why: Refusal,
     },
-    /// A newer policy holds.
+    /// A newer policy is in force.
     Policy {
-        /// Its version.
         version: u32,
     },
-    /// A newer census holds.
+    /// A newer census is in force.
     Census {
-        /// Its version.
         version: u32,
-        /// How many members it lists.
         members: u32,
     },
-    /// Two signed documents have one number.
+    /// Two signed documents have the same version or sequence.
     Conflict {
-        /// Which, in words.
         what: String,
     },
-    /// My key speaks elsewhere: I sign nothing more until the operator has given one of us a new key.
+    /// Another machine uses this node's key. It signs nothing more until one of them gets a new key.
     Cloned,
     /// A manifest was accepted.
     Rollout {
-        /// Its rollout.
         rollout: RolloutId,
-        /// The component.
         component: ComponentName,
-        /// The release's name.
         version: String,
-        /// Its order.
         order: ReleaseOrder,
-        /// Members of the rollout.
         members: u32,
     },
-    /// A node voted.
     Vote {
-        /// The rollout.
         rollout: RolloutId,
-        /// Who.
         node: NodeId,
-        /// What.
         state: VoteState,
-        /// Which try.
         attempt: u8,
-        /// The numbers.
         numbers: HealthNumbers,
-        /// Why.
         note: String,
     },
-    /// More ranks are open.
+    /// The number of open ranks rose.
     Opened {
-        /// The rollout.
         rollout: RolloutId,
-        /// So many were.
         from: u32,
-        /// So many are.
         to: u32,
     },
-    /// Another term counts.
+    /// A new term began.
     Term {
-        /// The rollout.
         rollout: RolloutId,
-        /// The term.
         term: u32,
-        /// Its leader.
         leader: NodeId,
     },
-    /// This node proposes.
+    /// This node proposed, as leader.
     Proposed {
-        /// The rollout.
         rollout: RolloutId,
-        /// The term.
         term: u32,
-        /// How many ranks.
         open: u32,
     },
-    /// This juror says: stop.
+    /// This juror voted to stop.
     StopBallot {
-        /// The rollout.
         rollout: RolloutId,
-        /// Why.
         reason: StopReason,
     },
-    /// The rollout is stopped.
     Stopped {
-        /// The rollout.
         rollout: RolloutId,
-        /// Why, in words.
         why: String,
     },
-    /// The rollout is done.
     Done {
-        /// The rollout.
         rollout: RolloutId,
     },
-    /// An operator's command holds.
+    /// An operator's command was accepted.
     Commanded {
-        /// The rollout.
         rollout: RolloutId,
-        /// What was ordered.
         instruction: Instruction,
-        /// Why.
         note: String,
     },
-    /// This juror's reason for not going on changed.
+    /// This juror's reason for holding the rollout changed.
     Holding {
-        /// The rollout.
         rollout: RolloutId,
-        /// Why.
         hold: Hold,
     },
-    /// This node has come further, or went back, with a rollout.
+    /// This node's stage changed.
     Stage {
-        /// The rollout.
         rollout: RolloutId,
-        /// From there.
         from: Stage,
-        /// To there.
         to: Stage,
-        /// Why, for people.
         note: String,
     },
     /// The component's active slot changed.
     Switched {
-        /// The component.
         component: ComponentName,
-        /// What runs now.
         tree: Digest,
-        /// Whether this went back.
         revert: bool,
     },
-    /// The probes' verdict on what runs changed.
+    /// The verdict on the running version changed.
     Health {
-        /// The component.
         component: ComponentName,
-        /// The verdict, the numbers, the words.
         report: HealthReport,
     },
     /// A fetch, staging or switch failed; it is tried again.
     Trouble {
-        /// The rollout.
         rollout: RolloutId,
-        /// What, in the driver's words.
         what: String,
     },
     /// The disk refused a write; it is tried again, and nothing that depends on it was sent.
     PersistFailed,
-    /// No fresh news from enough electors for long: perhaps this node is kept from them.
+    /// Too few electors were heard from for a long time; this node may be cut off.
     FreezeSuspected {
-        /// Electors heard from.
         heard: u32,
-        /// Electors needed.
         needed: u32,
     },
     /// A sync with a peer ended.
     Synced {
-        /// The peer.
         with: NodeId,
-        /// Facts that this brought.
+        /// Number of new facts.
         learned: u32,
     },
-    /// A signed document needs a later agent than this one, which takes no part in what it says.
+    /// A signed document needs a newer agent, so this node ignores it.
     NeedsAgent {
-        /// The least agent that understands it.
         needs: AgentVersion,
-        /// Which document.
         name: DocumentName,
     },
-    /// A stop counts no more: the newest policy takes away the keys that had caused it.
+    /// A stop is void because the newest policy removed the keys that caused it.
     StopTakenBack {
-        /// The rollout.
         rollout: RolloutId,
     },
 }

@@ -1,20 +1,15 @@
-//! Large fleets: where the jury is drawn from many, news of single nodes is the jury's alone.
+//! Rules for fleets with more electors than jury seats.
 //!
-//! With more electors than a jury has seats it is not for everybody to hear from everybody: that would
-//! cost each node as much as there are nodes. So in a rollout whose jury was drawn
+//! All-to-all traffic would grow with the fleet on every node, so in a rollout with a drawn jury:
 //!
-//! - votes go from their author to the jurors, and syncs do not carry them; `Staged` is not said, since the gate
-//!   takes it for silence;
-//! - jurors and open nodes send their beacon to the jurors, with their vote: what was lost on the way comes again with
-//!   the next one. At the plan's pace speaks who leads, has a new vote or is in a short bake; the others speak rarely
-//!   ([`crate::bounds::BEACON_QUIET`]);
-//! - who sits on no jury counts nothing, and hears from jurors when it asks for fresh news: it wants their beacon
-//!   and nothing else;
-//! - the more nodes are open the more rarely each that is no juror speaks, so that a juror hears from no more
-//!   than [`crate::bounds::JURY_NEWS_PER_SECOND`] of them; its first words after a new vote come at the plan's pace;
-//! - bytes are looked for at the peers that are linked, since nobody hears of holders.
+//! - Votes go directly to the jurors and are excluded from sync. `Staged` is not sent; the gate treats it as no vote.
+//! - Jurors and open nodes send their beacons to the jurors, repeating their vote in case it was lost. Only the leader
+//!   and nodes with a new vote or a short bake use the plan's period; others use [`crate::bounds::BEACON_QUIET`].
+//! - Non-jurors count no votes, and request a juror's beacon when they need fresh news.
+//! - Open non-jurors slow down as their number grows, to stay within [`crate::bounds::JURY_BEACONS_PER_SECOND`].
+//! - Fetches use the linked peers, since holders are not known.
 //!
-//! Manifests, ballots, proposals and commands spread as ever. In fleets of fewer electors nothing differs.
+//! Manifests, ballots, proposals and commands spread as usual.
 
 use std::sync::Arc;
 
@@ -30,29 +25,27 @@ use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
 
-/// One more count a second for so many members fewer: a juror's count costs as much as ranks are open.
+/// Members per millisecond between recounts, whose cost grows with the open ranks.
 const COUNTED_PER_MILLISECOND: u64 = 20;
 
 impl Tracked {
-    /// Whether its jury was drawn from many.
     pub(super) fn is_far(&self) -> bool {
         !self.roster.everybody_judges
     }
 
-    /// Whether this node counts votes of it.
     pub(super) fn counts(&self) -> bool {
         self.i_judge || !self.is_far()
     }
 
-    /// Whether the wave has a place for an open member. Another may have been opened instead of it while it was away,
-    /// fetched, or tried another component; and while failures hold the rollout only those try it that try it again.
+    /// Whether an open member may begin its trial. It may have been replaced while it was away or busy, and only
+    /// retries may begin while failures hold the rollout.
     pub(super) fn has_place_for(&self, rank: u32) -> bool {
-        swappable!(has_place_for());
+        swappable!(wave_admits());
         if rank < self.said.promoted() || self.is_done() {
             return true;
         }
         let (open, wave) = (self.derived.open, wave(&self.roster, &self.tally));
-        // If others go on, or do not stop it in time, they do not see what I see.
+        // If the others open more, or do not stop it in time, they do not see these failures.
         let hold = self.manifest.plan.hold_time();
         let is_held = self.watch.failures.is_some_and(|(since, open_then)| {
             open <= open_then && self.view.clock().0 < since.0.saturating_add(hold.0)
@@ -70,7 +63,7 @@ impl Tracked {
         }
     }
 
-    /// How long votes wait to be counted together.
+    /// Interval at which votes are counted in batches.
     pub(super) fn count_every(&self) -> Span {
         COUNT_EVERY.max(Span(u64::from(self.roster.count()) / COUNTED_PER_MILLISECOND))
     }
@@ -82,7 +75,7 @@ impl Node {
         self.members.electors.len() > JURY_MAX
     }
 
-    /// Whether anything here turns on a node's signs of life.
+    /// Whether any decision here depends on that node's beacons.
     pub(super) fn is_watched(&self, node: &NodeId) -> bool {
         !self.is_large()
             || self.rollouts.iter().any(|tracked| {
@@ -92,28 +85,26 @@ impl Node {
             })
     }
 
-    /// Whether it is noted here when a node was last heard from.
     pub(super) fn keeps_fresh(&self, node: &NodeId) -> bool {
         let near = |tracked: &Tracked| !tracked.is_far() || tracked.roster.is_juror(node);
         !self.is_large() || self.rollouts.iter().any(near)
     }
 
-    /// Whether everybody hears from everybody: in a small fleet, or for a rollout that all electors judge.
+    /// True in a small fleet, or while any rollout has all electors as jurors.
     pub(super) fn is_near(&self) -> bool {
         !self.is_large() || self.rollouts.iter().any(|tracked| !tracked.is_far())
     }
 
-    /// Whether others turn on this node's signs of life, so that a sync is to carry one.
+    /// Whether all nodes track this node's beacons, so that syncs should carry one.
     pub(super) fn is_watched_by_all(&self) -> bool {
         self.is_near() || self.rollouts.iter().any(|tracked| tracked.i_judge)
     }
 
-    /// The rollouts, of those that are live, whose jurors must hear from this node.
+    /// Live rollouts whose drawn jury must hear from this node.
     fn juries(&self, now: Time) -> impl Iterator<Item = &Tracked> {
         self.rollouts.live(now).filter(|tracked| tracked.is_far() && tracked.takes_part())
     }
 
-    /// Sends this node's newest beacon to those who must hear it.
     pub(super) fn spread_beacon(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         let of_version = |tracked: &Tracked| tracked.needs == fact.needs;
         let small = |tracked: &Tracked| !tracked.is_far() && tracked.is_live(now);
@@ -129,7 +120,7 @@ impl Node {
         }
     }
 
-    /// Whether anybody waits for this node's beacon for agents of this version.
+    /// Whether any node needs this node's beacon for this agent version.
     pub(super) fn is_awaited(&self, version: AgentVersion, now: Time) -> bool {
         let of_version = |tracked: &Tracked| tracked.needs == version;
         let small = |tracked: &Tracked| !tracked.is_far() && tracked.is_live(now);
@@ -138,7 +129,7 @@ impl Node {
             || self.juries(now).any(of_version)
     }
 
-    /// Sends a fact of mine that has become durable to those who must hear it.
+    /// Sends one of this node's facts once it is durable.
     pub(super) fn spread(&mut self, fact: &Arc<Fact>, out: &mut impl Outbox) {
         if let Statement::Vote(vote) = &fact.statement
             && let Some(tracked) = self.rollouts.get(vote.rollout).filter(|tracked| tracked.is_far())
@@ -150,20 +141,20 @@ impl Node {
         }
     }
 
-    /// Asks a juror for news of itself alone. A sync would bring it too, and with it everything that differs while
-    /// ballots are on their way: of half a fleet at once that is more than any juror can send.
+    /// Cheaper than a sync, which would also carry every ballot in flight. No juror could do that for half a fleet at
+    /// once.
     pub(super) fn ask_for_news(&self, juror: NodeId, out: &mut impl Outbox) {
         let frame = Frame::Want { keys: vec![Key::Beacon(juror).short()] };
         out.send(juror, frame.encode_for(self.versions.shared_with(&juror)));
     }
 
-    /// Whether what a peer wants is news of this node: no sync carries beacons.
+    /// Unambiguous, because summaries never list beacons.
     pub(super) fn is_asked_for_news(&self, keys: &[u64]) -> bool {
         keys.len() == 1 && self.is_large() && keys[0] == Key::Beacon(self.me).short()
     }
 
-    /// Whether a member must not begin now: another was opened in the place of it, and it does not see how many have
-    /// begun. It asks for news to begin one rollout and does not say which, so it is kept back if it may begin none.
+    /// A member cannot see that its wave is full, so jurors withhold their beacon. The request names no rollout, so
+    /// they do that only if no wave admits it.
     fn is_kept_back(&self, member: &NodeId) -> bool {
         let mut is_kept_back = false;
         for tracked in self.rollouts.unfinished().filter(|tracked| tracked.is_far()) {
@@ -177,8 +168,7 @@ impl Node {
         is_kept_back
     }
 
-    /// Answers whoever asks for news of this node, and tells it with what it has voted itself: no sync does, and its
-    /// disk may be an old one.
+    /// Also returns the requester's own votes: sync does not carry them, and its disk may have been restored.
     pub(super) fn answer_with_news(
         &mut self,
         now: Time,
@@ -204,7 +194,7 @@ impl Node {
         out.send_all(tracked.roster.jury.iter().copied().filter(|juror| *juror != self.me), frame);
     }
 
-    /// For how long a node that hears from few may be without news before that is suspicious.
+    /// Longer in a large fleet, where a node hears from few others.
     pub(super) fn freeze_after(&self) -> Span {
         if self.is_large() {
             FREEZE_AFTER.max(SYNC_EVERY_IDLE.times(2 * u64::from(self.electors().confirmers())))

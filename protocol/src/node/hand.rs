@@ -1,7 +1,7 @@
-//! The hand that signs for a node: its key or, when a recording is played again, what the key signed then.
+//! Signs for a node, with its key or from a recording.
 //!
-//! A recording holds no secret. So a node that is played again is given the signatures that it made, in their
-//! order, and takes each only if it holds over the very message that it wants to sign now.
+//! A recording holds no secret. A replay reuses the recorded signatures in order, each only if it verifies for the
+//! message being signed.
 
 use std::collections::VecDeque;
 
@@ -11,18 +11,13 @@ use crate::facts::{Fact, Statement};
 use crate::identity::{KeyPair, NodeId, Signature};
 use crate::trust::policy::FleetId;
 
-/// No signature: it holds over nothing.
 const NOTHING: Signature = Signature([0; 64]);
 
-/// Who signs.
 pub(super) enum Hand {
-    /// The node's own key.
     Key(KeyPair),
-    /// What was signed when it was recorded.
     Recalling {
-        /// Whose signatures they are.
         node: NodeId,
-        /// Those of the input that is being taken; bounded by what a recording's block holds.
+        /// For the current input; bounded by the size of a recording's block.
         signatures: VecDeque<Signature>,
     },
 }
@@ -32,7 +27,7 @@ impl Hand {
         Self::Recalling { node, signatures: VecDeque::new() }
     }
 
-    /// Hands in what was signed with the input that comes next. A hand with a key needs nothing.
+    /// Supplies the signatures for the next input. Does nothing with a key.
     pub(super) fn recall(&mut self, made: &[Signature]) {
         if let Self::Recalling { signatures, .. } = self {
             signatures.clear();
@@ -40,7 +35,6 @@ impl Hand {
         }
     }
 
-    /// The node that it signs for.
     pub(super) fn node(&self) -> NodeId {
         match self {
             Self::Key(key) => key.public(),
@@ -48,7 +42,6 @@ impl Hand {
         }
     }
 
-    /// States something as this node.
     pub(super) fn sign(
         &mut self,
         fleet: FleetId,

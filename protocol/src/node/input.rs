@@ -1,4 +1,4 @@
-//! What comes in through the door.
+//! Inputs that a driver passes to a node.
 
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -10,10 +10,9 @@ use crate::time::UnixSeconds;
 use crate::trust::names::ComponentName;
 use crate::version::AgentVersion;
 
-/// Names one write; rises with every write of a node. `Persisted(n)` covers all writes up to `n`.
+/// Increases with every write. `Persisted(n)` covers all writes up to `n`.
 pub type WriteId = u64;
 
-/// How a frame came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Via {
     /// Through the gossip overlay; `from` is the neighbour that relayed it.
@@ -22,21 +21,18 @@ pub enum Via {
     Direct,
 }
 
-/// Why the driver could not do what it was asked to.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Trouble {
-    /// Nobody had the bytes, in time.
+    /// No peer supplied the bytes in time.
     Unreachable(String),
     /// The bytes were not what the manifest says: the publisher's fault, or the old slot's.
     BadBytes(String),
-    /// The disk is full.
     NoSpace(String),
     /// The disk, the process or the machine failed.
     Local(String),
 }
 
 impl Trouble {
-    /// The driver's words.
     pub fn words(&self) -> &str {
         match self {
             Self::Unreachable(w) | Self::BadBytes(w) | Self::NoSpace(w) | Self::Local(w) => w,
@@ -44,20 +40,18 @@ impl Trouble {
     }
 }
 
-/// Everything that can happen to a node.
 #[derive(Clone, Debug, SchemaRead, SchemaWrite)]
 pub enum Input<'a> {
-    /// The deadline has come; also the first input of all.
+    /// The deadline has passed. Also the first input.
     Wake,
-    /// The wall clock shows this. Handed in at the start and about once a minute; expiry alone uses it.
+    /// Sent at the start and about once a minute; used only for expiry.
     WallClock(UnixSeconds),
     /// A frame arrived. The driver has checked that the link belongs to `from`.
     Received {
         /// The peer, or for gossip the neighbour.
         from: NodeId,
-        /// How.
         via: Via,
-        /// Untrusted bytes.
+        /// Untrusted.
         frame: &'a [u8],
     },
     /// A link to this peer is up.
@@ -71,48 +65,30 @@ pub enum Input<'a> {
     /// This write and all later ones up to now failed and left nothing: the core will write again.
     PersistFailed(WriteId),
     /// A `fetch` ended.
-    Stored {
-        /// The rollout that it was for.
-        rollout: RolloutId,
-        /// How it ended.
-        outcome: Result<(), Trouble>,
-    },
+    Stored { rollout: RolloutId, outcome: Result<(), Trouble> },
     /// A `stage` ended: with `Ok` the tree is complete, verified and durable.
-    Staged {
-        /// The rollout that it was for.
-        rollout: RolloutId,
-        /// How it ended.
-        outcome: Result<(), Trouble>,
-    },
+    Staged { rollout: RolloutId, outcome: Result<(), Trouble> },
     /// An `activate` or `revert` ended: with `Ok` the tree runs, and will after a crash.
     Activated {
-        /// The component.
         component: ComponentName,
         /// The tree that was asked for; `None` if the component was to stop.
         tree: Option<Digest>,
-        /// How it ended. After an error the slot that was active before is active.
+        /// After an error the previously active slot is still active.
         outcome: Result<(), Trouble>,
     },
-    /// What the probes of a component say of its active slot. On every change, and now and then with fresh numbers.
+    /// Probe results for the active slot: on every change, and periodically with fresh numbers.
     Probed {
-        /// The component.
         component: ComponentName,
         /// The tree in its active slot.
         tree: Digest,
-        /// What they say.
         report: HealthReport,
     },
-    /// Somebody on this machine hands in a signed fact; it is judged like any other and then gossiped.
+    /// A fact submitted locally. It is validated like any other, then gossiped.
     Submitted(SignedFact),
-    /// A linked peer says which version of the agent it runs. Before it does it counts as one of the first agents.
-    PeerRuns {
-        /// The peer.
-        peer: NodeId,
-        /// Its version.
-        version: AgentVersion,
-    },
-    /// Bytes of a `fetch` have come since the driver last said so. Handed in every [`crate::bounds::RECEIVING_EVERY`] at most.
+    /// A linked peer's agent version. Until then [`AgentVersion::FIRST`] is assumed.
+    PeerRuns { peer: NodeId, version: AgentVersion },
+    /// A `fetch` has made progress. Sent at most every [`crate::bounds::RECEIVING_EVERY`].
     Receiving(RolloutId),
-    /// How many components may be on trial on this machine at once. One until this is said.
+    /// How many components may be on trial on this machine at once. The default is one.
     TrialsAtOnce(u16),
 }

@@ -1,13 +1,11 @@
-//! What a juror misses it asks of another.
+//! Lets a juror ask other jurors for beacons and votes that did not reach it.
 //!
-//! Signs of life, and with a drawn jury votes too, go straight from their author to the jurors. Two machines behind
-//! routers that let nobody in never hear each other that way, and without gossip hardly anybody is heard. But each is
-//! heard by somebody. So a juror that has not heard from other jurors, or from members that are open, for longer than
-//! it should asks one juror after another for what it has of them ([`Frame::Missed`]), and is answered with facts.
+//! Beacons, and with a drawn jury votes too, go directly to the jurors. That fails between two machines behind NAT, or
+//! without gossip, but every node reaches someone. So a juror sends [`Frame::Missed`] to one juror after another.
 //!
-//! It asks while it still counts the silent as fresh, at its pace while answers help and ever more rarely while they
-//! do not: who is dead is missed by all. An answer is hearsay of signed facts, and as good as any gossip. A juror that
-//! withholds or delays what it has costs time; the next one is asked, whom nobody can choose for long.
+//! It asks before the silent nodes stop being fresh, and backs off while answers do not help, as with a dead node.
+//! Answers are signed facts, as trustworthy as gossip. A juror that withholds them only costs time, since the next is
+//! chosen at random.
 
 use super::Node;
 use super::outbox::Outbox;
@@ -22,22 +20,20 @@ use crate::marks::mark;
 use crate::time::{Span, Time};
 use crate::wire::frame::Frame;
 
-/// What a juror has asked others for, in one rollout.
+/// State of one rollout's inquiries.
 #[derive(Debug, Default)]
 pub(super) struct Inquiry {
     next_at: Time,
-    /// Until the next question, if this one does not help.
     pause: Span,
-    /// How many it missed when it last asked.
+    /// How many nodes were missing last time.
     missed: usize,
-    /// The rank from which it looks on.
+    /// Where the next scan starts.
     rank: u32,
-    /// Who was answered of late, and when: no more than there are jurors.
+    /// Recent answers; at most one per juror.
     answered: Vec<(NodeId, Time)>,
 }
 
 impl Inquiry {
-    /// So many were missed now, and the next look goes on from `rank`.
     fn looked(&mut self, now: Time, period: Span, missed: usize, rank: u32) {
         let pace = period.min(INQUIRY_EVERY_MAX);
         let in_vain = missed > 0 && missed == self.missed;
@@ -46,8 +42,7 @@ impl Inquiry {
         (self.missed, self.rank) = (missed, rank);
     }
 
-    /// Whether a juror may be answered now, which is then taken to be done: an answer weighs much more than a question, so
-    /// whoever asks twice as often as jurors ask all others together gets none.
+    /// Allows each juror twice the honest rate, since answers are much larger than requests. Records the answer.
     fn may_answer(&mut self, now: Time, juror: NodeId, period: Span) -> bool {
         let pause = Span(period.min(INQUIRY_EVERY_MAX).0 / 2);
         self.answered.retain(|(_, at)| now < *at + pause);
@@ -60,7 +55,6 @@ impl Inquiry {
 }
 
 impl Node {
-    /// Asks a juror for news of those from whom this one has not heard for too long, if it is time to.
     pub(super) fn ask_for_what_is_missed(&mut self, tracked: &mut Tracked, now: Time, out: &mut impl Outbox) {
         if now >= tracked.inquiry.next_at {
             let seats = self.jurors_missed(tracked, now);
@@ -79,8 +73,7 @@ impl Node {
         tracked.look_at = tracked.look_at.min(tracked.inquiry.next_at);
     }
 
-    /// The seats of the jurors that will soon not count as fresh, a bit each. A leader is missed as soon as it is late:
-    /// it is measured by the plan's pace.
+    /// Bitmask of the seats whose jurors will soon not be fresh. The leader is held to the plan's period.
     fn jurors_missed(&self, tracked: &Tracked, now: Time) -> u64 {
         let plan = &tracked.manifest.plan;
         let silence = tracked.roster.juror_period(plan).times(MISSED_PERIODS);
@@ -89,7 +82,7 @@ impl Node {
         let mut seats = 0;
         for (seat, juror) in tracked.roster.jury.iter().enumerate().filter(|(_, juror)| **juror != self.me) {
             let silence = if leader == Some(*juror) { leaders_silence } else { silence };
-            // Before the rollout came all spoke rarely.
+            // Beacons were rare before the rollout arrived.
             let heard =
                 tracked.view.juror_heard(seat).map_or(tracked.watch.since, |at| at.max(tracked.watch.since));
             if now >= heard + silence {
@@ -99,8 +92,8 @@ impl Node {
         seats
     }
 
-    /// Another juror, and none of those that are missed unless all are. Every other time it is one that is linked:
-    /// such a one can be reached, and the other times nobody can have chosen it.
+    /// Picks a juror to ask, preferably one still heard from. Half the time it is a linked one, which is reachable;
+    /// otherwise any, so that an attacker cannot steer the choice.
     fn choose_juror(&mut self, tracked: &Tracked, missed: u64) -> Option<NodeId> {
         let all: Vec<(usize, NodeId)> = tracked.roster.jury.iter().copied().enumerate().collect();
         let others = || all.iter().copied().filter(|(_, juror)| *juror != self.me);
@@ -116,8 +109,8 @@ impl Node {
         from.get(self.draw(from.len())).map(|(_, juror)| *juror)
     }
 
-    /// Answers a juror that misses news of others with what is here of them: votes, and signs of life of those who are
-    /// not missed here as well, since old ones would keep the dead alive. Of itself it speaks as often as it should.
+    /// Sends the requested votes, and beacons only of nodes heard from recently: old ones would make dead nodes look
+    /// alive. This node's own beacon keeps its schedule.
     pub(super) fn answer_inquiry(
         &mut self,
         now: Time,
@@ -147,7 +140,6 @@ impl Node {
     }
 }
 
-/// Of the jurors of these seats and of these members, by rank, those who are not missed here.
 fn heard_lately(tracked: &Tracked, now: Time, seats: u64, members: &[(usize, NodeId)]) -> Vec<NodeId> {
     let (roster, plan, view) = (&tracked.roster, &tracked.manifest.plan, &tracked.view);
     let lately =
@@ -163,7 +155,6 @@ fn heard_lately(tracked: &Tracked, now: Time, seats: u64, members: &[(usize, Nod
     jurors.map(|(_, juror)| *juror).chain(members.map(|(_, node)| *node)).collect()
 }
 
-/// A seat's bit in a question.
 fn bit(seat: usize) -> u64 {
     1 << (seat % JURY_MAX)
 }

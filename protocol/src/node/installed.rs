@@ -1,4 +1,4 @@
-//! What members run that have more components than a beacon names: each beacon names the next ones, and readers add them up.
+//! Pages a long list of installed components across successive beacons, and reassembles it on receipt.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use crate::facts::{Beacon, BeaconInstalled, RolloutId};
 use crate::identity::NodeId;
 use crate::trust::names::ComponentName;
 
-/// What members have named since they last started, the newest last. Members with few components are absent.
+/// Each member's boot number and the entries seen in that boot, newest last. Members whose list fits a beacon are
+/// absent.
 #[derive(Default)]
 pub(super) struct InstalledElsewhere(BTreeMap<NodeId, (u32, Vec<BeaconInstalled>)>);
 
@@ -18,10 +19,10 @@ impl InstalledElsewhere {
     }
 }
 
-/// What the beacon with this count names of `all`.
+/// The page for the beacon with this count.
 pub(super) fn page(mut all: Vec<BeaconInstalled>, count: u32) -> Vec<BeaconInstalled> {
     if all.len() > BEACON_ACTIVE_MAX {
-        // One less than a page, so that a reader who hears every other beacon does not keep missing the same ones.
+        // Step by one less than a page, so that a receiver of every other beacon still sees all entries.
         let start = count as usize % all.len() * (BEACON_ACTIVE_MAX - 1) % all.len();
         all.rotate_left(start);
         all.truncate(BEACON_ACTIVE_MAX);
@@ -38,7 +39,7 @@ impl Node {
         let mut all = before.filter(|(boot, _)| *boot == beacon.boot).map(|(_, all)| all).unwrap_or_default();
         let named: Vec<_> =
             beacon.installed.iter().filter_map(|one| self.component_named(one.rollout)).collect();
-        // Of an unknown release nobody can tell when it is replaced.
+        // Drop unknown releases: there is no telling when they are replaced.
         all.retain(|one| {
             self.component_named(one.rollout).is_some_and(|component| !named.contains(&component))
         });
@@ -47,7 +48,7 @@ impl Node {
         self.installed_elsewhere.0.insert(beacon.node, (beacon.boot, all));
     }
 
-    /// All that the author of this newest beacon is known to run.
+    /// Everything that the beacon's author is known to run.
     pub(super) fn installed_at(&self, beacon: &Beacon) -> Vec<BeaconInstalled> {
         self.installed_elsewhere.0.get(&beacon.node).map_or(&beacon.installed, |(_, all)| all).clone()
     }

@@ -1,4 +1,4 @@
-//! A juror's duties: look, stop, stand in a term, propose as leader, open.
+//! A juror's duties: count votes, stop, elect a leader, propose as leader, and open ranks.
 
 use super::Node;
 use super::event::{Event, Hold};
@@ -48,7 +48,6 @@ impl Node {
         self.rollouts.insert(tracked);
     }
 
-    /// What shuts the gate, beside what the votes say.
     fn shut(&self, tracked: &Tracked, now: Time) -> Shut {
         let (id, manifest) = (tracked.id, &tracked.manifest);
         let bound = self.bindings.get(&(manifest.component.clone(), manifest.order));
@@ -69,14 +68,13 @@ impl Node {
         }
     }
 
-    /// What a release requires and is not done.
     pub(super) fn missing<'a>(&self, manifest: &'a Manifest) -> impl Iterator<Item = &'a Requirement> {
         manifest.requires.iter().filter(|required| {
             self.done_order(&required.component).is_none_or(|done| done.sequence < required.min_sequence)
         })
     }
 
-    /// Whether all that a release requires is done or going live. Releases that require each other never go live.
+    /// Whether every requirement is done or being rolled out. False for cyclic requirements.
     fn requirements_go_live(&self, manifest: &Manifest) -> bool {
         let mut live: Vec<&Manifest> = Vec::new();
         let are_live = |manifest: &Manifest, live: &[&Manifest]| {
@@ -102,18 +100,18 @@ impl Node {
         }
     }
 
-    /// The wall clock, carried on by the monotonic one.
+    /// The last wall-clock reading, advanced by the monotonic clock.
     fn wall(&self, now: Time) -> Option<u64> {
         self.wall_clock.map(|(seconds, at)| seconds.saturating_add(now.since(at).0 / 1000))
     }
 
-    /// The newest order of a component that was done.
+    /// The order of the component's newest done release.
     pub(super) fn done_order(&self, component: &ComponentName) -> Option<ReleaseOrder> {
         let kept = self.rollouts.of_component(component).filter(|r| r.is_done());
         kept.map(|r| r.manifest.order).chain(self.tombstones.done(component)).max()
     }
 
-    /// The same as agents of this version see it: what needs a later one was never done for them.
+    /// Like `done_order`, ignoring releases that left out agents of this version.
     pub(super) fn done_order_for(
         &self,
         component: &ComponentName,
@@ -122,7 +120,7 @@ impl Node {
         if !self.has_later_rollouts() {
             return self.done_order(component);
         }
-        // The newest that is done for some agents is kept until a later one is done for them.
+        // No tombstones needed: the newest done release for each agent version is still tracked.
         let done = self.rollouts.of_component(component).filter(|r| r.is_done());
         done.filter(|r| r.is_for(agent)).map(|r| r.manifest.order).max()
     }
@@ -134,9 +132,8 @@ impl Node {
         order.sequence > base.saturating_add(SEQUENCE_LEAD_MAX)
     }
 
-    /// Whether a later release of the component is known that may go on: not stopped, within the policy's limits, and
-    /// not too far ahead. One that leaves members out, because of their agents, leaves them with this one, which must
-    /// come to its end for them.
+    /// Whether a later release can proceed. One that leaves out old agents does not count, because this rollout must
+    /// still finish for them.
     fn superseded(&self, tracked: &Tracked) -> bool {
         let manifest = &tracked.manifest;
         self.rollouts.of_component(&manifest.component).any(|other| {
@@ -186,7 +183,7 @@ impl Node {
     fn should_replace_leader(&self, tracked: &Tracked, now: Time) -> bool {
         swappable!(should_replace_leader());
         let term = tracked.derived.term;
-        // A leader speaks at the plan's pace, and as a juror that was not heard from at any pace it is not waited for.
+        // A leader must send at the plan's period. One that was already silent as a juror gets no grace period.
         let plan = &tracked.manifest.plan;
         let heard_since = |period: Span, since: Time| {
             let heard = |leader: NodeId| leader == self.me || self.freshness.is_fresh(&leader, now, period);
@@ -249,7 +246,7 @@ impl Node {
 }
 
 impl Tracked {
-    /// Counts the open ranks and moves the stopwatches.
+    /// Tallies the open ranks and updates the juror's timers.
     fn look(&mut self, registers: &Registers, me: NodeId, shut: &Shut, now: Time, out: &mut impl Outbox) {
         let open = self.derived.open;
         let scene = Scene { roster: &self.roster, plan: &self.manifest.plan, me, open, now };
@@ -266,16 +263,16 @@ impl Tracked {
         } else {
             self.watch.impatient_since = None;
         }
-        // What I have opened and too few others open stands as still as what nobody may open. While a leader
-        // keeps me waiting nothing is opened: no liar can let a good release expire by proposing nothing.
+        // An opening that too few jurors join counts as a stall. Waiting for the leader does not, so a faulty leader
+        // cannot make a good release expire.
         let alone = self.ballot_number(registers, me, BallotKind::Open) > open;
-        // Bytes that arrive and a trial of another component are no standstill, and neither is a release that runs
-        // wherever it could begin, or requires one that is going live.
+        // Not a stall: bytes arriving, another component on trial, a release that runs wherever it could begin, or a
+        // requirement being rolled out.
         let tally = &self.tally;
         let runs_elsewhere =
             tally.overdue > 0 && runs(&self.roster, tally) && tally.good + tally.lost >= self.roster.count();
         let receives = self.watch.received_at.is_some_and(|at| now < at + RECEIVING_LATELY);
-        // Nobody begins what failures hold, so that nobody is waited for.
+        // No trial begins while failures hold the rollout, so there is nothing to wait for.
         let waits = self.allowed.hold != Hold::Failures
             && (tally.waiting > 0 || receives || runs_elsewhere || shut.requirement_goes_live);
         if more && !alone {
@@ -284,7 +281,7 @@ impl Tracked {
             self.watch.still.0 = self.watch.still.0.saturating_add(passed.0);
         }
         let hold = self.hold_to_report(registers);
-        // A leader needs a moment to propose, and a quorum to open: only what lasts is worth a word.
+        // Proposing and opening take a moment; report only holds that last.
         let passing = matches!(hold, Hold::None | Hold::WaitingForLeader)
             && self.watch.hold == Hold::WaitingForHealth
             && self.watch.impatient_since.is_some_and(|since| {
@@ -311,7 +308,7 @@ impl Tracked {
         }
     }
 
-    /// The proposal of the leader of the term that counts.
+    /// The current leader's proposal in the current term.
     pub(super) fn proposal<'a>(&self, registers: &'a Registers) -> Option<&'a Propose> {
         let leader = self.roster.leader(self.derived.term)?;
         match &registers.get(&Key::Propose(self.id, leader))?.statement {

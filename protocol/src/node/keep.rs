@@ -1,4 +1,4 @@
-//! What is kept, and for how long.
+//! Retires old rollouts and censuses, with their facts and records.
 
 use super::Node;
 use super::outbox::Outbox;
@@ -17,10 +17,10 @@ use crate::trust::names::ComponentName;
 use crate::version::AgentVersion;
 
 impl Node {
-    /// Whether a rollout has no place here: its ending is known, a later one is done, or so many later
-    /// ones are here that there is no room. Decides on manifests that arrive.
+    /// Whether a rollout was retired, precedes a done one, or has too many successors. Such manifests are refused.
     ///
-    /// It counts what agents understand that understand this one: all of them come to the same, and their syncs to an end.
+    /// Only rollouts that agent version `needs` understands count, so that all such agents agree and their syncs
+    /// converge.
     pub(super) fn is_collected(
         &self,
         component: &ComponentName,
@@ -40,9 +40,8 @@ impl Node {
         self.rollouts.of_component(component).filter(|r| r.needs <= needs && r.manifest.order > order).count()
     }
 
-    /// Whether enough later rollouts have pushed this one out. The newest that is done keeps its place:
-    /// late joiners and sleepers take it. A release that was stopped keeps its place until then, so that
-    /// its stop spreads.
+    /// The newest done rollout stays, for late joiners and nodes that were offline. A stopped one stays until it is
+    /// displaced, so that its stop spreads.
     fn is_pushed_out(&self, tracked: &Tracked, now: Time) -> bool {
         !tracked.is_done()
             && now >= tracked.watch.since + PUT_AWAY_AFTER
@@ -50,7 +49,7 @@ impl Node {
                 > ROLLOUTS_MAX
     }
 
-    /// When the next rollout that was pushed out will have been here for long enough.
+    /// When the next rollout becomes old enough to be displaced.
     pub(super) fn next_put_away(&self, now: Time) -> Time {
         let mut next = Time(u64::MAX);
         if self.rollouts.len() > ROLLOUTS_MAX {
@@ -60,7 +59,6 @@ impl Node {
         next
     }
 
-    /// Puts away rollouts that have no place any more, and censuses that nothing pins.
     pub(super) fn collect(&mut self, now: Time, out: &mut impl Outbox) {
         let over: Vec<RolloutId> = self
             .rollouts
@@ -95,7 +93,7 @@ impl Node {
         let ending = tracked.ending().unwrap_or(Ending::Superseded);
         let component = tracked.manifest.component.clone();
         let tombstone = Tombstone { rollout: id, component, order: tracked.manifest.order, ending };
-        // Nobody can hand in again what the policy withdrew, and it must stand in no other release's way.
+        // A withdrawn release cannot be resubmitted and must not block its sequence, so it gets no tombstone.
         if is_void {
             self.forget_slot(&tombstone.component, id, out);
             let place = (tombstone.component.clone(), tombstone.order);
@@ -129,7 +127,7 @@ impl Node {
         }
     }
 
-    /// Bindings below the newest done order bind nothing any more: such manifests are refused.
+    /// Bindings below the newest done order are redundant: such manifests are refused.
     fn forget_bindings(&mut self, component: &ComponentName, out: &mut impl Outbox) {
         let Some(done) = self.done_order(component) else { return };
         let old: Vec<_> = self
@@ -161,7 +159,7 @@ impl Node {
         }
     }
 
-    /// Signs of life that spoke of a rollout that was put away go with it, unless another one needs them.
+    /// Drops the beacons for an agent version that no remaining rollout needs.
     fn forget_later_beacons(&mut self, needs: AgentVersion) {
         if self.is_needed(needs) {
             return;

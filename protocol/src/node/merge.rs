@@ -1,4 +1,4 @@
-//! What follows when a register rises.
+//! Merges validated facts into the node's state, and updates what is derived from them.
 
 use std::sync::Arc;
 
@@ -18,8 +18,7 @@ use crate::time::Time;
 use crate::trust::manifest::Manifest;
 
 impl Node {
-    /// Takes an accepted fact that came from elsewhere. What I signed in an earlier life and hear again
-    /// is kept like the day I signed it (S10).
+    /// Merges a validated fact from outside. One that this node signed in an earlier boot is persisted again (S10).
     pub(super) fn take(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         if fact.statement.author() == Some(self.me) && !fact.key.is_beacon() {
             mark!(OwnFactComesBack);
@@ -28,14 +27,13 @@ impl Node {
         self.merge(now, fact, out);
     }
 
-    /// Whether a vote says what its author had said before, and adds that it has baked.
+    /// Whether a vote has the same attempt and state as its author's previous one.
     fn repeats_vote(&self, fact: &Fact) -> bool {
         let Statement::Vote(vote) = &fact.statement else { return false };
         let held = self.registers.get(&fact.key).map(|held| &held.statement);
         matches!(held, Some(Statement::Vote(held)) if (held.attempt, held.state) == (vote.attempt, vote.state))
     }
 
-    /// Puts an accepted fact into its register and does what follows at once.
     pub(super) fn merge(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         self.note_needs(fact);
         let repeats = self.repeats_vote(fact);
@@ -106,14 +104,14 @@ impl Node {
         }
     }
 
-    /// Whether a fact of somebody else makes nothing due here, but perhaps something sooner than before.
+    /// Whether another node's fact can at most move a timer, so that no full pass is needed.
     fn brings_nothing_due(&self, statement: &Statement) -> bool {
         match statement {
-            // Counted when the juror's view is looked at; a node that waits for news takes it from beacons.
+            // Counted at the next review, unless an install is waiting for fresh beacons.
             Statement::Beacon(_) => !self.rollouts.any_in_stage(Stage::Freshening),
-            // The same; and whoever has the bytes is named to a fetch.
+            // Counted at the next review, unless a fetch could use the new holder.
             Statement::Vote(_) => !self.rollouts.any_in_stage(Stage::Fetching),
-            // What follows from it is read at once, and stirs this node if it is anything. No time moves with it.
+            // Evaluated at once by `refresh`, which triggers a pass if anything changes.
             Statement::Ballot(_) => true,
             _ => false,
         }
@@ -126,7 +124,7 @@ impl Node {
         }
         let last = self.freshness.last(&beacon.node);
         let is_newest = self.is_newest_beacon(&beacon.node, beacon.rank());
-        // Of members that sit on no jury the views know when they were heard from: see `far`.
+        // With a drawn jury only the views track non-jurors; see `large_fleet`.
         if is_newest && self.keeps_fresh(&beacon.node) {
             self.freshness.rose(beacon.node, beacon.rank(), now);
         }
@@ -169,7 +167,6 @@ impl Node {
         }
     }
 
-    /// Follows a rollout from now on.
     pub(super) fn track(
         &mut self,
         now: Time,
@@ -215,7 +212,7 @@ impl Node {
         Some(Box::new(tracked))
     }
 
-    /// Whether another manifest claims the same place in the component's order.
+    /// Whether another manifest has the same component and order.
     pub(super) fn conflicts(&self, this: &Tracked) -> bool {
         swappable!(conflicts());
 
@@ -226,7 +223,7 @@ impl Node {
                 && self.ruling(other) != Some(Ruling::Void)
         };
 
-        // A twin that was put away is no less a twin: a stop is never unsaid.
+        // A retired duplicate still counts: a stop is never undone.
         let buried = self.tombstones.iter().any(|t| {
             t.rollout != this.id && t.order == this.manifest.order && t.component == this.manifest.component
         });
@@ -235,8 +232,7 @@ impl Node {
         buried || self.rollouts.iter().any(twin)
     }
 
-    /// Reads the registers of rollouts whose registers have risen, reports what changed, and keeps what
-    /// it rests on.
+    /// Re-derives stale rollouts and persists the ballots behind each change.
     pub(super) fn refresh(&mut self, now: Time, out: &mut impl Outbox) {
         if self.rollouts.iter().all(|tracked| !tracked.stale) {
             return;
@@ -246,9 +242,8 @@ impl Node {
         }
     }
 
-    /// Others' ballots are kept when they have opened or stopped something, so that a restart forgets
-    /// neither; what jurors say beside that comes back by sync. So no juror can make this disk write at
-    /// the juror's pace.
+    /// Others' ballots are persisted only once they open or stop something, so no juror can force writes at will. The
+    /// rest come back by sync after a restart.
     fn keep_ballots(&mut self, position: Position, out: &mut impl Outbox) {
         let tracked = self.rollouts.at(position);
         let (id, open) = (tracked.id, tracked.derived.open);
@@ -268,8 +263,7 @@ impl Node {
         }
     }
 
-    /// Reads the registers of rollouts whose registers have risen, and reports what changed. Returns
-    /// those where more is open or a stop is new.
+    /// Returns the rollouts whose open ranks or stop changed.
     pub(super) fn read_again(&mut self, now: Time, out: &mut impl Outbox) -> Vec<Position> {
         let mut moved = Vec::new();
         for position in self.rollouts.positions() {
@@ -291,10 +285,9 @@ impl Node {
     }
 }
 
-/// Facts that must survive a restart as soon as they are here, whoever signed them: trust and commands.
-/// Ballots are kept when they add up to something; votes and proposals come back by sync.
+/// Documents are persisted on arrival, and ballots once they decide something. Votes and proposals come back by sync.
 fn is_kept(statement: &Statement) -> bool {
-    swappable!(is_kept(statement));
+    swappable!(must_persist(statement));
     match statement {
         Statement::Policy(_) | Statement::Census(_) | Statement::Manifest(_) | Statement::Command(_) => true,
         Statement::Ballot(_) | Statement::Vote(_) | Statement::Propose(_) | Statement::Beacon(_) => false,

@@ -1,30 +1,23 @@
-//! The node: the core's one door.
+//! The state machine of one node.
 //!
-//! [`Node::handle`] takes one [`Input`] and pushes what follows into an [`Outbox`]; [`Node::next_deadline`]
-//! says when to come back with `Input::Wake`. Everything else in this room is behind that door:
+//! [`Node::handle`] takes one [`Input`] and passes the resulting effects to an [`Outbox`]. [`Node::next_deadline`] says
+//! when to send `Input::Wake`. The node is level-triggered: after every relevant input it re-evaluates its state and
+//! does what is due, so an effect lost in a crash is simply due again.
 //!
-//! | file | its job |
+//! | file | purpose |
 //! |---|---|
-//! | `reader` | from bytes to facts and verified signatures, remembered where many nodes share a process |
-//! | `accept` | is a fact valid |
-//! | `merge` | what follows when a register rises |
-//! | `tracked` | one rollout as this node follows it |
-//! | `juror` | open, propose, change term, stop |
-//! | `install` | stage, activate, try, confirm, revert on this machine |
-//! | `beacons`, `syncing`, `relays` | news: signs of life, anti-entropy, how often a change is passed on |
-//! | `installed` | what members run that have more components than a beacon names |
-//! | `inquiry` | what a juror misses it asks of another |
-//! | `versions` | who understands what, in fleets of mixed agents |
-//! | `far` | what differs in fleets of more electors than a jury has seats |
-//! | `signing`, `writes` | own facts: recovered before the first, durable before they leave |
-//! | `hand` | who signs: the node's key, or what it signed when it was recorded |
-//! | `signers`, `withdrawn` | which people signed a document; what counts of what removed keys signed |
-//! | `keep`, `tombstones` | what is kept and for how long |
-//! | `rest` | whether there is anything to look at after an input |
-//! | `restore`, `report`, `sizes` | from records to a node; from a node to a status; how large it is |
-//!
-//! The node is level-triggered: after every input that may matter it looks at what holds now and does what is due.
-//! So an effect that was lost in a crash is simply due again.
+//! | `reader`, `accept`, `merge` | decode, validate and apply a fact |
+//! | `timers`, `schedule` | all timers, the pass over due work, and when it can be skipped |
+//! | `rollout`, `rollouts` | one tracked rollout; queries across all |
+//! | `juror`, `inquiry` | open, propose, elect, stop; ask other jurors for missing facts |
+//! | `install` | stage, activate, try, confirm and revert on this machine |
+//! | `beacons`, `installed` | heartbeats, and the component lists in them |
+//! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
+//! | `versions`, `large_fleet` | mixed agent versions; drawn juries |
+//! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
+//! | `signers`, `withdrawn` | who signed a document; the effect of removing keys |
+//! | `retention`, `tombstones` | retiring old rollouts |
+//! | `restore`, `report`, `sizes` | start from records; status; table sizes |
 
 mod accept;
 mod beacons;
@@ -103,14 +96,11 @@ pub use sizes::Size;
 pub use status::Status;
 pub use versions::{DocumentName, NewerDocument};
 
-/// What a node is told once.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The fleet: digest of its first policy.
     pub fleet: FleetId,
-    /// The node's own key.
     pub key: KeyPair,
-    /// The components that this node has.
+    /// The components configured on this machine.
     pub components: BTreeSet<ComponentName>,
 }
 
@@ -137,15 +127,15 @@ pub struct Node {
     /// When a register other than a beacon last rose.
     last_change: Time,
     freeze: FreezeWatch,
-    /// When the newest census came here.
+    /// When the newest census arrived.
     census_since: Time,
     generator: Generator,
     started: bool,
     rest: Rest,
     reader: Arc<dyn Reader>,
-    /// Who is on the newest census.
+    /// From the newest census.
     members: Arc<Members>,
-    /// Whether this node is one of them.
+    /// Whether the newest census lists this node.
     enrolled: bool,
     versions: Versions,
     trials_at_once: u16,
@@ -153,19 +143,18 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node as it starts: `restored` are all records that the driver kept, in any order. What cannot be
-    /// read or no longer verifies is left out; it is refused again when it arrives.
+    /// `restored` are all the driver's stored records, in any order. Those that fail to decode or verify are skipped.
     pub fn new(config: Config, restored: Vec<Record>, entropy: Entropy) -> Self {
         Self::reading(config, restored, entropy, Arc::new(Strict))
     }
 
-    /// As [`Node::new`], with another reader than that of production.
+    /// Like [`Node::new`], with a custom reader.
     pub fn reading(config: Config, restored: Vec<Record>, entropy: Entropy, reader: Arc<dyn Reader>) -> Self {
         let hand = Hand::Key(config.key);
         restore::node(config.fleet, hand, &config.components, restored, &entropy, reader)
     }
 
-    /// The node `me` as it is played again, without its key: it signs what [`Node::recall`] hands in.
+    /// A node without a key, which takes its signatures from [`Node::load_signatures`].
     pub(crate) fn recalling(
         fleet: FleetId,
         me: NodeId,
@@ -176,12 +165,12 @@ impl Node {
         restore::node(fleet, Hand::recalling(me), components, restored, &entropy, Arc::new(Strict))
     }
 
-    /// The signatures that the node made, in their order, when it took the input that comes next.
+    /// Supplies the recorded signatures for the next input.
     pub(crate) fn recall(&mut self, signatures: &[Signature]) {
         self.hand.recall(signatures);
     }
 
-    /// Takes one input and says what follows. Total: no input makes it panic, block or fail.
+    /// Processes one input. No input makes it panic, block or fail.
     pub fn handle(&mut self, now: Time, input: Input<'_>, out: &mut impl Outbox) {
         if !self.started {
             self.started = true;
@@ -242,7 +231,7 @@ impl Node {
         }
     }
 
-    /// When to call `handle` with `Input::Wake`, unless another input comes before. Replaces what it said before.
+    /// When to call `handle` with `Input::Wake`. Replaces any earlier deadline.
     pub fn next_deadline(&self) -> Option<Time> {
         self.rest.deadline()
     }
@@ -281,7 +270,7 @@ impl Node {
         out.verdict(verdict);
     }
 
-    /// A direct frame. One for later agents holds another, which is about all that such agents understand.
+    /// Unwraps `ForAgents`, which scopes the inner frame to an agent version.
     fn heard_frame(&mut self, now: Time, from: NodeId, frame: &Frame, out: &mut impl Outbox) -> Verdict {
         match frame {
             Frame::ForAgents { version, frame } if *version <= self.versions.own() => {
@@ -311,7 +300,7 @@ impl Node {
                 if relayed.is_none_or(|relayed| self.relays.may_pass(&fact, relayed, now)) {
                     return Verdict::Accepted;
                 }
-                // It is owed, at a time.
+                // The relay was deferred, which sets a timer.
                 self.rest.retime();
                 Verdict::Known
             }

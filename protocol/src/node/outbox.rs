@@ -1,4 +1,4 @@
-//! What goes out of the door.
+//! The interface through which a node asks its driver to act.
 
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -13,41 +13,36 @@ use super::event::{Event, Refusal};
 use super::input::WriteId;
 use super::record::Record;
 
-/// How a tree comes to a node: the cheapest verified way from what it has.
+/// How to build a tree from what the node already has.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Recipe {
-    /// The tree is here already, in some slot: a release of bytes that were released before.
+    /// A slot already holds the tree: the same bytes were released before.
     Present,
-    /// Patch the tree `from`, which is here, with one delta or several in turn.
+    /// Apply a chain of deltas to the tree `from`.
     Deltas {
         /// A tree in a slot.
         from: Digest,
         /// The deltas; the last one leads to the tree to build.
         steps: Vec<DeltaStep>,
     },
-    /// The index, and of its chunks those that no slot here has.
+    /// Fetch the index, and the chunks that no slot has.
     Chunks,
 }
 
-/// A delta on the way to a tree.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct DeltaStep {
-    /// The tree that it leads to.
+    /// The resulting tree.
     pub tree: Digest,
     /// Size of that tree's files.
     pub tree_bytes: u64,
-    /// The delta's name.
     pub blob: Digest,
-    /// The delta's size.
     pub bytes: u64,
 }
 
-/// Work on one release's bytes.
+/// A request to fetch or stage one release.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Work {
-    /// The rollout.
     pub rollout: RolloutId,
-    /// The component.
     pub component: ComponentName,
     /// The tree to build.
     pub tree: Digest,
@@ -55,16 +50,15 @@ pub struct Work {
     pub index_bytes: u64,
     /// Size of the tree's files.
     pub bytes: u64,
-    /// How.
     pub recipe: Recipe,
 }
 
-/// What a `handle` call made of a fact or frame, for the gossip overlay's accounting and for whoever handed it in.
+/// The outcome for a fact or frame, for gossip scoring and for the submitter.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Verdict {
-    /// It changed the state: pass it on.
+    /// It was new: relay it.
     Accepted,
-    /// Known already, older, or to be relayed later: do not pass it on, blame nobody.
+    /// Not new, or to be relayed later: neither relay it nor penalise the sender.
     Known,
     /// Refused; the state did not change.
     Refused(Refusal),
@@ -84,40 +78,37 @@ pub trait Outbox {
     }
     /// Gossips a frame to all. May be lost.
     fn broadcast(&mut self, frame: Vec<u8>);
-    /// Gossips a frame to agents of at least this version alone: others would refuse it. May be lost.
+    /// Gossips a frame only to agents of at least this version; others would refuse it. May be lost.
     fn broadcast_to(&mut self, _agents: AgentVersion, frame: Vec<u8>) {
         self.broadcast(frame);
     }
-    /// What became of the frame or fact that this input brought. At most once an input.
+    /// The outcome for this input's frame or fact. Called at most once per input.
     fn verdict(&mut self, verdict: Verdict);
-    /// Makes a record durable, then says `Persisted(id)`.
+    /// Makes a record durable, then answers `Persisted(id)`.
     fn persist(&mut self, id: WriteId, record: Record);
-    /// Forgets the record with this key, some time.
+    /// Eventually deletes the record with this key.
     fn forget(&mut self, key: Vec<u8>);
-    /// Brings a recipe's bytes here, then says `Stored`. `holders` are members that say they hold the
-    /// whole tree; a repeated call for the rollout brings newer holders.
+    /// Downloads a recipe's bytes, then answers `Stored`. `holders` claim to have the complete tree; a repeated call
+    /// for the rollout updates them.
     fn fetch(&mut self, work: &Work, holders: &[NodeId]);
-    /// Builds and verifies the tree in a slot, then says `Staged`.
+    /// Builds and verifies the tree in a slot, then answers `Staged`.
     fn stage(&mut self, work: &Work);
     /// Gives up fetching and staging for this rollout.
     fn cancel(&mut self, rollout: RolloutId);
-    /// Switches the component to the tree, keeping the slot that is active now, then says `Activated`.
-    /// If it is active already, only sees that it runs.
+    /// Switches the component to the tree, keeping the current slot, then answers `Activated`. If the tree is already
+    /// active, only ensures that it runs.
     fn activate(&mut self, component: &ComponentName, tree: Digest);
-    /// Switches back to the tree without the network, at once, then says `Activated`. With `None`
-    /// nothing is left to go back to: the component is stopped.
+    /// Switches back at once, without the network, then answers `Activated`. `None` stops the component.
     fn revert(&mut self, component: &ComponentName, tree: Option<Digest>);
     /// The tree completed fleet-wide: it becomes the component's anchor. Slots that are not among `keep` may go.
     fn confirm(&mut self, component: &ComponentName, tree: Digest, keep: &[Digest]);
     /// Probes the component's active slot from now on, instead of what was probed before, and reports by `Probed`.
     fn probe(&mut self, component: &ComponentName, tree: Digest, probes: &[Probe]);
-    /// These are the members now: links to others are closed and refused.
+    /// Sets the membership: links to other nodes are closed and refused.
     fn admit(&mut self, members: &[NodeId]);
-    /// A member says that it can be reached here.
+    /// Passes on the addresses that a member advertises.
     fn learn(&mut self, node: NodeId, addresses: &[String]);
-    /// Something happened that people, metrics or checkers may want to know.
     fn report(&mut self, event: Event);
-    /// This node signed something. Asks for nothing: whoever records the node keeps it, to play the recording
-    /// without the key.
+    /// Lets a recorder keep each signature, so that a replay needs no key.
     fn signed(&mut self, _signature: Signature) {}
 }

@@ -1,4 +1,4 @@
-//! What a node keeps over restarts.
+//! The records that a node persists across restarts.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -14,24 +14,18 @@ use crate::wire::codec::{self, Malformed};
 /// One release in a slot.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct SlotRecord {
-    /// The rollout that brought it.
     pub rollout: RolloutId,
-    /// Its place in the component's order.
     pub order: ReleaseOrder,
-    /// Its name for people.
     pub version: String,
-    /// Its bytes.
     pub tree: Digest,
-    /// What healthy means for it.
     pub probes: Vec<Probe>,
 }
 
 /// What is installed of a component, and what is being tried.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Installed {
-    /// What ran when all was well: the slot that a trial began from, or the release that passed its trial.
+    /// The last release that passed its trial, or that a revert returned to.
     pub active: Option<SlotRecord>,
-    /// What was active before that.
     pub previous: Option<SlotRecord>,
     /// The newest release that completed fleet-wide while it was here.
     pub anchor: Option<SlotRecord>,
@@ -64,35 +58,25 @@ pub enum Ending {
 /// Something that must survive a restart.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Record {
-    /// A fact of mine, of trust, or behind a decision.
+    /// One of this node's own facts, a document, or a ballot behind a decision.
     Fact(SignedFact),
     /// How often the agent has started.
     Boot(u32),
-    /// As a juror I have opened this rollout, and no other one of the same order (S8).
+    /// This juror has opened this rollout, and must open no other of the same order (S8).
     Binding {
-        /// The component.
         component: ComponentName,
-        /// The order.
         order: ReleaseOrder,
-        /// The rollout.
         rollout: RolloutId,
     },
-    /// What is installed of a component.
     Installed {
-        /// The component.
         component: ComponentName,
-        /// The slots.
         installed: Box<Installed>,
     },
-    /// How a rollout ended that is no longer kept.
+    /// The outcome of a retired rollout.
     Tombstone {
-        /// The component.
         component: ComponentName,
-        /// Its order.
         order: ReleaseOrder,
-        /// The rollout.
         rollout: RolloutId,
-        /// How.
         ending: Ending,
     },
 }
@@ -122,25 +106,18 @@ impl Record {
         }
     }
 
-    /// The key of a fact's record.
     pub fn fact_key(key: &Key) -> Vec<u8> {
         format!("fact/{:016x}", key.short()).into_bytes()
     }
 
-    /// The key of a tombstone's record.
     pub fn tombstone_key(rollout: RolloutId) -> Vec<u8> {
         [b"tombstone/", &rollout.0.0[..]].concat()
     }
 
-    /// The record as bytes.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }
 
-    /// Reads a record.
-    ///
-    /// # Errors
-    /// `Malformed`: the disk holds something else.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         codec::decode(bytes)
     }

@@ -1,19 +1,18 @@
-//! Changes of registers that were held back, because so many of the same register were passed on lately.
+//! Gossip that the per-register rate limit has deferred. Sync may deliver it sooner.
 
 use crate::facts::{Fact, Key, Relayed};
 use crate::few::Few;
 use crate::marks::mark;
 use crate::time::Time;
 
-/// Whose change is owed. Sync carries it too, and sooner to those who ask.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
-    /// When the window ends in which it was held back: then it goes out.
+    /// When each deferred register's window ends.
     owed: Few<Key, Time>,
 }
 
 impl Relays {
-    /// Whether a change of the fact's register may be passed on now. If not, it is owed.
+    /// Whether the fact may be relayed now. If not, it is deferred.
     pub(super) fn may_pass(&mut self, fact: &Fact, relayed: &mut Relayed, now: Time) -> bool {
         if relayed.begin(now) {
             self.owed.remove(&fact.key);
@@ -26,7 +25,6 @@ impl Relays {
         may
     }
 
-    /// The registers whose held-back change is due now.
     pub(super) fn due(&mut self, now: Time) -> Vec<Key> {
         let ended: Vec<Key> =
             self.owed.iter().filter(|(_, ends)| **ends <= now).map(|(key, _)| key.clone()).collect();
@@ -37,12 +35,10 @@ impl Relays {
         ended
     }
 
-    /// How many are owed.
     pub(super) fn len(&self) -> usize {
         self.owed.len()
     }
 
-    /// When the next held-back change is due.
     pub(super) fn deadline(&self) -> Option<Time> {
         self.owed.values().copied().min()
     }

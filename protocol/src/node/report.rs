@@ -1,4 +1,4 @@
-//! From a node to a status.
+//! Read-only queries for drivers, above all the status.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,6 @@ use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::{Manifest, Requirement};
 
 impl Node {
-    /// What the node knows, at `now`.
     pub fn status(&self, now: Time) -> Status {
         let policy = self.trust.newest_policy();
         Status {
@@ -67,15 +66,14 @@ impl Node {
         }
     }
 
-    /// Where this node stands with one rollout; `None` if it does not follow it. Costs next to nothing, beside
-    /// [`Node::status`].
+    /// Much cheaper than [`Node::status`]. `None` for an unknown rollout.
     pub fn standing(&self, rollout: RolloutId) -> Option<Standing> {
         let tracked = self.rollouts.get(rollout)?;
         let Derived { open, term, .. } = tracked.derived;
         Some(Standing { open, term, stage: tracked.install.stage })
     }
 
-    /// The policy chain and the newest census: what somebody needs to trust this fleet.
+    /// The policy chain and the newest census, which a new node needs to trust this fleet.
     pub fn trust_facts(&self) -> Vec<SignedFact> {
         let newest = self.trust.newest_census().map(|(id, census)| Key::Census(census.version, id));
         let wanted = |key: &Key| matches!(key, Key::Policy(..)) || Some(key) == newest.as_ref();
@@ -84,7 +82,7 @@ impl Node {
         facts.into_iter().map(|(_, fact)| fact.signed.clone()).collect()
     }
 
-    /// What people signed for a rollout: the manifest, and the census that it pins. Nothing if it is not kept here.
+    /// A rollout's manifest and the census that it pins. Empty for an unknown rollout.
     pub fn release_facts(&self, rollout: RolloutId) -> Vec<SignedFact> {
         let Some(tracked) = self.rollouts.get(rollout) else { return Vec::new() };
         let manifest = &tracked.manifest;
@@ -97,12 +95,11 @@ impl Node {
         facts.map(|fact| fact.signed.clone()).collect()
     }
 
-    /// What the newest policy limits.
     pub fn release_limits(&self) -> Option<&ReleaseLimits> {
         self.trust.newest_policy()?.limits.as_ref()
     }
 
-    /// The blobs that the rollouts kept here name: indexes of trees, and deltas.
+    /// The tree indexes and deltas that tracked rollouts refer to.
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
         let manifests = || self.rollouts.iter().map(|tracked| &tracked.manifest);
         let deltas = manifests().flat_map(|manifest| manifest.deltas.iter().map(|delta| delta.blob));
@@ -120,7 +117,7 @@ impl Node {
         };
         let lately = self.freshness.heard().filter(|(_, at)| now.since(*at) <= SITE_SILENCE);
         let there = lately.map(|(node, _)| *node).chain(self.links.iter().copied());
-        // Those who were heard are few in a large fleet, and a walk through its census for each fetch is what it costs.
+        // Starts from the nodes heard from, to avoid scanning a large census for each fetch.
         let of_site = |node: &NodeId| census.member(node).is_some_and(|other| other.zone == me.zone);
         let mut members: Vec<NodeId> = there.filter(|node| *node != self.me && of_site(node)).collect();
         members.sort_unstable();
@@ -129,8 +126,8 @@ impl Node {
         (zone.clone(), members)
     }
 
-    /// Trees of live releases that fewer than [`COPIES_ENOUGH`] other members say they hold whole: bytes of
-    /// theirs that are here may be the last. Where nobody hears what others hold, all of them.
+    /// Trees of live releases with fewer than [`COPIES_ENOUGH`] known holders, so local bytes may be the last copy.
+    /// With a drawn jury holders are unknown, and every tree counts as scarce.
     pub fn scarce_trees(&self) -> BTreeSet<Digest> {
         let is_scarce = |tracked: &&Tracked| {
             let others = (tracked.roster.count() as usize).saturating_sub(1);

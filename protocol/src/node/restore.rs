@@ -1,4 +1,4 @@
-//! From the records that a driver kept to a node.
+//! Rebuilds a node from its persisted records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,6 @@ use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
 use crate::trust::store::Trust;
 
-/// Builds a node from its records.
 pub(super) fn node(
     fleet: FleetId,
     hand: Hand,
@@ -77,7 +76,7 @@ pub(super) fn node(
 }
 
 impl Node {
-    /// Takes back everything but facts, which are returned.
+    /// Restores everything except facts, which are returned.
     fn take_records(&mut self, restored: Vec<Record>) -> Vec<SignedFact> {
         let mut facts = Vec::new();
         for record in restored {
@@ -101,7 +100,7 @@ impl Node {
         facts
     }
 
-    /// Takes facts back in the order in which they depend on each other. Each is judged again: the disk is no better than a peer.
+    /// Restores facts in dependency order. Each is validated again: the disk is trusted no more than a peer.
     fn take_facts_back(&mut self, facts: &[SignedFact]) {
         let mut readable: Vec<Arc<Fact>> = Vec::new();
         for signed in facts {

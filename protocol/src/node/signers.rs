@@ -1,6 +1,6 @@
-//! Who signed a document, for logs and the history.
+//! Lists a document's signers, for logs and the history.
 //!
-//! Anybody who relays a fact can add signatures to it. Only those are named that hold and that its policy gives a say.
+//! Any relay can add signatures to a fact, so only valid ones by keys in the policy are listed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,10 +13,9 @@ use crate::facts::{Fact, Key, Statement};
 use crate::identity::PublicKey;
 use crate::trust::policy::RoleName;
 
-/// A key whose signature on a document holds.
+/// A key with a valid signature on a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedBy {
-    /// The key.
     pub key: PublicKey,
     /// Its role, or `approval:NAME`.
     pub role: String,
@@ -29,12 +28,12 @@ impl fmt::Display for SignedBy {
 }
 
 impl Node {
-    /// Who signed the policy, census, release or command of an event that was just reported. Nobody for other events.
+    /// The signers of the document behind an event that was just reported. Empty for other events.
     pub fn signers_of(&self, event: &Event) -> Vec<SignedBy> {
         self.document_of(event).map(|fact| self.signers(fact)).unwrap_or_default()
     }
 
-    /// Who signed a release; verified once.
+    /// Verified once, then cached.
     pub(super) fn release_signers(&self, tracked: &Tracked) -> Vec<SignedBy> {
         tracked.signed_by.get_or_init(|| self.signers(&tracked.fact)).clone()
     }

@@ -1,5 +1,5 @@
-//! Own facts: nothing is signed before the node has heard what it signed earlier, and nothing that was
-//! signed leaves before it is durable (S9, S10).
+//! Signs this node's facts. Nothing is signed until its earlier facts are recovered from peers, and nothing signed is
+//! sent until it is durable (S9, S10).
 
 use std::sync::Arc;
 
@@ -22,23 +22,23 @@ use crate::rollout::quorum::Quorum;
 use crate::time::Time;
 use crate::version::AgentVersion;
 
-/// What a node knows about its own right to sign.
+/// Recovery state, which decides whether the node may sign.
 #[derive(Debug)]
 pub(super) struct Signer {
     /// The boot before this one, or the highest that others have seen.
     pub(super) last_boot: u32,
-    /// Drawn anew at each start.
+    /// Random for each start.
     pub(super) incarnation: u64,
-    /// Electors with whom a whole sync ended since the start.
+    /// Peers with a completed sync since the start.
     heard: FewOf<NodeId>,
-    /// Those of them that told all that this agent understands: an older one knows nothing of rollouts that are not for
-    /// it. `None` once there were enough.
+    /// The agent version that each elector's sync covered; older agents do not know newer rollouts. `None` once enough
+    /// have covered this agent's version.
     told_all: Option<Few<NodeId, AgentVersion>>,
     /// This start's number, once it is being written.
     boot: Option<u32>,
     durable: bool,
     cloned: bool,
-    /// Whether it has begun anew after it met a past that nobody had told it.
+    /// Recovery was repeated after an unexpected beacon under this node's key.
     began_anew: bool,
 }
 
@@ -67,8 +67,8 @@ impl Signer {
         }
     }
 
-    /// Recovers once more, to take a higher number. A disk that was lost may have had a past that none of those
-    /// asked remembered: others keep beacons in memory alone. A past rests; a clone goes on, and is met again.
+    /// Recovers again to get a higher boot number. Beacons are not persisted, so after a disk loss the peers asked may
+    /// not have known the last one. An old beacon causes this once; a clone keeps appearing.
     fn begin_anew(&mut self) {
         self.began_anew = true;
         self.boot = None;
@@ -83,7 +83,6 @@ impl Signer {
 }
 
 impl Node {
-    /// Whether this node may sign now.
     pub(super) fn may_sign(&self) -> bool {
         self.signer.boot().is_some() && !self.signer.cloned && self.enrolled
     }
@@ -105,7 +104,6 @@ impl Node {
         }
     }
 
-    /// Notes who is on the newest census.
     pub(super) fn list_members(&mut self) {
         if let Some((_, census)) = self.trust.newest_census() {
             self.members = self.reader.members(census);
@@ -113,13 +111,13 @@ impl Node {
         }
     }
 
-    /// The arithmetic of all electors of the newest census, as far as they fit a jury.
+    /// Quorum sizes for the newest census' electors, capped at a full jury.
     pub(super) fn electors(&self) -> Quorum {
         let count = self.members.electors.len().min(JURY_MAX);
         Quorum::of(u32::try_from(count).unwrap_or(u32::MAX))
     }
 
-    /// Takes this start's number once enough electors have told what this node signed earlier.
+    /// Takes a boot number once enough electors have returned this node's earlier facts.
     pub(super) fn recover(&mut self, now: Time, out: &mut impl Outbox) {
         if self.signer.boot.is_some() || !self.enrolled {
             return;
@@ -143,7 +141,7 @@ impl Node {
         self.electors().confirmers()
     }
 
-    /// Sees a beacon under my own key: news of my past, or of a clone.
+    /// It comes from this boot, an earlier one, or a clone.
     pub(super) fn saw_myself(&mut self, beacon: &Beacon, out: &mut impl Outbox) {
         match self.signer.boot {
             None => {
@@ -166,8 +164,7 @@ impl Node {
         }
     }
 
-    /// Whether this node has heard what it may have signed earlier in a rollout. Agents that are too old for the rollout
-    /// cannot tell it: so many of its jurors must have as are asked for news.
+    /// Whether this node has recovered its facts about a rollout, from enough jurors whose agents understand it.
     pub(super) fn may_speak_in(&self, tracked: &Tracked) -> bool {
         let Some(told_all) = self.signer.told_all.as_ref().filter(|_| !tracked.needs.is_first()) else {
             return true;
@@ -178,18 +175,16 @@ impl Node {
         jurors as u64 >= u64::from(tracked.roster.quorum.confirmers())
     }
 
-    /// Whether a rollout waits for this node to hear what it may have signed.
     pub(super) fn is_kept_silent(&self) -> bool {
         self.signer.told_all.is_some()
             && self.rollouts.unfinished().any(|tracked| !self.may_speak_in(tracked))
     }
 
-    /// The same, and somebody is linked who may tell it.
     pub(super) fn may_be_told_more(&self) -> bool {
         self.is_kept_silent() && self.links.iter().any(|node| self.may_tell_more(node))
     }
 
-    /// Whether this linked elector may tell what this node signed, and has not.
+    /// Whether a sync with this peer could advance recovery.
     pub(super) fn may_tell_more(&self, node: &NodeId) -> bool {
         match &self.signer.told_all {
             Some(told_all) if !self.is_recovering() => {
@@ -199,7 +194,7 @@ impl Node {
         }
     }
 
-    /// A whole sync with a node ended, in which it told all that agents of this version understand.
+    /// A sync has completed that covered all that `version` understands.
     pub(super) fn was_told(&mut self, node: NodeId, version: AgentVersion) {
         self.signer.heard(node);
         let (elector, needed) = (self.members.electors.contains(&node), self.electors().confirmers());
@@ -213,13 +208,13 @@ impl Node {
         }
     }
 
-    /// Signs a statement, unless its register holds as much already or a greater one is being written.
-    /// It is merged and sent when it is durable. Returns whether it was taken.
+    /// Signs a statement unless an equal or greater one is stored or being written. It is merged and sent once durable.
+    /// Returns whether it was queued.
     pub(super) fn state(&mut self, statement: Statement, out: &mut impl Outbox) -> bool {
         if !self.may_sign() {
             return false;
         }
-        // Most of what a node states again and again it has stated before: that costs no signature.
+        // Most calls repeat an earlier statement and should cost no signature.
         let (Some(key), rank) = (statement.key_as_said(), statement.rank()) else { return false };
 
         if self.writes.pending(&key).is_some_and(|pending| pending.rank >= rank) {
@@ -240,14 +235,13 @@ impl Node {
         self.writes.write(Record::Fact(fact.signed.clone()), Then::Publish(fact), out)
     }
 
-    /// Signs a statement, and lets whoever remembers signatures know that this one holds.
     pub(super) fn sign(&mut self, statement: Statement, out: &mut impl Outbox) -> Arc<Fact> {
         let fact = Arc::new(self.hand.sign(self.fleet, statement, &*self.reader, out));
         self.reader.made(&fact);
         fact
     }
 
-    /// All writes up to `id` are durable: what waited for them goes on.
+    /// Runs the actions that waited for writes up to `id`.
     pub(super) fn persisted(&mut self, now: Time, id: WriteId, out: &mut impl Outbox) {
         for then in self.writes.persisted(id) {
             match then {

@@ -1,4 +1,4 @@
-//! How large the node's tables are, each with its bound: the property that nothing grows without end (S7).
+//! The sizes and bounds of the node's tables, for checking that none grows without limit (S7).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +9,16 @@ use crate::bounds::{
 };
 use crate::trust::names::ComponentName;
 
-/// One table: what it holds, and what it may hold at most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
-    /// The table, in words.
     pub name: &'static str,
-    /// Entries in it.
     pub count: usize,
-    /// The bound.
+    /// The bound on `count`.
     pub most: usize,
 }
 
 impl Node {
-    /// Every table of this node that grows with what others do.
+    /// Every table that peers can make grow.
     pub fn sizes(&self) -> Vec<Size> {
         let size = |name, count, most| Size { name, count, most };
         let mut of_component: BTreeMap<&ComponentName, usize> = BTreeMap::new();
@@ -54,7 +51,7 @@ impl Node {
         ]
     }
 
-    /// Writes that this node still waits for: the disk must owe every one of them.
+    /// Writes that the driver has not answered yet.
     pub fn writes_under_way(&self) -> usize {
         self.writes.waiting()
     }
@@ -63,7 +60,7 @@ impl Node {
         CENSUSES_MAX + self.rollouts.len() + 1
     }
 
-    /// What the registers may hold: they are countable, because every author is.
+    /// Bounded because the set of authors is.
     fn registers_max(&self) -> usize {
         let of_rollouts = self.rollouts.iter().map(|tracked| {
             let jury = tracked.roster.jury.len().min(JURY_MAX);

@@ -1,4 +1,4 @@
-//! Syncs with peers: when they begin, and this node's part in them.
+//! Schedules syncs and handles their frames. [`crate::sync`] describes the exchange.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -22,24 +22,23 @@ use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::{Entry, Frame};
 
-/// Peers that are remembered because a sync with them ended: more than a jury's confirmers.
+/// Completed syncs to remember; more than a jury's confirmers.
 const ENDED_MAX: usize = 32;
 
 /// One sync that this node began.
 #[derive(Debug)]
 struct Session {
     began: Time,
-    /// It is about all that agents of this version understand.
+    /// The sync covers what this agent version understands.
     version: AgentVersion,
     learned: u32,
-    /// Pages whose facts were asked for and have not all come.
+    /// Pages with requested facts still outstanding.
     open_pages: u32,
-    /// The pages that came: the lowest and the highest key of each.
+    /// The first and last key of each page received.
     pages: BTreeMap<u64, u64>,
 }
 
 impl Session {
-    /// Whether all pages came, and all facts that they called for.
     fn is_over(&self) -> bool {
         let mut next = Some(0);
         for (first, last) in &self.pages {
@@ -58,7 +57,7 @@ pub(super) struct Syncs {
     sessions: Vec<(NodeId, Session)>,
     next_at: Option<Time>,
     last_extra: Option<Time>,
-    /// With whom syncs ended lately, the oldest first, by their names' first bytes; at most `ENDED_MAX`.
+    /// Recent sync partners by id prefix, oldest first; at most `COMPLETED_MAX`.
     ended: VecDeque<(Time, u64)>,
 }
 
@@ -76,18 +75,16 @@ impl Syncs {
         self.ended.push_back((now, peer));
     }
 
-    /// With how many peers a sync ended within this time.
     pub(super) fn ended_since(&self, now: Time, within: Span) -> usize {
         self.ended.iter().filter(|(at, _)| now < *at + within).count()
     }
 
-    /// A rollout has come, or this node has a part in it now: the next sync is due at the active pace.
     pub(super) fn live(&mut self, now: Time) {
         let soon = now + SYNC_EVERY_ACTIVE;
         self.next_at = Some(self.next_at.map_or(soon, |at| at.min(soon)));
     }
 
-    /// A link came or went: what was under way over it will not end.
+    /// A sync cannot complete once its link has changed.
     pub(super) fn drop_session(&mut self, peer: &NodeId) {
         self.take_session(peer);
     }
@@ -96,7 +93,6 @@ impl Syncs {
         self.sessions.iter().find(|(with, _)| with == peer).map(|(_, session)| session)
     }
 
-    /// The session of which a frame about what agents of this version understand may be part.
     fn session_mut(&mut self, peer: &NodeId, version: AgentVersion) -> Option<&mut Session> {
         let session = self.sessions.iter_mut().find(|(with, _)| with == peer).map(|(_, session)| session);
         session.filter(|session| session.version == version)
@@ -111,7 +107,6 @@ impl Syncs {
         Some(session)
     }
 
-    /// How many are under way.
     pub(super) fn len(&self) -> usize {
         self.sessions.len()
     }
@@ -122,7 +117,7 @@ impl Syncs {
 }
 
 impl Node {
-    /// Begins a sync with `peer`, unless one is under way.
+    /// Does nothing if a sync with `peer` is in progress.
     pub(super) fn begin_sync(&mut self, now: Time, peer: NodeId, out: &mut impl Outbox) {
         let sessions = &mut self.syncs.sessions;
         mark!(SyncGivenUp if sessions.iter().any(|(_, session)| now >= session.began + SYNC_TIMEOUT));
@@ -132,7 +127,7 @@ impl Node {
             return;
         }
         if sessions.is_empty() {
-            // Mostly it stays the only one.
+            // Usually there is only one.
             sessions.reserve_exact(1);
         }
         let version = self.versions.shared_with(&peer);
@@ -147,7 +142,7 @@ impl Node {
         out.send(peer, frame.encode_for(version));
     }
 
-    /// A sync that is not due, but called for; not too often.
+    /// An unscheduled sync, rate-limited.
     pub(super) fn begin_extra_sync(&mut self, now: Time, peer: NodeId, out: &mut impl Outbox) {
         if self.syncs.last_extra.is_none_or(|at| at + SYNC_EXTRA_EVERY <= now) {
             self.syncs.last_extra = Some(now);
@@ -155,7 +150,6 @@ impl Node {
         }
     }
 
-    /// A beacon says that its author knows something that this node does not.
     pub(super) fn sync_if_behind(&mut self, now: Time, beacon: &Beacon, out: &mut impl Outbox) {
         let mine = self.heads(beacon.needs_agent);
         let lacks = beacon.heads.policy > mine.policy || beacon.heads.census > mine.census;
@@ -168,14 +162,13 @@ impl Node {
         }
     }
 
-    /// Whether the beacon names a stop that this node does not know.
     pub(super) fn knows_a_stop(&self, beacon: &Beacon) -> bool {
         let news = |id| !self.rollouts.is_stopped(id) && !self.tombstones.contains(id);
         beacon.active.iter().any(|active| active.stop && news(active.rollout))
     }
 
-    /// Whether the beacon names a stop of a release that is here and goes on. Others keep nothing waiting: of three
-    /// releases that claim one place each node knows two.
+    /// Stops of unknown rollouts must not block a trial: of three releases with one sequence, each node accepts only
+    /// two.
     pub(super) fn stops_what_goes_on_here(&self, beacon: &Beacon) -> bool {
         let goes_on = |id| self.rollouts.get(id).is_some_and(|tracked| !tracked.is_stopped());
         beacon.active.iter().any(|active| active.stop && goes_on(active.rollout))
@@ -184,7 +177,7 @@ impl Node {
     pub(super) fn sync_if_due(&mut self, now: Time, out: &mut impl Outbox) {
         let every = self.sync_every(now);
         if every == SYNC_EVERY_ACTIVE {
-            // Who waited at a slower pace has just been opened.
+            // This node may just have been opened.
             self.syncs.live(now);
         }
         if self.syncs.next_at.is_some_and(|at| now < at) {
@@ -216,9 +209,8 @@ impl Node {
         self.is_recovering() || self.may_be_told_more()
     }
 
-    /// A uniform member of the census, so that nobody can choose with whom I sync; while
-    /// recovering rather a linked elector that was not heard yet. One that is asked already is not waited for: it may
-    /// never answer.
+    /// A random member, so that an attacker cannot choose the partner. Recovery prefers linked electors not yet synced
+    /// with, skipping those already asked, which may never answer.
     fn choose_partner(&mut self) -> Option<NodeId> {
         let (_, census) = self.trust.newest_census()?;
         let census = Arc::clone(census);
@@ -242,19 +234,19 @@ impl Node {
         }
         let place = self.draw(census.members.len());
         let chosen = census.members.get(place)?.node;
-        // One step on from myself keeps the draw uniform over the others.
+        // A node that draws itself takes the next member.
         if chosen != self.me {
             return Some(chosen);
         }
         census.members.get((place + 1) % census.members.len()).map(|member| member.node)
     }
 
-    /// A number below `count`, each as likely.
+    /// A uniform random number below `count`.
     pub(super) fn draw(&mut self, count: usize) -> usize {
         usize::try_from(self.generator.below(count as u64)).unwrap_or(0)
     }
 
-    /// A direct frame, about all that agents of this version understand.
+    /// The frame covers what agent `version` understands.
     pub(super) fn synced(
         &mut self,
         now: Time,
@@ -302,15 +294,15 @@ impl Node {
                 self.answer_inquiry(now, from, *rollout, *seats, ranks, out);
             }
             Frame::Seen { entries } => self.acknowledged(from, entries),
-            // These are taken before; one that comes here came by the wrong way.
+            // Valid ones are handled earlier.
             Frame::Gossip(_) | Frame::ForAgents { .. } => {
                 out.report(Event::Refused { from: Some(from), why: Refusal::BadFrame });
             }
         }
     }
 
-    /// The peer's own beacon as it was last heard, if it is not the one that it shows: a machine whose
-    /// disk was restored, or a copy of a running one, learns so how far its name has come.
+    /// The peer's stored beacon, if it differs from the one shown. A restored or cloned machine learns its latest boot
+    /// number this way.
     fn later_beacon_of(
         &self,
         peer: NodeId,
@@ -330,7 +322,7 @@ impl Node {
         out: &mut impl Outbox,
     ) {
         for Page { first, last, entries } in summary::pages(&self.registers, version) {
-            // On every page: it must not be lost before the sync ends.
+            // `yours` goes on every page: it must not be lost before the sync ends.
             let (beacon, yours) = (beacon.take(), yours.cloned());
             out.send(to, Frame::Summary { first, last, entries, beacon, yours }.encode_for(version));
         }
@@ -345,7 +337,7 @@ impl Node {
         entries: &[Entry],
         out: &mut impl Outbox,
     ) {
-        // Only who began a sync compares: a page that nobody asked for costs nothing.
+        // Only the initiator compares, so unsolicited pages cost nothing.
         let Some(session) = self.syncs.session_mut(&from, version) else { return };
         let difference = summary::compare(&self.registers, version, keys.clone(), entries);
         if session.pages.len() >= PAGES_MAX {
@@ -455,7 +447,7 @@ pub(super) fn send_facts(to: NodeId, facts: &[Arc<Fact>], confirm: bool, last: b
     send_facts_for(AgentVersion::FIRST, to, facts, confirm, last, out);
 }
 
-/// The same as part of a sync about all that agents of this version understand.
+/// Like `send_facts`, within a sync for this agent version.
 fn send_facts_for(
     version: AgentVersion,
     to: NodeId,

@@ -56,13 +56,12 @@ impl Node {
         Some(due).filter(|due| *due < Time(u64::MAX))
     }
 
-    /// Works out when time alone will make something due. For some of it nobody need wake this node.
     pub(super) fn rest_until_due(&mut self, now: Time) {
         let look = self.freeze.next_look().min(self.next_put_away(now));
         self.rest.until(self.due(), look);
     }
 
-    /// Does what is due, until nothing is.
+    /// One pass over everything that may be due. Its order fixes the order of effects.
     pub(super) fn settle(&mut self, now: Time, out: &mut impl Outbox) {
         self.writes.retry(now, out);
         self.keep_unsaved(out);

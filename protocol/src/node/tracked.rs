@@ -1,4 +1,4 @@
-//! One rollout as this node follows it.
+//! This node's state for one rollout, and how facts update it. `juror` and `install` act on that state.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -28,68 +28,56 @@ use crate::trust::policy::{Policy, Role};
 use crate::trust::store::Trust;
 use crate::version::AgentVersion;
 
-/// One rollout as this node follows it.
 pub(super) struct Tracked {
     pub(super) id: RolloutId,
     pub(super) fact: Arc<Fact>,
     pub(super) manifest: Arc<Manifest>,
-    /// The least agent that understands it with all that it names.
+    /// Minimum agent version for the manifest and the documents that it refers to.
     pub(super) needs: AgentVersion,
-    /// What the newest policy says of the manifest.
     pub(super) review: Option<Review>,
-    /// Who signed the manifest, once somebody has asked.
     pub(super) signed_by: OnceCell<Vec<SignedBy>>,
     pub(super) roster: Arc<Roster>,
-    /// This node's rank in the line.
     pub(super) my_rank: Option<u32>,
-    /// Whether this node is a juror.
     pub(super) i_judge: bool,
-    /// What its jurors said.
     pub(super) said: Said,
     pub(super) derived: Derived,
-    /// A register that `derived` reads has risen.
+    /// `derived` must be recomputed.
     pub(super) stale: bool,
     pub(super) view: View,
     pub(super) tally: Tally,
     pub(super) allowed: Allowed,
-    /// When the juror's view must be looked at again.
+    /// When to recount the votes.
     pub(super) look_at: Time,
     pub(super) watch: Watch,
     pub(super) inquiry: Inquiry,
     pub(super) install: Install,
-    /// When it had ended and this node had come to rest with it.
+    /// Since when the rollout has ended and the install has had nothing to do.
     pub(super) settled_at: Option<Time>,
 }
 
-/// What a policy says of a manifest: looked up once for each policy, since verifying costs.
+/// The result of checking a manifest against `policy`, cached because verifying is expensive.
 pub(super) struct Review {
-    /// The newest policy when it was asked.
     pub(super) policy: Arc<Policy>,
-    /// Whether it accepts the signers.
     pub(super) accepts_signers: bool,
-    /// Which of its limits the release breaks.
     pub(super) outside_limits: Option<OutsideLimits>,
 }
 
-/// A juror's stopwatches for one rollout.
+/// Points in time of type `Span` are on the juror's clock, which pauses while too few jurors are fresh.
 pub(super) struct Watch {
-    /// When the rollout came here.
+    /// When the rollout arrived.
     pub(super) since: Time,
-    /// When the leader became the leader here.
     pub(super) led_since: Time,
-    /// The juror's clock at the last look.
+    /// The juror's clock at the last review.
     pub(super) clock: Span,
-    /// For how long nothing could be opened, or was opened by me and not by enough others, on the juror's clock.
+    /// How long nothing could be opened, or too few jurors joined this one's opening.
     pub(super) still: Span,
-    /// When bytes of it last came here.
+    /// When the fetch last made progress.
     pub(super) received_at: Option<Time>,
-    /// Since when the leader has not proposed what I would allow, on the juror's clock.
+    /// Since when this juror would allow more ranks than are open.
     pub(super) impatient_since: Option<Span>,
-    /// How long I bear that.
     pub(super) patience: Span,
-    /// Since when, on the juror's clock, I see failures that hold it, and how many ranks were open then.
+    /// When failures began to hold the rollout, and how many ranks were open then.
     pub(super) failures: Option<(Span, u32)>,
-    /// When I last sent my own proposal.
     pub(super) proposed_at: Option<Time>,
     /// The hold that was last reported.
     pub(super) hold: Hold,
@@ -145,7 +133,7 @@ impl Tracked {
         }
     }
 
-    /// Whether this node judges or its rank is open.
+    /// Whether this node is a juror or open; always true without a drawn jury.
     pub(super) fn takes_part(&self) -> bool {
         self.i_judge
             || self.roster.everybody_judges
@@ -157,7 +145,6 @@ impl Tracked {
         self.roster.is_leader(self.derived.term, me)
     }
 
-    /// What a juror's view of it is computed from.
     pub(super) fn scene(&self, me: NodeId, now: Time) -> Scene<'_> {
         Scene { roster: &self.roster, plan: &self.manifest.plan, me, open: self.derived.open, now }
     }
@@ -167,7 +154,7 @@ impl Tracked {
         self.derived.stop.is_some() || self.is_done()
     }
 
-    /// Whether it counts for members with this agent: they understand it, or nobody was left out of it.
+    /// Whether it applies to members with this agent version: they understand it, or none was left out.
     pub(super) fn is_for(&self, agent: AgentVersion) -> bool {
         self.needs <= agent || self.manifest.left_out.is_empty()
     }
@@ -180,7 +167,7 @@ impl Tracked {
         self.derived.stop.is_some()
     }
 
-    /// Whether the rollout asks for the live pace: it goes on, or has ended so lately that others may not know.
+    /// In progress, or ended so recently that others may not know. Beacons and syncs are faster meanwhile.
     pub(super) fn is_live(&self, now: Time) -> bool {
         self.settled_at.is_none_or(|at| now < at + LIVE_LINGER)
     }

@@ -1,11 +1,9 @@
-//! Fleets of mixed agents: who understands what.
+//! Support for fleets with mixed agent versions.
 //!
-//! A signed document may need a later agent than others run. Whoever understands it keeps the document, and all that
-//! is said of it, from those who do not: they would refuse it, blame whoever sent it, and ask for it again and again.
-//! So a sync carries what both sides understand, gossip of such documents takes a way of its own
-//! ([`Outbox::broadcast_to`](super::Outbox::broadcast_to)), and signs of life come in one form for all, and in another
-//! while a rollout is live that needs it. An agent that is too old for a release says so, keeps what it runs, and
-//! takes no part.
+//! A document that needs a newer agent is withheld from older ones, with all facts about it: they would refuse it,
+//! blame the sender and keep requesting it. So syncs carry what both sides understand, gossip uses
+//! [`Outbox::broadcast_to`](super::Outbox::broadcast_to), and a second beacon is sent while such a rollout is live. An
+//! agent that is too old for a release reports that and keeps running what it has.
 
 use std::sync::Arc;
 
@@ -26,29 +24,21 @@ use crate::trust::names::ComponentName;
 use crate::trust::policy::RoleName;
 use crate::version::AgentVersion;
 
-/// A document by its name for people.
+/// Identifies a document in messages to users.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(tag = "document", rename_all = "snake_case")]
 pub enum DocumentName {
     /// A release of a component.
     Release {
-        /// The component.
         component: ComponentName,
-        /// The release's name.
         version: String,
-        /// Its order.
         order: ReleaseOrder,
-        /// Its rollout.
         rollout: RolloutId,
     },
-    /// A policy.
     Policy {
-        /// Its version.
         version: u32,
     },
-    /// A census.
     Census {
-        /// Its version.
         version: u32,
     },
 }
@@ -66,25 +56,22 @@ impl std::fmt::Display for DocumentName {
 /// A signed document that this agent is too old for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewerDocument {
-    /// The least agent that understands it.
+    /// Minimum agent version.
     pub needs: AgentVersion,
-    /// Which it is.
     #[serde(flatten)]
     pub name: DocumentName,
 }
 
-/// Which versions there are in the fleet, as far as this node knows.
 #[derive(Debug)]
 pub(super) struct Versions {
-    /// This agent's.
     own: AgentVersion,
-    /// What linked peers said that they run. Those of whom nothing is known count as the first agents.
+    /// As reported by linked peers. Others count as `AgentVersion::FIRST`.
     peers: Few<NodeId, AgentVersion>,
     /// Documents that this agent is too old for, the newest last.
     newer: Vec<NewerDocument>,
-    /// Rollouts that it is too old for and of which it cannot tell whether they are signed, the newest last.
+    /// Rollouts that need a newer agent and whose signatures cannot be checked, newest last.
     unread: Vec<RolloutId>,
-    /// Such documents among the records that this node was given: a later agent ran here. To be named at the start.
+    /// Documents that a newer agent persisted here, to be reported at the start.
     pub(super) restored: Vec<SignedFact>,
 }
 
@@ -101,12 +88,11 @@ impl Default for Versions {
 }
 
 impl Versions {
-    /// What this node and a peer both understand.
+    /// The highest version that both sides understand.
     pub(super) fn shared_with(&self, peer: &NodeId) -> AgentVersion {
         self.of(peer).unwrap_or_default().min(self.own)
     }
 
-    /// What a peer runs, if it said so.
     pub(super) fn of(&self, peer: &NodeId) -> Option<AgentVersion> {
         self.peers.get(peer).copied()
     }
@@ -115,12 +101,10 @@ impl Versions {
         self.own
     }
 
-    /// The documents that this agent is too old for.
     pub(super) fn newer(&self) -> &[NewerDocument] {
         &self.newer
     }
 
-    /// Whether this agent knows that it is too old for a rollout.
     pub(super) fn is_too_old_for(&self, rollout: RolloutId) -> bool {
         let is_it =
             |name: &DocumentName| matches!(name, DocumentName::Release { rollout: id, .. } if *id == rollout);
@@ -146,7 +130,6 @@ impl Node {
         self
     }
 
-    /// A linked peer said what it runs.
     pub(super) fn peer_runs(
         &mut self,
         now: Time,
@@ -163,7 +146,7 @@ impl Node {
         self.tell_what_is_newer(peer, version, out);
     }
 
-    /// Names to a peer the documents that it is too old for, so that it can say so. The first agents could not.
+    /// Sends a peer the documents that it is too old for, so that it can report them. The first agents cannot.
     fn tell_what_is_newer(&self, peer: NodeId, version: AgentVersion, out: &mut impl Outbox) {
         if version < AgentVersion::EXTENSIBLE || version >= self.versions.own {
             return;
@@ -182,7 +165,7 @@ impl Node {
         }
     }
 
-    /// Notes which agents understand a document with all that it names: before it is merged.
+    /// Records a document's minimum agent version. Call before merging it.
     pub(super) fn note_needs(&mut self, fact: &Fact) {
         if !matches!(fact.statement, Statement::Policy(_) | Statement::Census(_) | Statement::Manifest(_)) {
             return;
@@ -194,7 +177,7 @@ impl Node {
         self.registers.note_needs(fact.id, needs);
     }
 
-    /// The least agent that understands a document with all that it names.
+    /// Minimum agent version for a document and those that it refers to.
     pub(super) fn needs_with_names(&self, fact: &Fact) -> AgentVersion {
         let policy = |version| self.trust.policies(version).next().map(|(id, _)| *id);
         let names = match &fact.statement {
@@ -207,12 +190,11 @@ impl Node {
         named.fold(fact.needs, AgentVersion::max)
     }
 
-    /// Whether this agent understands a fact.
     pub(super) fn understands(&self, fact: &Fact) -> bool {
         fact.needs <= self.versions.own
     }
 
-    /// A document came that this agent is too old for: if those have signed it who may, people are told.
+    /// Reports a document that this agent is too old for, if it is properly signed.
     pub(super) fn note_newer(&mut self, signed: &SignedFact, out: &mut impl Outbox) {
         let Some(fact) = Fact::read_newer(signed).map(Arc::new) else { return };
         let (name, role, policy) = match &fact.statement {
@@ -234,7 +216,7 @@ impl Node {
         };
         let newer = NewerDocument { needs: fact.needs, name };
         let Some(policy) = self.trust.policy(policy) else {
-            // Perhaps a policy that this agent is too old for as well: nobody can tell who may sign.
+            // The policy may need a newer agent too, so the signers cannot be checked.
             return self.versions.note_unread(&fact);
         };
         let is_signed = self.signed_by(&fact, policy, role).is_ok();
@@ -248,14 +230,13 @@ impl Node {
         self.versions.newer.push(newer);
     }
 
-    /// Names the documents that a later agent kept here.
     pub(super) fn name_restored(&mut self, out: &mut impl Outbox) {
         for signed in std::mem::take(&mut self.versions.restored) {
             self.note_newer(&signed, out);
         }
     }
 
-    /// Whether a later document that this agent understands has taken the place of one that it does not.
+    /// Whether a document that this agent understands has superseded this one.
     pub(super) fn is_overtaken(&self, name: &DocumentName) -> bool {
         match name {
             DocumentName::Release { component, order, .. } => {
@@ -279,7 +260,6 @@ impl Node {
         }
     }
 
-    /// Peers that are no members any more are forgotten.
     pub(super) fn forget_versions(&mut self) {
         if self.versions.peers.keys().any(|node| !self.is_member(node)) {
             let peers = std::mem::take(&mut self.versions.peers);
@@ -288,7 +268,7 @@ impl Node {
         }
     }
 
-    /// The newest sign of life of a node, of those for agents whose version is `fit`.
+    /// Considers only beacons whose minimum agent version passes `fit`.
     pub(super) fn newest_beacon(
         &self,
         node: &NodeId,
@@ -300,13 +280,12 @@ impl Node {
         held.max_by_key(|fact| fact.rank)
     }
 
-    /// The versions, later than the first, that rollouts here need; some more than once.
+    /// The agent versions above the first that tracked rollouts need; may repeat.
     fn later_versions(&self) -> impl Iterator<Item = AgentVersion> + '_ {
         self.rollouts.iter().map(|tracked| tracked.needs).filter(|needs| !needs.is_first())
     }
 
-    /// Whether a node's sign of life is its newest. One for other agents may be held back and come after a later one: then
-    /// it is no news of the node.
+    /// A beacon for another agent version can arrive after a later one, and then proves no freshness.
     pub(super) fn is_newest_beacon(&self, node: &NodeId, rank: u64) -> bool {
         !self.has_later_rollouts()
             || self.newest_beacon(node, |_| true).is_none_or(|newest| newest.rank <= rank)
@@ -317,8 +296,8 @@ impl Node {
         self.later_versions().next().is_some()
     }
 
-    /// Members that may understand the latest rollout here, as far as this node knows. Two of them that are linked with
-    /// older ones alone hear of it from each other or not at all.
+    /// Members that may understand the most demanding rollout. Those linked only to older agents can learn of it only
+    /// by syncing with each other.
     pub(super) fn able_members(&self) -> Vec<NodeId> {
         let needs = self.later_versions().max().unwrap_or_default();
         let is_able =
@@ -331,13 +310,13 @@ impl Node {
         version.is_first() || self.later_versions().any(|needs| needs == version)
     }
 
-    /// For which agents a sign of life must be that speaks of all that agents of version `agent` know here.
+    /// The beacon version that covers every rollout that `agent` understands.
     pub(super) fn beacon_version(&self, agent: AgentVersion) -> AgentVersion {
         self.later_versions().filter(|needs| *needs <= agent).max().unwrap_or_default()
     }
 
-    /// For which agents signs of life are due, the first ones' first. Those hear of this node as if nothing were live
-    /// that they do not understand.
+    /// The agent versions for which a beacon is due, ascending. The first agents get theirs as if newer rollouts did
+    /// not exist.
     pub(super) fn beacons_due(&self, now: Time) -> Vec<AgentVersion> {
         let live = self.rollouts.live(now);
         let mut due: Vec<AgentVersion> = live.map(|tracked| tracked.needs).collect();
@@ -350,7 +329,6 @@ impl Node {
         due
     }
 
-    /// Notes a document that is refused because this agent is too old for it, and says how the refusal is called.
     pub(super) fn refuse_newer(&mut self, why: Refusal, signed: &SignedFact, out: &mut impl Outbox) {
         if why == Refusal::NeedsAgent {
             self.note_newer(signed, out);

@@ -1,8 +1,8 @@
-//! What still counts of what keys have signed that the newest policy takes away.
+//! Voids documents signed by keys that the newest policy has removed.
 //!
-//! A policy with a list of endings settles it for everybody alike, whatever each node heard first: what had ended stays
-//! as it ended, and nothing else that those keys signed counts. So whoever has stolen a key can do nothing with it once
-//! the policy is here: no twin of the release that runs, no command, no release that is still under way.
+//! A policy that lists endings decides for all nodes alike, whatever each saw first: listed rollouts keep their
+//! outcome, and everything else signed by those keys is void. A stolen key can then neither duplicate the running
+//! release's sequence, nor issue commands, nor finish a rollout.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::rollout::derived::{Derived, Said, Stop};
 use crate::time::Time;
 use crate::trust::policy::RoleName;
 
-/// What the newest policy says of a rollout.
+/// The newest policy's decision on a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ruling {
     Done,
@@ -26,7 +26,7 @@ pub(super) enum Ruling {
 }
 
 impl Node {
-    /// Whether a document counts no more because the newest policy takes away keys that signed it.
+    /// Whether a document is void because the newest policy removed its signers.
     pub(super) fn is_withdrawn(&self, fact: &Arc<Fact>, rollout: RolloutId, role: RoleName) -> bool {
         swappable!(is_withdrawn());
         let Some(policy) = self.trust.newest_policy().filter(|policy| policy.ended.is_some()) else {
@@ -36,7 +36,7 @@ impl Node {
         !names_it && !fact.role_signed_if(policy.role(role), |one| self.reader.is_signed(fact, one))
     }
 
-    /// What the newest policy says of a rollout, if it says anything. What a quorum has opened for everybody is done.
+    /// A rollout that is already done is never void.
     pub(super) fn ruling(&self, tracked: &Tracked) -> Option<Ruling> {
         swappable!(ruling());
         let policy = self.trust.newest_policy()?;
@@ -50,7 +50,7 @@ impl Node {
         }
     }
 
-    /// What follows for a rollout from its registers and from the newest policy.
+    /// A rollout's state according to its registers and the newest policy.
     pub(super) fn derive(&self, tracked: &Tracked) -> Derived {
         let ruling = self.ruling(tracked);
         let conflict = ruling != Some(Ruling::Done) && self.conflicts(tracked);
@@ -66,7 +66,7 @@ impl Node {
         derived
     }
 
-    /// A new policy is here: lets go of commands that no longer count, and reads all rollouts again.
+    /// Drops commands that are now void, and marks all rollouts stale.
     pub(super) fn heed_policy(&mut self, now: Time, out: &mut impl Outbox) {
         let withdrawn: Vec<(Key, RolloutId)> = self
             .registers

@@ -1,4 +1,4 @@
-//! Writes under way: what must be durable before something else may happen.
+//! Pending writes, and the actions that wait until they are durable.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,16 +12,14 @@ use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::time::Time;
 
-/// What waits for a write.
 #[derive(Clone, Debug)]
 pub(super) enum Then {
-    /// Nothing.
     Nothing,
-    /// A fact of mine may be merged and sent: no signature leaves before it would survive a crash (S9, S10).
+    /// Merge and send this node's fact. No signature leaves before it would survive a crash (S9, S10).
     Publish(Arc<Fact>),
     /// This start's number may be used.
     Boot,
-    /// The trial is on record: the component may be switched to this rollout's release.
+    /// The trial is durable, so the component may switch to this release.
     Switch(RolloutId),
 }
 
@@ -29,20 +27,19 @@ pub(super) enum Then {
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     last: WriteId,
-    /// In the order of their numbers.
+    /// Sorted by id.
     waiting: VecDeque<(WriteId, Record, Then)>,
     failed: VecDeque<(Record, Then)>,
     retry_at: Option<Time>,
 }
 
 impl Writes {
-    /// Asks for a write. Returns whether it was taken: with `PENDING_MAX` under way the disk is stuck,
-    /// and nothing more is promised until it moves.
+    /// Returns whether the write was queued. With `PENDING_MAX` pending, the disk is considered stuck.
     pub(super) fn write(&mut self, record: Record, then: Then, out: &mut impl Outbox) -> bool {
         if self.len() >= PENDING_MAX {
             return false;
         }
-        // A write that is to be tried again keeps its place before later ones.
+        // Failed writes are retried before later ones.
         if self.retry_at.is_some() {
             mark!(WriteQueuesBehindFailed);
             self.failed.push_back((record, then));
@@ -56,7 +53,7 @@ impl Writes {
         self.last += 1;
         out.persist(self.last, record.clone());
         if self.waiting.is_empty() {
-            // Mostly it stays the only one, and it is large.
+            // Usually there is only one, and entries are large.
             self.waiting.reserve_exact(1);
         }
         self.waiting.push_back((self.last, record, then));
@@ -75,7 +72,7 @@ impl Writes {
         swappable!(dequeue());
         self.waiting.drain(..count);
         if self.waiting.is_empty() {
-            // Nearly always: a node at rest has nothing under way.
+            // Free the buffer: an idle node has no pending writes.
             self.waiting = VecDeque::new();
         }
     }
@@ -92,7 +89,6 @@ impl Writes {
         }
     }
 
-    /// Writes again what failed, when it is time.
     pub(super) fn retry(&mut self, now: Time, out: &mut impl Outbox) {
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_at = None;
@@ -102,7 +98,7 @@ impl Writes {
         }
     }
 
-    /// Writes that are not known to be durable, those that failed among them.
+    /// Includes failed writes.
     pub(super) fn len(&self) -> usize {
         self.waiting.len() + self.failed.len()
     }
@@ -112,12 +108,11 @@ impl Writes {
         self.waiting.len()
     }
 
-    /// When to try again.
     pub(super) fn deadline(&self) -> Option<Time> {
         self.retry_at
     }
 
-    /// The greatest fact of mine for `key` that waits for the disk.
+    /// This node's highest-ranked fact for `key` that is not yet durable.
     pub(super) fn pending(&self, key: &Key) -> Option<&Arc<Fact>> {
         let waiting = self.waiting.iter().map(|(.., then)| then);
         let failed = self.failed.iter().map(|(_, then)| then);

@@ -1,9 +1,9 @@
-//! A recording as bytes.
+//! The file format of recordings.
 //!
 //! | bytes | what |
 //! |---|---|
 //! | 9 | `swell-rec` |
-//! | 1 | version of the format: 2; 1 knows no frames and inputs of mixed fleets, and is read as well |
+//! | 1 | version of the format: 2; 1, which predates mixed fleets, is also read |
 //! | rest | blocks |
 //!
 //! | bytes of a block | what |
@@ -12,8 +12,8 @@
 //! | 8 | the first bytes of the body's digest |
 //! | length | the body: [`Block`] in the codec's canonical form |
 //!
-//! The first block is the [`Head`]; then inputs and effects take turns; a [`Closing`] is last where there was time
-//! for one. A file may end anywhere: what follows the last whole block is left unread.
+//! The [`Head`] comes first, then inputs and effects alternate, and a [`Closing`] marks a clean end. A file may be
+//! truncated anywhere; bytes after the last complete block are ignored.
 
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -25,11 +25,9 @@ use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
 use crate::wire::codec;
 
-/// What every recording begins with.
 pub const MAGIC: &[u8; 9] = b"swell-rec";
 /// The version of the format that is written.
 pub const VERSION: u8 = 2;
-/// The oldest that is read.
 const OLDEST_VERSION: u8 = 1;
 /// Bytes before a block's body.
 const BLOCK_HEAD_BYTES: usize = 12;
@@ -38,75 +36,64 @@ const OPENING_BYTES: usize = MAGIC.len() + 1;
 /// The node as it was when the recording began.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Head {
-    /// Its fleet.
     pub fleet: FleetId,
-    /// Its public key; the secret one is in no recording.
+    /// The secret key is never recorded.
     pub node: NodeId,
-    /// Its components, rising.
+    /// Sorted.
     pub components: Vec<ComponentName>,
     /// Version of the program that recorded it.
     pub program: String,
-    /// The wall clock when the core's clock showed nought, in milliseconds since 1970: to lay recordings of several
-    /// nodes beside each other.
+    /// Unix time in milliseconds at `Time(0)`, for aligning the recordings of several nodes.
     pub origin_unix_ms: u64,
-    /// Its randomness: for jitter and partners, no secret.
+    /// Used for jitter and the choice of peers; not secret.
     pub entropy: [u8; 32],
-    /// The records that it was given.
     pub restored: Vec<Record>,
 }
 
-/// Why a recording ended in order.
+/// Why a recording was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Closing {
-    /// The agent was told to end.
+    /// The agent shut down.
     Ended,
-    /// The recording had reached its size. The agent ran on.
+    /// The size limit was reached; the agent kept running.
     Full,
 }
 
-/// One block.
 #[derive(Clone, Debug, SchemaRead, SchemaWrite)]
 pub enum Block<'a> {
-    /// The first one.
     Head(Head),
-    /// The node was told something.
     Input {
-        /// When, on its clock.
         now: Time,
-        /// What.
         input: Input<'a>,
     },
-    /// What it decided thereupon.
+    /// The effects of the preceding input.
     Effects(Effects),
-    /// Nothing follows.
     Closing(Closing),
 }
 
-/// Why bytes are no recording that this program can play.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// It begins otherwise.
-    #[error("this is no recording of an agent")]
+    #[error("this is not a recording of an agent")]
     NoRecording,
     /// A later version of the format.
     #[error(
         "a later program wrote the recording: it has format {0}, and this one reads up to {VERSION}; replay it with that program"
     )]
     Version(u8),
-    /// It was torn before the node's state was written.
-    #[error("the recording ends before it tells what the node began with")]
+    /// Truncated before the end of the head.
+    #[error("the recording ends before the node's initial state")]
     NoHead,
-    /// A block is whole, and is not what can stand there.
+    /// A complete block is malformed or out of order.
     #[error(
-        "the block at byte {at} is whole but cannot be read: another version of the program recorded it; replay it with that one"
+        "the block at byte {at} is complete but cannot be read: another version of the program recorded it; replay it with that one"
     )]
     Strange {
-        /// Where the block begins.
+        /// The block's offset.
         at: usize,
     },
 }
 
-/// The bytes that a recording begins with, the head among them.
+/// The magic, the version and the head.
 pub fn opening(head: Head) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.push(VERSION);
@@ -135,15 +122,10 @@ pub struct Recording<'a> {
 }
 
 impl<'a> Recording<'a> {
-    /// Whether bytes begin as a recording does.
     pub fn is_recording(bytes: &[u8]) -> bool {
         bytes.starts_with(MAGIC)
     }
 
-    /// Reads the head.
-    ///
-    /// # Errors
-    /// Why it is no recording.
     pub fn open(bytes: &'a [u8]) -> Result<Self, Unreadable> {
         if !Self::is_recording(bytes) {
             return Err(Unreadable::NoRecording);
@@ -160,15 +142,11 @@ impl<'a> Recording<'a> {
         }
     }
 
-    /// The node as it was.
     pub fn head(&self) -> &Head {
         &self.head
     }
 
-    /// The next whole block.
-    ///
-    /// # Errors
-    /// [`Unreadable::Strange`].
+    /// The next complete block.
     pub fn next_block(&mut self) -> Result<Option<Block<'a>>, Unreadable> {
         let at = self.at;
         let Some((body, end)) = whole_block(self.bytes, at) else { return Ok(None) };
@@ -185,7 +163,7 @@ impl<'a> Recording<'a> {
     }
 }
 
-/// The body of the block at `at` and where the next one begins, if all of it is here and undamaged.
+/// The body of the block at `at` and the next offset, if the block is complete and intact.
 fn whole_block(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
     let head = bytes.get(at..at.checked_add(BLOCK_HEAD_BYTES)?)?;
     let (length, digest) = head.split_at(4);

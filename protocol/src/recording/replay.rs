@@ -1,5 +1,4 @@
-//! Plays a recording again: the same inputs at the same times, and whatever the node decides compared with what
-//! was recorded.
+//! Replays recorded inputs at their recorded times, and compares the effects byte for byte.
 
 use super::format::{Block, Closing, Recording, Unreadable};
 use super::words::{effect_words, input_words};
@@ -7,48 +6,43 @@ use crate::node::{Effect, Effects, Entropy, Input, Node};
 use crate::time::Time;
 use crate::wire::codec;
 
-/// The first input after which the node decided otherwise.
+/// The first input whose effects differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// Which input, counted from 1.
     pub input: u64,
     /// When it came, on the node's clock.
     pub now: Time,
-    /// What it was, in words.
+    /// A description of the input.
     pub words: String,
     /// Which effect differs, counted from 1; effects before it are equal.
     pub effect: usize,
-    /// What was recorded there, in words.
+    /// A description of the recorded effect.
     pub recorded: String,
-    /// What was decided now, in words.
+    /// A description of the replayed effect.
     pub replayed: String,
 }
 
-/// What came of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
-    /// Inputs that were handed in.
     pub inputs: u64,
     /// Effects that were compared and equal.
     pub effects: u64,
-    /// Signatures that the node would have made, and that hold.
+    /// Recorded signatures that verified.
     pub signatures: u64,
     /// When the last input came, on the node's clock.
     pub last: Time,
-    /// Where it went another way; nothing was played after that.
+    /// The replay stops at the first difference.
     pub difference: Option<Difference>,
-    /// How the recording ended; `None`: it was torn, or the agent was killed.
+    /// `None` if the file was truncated or the agent was killed.
     pub closing: Option<Closing>,
-    /// The recording ends with an input whose effects were not written any more.
+    /// The last input has no recorded effects.
     pub cut_short: bool,
     /// Bytes after the last whole block.
     pub unread_bytes: usize,
 }
 
-/// Plays a recording. `tell` hears each input and what the node decided now, also where that differs.
-///
-/// # Errors
-/// Why the bytes cannot be played.
+/// `observe` gets each input with its replayed effects, even if they differ.
 pub fn replay(
     bytes: &[u8],
     mut tell: impl FnMut(Time, &Input<'_>, &Effects),

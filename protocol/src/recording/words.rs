@@ -1,4 +1,4 @@
-//! Inputs and effects in a few words, for people.
+//! One-line descriptions of inputs and effects.
 
 use crate::digest::Digest;
 use crate::facts::{Fact, SignedFact, Statement};
@@ -6,7 +6,6 @@ use crate::node::input::Via;
 use crate::node::{Effect, Input, Trouble, Work};
 use crate::wire::frame::Frame;
 
-/// An input in a few words.
 pub fn input_words(input: &Input<'_>) -> String {
     match input {
         Input::Wake => "wakes".to_owned(),
@@ -43,7 +42,7 @@ pub fn input_words(input: &Input<'_>) -> String {
     }
 }
 
-/// An effect in a few words, those that tell any two apart.
+/// Detailed enough to tell two effects apart.
 pub fn effect_words(effect: &Effect) -> String {
     match effect {
         Effect::Send { to, frame } => format!("sends {} {}", to.short(), frame_words(frame)),
@@ -96,11 +95,11 @@ fn frame_words(bytes: &[u8]) -> String {
         Ok(Frame::Digest { digest, .. }) => format!("the digest {}", digest.short()),
         Ok(Frame::Summary { entries, .. }) => format!("a summary of {}", entries.len()),
         Ok(Frame::Missed { ranks, seats, .. }) => {
-            format!("a question for news of {} jurors and {} members", seats.count_ones(), ranks.len())
+            format!("a request for news of {} jurors and {} members", seats.count_ones(), ranks.len())
         }
-        Ok(Frame::Want { keys }) => format!("a wish for {} facts", keys.len()),
+        Ok(Frame::Want { keys }) => format!("a request for {} facts", keys.len()),
         Ok(Frame::Facts { facts, .. }) => format!("{} facts", facts.len()),
-        Ok(Frame::Seen { entries }) => format!("word of having seen {}", entries.len()),
+        Ok(Frame::Seen { entries }) => format!("an acknowledgement of {}", entries.len()),
         Ok(Frame::ForAgents { version, frame }) => format!("for {version}: {}", frame_words(&frame)),
         Err(error) => error.to_string(),
     };

@@ -1,4 +1,5 @@
-//! What follows from a rollout's registers, on whatever node they lie. All of it only rises.
+//! Derives a rollout's open ranks, term and stop from its registers. The result is monotonic and the same on every
+//! node.
 
 use super::roster::Roster;
 use crate::facts::{BallotKind, Key, Registers, RolloutId, Say, Statement, StopReason};
@@ -8,18 +9,16 @@ use crate::trust::command::{CommandKind, Instruction};
 /// Why a rollout is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// f + 1 jurors say so; the strongest reason among them.
+    /// At least f + 1 jurors voted to stop; holds the strongest of their reasons.
     Jury(StopReason),
-    /// An operator's word.
     Operator,
-    /// Another signed manifest has the same place in the component's order.
+    /// Another signed manifest has the same component and order.
     Conflict,
-    /// The newest policy takes its signers' keys away, or names it as stopped.
+    /// The newest policy removes its signers' keys, or lists it as stopped.
     Policy,
 }
 
 impl Stop {
-    /// The reason in words.
     pub fn words(self) -> &'static str {
         match self {
             Self::Jury(StopReason::Evidence) => "enough nodes failed",
@@ -31,25 +30,21 @@ impl Stop {
     }
 }
 
-/// What follows from a rollout's registers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Derived {
     /// How many ranks are open; `Roster::done` when it is done.
     pub open: u32,
-    /// The term that counts.
     pub term: u32,
-    /// The highest term that at least one honest juror stands in.
+    /// The highest term that at least one honest juror has voted for.
     pub hinted_term: u32,
-    /// Why it is stopped. Beats `open`.
+    /// Takes precedence over `open`.
     pub stop: Option<Stop>,
-    /// Whether an operator paused it, and with which counter.
     pub paused: bool,
     /// The counter of the last pause or resume; `None` if there was none.
     pub flow_counter: Option<u32>,
 }
 
-/// What the registers of a rollout's jurors and operators say, the jurors' by seat: a copy that is kept as they
-/// rise, so that a ballot costs one step and not a walk through all.
+/// A rollout's ballots, by seat, and its commands. Mirrors the registers, so that a new ballot needs no scan of them.
 #[derive(Clone, Debug, Default)]
 pub struct Said {
     opens: Vec<u32>,
@@ -64,7 +59,6 @@ pub struct Said {
 }
 
 impl Said {
-    /// What they say now.
     pub fn read(rollout: RolloutId, roster: &Roster, registers: &Registers) -> Self {
         let mut all = Self::default();
         for juror in &roster.jury {
@@ -87,7 +81,6 @@ impl Said {
         self.promoted
     }
 
-    /// An operator's register rose.
     pub fn orders(&mut self, instruction: Instruction) {
         match instruction {
             Instruction::Promote(open) => self.promoted = open,
@@ -96,7 +89,6 @@ impl Said {
         }
     }
 
-    /// A juror's register rose.
     pub fn says(&mut self, roster: &Roster, juror: &NodeId, say: Say) {
         let Some(seat) = roster.seat(juror) else { return };
         let jurors = roster.jury.len();
@@ -119,7 +111,7 @@ impl Derived {
         Self::default().after(&Said::read(rollout, roster, registers), roster, conflict)
     }
 
-    /// What follows after this, now that jurors and operators say so: see [`Derived::read`].
+    /// The incremental form of [`Derived::read`].
     pub fn after(&self, said: &Said, roster: &Roster, conflict: bool) -> Self {
         let terms = &said.terms;
         let stops = || said.stops.iter().flatten().copied();
@@ -137,7 +129,7 @@ impl Derived {
         }
     }
 
-    /// Whether one more juror that says so could change anything: most of what comes when a quorum has spoken cannot.
+    /// Whether this ballot could change anything. Most that arrive after a quorum cannot.
     pub fn may_rise(&self, say: Say) -> bool {
         match say {
             Say::Open(open) => open > self.open,
@@ -152,7 +144,6 @@ impl Derived {
     }
 }
 
-/// What a juror's register says.
 pub fn said(registers: &Registers, rollout: RolloutId, juror: NodeId, kind: BallotKind) -> Option<Say> {
     match &registers.get(&Key::Ballot(rollout, juror, kind))?.statement {
         Statement::Ballot(ballot) => Some(ballot.say),

@@ -1,4 +1,4 @@
-//! Who was heard from lately: the only sense of time that nodes share.
+//! Tracks when each node's beacon last rose. Nodes share no other sense of time.
 
 use crate::bounds::FRESH_PERIODS;
 use crate::identity::NodeId;
@@ -6,7 +6,6 @@ use crate::places::first_bytes;
 use crate::sorted::Sorted;
 use crate::time::{Span, Time};
 
-/// When a node was last heard from.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     node: NodeId,
@@ -19,13 +18,12 @@ struct Heard {
 /// Bounded by the census: entries of others are pruned with it.
 #[derive(Debug, Default)]
 pub struct Freshness {
-    /// By the names' first bytes: a look at a whole jury compares many names.
+    /// Keyed by id prefix, which is cheap to compare.
     heard: Sorted<u64, Heard>,
     count: usize,
 }
 
 impl Freshness {
-    /// The node's beacon rose to `rank`.
     pub fn rose(&mut self, node: NodeId, rank: u64, now: Time) {
         let heard = Heard { node, rank, at: now };
         let before = self.heard.put(first_bytes(&node), heard, |held| held.node.cmp(&node));
@@ -41,12 +39,10 @@ impl Freshness {
         self.of(node).map(|heard| heard.at)
     }
 
-    /// All that were heard from, and when they last were.
     pub fn heard(&self) -> impl Iterator<Item = (&NodeId, Time)> {
         self.heard.iter().map(|(_, heard)| (&heard.node, heard.at))
     }
 
-    /// All that were heard from.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.heard().map(|(node, _)| node)
     }
@@ -61,30 +57,26 @@ impl Freshness {
         self.last(node).is_some_and(|at| now < at + period.times(FRESH_PERIODS))
     }
 
-    /// How many nodes were heard from.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether nobody was.
     pub fn is_empty(&self) -> bool {
         self.heard.is_empty()
     }
 
-    /// Forgets nodes for which `keep` is false.
     pub fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
         self.heard.retain(|_, heard| keep(&heard.node));
         self.count = self.heard.iter().count();
     }
 }
 
-/// When the beacons of a rollout's jurors, or of its members, last rose, by seat or by rank: a look at a jury counts them
-/// all. A juror of a large fleet keeps a hundred thousand: so a time is one more than it is, and 0 says never.
+/// When each beacon last rose, by seat or rank. A juror may keep 100,000, so times are stored plus one, with 0 for
+/// never.
 #[derive(Debug, Default)]
 pub struct LastHeard(Vec<u64>);
 
 impl LastHeard {
-    /// The beacon of the one at this place rose.
     pub fn heard(&mut self, place: usize, at: Time) {
         if self.0.len() <= place {
             self.0.resize(place + 1, 0);
@@ -92,34 +84,29 @@ impl LastHeard {
         self.0[place] = at.0.saturating_add(1);
     }
 
-    /// When the beacon of the one at this place last rose.
     pub fn last(&self, place: usize) -> Option<Time> {
         self.0.get(place).copied().and_then(time)
     }
 
-    /// All, by place.
     pub fn all(&self) -> impl Iterator<Item = Option<Time>> {
         self.0.iter().copied().map(time)
     }
 
-    /// How many places there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Forgets those for whose place `keep` is false.
     pub fn retain(&mut self, keep: impl Fn(usize) -> bool) {
         for (_, at) in self.0.iter_mut().enumerate().filter(|(place, _)| !keep(*place)) {
             *at = 0;
         }
     }
 
-    /// How many rose within `FRESH_PERIODS` periods; the juror of my own seat counts as one of them.
+    /// How many rose within `FRESH_PERIODS` periods. This node's own seat always counts.
     pub fn fresh(&self, now: Time, period: Span, mine: Option<usize>) -> u32 {
         let span = period.times(FRESH_PERIODS);
         let is_fresh = |at: Time| now < at + span;

@@ -1,4 +1,4 @@
-//! The gate: how far a juror would open a rollout, and what keeps it from more.
+//! The gate: how many ranks a juror would open, and why not more.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -9,17 +9,16 @@ use super::view::Tally;
 use crate::marks::mark;
 use crate::mutations::swappable;
 
-/// Why a rollout is not going on now: the closed list.
+/// Why a rollout is not advancing.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {
-    /// Nothing holds it.
     None,
-    /// Open nodes are still at it.
+    /// Open nodes have not finished their trial or bake.
     WaitingForHealth,
-    /// Too few jurors are fresh: clocks stand.
+    /// Too few jurors are fresh, so timers are paused.
     TooFewJurors,
     /// Failures have reached the hold band.
     Failures,
@@ -35,7 +34,6 @@ pub enum Hold {
     SignersRevoked,
     /// A newer census has been here too long.
     CensusOutdated,
-    /// It expired.
     Expired,
     /// Its sequence is too far ahead.
     SequenceTooFar,
@@ -43,13 +41,12 @@ pub enum Hold {
     RequirementNotDone,
     /// The leader has not proposed what this juror would allow.
     WaitingForLeader,
-    /// It ended.
     Ended,
     /// Its plan or kind is outside the limits of the newest policy.
     OutsideLimits,
 }
 
-/// Everything beside the tally that can shut the gate; each is one juror's own knowledge.
+/// Reasons other than the tally to close the gate, as one juror sees them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Shut {
     /// Another release of the same order was opened by this juror.
@@ -68,7 +65,7 @@ pub struct Shut {
     pub sequence_too_far: bool,
     /// Something required is not done.
     pub requirement_not_done: bool,
-    /// Whatever is required and not done is going live.
+    /// Every unmet requirement is being rolled out.
     pub requirement_goes_live: bool,
 }
 
@@ -89,16 +86,14 @@ impl Shut {
     }
 }
 
-/// How far a juror would go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowed {
     /// How many ranks; `Roster::done` to close the rollout. 0 while the gate is shut.
     pub open: u32,
-    /// Why not more.
     pub hold: Hold,
 }
 
-/// The size of the wave that is under way.
+/// The size of the current wave.
 fn target(roster: &Roster, tally: &Tally) -> u32 {
     let reached = roster.targets.iter().filter(|target| tally.wave_is_complete(**target)).count();
     roster.targets.get(reached).copied().unwrap_or_else(|| roster.count())
@@ -121,24 +116,23 @@ impl Tally {
     }
 }
 
-/// Whether it runs on some machine beyond doubt. Where others cannot get it, faulty ones alone may say that it does.
+/// Whether the release certainly runs somewhere. If others cannot get it, claims by up to f nodes are not enough.
 pub fn runs(roster: &Roster, tally: &Tally) -> bool {
     let others_fail_to_get_it = tally.overdue + tally.blocked > 0;
     tally.good > if others_fail_to_get_it { roster.quorum.faulty } else { 0 }
 }
 
-/// Where members judge themselves a quorum of them stays off trial.
+/// When all electors are jurors, a quorum must stay off trial.
 fn most_on_trial(roster: &Roster) -> u32 {
     roster.quorum.jurors.saturating_sub(roster.quorum.quorum).max(1)
 }
 
-/// How many members may have begun, beside those that failed or are gone, before one more begins.
+/// The limit on members that have begun, not counting failed or lost ones.
 pub fn wave(roster: &Roster, tally: &Tally) -> u32 {
     let size = target(roster, tally);
     if roster.everybody_judges { size.min(tally.good.saturating_add(most_on_trial(roster))) } else { size }
 }
 
-/// The rule of the gate.
 pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, shut: &Shut) -> Allowed {
     let closed = |hold| Allowed { open: 0, hold };
     if derived.stop.is_some() || derived.done(roster) {
@@ -158,7 +152,7 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, shut: &Shut) -
     }
     let (count, settled) = (roster.count(), tally.good.saturating_add(tally.lost));
     if derived.open >= count {
-        // Who is heard from and has not begun yet may still find it bad.
+        // A live member that has not begun may still find the release bad.
         let done = settled >= count && runs(roster, tally) && tally.overdue == 0;
         return if done {
             Allowed { open: roster.done(), hold: Hold::None }

@@ -1,4 +1,4 @@
-//! One release's journey: who takes part, what follows from the registers, what a juror sees and allows.
+//! Pure computations about one rollout: its participants, its state, and a juror's judgement.
 //!
 //! [`roster`] and [`derived`] are the same on every node that holds the same facts. [`view`] is one
 //! juror's private judgement; [`gate`] turns it into a number. What a juror *does* with it is in `node`.

@@ -1,13 +1,11 @@
-//! Outages: a machine that falls silent together with its zone says nothing about the release.
+//! Tells a zone outage from a release that hangs its machine.
 //!
-//! A release that hangs its machine and a zone without power look alike: silence. What tells them apart is the zone's
-//! other machines, those which are not on trial: they run what ran before, or have proved themselves. If most of them
-//! fell silent when the machine did, the zone is out. Then the machine is in doubt and not bad: doubt holds the
-//! rollout, and does not stop it. It stays in doubt while the zone is out, and for as long after as a machine that
-//! has just switched may be silent.
+//! Both show as silence. The witnesses are the zone's machines that are not on trial: if most fell silent at the same
+//! time, the machine counts as doubtful, which holds the rollout but does not stop it. The doubt lasts for the outage,
+//! plus the silence allowed after a switch.
 //!
-//! Whoever would hide a release that hangs machines this way needs most of a zone's other machines to play dead, and
-//! gains a rollout that is held until it expires.
+//! To hide a bad release this way an attacker needs most of a zone, and only gets a rollout that is held until it
+//! expires.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +13,8 @@ use crate::bounds::{OUTAGE_WITNESSES, SILENCE};
 use crate::marks::mark;
 use crate::time::{Span, Time};
 
-/// Periods of beacons after which a witness that was not heard from counts as gone. One less than for what it bears
-/// witness to: of machines that fall silent at once, some have spoken a period before others.
+/// Silent beacon periods before a witness counts as gone. One less than for the machine on trial, since the last
+/// beacons before an outage are up to a period apart.
 const GONE_PERIODS: u64 = 2;
 
 /// A machine of a zone, and when it was last heard from, on the driver's clock.
@@ -26,14 +24,12 @@ pub(super) struct Heard {
     pub at: Time,
 }
 
-/// The clocks of one look.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clocks {
-    /// The driver's.
     pub now: Time,
-    /// The juror's.
+    /// The juror's clock, which can pause.
     pub juror: Span,
-    /// Between two beacons.
+    /// The beacon period.
     pub period: Span,
     /// How long a machine that has just switched may be silent.
     pub grace: Span,
@@ -47,8 +43,8 @@ pub(super) struct Outages {
 }
 
 impl Outages {
-    /// Which of the `silent`, by rank, are in doubt: how many, and when the juror's clock alone will next change that.
-    /// `witnesses` are the machines that are not on trial and were ever heard from.
+    /// How many `silent` ranks are doubtful, and when that next changes on the juror's clock. `witnesses` are the
+    /// machines that are not on trial and were ever heard from.
     pub(super) fn doubted(
         &mut self,
         clocks: Clocks,
@@ -67,7 +63,6 @@ impl Outages {
         (count, self.doubted_until.values().min().copied())
     }
 
-    /// Nobody is silent any more.
     pub(super) fn clear(&mut self) {
         self.doubted_until.clear();
     }
@@ -75,11 +70,10 @@ impl Outages {
 
 /// The witnesses of each zone.
 struct Zones {
-    /// How many are there.
     here: BTreeMap<u16, usize>,
-    /// When those who are gone were last heard from, in order.
+    /// When each silent witness was last heard from, sorted.
     gone: BTreeMap<u16, Vec<Time>>,
-    /// Who falls silent within so much of another does so together with it.
+    /// Silences that begin within this span count as simultaneous.
     together: Span,
 }
 
@@ -98,7 +92,7 @@ impl Zones {
         zones
     }
 
-    /// Whether enough witnesses of its zone fell silent when it did, and more than are there.
+    /// Whether enough witnesses fell silent with it, and more than are alive.
     fn went_out_with(&self, silent: Heard) -> bool {
         let Some(gone) = self.gone.get(&silent.zone) else { return false };
         let from = gone.partition_point(|at| *at + self.together < silent.at);
@@ -123,7 +117,7 @@ mod tests {
         Heard { zone, at: Time(second * 1_000) }
     }
 
-    /// How many of one silent machine of zone 1, last heard from at second 100, are in doubt.
+    /// 1 if a machine of zone 1, silent since second 100, is doubtful.
     fn doubted(now: u64, witnesses: &[Heard]) -> u32 {
         let silent = BTreeMap::from([(0, heard(1, 100))]);
         Outages::default().doubted(clocks(now), &silent, witnesses.iter().copied()).0
@@ -156,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_first_moment_of_an_outage_excuses_whoever_spoke_first() {
-        // All fell silent at second 100; this machine spoke a period before its neighbours.
+        // All fell silent at second 100; this machine's last beacon was a period earlier.
         let silent = BTreeMap::from([(7, heard(1, 98))]);
         let witnesses = [heard(1, 100), heard(1, 100), heard(1, 99)];
         let at = 98 + PERIOD.times(3).0 / 1_000;

@@ -1,4 +1,4 @@
-//! The arithmetic of juries.
+//! Quorum sizes for a jury with Byzantine faults.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,24 +16,24 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// The quorum of a jury of `jurors`; an empty jury counts as one that can never agree with less than one.
+    /// An empty jury counts as one juror, so it can never agree.
     pub const fn of(jurors: u32) -> Self {
         let jurors = if jurors == 0 { 1 } else { jurors };
         let faulty = (jurors - 1) / 3;
         Self { jurors, faulty, quorum: (jurors + faulty + 2) / 2 }
     }
 
-    /// Jurors whose word suffices to stop: f + 1, so that one of them is honest.
+    /// Jurors needed to stop: f + 1, so that one of them is honest.
     pub const fn stoppers(self) -> u32 {
         self.faulty + 1
     }
 
-    /// *Other* jurors whom a node asks for fresh news or tells first: f + 1, or all there are.
+    /// Other jurors needed for fresh news or acknowledgements: f + 1, or all there are.
     pub const fn confirmers(self) -> u32 {
         if self.faulty + 1 < self.jurors { self.faulty + 1 } else { self.jurors - 1 }
     }
 
-    /// The `quorum`-th largest of the jurors' numbers: what a quorum has reached, which was `before` and never falls.
+    /// The highest number that a quorum has reached, but at least `before`.
     pub fn reached(self, before: u32, numbers: &[u32]) -> u32 {
         risen(before, numbers, self.ballots_needed())
     }
@@ -54,20 +54,19 @@ impl Quorum {
         stops as u64 >= u64::from(self.stoppers())
     }
 
-    /// The number that at least one honest juror has reached, which was `before` and never falls.
+    /// The highest number that an honest juror must have reached, but at least `before`.
     pub fn hinted(self, before: u32, numbers: &[u32]) -> u32 {
         risen(before, numbers, self.stoppers())
     }
 }
 
-/// The `n`-th largest of `numbers`, which was `before` and never falls: asked with every ballot, and most change nothing.
+/// The `n`-th largest number, but at least `before`. Has a fast path because most ballots change nothing.
 fn risen(before: u32, numbers: &[u32], n: u32) -> u32 {
     let above = numbers.iter().filter(|number| **number > before).count();
     if (above as u64) < u64::from(n) { before } else { nth_largest(numbers, n) }
 }
 
-/// The `n`-th largest of `numbers`, counted from 1; missing numbers are 0. Jurors mostly say one of few numbers, so they
-/// are not put in order.
+/// Counts from 1; missing numbers are 0. There are few distinct values, so scanning beats sorting.
 fn nth_largest(numbers: &[u32], n: u32) -> u32 {
     let place = usize::try_from(n).unwrap_or(usize::MAX).max(1);
     if place > numbers.len() {
@@ -85,7 +84,6 @@ fn nth_largest(numbers: &[u32], n: u32) -> u32 {
 mod tests {
     use super::*;
 
-    /// P3 of the protocol's checks, for every jury.
     #[test]
     fn quorums_intersect_in_an_honest_juror_and_survive_the_faulty() {
         for n in 1..=64 {

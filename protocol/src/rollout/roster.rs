@@ -1,4 +1,4 @@
-//! Who takes part in a rollout, in which order, and who judges it: pure functions of manifest and census.
+//! A rollout's members, rank order and jury, as pure functions of manifest and census.
 
 use super::quorum::Quorum;
 use crate::bounds::{BAKE_PERIODS, BEACON_QUIET, JURY_MAX, JURY_NEWS_PER_SECOND};
@@ -12,23 +12,20 @@ use crate::trust::census::{Census, Member};
 use crate::trust::manifest::Manifest;
 use crate::trust::plan::Plan;
 
-/// A rollout's line and jury.
-///
-/// Both are sorted by a hash of the rollout's name, which commits to the census: keys are fixed before
-/// the order is known, so nobody can choose a key to stand in front or to sit on the jury (holes H3, H18).
+/// Members and jurors are sorted by a hash of the rollout's id, which commits to the census. Keys are thus fixed before
+/// the order is known, and cannot be chosen to get an early rank or a seat.
 #[derive(Debug)]
 pub struct Roster {
     /// The members, by rank.
     pub members: Vec<NodeId>,
     /// The jurors, by seat; the seats are the order of leadership.
     pub jury: Vec<NodeId>,
-    /// The jury's arithmetic.
     pub quorum: Quorum,
     /// The sizes of the waves; the last is the number of members.
     pub targets: Vec<u32>,
-    /// Whether members judge themselves: every elector sits on the jury, so waves must leave a quorum off trial.
+    /// Every elector is a juror, so waves must leave a quorum off trial.
     pub everybody_judges: bool,
-    /// The members' zones, by rank, as places in the census.
+    /// By rank, as indexes into the census' zones.
     zones: Vec<u16>,
     ranks: Places,
     seats: Places,
@@ -39,7 +36,6 @@ fn order(rollout: RolloutId, purpose: &[u8], node: NodeId) -> Digest {
 }
 
 impl Roster {
-    /// Draws the roster of a rollout.
     pub fn draw(rollout: RolloutId, manifest: &Manifest, census: &Census) -> Self {
         let takes_part = |place: usize| !manifest.left_out.contains(place);
         let members = || census.members.iter().enumerate().filter(|(place, _)| takes_part(*place));
@@ -71,7 +67,6 @@ impl Roster {
         }
     }
 
-    /// A line and a jury, as a test wants them.
     #[cfg(test)]
     pub(super) fn of(members: Vec<NodeId>, jury: Vec<NodeId>) -> Self {
         let count = u32::try_from(members.len()).unwrap_or(u32::MAX);
@@ -87,22 +82,18 @@ impl Roster {
         }
     }
 
-    /// A member's rank.
     pub fn rank(&self, node: &NodeId) -> Option<u32> {
         self.ranks.find(&self.members, node)
     }
 
-    /// The zone of a rank, as its place in the census.
     pub(super) fn zone(&self, rank: u32) -> Option<u16> {
         self.zones.get(usize::try_from(rank).ok()?).copied()
     }
 
-    /// Whether the node is a juror.
     pub fn is_juror(&self, node: &NodeId) -> bool {
         self.seats.find(&self.jury, node).is_some()
     }
 
-    /// A juror's seat.
     pub fn seat(&self, node: &NodeId) -> Option<usize> {
         self.seats.find(&self.jury, node).and_then(|seat| usize::try_from(seat).ok())
     }
@@ -112,8 +103,8 @@ impl Roster {
         u32::try_from(self.members.len()).unwrap_or(u32::MAX)
     }
 
-    /// How often a member speaks that is on trial while so many ranks are open: so often that a drawn jury can listen,
-    /// and sees in time who falls silent in its bake.
+    /// Beacon period of a member on trial: slow enough for a drawn jury to keep up, fast enough to notice silence in
+    /// the bake.
     pub fn member_period(&self, plan: &Plan, open: u32) -> Span {
         if self.everybody_judges {
             return plan.beacon_period();
@@ -124,12 +115,12 @@ impl Roster {
         plan.beacon_period().max(bearable).max(baking)
     }
 
-    /// How often a member speaks on whom nothing turns for now: it is open, and not on trial.
+    /// Beacon period of a member that is open but not on trial.
     pub fn quiet_period(&self, plan: &Plan, open: u32) -> Span {
         self.member_period(plan, open).max(self.juror_period(plan))
     }
 
-    /// How often a juror speaks, unless it leads or has been opened. Of those that lead more is asked.
+    /// Beacon period of a juror that neither leads nor is open.
     pub fn juror_period(&self, plan: &Plan) -> Span {
         if self.everybody_judges { plan.beacon_period() } else { plan.beacon_period().max(BEACON_QUIET) }
     }

@@ -1,4 +1,4 @@
-//! A juror's own view of a rollout: what it has seen, for how long, on a clock that stands while too few jurors are fresh.
+//! A juror's classification and tally of the open members. Its clock pauses while too few jurors are fresh.
 
 mod missed;
 #[cfg(test)]
@@ -20,7 +20,6 @@ use crate::mutations::swappable;
 use crate::time::{Span, Time};
 use crate::trust::plan::Plan;
 
-/// What a juror counts among the open ranks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     /// Healthy, baked, and not silent since.
@@ -41,7 +40,7 @@ pub struct Tally {
     /// plan's `hold_s`. They may begin later, so the rollout is not done without them.
     #[serde(default)]
     pub overdue: u32,
-    /// Of the lost, those that say that they have no room, or cannot get or build it.
+    /// Of the lost, those that are out of space or cannot fetch or build the release.
     #[serde(default)]
     pub blocked: u32,
     /// Bad and doubtful nodes at which nothing more opens.
@@ -55,17 +54,13 @@ pub struct Tally {
     pub next: Option<Span>,
 }
 
-/// Everything that a view is computed from.
 pub struct Scene<'a> {
-    /// Its line and jury.
     pub roster: &'a Roster,
-    /// Its plan.
     pub plan: &'a Plan,
     /// This node: always fresh to itself.
     pub me: NodeId,
     /// How many ranks are open.
     pub open: u32,
-    /// The driver's clock.
     pub now: Time,
 }
 
@@ -79,27 +74,24 @@ impl Scene<'_> {
     }
 }
 
-/// What a juror has seen of one open node.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
-    /// Its try and state.
+    /// Its attempt and state.
     what: Option<(u8, VoteState)>,
     /// Since when, on the juror's clock.
     since: Span,
     /// Whether it was healthy and fresh at the end of its bake.
     baked: bool,
-    /// As what it is counted.
     counted: Counted,
-    /// When the juror's clock alone will next change that, or `NEVER`.
+    /// When `counted` next changes on the juror's clock, or `NEVER`.
     next: Span,
-    /// Whether it matters that it was silent when it was counted: it is counted again when it is heard from.
+    /// Its silence affected the count, so its next beacon triggers a recount.
     silent: bool,
-    /// Whether it stands in `by_silence`.
+    /// Whether it is queued in `by_silence`.
     watched: bool,
 }
 
 impl Seen {
-    /// Whether it runs the release and has not proved itself yet.
     fn is_on_trial(&self) -> bool {
         match self.what.map(|(_, state)| state) {
             Some(VoteState::Trying) => true,
@@ -111,17 +103,16 @@ impl Seen {
 
 const NEVER: Span = Span(u64::MAX);
 
-/// As what an open node is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Counted {
-    /// As nothing yet.
+    /// Undecided.
     #[default]
     Open,
     /// Heard from, and waits for its turn.
     Waiting,
     /// Heard from, and has not begun for so long that another is opened in its place.
     Overdue,
-    /// Has no room for it, or cannot get or build it.
+    /// Out of space, or cannot fetch or build the release.
     Blocked,
     Good,
     Bad,
@@ -142,7 +133,6 @@ fn has_baked(clock: Span, bake_ends: Span) -> bool {
     clock >= bake_ends
 }
 
-/// How many open nodes are counted as what.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
     waiting: u32,
@@ -171,13 +161,12 @@ impl Counts {
     }
 }
 
-/// Ranks are noted as possibly silent by the second.
+/// The granularity of `by_silence`.
 const SECOND: u64 = 1_000;
 
-/// A juror's memory of one rollout. A restart clears it: then the juror counts again, which costs time and never safety.
+/// A restart clears the view. Counting again costs time, never safety.
 ///
-/// A look counts only the ranks for which something may have changed: those that were opened, that voted, that were
-/// silent and are heard from, and those for which a time has passed. What the others are counted as is kept.
+/// A tally is incremental: it recounts only ranks that were opened, voted, ended a silence or reached a deadline.
 #[derive(Debug, Default)]
 pub struct View {
     clock: Span,
@@ -185,19 +174,18 @@ pub struct View {
     runs: bool,
     /// By rank, as far as ranks were counted.
     seen: Vec<Option<Seen>>,
-    /// By rank, what the members last said.
+    /// By rank, the latest attempt and state.
     votes: Vec<Option<(u8, VoteState)>>,
-    /// By rank, whether the members said that they have been healthy for a bake.
+    /// By rank, whether the member reports that it has baked.
     baked: Vec<bool>,
     /// By rank, when the members' beacons last rose.
     heard: LastHeard,
     jurors: LastHeard,
     counts: Counts,
-    /// Ranks to count at the next look, each once: by rank it is kept which stand here.
+    /// Ranks to recount; `is_changed` prevents duplicates.
     changed: Vec<u32>,
     is_changed: Vec<bool>,
-    /// Ranks by when the juror's clock will change what they are counted as, the soonest first. One that has another
-    /// time by now may still stand here.
+    /// Ranks by their next deadline on the juror's clock, earliest first. May hold outdated entries.
     by_clock: BinaryHeap<Reverse<(Span, u32)>>,
     /// Ranks by the second in which they may fall silent, on the driver's clock.
     by_silence: BTreeMap<u64, Vec<u32>>,
@@ -213,17 +201,14 @@ fn put<T: Clone>(list: &mut Vec<Option<T>>, rank: u32, what: T) {
 }
 
 impl View {
-    /// The juror's clock.
     pub fn clock(&self) -> Span {
         self.clock
     }
 
-    /// How many nodes it remembers.
     pub fn seen(&self) -> usize {
         self.seen.len().max(self.votes.len()).max(self.heard.len())
     }
 
-    /// The member of this rank has voted. `baked`: it says that it has been healthy for a bake.
     pub fn voted(&mut self, rank: u32, attempt: u8, state: VoteState, baked: bool) {
         put(&mut self.votes, rank, (attempt, state));
         let place = rank as usize;
@@ -246,7 +231,7 @@ impl View {
         }
     }
 
-    /// The beacon of the member of this rank rose. Returns whether that may change as what it is counted.
+    /// Returns whether the member's class may change.
     pub fn heard(&mut self, rank: u32, at: Time) -> bool {
         self.heard.heard(rank as usize, at);
         let was_silent = matches!(self.seen.get(rank as usize), Some(Some(Seen { silent: true, .. })));
@@ -256,24 +241,22 @@ impl View {
         was_silent
     }
 
-    /// When its jurors were heard from.
     pub fn jurors(&mut self) -> &mut LastHeard {
         &mut self.jurors
     }
 
-    /// Forgets when members were heard from for whose rank `keep` is false.
     pub fn keep_heard(&mut self, keep: impl Fn(usize) -> bool) {
         let count = self.heard.len();
         (0..).zip(0..count).filter(|(_, place)| !keep(*place)).for_each(|(rank, _)| self.note_changed(rank));
         self.heard.retain(keep);
     }
 
-    /// Whether the clock runs: a quorum of jurors is fresh.
+    /// True while a quorum of jurors is fresh.
     pub fn runs(&self) -> bool {
         self.runs
     }
 
-    /// When the driver's clock will show what the juror's clock shows at `clock`, if it runs on.
+    /// Converts from the juror's clock, assuming that it keeps running.
     pub fn at(&self, now: Time, clock: Span) -> Time {
         now + Span(clock.0.saturating_sub(self.clock.0))
     }
@@ -315,7 +298,7 @@ impl View {
         let (doubted, doubt_ends) = if silent > 0 && bad + silent + doubt >= tally.hold_at {
             self.doubted(scene)
         } else {
-            // So few decide nothing, whatever took them away.
+            // Too few to hold the rollout, whatever the cause.
             self.outages.clear();
             (0, None)
         };
@@ -327,9 +310,8 @@ impl View {
 
     /// Whether the member of `rank` may begin without exceeding the wave, as far as this view knows.
     ///
-    /// Ranks are opened in the place of members that were silent, and those may come back: whoever was opened last has
-    /// the place. `allowed`: how many may have begun, beside those that failed or are gone. Members that announce a
-    /// trial at the same time yield to the one that was opened last, too.
+    /// Replaced members may return or announce at the same time; the one opened last wins. `allowed` limits the members
+    /// that have begun, not counting failed or lost ones.
     pub fn has_room(&self, rank: u32, open: u32, allowed: u32) -> bool {
         let mut others = 0;
         for (other, seen) in (0..open).zip(&self.seen).filter(|(other, _)| *other != rank) {
@@ -343,7 +325,7 @@ impl View {
                     return false;
                 }
                 (_, Counted::Lost | Counted::Bad | Counted::Silent | Counted::Doubt) => false,
-                // It is about to begin. Who tries again goes first, since new ones may wait for its outcome.
+                // It is about to begin. Retries go first, since others may be waiting for their outcome.
                 (Some(VoteState::Staged), _) => (self.has_tried(other), other) > (self.has_tried(rank), rank),
                 (state, _) => !matches!(state, None | Some(VoteState::Skip(_))),
             });
@@ -351,7 +333,7 @@ impl View {
         others < allowed
     }
 
-    /// How many members have failed in doubt, and are at their next try: their failure is as undecided as before.
+    /// Members that are retrying after a doubtful failure, which is still undecided.
     pub fn retrying(&self) -> u32 {
         let members = self.seen.iter().zip(&self.votes).filter_map(|(seen, vote)| seen.zip(*vote));
         let retries = |(seen, (attempt, state)): (Seen, (u8, VoteState))| {
@@ -400,7 +382,6 @@ impl View {
         self.outages.doubted(clocks, &silent, witnesses.into_iter())
     }
 
-    /// Notes the ranks for which a time has passed since the last look.
     fn note_what_time_changed(&mut self, now: Time) {
         while let Some(Reverse((at, rank))) = self.by_clock.peek().copied()
             && at <= self.clock
@@ -448,8 +429,8 @@ impl View {
         let place = rank as usize;
         let (clock, what) = (self.clock, self.votes.get(place).copied().flatten());
         let heard = self.heard.last(place);
-        // Whoever is on trial speaks more often than others, and must have been heard so lately that it has proved
-        // itself. It is called silent by the pace of those who bear witness to its zone.
+        // Baking needs a beacon within the faster trial period. Silence is judged by the slower period of the zone's
+        // witnesses.
         let lately = |period: Span| heard.is_some_and(|at| scene.now < at + period.times(FRESH_PERIODS));
         let is_me = *node == scene.me;
         let (fresh, here) = (is_me || lately(scene.member_period()), is_me || lately(scene.quiet_period()));
@@ -509,7 +490,7 @@ impl View {
                     mark!(SilentWhileTrying);
                     silent_in_trial()
                 } else if endless {
-                    // It cannot go back, or lies: others must not wait for it.
+                    // It cannot revert, or lies: others must not wait for it.
                     Counted::Doubt
                 } else {
                     Counted::Open
@@ -521,15 +502,15 @@ impl View {
                 wait_until(bake_ends);
                 let baked = has_baked(clock, bake_ends);
                 seen.baked |= baked && fresh;
-                // Of one that is gone, its word that it had proved itself counts: who started late did not see all of
-                // its bake, and would hold against the release what others do not.
+                // Trust a silent member's own claim to have baked. Otherwise a juror that started late would blame the
+                // release when others do not.
                 seen.baked |= !here && self.baked.get(place).copied().unwrap_or(false);
                 let silent = wait_until(silent_limit) && !here;
                 mark!(GoneAfterBake if silent && seen.baked);
                 mark!(SilentInBake if silent && !seen.baked);
                 match (seen.baked, silent) {
                     (true, false) => Counted::Good,
-                    // It had proved itself; whatever took it away later, others must come in its place.
+                    // It had baked, so it is replaced without blaming the release.
                     (true, true) => Counted::Lost,
                     // Silent since its bake: the release may have killed it.
                     (false, true) => Counted::Silent,
@@ -547,7 +528,6 @@ impl View {
         self.keep(rank, Seen { counted, next, silent: freshness_matters && !fresh, ..seen });
     }
 
-    /// Keeps what a rank was counted as.
     fn keep(&mut self, rank: u32, seen: Seen) {
         let before = self.seen[rank as usize].replace(seen);
         if let Some(count) = before.and_then(|before| self.counts.of(before.counted)) {
@@ -562,7 +542,7 @@ impl View {
     }
 }
 
-/// What starts a node's clock anew: another try, or another phase. `None` and `Staged` are one: the node has not begun.
+/// A member's timer restarts when this changes. `None` and `Staged` both mean that it has not begun.
 fn phase(what: Option<(u8, VoteState)>) -> (u8, u8) {
     match what {
         None | Some((_, VoteState::Staged)) => (0, 0),

@@ -1,8 +1,7 @@
 //! Anti-entropy: how two nodes find out which facts the other lacks.
 //!
-//! One sends a `Digest` of all its registers but beacons. If the other's is equal, it says so and that is all.
-//! Otherwise the other sends a [`summary`], in pages; for each page the first sends the facts that
-//! are greater on its side and asks for those that are greater on the other. Facts come in the order of
-//! their keys, which is the order in which they depend on each other.
+//! The initiator sends a `Digest` of its registers, without beacons. If the peer's differs, it answers with a
+//! [`summary`] in pages. For each page the initiator sends its greater facts and requests the peer's. Facts travel in
+//! key order, which is dependency order.
 
 pub mod summary;

@@ -1,4 +1,4 @@
-//! Summaries: registers as short entries, in pages that each stand for a range of keys.
+//! Builds and compares summaries: one short entry per register, in pages that each cover a range of keys.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -10,24 +10,19 @@ use crate::facts::{Fact, Registers};
 use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
 
-/// A fact as a summary names it.
 pub fn entry(fact: &Fact) -> Entry {
     Entry { key: fact.short, rank: fact.rank, id: first_number(&fact.id.0) }
 }
 
-/// One page of a summary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Lowest key that the page speaks for.
     pub first: u64,
-    /// Highest key that the page speaks for.
     pub last: u64,
-    /// Every register in that range.
+    /// Every register with a key in `first..=last`.
     pub entries: Vec<Entry>,
 }
 
-/// What this node holds of a range of keys, as a summary names it, by key and name. Two registers that share a key stand
-/// side by side.
+/// Sorted by key and id. Two registers may share a short key.
 fn held<'a>(
     registers: &'a Registers,
     agent: AgentVersion,
@@ -68,17 +63,15 @@ pub fn pages(registers: &Registers, agent: AgentVersion) -> Vec<Page> {
     pages
 }
 
-/// What a page of a peer calls for.
 #[derive(Debug, Default)]
 pub struct Difference {
-    /// Keys that the peer has greater, or other bytes of.
+    /// Keys whose fact is greater at the peer, or different at equal rank.
     pub wanted: Vec<u64>,
-    /// Facts that this node has greater, or other bytes of, by key.
+    /// Facts that are greater here, or different at equal rank; sorted by key.
     pub surplus: Vec<Arc<Fact>>,
 }
 
-/// Compares the page of a peer, an agent of this version, with the registers of its range; costs as much as the page
-/// and all registers are long.
+/// Compares a peer's page with the local registers in its range. Scans the page and all registers.
 pub fn compare(
     registers: &Registers,
     agent: AgentVersion,

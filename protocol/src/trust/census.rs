@@ -1,4 +1,4 @@
-//! Who counts: the signed list of the fleet's nodes.
+//! The census: the signed list of the fleet's nodes.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -10,16 +10,12 @@ use crate::identity::NodeId;
 use crate::places::place_of;
 use crate::version::AgentVersion;
 
-/// One enrolled node. Labels are places in the census' lists, so that 100,000 members stay small.
+/// Zone, ring and class are indexes into the census' lists, to keep 100,000 members small.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Member {
-    /// The node's key.
     pub node: NodeId,
-    /// Place of its zone in `zones`.
     pub zone: u16,
-    /// Place of its ring in `rings`.
     pub ring: u16,
-    /// Place of its class in `classes`.
     pub class: u16,
     /// Whether it may sit on juries: an always-on machine.
     pub elector: bool,
@@ -34,23 +30,19 @@ pub struct Census {
     pub policy: u32,
     /// Id of the census before; zeros in the first.
     pub previous: Digest,
-    /// The zones that members name.
     pub zones: Vec<String>,
-    /// The rings that members name.
     pub rings: Vec<String>,
-    /// The classes that members name.
     pub classes: Vec<String>,
-    /// The members, by rising key.
+    /// Sorted by key.
     pub members: Vec<Member>,
-    /// The least agent that it is for: older ones take no part. [`AgentVersion::FIRST`] unless it says otherwise.
+    /// Minimum agent version; [`AgentVersion::FIRST`] by default.
     #[wincode(skip)]
     pub needs_agent: AgentVersion,
 }
 
-/// Who is on a census, as plain lists by rising key.
+/// A census' node ids, sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// All.
     pub nodes: Vec<NodeId>,
     /// Those that may sit on juries.
     pub electors: Vec<NodeId>,
@@ -59,7 +51,6 @@ pub struct Members {
 /// A node with its labels spelled out, as people write and read it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Enrolment {
-    /// The node's key.
     pub node: NodeId,
     /// Failure domain: a rack, a site, a region.
     pub zone: String,
@@ -98,7 +89,7 @@ impl Census {
         Self { version, policy, previous, zones, rings, classes, members, needs_agent: AgentVersion::FIRST }
     }
 
-    /// Whether the census is sound by itself: order, bounds, labels that exist.
+    /// Checks order, bounds and label indexes, but not signatures.
     pub fn is_valid(&self) -> bool {
         let labels = [&self.zones, &self.rings, &self.classes];
         self.version >= 1
@@ -114,17 +105,14 @@ impl Census {
             })
     }
 
-    /// The member with this key.
     pub fn member(&self, node: &NodeId) -> Option<&Member> {
         self.place(node).map(|place| &self.members[place])
     }
 
-    /// The place in the list of the member with this key.
     pub fn place(&self, node: &NodeId) -> Option<usize> {
         place_of(self.members.len(), node, |place| &self.members[place].node)
     }
 
-    /// The members as plain lists.
     pub fn listed(&self) -> Members {
         Members {
             nodes: self.members.iter().map(|member| member.node).collect(),
@@ -132,7 +120,6 @@ impl Census {
         }
     }
 
-    /// Whether the node is a member that may sit on juries.
     pub fn is_elector(&self, node: &NodeId) -> bool {
         self.member(node).is_some_and(|member| member.elector)
     }
@@ -142,7 +129,7 @@ impl Census {
         self.members.iter().filter(|m| m.elector).map(|m| m.node)
     }
 
-    /// The member with its labels spelled out. `None` if a place is out of range.
+    /// `None` if a label index is out of range.
     pub fn enrolment(&self, member: &Member) -> Option<Enrolment> {
         Some(Enrolment {
             node: member.node,
@@ -153,7 +140,6 @@ impl Census {
         })
     }
 
-    /// All members with their labels spelled out.
     pub fn enrolments(&self) -> Vec<Enrolment> {
         self.members.iter().filter_map(|m| self.enrolment(m)).collect()
     }

@@ -5,30 +5,26 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use crate::bounds::MEMBERS_MAX;
 
-/// Members of a census that take no part in a rollout, because their agents are too old for it: as places in the
-/// census' list. They neither run the release nor judge it, so it does not wait for them. Kept as one bit for each
-/// place, because a manifest has less room than a large census has members.
+/// Census indexes of members whose agents are too old for a rollout. They neither run nor judge it, and it does not
+/// wait for them. A bitmap, because a list for a large census would not fit a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(from = "Vec<usize>", into = "Vec<usize>")]
 pub struct LeftOut(Vec<u8>);
 
 impl LeftOut {
-    /// Whether the member at this place takes no part.
     pub fn contains(&self, place: usize) -> bool {
         self.0.get(place / 8).is_some_and(|byte| byte & (1 << (place % 8)) != 0)
     }
 
-    /// Whether everybody takes part.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The places, rising.
     pub fn places(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.0.len() * 8).filter(|place| self.contains(*place))
     }
 
-    /// Whether it is no longer than it must be, and than any census.
+    /// No trailing zero byte, and no longer than the largest census.
     pub fn is_valid(&self) -> bool {
         self.0.len() <= MEMBERS_MAX.div_ceil(8) && self.0.last() != Some(&0)
     }

@@ -1,4 +1,4 @@
-//! What every release must keep to by the root keys' word, whoever holds a release key.
+//! Limits that the root keys impose on every release, whoever signs it.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -10,7 +10,7 @@ use super::policy::Role;
 use crate::bounds::{APPROVALS_MAX, KINDS_MAX, LIMITED_USERS_MAX};
 use crate::identity::PublicKey;
 
-/// Limits for releases in a policy. What is empty or 0 limits nothing.
+/// An empty list or 0 means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ReleaseLimits {
@@ -22,21 +22,18 @@ pub struct ReleaseLimits {
     pub bake_s: u32,
     /// The kinds that may be released.
     pub kinds: Vec<Kind>,
-    /// The users that released programs may run as. Each machine holds its own components to it.
+    /// The users that released programs may run as; enforced by each machine.
     pub users: Vec<String>,
     /// Signatures that a release needs besides those of the release role.
     pub approvals: Vec<Approval>,
 }
 
-/// What has to be said of a release before it counts, such as that it was scanned or reviewed: by signing its manifest.
+/// An attestation that a release needs, such as a scan or review. It is given by signing the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Approval {
-    /// Its name for people.
     pub name: String,
-    /// Who may say it.
     pub keys: Vec<PublicKey>,
-    /// How many of them must.
     #[serde(default = "one")]
     pub threshold: u8,
 }
@@ -46,7 +43,6 @@ fn one() -> u8 {
 }
 
 impl Approval {
-    /// Who may say it, and how many must.
     pub fn role(&self) -> Role {
         Role::new(self.keys.clone(), self.threshold)
     }
@@ -58,40 +54,21 @@ pub enum OutsideLimits {
     /// A wave is too large.
     #[error("after {good} good machines its plan opens {open}, and the policy allows {most}")]
     Wave {
-        /// How many machines must have proved themselves before.
+        /// Good machines required before the wave.
         good: u32,
-        /// How many are open then.
         open: u32,
-        /// How many may be.
         most: u32,
     },
     /// A time is too short.
     #[error("its {field} is {seconds}, and the policy asks for {least} at least")]
-    Time {
-        /// The field of the plan.
-        field: &'static str,
-        /// What it says.
-        seconds: u32,
-        /// What it must say.
-        least: u32,
-    },
-    /// The kind is not among those that are allowed.
+    Time { field: &'static str, seconds: u32, least: u32 },
     #[error("the policy allows no releases of its kind")]
     Kind,
-    /// Too few have approved it.
     #[error("it lacks the approval `{name}`: {threshold} of its {keys} keys must sign the release")]
-    Approval {
-        /// The approval.
-        name: String,
-        /// How many must sign.
-        threshold: u8,
-        /// How many keys may.
-        keys: usize,
-    },
+    Approval { name: String, threshold: u8, keys: usize },
 }
 
 impl ReleaseLimits {
-    /// Whether they are sound by themselves.
     pub fn is_valid(&self) -> bool {
         (self.ladder.is_empty() || check_ladder(&self.ladder))
             && self.kinds.len() <= KINDS_MAX
@@ -101,10 +78,7 @@ impl ReleaseLimits {
             && self.approvals.iter().all(|approval| is_label(&approval.name) && approval.role().is_valid())
     }
 
-    /// Whether a release has all approvals; `is_signed` says whether enough keys of a role have signed it.
-    ///
-    /// # Errors
-    /// The first that it lacks.
+    /// Returns the first missing approval. `is_signed` checks a role's threshold.
     pub fn check_approvals(&self, is_signed: impl Fn(&Role) -> bool) -> Result<(), OutsideLimits> {
         match self.approvals.iter().find(|approval| !is_signed(&approval.role())) {
             None => Ok(()),
@@ -114,10 +88,7 @@ impl ReleaseLimits {
         }
     }
 
-    /// Whether a release to so many members keeps to them.
-    ///
-    /// # Errors
-    /// The first limit that it breaks.
+    /// Returns the first limit that a release to this many members breaks.
     pub fn check(&self, kind: Kind, plan: &Plan, members: u32) -> Result<(), OutsideLimits> {
         if !self.kinds.is_empty() && !self.kinds.contains(&kind) {
             return Err(OutsideLimits::Kind);

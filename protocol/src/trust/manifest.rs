@@ -13,7 +13,7 @@ use crate::mutations::swappable;
 use crate::time::UnixSeconds;
 use crate::version::AgentVersion;
 
-/// A rollout's name: the digest of its manifest's body.
+/// The digest of the manifest's body.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -31,17 +31,13 @@ impl std::fmt::Display for RolloutId {
     }
 }
 
-/// What sort of thing a component is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// A long-running process.
     Service,
     /// Files that something else runs.
     Application,
-    /// Weights for inference.
     AiModel,
-    /// Configuration.
     Config,
     /// The operating system's kernel.
     Kernel,
@@ -52,20 +48,15 @@ pub enum Kind {
 /// A binary patch from an earlier tree to this release's tree.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct DeltaOffer {
-    /// The earlier tree.
     pub from: Digest,
-    /// The delta's name.
     pub blob: Digest,
-    /// The delta's size.
     pub bytes: u64,
 }
 
 /// Another component that must be confirmed first.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Requirement {
-    /// That component.
     pub component: ComponentName,
-    /// The least sequence of it that will do.
     pub min_sequence: u64,
 }
 
@@ -73,16 +64,12 @@ pub struct Requirement {
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Select {
-    /// Zones.
     pub zones: Vec<String>,
-    /// Rings.
     pub rings: Vec<String>,
-    /// Classes.
     pub classes: Vec<String>,
 }
 
 impl Select {
-    /// Whether `member` is meant.
     pub fn includes(&self, census: &Census, member: &Member) -> bool {
         let passes = |wanted: &[String], labels: &[String], place: u16| {
             wanted.is_empty() || labels.get(usize::from(place)).is_some_and(|label| wanted.contains(label))
@@ -110,7 +97,6 @@ impl Select {
     Deserialize,
 )]
 pub struct ReleaseOrder {
-    /// The policy's epoch.
     pub epoch: u32,
     /// Rises with every release of a component.
     pub sequence: u64,
@@ -130,20 +116,16 @@ impl ReleaseOrder {
     }
 }
 
-/// A release, as its signers vouch for it.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Manifest {
-    /// What is updated.
     pub component: ComponentName,
-    /// What sort of thing that is.
     pub kind: Kind,
-    /// The release's name for people, such as `2.4.1`.
+    /// A display name, such as `2.4.1`.
     pub version: String,
-    /// Its place in the component's order.
     pub order: ReleaseOrder,
     /// The policy whose release role signs it.
     pub policy: u32,
-    /// The census that says who takes part and who judges.
+    /// The census that fixes the members and the jury.
     pub census: Digest,
     /// The tree: digest of its index.
     pub tree: Digest,
@@ -153,17 +135,13 @@ pub struct Manifest {
     pub bytes: u64,
     /// Patches from earlier trees.
     pub deltas: Vec<DeltaOffer>,
-    /// What must be confirmed first.
     pub requires: Vec<Requirement>,
-    /// Whom it is for.
     pub select: Select,
-    /// How it goes live.
     pub plan: Plan,
     /// Jurors open nothing after this moment on their clocks.
     pub expires: UnixSeconds,
-    /// For people.
     pub note: String,
-    /// The least agent that it is for: older ones take no part. [`AgentVersion::FIRST`] unless it says otherwise.
+    /// Minimum agent version; [`AgentVersion::FIRST`] by default.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "AgentVersion::is_first")]
     pub needs_agent: AgentVersion,
@@ -173,27 +151,21 @@ pub struct Manifest {
     pub left_out: LeftOut,
 }
 
-/// What is wrong with a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadManifest {
-    /// A name or text.
     #[error("component, version or note is empty, too long or holds control characters")]
     Text,
     /// A list is too long, or a requirement names the component itself.
     #[error(
-        "at most 32 deltas, requirements and labels of each sort; a component cannot require itself, and a release leaves out members of its census alone"
+        "at most 32 deltas, requirements and labels of each type; a component cannot require itself, and a release can only leave out members of its census"
     )]
     List,
-    /// The plan.
     #[error("the plan is out of bounds: {0}")]
     Plan(#[from] BadPlan),
 }
 
 impl Manifest {
-    /// Checks the manifest's bounds; not its signatures, and nothing that it names.
-    ///
-    /// # Errors
-    /// The first rule that is broken.
+    /// Checks bounds only, not signatures or the documents that it refers to.
     pub fn check(&self) -> Result<(), BadManifest> {
         if !self.component.is_valid() || !is_label(&self.version) || !is_note(&self.note) {
             return Err(BadManifest::Text);

@@ -1,8 +1,8 @@
 //! What the fleet trusts: documents that people sign.
 //!
-//! A [`policy`] says who may sign what; a [`census`] who takes part; a [`manifest`] what is released
-//! and by which [`plan`]; a [`command`] what an operator orders. Each is checked for itself here; the
-//! signatures and what the documents name are checked where facts are accepted (`facts::accept`).
+//! A [`policy`] assigns keys to roles, a [`census`] lists the nodes, a [`manifest`] announces a release with its
+//! [`plan`], and a [`command`] steers a rollout. This module checks each in isolation; `node/accept.rs` checks
+//! signatures and references.
 
 pub mod census;
 pub mod command;

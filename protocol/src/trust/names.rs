@@ -1,4 +1,4 @@
-//! Names and texts: what may stand in a fact that people will read.
+//! Validation of the names, labels and notes in facts.
 
 use std::fmt;
 
@@ -12,22 +12,17 @@ use crate::bounds::{NAME_MAX, NOTE_MAX};
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize)]
 pub struct ComponentName(String);
 
-/// Not a valid component name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("component names are 1 to 64 of a-z, 0-9, '-', '_', '.', and begin with a letter or digit")]
 pub struct BadName;
 
 impl ComponentName {
-    /// Checks `text`.
-    ///
-    /// # Errors
-    /// `BadName` says the rule.
     pub fn new(text: &str) -> Result<Self, BadName> {
         let name = Self(text.to_owned());
         if name.is_valid() { Ok(name) } else { Err(BadName) }
     }
 
-    /// Whether a decoded name keeps the rule: decoding alone does not check it.
+    /// Decoding from the wire does not validate, so call this afterwards.
     pub fn is_valid(&self) -> bool {
         let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
         (1..=NAME_MAX).contains(&self.0.len())
@@ -35,7 +30,6 @@ impl ComponentName {
             && self.0.bytes().all(|b| plain(b) || matches!(b, b'-' | b'_' | b'.'))
     }
 
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -64,13 +58,12 @@ pub fn is_label(text: &str) -> bool {
     (1..=NAME_MAX).contains(&text.len()) && !text.chars().any(|c| c.is_control() || c.is_whitespace())
 }
 
-/// Whether `text` may stand in a note: at most `NOTE_MAX` bytes and no control characters, so that
-/// no fact can rewrite a terminal.
+/// At most `NOTE_MAX` bytes and no control characters, so that no fact can inject terminal escapes.
 pub fn is_note(text: &str) -> bool {
     text.len() <= NOTE_MAX && !text.chars().any(char::is_control)
 }
 
-/// `text` made fit for a note: control characters become spaces, the end is cut at a character.
+/// Replaces control characters with spaces and truncates at a character boundary.
 pub fn to_note(text: &str) -> String {
     let clean: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     let mut end = clean.len().min(NOTE_MAX);

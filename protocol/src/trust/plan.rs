@@ -1,4 +1,4 @@
-//! The rollout policy in a manifest: how carefully a release goes live.
+//! A manifest's plan: wave sizes, timing and failure thresholds.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -7,13 +7,12 @@ use super::probe::{Probe, ProbeFault, check_probes};
 use crate::bounds::LADDER_MAX;
 use crate::time::Span;
 
-/// One size on the ladder, counted from the beginning of the line.
+/// A cumulative wave size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rung {
-    /// So many nodes.
     Nodes(u32),
-    /// So many thousandths of the rollout's members, rounded up.
+    /// Thousandths of the rollout's members, rounded up.
     Permille(u16),
 }
 
@@ -27,28 +26,26 @@ pub struct Plan {
     pub bake_s: u32,
     /// How long an open node may take to begin its trial before another is opened in its place.
     pub stage_s: u32,
-    /// How long the trial lasts.
     pub trial_s: u32,
-    /// How long a rollout may stand still before jurors stop it.
+    /// How long a rollout may stall before jurors stop it.
     pub hold_s: u32,
-    /// Thousandths of open nodes that, bad or doubtful, hold the rollout (at least two nodes in fleets of four or more).
+    /// Bad or doubtful nodes that hold the rollout, in thousandths of open ones; at least two in fleets of four or
+    /// more.
     pub hold_permille: u16,
-    /// Thousandths of open nodes that, bad, stop it (at least two nodes in fleets of four or more).
+    /// Bad nodes that stop the rollout, in thousandths of open ones; at least two in fleets of four or more.
     pub stop_permille: u16,
     /// Over how long healthy nodes spread their reverts after a stop.
     pub revert_spread_s: u32,
     /// Milliseconds between beacons while this rollout is live; three of them missed is silence.
     pub beacon_ms: u32,
-    /// What healthy means.
     pub probes: Vec<Probe>,
-    /// Which rule ranks the nodes; 1.
+    /// The ranking algorithm; must be 1.
     pub order: u8,
-    /// Which rule judges the votes; 1.
+    /// The vote-counting algorithm; must be 1.
     pub judge: u8,
 }
 
 impl Default for Plan {
-    /// The defaults of the protocol's table of timers.
     fn default() -> Self {
         Self {
             ladder: vec![
@@ -75,13 +72,10 @@ impl Default for Plan {
     }
 }
 
-/// What is wrong with a plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadPlan {
-    /// No rung, too many, or a zero.
     #[error("the ladder needs 1 to 32 rungs, none of them zero or above 1000 permille")]
     Ladder,
-    /// A time out of bounds.
     #[error(
         "trial_s, stage_s and hold_s must lie between 1 second and 30 days, bake_s and revert_spread_s below 30 days, beacon_ms between 200 and 60000"
     )]
@@ -92,17 +86,14 @@ pub enum BadPlan {
     /// Stop must not come before hold.
     #[error("hold_permille and stop_permille must lie between 1 and 1000, and hold must not exceed stop")]
     Bands,
-    /// A probe out of bounds.
     #[error(transparent)]
     Probes(#[from] ProbeFault),
-    /// A rule that this version does not know.
     #[error("order and judge must be 1: this version knows no other rule")]
     Rule,
 }
 
 const DAYS_30: u32 = 30 * 24 * 3600;
 
-/// Whether a ladder has a size, and none that is out of bounds.
 pub(super) fn check_ladder(ladder: &[Rung]) -> bool {
     let is_sound = |rung: &Rung| match *rung {
         Rung::Nodes(nodes) => nodes > 0,
@@ -113,9 +104,6 @@ pub(super) fn check_ladder(ladder: &[Rung]) -> bool {
 
 impl Plan {
     /// Checks the plan's bounds.
-    ///
-    /// # Errors
-    /// The first rule that is broken.
     pub fn check(&self) -> Result<(), BadPlan> {
         if !check_ladder(&self.ladder) {
             return Err(BadPlan::Ladder);
@@ -145,7 +133,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The targets for a rollout of `members` nodes: strictly rising, the last is `members`.
+    /// Cumulative wave sizes: strictly increasing, and ending with `members`.
     pub fn targets(&self, members: u32) -> Vec<u32> {
         let mut targets = Vec::new();
         for rung in &self.ladder {

@@ -13,7 +13,7 @@ use crate::time::UnixSeconds;
 use crate::version::AgentVersion;
 use crate::wire::codec;
 
-/// A fleet's name for machines: the digest of its first policy, so it vouches for itself.
+/// The digest of the fleet's first policy, which makes it self-certifying.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -43,7 +43,6 @@ impl RoleName {
     /// All roles, in the order of the policy.
     pub const ALL: [Self; 4] = [Self::Root, Self::Release, Self::Operator, Self::Enrol];
 
-    /// The word for screens and file names.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Root => "root",
@@ -76,7 +75,6 @@ impl Role {
         Self { keys, threshold }
     }
 
-    /// Whether its keys and threshold are within their bounds.
     pub fn is_valid(&self) -> bool {
         (1..=ROLE_KEYS_MAX).contains(&self.keys.len())
             && self.keys.is_sorted_by(|a, b| a < b)
@@ -85,16 +83,11 @@ impl Role {
     }
 }
 
-/// The four roles.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Roles {
-    /// See [`RoleName::Root`].
     pub root: Role,
-    /// See [`RoleName::Release`].
     pub release: Role,
-    /// See [`RoleName::Operator`].
     pub operator: Role,
-    /// See [`RoleName::Enrol`].
     pub enrol: Role,
 }
 
@@ -106,30 +99,28 @@ pub struct Policy {
     /// Goes before `sequence` in the order of releases; root raises it to get past a sequence that a
     /// stolen release key drove up.
     pub epoch: u32,
-    /// The fleet's name for people.
     pub name: String,
-    /// Who may sign what.
     pub roles: Roles,
     /// Id of the policy before; zeros in the first.
     pub previous: Digest,
-    /// When operators should have rotated it. Alarms; stops nothing, because no server could renew it.
+    /// When it is due for rotation. Expiry only warns, since no server could renew it.
     pub expires: UnixSeconds,
-    /// The least agent that it is for: older ones take no part. [`AgentVersion::FIRST`] unless it says otherwise.
+    /// Minimum agent version; [`AgentVersion::FIRST`] by default.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "AgentVersion::is_first")]
     pub needs_agent: AgentVersion,
-    /// How rollouts had ended when the policy was signed. With this list nothing counts any more that was signed by keys
-    /// which the policy does not name, but for these endings; without it their older releases and commands do.
+    /// Outcomes of rollouts at the time of signing. If present, everything else signed by removed keys is void; if
+    /// absent, their older releases and commands stay valid.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Vec<EndedRollout>>,
-    /// What every release must keep to, also those that were signed under an earlier policy.
+    /// Also apply to releases signed under an earlier policy.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<ReleaseLimits>,
 }
 
-/// How a rollout ended, by the root keys' word.
+/// A rollout's outcome, as certified by the root keys.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -141,7 +132,6 @@ pub struct EndedRollout {
 }
 
 impl Policy {
-    /// The keys and threshold of `role`.
     pub fn role(&self, role: RoleName) -> &Role {
         match role {
             RoleName::Root => &self.roles.root,
@@ -156,12 +146,12 @@ impl Policy {
         self.limits.as_ref().map_or(&[], |limits| &limits.approvals)
     }
 
-    /// The fleet that this policy founds, if it is a first one.
+    /// The fleet's id, if this is its first policy.
     pub fn founds(&self) -> FleetId {
         FleetId(Digest::of_parts("groundswell 2026 fleet", &[&codec::encode(self)]))
     }
 
-    /// Whether the policy is sound by itself: bounds, roles, names.
+    /// Checks bounds, roles and names, but not signatures.
     pub fn is_valid(&self) -> bool {
         let first = self.version == 1;
         self.version >= 1

@@ -1,4 +1,4 @@
-//! How a release's health is asked for: the probes that a plan carries, in the words of Kubernetes.
+//! The health probes in a plan, modelled on those of Kubernetes.
 
 use crate::bounds::PROBES_MAX;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,6 @@ pub const PROBE_COMMAND_BYTES_MAX: usize = 4_096;
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
-    /// What is asked.
     #[serde(flatten)]
     pub action: ProbeAction,
     /// How long to wait after the activation before the first try, in milliseconds.
@@ -42,7 +41,6 @@ pub struct Probe {
     pub failure_threshold: u32,
 }
 
-/// What a probe asks.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProbeAction {
@@ -70,35 +68,25 @@ pub enum ProbeAction {
     Process,
 }
 
-/// What is wrong with a probe; the publisher's fault, found before the plan is signed and again when it
-/// is read. Nothing was changed.
+/// Checked before a plan is signed and again when it is read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeFault {
-    /// More probes than a plan may carry.
     #[error("the plan has {count} probes, at most {PROBES_MAX} are allowed: remove some")]
-    TooMany {
-        /// How many there are.
-        count: usize,
-    },
-    /// A number is outside its bounds.
+    TooMany { count: usize },
     #[error("a probe's {field} is {value}, it must be from {low} to {high}")]
     OutOfBounds {
         /// The field's name as it is written in the plan.
         field: &'static str,
-        /// Its value.
         value: u32,
-        /// The lowest value allowed.
         low: u32,
-        /// The highest value allowed.
         high: u32,
     },
-    /// The path of an HTTP probe cannot stand in a request line.
+    /// The path is not valid in an HTTP request line.
     #[error(
         "the path of an HTTP probe must begin with a slash, hold only printable ASCII without blanks and \
          have at most {PROBE_PATH_MAX} bytes"
     )]
     Path,
-    /// The command of an exec probe is empty, too long or holds a NUL byte.
     #[error(
         "the command of an exec probe must have 1 to {PROBE_COMMAND_WORDS_MAX} words, {PROBE_COMMAND_BYTES_MAX} \
          bytes at most, a first word that is not empty, and no NUL byte"
@@ -107,8 +95,7 @@ pub enum ProbeFault {
 }
 
 impl Probe {
-    /// A probe with the usual numbers: no delay, every 10 s, 1 s to answer, passes at the first success,
-    /// fails at the third failure in a row.
+    /// The defaults: no delay, a 10 s period, a 1 s timeout, one success to pass and three failures in a row to fail.
     #[must_use]
     pub fn new(action: ProbeAction) -> Self {
         Self {
@@ -122,9 +109,6 @@ impl Probe {
     }
 
     /// Whether every part of this probe is within its bounds.
-    ///
-    /// # Errors
-    /// The first fault found, in the publisher's words.
     pub fn check(&self) -> Result<(), ProbeFault> {
         within("initial_delay_ms", self.initial_delay_ms, 0, PROBE_TIME_MAX_MS)?;
         within("period_ms", self.period_ms, PROBE_PERIOD_MIN_MS, PROBE_TIME_MAX_MS)?;
@@ -156,9 +140,6 @@ impl ProbeAction {
 }
 
 /// Whether all the probes of one plan are within their bounds.
-///
-/// # Errors
-/// The first fault found.
 pub fn check_probes(probes: &[Probe]) -> Result<(), ProbeFault> {
     if probes.len() > PROBES_MAX {
         return Err(ProbeFault::TooMany { count: probes.len() });

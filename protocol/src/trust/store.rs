@@ -6,7 +6,7 @@ use super::census::Census;
 use super::policy::Policy;
 use crate::digest::Digest;
 
-/// Documents by version and id, in their order: few.
+/// Sorted by version and id.
 type Documents<T> = Vec<((u32, Digest), Arc<T>)>;
 
 fn put<T>(documents: &mut Documents<T>, name: (u32, Digest), document: Arc<T>) {
@@ -25,13 +25,12 @@ fn of_version<T>(documents: &Documents<T>, version: u32) -> impl Iterator<Item =
     of_version.map(|((_, id), document)| (id, document))
 }
 
-/// The policies and censuses that a node holds. Two of one version are both kept: that is the proof of
-/// a conflict, and an alarm; the lower id counts as that version's, so that all who know both agree.
+/// Two documents of one version are both kept, as proof of a conflict. The lower id wins, so all nodes with both agree.
 #[derive(Debug, Default)]
 pub struct Trust {
     policies: Documents<Policy>,
     censuses: Documents<Census>,
-    /// What follows from these, kept: it is asked for with every fact.
+    /// Cached, because every fact needs them.
     newest_policy: Option<Arc<Policy>>,
     newest_census: Option<(Digest, Arc<Census>)>,
 }
@@ -50,7 +49,6 @@ impl Trust {
         self.find_newest_census();
     }
 
-    /// Forgets a census.
     pub fn remove_census(&mut self, version: u32, id: Digest) {
         self.censuses.retain(|(name, _)| *name != (version, id));
         self.find_newest_census();
@@ -61,12 +59,11 @@ impl Trust {
         of_version(&self.policies, version)
     }
 
-    /// The policy that counts for a version.
+    /// With a conflict, the one with the lower id.
     pub fn policy(&self, version: u32) -> Option<&Arc<Policy>> {
         self.policies(version).next().map(|(_, policy)| policy)
     }
 
-    /// The newest policy.
     pub fn newest_policy(&self) -> Option<&Arc<Policy>> {
         self.newest_policy.as_ref()
     }
@@ -84,7 +81,6 @@ impl Trust {
         (policy.map_or(0, |((version, _), _)| *version), census)
     }
 
-    /// How many policies are held.
     pub fn policy_count(&self) -> usize {
         self.policies.len()
     }
@@ -94,13 +90,12 @@ impl Trust {
         of_version(&self.censuses, version)
     }
 
-    /// The census with this id.
     pub fn census(&self, id: Digest) -> Option<&Arc<Census>> {
         self.censuses.iter().find(|((_, held), _)| *held == id).map(|(_, census)| census)
     }
 
-    /// The newest census, with its id: of those under the newest policy that signed any, the highest
-    /// version. So an enrol key that root has taken away cannot outbid its successor's censuses.
+    /// The highest version under the newest policy that has any census, so a removed enrol key cannot outbid its
+    /// successor.
     pub fn newest_census(&self) -> Option<(Digest, &Arc<Census>)> {
         self.newest_census.as_ref().map(|(id, census)| (*id, census))
     }
@@ -116,17 +111,16 @@ impl Trust {
         });
     }
 
-    /// How many censuses are held.
     pub fn census_count(&self) -> usize {
         self.censuses.len()
     }
 
-    /// The names of all censuses, oldest first.
+    /// Versions and ids, oldest first.
     pub fn census_names(&self) -> Vec<(u32, Digest)> {
         self.censuses.iter().map(|(name, _)| *name).collect()
     }
 
-    /// The version of which two policies or censuses are held, in words, if there is one.
+    /// Describes a version that has two policies or two censuses, if any does.
     pub fn conflict(&self) -> Option<String> {
         let twin = |versions: Vec<u32>| versions.windows(2).find(|w| w[0] == w[1]).map(|w| w[0]);
         let policies = twin(self.policies.iter().map(|((v, _), _)| *v).collect());

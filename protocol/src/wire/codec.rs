@@ -1,4 +1,4 @@
-//! The one file that names the codec.
+//! Canonical binary encoding; the only caller of the serialisation library.
 //!
 //! The format is bincode's, with fixed-width little-endian integers, 64-bit lengths and 32-bit enum
 //! tags, written and read by `wincode`. Reading is canonical: trailing bytes are refused, and what was
@@ -12,16 +12,12 @@ use wincode::{SchemaRead, SchemaWrite};
 #[error("not a canonical encoding")]
 pub struct Malformed;
 
-/// Encodes `value`.
 pub fn encode<T: SchemaWrite<DefaultConfig, Src = T>>(value: &T) -> Vec<u8> {
     wincode::serialize(value).expect("BUG: writing to memory failed")
 }
 
-/// Decodes the whole of `bytes`. Memory stays within a small factor of their length, because a
-/// length that exceeds the bytes at hand ends the reading.
-///
-/// # Errors
-/// `Malformed` unless `bytes` are exactly what [`encode`] makes of the result.
+/// Fails unless `bytes` are exactly what [`encode`] makes of the result. Memory stays within a small factor of the
+/// input, because a length beyond it is refused.
 pub fn decode<'a, T>(bytes: &'a [u8]) -> Result<T, Malformed>
 where
     T: SchemaRead<'a, DefaultConfig, Dst = T> + SchemaWrite<DefaultConfig, Src = T>,

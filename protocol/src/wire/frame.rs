@@ -16,23 +16,20 @@ use crate::version::AgentVersion;
 /// The version byte of every frame.
 pub const FRAME_VERSION: u8 = 1;
 
-/// A register as a summary names it.
+/// One register in a summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct Entry {
-    /// `Key::short`.
+    /// See `Key::short`.
     pub key: u64,
-    /// The fact's rank.
     pub rank: u64,
     /// First eight bytes of the fact's id.
     pub id: u64,
 }
 
-/// What one node sends to another.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Frame {
-    /// One fact, gossiped.
     Gossip(SignedFact),
-    /// "My facts digest to this": begins or answers a sync. Carries the sender's beacon.
+    /// Begins or answers a sync.
     Digest {
         /// Of all registers but beacons.
         digest: Digest,
@@ -43,7 +40,7 @@ pub enum Frame {
         /// Whether this answers a `Digest` that was equal: ends the sync.
         equal: bool,
     },
-    /// "Of the keys from `first` to `last` I have these": answers a `Digest` that differed.
+    /// One page of registers; answers a `Digest` that differed.
     Summary {
         /// Lowest key of the page.
         first: u64,
@@ -56,51 +53,46 @@ pub enum Frame {
         /// The receiver's own newest beacon, as in `Digest`, on every page: it must not be lost before the sync ends.
         yours: Option<SignedFact>,
     },
-    /// "Send me the facts of these keys", at most `SUMMARY_ENTRIES_MAX`; none: the sync's end.
+    /// Requests the facts of at most `SUMMARY_ENTRIES_MAX` keys. An empty list ends the sync.
     Want {
-        /// `Key::short`, rising.
+        /// Sorted `Key::short` values.
         keys: Vec<u64>,
     },
     /// Facts, at most `FACTS_PER_FRAME_MAX`, in the order of their keys.
     Facts {
-        /// The facts.
         facts: Vec<SignedFact>,
-        /// The sender waits for `Seen` of them.
+        /// Requests a `Seen` in reply.
         confirm: bool,
         /// Nothing more follows in this sync.
         last: bool,
     },
-    /// "I hold these facts, or greater": answers `Facts` with `confirm`.
+    /// Acknowledges `Facts` with `confirm`.
     Seen {
-        /// What I hold now of the keys that were sent.
+        /// What the sender now holds for those keys.
         entries: Vec<Entry>,
     },
-    /// "Send me what you have of these": a juror misses beacons of others, and with a drawn jury votes.
+    /// A juror's request for missing beacons and, with a drawn jury, votes.
     Missed {
-        /// The rollout.
         rollout: RolloutId,
-        /// The seats of the jurors that it misses, one bit each, the first seat's the lowest.
+        /// Bitmask of the missing jurors; seat 0 is the lowest bit.
         seats: u64,
-        /// The ranks of the members that it misses, rising; at most `INQUIRY_RANKS_MAX`.
+        /// The missing members, sorted; at most `INQUIRY_RANKS_MAX`.
         ranks: Vec<u32>,
     },
-    /// A frame of a sync about all that agents of this version understand. Sent to such agents alone: without it a frame
-    /// is about what the first agents understand.
+    /// Scopes a sync frame to what this agent version understands; sent only to such agents. An unwrapped frame has the
+    /// scope of the first version.
     ForAgents {
-        /// The version that both sides have, or a later one.
+        /// Both sides run at least this version.
         version: AgentVersion,
-        /// The frame, encoded; not another one of this sort.
+        /// An encoded frame other than `ForAgents`.
         frame: Vec<u8>,
     },
 }
 
-/// Why bytes are no frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadFrame {
-    /// Longer than any frame.
     #[error("the frame is larger than {MESSAGE_MAX} bytes")]
     TooLarge,
-    /// A version that this node does not speak.
     #[error("the frame has version {0}, this node speaks {FRAME_VERSION}")]
     Version(u8),
     /// Not canonical, or a list beyond its bound.
@@ -108,13 +100,11 @@ pub enum BadFrame {
     Malformed,
 }
 
-/// The bytes of an encoded frame that tell its version and its sort.
 fn sort(frame: &[u8]) -> Option<&[u8]> {
     frame.get(..5)
 }
 
 impl Frame {
-    /// Encodes the frame.
     pub fn encode(&self) -> Vec<u8> {
         let frame = codec::encode(self);
         let mut bytes = Vec::with_capacity(1 + frame.len());
@@ -123,16 +113,13 @@ impl Frame {
         bytes
     }
 
-    /// Encodes the frame for a peer with which all is shared that agents of this version understand.
+    /// Wraps the frame in `ForAgents` unless `version` is the first.
     pub fn encode_for(&self, version: AgentVersion) -> Vec<u8> {
         let frame = self.encode();
         if version.is_first() { frame } else { Self::ForAgents { version, frame }.encode() }
     }
 
-    /// Decodes a frame: total on all bytes.
-    ///
-    /// # Errors
-    /// Why the bytes are no frame.
+    /// Never panics, whatever the bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, BadFrame> {
         if bytes.len() > MESSAGE_MAX {
             return Err(BadFrame::TooLarge);

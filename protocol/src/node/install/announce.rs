@@ -235,7 +235,7 @@ impl Tracked {
 }
 
 impl Node {
-    /// Whether what the release requires is confirmed on this machine; what is not configured here is not in its way.
+    /// Requirements on components that are not configured here are ignored.
     fn requirements_confirmed(&self, manifest: &Manifest) -> bool {
         manifest.requires.iter().all(|requirement| match self.components.get(&requirement.component) {
             Some(component) => component
@@ -247,16 +247,15 @@ impl Node {
         })
     }
 
-    /// How far a juror's beacons had come when this node last heard of them, if ever.
     fn heard_of(&self, juror: &NodeId) -> Option<u64> {
         let held = self.newest_beacon(juror, |_| true).map_or(0, |fact| fact.rank);
         Some(held.max(self.freshness.rank(juror))).filter(|rank| *rank > 0)
     }
 
-    /// Whether a juror's beacon has risen since it stood at `base`, and shows nothing that this node lacks. It must be one
-    /// that speaks of rollouts that need agents of this version.
+    /// Whether a juror's beacon rose above `base` and shows nothing that this node lacks. The beacon must cover
+    /// rollouts that need agent version `needs`.
     fn gave_news(&self, juror: &NodeId, base: u64, needs: AgentVersion) -> bool {
-        // Whatever a register shows beyond that has risen since, and was noted when it did.
+        // Fast path: every rise is also recorded in `freshness`.
         if self.freshness.rank(juror) <= base {
             return false;
         }
@@ -274,7 +273,6 @@ impl Node {
         }
     }
 
-    /// A juror says what it holds of my vote.
     pub(in crate::node) fn acknowledged(&mut self, from: NodeId, entries: &[Entry]) {
         let me = self.me;
         self.rest.stir();

@@ -190,7 +190,7 @@ impl Node {
         self.rollouts.is_stopped(id) || self.tombstones.find(id).is_some_and(|t| t.ending == Ending::Stopped)
     }
 
-    /// A withdrawn release leaves no tombstone that would keep this node from going back to it.
+    /// A withdrawn release leaves no tombstone to prevent a revert to it, so its slot is dropped.
     pub(in crate::node) fn forget_slot(
         &mut self,
         name: &ComponentName,

@@ -1,4 +1,4 @@
-//! From known to staged: which recipe, from whom, and what to do when it fails.
+//! From known to staged: picks a recipe and holders, and retries after errors.
 
 use super::recipes::recipes;
 use super::{Installer, Node, Part};
@@ -144,14 +144,14 @@ impl<O: Outbox> Installer<'_, O> {
 }
 
 impl Node {
-    /// A peer is linked that may hold what this node looks for.
+    /// With a drawn jury, every new link is a possible holder.
     pub(in crate::node) fn linked_holder(&mut self) {
         for tracked in self.rollouts.iter_mut().filter(|tracked| tracked.is_far()) {
             tracked.install.holders_grew = true;
         }
     }
 
-    /// Members that say they hold the whole tree; where nobody hears that, the peers that are linked.
+    /// Members whose votes show that they hold the tree; with a drawn jury, the linked peers.
     pub(in crate::node) fn holders(&self, tracked: &Tracked) -> Vec<NodeId> {
         if tracked.is_far() {
             return self.links.iter().take(HOLDERS_MAX).copied().collect();

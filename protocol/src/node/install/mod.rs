@@ -1,14 +1,13 @@
-//! What a node does with a release on its own machine:
-//! `Known → Fetching → Staging → Staged → Freshening → Announcing → Activating → Trial → Healthy → Confirmed`,
-//! and the ways back.
+//! Installs a release on this machine. [`Installer::step`] dispatches on the stage:
 //!
-//! | file | its stages |
+//! | file | stages |
 //! |---|---|
-//! | `bytes` | from known to staged: which recipe, from whom |
-//! | `recipes` | the ways to build a tree |
-//! | `trial` | from staged to healthy and confirmed: fresh news, word to jurors, switch, trial |
-//! | `sharing` | which trials may run on one machine at once |
-//! | `back` | failing, stopping, starting again after a crash |
+//! | `staging`, `recipes` | `Known → Fetching → Staging → Staged` |
+//! | `announce` | `Staged → Freshening → Announcing` |
+//! | `trial` | `Activating → Trial → Healthy → Confirmed` |
+//! | `revert` | `Reverting → Reprobing → Failed`, or `Reverted` or `Stuck` |
+//!
+//! `resume` restores the stage after a restart, and `sharing` decides which trials may run at once.
 
 mod announce;
 mod back;
@@ -42,18 +41,15 @@ use crate::trust::plan::Plan;
 #[derive(Debug, Default)]
 pub(super) struct Component {
     pub(super) installed: Installed,
-    /// The tree that the driver said runs.
+    /// As last reported by the driver.
     pub(super) runs: Option<Digest>,
-    /// What the probes last said of it.
     pub(super) report: Option<HealthReport>,
-    /// The disk could not take the newest `installed` yet.
+    /// The write queue was full when `installed` last changed.
     unsaved: bool,
-    /// When to ask the driver again for what did not start.
     pub(super) start_again_at: Option<Time>,
 }
 
 impl Component {
-    /// The release that runs, if any does.
     pub(super) fn running(&self) -> Option<&SlotRecord> {
         let slots = &self.installed;
         let all = [&slots.trial, &slots.active, &slots.previous, &slots.anchor];
@@ -66,52 +62,44 @@ impl Component {
     }
 }
 
-/// How far this node has come with one rollout.
+/// This node's progress with one rollout.
 #[derive(Debug)]
 pub(super) struct Install {
     pub(super) stage: Stage,
-    /// When the stage must be looked at again.
+    /// The current stage's timer; see `timers`.
     pub(super) deadline: Option<Time>,
-    /// Somebody new holds the tree since the last fetch was asked for.
+    /// There is a new holder since the last `fetch`.
     pub(super) holders_grew: bool,
     work: Option<Work>,
-    /// Which of the recipes is tried, and how often one failed.
     choice: usize,
     retries: u32,
-    /// Since when it could not be fetched or built.
+    /// When fetching or building first failed.
     trouble_since: Option<Time>,
-    /// Why, the last time.
     last_error: Option<Box<str>>,
     /// Which trial this is, from 1.
     attempt: u8,
-    /// How far the jurors' beacons had come when this node learnt that it is open; `None`: it had heard none.
+    /// Each juror's beacon rank when this node learnt that it is open; `None` if it had no beacon.
     base: Sorted<NodeId, Option<u64>>,
-    /// Since when this node has asked jurors for news.
     asks_since: Option<Time>,
-    /// When this node began to tell jurors.
     announced_at: Option<Time>,
-    /// Jurors that have seen my `Trying`.
+    /// Jurors that have seen the `Trying` vote.
     acknowledged: FewOf<NodeId>,
-    /// The rank that my vote was seen to have at least: it only rises, and is asked after at every look.
+    /// Cached lower bound on this node's vote rank, which every pass checks.
     voted: u64,
-    /// The numbers and words for the next vote.
+    /// Sent with the next vote, like `note`.
     numbers: HealthNumbers,
     note: String,
-    /// Whether this node goes back because it failed here, or because the rollout was stopped.
+    /// Whether the revert follows a local failure rather than a stop.
     failed_here: bool,
-    /// Whether the old version did not start either when this node went back.
+    /// The old version failed to start during the revert.
     old_version_failed: bool,
-    /// What a failed trial was found to be.
     failure: Failure,
     /// When the stop was learnt.
     stopped_at: Option<Time>,
-    /// When the trial ends.
     trial_ends: Option<Time>,
-    /// Until when probes are waited for that had no verdict by then.
+    /// Extended deadline for probes that had no verdict when the trial ended.
     verdict_by: Option<Time>,
-    /// Since when it runs here and is healthy.
     healthy_since: Option<Time>,
-    /// The slot that this node goes back to.
     target: Option<SlotRecord>,
 }
 
@@ -147,7 +135,7 @@ impl Default for Install {
 }
 
 impl Install {
-    /// In the middle of a trial: it takes one of this node's places for trials, and the rollout is not put away.
+    /// While true it counts towards the limit on concurrent trials, and the rollout is not retired.
     pub(super) fn is_under_way(&self) -> bool {
         matches!(
             self.stage,
@@ -155,20 +143,19 @@ impl Install {
         )
     }
 
-    /// Whether the old version was tried and does not start either.
     fn cannot_go_back(&self) -> bool {
         self.stage == Stage::Reverting && self.old_version_failed
     }
 
-    /// Whether jurors must hear soon if this node falls silent: it tries the release, or its bake has not ended for
-    /// long. After a restart its bake counts from `since`, as jurors' does that have restarted.
+    /// Whether jurors must notice silence quickly: from the trial until just after the bake. After a restart the bake
+    /// counts from `since`, as it does on restarted jurors.
     pub(super) fn is_on_trial(&self, plan: &Plan, since: Time, now: Time) -> bool {
         let bake = plan.bake_time();
         let bakes_until = self.trial_ends.unwrap_or(since) + bake + plan.beacon_period();
         self.is_under_way() || self.stage == Stage::Healthy && now < bakes_until
     }
 
-    /// Nothing more happens here unless something new is learnt.
+    /// Nothing more happens without new facts.
     fn at_rest(&self, stopped: bool) -> bool {
         match self.stage {
             Stage::NotMine | Stage::Reverted | Stage::Confirmed | Stage::Stuck => true,
@@ -178,7 +165,7 @@ impl Install {
         }
     }
 
-    /// Stays during the next try, which may take long and end the same way.
+    /// Still reported during the retry, which may be slow and fail the same way.
     pub(super) fn local_error(&self, stopped: bool, now: Time) -> Option<LocalError> {
         let pause = match self.stage {
             Stage::Known | Stage::Skipped => self.deadline.map_or(0, |at| at.since(now).0),
@@ -208,14 +195,12 @@ impl Install {
     }
 }
 
-/// A node's part in a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
-    /// Ranked in the line.
+    /// With its rank.
     Member(u32),
     /// Enrolled after the manifest's census: takes the release when it is done.
     Late,
-    /// None.
     None,
 }
 
@@ -389,7 +374,7 @@ impl Node {
             return Part::Member(rank);
         }
         let pinned = self.trust.census(tracked.manifest.census);
-        // Whom the release leaves out has a later agent now, if it follows the release at all.
+        // A node that was left out but tracks the release has since upgraded its agent.
         let is_left_out = |place| tracked.manifest.left_out.contains(place);
         let place = pinned.and_then(|census| census.place(&self.me));
         let was_there = place.is_some_and(|place| !is_left_out(place));
@@ -399,13 +384,11 @@ impl Node {
         if late && !was_there { Part::Late } else { Part::None }
     }
 
-    /// Keeps what is installed of a component over restarts.
     fn keep_installed(&mut self, name: &ComponentName, out: &mut impl Outbox) {
         self.keep_installed_then(name, Then::Nothing, out);
     }
 
-    /// Keeps what is installed of a component over restarts, and goes on with `then`. Returns whether
-    /// the write was taken; if not, it is made up for as soon as the disk moves, without `then`.
+    /// Returns whether the write was queued. If not, it is retried later, without `then`.
     fn keep_installed_then(&mut self, name: &ComponentName, then: Then, out: &mut impl Outbox) -> bool {
         let Some(component) = self.components.get_mut(name) else { return false };
         let installed = Box::new(component.installed.clone());
@@ -414,7 +397,6 @@ impl Node {
         !component.unsaved
     }
 
-    /// Makes up for what the disk could not take.
     pub(super) fn keep_unsaved(&mut self, out: &mut impl Outbox) {
         let unsaved = self.components.iter().filter(|(_, component)| component.unsaved);
         let names: Vec<ComponentName> = unsaved.map(|(name, _)| name.clone()).collect();

@@ -1,7 +1,6 @@
-//! The ways to build a tree: present, by deltas, or from chunks.
+//! Ranks the recipes for building a tree: already present, deltas, or chunks.
 //!
-//! A manifest offers deltas that lead to its tree. Manifests of earlier releases that are kept offer deltas to trees in
-//! between: several in turn may lead from what is here in fewer bytes.
+//! Earlier manifests offer deltas to intermediate trees, and a chain of those may be smaller than a direct delta.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +9,7 @@ use crate::digest::Digest;
 use crate::node::outbox::{DeltaStep, Recipe};
 use crate::trust::manifest::{DeltaOffer, Manifest};
 
-/// The ways to build a release's tree from the trees in `slots`, cheapest first. `earlier` are the manifests of the
-/// component's earlier releases that are known.
+/// Recipes that start from the trees in `slots`, cheapest first. `earlier` are the component's earlier manifests.
 pub(super) fn recipes(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) -> Vec<Recipe> {
     if slots.contains(&manifest.tree) {
         return vec![Recipe::Present];
@@ -19,7 +17,7 @@ pub(super) fn recipes(manifest: &Manifest, earlier: &[&Manifest], slots: &[Diges
     let offers = manifest.deltas.iter().filter(|delta| slots.contains(&delta.from));
     let mut ways: Vec<Way> = offers.map(|delta| Way::begin(delta.from).with(manifest, delta)).collect();
     ways.sort_by_key(|way| way.bytes);
-    // What chunks cost is not known before the index is here; never more than this.
+    // An upper bound: the real cost of chunks is unknown until the index arrives.
     let whole = manifest.index_bytes.saturating_add(manifest.bytes);
     let least = ways.first().map_or(whole, |way| way.bytes);
     let in_turn = in_turn(manifest, earlier, slots).filter(|way| way.bytes < least);
@@ -28,7 +26,6 @@ pub(super) fn recipes(manifest: &Manifest, earlier: &[&Manifest], slots: &[Diges
     deltas.chain([Recipe::Chunks]).collect()
 }
 
-/// Deltas in turn.
 #[derive(Clone)]
 struct Way {
     from: Digest,
@@ -48,7 +45,7 @@ impl Way {
     }
 }
 
-/// The cheapest way by several deltas. Each round adds one to the ways that the round before found or made cheaper.
+/// The cheapest chain of two or more deltas. Each round extends the best chains by one step.
 fn in_turn(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) -> Option<Way> {
     let mut best: BTreeMap<Digest, Way> = slots.iter().map(|tree| (*tree, Way::begin(*tree))).collect();
     for _ in 1..DELTAS_IN_TURN_MAX {
@@ -81,7 +78,7 @@ mod tests {
         Digest([from * 16 + to; 32])
     }
 
-    /// A release of 1,000 bytes, and deltas to it from these trees, of so many bytes.
+    /// A release of 1,000 bytes, with deltas given as (source tree, size).
     fn release(number: u8, deltas: &[(u8, u64)]) -> Manifest {
         let offer = |(from, bytes): &(u8, u64)| DeltaOffer {
             from: tree(*from),
@@ -109,7 +106,7 @@ mod tests {
         }
     }
 
-    /// Each recipe as the trees that it leads over; chunks as none.
+    /// Each recipe as the trees that it passes through; empty for chunks.
     fn ways(manifest: &Manifest, earlier: &[&Manifest], slots: &[u8]) -> Vec<Vec<u8>> {
         let slots: Vec<Digest> = slots.iter().copied().map(tree).collect();
         let over = |recipe: Recipe| match recipe {

@@ -42,7 +42,7 @@ impl Node {
         }
     }
 
-    /// What was running before the agent ended did not start: again, until it does.
+    /// Retries installed versions that failed to start.
     pub(in crate::node) fn start_again(&mut self, now: Time, out: &mut impl Outbox) {
         for (name, component) in self.components.iter_mut() {
             if component.start_again_at.is_some_and(|at| at <= now) {
@@ -51,7 +51,7 @@ impl Node {
                 else {
                     continue;
                 };
-                // It would take the place of a new version that is just starting.
+                // It would displace a new version that is just starting.
                 if self.rollouts.trials_of(name).next().is_some() {
                     component.start_again_at = Some(now + START_RETRY);
                 } else {

@@ -1,4 +1,4 @@
-//! Which trials may share a machine.
+//! Decides which trials may run on one machine at the same time.
 
 use super::Node;
 use crate::facts::RolloutId;
@@ -8,11 +8,10 @@ use crate::node::tracked::Tracked;
 use crate::trust::manifest::{Kind, Manifest};
 
 impl Node {
-    /// The trials on this machine that keep this one from beginning, if any do.
     pub(super) fn trials_in_the_way(&self, tracked: &Tracked) -> Option<TrialWait> {
         let manifest = &tracked.manifest;
         let others = self.rollouts.iter().filter(|other| {
-            // An old version that does not start, because its port is taken, keeps its own component waiting.
+            // An old version that cannot start, say because its port is taken, blocks only its own component.
             let cannot_end = other.install.cannot_go_back() && other.manifest.component != manifest.component;
             other.id != tracked.id && other.install.is_under_way() && !cannot_end
         });
@@ -27,14 +26,14 @@ impl Node {
             .then_some(TrialWait { reason: WaitReason::Limit, rollouts })
     }
 
-    /// The same for people: only while it is ready here, and its turn in the fleet has come.
+    /// The blocking trials, but only while this release is staged and its rank is open.
     pub(in crate::node) fn trial_wait(&self, tracked: &Tracked) -> Option<TrialWait> {
         let is_open = tracked.is_done() || tracked.my_rank.is_some_and(|rank| rank < tracked.derived.open);
         let waits = is_open && tracked.install.stage == Stage::Staged && !tracked.is_stopped();
         waits.then(|| self.trials_in_the_way(tracked)).flatten()
     }
 
-    /// Why one's failure could be blamed on the other.
+    /// Two trials conflict if one's failure could be blamed on the other.
     fn conflict(&self, one: &Manifest, other: &Manifest) -> Option<WaitReason> {
         if one.component == other.component {
             Some(WaitReason::SameComponent)
@@ -45,7 +44,7 @@ impl Node {
         }
     }
 
-    /// Whether `one` requires the component of `other`, also by way of the known releases of third ones.
+    /// Transitive, through the known releases of other components.
     fn depends_on(&self, one: &Manifest, other: &Manifest) -> bool {
         let mut required: Vec<_> = one.requires.iter().map(|required| &required.component).collect();
         let mut place = 0;

@@ -1,4 +1,4 @@
-//! When a juror last heard from whom, and which open members it should have heard from since.
+//! Finds the open members whose beacons are overdue, for a juror's inquiries.
 
 use super::{Scene, Seen, View};
 use crate::bounds::{INQUIRY_RANKS_MAX, MISSED_PERIODS};
@@ -16,8 +16,8 @@ impl View {
         self.heard.last(rank)
     }
 
-    /// Of `count` open ranks from `first` on, and from the first one again, those that will soon count as silent, the
-    /// own one aside: at most `INQUIRY_RANKS_MAX`. And the rank to go on from.
+    /// Scans `count` open ranks from `first`, wrapping around. Returns up to `INQUIRY_RANKS_MAX` other members that
+    /// will soon count as silent, and where to continue.
     pub fn missed(&self, scene: &Scene<'_>, first: u32, count: u32) -> (Vec<u32>, u32) {
         let open = u32::try_from(self.seen.len()).unwrap_or(u32::MAX);
         let first = if first < open { first } else { 0 };
@@ -46,13 +46,13 @@ impl View {
         }
         let silence = if seen.is_on_trial() { on_trial } else { quiet }.times(MISSED_PERIODS);
         let heard = self.member_heard(place);
-        // Before it was opened, or began, it spoke rarely or not at all.
+        // Its beacons were rare or absent before its current phase.
         self.clock >= Span(seen.since.0.saturating_add(silence.0))
             && heard.is_none_or(|at| scene.now >= at + silence)
     }
 }
 
-/// Nothing that its author says later changes as what it is counted.
+/// No later vote can change its class.
 fn is_final(seen: &Seen) -> bool {
     matches!(seen.what, Some((_, VoteState::Failed(Failure::Recovered))))
 }

@@ -1,4 +1,4 @@
-//! What is kept of a count is what counting anew would find.
+//! Checks the incremental tally against a full recount.
 
 use super::*;
 use crate::digest::Digest;
@@ -6,7 +6,7 @@ use crate::identity::PublicKey;
 
 type Word = Option<(u8, VoteState)>;
 
-/// Counts every open rank at every look.
+/// Recounts every open rank each time.
 #[derive(Default)]
 struct Plain {
     seen: Vec<Option<(Word, Span, bool)>>,
@@ -75,7 +75,6 @@ impl Plain {
     }
 }
 
-/// Numbers as good as random.
 struct Lots(u64);
 
 impl Lots {
@@ -131,7 +130,7 @@ fn what_is_kept_is_what_counting_every_rank_finds() {
                     }
                 }
                 _ => {
-                    // Now and then the clock stands.
+                    // Pause the clock now and then.
                     if turn % 100 > 10 {
                         (0..7).for_each(|seat| view.jurors().heard(seat, now));
                     }
@@ -149,7 +148,7 @@ fn what_is_kept_is_what_counting_every_rank_finds() {
     assert!(found.good > 2 && found.bad > 2 && found.lost > 2, "{found:?}");
 }
 
-/// Seed 101097: jurors that had started late held against the release what the others did not.
+/// Found by seed 101097.
 #[test]
 fn a_member_that_had_proved_itself_is_not_held_against_the_release_by_who_started_late() {
     let members: Vec<_> = (0_u32..8).map(|n| PublicKey(Digest::of(&n.to_be_bytes()).0)).collect();
