@@ -1,11 +1,10 @@
-//! A cap on bytes per second: a bucket that fills with time and may be overdrawn by one piece.
+//! A token bucket that limits bytes per second and may be overdrawn by one piece.
 
 use crate::time::{Span, Time};
 
-/// What the bucket holds at most, as a time of filling: a short pause earns a short burst.
+/// Bucket capacity, as the time it takes to fill.
 const BURST: Span = Span::milliseconds(100);
 
-/// A rate of bytes, spent as it comes in.
 #[derive(Clone, Debug)]
 pub struct Allowance {
     bytes_per_second: u64,
@@ -15,7 +14,7 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// `bytes_per_second`, at least 1, from `now` on, with a full bucket.
+    /// Starts full. The rate is clamped to at least 1.
     pub fn new(bytes_per_second: u64, now: Time) -> Self {
         let bytes_per_second = bytes_per_second.clamp(1, 1 << 40);
         let mut allowance = Self { bytes_per_second, level: 0, filled: now };
@@ -23,27 +22,25 @@ impl Allowance {
         allowance
     }
 
-    /// Changes the rate from `now` on.
     pub fn set_rate(&mut self, now: Time, bytes_per_second: u64) {
         self.fill(now);
         self.bytes_per_second = bytes_per_second.clamp(1, 1 << 40);
         self.level = self.level.min(self.capacity());
     }
 
-    /// Whether something may be sent at `now`, however large: what is overdrawn is waited for afterwards.
+    /// Whether a send of any size may start. An overdraft delays the next one.
     pub fn is_open(&mut self, now: Time) -> bool {
         self.fill(now);
         self.level > 0
     }
 
-    /// Takes `bytes` out.
     pub fn spend(&mut self, now: Time, bytes: u64) {
         self.fill(now);
         let cost = i64::try_from(bytes.saturating_mul(1000)).unwrap_or(i64::MAX);
         self.level = self.level.saturating_sub(cost);
     }
 
-    /// When something may be sent again, as of the last call that named a time.
+    /// When the next send may start, as of the last refill.
     pub fn opens_at(&self) -> Time {
         let missing = u64::try_from(1_i64.saturating_sub(self.level)).unwrap_or(0);
         self.filled + Span(missing.div_ceil(self.bytes_per_second))

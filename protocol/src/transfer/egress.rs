@@ -1,12 +1,10 @@
-//! What a publisher may send of a release: a multiple of its size, kept to as long as others can serve.
+//! Egress budgets: limit a publisher's upload to a multiple of a release's size, as long as others can serve.
 //!
-//! A budget names a release, its blobs and a multiple. Of each piece a first copy is always sent; what the
-//! multiple leaves beyond that goes to whoever needs a second one. When it is spent, askers are referred to
-//! those who received the piece. Only when nobody is left to refer them to is a piece sent beyond the
-//! budget, and that is counted: **a budget never strands the fleet**.
+//! The first copy of each piece is always sent, and the rest of the budget pays for further copies. Once it is spent,
+//! requests are referred to earlier receivers. If none is left, the piece is sent anyway and counted as over budget:
+//! **a budget never strands the fleet**.
 //!
-//! The payload that is multiplied are the blobs of which anything was sent: a release of which the fleet
-//! takes nothing but one delta is not measured by its chunks.
+//! The size counts only blobs of which something was sent, so unused chunks do not inflate the budget for a delta.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,32 +18,30 @@ use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 
-/// Releases with a budget, at most; the one set longest ago goes first.
+/// The oldest budget is evicted first.
 pub const BUDGETS_MAX: usize = 64;
 
-/// Blobs in all budgets together, at most.
+/// Over all budgets.
 pub const BUDGETED_BLOBS_MAX: usize = 262_144;
 
-/// The least multiple, in thousandths: what the fleet does not have must come from somewhere once.
+/// Smallest multiple, in thousandths. Everything must be sent at least once.
 pub const PERMILLE_MIN: u32 = 1_000;
 
 /// The greatest multiple, in thousandths.
 pub const PERMILLE_MAX: u32 = 1_000_000;
 
-/// How long askers that tried everybody in vain are put off while some receiver still asks things of us,
-/// and so lives: its copy may be on the way. As long as an asker itself waits on a referral at most.
+/// How long a requester that tried every referral is deferred while a receiver is still connected and may yet deliver.
+/// Equals the requester's own longest wait on a referral.
 pub const STRANDED_PATIENCE: Span = Span::seconds(60);
 
-/// Pieces asked for in vain that are remembered, at most.
+/// Limit on the deferred and over-budget pieces remembered.
 const VAIN_MAX: usize = 4_096;
 
-/// Why a budget cannot be set. Fault: the operator. Nothing changed.
+/// The operator gave an invalid budget. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetError {
-    /// The multiple is out of bounds.
     #[error("a budget of {0} thousandths of the payload is not between {PERMILLE_MIN} and {PERMILLE_MAX}")]
     Multiple(u32),
-    /// Too many blobs.
     #[error("budgets name more than {BUDGETED_BLOBS_MAX} blobs")]
     TooMany,
 }
@@ -53,17 +49,16 @@ pub enum BudgetError {
 /// What was sent of a release, and what may still be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressReport {
-    /// The release: its rollout's digest.
+    /// The digest of the release's rollout.
     pub release: Digest,
     /// The budget, in thousandths of the payload.
     pub permille: u32,
-    /// Bytes of those blobs of which anything was sent.
+    /// Total size of the blobs of which anything was sent.
     pub payload_bytes: u64,
-    /// Bytes of different pieces that were sent.
+    /// Bytes sent, counting each piece once.
     pub distinct_bytes: u64,
     /// Bytes sent or promised.
     pub sent_bytes: u64,
-    /// What the budget has left.
     pub left_bytes: u64,
     /// Bytes sent beyond the budget, because nobody else could be asked for them.
     pub beyond_bytes: u64,
@@ -79,42 +74,37 @@ impl EgressReport {
     }
 }
 
-/// A budget with its accounts, to be kept over restarts.
+/// The persisted form of a budget and its accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressRecord {
-    /// The release.
     pub release: Digest,
     /// The budget, in thousandths of the payload.
     pub permille: u32,
-    /// Bytes sent.
     pub sent_bytes: u64,
     /// Requests referred to others.
     pub referred: u64,
-    /// Its blobs.
     pub blobs: Vec<BlobRecord>,
 }
 
 /// The account of one blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobRecord {
-    /// The blob.
     pub blob: Digest,
-    /// Its size.
     pub bytes: u64,
     /// Pieces that were sent, as in [`PieceSet::to_bytes`] in hexadecimal digits; empty for none.
     #[serde(default)]
     pub sent: String,
-    /// Who received some of it last.
+    /// The most recent receivers.
     #[serde(default)]
     pub receivers: Vec<NodeId>,
 }
 
-/// What a piece may cost.
+/// Whether the budget allows sending a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purse {
-    /// No budget names its blob.
+    /// No budget covers the blob.
     Free,
-    /// It was never sent, or the budget has room.
+    /// This is a first copy, or enough budget is left.
     Open,
     /// It was sent, and the budget is spent.
     Spent,
@@ -153,16 +143,13 @@ pub struct Egress {
     accounts: BTreeMap<Digest, Account>,
     vain: BTreeMap<PieceName, Time>,
     vain_order: VecDeque<PieceName>,
-    /// Told to the driver once: see [`Egress::take_stranded`].
+    /// Drained by [`Egress::take_stranded`].
     stranded: VecDeque<(Digest, PieceName)>,
 }
 
 impl Egress {
-    /// Sets the budget of `release`, or changes it, and adds `blobs` (with their sizes) to it. What was sent
-    /// so far stays counted. A blob counts for the release that named it last.
-    ///
-    /// # Errors
-    /// When something is out of bounds; nothing changed then.
+    /// Sets or changes the budget of `release` and adds `blobs`, with their sizes. Bytes already sent stay counted. A
+    /// blob belongs to the release that listed it last.
     pub fn set(
         &mut self,
         release: Digest,
@@ -194,10 +181,7 @@ impl Egress {
         Ok(())
     }
 
-    /// Takes up a budget of an earlier run. What does not hold together is left out.
-    ///
-    /// # Errors
-    /// As for [`Egress::set`].
+    /// Restores a budget from an earlier run, skipping inconsistent entries.
     pub fn restore(&mut self, record: &EgressRecord) -> Result<(), BudgetError> {
         let blobs: Vec<(Digest, u64)> = record.blobs.iter().map(|blob| (blob.blob, blob.bytes)).collect();
         self.set(record.release, record.permille, &blobs)?;
@@ -242,7 +226,7 @@ impl Egress {
         self.order.iter().filter_map(record).collect()
     }
 
-    /// How each budget stands, in the order in which they were set.
+    /// The status of each budget, oldest first.
     pub fn reports(&self) -> Vec<EgressReport> {
         let report = |release: &Digest| {
             self.budgets.get(release).map(|budget| EgressReport {
@@ -259,33 +243,31 @@ impl Egress {
         self.order.iter().filter_map(report).collect()
     }
 
-    /// Whether there is any budget.
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// A piece that was sent beyond its release's budget since the last call.
+    /// Pops the next piece that was sent over budget, with its release.
     pub fn take_stranded(&mut self) -> Option<(Digest, PieceName)> {
         self.stranded.pop_front()
     }
 
-    /// What `piece` of `bytes` may cost now.
     pub(super) fn judge(&self, piece: PieceName, bytes: u32) -> Purse {
         let Some((account, budget)) = self.of(&piece.0) else { return Purse::Free };
         let Some(sent) = &account.sent else { return Purse::Open };
-        // First copies that are still to come have their part of the budget set aside.
+        // Reserve budget for the first copies still to be sent.
         let set_aside = budget.payload - budget.distinct;
         let room = budget.sent.saturating_add(u64::from(bytes)).saturating_add(set_aside) <= budget.limit();
         if !sent.contains(piece.1) || room { Purse::Open } else { Purse::Spent }
     }
 
-    /// Those who received some of the blob, other than `asker`, the newest first.
+    /// Receivers of the blob other than `asker`, newest first.
     pub(super) fn receivers(&self, blob: &Digest, asker: NodeId) -> impl Iterator<Item = NodeId> {
         let receivers = self.accounts.get(blob).into_iter().flat_map(|account| account.receivers.iter());
         receivers.rev().map(|(peer, _)| *peer).filter(move |peer| *peer != asker)
     }
 
-    /// A request was referred because the budget is spent.
+    /// Counts a referral caused by a spent budget.
     pub(super) fn referred(&mut self, blob: &Digest) {
         if let Some(account) = self.accounts.get(blob)
             && let Some(budget) = self.budgets.get_mut(&account.release)
@@ -294,7 +276,7 @@ impl Egress {
         }
     }
 
-    /// Whether `asker`, who tried everybody that we can name, is to be served all the same.
+    /// Whether `asker`, having tried every referral, must be served over budget.
     pub(super) fn is_stranded(&mut self, now: Time, piece: PieceName, asker: NodeId) -> bool {
         let Some(account) = self.accounts.get(&piece.0) else { return true };
         if !account.receivers.iter().any(|(peer, here)| *here && *peer != asker) {
@@ -315,7 +297,7 @@ impl Egress {
         now.since(since) >= STRANDED_PATIENCE
     }
 
-    /// A piece is to be sent.
+    /// Charges a granted piece to its budget.
     pub(super) fn charge(&mut self, piece: PieceName, bytes: u32) {
         let Some(account) = self.accounts.get_mut(&piece.0) else { return };
         let Some(budget) = self.budgets.get_mut(&account.release) else { return };
@@ -332,7 +314,7 @@ impl Egress {
         }
     }
 
-    /// A piece was not sent after all; `unknown` if some of it may have left, and counts.
+    /// Undoes a charge. With `maybe_sent`, some bytes may have gone out, so they stay counted.
     pub(super) fn refund(&mut self, piece: PieceName, bytes: u32, unknown: bool, others_have_it: bool) {
         let Some(account) = self.accounts.get_mut(&piece.0) else { return };
         let Some(budget) = self.budgets.get_mut(&account.release) else { return };
@@ -344,7 +326,6 @@ impl Egress {
         }
     }
 
-    /// `peer` has received some of `blob`.
     pub(super) fn received(&mut self, blob: &Digest, peer: NodeId) {
         let Some(account) = self.accounts.get_mut(blob) else { return };
         if account.receivers.back() == Some(&(peer, true)) {
@@ -415,7 +396,7 @@ mod tests {
         }
     }
 
-    /// A holder of 40 pieces with a budget, each of which it has sent to its own peer.
+    /// A holder with a budget that has sent each of its 40 pieces once.
     fn spent(permille: u32) -> Upload {
         let mut upload = Upload::new(None);
         upload.egress.set(RELEASE, permille, &[(BLOB, 40 * u64::from(PIECE_BYTES))]).unwrap();
@@ -478,7 +459,7 @@ mod tests {
         upload.request(Time(0), peer(1), wanted(0, &[]));
         upload.next(Time(0)).unwrap();
         upload.lost(peer(1));
-        // Some of it may have left: it counts, and the piece is to be had again all the same.
+        // It may have been partly sent, so it stays counted, but it can still be requested again.
         assert_eq!(upload.egress.reports()[0].sent_bytes, u64::from(PIECE_BYTES));
         assert_eq!(upload.request(Time(1), peer(2), wanted(0, &[])), Verdict::Wait);
     }

@@ -1,7 +1,7 @@
-//! Pieces on their way, by what their receivers say came: whether the line has room for one copy more.
+//! Tracks sent but unacknowledged pieces to estimate whether the uplink has spare capacity.
 //!
-//! Streams take in whatever they are given, so what has left this node may still wait for the line. Receivers tell each
-//! sender at once what came. Who says nothing only makes this node look busier than it is, and not for long.
+//! Streams buffer writes, so only a receiver's acknowledgement shows that a piece has left. A receiver that sends none
+//! just makes this node look busier for a short time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,52 +10,49 @@ use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 
-/// The line has room if fewer pieces are under way than came within this time,
+/// The send window is the number of pieces acknowledged within this period.
 const ROOM: Span = Span::milliseconds(250);
-/// or fewer than these: before it is known, and where lines are slow.
+/// The window on a slow or unmeasured uplink.
 const ROOM_MIN: usize = 8;
-/// It has none, however quick it is, with more than these.
 const ROOM_MAX: usize = 64;
-/// For so long a piece counts as on its way, if nobody says that it came.
+/// An unacknowledged piece stops counting as in flight after this.
 const UNDER_WAY_MAX: Span = Span::seconds(2);
 
-/// Pieces of a blob that are under way at once before any is known to have come; with each that came two more. A line
-/// that is shared by all of the first pieces brings all of them late, and until they are there nobody can pass any on.
+/// A blob's initial window, which grows by two per acknowledgement. Sending all first pieces at once would delay them
+/// all, and nobody can relay until one arrives.
 const FIRST: usize = 8;
-/// From so many on that came the line is shared by as many as there are.
+/// Acknowledgements after which slow start ends.
 const BEGUN: usize = 64;
-/// Blobs of which it is known how many pieces came, at most.
+/// Blobs whose acknowledgements are counted.
 const BLOBS_MAX: usize = 256;
 
-/// A line on which copies take so long to come is slow: what is sent over it is passed on before it is whole.
+/// Above this delivery time, pieces are sent as groups so that receivers can relay them early.
 const SLOW: Span = Span::milliseconds(50);
-/// A copy more weighs as one in so many.
+/// A new sample has weight 1/`WEIGHT` in the moving average.
 const WEIGHT: u64 = 8;
 
-/// A piece that is under way for so long waits for the line; for longer, its receiver may never say that it came.
+/// A piece of this age is assumed to be queued. An older one may never be acknowledged.
 const QUEUED: std::ops::Range<Span> = Span::milliseconds(400)..Span::seconds(20);
-/// Several pieces that came within [`ROOM`] show for so long that the line is not the narrow part.
+/// How long several deliveries within [`WINDOW_PERIOD`] prove that the uplink is not the bottleneck.
 const WIDE_FOR: Span = Span::seconds(60);
 
-/// Pieces under way that are noted, at most: more than any line has room for.
+/// Limit on tracked pieces, larger than any window.
 const NOTED_MAX: usize = 1024;
 
-/// What left and is not known to have come.
 #[derive(Default)]
 pub(super) struct Flight {
     pieces: BTreeMap<(NodeId, PieceName), Time>,
-    /// When the last pieces came, at most [`ROOM_MAX`].
+    /// Times of the latest acknowledgements, at most [`WINDOW_MAX`].
     came: VecDeque<Time>,
-    /// How many pieces of a blob came, up to [`BEGUN`].
+    /// Saturates at [`SLOW_START_ACKS`].
     begun: BTreeMap<Digest, usize>,
-    /// How long copies take to come, in units of 1/[`WEIGHT`] ms; none before the first came.
+    /// Moving average in units of 1/[`WEIGHT`] ms. `None` before the first acknowledgement.
     takes: Option<u64>,
-    /// When the last pieces came that were quick, at most [`ROOM_MIN`].
+    /// Times of the latest fast deliveries, at most [`WINDOW_MIN`].
     quick: VecDeque<Time>,
 }
 
 impl Flight {
-    /// A piece leaves.
     pub(super) fn left(&mut self, now: Time, peer: NodeId, piece: PieceName) {
         if self.pieces.len() >= NOTED_MAX {
             self.pieces.retain(|_, left| now.since(*left) < UNDER_WAY_MAX);
@@ -65,7 +62,6 @@ impl Flight {
         }
     }
 
-    /// `peer` says that a piece came.
     pub(super) fn came(&mut self, now: Time, peer: NodeId, piece: PieceName) {
         if let Some(left) = self.pieces.remove(&(peer, piece)) {
             let took = now.since(left).0;
@@ -91,12 +87,11 @@ impl Flight {
         *begun = (*begun + pieces).min(BEGUN);
     }
 
-    /// All of `blob` may be under way at once.
     pub(super) fn hurries(&mut self, blob: Digest) {
         self.note_begun(blob, BEGUN);
     }
 
-    /// Until when no piece of `blob` more may leave, if nothing is heard; none if one may leave now.
+    /// When slow start allows the next piece of `blob` without an acknowledgement. `None` if it does now.
     pub(super) fn waits(&self, now: Time, blob: Digest) -> Option<Time> {
         let begun = self.begun.get(&blob).copied().unwrap_or(0);
         if begun >= BEGUN {
@@ -108,23 +103,22 @@ impl Flight {
         under_way.iter().min().copied().filter(|_| under_way.len() >= FIRST + 2 * begun)
     }
 
-    /// Whether pieces queue up before this node's own line, and not just before some receiver's.
+    /// Whether pieces are queueing on this node's uplink, rather than at some receiver.
     pub(super) fn is_backlogged(&self, now: Time) -> bool {
         let is_wide = self.quick.get(ROOM_MIN - 1).is_some_and(|at| now.since(*at) < WIDE_FOR);
         !is_wide && self.pieces.values().any(|left| QUEUED.contains(&now.since(*left)))
     }
 
-    /// Whether copies are known to take long to come.
     pub(super) fn is_slow(&self) -> bool {
         self.takes.is_some_and(|takes| takes / WEIGHT > SLOW.0)
     }
 
-    /// Nothing more is heard of those pieces of `peer`.
+    /// Stops tracking the matching pieces sent to `peer`.
     pub(super) fn forget(&mut self, peer: NodeId, pieces: impl Fn(PieceName) -> bool) {
         self.pieces.retain(|(other, piece), _| *other != peer || !pieces(*piece));
     }
 
-    /// Whether one copy more would leave soon, while `waiting` wait here.
+    /// Whether the window fits another piece on top of `waiting` queued ones.
     pub(super) fn has_room(&mut self, now: Time, waiting: usize) -> bool {
         while self.came.front().is_some_and(|at| now.since(*at) > ROOM) {
             self.came.pop_front();
@@ -150,7 +144,7 @@ mod tests {
         (Digest([7; 32]), number)
     }
 
-    /// Copies that leave at once when one in so many milliseconds comes to its receiver.
+    /// The window when one piece is acknowledged every `interval_ms`.
     fn room(one_in: u64) -> u32 {
         let mut flight = Flight::default();
         for number in 0..100 {
@@ -218,7 +212,7 @@ mod tests {
         assert_eq!(flight.waits(Time(0), Digest([8; 32])), None, "another blob");
         flight.came(Time(1), peer(1), piece(0));
         assert_eq!(fill(&mut flight, Time(1)), 3);
-        assert_eq!(fill(&mut flight, Time(0) + UNDER_WAY_MAX), 7, "nothing more is heard of those");
+        assert_eq!(fill(&mut flight, Time(0) + UNDER_WAY_MAX), 7, "unacknowledged pieces expire");
         (1..64).for_each(|number| {
             flight.left(Time(9), peer(1), piece(number));
             flight.came(Time(9), peer(1), piece(number));

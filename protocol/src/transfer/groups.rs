@@ -1,8 +1,8 @@
-//! Groups: the parts of a piece that are verified and passed on before the piece is whole.
+//! Groups: parts of a piece that can be verified and relayed before the piece is complete.
 //!
-//! A group is a subtree of BLAKE3's tree within its piece, so the chaining values of all groups of a piece merge to
-//! the piece's own value, which the outline has. Whoever has those values checks each group by itself, whoever sent it.
-//! Bao and its kin do the same with proofs along the way; four values a piece are fewer bytes than four proofs.
+//! A group is a BLAKE3 subtree, so the chaining values of a piece's groups merge to the piece's hash. With those values
+//! each group can be verified alone, whoever sent it. Bao uses inline proofs instead, but four values are smaller than
+//! four proofs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,12 @@ use super::outline::{Outline, PIECE_BYTES, piece_range, subtree_value};
 use super::upload::Serve;
 use super::wire::Answer;
 
-/// Bytes of every group but the last: a power of two times BLAKE3's chunk, as small as a message is worth.
+/// Size of every group but the last: a power-of-two multiple of BLAKE3's chunk, and just worth a message.
 pub const GROUP_BYTES: u32 = 16 * 1024;
 
-/// Groups of a piece, at most.
 pub const GROUPS_MAX: u8 = 4;
 
-/// Pieces of which some groups are kept although nobody is asked for the rest, at most: 4 MiB.
+/// Above this many buffered pieces (4 MiB), those no longer requested are evicted.
 const PARTS_MAX: usize = 64;
 
 const _: () = assert!(PIECE_BYTES == GROUP_BYTES * GROUPS_MAX as u32);
@@ -30,7 +29,6 @@ const _: () = assert!(PIECE_BYTES == GROUP_BYTES * GROUPS_MAX as u32);
 pub struct GroupSet(u8);
 
 impl GroupSet {
-    /// No group.
     pub const NONE: Self = Self(0);
 
     /// All groups of a piece of `bytes`.
@@ -38,7 +36,7 @@ impl GroupSet {
         Self((1 << group_count(bytes)) - 1)
     }
 
-    /// From bits, group 0 being the lowest; `None` if there is one of a group that no piece has.
+    /// Group 0 is the lowest bit. `None` if a bit is out of range.
     pub fn from_bits(bits: u8) -> Option<Self> {
         (bits < 1 << GROUPS_MAX).then_some(Self(bits))
     }
@@ -48,79 +46,73 @@ impl GroupSet {
         self.0
     }
 
-    /// Whether there is none.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// How many there are.
     pub fn count(self) -> u32 {
         self.0.count_ones()
     }
 
-    /// Whether `group` is one of them.
     pub fn contains(self, group: u8) -> bool {
         group < GROUPS_MAX && self.0 & (1 << group) != 0
     }
 
-    /// These and that one; itself for a number that no group has.
+    /// Adds `group`, unless it is out of range.
     #[must_use]
     pub fn with(self, group: u8) -> Self {
         if group < GROUPS_MAX { Self(self.0 | 1 << group) } else { self }
     }
 
-    /// These and the others.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// These but the others.
     #[must_use]
     pub fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    /// Their numbers, rising.
+    /// In ascending order.
     pub fn iter(self) -> impl Iterator<Item = u8> {
         (0..GROUPS_MAX).filter(move |group| self.contains(*group))
     }
 
-    /// Their bytes, of a piece of `bytes`.
+    /// Total size of these groups in a piece of `bytes`.
     pub fn bytes(self, bytes: u32) -> u32 {
         self.iter().filter_map(|group| group_range(bytes, group)).map(|(_, length)| length).sum()
     }
 }
 
-/// A piece of which some is here and not all.
+/// The groups that a node holds of an incomplete piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Begun {
-    /// The piece.
     pub piece: u32,
-    /// What of it, at least one group.
+    /// Never empty.
     pub here: GroupSet,
 }
 
 impl Begun {
-    /// Whether it is of a group at least, and of none that no piece has.
+    /// Whether the set is non-empty and in range.
     pub(super) fn is_within_bounds(self) -> bool {
         GroupSet::from_bits(self.here.bits()).is_some_and(|here| !here.is_empty())
     }
 }
 
-/// What of a piece goes to who asks for it.
+/// The part of a piece to send to a requester.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// These groups, of which there is one at least.
+    /// Never empty.
     pub groups: GroupSet,
-    /// With these the asker has the whole piece; else it hears that there is no more for it now.
+    /// These groups complete the requester's piece. Otherwise `NoMore` follows them.
     pub completes: bool,
-    /// The asker has some of it already, and so the values of all of its groups.
+    /// The requester already has a group, and hence all the chaining values.
     pub begun: bool,
 }
 
 impl Share {
-    /// Of a piece of `bytes` of which `here` is here and `there` is with the asker; `None` if that is nothing.
+    /// The groups that we have (`here`) and the requester (`there`) lacks, if any.
     pub fn of(here: GroupSet, there: GroupSet, bytes: u32) -> Option<Self> {
         let groups = here.without(there);
         let completes = groups.union(there) == GroupSet::all(bytes);
@@ -147,8 +139,8 @@ pub fn group_values(offset: u64, piece: &[u8]) -> Vec<ChainingValue> {
     groups.map(|(group, at)| subtree_value(at, group)).collect()
 }
 
-/// What goes out for a granted request: the piece, or its groups that were asked for. `data` is all of the piece, as long
-/// as those groups are right; `values` makes the values of all of its groups.
+/// Builds the answers to a granted request: the piece, or the requested groups. `data` spans the whole piece, and
+/// `values` computes its groups' chaining values.
 pub fn answers(
     serve: &Serve,
     data: Vec<u8>,
@@ -166,7 +158,7 @@ pub fn answers(
     })
 }
 
-/// The groups that were asked for, the first with `values`, and whether that is all for now.
+/// One answer per group, the first carrying `values`, then `NoMore` if the piece remains incomplete.
 fn in_groups(
     serve: &Serve,
     mut values: Vec<ChainingValue>,
@@ -191,51 +183,46 @@ pub(super) struct Part {
     bytes: u32,
     values: Vec<ChainingValue>,
     here: GroupSet,
-    /// As they came; empty where nothing did.
+    /// Empty where a group is missing.
     groups: [Arc<[u8]>; GROUPS_MAX as usize],
 }
 
-/// What a group that came is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Arrived {
-    /// New, and kept.
+    /// Verified and stored.
     New,
-    /// Here already.
     Known,
-    /// Not what the outline says: its sender is to blame.
+    /// Failed verification. The sender is at fault.
     Wrong,
-    /// Of a piece whose values are not here: nobody can say.
+    /// The piece's chaining values are missing.
     Unknown,
 }
 
-/// The pieces of one blob of which some groups are here.
+/// The incomplete pieces of one blob.
 #[derive(Default)]
 pub(super) struct Parts(BTreeMap<u32, Part>);
 
 impl Parts {
-    /// Which groups of `piece` are here.
     pub(super) fn here(&self, piece: u32) -> GroupSet {
         self.0.get(&piece).map_or(GroupSet::NONE, |part| part.here)
     }
 
-    /// The groups of `piece` that are here, with its values, or nothing.
     pub(super) fn get(&self, piece: u32) -> Option<&Part> {
         self.0.get(&piece)
     }
 
-    /// Their numbers, rising.
+    /// In ascending order.
     pub(super) fn pieces(&self) -> impl Iterator<Item = u32> {
         self.0.keys().copied()
     }
 
-    /// How many pieces there are.
     #[cfg(test)]
     pub(super) fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// Takes the values of a piece's groups from anybody, if they are those of the outline. Where there are some already
-    /// they must be the same. `is_wanted`: whether a piece is asked for; others make room. False if they are wrong.
+    /// Verifies and stores the chaining values of a piece's groups. Returns false if they are wrong. Pieces for which
+    /// `is_wanted` is false may be evicted.
     pub(super) fn take_values(
         &mut self,
         outline: &Outline,
@@ -263,7 +250,6 @@ impl Parts {
         true
     }
 
-    /// Takes one group.
     pub(super) fn take(&mut self, piece: u32, group: u8, data: Arc<[u8]>) -> Arrived {
         let Some(part) = self.0.get_mut(&piece) else { return Arrived::Unknown };
         let Some(value) = part.values.get(usize::from(group)) else { return Arrived::Wrong };
@@ -281,13 +267,13 @@ impl Parts {
         Arrived::New
     }
 
-    /// The whole piece, if all of its groups are here: it is no part any more.
+    /// Removes and returns the piece if all its groups are present.
     pub(super) fn take_whole(&mut self, piece: u32) -> Option<Vec<u8>> {
         let is_whole = self.0.get(&piece).is_some_and(|part| part.here == GroupSet::all(part.bytes));
         is_whole.then(|| self.0.remove(&piece))?.map(|part| part.groups.concat())
     }
 
-    /// The piece came otherwise. How many bytes of it were here.
+    /// Drops a piece's buffer and returns how many bytes it held.
     pub(super) fn remove(&mut self, piece: u32) -> u64 {
         let part = self.0.remove(&piece);
         part.map_or(0, |part| u64::from(part.here.bytes(part.bytes)))
@@ -295,7 +281,7 @@ impl Parts {
 }
 
 impl Part {
-    /// What goes out for a granted request of groups that are here.
+    /// Builds the answers to a granted request for buffered groups.
     pub(super) fn answers(&self, serve: &Serve) -> Vec<Answer> {
         let values = if serve.share.begun { Vec::new() } else { self.values.clone() };
         in_groups(serve, values, |group| self.groups.get(usize::from(group)).cloned())

@@ -1,27 +1,24 @@
-//! How much is asked for at once, by what comes in.
+//! Limits requests in flight to the recent arrival rate.
 //!
-//! A line that many peers fill carries no more than one could. What is asked for beyond that waits in it, comes late, is
-//! asked of others and comes in a second time. So no more is under way than lately came, and a little, which finds out
-//! whether more would come: where a round trip is short that grows several times over in half a second.
+//! Requests beyond the downlink's capacity queue up, time out, are sent to other peers and arrive twice. A little
+//! headroom probes for more bandwidth: with short round trips the window grows severalfold in half a second.
 
 use std::collections::VecDeque;
 
 use crate::time::{Span, Time};
 
-/// As many pieces may be under way as came within this time, and a few.
+/// The window counts arrivals within this period.
 const WITHIN: Span = Span::milliseconds(750);
 
-/// So many that came in that time are noted, at most. A line so wide holds nothing up.
+/// With this many arrivals per period the link is no bottleneck, and the window is unlimited.
 const NOTED_MAX: usize = 256;
 
-/// When pieces came.
 #[derive(Default)]
 pub(super) struct Intake {
     came: VecDeque<Time>,
 }
 
 impl Intake {
-    /// A piece came.
     pub(super) fn came(&mut self, now: Time) {
         if self.came.len() == NOTED_MAX {
             self.came.pop_front();
@@ -29,7 +26,7 @@ impl Intake {
         self.came.push_back(now);
     }
 
-    /// Pieces that may be under way: as many as lately came, and `beyond` (at least 1, or nothing would ever begin).
+    /// Pieces allowed in flight. `headroom` must be at least 1, or nothing would start.
     pub(super) fn room(&self, now: Time, beyond: usize) -> usize {
         let lately = self.came.len() - self.came.partition_point(|at| now.since(*at) > WITHIN);
         if lately == NOTED_MAX { usize::MAX } else { lately + beyond }
@@ -47,7 +44,7 @@ mod tests {
         (0..10).for_each(|piece| intake.came(Time(piece * 100)));
         assert_eq!(intake.room(Time(900), 2), 2 + 8);
         assert_eq!(intake.room(Time(1200), 2), 2 + 5);
-        assert_eq!(intake.room(Time(10_000), 2), 2, "whatever stood still is found out anew");
+        assert_eq!(intake.room(Time(10_000), 2), 2, "the window resets after a stall");
         (0..1000).for_each(|_| intake.came(Time(20_000)));
         assert_eq!(intake.room(Time(20_000), 2), usize::MAX);
     }

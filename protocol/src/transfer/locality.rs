@@ -1,15 +1,12 @@
-//! Nodes of one site bring a piece in once: each piece has its turn, and the others wait for the site's copy.
+//! Site membership, and when a member may fetch a piece from outside its site.
 //!
-//! The members of a site that are there draw lots for each piece, by a hash that all of them reckon alike: the
-//! first fetches it from outside, the others from inside. Nobody says anything to anybody for that. Where the
-//! first is slow or gone, those after it step in one by one, so that waiting has an end: see [`Locality::allows`].
+//! Members are ranked per piece by rendezvous hashing, without any messages. The first fetches from outside and the
+//! others from inside. If it is slow or gone, the next ones take over in order: see [`Locality::allows`].
 //!
-//! That is for fleets in which whoever has its turn can fetch, as in the simulated rollouts. In a swarm most members
-//! know only a few holders outside; there those who know one ask for leave (`turns`), and this module says who is
-//! of the site and how long a node that gets nothing waits.
+//! Ranking assumes that any member can reach a holder, as in simulated rollouts. In a swarm most members know few
+//! outside holders, so it uses `leases` and takes only membership and the starvation timeout from here.
 //!
-//! What a site is, is for the caller to say: a label in the census. Members whom nodes see differently cost
-//! copies, never pieces.
+//! The caller defines sites by a census label. Disagreement on membership costs extra copies but never loses a piece.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,34 +14,33 @@ use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 
-/// Members of a site that draw lots, at most; of a larger site those whose keys come first.
+/// A larger site is truncated to its lowest keys.
 pub const SITE_MEMBERS_MAX: usize = 1024;
 
-/// Members of the site that a download asks from the start; they name others.
+/// Site members that a download contacts at first. They introduce others.
 pub const SITE_ASKED_MAX: usize = 16;
 
-/// How long a node that gets nothing waits before the next in turn asks outside, at least.
+/// Minimum time without a piece before the next member fetches from outside.
 pub const SITE_PATIENCE: Span = Span::seconds(1);
 
-/// Those who wait the longest wait so many times as long.
+/// No member waits more than this many timeouts.
 const PLACES: u8 = 4;
 
-/// How many times the usual pause between two pieces is a reason to step in.
+/// The timeout as a multiple of the mean gap between pieces.
 const PAUSES: u64 = 4;
 
-/// Whom a node shares a site with, and when it may ask others.
+/// One node's view of its site, for one blob.
 #[derive(Clone, Debug, Default)]
 pub struct Locality {
-    /// Other members of the site that are there.
+    /// The other live members.
     near: BTreeSet<NodeId>,
-    /// What those draw by who draw lots: all but those who are known to bring nothing in.
+    /// Hash salts of the other members, except those known not to fetch.
     lots: BTreeMap<NodeId, u64>,
     mine: u64,
-    /// How many of the site come before this node, by piece; at most [`PLACES`].
+    /// Per piece, how many members come before this node; at most [`POSITION_MAX`].
     places: Vec<u8>,
-    /// When a piece came last.
     came: Option<Time>,
-    /// Eight times the usual pause between two pieces, in milliseconds.
+    /// Eight times the mean gap between pieces, in milliseconds.
     pause_8: u64,
 }
 
@@ -73,30 +69,29 @@ impl Locality {
         }
     }
 
-    /// `peer` has the whole blob, or fetches nothing of it: it brings nothing in.
+    /// Removes a peer from the ranking because it has the complete blob or is not fetching it.
     pub fn takes_no_turn(&mut self, peer: &NodeId) {
         if self.lots.remove(peer).is_some() {
             self.draw_lots();
         }
     }
 
-    /// Whether anybody else of the site is there.
+    /// Whether this node is the only live member.
     pub fn is_alone(&self) -> bool {
         self.near.is_empty()
     }
 
-    /// The other members of the site that are there, by rising key.
+    /// The other live members, in key order.
     pub fn near(&self) -> impl Iterator<Item = &NodeId> {
         self.near.iter()
     }
 
-    /// Whether `peer` is of this site.
     pub fn is_near(&self, peer: &NodeId) -> bool {
         self.near.contains(peer)
     }
 
-    /// This node fetches `piece` from outside. If it was not its turn, those before it who are not known to take part
-    /// draw no more: nobody waits for them again.
+    /// Records that this node fetches `piece` from outside. Members ranked before it that are not known to take part
+    /// are excluded, so it does not wait for them again.
     pub fn stepped_in(&mut self, piece: u32, takes_part: impl Fn(&NodeId) -> bool) {
         if self.places.get(piece as usize).is_none_or(|place| *place == 0) {
             return;
@@ -108,14 +103,13 @@ impl Locality {
         }
     }
 
-    /// Whether there are more members than one asks from the start, so that nobody knows all.
+    /// Whether the site has more members than a download contacts at first.
     pub fn is_large(&self) -> bool {
         self.near.len() > SITE_ASKED_MAX
     }
 
-    /// Members of the site to begin with, at most `most`: those that are one, two, four and so on places away from `me`
-    /// in the order of keys, on both sides. So each is asked by about as many as it asks, who asks is asked back, and
-    /// from anybody to anybody it is a few steps.
+    /// Up to `most` members at distances 1, 2, 4 and so on from `me`, both ways round the ring of keys. This balances
+    /// load, makes links mutual and keeps paths short.
     pub fn to_begin_with(&self, me: NodeId, most: usize) -> Vec<NodeId> {
         let ring: Vec<NodeId> = self.near.range(me..).chain(self.near.range(..me)).copied().collect();
         let steps = std::iter::successors(Some(1_usize), |step| step.checked_mul(2));
@@ -130,31 +124,29 @@ impl Locality {
         named
     }
 
-    /// A piece came, from anybody, or the fetch began.
+    /// Call when the fetch starts and whenever a piece arrives.
     pub fn came(&mut self, now: Time) {
         if let Some(before) = self.came {
-            // What stood still says little of what is usual: or the longer it did, the longer it might the next time.
+            // Clamp the sample, or each stall would lengthen the next timeout.
             let pause = now.since(before).0.min(SITE_PATIENCE.0.max(self.pause_8 / 4));
             self.pause_8 = self.pause_8 - self.pause_8 / 8 + pause;
         }
         self.came = Some(now);
     }
 
-    /// How long a node waits, in milliseconds.
     fn patience(&self) -> u64 {
         SITE_PATIENCE.0.max(self.pause_8 / 8 * PAUSES)
     }
 
-    /// Whether nothing came for so many times as long as a node waits.
+    /// Whether nothing has arrived for `times` timeouts.
     pub fn starves(&self, now: Time, times: u64) -> bool {
         self.came.is_some_and(|came| now >= came + Span(self.patience()).times(times))
     }
 
-    /// Whether `piece` may be asked of somebody outside; `inside`: some peer of the site has it.
+    /// Whether `piece` may be requested from outside. `inside` says that a member already has it.
     ///
-    /// Yes if it is this node's turn and nobody inside has it. Else only for who has got nothing for a while: a
-    /// second, or a few times the usual pause, and the longer the later its turn. So a whole site waits for its
-    /// first, then for its second, and a piece that comes to the site ends the waiting of all.
+    /// The first-ranked member may at once, unless the piece is inside. Otherwise a member waits one timeout per
+    /// position, and every arriving piece restarts the wait.
     pub fn allows(&self, now: Time, piece: u32, inside: bool) -> bool {
         if self.near.is_empty() {
             return true;

@@ -1,13 +1,14 @@
-//! Which piece to ask of whom, and whom to serve: the choices of a swarm, without its bytes' ways.
+//! Swarm transfer logic: which piece to request from which peer, and whom to serve.
 //!
-//! The tour: a blob is cut into pieces whose hashes form its [`Outline`]; a [`PieceSet`] says who has
-//! which; [`download::Download`] fetches one blob from many peers; [`serving::Serving`] answers those who
-//! ask, and [`upload::Upload`] within it decides whom to serve and whom to refer, within the budgets of
-//! [`egress::Egress`]; [`wire`] has the messages and their bytes; [`locality::Locality`] and the turns
-//! beside it let a site fetch each piece once; [`news::News`] is what peers are told of pieces that came;
-//! [`Allowance`] and [`Pace`] cap a rate; [`shortage::ShortageWatch`] says which pieces are nowhere.
+//! - [`PieceHashes`] verifies the pieces of a blob, and a [`PieceSet`] records which of them a node has.
+//! - [`download::Download`] fetches one blob from many peers.
+//! - [`serving::Serving`] answers peers. Its [`upload::Upload`] serves or refers each request, within the budgets of
+//!   [`egress::Egress`].
+//! - [`wire`] defines the messages, and [`news::News`] batches announcements of new pieces.
+//! - [`locality::Locality`] and `leases` let a site fetch each piece only once.
+//! - [`TokenBucket`] and [`Pace`] limit rates, and [`shortage::ShortageWatch`] reports unavailable pieces.
 //!
-//! Deliberately absent: streams, files and clocks. The driver moves bytes and hands in time and entropy.
+//! There is no I/O here. The driver moves the bytes and supplies time and entropy.
 
 mod allowance;
 pub mod download;

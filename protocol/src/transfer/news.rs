@@ -1,7 +1,7 @@
-//! What came and was not told of yet.
+//! Batches announcements of newly received pieces.
 //!
-//! Every message wakes two processes and fills a packet, and a node has something to tell to most of those that it
-//! knows for every piece that comes. So news waits for [`NEWS_EVERY`], and goes to each peer in one message.
+//! Most peers must learn of every piece, and each message costs a packet and two wake-ups. So announcements are
+//! collected for [`NEWS_INTERVAL`] and sent as one message per peer.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +10,30 @@ use super::wire::{Answer, PIECES_NAMED_MAX};
 use crate::digest::Digest;
 use crate::time::Span;
 
-/// News is told at most this often.
 pub const NEWS_EVERY: Span = Span::milliseconds(40);
 
-/// Pieces of one blob that came here, and of which some came. Its size is bounded by the blob's number of pieces.
+/// Unannounced complete and partial pieces of one blob. Bounded by its piece count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct News {
-    /// What of each came, if not all.
+    /// `None` for a complete piece.
     pieces: BTreeMap<u32, Option<GroupSet>>,
 }
 
 impl News {
-    /// Whether there is nothing to tell.
     pub fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
 
-    /// A piece is here.
     pub fn gained(&mut self, piece: u32) {
         self.pieces.insert(piece, None);
     }
 
-    /// Some of a piece is here, or some more.
     pub fn begun(&mut self, begun: Begun) {
         let known = self.pieces.entry(begun.piece).or_insert(Some(begun.here));
         *known = known.map(|_| begun.here);
     }
 
-    /// What to tell of it to a peer of which is known that it has those pieces for which `has` is true.
+    /// The messages for one peer, omitting pieces that it already `has`.
     pub fn answers(&self, blob: Digest, has: impl Fn(u32) -> bool) -> Vec<Answer> {
         let lacking: Vec<(u32, Option<GroupSet>)> = self
             .pieces

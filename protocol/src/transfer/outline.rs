@@ -1,20 +1,19 @@
-//! A blob's outline: the chaining values of its pieces, which merge to the blob's own name.
+//! Splits a blob into pieces and verifies each against the blob's digest. No I/O.
 //!
-//! A blob is named by the BLAKE3 digest of its bytes, and that digest is the root of a tree. Pieces are
-//! whole subtrees of it, so their chaining values can be handed about by anybody and are checked against
-//! the name alone; from then on each piece is verified by itself. A blob of one piece has no inner
-//! values: its only piece is checked against the name. Nothing here reads, fetches or stores.
+//! The digest is the root of a BLAKE3 tree, and pieces are subtrees of it. Their chaining values merge to the digest,
+//! so they can come from an untrusted peer. A one-piece blob has no such values and is checked against the digest
+//! directly.
 
 use blake3::hazmat::{self, ChainingValue, HasherExt, Mode};
 
 use super::groups::group_count;
 use crate::digest::Digest;
 
-/// Bytes of every piece but the last. A power of two times BLAKE3's chunk of 1 KiB, so that a piece is a
-/// subtree; at 32 bytes each an outline weighs 1/2048 of its blob.
+/// Size of every piece but the last. A power-of-two multiple of BLAKE3's 1 KiB chunk, so that a piece is a subtree. The
+/// hashes take 1/2048 of the blob's size.
 pub const PIECE_BYTES: u32 = 64 * 1024;
 
-/// Bytes of the largest blob. An outline is then at most 2 MiB.
+/// Keeps the piece hashes within 2 MiB.
 pub const BLOB_BYTES_MAX: u64 = 4 << 30;
 
 const _: () = assert!(PIECE_BYTES.is_power_of_two() && PIECE_BYTES as usize >= blake3::CHUNK_LEN);
@@ -42,29 +41,23 @@ pub const fn piece_range(bytes: u64, piece: u32) -> Option<(u64, u32)> {
     Some((offset, length))
 }
 
-/// Why an outline or a size was refused. Nothing was kept.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OutlineError {
-    /// The blob would be larger than [`BLOB_BYTES_MAX`].
     #[error("a blob of {0} bytes is larger than the limit of {BLOB_BYTES_MAX} bytes")]
     TooLarge(u64),
-    /// The number of values does not fit the size of the blob.
-    #[error("an outline of {got} values does not fit a blob of {needed} pieces")]
+    #[error("{got} piece hashes do not fit a blob of {needed} pieces")]
     WrongCount {
-        /// Values that the size asks for.
         needed: usize,
-        /// Values that were handed in.
         got: usize,
     },
-    /// The values do not merge to the blob's digest: whoever handed them in is wrong.
-    #[error("the outline does not merge to blob {0:?}")]
+    /// The source of the hashes is at fault.
+    #[error("the piece hashes do not match blob {0:?}")]
     WrongRoot(Digest),
-    /// The bytes handed to a builder are not those that were announced.
-    #[error("the content ended or went on beyond its announced {0} bytes")]
+    #[error("the content is shorter or longer than its declared {0} bytes")]
     WrongLength(u64),
 }
 
-/// The verified outline of one blob.
+/// The verified piece hashes of one blob.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Outline {
     blob: Digest,
@@ -74,7 +67,7 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// The outline of `content`. Refuses content larger than [`BLOB_BYTES_MAX`].
+    /// Hashes `content`. Fails if it is larger than [`BLOB_BYTES_MAX`].
     pub fn of(content: &[u8]) -> Result<Self, OutlineError> {
         let mut builder = OutlineBuilder::new(content.len() as u64)?;
         for piece in content.chunks(PIECE_BYTES as usize) {
@@ -83,7 +76,7 @@ impl Outline {
         builder.finish()
     }
 
-    /// How many values the outline of a blob of `bytes` has: none for one piece.
+    /// The number of hashes for a blob of `bytes`: zero if it has one piece.
     pub fn values_needed(bytes: u64) -> usize {
         match piece_count(bytes) {
             1 => 0,
@@ -91,12 +84,12 @@ impl Outline {
         }
     }
 
-    /// The outline of a blob of a single piece, which needs no values; `None` if the blob has more.
+    /// For a one-piece blob, which needs no values. `None` if the blob is larger.
     pub fn single(blob: Digest, bytes: u64) -> Option<Self> {
         (Self::values_needed(bytes) == 0).then_some(Self { blob, bytes, values: Vec::new() })
     }
 
-    /// Accepts `values` from anybody, if they merge to `blob`.
+    /// Accepts untrusted `values` if they merge to `blob`.
     pub fn checked(blob: Digest, bytes: u64, values: Vec<ChainingValue>) -> Result<Self, OutlineError> {
         if bytes > BLOB_BYTES_MAX {
             return Err(OutlineError::TooLarge(bytes));
@@ -111,17 +104,14 @@ impl Outline {
         Ok(Self { blob, bytes, values })
     }
 
-    /// The blob's digest.
     pub fn blob(&self) -> Digest {
         self.blob
     }
 
-    /// The blob's size in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The blob's number of pieces.
     pub fn pieces(&self) -> u32 {
         piece_count(self.bytes)
     }
@@ -160,11 +150,11 @@ impl Outline {
 
 impl std::fmt::Debug for Outline {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Outline({:?}, {} bytes, {} values)", self.blob, self.bytes, self.values.len())
+        write!(f, "PieceHashes({:?}, {} bytes, {} values)", self.blob, self.bytes, self.values.len())
     }
 }
 
-/// Makes an outline, and with it the blob's digest, of content that comes piece by piece.
+/// Computes the piece hashes and digest of a blob, one piece at a time.
 pub struct OutlineBuilder {
     bytes: u64,
     pushed: u32,
@@ -181,12 +171,12 @@ impl OutlineBuilder {
         Ok(Self { bytes, pushed: 0, single: None, values: Vec::with_capacity(Outline::values_needed(bytes)) })
     }
 
-    /// Length of the piece that comes next; `None` when all have come.
+    /// Length of the next piece. `None` after the last.
     pub fn next_length(&self) -> Option<u32> {
         piece_range(self.bytes, self.pushed).map(|(_, length)| length)
     }
 
-    /// Takes the next piece, of exactly [`OutlineBuilder::next_length`] bytes.
+    /// Adds the next piece, of exactly [`Self::next_length`] bytes.
     pub fn push(&mut self, data: &[u8]) -> Result<(), OutlineError> {
         let range = piece_range(self.bytes, self.pushed).filter(|(_, length)| *length as usize == data.len());
         let Some((offset, _)) = range else { return Err(OutlineError::WrongLength(self.bytes)) };
@@ -199,7 +189,7 @@ impl OutlineBuilder {
         Ok(())
     }
 
-    /// The outline; an error if content is missing.
+    /// Fails if pieces are missing.
     pub fn finish(self) -> Result<Outline, OutlineError> {
         if self.bytes > 0 && self.pushed != piece_count(self.bytes) {
             return Err(OutlineError::WrongLength(self.bytes));
@@ -316,7 +306,7 @@ mod tests {
             prop_assert_eq!(refused, Err(OutlineError::WrongRoot(outline.blob())));
             values.pop();
             let short = Outline::checked(outline.blob(), outline.bytes(), values);
-            prop_assert!(matches!(short, Err(OutlineError::WrongCount { .. })), "a short outline passed");
+            prop_assert!(matches!(short, Err(OutlineError::WrongCount { .. })), "too few hashes passed");
         }
     }
 }

@@ -1,19 +1,16 @@
-//! A cap on bytes per second that holds over any second: bytes leave in slices of a few milliseconds.
+//! Paces bytes in slices of a few milliseconds, so that a rate cap holds over any one second.
 //!
-//! [`Allowance`](super::Allowance) says when a whole piece may begin; this says how fast its bytes go. Two
-//! bounds together: a bucket that never holds more than 20 milliseconds' bytes, so that who was late
-//! catches up and nobody sends a second's bytes at once; and a count of what left within the last second.
+//! [`TokenBucket`](super::TokenBucket) decides when a piece may start, and this decides how fast its bytes go. It
+//! combines a 20 ms bucket, which lets a late sender catch up without a burst, and a one-second sliding window.
 
 use crate::time::{Span, Time};
 
-/// How much may be made up for by who came late. More would not do: what is made up for at once is missing in
-/// the second that begins right after it.
+/// How much a late sender may catch up. A larger burst would leave the following second short.
 const CATCH_UP: Span = Span::milliseconds(20);
 
-/// A slice is as many bytes as leave in this time, so that a cap of 16 KiB a second is 82 bytes at a time.
+/// Duration of a slice: 82 bytes at 16 KiB/s.
 const SLICE: Span = Span::milliseconds(5);
 
-/// Bytes of a slice, at most.
 const SLICE_BYTES_MAX: u64 = 64 * 1024;
 
 const BUCKET: Span = Span::milliseconds(10);
@@ -21,7 +18,7 @@ const BUCKET: Span = Span::milliseconds(10);
 /// A second and one bucket more, since the oldest has partly passed.
 const BUCKETS: usize = 101;
 
-/// What the last second may hold, in thousandths of the cap.
+/// Limit of the sliding window, in thousandths of the cap.
 const PERMILLE_MAX: u64 = 1_015;
 
 /// Paces a flow of bytes.
@@ -52,20 +49,18 @@ impl Pace {
         pace
     }
 
-    /// Changes the cap. What left within the last second counts against the new one.
+    /// Bytes sent in the last second count against the new cap.
     pub fn set_rate(&mut self, now: Time, bytes_per_second: Option<u64>) {
         self.settle(now);
         self.bytes_per_second = bytes_per_second.map(|rate| rate.clamp(1, 1 << 40));
         self.level = self.level.min(self.capacity());
     }
 
-    /// The cap.
     pub fn bytes_per_second(&self) -> Option<u64> {
         self.bytes_per_second
     }
 
-    /// How many of `wanted` bytes may leave at `now`, which are taken to have left: a slice at least (or
-    /// all that are wanted), else none.
+    /// Takes up to `wanted` bytes. Grants at least a slice (or all of `wanted`), or else zero.
     pub fn take(&mut self, now: Time, wanted: u64) -> u64 {
         self.settle(now);
         let Some(rate) = self.bytes_per_second else { return wanted };
@@ -80,7 +75,7 @@ impl Pace {
         granted
     }
 
-    /// Gives back some of what was taken last, because something else kept it from leaving.
+    /// Returns unsent bytes from the last `take`.
     pub fn give_back(&mut self, bytes: u64) {
         let newest = &mut self.sent[index(self.newest)];
         let bytes = bytes.min(*newest);
@@ -89,7 +84,7 @@ impl Pace {
         self.level = self.level.saturating_add(bytes.saturating_mul(1000)).min(self.capacity());
     }
 
-    /// When it is worth asking again for `wanted` bytes, as of the last call that named a time.
+    /// When to retry for `wanted` bytes, as of the last update.
     pub fn opens_at(&self, wanted: u64) -> Time {
         let Some(rate) = self.bytes_per_second else { return self.filled };
         let slice = wanted.min(slice(rate));
@@ -125,7 +120,7 @@ fn slice(rate: u64) -> u64 {
     (rate * SLICE.0 / 1000).clamp(1, SLICE_BYTES_MAX)
 }
 
-/// For caps of a few bytes a second one byte more than the cap must do.
+/// Very low caps get one extra byte of tolerance.
 fn most_in_a_second(rate: u64) -> u64 {
     rate.saturating_mul(PERMILLE_MAX) / 1000 + u64::from(rate < 100)
 }
@@ -139,7 +134,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Everything that left, and when.
+    /// Returns the time and size of every send.
     fn run(
         rates: &[(u64, u64)],
         late: impl Fn(usize) -> u64,
@@ -168,7 +163,7 @@ mod tests {
         left
     }
 
-    /// The least and the most that left within any second between `from` and `until`.
+    /// The minimum and maximum bytes sent in any second between `from` and `until`.
     fn extremes(left: &[(u64, u64)], from: u64, until: u64) -> (u64, u64) {
         let mut bytes_at = vec![0_u64; usize::try_from(until + 1).unwrap()];
         left.iter().for_each(|(at, bytes)| bytes_at[usize::try_from((*at).min(until)).unwrap()] += bytes);

@@ -1,4 +1,4 @@
-//! Which pieces of a blob somebody has: a bitmap of fixed length with one encoding.
+//! A fixed-length bitmap of a blob's pieces, with a canonical encoding.
 
 /// A set of piece numbers below a fixed count.
 #[derive(Clone, PartialEq, Eq)]
@@ -31,12 +31,11 @@ impl PieceSet {
         self.pieces
     }
 
-    /// How many of them are in the set.
+    /// How many pieces are in the set.
     pub fn held(&self) -> u32 {
         self.held
     }
 
-    /// Whether all are.
     pub fn is_full(&self) -> bool {
         self.held == self.pieces
     }
@@ -46,7 +45,7 @@ impl PieceSet {
         piece < self.pieces && self.words[(piece / WORD_BITS) as usize] & (1 << (piece % WORD_BITS)) != 0
     }
 
-    /// Adds `piece`; false, with nothing changed, if it was in or lies beyond the blob.
+    /// Returns false if `piece` was already present or is out of range.
     pub fn insert(&mut self, piece: u32) -> bool {
         if piece >= self.pieces || self.contains(piece) {
             return false;
@@ -56,7 +55,7 @@ impl PieceSet {
         true
     }
 
-    /// Takes `piece` out; false, with nothing changed, if it was not in.
+    /// Returns false if `piece` was not present.
     pub fn remove(&mut self, piece: u32) -> bool {
         if !self.contains(piece) {
             return false;
@@ -66,17 +65,17 @@ impl PieceSet {
         true
     }
 
-    /// The pieces in the set, rising.
+    /// In ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u32> {
         self.words.iter().zip(0_u32..).flat_map(|(word, index)| bits(*word, index))
     }
 
-    /// The pieces of this set that are not in `other` (over the same blob), rising.
+    /// The pieces not in `other`, a set over the same blob, in ascending order.
     pub fn without<'a>(&'a self, other: &'a PieceSet) -> impl Iterator<Item = u32> + 'a {
         self.without_from(other, 0)
     }
 
-    /// The same, beginning near piece `start` (at its word) and going round once.
+    /// Like [`Self::without`], but starts at the word containing `start` and wraps around.
     pub fn without_from<'a>(&'a self, other: &'a PieceSet, start: u32) -> impl Iterator<Item = u32> + 'a {
         let words = self.words.len();
         let first = (start / WORD_BITS) as usize;
@@ -91,7 +90,7 @@ impl PieceSet {
         pieces.div_ceil(8) as usize
     }
 
-    /// The one encoding: bit `p % 8` of byte `p / 8` stands for piece `p`; unused bits are zero.
+    /// Canonical encoding: bit `p % 8` of byte `p / 8` stands for piece `p`; unused bits are zero.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes: Vec<u8> = self.words.iter().flat_map(|word| word.to_le_bytes()).collect();
         bytes.truncate(Self::encoded_bytes(self.pieces));

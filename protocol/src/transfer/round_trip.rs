@@ -1,4 +1,4 @@
-//! How long something usually takes, and how much that differs.
+//! Smoothed estimates of request times and of the gaps between pieces.
 
 use crate::time::Span;
 
@@ -12,7 +12,7 @@ pub(super) struct RoundTrip {
     samples: u32,
 }
 
-/// What is usual of those inside this node's site, and of those outside, who are not to be held against each other.
+/// Separate timings for peers inside and outside the site, which are not comparable.
 #[derive(Default)]
 pub(super) struct Usual {
     inside: Habits,
@@ -29,30 +29,29 @@ impl Usual {
     }
 }
 
-/// How long those take who are about as far away, whoever it is.
+/// Timings pooled over comparable peers.
 #[derive(Default)]
 pub(super) struct Habits {
-    /// A request, until it is answered.
+    /// From request to answer.
     pub(super) request: RoundTrip,
-    /// From one piece of a peer to its next.
+    /// Between consecutive pieces from one peer.
     pub(super) pause: RoundTrip,
 }
 
-/// While too few pieces came to know how often they come, a peer is silent after so many times as long as a request takes.
+/// Until the gap is known, a peer counts as silent after this multiple of the request time.
 const GUESS_TIMES: u64 = 4;
 
-/// The least time after which such a peer counts as silent.
 const GUESS_MIN: Span = Span::seconds(1);
 
 impl Habits {
-    /// How long it takes at most from one piece to the next, as far as anything came.
+    /// The longest expected gap between pieces. `None` without samples.
     pub(super) fn silence(&self) -> Option<Span> {
         let guess = || self.request.estimate().map(|request| request.times(GUESS_TIMES).max(GUESS_MIN));
         self.pause.settled().or_else(guess)
     }
 }
 
-/// Samples from which on an estimate is more than a guess.
+/// Samples needed for a reliable estimate.
 const SAMPLES_MIN: u32 = 4;
 
 impl RoundTrip {
@@ -73,7 +72,6 @@ impl RoundTrip {
         Span(self.mean_8 / 8)
     }
 
-    /// The estimate once it is more than a guess.
     pub(super) fn settled(&self) -> Option<Span> {
         self.estimate().filter(|_| self.samples >= SAMPLES_MIN)
     }

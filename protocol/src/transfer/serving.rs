@@ -1,8 +1,7 @@
-//! A holder's answers: what each ask is answered with, and who is told of new pieces.
+//! Answers peers' messages and tracks which peers subscribe to which blob.
 //!
-//! One door: [`Serving::asked`]. It knows who is interested in which blob, names interested peers to each
-//! other, so that a swarm forms around the first holder, and leaves the order of service to [`Upload`].
-//! What is held is handed in with each ask; pages of outlines are read and sent by the driver.
+//! [`Serving::on_ask`] introduces subscribers to each other, so that a swarm forms around the first holder, and leaves
+//! scheduling to [`Upload`]. The driver passes in what it holds and serves hash pages itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,41 +14,36 @@ use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::Time;
 
-/// Blobs that one peer may be told about, at most: enough for a release's chunks under way at once.
+/// Subscriptions per peer: enough for all the chunks of a release that are fetched at once.
 pub const INTERESTS_PER_PEER_MAX: usize = 1024;
 
-/// Peers that are told about new pieces, at most.
 pub const INTERESTED_PEERS_MAX: usize = 256;
 
-/// What we have of a blob that somebody asks about.
+/// What this node holds of the blob in question.
 #[derive(Clone, Copy, Debug)]
 pub struct Holding<'a> {
     /// The blob's size.
     pub bytes: u64,
-    /// The pieces that are here.
     pub pieces: &'a PieceSet,
-    /// Of the piece that is asked for, if it is not here whole: what is here.
+    /// The groups held of the requested piece, if it is incomplete.
     pub part: GroupSet,
-    /// How we came by them.
     pub standing: Standing,
 }
 
 /// The answering side of all blobs.
 pub struct Serving {
-    /// Who is served next, and with what.
     pub upload: Upload,
     interested: BTreeMap<Digest, BTreeSet<NodeId>>,
     interests: BTreeMap<NodeId, BTreeSet<Digest>>,
 }
 
 impl Serving {
-    /// With a fresh serving policy.
     pub fn new(upload: Upload) -> Self {
         Self { upload, interested: BTreeMap::new(), interests: BTreeMap::new() }
     }
 
-    /// The answer to `ask`, if there is one now. [`Ask::Outline`] has none here: see the module's head.
-    /// `holding` is what we have of the blob that it names, also when that is no piece yet.
+    /// Returns the immediate answer, if any. [`Ask::Hashes`] is left to the driver. Pass `holding` for any known blob,
+    /// even if no piece has arrived yet.
     pub fn asked(
         &mut self,
         now: Time,
@@ -107,7 +101,7 @@ impl Serving {
         }
     }
 
-    /// Those to be told that we gained something of `blob`.
+    /// The peers to notify of new pieces of `blob`.
     pub fn interested(&self, blob: &Digest) -> impl Iterator<Item = NodeId> {
         self.interested.get(blob).into_iter().flatten().copied()
     }
@@ -117,7 +111,6 @@ impl Serving {
         self.upload.sent(serve, delivered);
     }
 
-    /// The peer's stream ended.
     pub fn lost(&mut self, peer: NodeId) {
         self.upload.lost(peer);
         for blob in self.interests.remove(&peer).unwrap_or_default() {
@@ -125,8 +118,8 @@ impl Serving {
         }
     }
 
-    /// What we have, with the names of others who are interested, those after the asker in the order of
-    /// keys first, so that different askers hear different names.
+    /// Lists our pieces and other subscribers. The list starts after `peer` in key order, so that each peer learns of
+    /// different ones.
     fn have(&self, peer: NodeId, blob: Digest, holding: Holding<'_>) -> Answer {
         let interested = self.interested.get(&blob);
         let after = interested.into_iter().flat_map(|set| set.range(peer..));

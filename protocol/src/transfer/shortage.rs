@@ -1,8 +1,6 @@
-//! Which pieces of a blob nobody who can be reached has, said after a fair time.
+//! Detects missing pieces that no reachable peer has.
 //!
-//! What a node holds itself and what the peers that answer hold is looked at together: a piece in none of
-//! them can come from nowhere now. Peers come back and gain pieces, so a shortage is said only when it has
-//! lasted for a fair time, usually [`FAIR_TIME`].
+//! Peers reconnect and gain pieces, so a shortage is reported only after a grace period, usually [`SHORTAGE_GRACE`].
 
 use serde::{Deserialize, Serialize};
 
@@ -10,25 +8,21 @@ use super::download::Download;
 use super::piece_range;
 use crate::time::{Span, Time};
 
-/// How long pieces are out of reach before that is said: twice the pause after which a peer that failed, or
-/// had nothing, is asked again at the latest.
+/// Twice the longest retry interval for a peer that failed or had nothing.
 pub const FAIR_TIME: Span = Span::seconds(30);
 
-/// Ranges that are named; of more, the first.
+/// Only the first ranges are listed.
 pub const RANGES_MAX: usize = 16;
 
-/// Pieces that nobody who can be reached has.
+/// Missing pieces that no reachable peer has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shortage {
-    /// How many.
     pub pieces: u32,
-    /// Of how many that the blob has.
+    /// Total pieces in the blob.
     pub of: u32,
-    /// Their bytes.
     pub bytes: u64,
-    /// Their numbers as ranges, first and last, rising; at most [`RANGES_MAX`].
+    /// Inclusive ranges in ascending order, at most [`RANGES_MAX`].
     pub ranges: Vec<(u32, u32)>,
-    /// For how long, in milliseconds.
     pub lasts_ms: u64,
 }
 
@@ -40,13 +34,11 @@ pub struct ShortageWatch {
 }
 
 impl ShortageWatch {
-    /// That says a shortage when it has lasted for `fair`.
     pub fn new(fair: Span) -> Self {
         Self { fair, since: None }
     }
 
-    /// Looks at the download, which is to be done every few seconds. `None` if all can come from somewhere,
-    /// or could a moment ago.
+    /// Call every few seconds. Returns a shortage once it has lasted for the grace period.
     pub fn look(&mut self, now: Time, download: &Download) -> Option<Shortage> {
         let mut out_of_reach = download.out_of_reach().peekable();
         if out_of_reach.peek().is_none() {
@@ -84,7 +76,7 @@ impl Shortage {
         }
     }
 
-    /// The ranges in words: `0 to 3, 9 and more`.
+    /// Formats the ranges, as in `0 to 3, 9 and more`.
     pub fn words(&self) -> String {
         let range = |(first, last): &(u32, u32)| match first == last {
             true => first.to_string(),
@@ -148,7 +140,7 @@ mod tests {
         tell(&mut download, Time(31_000), other, has(&set(10..200)));
         assert_eq!(watch.look(Time(31_000), &download), None);
         tell(&mut download, Time(32_000), other, |peer| Event::Lost { peer });
-        assert_eq!(watch.look(Time(32_000), &download), None, "it counts anew");
+        assert_eq!(watch.look(Time(32_000), &download), None, "the grace period restarts");
         assert!(watch.look(Time(32_000) + FAIR_TIME, &download).is_some());
     }
 

@@ -1,10 +1,9 @@
-//! What became of first copies: whether those who got them give them to others.
+//! Tracks whether receivers relay the first copy of each piece.
 //!
-//! Who holds a blob whole hands each piece out once and counts on its receiver to spread it. Receivers say what came
-//! to them, from anybody; so the holder sees which of its first copies others have by now, and who never passes
-//! one on. Such a receiver gets few first copies: what it alone holds, the others would wait for.
+//! An origin sends each piece once and relies on its receiver to relay it. Progress reports show which pieces have
+//! reached others. A receiver that does not relay gets few first copies, since everyone would wait for them.
 //!
-//! What receivers say is not proven. One that lies gets more, or lets another get less, of what all get in the end.
+//! Reports are not verified. A false one can only change who gets a piece first.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,41 +11,39 @@ use super::upload::PieceName;
 use crate::identity::{NodeId, PublicKey};
 use crate::time::{Span, Time};
 
-/// First copies that one receiver may have and nobody else, before it is known to pass any on.
+/// First copies that a receiver may hold before it is known to relay any.
 const UNSPREAD_MIN: usize = 4;
-/// First copies on their way to others that keep the line busy: with fewer, nobody is refused.
+/// With fewer first copies in flight to others, nobody is refused, to keep the uplink busy.
 const UNDER_WAY_MIN: usize = 4;
-/// How long a copy counts as on its way, if its receiver does not say that it came.
+/// An unacknowledged copy stops counting as in flight after this.
 const UNDER_WAY_MAX: Span = Span::seconds(2);
-/// What a receiver passed on within this time, it may be given in advance.
+/// Each piece relayed within this period earns another first copy.
 const MEMORY: Span = Span::seconds(1);
 
-/// Copies on their way at which the line is taken to be full, before it is known.
+/// Initial window for copies of small blobs, which are sent directly to every requester.
 const LINE_MIN: usize = 16;
-/// The same, however quickly they come.
 const LINE_MAX: usize = 256;
-/// Copies that come within this time show that the line carries more at once; twice as late, that it does not.
+/// A delivery this fast grows the window. One that takes over twice as long resets it.
 const LINE_QUICK: Span = Span::milliseconds(30);
-/// For so long after a piece was given it may be given to others too, if earlier ones come so soon.
+/// For this long after a direct send, requesters are told to retry instead of being referred.
 const SOON: Span = Span::milliseconds(15);
 
-/// Whether one copy more of a small blob may go out.
+/// Whether another copy of a small blob may be sent directly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Haste {
-    /// The line carries it now.
     Now,
-    /// It may do so in a moment.
+    /// The window may open shortly.
     Soon,
-    /// Others are quicker.
+    /// A referral is faster.
     None,
 }
 
 /// A first copy that nobody but its receiver is known to have.
 struct Copy {
     to: NodeId,
-    /// Its number, to tell it from an earlier copy of the piece.
+    /// Distinguishes it from an earlier copy of the piece.
     number: u64,
-    /// It has come, or too much time has passed.
+    /// Acknowledged or timed out.
     came: bool,
 }
 
@@ -54,11 +51,10 @@ struct Copy {
 struct Receiver {
     unspread: usize,
     under_way: usize,
-    /// When its copies came to others, of late.
+    /// When its copies recently reached other peers.
     spread: VecDeque<Time>,
 }
 
-/// First copies and their receivers.
 #[derive(Default)]
 pub(super) struct Spread {
     copies: BTreeMap<PieceName, Copy>,
@@ -66,14 +62,14 @@ pub(super) struct Spread {
     under_way: VecDeque<(Time, PieceName, u64)>,
     under_way_count: usize,
     numbers: u64,
-    /// Copies of small blobs on their way, since when; at most [`LINE_MAX`].
+    /// Direct copies in flight with their send times, at most [`DIRECT_WINDOW_MAX`].
     hasty: BTreeMap<(PieceName, NodeId), Time>,
-    /// Copies that the line carries at once beyond [`LINE_MIN`].
+    /// Added to [`DIRECT_WINDOW_MIN`].
     line: usize,
 }
 
 impl Spread {
-    /// A copy goes to `peer`, in place of an earlier one.
+    /// Records a first copy, replacing any earlier one of the piece.
     pub(super) fn given(&mut self, now: Time, peer: NodeId, piece: PieceName) {
         self.expire(now);
         self.forget(piece);
@@ -86,7 +82,7 @@ impl Spread {
         self.under_way.push_back((now, piece, self.numbers));
     }
 
-    /// `peer` says that it has `piece`.
+    /// `peer` reports that it has `piece`.
     pub(super) fn has(&mut self, now: Time, peer: NodeId, piece: PieceName) {
         if let Some(at) = self.hasty.remove(&(piece, peer)) {
             let took = now.since(at);
@@ -107,7 +103,7 @@ impl Spread {
         }
     }
 
-    /// Whether one more copy of a piece of a small blob may go out, whoever has one already.
+    /// Decides by the window alone, however many peers already have the piece.
     pub(super) fn haste(&mut self, now: Time, piece: PieceName) -> Haste {
         self.hasty.retain(|_, at| now.since(*at) <= UNDER_WAY_MAX);
         if self.hasty.len() < LINE_MIN + self.line {
@@ -118,12 +114,11 @@ impl Spread {
         if newest.is_some_and(|at| now.since(at) < SOON) { Haste::Soon } else { Haste::None }
     }
 
-    /// Such a copy goes to `peer`.
     pub(super) fn given_in_haste(&mut self, now: Time, peer: NodeId, piece: PieceName) {
         self.hasty.insert((piece, peer), now);
     }
 
-    /// Whether `peer` may be given one first copy more, now that others want some too.
+    /// Whether `peer` may get another first copy.
     pub(super) fn may_have(&mut self, now: Time, peer: NodeId) -> bool {
         self.expire(now);
         let Some(receiver) = self.receivers.get_mut(&peer) else { return true };
@@ -145,7 +140,6 @@ impl Spread {
         }
     }
 
-    /// A copy counts no more.
     pub(super) fn forget(&mut self, piece: PieceName) {
         self.came(piece);
         if let Some(copy) = self.copies.remove(&piece)
@@ -155,7 +149,6 @@ impl Spread {
         }
     }
 
-    /// `peer` is gone.
     pub(super) fn lost(&mut self, peer: NodeId) {
         let of_peer = self.copies.iter().filter(|(_, copy)| copy.to == peer);
         let pieces: Vec<PieceName> = of_peer.map(|(piece, _)| *piece).collect();
@@ -185,7 +178,7 @@ mod tests {
         PublicKey([number; 32])
     }
 
-    /// How many of a hundred first copies each of `peers` gets, who ask in turn; peer 1 passes none on.
+    /// How 100 first copies are split among `peers` that ask in turn. Peer 1 never relays.
     fn given(peers: u8) -> Vec<usize> {
         let mut spread = Spread::default();
         let mut counts = vec![0; usize::from(peers) + 1];
@@ -219,7 +212,7 @@ mod tests {
         });
         assert_eq!(granted.count(), UNSPREAD_MIN);
         (0..8).for_each(|piece| spread.has(Time(2), peer(1), (BLOB, piece)));
-        assert!(spread.may_have(Time(2), peer(2)), "what it had others have by now");
+        assert!(spread.may_have(Time(2), peer(2)), "its copies were relayed");
     }
 
     #[test]

@@ -1,19 +1,19 @@
-//! The piece protocol's messages and their bytes.
+//! Messages of the piece protocol and their encoding.
 //!
-//! A stream has one asker, who opened it, and one holder: [`Ask`] goes one way and [`Answer`] the other,
-//! without numbering, since each answer names what it answers. A message is a version byte and the
-//! fixed-integer encoding of the enum; how messages are told apart on a stream is the driver's.
+//! The peer that opens a stream sends [`Ask`]s, and the holder sends [`Answer`]s. Each answer names its subject, so
+//! there are no request ids. A message is a version byte and the enum's fixed-integer encoding. The driver does the
+//! framing.
 //!
-//! | asker | holder answers |
+//! | ask | answer |
 //! |---|---|
-//! | `Ask` | `Have` or `NotHere`; afterwards `News` of further pieces, until `Forget` |
-//! | `Outline` | `Outline`, or `NotHere` |
-//! | `Request` | `Piece`, or a `Group` for each that was asked for; `Refer`, `Busy`, or `Have` if nothing of it is here |
-//! | `Request`, where the piece is not here whole | a `Group` for each that is here, and `NoMore` |
-//! | `Cancel`, `Forget`, `Came` | nothing |
-//! | `MayBring` | nothing on this stream: `Brings` or `Wait` on one of the other's own, which no pieces hold up |
+//! | `Subscribe` | `Have` or `NotHere`, then `News` of further pieces until `Forget` |
+//! | `Hashes` | `Hashes` or `NotHere` |
+//! | `Request` | `Piece`, one `Group` per requested group, `Refer`, `Busy`, or `Have` if none of the piece is held |
+//! | `Request` for a partial piece | one `Group` per held group, then `NoMore` |
+//! | `Cancel`, `Forget`, `Received` | none |
+//! | `RequestLease` | `LeaseHolder` or `LeaseQueued`, on the coordinator's own stream so that pieces cannot delay it |
 //!
-//! Everything decoded is within its bounds and has one encoding only.
+//! Decoding enforces all bounds and accepts only the canonical encoding.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub const VERSION: u8 = 1;
 /// Bytes of a message that carries no piece, at most.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
-/// Bytes of any message, at most: a piece and its heading.
+/// Bytes of any message, at most: a piece and its header.
 pub const FRAME_BYTES_MAX: usize = PIECE_BYTES as usize + 64;
 
 /// Peers named in one message, at most.
@@ -41,7 +41,6 @@ pub const PEERS_NAMED_MAX: usize = 8;
 /// Pieces named in one message, at most.
 pub const PIECES_NAMED_MAX: usize = 256;
 
-/// Values in one page of an outline.
 pub const OUTLINE_PAGE_VALUES: usize = 480;
 
 const _: () = assert!(OUTLINE_PAGE_VALUES * 32 + 64 <= MESSAGE_BYTES_MAX);
@@ -50,83 +49,68 @@ const _: () = assert!((BLOB_BYTES_MAX / PIECE_BYTES as u64).div_ceil(8) + 512 <=
 /// From the asker to the holder.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Ask {
-    /// What do you have of this blob? And tell me what you gain.
+    /// Asks which pieces the holder has, and subscribes to new ones.
     Ask {
-        /// The blob.
         blob: Digest,
     },
-    /// One page of the blob's outline.
+    /// Requests one page of piece hashes.
     Outline {
-        /// The blob.
         blob: Digest,
-        /// Pages hold [`OUTLINE_PAGE_VALUES`] values each.
+        /// Each page holds [`HASHES_PER_PAGE`] values.
         page: u16,
     },
-    /// One piece.
+    /// Requests one piece.
     Request {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
-        /// What of it I have already.
+        /// Groups that the requester already has.
         here: GroupSet,
-        /// Peers to whom I was referred for it in vain, at most [`PEERS_NAMED_MAX`].
+        /// Referred peers that did not deliver, at most [`PEERS_NAMED_MAX`].
         tried: Vec<NodeId>,
-        /// I have tried as many as can be named: refer me no further.
+        /// `tried` is full, so do not refer again.
         insist: bool,
     },
-    /// I no longer need this piece.
+    /// Cancels a request or returns a lease.
     Cancel {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
     },
-    /// I no longer need anything of this blob.
+    /// Unsubscribes and cancels all requests for the blob.
     Forget {
-        /// The blob.
         blob: Digest,
     },
-    /// These pieces came to me, from you or from others: so you see what became of what you gave.
+    /// Reports pieces received from any peer, so the holder can track delivery and relaying.
     Came {
-        /// The blob.
         blob: Digest,
         /// The pieces, 1 to [`PIECES_NAMED_MAX`].
         pieces: Vec<u32>,
     },
-    /// Somebody outside our site has this piece: may I bring it in?
+    /// Asks a coordinator for the lease to fetch a piece from outside the site.
     MayBring {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
     },
-    /// Enough is on its way into our site: you may bring this piece in later, and will hear of it.
+    /// The site's window is full. The grant will follow later.
     Wait {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
     },
-    /// That is who brings this piece into our site: you, perhaps. Gone with [`Ask::Cancel`].
+    /// Names the lease holder, which may be the recipient. [`Ask::Cancel`] returns the lease.
     Brings {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
-        /// Who.
         who: NodeId,
     },
 }
 
 impl Ask {
-    /// Whether it is about who brings a piece into a site, and so for who fetches the blob too.
+    /// Whether it concerns leases, and so must also be passed to the blob's download.
     pub fn is_of_turns(&self) -> bool {
         matches!(self, Self::MayBring { .. } | Self::Wait { .. } | Self::Brings { .. } | Self::Cancel { .. })
     }
 
-    /// What `me`, who has the whole blob, says to a member of its site that asks for leave to bring some of it in: that it
-    /// is here. Else each who asks would wait in vain once whoever minds the turns is done.
+    /// The reply to a lease request when `me` has the complete blob. Without it, requests to a coordinator that has
+    /// finished would time out.
     pub fn when_it_is_here(&self, me: NodeId) -> Option<Self> {
         match self {
             Self::MayBring { blob, piece } => Some(Self::Brings { blob: *blob, piece: *piece, who: me }),
@@ -138,80 +122,62 @@ impl Ask {
 /// From the holder to the asker.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Answer {
-    /// What I have.
     Have(Have),
-    /// I have nothing of it, or not what was asked for.
+    /// The holder lacks the blob, or the requested part of it.
     NotHere {
-        /// The blob.
         blob: Digest,
     },
-    /// A page of the outline: full, or the last.
+    /// A page of piece hashes. Only the last may be short.
     Outline {
-        /// The blob.
         blob: Digest,
-        /// Its number.
         page: u16,
-        /// Its values, at most [`OUTLINE_PAGE_VALUES`].
+        /// At most [`HASHES_PER_PAGE`].
         values: Vec<[u8; 32]>,
     },
-    /// One piece.
     Piece {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
         /// Its bytes, at most [`PIECE_BYTES`].
         data: Vec<u8>,
     },
-    /// I gave this piece to these: ask them.
+    /// Redirects the request to peers that were granted the piece.
     Refer {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
         /// Whom to ask, 1 to [`PEERS_NAMED_MAX`].
         peers: Vec<NodeId>,
     },
-    /// You have too many requests waiting here: later.
+    /// Retry later.
     Busy {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
     },
-    /// What came to me: 1 to [`PIECES_NAMED_MAX`] pieces in all.
+    /// Announces 1 to [`PIECES_NAMED_MAX`] pieces in total.
     News {
-        /// The blob.
         blob: Digest,
-        /// Pieces that I have.
+        /// Complete pieces.
         gained: Vec<u32>,
-        /// Pieces of which I have some, or some more: ask me for them, if nobody has them whole for you.
+        /// Pieces with new groups, to request if no peer offers them complete.
         begun: Vec<Begun>,
     },
     /// One group of a piece.
     Group {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
-        /// The group.
         group: u8,
-        /// The values of all groups of the piece, at most [`GROUPS_MAX`]; none where they went ahead.
+        /// Chaining values of all the piece's groups, at most [`GROUPS_MAX`]. Empty if the requester has them.
         values: Vec<[u8; 32]>,
-        /// Its bytes, at most [`GROUP_BYTES`]; shared, since whoever takes it passes it on.
+        /// At most [`GROUP_BYTES`]. Shared because the receiver relays it.
         data: Arc<[u8]>,
     },
-    /// Of this piece I have nothing more for you now.
+    /// The holder has no more groups of this piece for now.
     NoMore {
-        /// The blob.
         blob: Digest,
-        /// The piece.
         piece: u32,
     },
 }
 
 impl Answer {
-    /// The blob that it is about.
     pub fn blob(&self) -> Digest {
         match self {
             Self::Have(have) => have.blob,
@@ -226,7 +192,6 @@ impl Answer {
         }
     }
 
-    /// Bytes of the blob in it.
     pub fn payload_bytes(&self) -> u64 {
         match self {
             Self::Piece { data, .. } => data.len() as u64,
@@ -239,25 +204,23 @@ impl Answer {
 /// What a holder has of a blob.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Have {
-    /// The blob.
     pub blob: Digest,
-    /// Its size.
     pub bytes: u64,
     /// The pieces as in [`PieceSet::to_bytes`]; empty for all of them.
     bitmap: Vec<u8>,
-    /// Others that asked for it lately, at most [`PEERS_NAMED_MAX`].
+    /// Other subscribers, at most [`PEERS_NAMED_MAX`].
     pub peers: Vec<NodeId>,
 }
 
 impl Have {
-    /// Of a blob of `bytes`, `pieces`; and at most [`PEERS_NAMED_MAX`] of `peers`.
+    /// Truncates `peers` to [`PEERS_NAMED_MAX`].
     pub fn new(blob: Digest, bytes: u64, pieces: &PieceSet, mut peers: Vec<NodeId>) -> Self {
         peers.truncate(PEERS_NAMED_MAX);
         let bitmap = if pieces.is_full() { Vec::new() } else { pieces.to_bytes() };
         Self { blob, bytes, bitmap, peers }
     }
 
-    /// The pieces; `None` if they do not fit the size or could be said more shortly.
+    /// `None` if the bitmap does not fit the size or is not canonical.
     pub fn pieces(&self) -> Option<PieceSet> {
         let count = piece_count(self.bytes);
         if self.bitmap.is_empty() {
@@ -267,16 +230,14 @@ impl Have {
     }
 }
 
-/// Why bytes from a peer are no message. Fault: the peer, or a version that we do not speak.
+/// A decoding failure, caused by a faulty peer or an unsupported version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// Another version.
     #[error("piece protocol version {0} is not {VERSION}")]
     Version(u8),
     /// Too long for its kind, or empty.
     #[error("a piece message of {0} bytes is out of bounds")]
     Length(usize),
-    /// Not the encoding of a message.
     #[error("not a piece message")]
     Malformed,
     /// A list, size or number is beyond its bound.
@@ -292,7 +253,7 @@ pub trait Message: Sized {
     fn decode(bytes: &[u8]) -> Result<Self, WireError>;
 }
 
-/// Bounds what a hostile length can make us set aside.
+/// Limits the allocation that a hostile length can cause.
 const fn configuration() -> Configuration<true, FRAME_BYTES_MAX> {
     Configuration::default().with_preallocation_size_limit::<FRAME_BYTES_MAX>()
 }
@@ -366,7 +327,7 @@ impl Answer {
         }
     }
 
-    /// Page `page` of an outline; [`Answer::NotHere`] if it has none of that number.
+    /// One page of piece hashes, or [`Answer::NotHere`] if `page` is out of range.
     pub fn outline_page(outline: &Outline, page: u16) -> Self {
         let blob = outline.blob();
         match outline.values().chunks(OUTLINE_PAGE_VALUES).nth(usize::from(page)) {

@@ -1,7 +1,7 @@
-//! Machines leave and come back with what they had.
+//! Simulates churn: machines leave and later return with their pieces.
 //!
-//! One in two says goodbye, as when its agent is stopped, and its peers know at once; the others fall silent, as when
-//! power is lost, and a peer's streams with them end when the transport has waited for long enough.
+//! Half shut down cleanly, so their peers know at once. The others go silent, as on power loss, and their streams end
+//! only when the transport times out.
 
 use groundswell_protocol::transfer::PieceSet;
 use groundswell_protocol::transfer::download::Event;
@@ -9,14 +9,13 @@ use groundswell_protocol::transfer::download::Event;
 use super::machine::Machine;
 use super::run::{Happening, Run};
 
-/// How long a machine is away.
 const AWAY_MICROS: u64 = 10_000_000;
 
-/// How long the agent's transport waits for a sign of life.
+/// The idle timeout of the agent's transport.
 const SILENCE_MICROS: u64 = 18_000_000;
 
 impl Run<'_> {
-    /// One of the machines that are there, by lot, leaves. The publisher stays: at first nobody else has the blob.
+    /// Takes a random machine offline. The publisher is exempt, since at first it has the only copy.
     pub(super) fn somebody_leaves(&mut self) {
         let lot = 1 + u32::try_from(self.luck.below(u64::from(self.plan.nodes))).unwrap_or(0);
         let says_goodbye = self.luck.chance(500);
@@ -47,7 +46,7 @@ impl Run<'_> {
         machine.payload_sent = before.payload_sent;
         machine.away = before.away;
         machine.life = before.life + 1;
-        // A burst that was under way still frees the line.
+        // The event that ends a burst in flight is still queued.
         machine.line.is_busy = before.line.is_busy;
         machine.news_at = before.news_at;
         machine.is_here = false;
@@ -60,7 +59,7 @@ impl Run<'_> {
         machine.is_here = true;
         machine.away += self.now - machine.left_at;
         self.begin(node);
-        // Those whom it is linked with see the link come up, and ask it.
+        // Its neighbours see the link come up and contact it.
         let me = self.places.name(node);
         for other in self.places.links(node).to_vec() {
             if self.is_here(other) {
@@ -69,7 +68,7 @@ impl Run<'_> {
         }
     }
 
-    /// A machine sees that its streams with another have ended, if they are still those.
+    /// Machine `at` closes its streams with `peer`, if they still belong to `epoch`.
     pub(super) fn notice_lost(&mut self, at: u32, peer: u32, lives: u32) {
         let name = self.places.name(peer);
         let machine = &mut self.machines[at as usize];

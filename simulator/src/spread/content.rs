@@ -1,6 +1,6 @@
-//! The blob's bytes, which all machines share: a fleet that holds a thousand pieces in progress holds them once.
+//! The simulated blob's bytes, shared by all machines to save memory.
 //!
-//! Every piece has the same bytes. Its values tell it from the others all the same, since they depend on its place.
+//! Every piece has the same bytes. Their hashes still differ, because they depend on the offset.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub(super) struct Content {
     bytes: u64,
     piece: Vec<u8>,
     groups: Vec<Arc<[u8]>>,
-    /// The values of each piece's groups.
+    /// The chaining values of each piece's groups.
     values: Vec<Vec<[u8; 32]>>,
 }
 

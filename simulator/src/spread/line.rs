@@ -1,8 +1,7 @@
-//! A machine's way out: streams that share one line in turns.
+//! A simulated machine's uplink, shared by its streams through a fair queue (RFC 8290, without dropping).
 //!
-//! Turns are those of a fair queue (RFC 8290, without its dropping): a stream that was empty goes first for one
-//! burst, then waits its turn behind the others. So what asks is not held up by pieces for somebody else, and what
-//! waits behind pieces on its own stream waits with them.
+//! A stream that was empty goes first for one burst and then joins the round-robin. So pieces delay messages on their
+//! own stream, but not requests on other streams.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,30 +9,30 @@ use groundswell_protocol::transfer::groups::GROUPS_MAX;
 use groundswell_protocol::transfer::upload::Serve;
 use groundswell_protocol::transfer::wire::{Answer, Ask, Message};
 
-/// What one stream sends before another has its turn.
+/// Bytes a stream sends per turn.
 const BURST_BYTES: u64 = 16 << 10;
 
-/// Bytes that a stream of the agent's takes in before they leave: a receiver's window.
+/// Unsent bytes that a stream accepts: the agent's receive window.
 const BUFFER_BYTES: u64 = 1 << 20;
 
-/// Bytes before each message, which say its length.
+/// The length prefix of each message.
 const LENGTH_BYTES: u64 = 4;
 
-/// Bytes of the message around a piece,
+/// Overhead of a piece message.
 const PIECE_MESSAGE_BYTES: u64 = 49 + LENGTH_BYTES;
 
-/// around a group,
+/// Overhead of a group message.
 const GROUP_MESSAGE_BYTES: u64 = 58 + LENGTH_BYTES;
 
-/// and of the values of a piece's groups before the first.
+/// One chaining value. The first group carries those of the whole piece.
 const VALUE_BYTES: u64 = 32;
 
-/// What goes over a stream. The bytes of a piece are made when it comes.
+/// A message on a stream. Payload bytes are generated only on arrival.
 #[derive(Debug)]
 pub(super) enum What {
     Ask(Ask),
     Answer(Answer),
-    /// Of what was granted: the piece, or one group of it; whether it is the first, with values, and the last.
+    /// A granted piece or one of its groups. The first group carries the chaining values.
     Payload {
         serve: Serve,
         group: Option<u8>,
@@ -43,7 +42,7 @@ pub(super) enum What {
 }
 
 impl What {
-    /// What it weighs on the line, beside the payload.
+    /// Size on the wire, excluding payload.
     pub(super) fn weight(&self) -> u64 {
         let bytes = match self {
             Self::Ask(ask) => ask.encode().len() as u64,
@@ -63,23 +62,23 @@ struct Parcel {
     what: What,
 }
 
-/// A stream: the peer, and whether it is answered on it or asked.
+/// The peer, and whether this stream carries answers rather than asks.
 pub(super) type StreamName = (u32, bool);
 
 struct Stream {
     parcels: VecDeque<Parcel>,
     pushed: u64,
     left: u64,
-    /// Pieces that do not count as sent yet, and where they end.
+    /// Pieces not yet reported as sent, with their end offsets.
     unsent: VecDeque<(Serve, u64)>,
     waits: bool,
-    /// Nothing comes before that.
+    /// No data is delivered before this time.
     opens_at: u64,
-    /// How often both ends had been away when it was opened.
+    /// The pair's epoch when the stream was opened. It changes whenever either end leaves.
     lives: u32,
 }
 
-/// What one burst has brought to its end.
+/// One turn of a stream, with the frames that it completed.
 pub(super) struct Burst {
     pub(super) to: StreamName,
     pub(super) bytes: u64,
@@ -88,7 +87,6 @@ pub(super) struct Burst {
     pub(super) ended: Vec<What>,
 }
 
-/// The way out of one machine.
 #[derive(Default)]
 pub(super) struct Line {
     streams: BTreeMap<StreamName, Stream>,
@@ -98,7 +96,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// How often both ends had been away when the stream was opened; none if there is no stream.
+    /// `None` if the stream is not open.
     pub(super) fn lives(&self, to: StreamName) -> Option<u32> {
         self.streams.get(&to).map(|stream| stream.lives)
     }
@@ -123,7 +121,7 @@ impl Line {
         }
     }
 
-    /// Puts something on a stream that is open.
+    /// Queues a frame, unless the stream is closed.
     pub(super) fn push(&mut self, to: StreamName, bytes: u64, what: What) {
         let Some(stream) = self.streams.get_mut(&to) else { return };
         stream.pushed += bytes;
@@ -136,14 +134,14 @@ impl Line {
         }
     }
 
-    /// A piece on a stream that the transport has taken in since the last call.
+    /// Pops the next piece that has fully entered the transport's buffer.
     pub(super) fn take_sent(&mut self, to: StreamName) -> Option<Serve> {
         let stream = self.streams.get_mut(&to)?;
         let sent = stream.unsent.pop_front_if(|(_, end)| *end <= stream.left + BUFFER_BYTES);
         sent.map(|(serve, _)| serve)
     }
 
-    /// The next burst, of those streams that `flow`. The others keep what they have, and wait no more.
+    /// The next burst from a stream that `flows`. Other streams keep their frames but are descheduled.
     pub(super) fn burst(&mut self, flows: impl Fn(u32, u32) -> bool) -> Option<Burst> {
         loop {
             let to = self.fresh.pop_front().or_else(|| self.turns.pop_front())?;

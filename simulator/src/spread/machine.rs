@@ -1,4 +1,4 @@
-//! One machine: a download, a serving side and a line.
+//! State of one simulated machine: its download, serving side and uplink.
 
 use std::collections::BTreeMap;
 
@@ -10,30 +10,29 @@ use groundswell_protocol::transfer::upload::Upload;
 
 use super::line::Line;
 
-/// A machine.
 pub(super) struct Machine {
-    /// None for the publisher, and when everything has come.
+    /// `None` for the publisher and once complete.
     pub(super) download: Option<Download>,
     pub(super) held: PieceSet,
     pub(super) serving: Serving,
     pub(super) line: Line,
-    /// Who is answered, and when it asked last.
+    /// Peers with an incoming stream, and when each last asked.
     pub(super) answered: BTreeMap<u32, u64>,
     pub(super) is_here: bool,
-    /// How often it left or came back.
+    /// Incremented on each departure.
     pub(super) life: u32,
-    /// When its download is to be woken; the end of time for never.
+    /// The download's next wake-up. `u64::MAX` for none.
     pub(super) wakes_at: u64,
-    /// When its download was last told of parts of what others send.
+    /// When the download last got `Alive` for each peer.
     pub(super) alive_at: BTreeMap<u32, u64>,
-    /// What came and was not told of yet.
+    /// Pieces not yet announced.
     pub(super) news: News,
-    /// When it may be told.
+    /// Earliest time of the next announcement.
     pub(super) news_at: u64,
     pub(super) left_at: u64,
-    /// How long it was away, in all.
+    /// Total time offline.
     pub(super) away: u64,
-    /// For how long it had been there when everything had come.
+    /// Time online until the download completed.
     pub(super) took: Option<u64>,
     pub(super) payload_sent: u64,
 }

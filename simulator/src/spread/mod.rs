@@ -1,16 +1,10 @@
-//! A blob that spreads from one publisher to a fleet, with the downloads and the serving sides of production.
+//! Simulates one blob spreading from a publisher to a fleet, using the agent's own `groundswell_protocol::transfer`.
 //!
-//! One door: [`play`] takes a [`Plan`] and returns an [`Outcome`]. Which piece to ask of whom, and whom to serve, is
-//! decided by `groundswell_protocol::transfer`, the very code of the agent; here are the machines around it, the
-//! lines between them and one queue of what will happen. The same plan gives the same run, to the last piece.
+//! [`play`] turns a [`Plan`] into an [`Outcome`], deterministically. The event loop is in `run`.
 //!
-//! Rooms: `places` says who is where and who is linked with whom; `line` is a machine's way out; `machine` is one
-//! machine; `content` is the blob; `run` lets things happen; `churn` takes machines away and brings them back.
-//!
-//! What is modelled: each machine's line out, of so many bytes a second, shared by its streams in turns as a fair
-//! queue does; the latency of each pair; a round trip more for who is not linked yet; the weight of every message;
-//! a line into each site, if one is given. What is not: packets' headers and losses, processors and disks, lines in.
-//! So what is lost against the bound is lost by choices.
+//! It models each machine's uplink as a fair queue, per-pair latency, a round trip to connect, the size of every
+//! message and optionally a limited link into each site. It ignores packet headers and loss, CPU, disks and machines'
+//! downlinks. So any gap to the lower bound is due to the protocol's decisions.
 
 mod churn;
 mod content;
@@ -23,34 +17,32 @@ mod tests;
 
 use serde::Serialize;
 
-/// Machines that fetch, at most.
+/// Excludes the publisher.
 pub const NODES_MAX: u32 = 100_000;
 
-/// Sites, at most.
 pub const SITES_MAX: u32 = 1_000;
 
-/// What is to be played.
+/// Parameters of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Plan {
-    /// Machines that fetch, 1 to [`NODES_MAX`]; the publisher comes on top.
+    /// Downloading machines, 1 to [`NODES_MAX`], excluding the publisher.
     pub nodes: u32,
     /// Size of the blob.
     pub bytes: u64,
-    /// What every machine's line carries out, in bytes a second; at least 1.
+    /// Each machine's uplink in bytes/s. At least 1.
     pub upload: u64,
-    /// One way between two machines, in the mean, in microseconds.
+    /// Mean one-way latency.
     pub latency_micros: u64,
-    /// The same between two machines of one site.
+    /// Mean one-way latency within a site.
     pub inside_micros: u64,
     /// Sites of equal size; 0 for none. The publisher is in none of them.
     pub sites: u32,
-    /// The machines know the sites, by a label.
+    /// Whether machines know their site.
     pub labelled: bool,
-    /// What the line into each site carries, in bytes a second; none for no bound.
+    /// Bandwidth into each site in bytes/s. `None` for unlimited.
     pub site_line: Option<u64>,
     /// Machines that leave in a minute, in thousandths of all.
     pub churn_permille: u32,
-    /// The seed.
     pub seed: u64,
 }
 
@@ -73,8 +65,8 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// The time that no way of sharing can beat: the publisher sends each byte once, and all together send what all
-    /// receive; and with a line into a site, each byte enters it once.
+    /// Lower bound on the completion time. The publisher must send each byte once, all uplinks together must carry
+    /// every copy, and each byte must enter each site once.
     pub fn bound_micros(&self) -> u64 {
         let micros = |bytes: u128, rate: u64| bytes * 1_000_000 / u128::from(rate.max(1));
         let once = micros(u128::from(self.bytes), self.upload);
@@ -84,7 +76,7 @@ impl Plan {
         u64::try_from(once.max(all).max(enters)).unwrap_or(u64::MAX)
     }
 
-    /// How to play it again.
+    /// The command line that reproduces this run.
     pub fn command(&self) -> String {
         let mut text = format!(
             "swell-sim spread --nodes {} --bytes {}B --upload {}B --latency {}us --seed {}",
@@ -106,28 +98,25 @@ impl Plan {
     }
 }
 
-/// What it came to.
+/// Results of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Outcome {
-    /// When the last machine had everything, in microseconds; who was away is counted by the time it was there.
+    /// Completion time of the slowest machine, excluding its time offline.
     pub micros: u64,
-    /// The same of half of the machines.
     pub median_micros: u64,
-    /// The time that no way of sharing can beat.
+    /// See [`Plan::bound_micros`].
     pub bound_micros: u64,
     /// Payload that the publisher sent.
     pub publisher_bytes: u64,
-    /// Payload that was of no use, of all machines.
+    /// Duplicate payload, over all machines.
     pub wasted_bytes: u64,
-    /// What messages other than pieces weighed, of all machines.
+    /// Bytes other than payload, over all machines.
     pub message_bytes: u64,
     /// Payload that came into each site from outside.
     pub entered: Vec<u64>,
-    /// How often a machine left.
     pub departures: u64,
-    /// Events.
     pub events: u64,
-    /// Of every piece that came: when, to whom, from whom.
+    /// Hash of the time, sender and receiver of every piece delivered.
     pub fingerprint: u64,
 }
 
@@ -137,45 +126,39 @@ impl Outcome {
         self.micros.saturating_mul(1000) / self.bound_micros.max(1)
     }
 
-    /// Copies of a blob of `bytes` that entered the site into which most came, in thousandths.
+    /// The most copies of a blob of `bytes` that entered any one site, in thousandths.
     pub fn copies_permille(&self, bytes: u64) -> u64 {
         self.entered.iter().max().map_or(0, |most| most.saturating_mul(1000) / bytes.max(1))
     }
 }
 
-/// Why a run has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Stuck {
-    /// The plan is out of its bounds.
-    #[error("the plan cannot be played: {0}")]
+    #[error("invalid plan: {0}")]
     Plan(String),
-    /// The blob did not reach everybody within many times the bound, or nothing would happen any more.
+    /// The run hit its time limit or ran out of events.
     #[error("{left} machines lack some of the blob after {milliseconds} ms")]
     Standstill {
-        /// Who lacks something.
+        /// Incomplete machines.
         left: u32,
-        /// When that was seen.
         milliseconds: u64,
     },
 }
 
-/// Plays a plan to its end. `watch` hears now and then which part, in thousandths, of all pieces has come.
-///
-/// # Errors
-/// When the plan is out of bounds, or the blob does not reach everybody.
+/// Runs a plan to completion. `watch` is called periodically with the progress in thousandths.
 pub fn play(plan: &Plan, watch: &mut dyn FnMut(u64)) -> Result<Outcome, Stuck> {
     let refuse = |what: &str| Err(Stuck::Plan(what.to_owned()));
     if plan.nodes == 0 || plan.nodes > NODES_MAX {
-        return refuse("there are 1 to 100,000 machines");
+        return refuse("there must be 1 to 100,000 machines");
     }
     if plan.bytes == 0 || plan.bytes > groundswell_protocol::transfer::BLOB_BYTES_MAX {
-        return refuse("a blob has 1 byte to 4 GiB");
+        return refuse("the blob must be 1 byte to 4 GiB");
     }
     if plan.upload == 0 || plan.site_line == Some(0) {
-        return refuse("a line carries at least a byte a second");
+        return refuse("bandwidth must be at least 1 byte/s");
     }
     if plan.sites > SITES_MAX || plan.sites > plan.nodes {
-        return refuse("there are at most 1,000 sites, each of a machine at least");
+        return refuse("there may be at most 1,000 sites, each with at least one machine");
     }
     run::Run::new(plan).play(watch)
 }

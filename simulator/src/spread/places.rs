@@ -1,17 +1,16 @@
-//! Who is where, and who is linked with whom from the start.
+//! The simulated network: node ids, sites, initial links and latencies.
 
 use groundswell_protocol::identity::{NodeId, PublicKey};
 
 use super::Plan;
 use crate::generator::{Generator, mix};
 
-/// Links that the agent's link keeps up; smaller fleets are fully meshed.
+/// Links per machine, as in the agent. Smaller fleets are fully meshed.
 const LINKS: usize = 24;
 
-/// The publisher's place.
+/// The publisher's machine index.
 pub(super) const PUBLISHER: u32 = 0;
 
-/// The places of a run: 0 is the publisher's, the others fetch.
 pub(super) struct Places {
     names: Vec<NodeId>,
     links: Vec<Vec<u32>>,
@@ -33,7 +32,7 @@ impl Places {
             }
         } else {
             for place in 0..=plan.nodes {
-                // Those who were dialled by others dial so many fewer, and nobody is linked much more than that.
+                // Incoming links count towards the target, and no machine gets far more than that.
                 let mut tries = 8 * LINKS;
                 while links[place as usize].len() < LINKS && tries > 0 {
                     tries -= 1;
@@ -65,12 +64,11 @@ impl Places {
         self.links(one).contains(&other)
     }
 
-    /// The number of a machine's site; none for the publisher, and without sites.
+    /// `None` for the publisher, and if there are no sites.
     pub(super) fn site(&self, place: u32) -> Option<u32> {
         place.checked_sub(1).and_then(|place| place.checked_rem(self.sites))
     }
 
-    /// Everybody of a machine's site.
     pub(super) fn site_of(&self, place: u32) -> Vec<NodeId> {
         let Some(site) = self.site(place) else { return Vec::new() };
         let members = self.names.iter().skip(1 + site as usize).step_by(self.sites.max(1) as usize);
@@ -89,7 +87,7 @@ impl Places {
     }
 }
 
-/// A key that sorts by chance and tells its place.
+/// A key that sorts randomly and encodes the machine index.
 fn name(place: u32, draw: u64) -> NodeId {
     let mut key = [0; 32];
     key[..8].copy_from_slice(&draw.to_be_bytes());
@@ -97,7 +95,6 @@ fn name(place: u32, draw: u64) -> NodeId {
     PublicKey(key)
 }
 
-/// Whose key it is.
 pub(super) fn place(name: &NodeId) -> u32 {
     u32::from_be_bytes(std::array::from_fn(|at| name.0[8 + at]))
 }

@@ -1,4 +1,4 @@
-//! A run: one queue, and what becomes of each entry.
+//! The event loop of the spread simulation. It drives each machine's download and serving side as the agent does.
 
 use std::sync::Arc;
 
@@ -21,24 +21,22 @@ use super::{Outcome, Plan, Stuck};
 use crate::generator::{Generator, mix};
 use crate::world::queue::{Moment, Queue, WORLD};
 
-/// That some of an answer came is told at most this often, as by the agent.
+/// Minimum interval between `Alive` events per peer, as in the agent.
 const ALIVE_MICROS: u64 = 50_000;
 
-/// Streams on which a machine answers, as the agent's; who asked nothing for longest makes room.
+/// Incoming streams per machine, as in the agent. The least recently used is evicted.
 const ANSWERED_MAX: usize = 128;
 
-/// A stream to somebody who is not there cannot be opened: that is said after this.
+/// Timeout for opening a stream to an offline machine.
 const OPENING_MICROS: u64 = 10_000_000;
 
-/// A run that takes so many times the bound, and a minute, stands still.
+/// A run counts as stalled after this multiple of the lower bound, plus [`GRACE_MICROS`].
 const BOUNDS_MAX: u64 = 50;
 const GRACE_MICROS: u64 = 60_000_000;
 
-/// How many events there are between two looks at how far the run is.
 const WATCHED_EVERY: u64 = 1 << 16;
 
 pub(super) enum Happening {
-    /// A machine's line is free again.
     Free(u32),
     Wake(u32),
     News(u32),
@@ -49,7 +47,7 @@ pub(super) enum Happening {
         peer: u32,
         lives: u32,
     },
-    /// Somebody leaves.
+    /// A random machine goes offline.
     Leaves,
     Returns(u32),
 }
@@ -61,13 +59,12 @@ pub(super) struct Arrival {
     what: Vec<What>,
 }
 
-/// A run.
 pub(super) struct Run<'a> {
     pub(super) plan: &'a Plan,
     pub(super) places: Places,
     pub(super) machines: Vec<Machine>,
     pub(super) now: u64,
-    /// Who lacks something.
+    /// Machines that still lack pieces.
     pub(super) left: u32,
     pub(super) departures: u64,
     pub(super) luck: Generator,
@@ -78,7 +75,7 @@ pub(super) struct Run<'a> {
     wasted: u64,
     messages: u64,
     entered: Vec<u64>,
-    /// When the line into each site is free.
+    /// When the link into each site becomes free.
     sites_free: Vec<u64>,
     events: u64,
     fingerprint: u64,
@@ -115,7 +112,6 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Plays it.
     pub(super) fn play(mut self, watch: &mut dyn FnMut(u64)) -> Result<Outcome, Stuck> {
         if self.plan.sites > 0 && self.plan.labelled {
             for place in 1..=self.plan.nodes {
@@ -158,7 +154,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// A machine wants the blob: it asks those whom it is linked with, and some of its site.
+    /// Starts a machine's download from its linked peers and some site members.
     pub(super) fn begin(&mut self, node: u32) {
         let (outline, me) = (self.outline.clone(), self.places.name(node));
         let machine = &mut self.machines[node as usize];
@@ -167,7 +163,7 @@ impl<'a> Run<'a> {
         }
         let seed = mix(self.plan.seed ^ mix(u64::from(node) << 32 | u64::from(machine.life)));
         let (blob, bytes) = (outline.blob(), outline.bytes());
-        // What came before is on the disk, and the outline with it.
+        // A returning machine has the piece hashes on disk with its pieces.
         let outline = (machine.held.held() > 0).then_some(outline);
         let mut download = Download::new(me, blob, bytes, machine.held.clone(), outline, seed);
         if self.plan.sites > 0 && self.plan.labelled {
@@ -221,7 +217,7 @@ impl<'a> Run<'a> {
         if !self.is_here(to) || lives != self.lives(from, to) {
             return;
         }
-        // What is left of streams of an earlier life goes first.
+        // First close any streams left from an earlier boot.
         for answers in [false, true] {
             if let Some(earlier) =
                 self.machines[to as usize].line.lives((from, answers)).filter(|at| *at != lives)
@@ -244,7 +240,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Some of what takes long came: its sender lives.
+    /// Part of a long message arrived, which shows that its sender is alive.
     fn part_came(&mut self, from: u32, to: u32) {
         let told_at = self.machines[to as usize].alive_at.entry(from).or_default();
         if self.now >= *told_at + ALIVE_MICROS {
@@ -275,7 +271,7 @@ impl<'a> Run<'a> {
         self.event(to, Event::Answered { peer, answer });
     }
 
-    /// Something happens to a machine's download.
+    /// Passes an event to a machine's download and carries out the actions.
     pub(super) fn event(&mut self, node: u32, event: Event) {
         let now = Time(self.now / 1000);
         let Some(download) = &mut self.machines[node as usize].download else { return };
@@ -325,7 +321,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Those who lack a piece that came hear of it.
+    /// Announces new pieces to the subscribers that lack them.
     fn tell_news(&mut self, node: u32) {
         let machine = &mut self.machines[node as usize];
         machine.news_at = self.now + NEWS_EVERY.0 * 1000;
@@ -390,7 +386,7 @@ impl<'a> Run<'a> {
         self.send(at);
     }
 
-    /// A stream more on which to answer may be one too many.
+    /// Marks an incoming stream as used, and evicts the idlest if there are too many.
     fn note_asked(&mut self, from: u32, at: u32) {
         let machine = &mut self.machines[at as usize];
         if machine.answered.insert(from, self.now).is_some() || machine.answered.len() <= ANSWERED_MAX {
@@ -407,7 +403,7 @@ impl<'a> Run<'a> {
         self.push(noticed, at, Happening::Lost { at: idlest, peer: at, lives });
     }
 
-    /// Hands pieces whose turn has come to their streams.
+    /// Queues the pieces that are due on their streams.
     pub(super) fn serve(&mut self, node: u32) {
         let now = Time(self.now / 1000);
         while let Some(serve) = self.machines[node as usize].serving.upload.next(now) {
@@ -450,7 +446,7 @@ impl<'a> Run<'a> {
         self.send(node);
     }
 
-    /// Puts something on a stream, which is opened if it is not there.
+    /// Queues a frame, opening the stream if necessary.
     fn put(&mut self, node: u32, to: StreamName, what: What) {
         let lives = self.lives(node, to.0);
         if self.machines[node as usize].line.lives(to).is_none() {
@@ -474,12 +470,12 @@ impl<'a> Run<'a> {
         self.machines[node as usize].line.push(to, u64::from(payload) + weight, what);
     }
 
-    /// How often two machines left or came back, together: streams do not outlive that.
+    /// The sum of both machines' boot counts. A stream is valid only within one epoch.
     pub(super) fn lives(&self, one: u32, other: u32) -> u32 {
         self.machines[one as usize].life + self.machines[other as usize].life
     }
 
-    /// Sends a burst if the line is free.
+    /// Sends a burst if the uplink is free.
     pub(super) fn send(&mut self, node: u32) {
         let machines = &mut self.machines;
         if machines[node as usize].line.is_busy || !machines[node as usize].is_here {

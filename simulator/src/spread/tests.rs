@@ -1,4 +1,4 @@
-//! Small fleets, quickly: that a run repeats itself, what is sent and what is not, and who comes back.
+//! Tests determinism, traffic, sites and churn on small fleets.
 
 use super::*;
 
@@ -66,7 +66,7 @@ fn a_line_into_a_site_bounds_how_soon_the_site_is_done() {
 fn over_narrow_lines_little_comes_in_twice_and_nothing_stands_still() {
     for (nodes, sites, line) in [(12, 3, 64 << 10), (8, 8, 64 << 10), (12, 3, 256 << 10), (40, 4, 128 << 10)]
     {
-        // Means of two: one piece more or less is six parts in a hundred of so little.
+        // Average two seeds, since one piece is 6 % of this blob.
         let plan = |seed| Plan { nodes, sites, site_line: Some(line), bytes: 1 << 20, seed, ..small() };
         let narrow = [1, 2].map(|seed| outcome(&plan(seed)));
         let sum = |of: fn(&Outcome) -> u64| narrow.iter().map(of).sum::<u64>();

@@ -1,9 +1,9 @@
-//! The runtime's clock as the protocol's time.
+//! Converts between the runtime's clock and protocol time.
 
 use groundswell_protocol::time::Time;
 use tokio::time::{Duration, Instant};
 
-/// Counts milliseconds from its making.
+/// Counts milliseconds since it was started.
 #[derive(Clone, Copy)]
 pub struct Clock(Instant);
 
@@ -16,7 +16,7 @@ impl Clock {
         Time(u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// The first instant at which `now` is at least `time`; a far one is capped at a day.
+    /// The instant at which `time` is reached, at most a day ahead.
     pub(super) fn instant(&self, time: Time) -> Instant {
         let ahead = time.since(self.now()).0.min(86_400_000);
         Instant::now() + Duration::from_millis(ahead)

@@ -1,4 +1,4 @@
-//! The engine's disk work, done beside it and reported back.
+//! Runs the engine's disk I/O on blocking threads and reports the results over a channel.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,23 +14,23 @@ use tokio::sync::{Semaphore, mpsc};
 use super::sessions::SessionId;
 use crate::store::blobs::{PartialBlob, StoreError};
 
-/// Jobs at once: enough for syncs to share a flush of the disk, few enough to leave others threads.
+/// Enough for fsyncs to share a disk flush, but few enough to leave threads for others.
 const JOBS_AT_ONCE: usize = 16;
 
-/// A read that takes longer is given up: a network disk that went away answers never.
+/// A network disk that has gone away may never answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Jobs waiting or running at which the engine reads no more from peers.
+/// With this many pending jobs the engine stops reading from peers.
 pub(super) const JOBS_MAX: usize = 128;
 
-/// A blob under way, as the disk had it.
+/// An unfinished blob as found on disk.
 pub(super) struct Prepared {
     pub(super) partial: PartialBlob,
     pub(super) held: PieceSet,
     pub(super) outline: Option<Arc<Outline>>,
 }
 
-/// What a job came to. `fetch` tells a fetch from an earlier, cancelled one of the same blob.
+/// `fetch` distinguishes a fetch from an earlier, cancelled one of the same blob.
 pub(super) enum Done {
     Prepared { blob: Digest, fetch: u64, outcome: Result<Box<Prepared>, StoreError> },
     Written { blob: Digest, fetch: u64, piece: u32, outcome: Result<(), StoreError> },
@@ -42,13 +42,13 @@ pub(super) enum Done {
 pub(super) struct Disk {
     done: mpsc::UnboundedSender<Done>,
     permits: Arc<Semaphore>,
-    /// A thread that hangs in the kernel cannot be ended: so many may.
+    /// Limits the threads stuck in the kernel, which cannot be cancelled.
     hanging: Arc<Semaphore>,
     pending: usize,
 }
 
 impl Disk {
-    /// The channel holds as many outcomes as there are jobs, which the engine bounds by [`JOBS_MAX`].
+    /// The channel is unbounded, but the engine limits jobs to [`JOBS_MAX`].
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Done>) {
         let (done, outcomes) = mpsc::unbounded_channel();
         let (permits, hanging) = (Semaphore::new(JOBS_AT_ONCE), Semaphore::new(2 * JOBS_AT_ONCE));
@@ -78,7 +78,7 @@ impl Disk {
         });
     }
 
-    /// Runs a `job` that reads what may lie on a disk that hangs, and answers `given_up` if that takes too long.
+    /// Runs a read that may hang, and reports `fallback` if it times out.
     pub(super) fn read(&mut self, given_up: Done, job: impl FnOnce() -> Done + Send + 'static) {
         self.pending += 1;
         let (done, permits, hanging) = (self.done.clone(), self.permits.clone(), self.hanging.clone());
@@ -101,7 +101,7 @@ impl Disk {
         });
     }
 
-    /// To be called for each outcome taken from the channel.
+    /// Call for each outcome received from the channel.
     pub(super) fn taken(&mut self) {
         self.pending -= 1;
     }

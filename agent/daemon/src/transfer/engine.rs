@@ -1,5 +1,5 @@
-//! The one task that owns everything: it waits for calls, notes from streams, outcomes from the disk and
-//! deadlines, and hands each to the room that knows it: [`super::fetches`] or [`super::serves`].
+//! The transfer's event loop. One task owns all state and streams, and dispatches commands, stream events, disk
+//! outcomes and deadlines to [`super::fetches`] and [`super::serves`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,22 +25,21 @@ use super::sources::Sources;
 use super::stream::{PieceStream, Streams};
 use super::{Caps, Command, TransferEvent, TransferLimits};
 
-/// Notes from all streams that wait for the engine: at most 4 MiB of pieces.
+/// Queue size for all streams together: at most 4 MiB of pieces.
 const NOTES_MAX: usize = 64;
 
-/// Events that wait for their reader; beyond, reports of corrupt peers are dropped, outcomes never.
+/// Above this many unread events, reports of corrupt peers are dropped. Fetch outcomes never are.
 const OUTBOX_MAX: usize = 4096;
 
-/// How long the opening of a stream may take.
 const OPENING_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// How long a stream of ours that nothing was asked on is kept.
+/// An unused outgoing stream is closed after this.
 const IDLE: Span = Span::seconds(30);
 
-/// How often idle streams, and pieces that nobody has, are looked for.
+/// How often to check for idle streams and shortages.
 const HOUSEKEEPING: Span = Span::seconds(2);
 
-/// A stream that we opened, or are opening: what is written before it is open waits in the queue.
+/// An outgoing stream. Messages are queued until it is open.
 struct AskSession {
     id: SessionId,
     queue: mpsc::Sender<Outgoing>,
@@ -48,7 +47,7 @@ struct AskSession {
     waiting: Option<mpsc::Receiver<Outgoing>>,
     used: Time,
     task: AbortHandle,
-    /// Pieces that came for blobs that are not fetched.
+    /// Pieces received for blobs that are not being fetched.
     unasked: u32,
 }
 
@@ -60,7 +59,7 @@ struct AnswerSession {
     task: AbortHandle,
 }
 
-/// What both rooms use: the way out to peers, disk and caller.
+/// Access to peers, disk and caller, shared by the fetching and serving sides.
 pub(super) struct Ways<S> {
     pub(super) clock: Clock,
     pub(super) board: Arc<Board>,
@@ -77,11 +76,11 @@ pub(super) struct Ways<S> {
     gate: Gate,
     pacing: Pacing,
     sessions: SessionId,
-    /// Peers whose asking stream was given up in this step: the downloads are told at its end.
+    /// Outgoing streams closed in this step. Downloads are notified at its end.
     given_up: Vec<NodeId>,
-    /// Pieces of which some more came in this step: those who asked are told.
+    /// Partial pieces that grew in this step, to be advertised.
     pub(super) begun: Vec<(Digest, Begun)>,
-    /// Peers whose answering stream was closed in this step: the serving side is told at its end.
+    /// Incoming streams closed in this step. The serving side is notified at its end.
     deaf: Vec<NodeId>,
 }
 
@@ -89,9 +88,9 @@ pub(super) struct Engine<S> {
     ways: Ways<S>,
     fetches: Fetches,
     serves: Serves,
-    /// What the operator allows.
+    /// Set by the operator.
     caps: Caps,
-    /// What others of this machine leave of its line, in bytes a second.
+    /// Upload bandwidth that other programs leave unused, in bytes/s.
     left_by_others: Option<u64>,
     notes: mpsc::Receiver<Note>,
     outcomes: mpsc::UnboundedReceiver<Done>,
@@ -141,7 +140,7 @@ impl<S: Streams> Engine<S> {
         }
     }
 
-    /// Runs until every handle is dropped. Ending aborts the streams; the disk jobs under way finish.
+    /// Runs until every handle is dropped. Streams are then aborted, and running disk jobs finish.
     pub(super) async fn run(
         mut self,
         mut commands: mpsc::Receiver<Command>,
@@ -174,7 +173,7 @@ impl<S: Streams> Engine<S> {
         }
     }
 
-    /// What is due after every step: deadlines, uploads that may go, streams that were given up.
+    /// Handles due deadlines, pending uploads and closed streams.
     fn settle(&mut self) {
         self.fetches.wake(&mut self.ways);
         for (blob, begun) in self.ways.begun.drain(..) {
@@ -230,14 +229,14 @@ impl<S: Streams> Engine<S> {
                 self.left_by_others = upload_bytes_per_second;
                 self.pace_uploads();
             }
-            // Whoever asked may have gone away; then nobody needs the answers.
+            // The caller may have stopped waiting for the answer.
             Command::Budget { budget, answer } => drop(answer.send(self.serves.set_budget(&budget))),
             Command::Restore { records } => self.serves.restore_budgets(&records),
             Command::Records { answer } => drop(answer.send(self.serves.budget_records())),
         }
     }
 
-    /// What an operator allows and what others leave hold together.
+    /// Applies the lower of the operator's cap and the background limit.
     fn pace_uploads(&mut self) {
         let caps = self.caps.with_upload_within(self.left_by_others);
         self.ways.pacing.set(&caps);
@@ -316,7 +315,7 @@ impl<S: Streams> Engine<S> {
         }
     }
 
-    /// A peer opened a stream: it replaces an earlier one, whose end may not have been noticed yet.
+    /// A peer's new stream replaces its earlier one, whose end may not have been noticed yet.
     fn came(&mut self, peer: NodeId, stream: PieceStream) {
         if self.ways.conduct.is_dropped(&peer) {
             return;
@@ -332,7 +331,7 @@ impl<S: Streams> Engine<S> {
 }
 
 impl<S: Streams> Ways<S> {
-    /// Sends an ask, opening a stream if there is none; `eager` false sends only on a stream that is there.
+    /// Sends an ask. If there is no stream, opens one only if `may_open`.
     pub(super) fn ask(&mut self, peer: NodeId, message: Outgoing, eager: bool) {
         if self.conduct.is_dropped(&peer) {
             self.given_up.push(peer);
@@ -357,8 +356,7 @@ impl<S: Streams> Ways<S> {
         }
     }
 
-    /// Sends an answer on one stream of a peer; false if that stream is gone. A peer that lets its answers
-    /// pile up loses the stream.
+    /// Returns false if the stream is gone. A peer that lets its answers pile up loses the stream.
     pub(super) fn answer(&mut self, peer: NodeId, session: SessionId, message: Outgoing) -> bool {
         let current = self.answering.get(&peer).filter(|current| current.id == session);
         let Some(sent) = current.map(|current| current.queue.try_send(message)) else { return false };
@@ -369,19 +367,19 @@ impl<S: Streams> Ways<S> {
         sent.is_ok()
     }
 
-    /// The stream on which a peer is answered now.
+    /// The peer's current incoming stream.
     pub(super) fn session_of(&self, peer: NodeId) -> Option<SessionId> {
         self.answering.get(&peer).map(|session| session.id)
     }
 
-    /// Reports to the caller. What may be dropped is dropped when the caller does not read.
+    /// Queues an event for the caller, subject to [`OUTBOX_MAX`].
     pub(super) fn report(&mut self, event: TransferEvent) {
         if self.outbox.len() < OUTBOX_MAX || !matches!(event, TransferEvent::Corrupt { .. }) {
             self.outbox.push_back(event);
         }
     }
 
-    /// A peer served bytes that do not verify. One that does so again and again is dropped for this run.
+    /// Counts corrupt data from a peer, and bans a repeat offender until restart.
     pub(super) fn corrupted(&mut self, peer: NodeId) {
         self.board.offence(Offence::Corrupt);
         if !self.conduct.corrupted(peer) {
@@ -398,7 +396,7 @@ impl<S: Streams> Ways<S> {
         }
     }
 
-    /// Whether one piece more that nobody asked for is too much.
+    /// Counts an unsolicited piece and returns whether the limit is exceeded.
     fn is_flooding(&mut self, peer: NodeId) -> bool {
         self.asking.get_mut(&peer).is_some_and(|session| {
             session.unasked += 1;
@@ -418,7 +416,7 @@ impl<S: Streams> Ways<S> {
         let task = self.tasks.spawn(async move {
             let opening = tokio::time::timeout(OPENING_PATIENCE, streams.open(peer));
             let stream = opening.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-            // The engine may be gone already: then nobody needs the stream.
+            // The engine may already have stopped.
             let _ = notes.send(Note::Opened { peer, session: id, stream }).await;
         });
         let used = self.clock.now();
@@ -446,7 +444,7 @@ impl<S: Streams> Ways<S> {
         self.answering.insert(peer, AnswerSession { id, queue, used: self.clock.now(), task });
     }
 
-    /// Ends our stream to a peer, if it is still this one.
+    /// Closes our stream to a peer if `id` is still current.
     fn close_asking(&mut self, peer: NodeId, id: SessionId) -> bool {
         let closed = self.asking.get(&peer).is_some_and(|session| session.id == id);
         if closed && let Some(session) = self.asking.remove(&peer) {
@@ -473,7 +471,7 @@ impl<S: Streams> Ways<S> {
         session.map(|session| session.used = now).is_some()
     }
 
-    /// Closes the stream from a peer that asked nothing for longest, if there are too many.
+    /// At the stream limit, closes the least recently used incoming stream and returns its peer.
     fn make_answering_place(&mut self) -> Option<NodeId> {
         if self.answering.len() < self.limits.streams.max(1) {
             return None;

@@ -1,4 +1,4 @@
-//! Peers that do what the piece protocol does not allow: refused, counted, scored, within bounds.
+//! Tests that protocol violations are rejected, counted and penalised, with bounded resources.
 
 use groundswell_protocol::transfer::groups::GroupSet;
 use groundswell_protocol::transfer::wire::WireError;
@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 
-/// A peer that answers every ask with what `answer` makes of it.
+/// A peer that replies to each ask with the raw bytes from `answer`.
 pub(super) fn hostile_holder(
     fleet: &Fleet,
     number: u8,
@@ -36,7 +36,7 @@ pub(super) fn framed(answer: &Answer) -> Vec<u8> {
     framed
 }
 
-/// A receiver asks a hostile peer and an honest one: the blob comes, and the offence is counted.
+/// Checks that the offence is counted and that the blob still arrives from an honest peer.
 async fn survives(offence: Offence, answer: impl Fn(Ask) -> Vec<Vec<u8>> + Clone + Send + 'static) {
     let fleet = Fleet::new();
     let blob = content(300_000, 1);
@@ -59,7 +59,7 @@ async fn a_length_that_lies_ends_the_stream_before_memory_is_taken() {
 async fn a_bitmap_of_the_wrong_size_is_refused() {
     survives(Offence::Bound, |ask| {
         let Ask::Ask { blob } = ask else { return Vec::new() };
-        // One bit too many for its size: the same bytes, under a size of fewer pieces.
+        // Keep the bitmap, but patch the size to one with fewer pieces.
         let mut pieces = PieceSet::none(40);
         pieces.insert(3);
         let have = Have::new(blob, 40 * u64::from(PIECE_BYTES), &pieces, Vec::new());
@@ -163,7 +163,7 @@ async fn ten_thousand_requests_at_once_cost_their_sender_its_stream_and_nobody_e
                 break;
             }
         }
-        // Nothing of what was asked for is read: the rest of the stream ends the test's patience, not the node's.
+        // No answer was read so far. Drain the stream, which the node must have closed.
         let mut rest = Vec::new();
         let _ = stream.read_to_end(&mut rest).await;
         rest.len()

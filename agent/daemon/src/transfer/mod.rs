@@ -1,12 +1,11 @@
-//! Moving pieces between peers: fetching blobs from several at once, and serving what is here.
+//! Transfers blobs: fetches from several peers at once and serves what this node has.
 //!
-//! One door: [`Transfer`], a handle on one task that owns all downloads and all serving. What to ask of
-//! whom, and whom to serve, is decided by `groundswell_protocol::transfer`; here bytes move: streams come
-//! from a [`Streams`], content goes to a [`BlobStore`] and comes from it, from blobs under way, and from
-//! any [`Content`]. Each piece is verified before it is kept and again when it is read to be served.
+//! [`Transfer`] is a handle to the one task that does both. `groundswell_protocol::transfer` makes the decisions and
+//! this module does the I/O. It opens streams through [`Streams`], writes to a [`BlobStore`], and serves from the
+//! store, from unfinished blobs and from any [`Content`]. Pieces are verified when received and again when served.
 //!
-//! Deliberately absent: why a blob is wanted, who may take part (the network refuses strangers before
-//! they get a stream), and when to give up: a fetch goes on until it is cancelled.
+//! The caller decides what to fetch and when to cancel: a fetch never times out. The network layer rejects unknown
+//! peers before they get a stream.
 
 mod board;
 mod clock;
@@ -33,7 +32,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::store::Content;
 use crate::store::blobs::{BlobStore, StoreError};
 
-pub use board::{Counters, PEERS_RATED_MAX, PeerTraffic, Progress};
+pub use board::{Counters, Progress};
 pub use offences::{CORRUPTIONS_MAX, Offence, Offences};
 pub use stream::{Duplex, PieceStream, Streams};
 
@@ -43,43 +42,41 @@ pub use pacing::Pacing;
 use board::Board;
 use engine::Engine;
 
-/// Calls that wait for the engine, at most; [`Transfer::fetch_many`] is one call however many it names.
+/// Size of the command queue. [`Transfer::fetch_many`] is one command, however many blobs it lists.
 const COMMANDS_MAX: usize = 1024;
 
-/// Events that wait for their reader in the channel; beyond, the engine keeps them.
+/// Size of the event channel. The engine buffers any overflow.
 const EVENTS_MAX: usize = 256;
 
-/// Blobs wanted at once, at most: those under way and those that wait for their turn.
+/// Limit on active and queued blobs together.
 pub const WANTS_MAX: usize = 262_144;
 
 /// A blob to fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Want {
-    /// Its name.
     pub blob: Digest,
-    /// Its size in bytes, from a source as trusted as the name.
+    /// Must come from a source as trusted as the digest.
     pub bytes: u64,
 }
 
-/// Caps on payload; they may change while the transfer runs. None for no cap.
+/// Payload rate limits, adjustable at run time. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Caps {
-    /// Bytes sent a second, all peers together: within 2 % over any second.
+    /// For all peers together. Holds within 2 % over any second.
     pub upload_bytes_per_second: Option<u64>,
-    /// Bytes received a second, all peers together; a piece that began to come comes whole.
+    /// For all peers together. Enforced per complete piece.
     pub download_bytes_per_second: Option<u64>,
-    /// Bytes sent a second to one peer.
+    /// For each peer.
     pub link_upload_bytes_per_second: Option<u64>,
 }
 
 impl Caps {
-    /// These, and no more sent than so much.
+    /// Lowers the upload cap to `limit`.
     fn with_upload_within(self, most: Option<u64>) -> Self {
         let both = self.upload_bytes_per_second.into_iter().chain(most);
         Self { upload_bytes_per_second: both.min(), ..self }
     }
 
-    /// In words, for logs and screens.
     pub fn words(&self) -> String {
         let rate = |rate: Option<u64>| match rate {
             Some(rate) => format!("{} kB/s", rate / 1000),
@@ -92,17 +89,15 @@ impl Caps {
     }
 }
 
-/// What the operator allows, and what this node is.
 #[derive(Clone, Copy, Debug)]
 pub struct TransferLimits {
     /// The caps at the start.
     pub caps: Caps,
-    /// Blobs fetched at the same time; more wait for their turn. 1 to 64; fewer under a
-    /// low cap. Up to eight small ones count as one.
+    /// Concurrent downloads: 1 to 64, and fewer under a low cap. Up to eight small blobs count as one.
     pub fetches_at_once: usize,
-    /// Streams to peers, and again as many from peers, at most. At least 1.
+    /// Limit on streams in each direction. At least 1.
     pub streams: usize,
-    /// How long pieces are with nobody who can be reached before that is said, in milliseconds.
+    /// How long pieces must be unavailable before a shortage is reported.
     pub fair_ms: u64,
 }
 
@@ -114,26 +109,20 @@ impl Default for TransferLimits {
     }
 }
 
-/// What the transfer reports.
 #[derive(Debug)]
 pub enum TransferEvent {
     /// The blob is complete, verified and in the store.
     Stored {
-        /// The blob.
         blob: Digest,
     },
-    /// The blob cannot be fetched; what came is kept for another attempt. Never for lack of peers.
+    /// The fetch failed locally, never for lack of peers. Received pieces are kept for a retry.
     Failed {
-        /// The blob.
         blob: Digest,
-        /// What stands in the way.
         why: FetchError,
     },
     /// A peer served bytes that do not verify. The fetch goes on without it.
     Corrupt {
-        /// The peer.
         peer: NodeId,
-        /// The blob.
         blob: Digest,
     },
 }
@@ -141,17 +130,16 @@ pub enum TransferEvent {
 /// Why a fetch ended without its blob.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// The store refused it.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Too much is wanted at once. Fault: ours, or an operator's very large release.
+    /// Caused by a bug or a very large release.
     #[error("{WANTS_MAX} blobs are wanted already")]
     TooMany,
 }
 
-/// A call could not be taken: the transfer has ended, or is behind by `COMMANDS_MAX` calls. Nothing changed.
+/// The transfer has stopped or its command queue is full. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the transfer takes no calls now")]
+#[error("the transfer has stopped or its queue is full")]
 pub struct NotTaken;
 
 pub(super) enum Command {
@@ -170,7 +158,7 @@ pub(super) enum Command {
 /// How much may be sent of a release while others can serve it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// The release: its rollout's digest.
+    /// The digest of the release's rollout.
     pub release: Digest,
     /// The multiple of the payload, in thousandths.
     pub permille: u32,
@@ -183,12 +171,11 @@ pub struct Budget {
 pub struct Transfer {
     commands: mpsc::Sender<Command>,
     board: Arc<Board>,
-    clock: Clock,
 }
 
 impl Transfer {
-    /// Starts the transfer of node `me` on the current tokio runtime. Streams that peers open come by
-    /// `incoming`, with the peer's proven identity.
+    /// Starts the transfer on the current tokio runtime. `incoming` yields the streams that peers open, with their
+    /// authenticated identities.
     pub fn start(
         me: NodeId,
         store: BlobStore,
@@ -204,11 +191,11 @@ impl Transfer {
         let sources = sources::Sources::new(store, contents);
         let engine = Engine::new(me, sources, streams, limits, board.clone(), clock);
         tokio::spawn(engine.run(command_queue, incoming, events));
-        (Self { commands, board, clock }, event_queue)
+        (Self { commands, board }, event_queue)
     }
 
-    /// Fetches a blob from `holders` and whoever they name, until it is stored, fails on this node, or is
-    /// cancelled. Wanting it again adds the holders.
+    /// Fetches a blob from `holders` and the peers they introduce, until it is stored, fails locally or is cancelled. A
+    /// repeated call adds holders.
     pub fn fetch(&self, want: Want, holders: Vec<NodeId>) -> Result<(), NotTaken> {
         self.fetch_many(vec![want], holders)
     }
@@ -219,73 +206,64 @@ impl Transfer {
         self.call(Command::Fetch { wants, holders })
     }
 
-    /// Names more peers that may have a wanted blob; no effect if it is not wanted.
+    /// Has no effect if the blob is not wanted.
     pub fn add_holders(&self, blob: Digest, holders: Vec<NodeId>) -> Result<(), NotTaken> {
         self.call(Command::AddHolders { blob, holders })
     }
 
-    /// Wants these blobs no more. What came of them stays in the store until that is cleaned.
+    /// Stops fetching `blobs`. Received pieces stay in the store until it is cleaned.
     pub fn cancel(&self, blobs: Vec<Digest>) -> Result<(), NotTaken> {
         self.call(Command::Cancel { blobs })
     }
 
-    /// Tells peers that asked for these blobs before they were here that they are now, come by another way.
+    /// Notifies subscribers of blobs that reached this node other than by a fetch.
     pub fn announce(&self, blobs: Vec<Digest>) -> Result<(), NotTaken> {
         self.call(Command::Announce { blobs })
     }
 
-    /// Changes the caps.
     pub fn set_caps(&self, caps: Caps) -> Result<(), NotTaken> {
         self.call(Command::SetCaps { caps })
     }
 
-    /// Holds what is sent to what others of this machine leave of its line, beside the caps; `None`: all of it.
+    /// Limits uploads to the bandwidth that other programs leave unused, on top of the caps. `None` lifts the limit.
     pub fn leave_room(&self, upload_bytes_per_second: Option<u64>) -> Result<(), NotTaken> {
         self.call(Command::LeaveRoom { upload_bytes_per_second })
     }
 
-    /// Says who else is of this node's site and there: pieces are brought in once for all of them. Holds for
-    /// blobs that are begun from now on.
+    /// Sets the other live members of this node's site, so that each piece enters it once. Applies to downloads started
+    /// from now on.
     pub fn set_site(&self, site: Vec<NodeId>) -> Result<(), NotTaken> {
         self.call(Command::SetSite { site })
     }
 
-    /// Sets a release's budget, or changes it.
-    ///
-    /// # Errors
-    /// [`NotTaken`], or why the budget cannot be; nothing changed then.
+    /// Sets or changes a release's budget. On either error nothing is changed.
     pub async fn set_budget(&self, budget: Budget) -> Result<Result<(), BudgetError>, NotTaken> {
         let (answer, answered) = oneshot::channel();
         self.call(Command::Budget { budget, answer })?;
         answered.await.map_err(|_| NotTaken)
     }
 
-    /// Takes up the budgets of an earlier run.
+    /// Restores the budgets of an earlier run.
     pub fn restore_budgets(&self, records: Vec<EgressRecord>) -> Result<(), NotTaken> {
         self.call(Command::Restore { records })
     }
 
-    /// The budgets with their accounts, to be kept over restarts.
-    ///
-    /// # Errors
-    /// [`NotTaken`].
+    /// The budgets and their accounts, for persisting across restarts.
     pub async fn budget_records(&self) -> Result<Vec<EgressRecord>, NotTaken> {
         let (answer, answered) = oneshot::channel();
         self.call(Command::Records { answer })?;
         answered.await.map_err(|_| NotTaken)
     }
 
-    /// Blobs under way of which nobody who can be reached has every piece, for some time now.
+    /// Downloads with pieces that have been unavailable for the grace period.
     pub fn shortages(&self) -> Vec<(Digest, Shortage)> {
         self.board.shortages()
     }
 
-    /// How the budgets stand.
     pub fn budgets(&self) -> Vec<EgressReport> {
         self.board.budgets()
     }
 
-    /// How far each blob under way is.
     pub fn progress(&self) -> Vec<Progress> {
         self.board.progress()
     }
@@ -295,14 +273,9 @@ impl Transfer {
         self.board.counters()
     }
 
-    /// What peers did that they may not, since the start.
+    /// Protocol violations by peers since the start.
     pub fn offences(&self) -> Offences {
         self.board.offences()
-    }
-
-    /// Traffic with each peer of late, at most [`PEERS_RATED_MAX`].
-    pub fn peers(&self) -> Vec<PeerTraffic> {
-        self.board.peers(self.clock.now())
     }
 
     fn call(&self, command: Command) -> Result<(), NotTaken> {

@@ -1,46 +1,44 @@
-//! What peers did that the piece protocol does not allow, counted by kind, and what it costs them.
+//! Counts peers' protocol violations by kind, and bans peers that keep serving corrupt data.
 //!
-//! Each is refused where it is found; here it is counted, and laid to its peer. A peer that served bad bytes too
-//! often is dropped for this run: its streams are closed, and it is asked nothing more.
+//! Violations are rejected where they are detected. A ban lasts until restart: the peer's streams are closed and
+//! nothing more is requested from it.
 
 use std::collections::BTreeMap;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::transfer::wire::WireError;
 
-/// Bad pieces and outlines of one peer, of all blobs, after which it is dropped. One blob refuses it at once.
+/// Corruptions, over all blobs, after which a peer is banned. Each download drops it after the first.
 pub const CORRUPTIONS_MAX: u32 = 3;
 
-/// Pieces that came on one stream for blobs that are not fetched, at most: as many as can be under way when they
-/// are cancelled.
+/// Unsolicited pieces tolerated per stream: as many as can be in flight when fetches are cancelled.
 pub(super) const UNASKED_MAX: u32 = 512;
 
-/// Peers whose offences are remembered; the mildest makes room.
+/// The peer with the fewest corruptions is evicted first.
 const PEERS_MAX: usize = 256;
 
-/// What a peer did.
+/// A peer's violation of the piece protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Offence {
-    /// It announced a message longer than any may be.
+    /// Announced an oversized message.
     Length,
-    /// It sent bytes that are no message, or not of this version.
+    /// Sent an undecodable message or another protocol version.
     Malformed,
-    /// A list, bitmap or number in its message is beyond its bound.
+    /// Sent a list, bitmap or number that is out of bounds.
     Bound,
-    /// It says that a blob has another size than the one that was signed.
+    /// Reported a blob size other than the signed one.
     Size,
-    /// It served bytes that do not verify.
+    /// Served bytes that failed verification.
     Corrupt,
-    /// It sent pieces that nobody asked for, again and again.
+    /// Kept sending unsolicited pieces.
     Unasked,
-    /// It did not send a message to its end in time.
+    /// Did not finish a message in time.
     Slow,
-    /// It did not read its answers.
+    /// Did not read its answers.
     Deaf,
 }
 
 impl Offence {
-    /// Every kind.
     pub const ALL: [Self; 8] = [
         Self::Length,
         Self::Malformed,
@@ -52,7 +50,6 @@ impl Offence {
         Self::Deaf,
     ];
 
-    /// Its word in metrics.
     pub fn word(self) -> &'static str {
         match self {
             Self::Length => "length",
@@ -80,7 +77,6 @@ impl Offence {
 pub struct Offences([u64; Offence::ALL.len()]);
 
 impl Offences {
-    /// How often.
     pub fn of(&self, offence: Offence) -> u64 {
         self.0[offence as usize]
     }
@@ -90,14 +86,13 @@ impl Offences {
     }
 }
 
-/// Whom to have nothing to do with any more.
 #[derive(Default)]
 pub(super) struct Conduct {
     corruptions: BTreeMap<NodeId, u32>,
 }
 
 impl Conduct {
-    /// A peer served bad bytes. True if it is dropped for that now.
+    /// Returns true if this corruption triggers the ban.
     pub(super) fn corrupted(&mut self, peer: NodeId) -> bool {
         if self.corruptions.len() >= PEERS_MAX && !self.corruptions.contains_key(&peer) {
             let mildest = self.corruptions.iter().min_by_key(|(_, count)| **count).map(|(peer, _)| *peer);

@@ -1,8 +1,8 @@
-//! Pieces leave at the pace that the caps allow: all streams share one pace, and each has its own.
+//! Enforces the upload caps, both in total and per stream.
 //!
-//! A piece goes out in slices of a few milliseconds, so that a cap holds over any second down to a few
-//! kilobytes, and another flow on the line never waits for a whole piece. Without a cap nothing is sliced.
-//! Only pieces count: what asks and answers weigh is little, and delaying them would delay everything.
+//! Under a cap, a piece is written in slices of a few milliseconds. So the cap holds over any second down to a few
+//! kilobytes, and other traffic never waits behind a whole piece. Control messages are exempt: they are small, and
+//! delaying them would delay everything.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use super::Caps;
 use super::clock::Clock;
 use super::stream::{flush, within_patience, write_message};
 
-/// The pace of everything that is sent.
+/// Shared by all streams.
 #[derive(Clone)]
 pub struct Pacing {
     shared: Arc<Mutex<Shared>>,
@@ -27,7 +27,7 @@ struct Shared {
     per_link: Option<u64>,
 }
 
-/// The pace of one stream within it.
+/// Paces one stream, within the shared cap.
 pub struct LinkPacing {
     pacing: Pacing,
     link: Pace,
@@ -46,7 +46,7 @@ impl Pacing {
         shared.per_link = caps.link_upload_bytes_per_second;
     }
 
-    /// For one more stream.
+    /// Creates the pacer for a new stream.
     pub fn link(&self) -> LinkPacing {
         let per_link = self.shared().per_link;
         LinkPacing { pacing: self.clone(), link: Pace::new(per_link, self.clock.now()) }
@@ -58,8 +58,7 @@ impl Pacing {
 }
 
 impl LinkPacing {
-    /// Writes one message as [`write_message`] does, at the pace that is allowed. Patience is for the peer
-    /// alone: waiting for our own caps does not count.
+    /// A paced [`write_message`]. Time spent waiting for our own caps does not count towards the write timeout.
     pub async fn write(&mut self, to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
         if !self.is_capped() {
             return write_message(to, bytes).await;
@@ -86,7 +85,7 @@ impl LinkPacing {
         shared.all.bytes_per_second().is_some() || shared.per_link.is_some()
     }
 
-    /// How many of `wanted` bytes may leave now, at least one; or when to ask again.
+    /// Grants 1 to `wanted` bytes, or returns when to retry.
     fn take(&mut self, wanted: usize) -> Result<usize, Instant> {
         let (now, wanted) = (self.pacing.clock.now(), wanted as u64);
         let mut shared = self.pacing.shared();
@@ -119,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Sends `messages` on each of `links` streams at once; when bytes came, in milliseconds, and how many.
+    /// Sends `messages` on each of `links` streams at once. Returns the time (ms) and size of each stream's reads.
     async fn send(caps: Caps, links: usize, messages: usize, bytes: usize) -> Vec<Vec<(u64, usize)>> {
         let clock = Clock::start();
         let pacing = Pacing::new(&caps, clock);

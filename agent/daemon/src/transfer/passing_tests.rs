@@ -1,12 +1,11 @@
-//! Pieces that are passed on before they are whole.
+//! Tests relaying of incomplete pieces.
 
 use groundswell_protocol::transfer::groups::{GROUP_BYTES, group_values};
 
 use super::hostile::{framed, hostile_holder};
 use super::*;
 
-/// A holder of all of `content` that gives the first `groups` groups of each piece and then says nothing more, after
-/// `change` of each.
+/// A peer that advertises all of `content` but sends only the first `groups` groups of each piece, altered by `change`.
 fn gives_some(fleet: &Fleet, number: u8, content: Vec<u8>, groups: u8, change: fn(&mut Vec<u8>)) {
     let outline = Outline::of(&content).unwrap();
     hostile_holder(fleet, number, move |ask| match ask {

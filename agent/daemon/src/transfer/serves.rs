@@ -1,4 +1,4 @@
-//! The answering side: what is here, read from the disk piece by piece as its turn comes.
+//! The serving side: answers peers, reads granted pieces from disk and announces new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,17 +23,17 @@ use super::stream::Streams;
 
 pub(super) struct Serves {
     serving: Serving,
-    /// What came and was not told of yet.
+    /// Pieces not yet announced.
     news: BTreeMap<Digest, News>,
-    /// When it may be told.
+    /// Earliest time of the next announcement.
     news_at: Time,
-    /// The budgets may stand otherwise than was last told.
+    /// The budgets may have changed since they were last published.
     budgets_moved: bool,
-    /// Releases of which it was said that their budget does not hold.
+    /// Releases whose budget overrun was already logged as a warning.
     said: BTreeSet<Digest>,
 }
 
-/// What is here of a blob.
+/// What this node holds of a blob.
 struct Here {
     bytes: u64,
     pieces: PieceSet,
@@ -71,7 +71,7 @@ impl Serves {
             if let Err(why) = self.serving.upload.egress.restore(record) {
                 tracing::warn!(
                     release = record.release.short(),
-                    "A budget of an earlier run is left out: {why}."
+                    "Cannot restore a saved budget: {why}."
                 );
             }
         }
@@ -81,17 +81,17 @@ impl Serves {
         self.serving.upload.egress.records()
     }
 
-    /// Tells how the budgets stand, and of what had to be sent beyond one.
+    /// Updates the budget statistics and logs overruns.
     fn tell_budgets<S: Streams>(&mut self, ways: &Ways<S>) {
         if !std::mem::take(&mut self.budgets_moved) || self.serving.upload.egress.is_empty() {
             return;
         }
         while let Some((release, (blob, piece))) = self.serving.upload.egress.take_stranded() {
-            let words = "Nobody else could be asked for a piece: it is sent beyond the release's budget.";
+            let text = "No other peer can serve a piece; sending it beyond the release's budget.";
             if self.said.insert(release) {
-                tracing::warn!(release = release.short(), blob = blob.short(), piece, "{words}");
+                tracing::warn!(release = release.short(), blob = blob.short(), piece, "{text}");
             } else {
-                tracing::debug!(release = release.short(), blob = blob.short(), piece, "{words}");
+                tracing::debug!(release = release.short(), blob = blob.short(), piece, "{text}");
             }
         }
         let budgets = self.serving.upload.egress.reports();
@@ -126,7 +126,7 @@ impl Serves {
             | Ask::Forget { blob } => *blob,
         };
         if matches!(ask, Ask::Ask { .. }) {
-            // Who asks for what we fetch ourselves may soon have pieces for us.
+            // A peer that wants a blob we are fetching may soon have pieces for us.
             fetches.add_holders(blob, &[peer], false, ways);
         }
         if ask.is_of_turns() && !matches!(ask, Ask::MayBring { .. }) {
@@ -161,7 +161,7 @@ impl Serves {
         }
     }
 
-    /// Starts the reading of pieces whose turn has come.
+    /// Starts reading the pieces that are due, then sends announcements.
     pub(super) fn pump<S: Streams>(&mut self, ways: &mut Ways<S>, fetches: &Fetches) {
         while let Some(serve) = self.serving.upload.next(ways.clock.now()) {
             let Some(session) = ways.session_of(serve.peer) else {
@@ -174,7 +174,7 @@ impl Serves {
                 continue;
             }
             if fetches.is_not_written(&blob, piece) {
-                // It was a part when it was granted, and is whole by now or had to make room.
+                // It was partial when granted, and has since been completed or evicted.
                 self.serving.sent(serve, false);
                 ways.answer(serve.peer, session, outgoing(&Answer::NoMore { blob, piece }));
                 continue;
@@ -193,7 +193,7 @@ impl Serves {
         self.tell_budgets(ways);
     }
 
-    /// A piece, or some of it, was read, or could not be. False in the latter case.
+    /// Sends the result of a read. Returns false if the read failed.
     pub(super) fn read<S: Streams>(
         &mut self,
         serve: Serve,
@@ -217,29 +217,25 @@ impl Serves {
         true
     }
 
-    /// A piece left for its peer.
     pub(super) fn sent<S: Streams>(&mut self, serve: Serve, bytes: u64, ways: &Ways<S>) {
-        ways.board.uploaded(ways.clock.now(), serve.peer, bytes);
+        ways.board.uploaded(bytes);
         self.serving.sent(serve, true);
     }
 
-    /// The peer's stream ended.
     pub(super) fn lost(&mut self, peer: NodeId) {
         self.budgets_moved = true;
         self.serving.lost(peer);
     }
 
-    /// There is one piece more: those interested in the blob hear of it soon.
     pub(super) fn gained(&mut self, blob: Digest, piece: u32) {
         self.news.entry(blob).or_default().gained(piece);
     }
 
-    /// There is some more of a piece, and not all: those interested in the blob hear of that soon.
     pub(super) fn begun(&mut self, blob: Digest, begun: Begun) {
         self.news.entry(blob).or_default().begun(begun);
     }
 
-    /// Tells of pieces that came, each to those who may lack it, if the time has come.
+    /// When due, announces new pieces to the subscribers that may lack them.
     fn tell_news<S: Streams>(&mut self, ways: &mut Ways<S>, fetches: &Fetches) {
         let now = ways.clock.now();
         if self.news.is_empty() || now < self.news_at {
@@ -256,7 +252,7 @@ impl Serves {
         }
     }
 
-    /// Tells those interested in a blob what is here of it.
+    /// Sends a blob's current piece set to its subscribers.
     pub(super) fn announce<S: Streams>(&mut self, blob: Digest, ways: &mut Ways<S>, fetches: &Fetches) {
         if let Some(here) = here(&blob, ways, fetches) {
             let have = Have::new(blob, here.bytes, &here.pieces, Vec::new());
@@ -308,7 +304,7 @@ impl Serves {
     }
 }
 
-/// What is here of a blob: of one under way, in the store, or in a slot, in this order.
+/// Looks for a blob among the fetches, then in the store, then in the slots.
 fn here<S: Streams>(blob: &Digest, ways: &Ways<S>, fetches: &Fetches) -> Option<Here> {
     if let Some(fetching) = fetches.fetching(blob) {
         let pieces = fetching.written.cloned().unwrap_or_else(|| nothing_of(fetching.bytes));

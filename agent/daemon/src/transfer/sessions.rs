@@ -1,7 +1,7 @@
-//! The tasks at the two ends of a stream: they turn bytes into notes for the engine and back.
+//! Per-stream tasks that decode incoming messages for the engine and write its outgoing ones.
 //!
-//! A reader waits while the engine is busy, so a flood of messages slows its sender and nothing else. A
-//! writer has a bounded queue; a peer that does not read it empty loses its stream and may come again.
+//! A reader waits while the engine is busy, so a flood slows only its sender. A writer's queue is bounded: a peer that
+//! lets it fill loses the stream, but may reconnect.
 
 use std::io;
 use std::sync::Arc;
@@ -25,16 +25,15 @@ pub(super) const WRITE_QUEUE_MAX: usize = 1024;
 /// Asks that wait to be written on one stream: several for each of hundreds of small blobs.
 pub(super) const ASK_QUEUE_MAX: usize = 4096;
 
-/// How often the engine hears that some of an answer came, or waits for its turn.
+/// How often the engine is notified while an answer is arriving or held back by the cap.
 const ALIVE_EVERY: Duration = Duration::from_millis(50);
 
-/// Read from a stream at once when messages are small; pieces are read past it.
+/// Batches small messages. Pieces bypass the buffer.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Which stream: peers may open another before the end of the first was noticed.
+/// Identifies a stream, since a peer may open another before the end of the first is noticed.
 pub(super) type SessionId = u64;
 
-/// What the ends of streams tell the engine.
 pub(super) enum Note {
     Opened {
         peer: NodeId,
@@ -51,7 +50,7 @@ pub(super) enum Note {
         session: SessionId,
         answer: Answer,
     },
-    /// Some of an answer came.
+    /// Part of an answer arrived.
     Alive {
         peer: NodeId,
         session: SessionId,
@@ -71,13 +70,13 @@ pub(super) enum Note {
 /// One message to write.
 pub(super) struct Outgoing {
     bytes: Vec<u8>,
-    /// It brings bytes of a blob, and so is held to the caps.
+    /// Only payload is subject to the caps.
     is_payload: bool,
-    /// What was granted and ends with it, and how many bytes of the blob that was: its leaving is reported.
+    /// On the last message of a grant: the grant and its payload size, to report once sent.
     serve: Option<(Serve, u64)>,
 }
 
-/// The cap on what comes in, shared by all readers: each waits until its piece is paid for, in turn.
+/// The download cap, shared by all readers, which take turns to wait for it.
 #[derive(Clone)]
 pub(super) struct Gate {
     allowance: Arc<Mutex<Option<Allowance>>>,
@@ -90,7 +89,7 @@ impl Gate {
         Self { allowance: Arc::new(Mutex::new(allowance)), clock }
     }
 
-    /// Changes the cap, for pieces that come after those that wait now.
+    /// Takes effect after the pieces that are already waiting.
     pub(super) fn set(&self, bytes_per_second: Option<u64>) {
         let (allowance, clock) = (self.allowance.clone(), self.clock);
         tokio::spawn(async move {
@@ -102,7 +101,7 @@ impl Gate {
         });
     }
 
-    /// Waits for the turn of `bytes`; calls `waits` now and then meanwhile.
+    /// Waits until the cap allows `bytes`, calling `on_wait` periodically.
     async fn pass(&self, bytes: u64, mut waits: impl FnMut()) {
         let mut allowance = loop {
             match tokio::time::timeout(ALIVE_EVERY, self.allowance.lock()).await {
@@ -120,7 +119,7 @@ impl Gate {
     }
 }
 
-/// The end of a stream that we opened: writes asks, reads answers.
+/// Runs an outgoing stream: writes asks and reads answers.
 pub(super) async fn run_asking(
     peer: NodeId,
     session: SessionId,
@@ -155,7 +154,7 @@ pub(super) async fn run_asking(
     end(peer, session, ended, &notes).await;
 }
 
-/// The end of a stream that a peer opened: reads asks, writes answers.
+/// Runs an incoming stream: reads asks and writes answers.
 pub(super) async fn run_answering(
     peer: NodeId,
     session: SessionId,
@@ -183,7 +182,7 @@ async fn end(peer: NodeId, session: SessionId, ended: io::Result<()>, notes: &mp
     if let Err(why) = ended {
         tracing::debug!(peer = %peer.short(), error = %why, "a piece stream ended");
     }
-    // The engine may be gone already: then nobody needs to know.
+    // The engine may already have stopped.
     let _ = notes.send(Note::Ended { peer, session, offence }).await;
 }
 
@@ -216,12 +215,12 @@ async fn write_all(
     Ok(())
 }
 
-/// A message for a writer.
+/// Encodes a control message.
 pub(super) fn outgoing(message: &impl Message) -> Outgoing {
     Outgoing { bytes: message.encode(), is_payload: false, serve: None }
 }
 
-/// A message of what was granted; with `serve` the last.
+/// Encodes one message of a grant. Pass `serve` with the last.
 pub(super) fn outgoing_payload(answer: &Answer, serve: Option<(Serve, u64)>) -> Outgoing {
     Outgoing { bytes: answer.encode(), is_payload: answer.payload_bytes() > 0, serve }
 }

@@ -1,4 +1,4 @@
-//! Many small blobs, as in a tree of source files.
+//! Tests transfers of many small blobs, as in a source tree.
 
 use super::*;
 

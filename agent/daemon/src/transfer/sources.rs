@@ -1,6 +1,6 @@
-//! Where bytes to serve are found: blob files, blobs under way, and ranges of files in slots.
+//! Reads the bytes to serve from stored blobs, unfinished blobs and file ranges in slots.
 //!
-//! All reading is verified, by the store or here; all calls but [`Sources::locate`] block on the disk.
+//! Every read is verified, here or by the store. All calls except [`Sources::locate`] block on the disk.
 
 use std::collections::VecDeque;
 use std::os::unix::fs::FileExt;
@@ -12,14 +12,14 @@ use groundswell_protocol::transfer::{BLOB_BYTES_MAX, Outline, piece_range};
 use crate::store::blobs::{BlobStore, PartialBlob, outline_of};
 use crate::store::{Content, Located};
 
-/// Outlines of located content that are remembered.
+/// Blobs in slots whose piece hashes are cached.
 const OUTLINES_MAX: usize = 256;
 
 #[derive(Clone)]
 pub(super) struct Sources {
     pub(super) store: BlobStore,
     contents: Arc<[Arc<dyn Content>]>,
-    /// Newest last. Large outlines are as rare as large ranges of slots; chunks have a few values.
+    /// Newest last. Most entries are for chunks, and so are small.
     outlines: Arc<Mutex<VecDeque<Arc<Outline>>>>,
 }
 
@@ -28,13 +28,13 @@ impl Sources {
         Self { store, contents: contents.into(), outlines: Arc::default() }
     }
 
-    /// The size of content that some slot says it has.
+    /// Finds a blob in a slot, without verifying it.
     pub(super) fn locate(&self, blob: &Digest) -> Option<Located> {
         let found = self.contents.iter().find_map(|content| content.locate(blob));
         found.filter(|located| located.bytes <= BLOB_BYTES_MAX)
     }
 
-    /// One verified piece; `None` if it is not here, or no longer what it was.
+    /// Reads and verifies a piece. `None` if it is missing or has changed.
     pub(super) fn read_piece(
         &self,
         blob: &Digest,
@@ -55,7 +55,7 @@ impl Sources {
         }
     }
 
-    /// The outline of content that is here whole.
+    /// The piece hashes of a complete blob.
     pub(super) fn outline(&self, blob: &Digest) -> Option<Arc<Outline>> {
         match self.store.outline(blob) {
             Ok(Some(outline)) => Some(outline),
@@ -89,7 +89,7 @@ impl Sources {
         let file = located.open().ok()?;
         let outline = Arc::new(outline_of(&file, located.offset, located.bytes).ok()?);
         if outline.blob() != *blob {
-            tracing::warn!(blob = %blob.short(), file = %located.path.display(), "a slot's file is not what it was");
+            tracing::warn!(blob = %blob.short(), file = %located.path.display(), "a file in a slot has changed");
             return None;
         }
         let mut outlines = outlines();

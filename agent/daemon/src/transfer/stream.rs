@@ -1,8 +1,7 @@
-//! Streams between two nodes, and messages on them.
+//! Message framing and timeouts on streams between nodes.
 //!
-//! A message on a stream is its length in four bytes, little end first, and then the bytes of
-//! [`groundswell_protocol::transfer::wire`]. Who makes streams is said by [`Streams`]; nothing here
-//! knows of networks.
+//! A frame is a four-byte little-endian length followed by a [`groundswell_protocol::transfer::wire`] message. The
+//! transport is hidden behind [`Streams`].
 
 use std::future::Future;
 use std::io;
@@ -14,30 +13,28 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::offences::Offence;
 
-/// How long one message may take to leave: after that the peer does not read, and its stream is closed.
+/// A write that takes longer means the peer is not reading, and closes the stream.
 const WRITE_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long a message may take to come, besides what its length may take.
 const READ_PATIENCE: Duration = Duration::from_secs(30);
 
-/// At least so fast.
 const READ_BYTES_PER_SECOND_MIN: u64 = 512;
 
-/// What a piece stream can do: both ways, owned by one task or two.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// A stream to or from one peer. Who opened it asks, the other answers.
+/// A stream to or from one peer. The side that opened it asks, and the other answers.
 pub type PieceStream = Box<dyn Duplex>;
 
-/// Somebody who can open streams to peers.
+/// Opens streams to peers.
 pub trait Streams: Clone + Send + Sync + 'static {
-    /// Opens a stream to `peer`, finding a way to it as need be. Fails if there is none now.
+    /// Connects to `peer` if necessary. Fails if it is unreachable now.
     fn open(&self, peer: NodeId) -> impl Future<Output = io::Result<PieceStream>> + Send;
 }
 
-/// Reads one message, and calls `part` whenever some of it has come. `None` at the stream's proper end.
+/// Reads one message, calling `on_progress` as its bytes arrive. `None` at the end of the stream.
 pub(super) async fn read_message<M: Message>(
     from: &mut (impl AsyncRead + Unpin),
     mut part: impl FnMut(),
@@ -71,25 +68,24 @@ pub(super) async fn read_message<M: Message>(
     M::decode(&bytes).map(Some).map_err(|refused| io::Error::new(io::ErrorKind::InvalidData, refused))
 }
 
-/// A message that began to come and does not come to its end.
 #[derive(Debug, thiserror::Error)]
-#[error("the peer did not send its message to the end in time")]
+#[error("the peer did not finish its message in time")]
 pub(super) struct TooSlow;
 
-/// How long a message of `length` bytes may take from its first byte on: enough for the slowest line, or for a cap
-/// of 16 KiB a second shared by all that a peer serves; a byte a second is no way to hold a stream.
+/// Time allowed for a message once it has started. It suffices for the slowest link, or a 16 KiB/s cap shared by all of
+/// a peer's receivers, but a trickle of bytes cannot hold a stream open.
 fn read_patience(length: usize) -> Duration {
     READ_PATIENCE + Duration::from_secs(length as u64 / READ_BYTES_PER_SECOND_MIN)
 }
 
-/// What an end of a stream says about the peer.
+/// The offence, if the peer is to blame for a stream error.
 pub(super) fn offence_of(error: &io::Error) -> Option<Offence> {
     let why = error.get_ref()?;
     let refused = why.downcast_ref::<WireError>().map(|refused| Offence::of(*refused));
     refused.or_else(|| why.downcast_ref::<TooSlow>().map(|_| Offence::Slow))
 }
 
-/// Writes one message's bytes. They are surely under way after a flush.
+/// Writes one frame. The caller must flush.
 pub(super) async fn write_message(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     within_patience(async {
@@ -99,12 +95,11 @@ pub(super) async fn write_message(to: &mut (impl AsyncWrite + Unpin), bytes: &[u
     .await
 }
 
-/// Flushes, with the same patience.
+/// Flushes within the write timeout.
 pub(super) async fn flush(to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
     within_patience(to.flush()).await
 }
 
-/// One step, unless the peer lets it wait for too long.
 pub(super) async fn within_patience(step: impl Future<Output = io::Result<()>>) -> io::Result<()> {
     tokio::time::timeout(WRITE_PATIENCE, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
@@ -119,12 +114,12 @@ mod tests {
     fn patience_is_enough_for_slow_lines_and_not_for_a_byte_a_second() {
         let piece = read_patience(FRAME_BYTES_MAX).as_secs();
         let most = FRAME_BYTES_MAX as u64;
-        assert!(piece * 1024 > most * 2, "{piece} s: a line of 8 kbit/s will do");
+        assert!(piece * 1024 > most * 2, "{piece} s: a link of 8 kbit/s will do");
         assert!(piece < most / 100);
         assert!(read_patience(400).as_secs() < 60);
     }
 
-    /// What becomes of a piece that comes so many bytes a second, and after how many seconds.
+    /// Reads a piece sent at this rate. Returns the result and the seconds taken.
     async fn comes_at(bytes_a_second: usize) -> (io::Result<Option<Answer>>, u64) {
         let (mut near, mut far) = tokio::io::duplex(1024);
         let answer = Answer::Piece { blob: Digest([1; 32]), piece: 3, data: vec![7; 20_000] };
@@ -163,7 +158,7 @@ mod tests {
         };
         assert_eq!(refuse(&u32::MAX.to_le_bytes()).await, Some(Offence::Length));
         assert_eq!(refuse(&[2, 0, 0, 0, 9, 9]).await, Some(Offence::Malformed));
-        assert_eq!(refuse(&[5, 0, 0, 0, 1]).await, None, "cut off: the line may be to blame");
+        assert_eq!(refuse(&[5, 0, 0, 0, 1]).await, None, "cut off: the network may be to blame");
         let mut from = &[0_u8; 0][..];
         assert!(read_message::<Ask>(&mut from, || {}).await.unwrap().is_none());
         let late = io::Error::new(io::ErrorKind::TimedOut, TooSlow);

@@ -1,4 +1,4 @@
-//! Swarms in one process, over in-memory streams and real folders.
+//! Tests swarms in one process, over in-memory streams and real folders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,7 +45,7 @@ fn want(content: &[u8]) -> Want {
 type Door = mpsc::Sender<(NodeId, PieceStream)>;
 type Incoming = mpsc::Receiver<(NodeId, PieceStream)>;
 
-/// Who can be reached.
+/// The reachable nodes.
 #[derive(Clone, Default)]
 struct Net(Arc<Mutex<BTreeMap<NodeId, Door>>>);
 
@@ -112,7 +112,7 @@ impl Fleet {
 }
 
 impl Node {
-    /// Waits until all of `blobs` are stored; returns those named as corrupt meanwhile.
+    /// Waits until all `blobs` are stored. Returns the peers reported as corrupt.
     async fn stored(&mut self, blobs: &[Want]) -> BTreeSet<NodeId> {
         let mut missing: BTreeSet<Digest> = blobs.iter().map(|want| want.blob).collect();
         let mut corrupt = BTreeSet::new();
@@ -139,7 +139,7 @@ impl Node {
     }
 }
 
-/// A peer that says it has the first `held` pieces of a blob and answers requests as `pieces` decides; nothing ends its stream.
+/// A peer that advertises the first `held` pieces and serves them through `pieces`. `None` from it closes the stream.
 fn fake_holder(
     fleet: &Fleet,
     number: u8,
@@ -251,7 +251,7 @@ async fn a_budget_is_kept_counted_and_outlives_the_publisher_s_restart() {
     let again = fleet.node(1);
     again.transfer.restore_budgets(serde_json::from_str(&text).unwrap()).unwrap();
     again.until(|transfer| transfer.budgets() == [report]).await;
-    // The receivers of the first run serve a latecomer, to whom they are named.
+    // A latecomer is referred to the receivers of the first run.
     let mut late = fleet.node(10);
     late.transfer.fetch(want(&blob), vec![again.id]).unwrap();
     late.stored(&[want(&blob)]).await;
@@ -295,7 +295,7 @@ async fn two_sites_take_about_one_copy_each_and_account_for_it() {
         let outside: u64 = counters.iter().map(|c| c.downloaded_bytes - c.site_bytes).sum();
         let permille = outside * 1000 / blob.len() as u64;
         println!("a site of 4 took in {permille} permille");
-        assert!(permille <= 2_000, "{permille} permille; blind it is about 3,000");
+        assert!(permille <= 2_000, "{permille} permille; without sites it is about 3,000");
     }
 }
 
@@ -328,7 +328,7 @@ async fn pieces_that_nobody_has_are_named_and_other_blobs_have_their_turn() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_chunks_travel_together() {
     let mut fleet = Fleet::new();
-    // On a line without end nobody would wait for what others can pass on.
+    // With an unlimited uplink the publisher would serve everyone directly.
     fleet.limits.caps.upload_bytes_per_second = Some(15_000_000);
     let publisher = fleet.node(1);
     fleet.limits.caps.upload_bytes_per_second = None;
@@ -423,7 +423,7 @@ async fn caps_hold_in_both_directions_and_so_does_what_others_leave() {
     for held_by in ["upload", "download", "others"] {
         let mut fleet = Fleet::new();
         let cap = Some(1 << 20);
-        // What others leave is less than the cap: the less of the two holds.
+        // The background limit is below the cap, and the lower one applies.
         fleet.limits.caps.upload_bytes_per_second = match held_by {
             "upload" => cap,
             "others" => Some(16 << 20),
@@ -517,7 +517,7 @@ async fn a_chunk_inside_a_slots_file_is_served_while_it_is_what_it_was() {
     assert_eq!(receiver.transfer.counters().corrupt_pieces, 0);
 }
 
-/// A program can put anything in the place of its files.
+/// A deployed program can replace its files with anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pipe_in_a_files_place_holds_nobody_up() {
     struct Pipe(PathBuf);

@@ -1,4 +1,4 @@
-//! Pieces and groups that come: verified, kept, and told of.
+//! Verifies, stores and acknowledges incoming pieces and groups.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::transfer::news::News;
 use crate::transfer::upload::Serve;
 use crate::transfer::wire::{Answer, Ask};
 
-/// Others hear that some of a piece is here while no more peers than this have it whole: of those beyond they soon have it.
+/// A partial piece is advertised only while at most this many peers have all of it.
 const RARE: u16 = 1;
 
-/// A group as it came.
+/// A received group, not yet verified.
 pub(super) struct Group {
     pub(super) piece: u32,
     pub(super) group: u8,
@@ -24,12 +24,12 @@ pub(super) struct Group {
 }
 
 impl Download {
-    /// Which groups of a piece are here that is not here whole.
+    /// The groups held of an incomplete piece.
     pub fn part(&self, piece: u32) -> GroupSet {
         self.parts.here(piece)
     }
 
-    /// Pieces of which some is here and that hardly anybody has: who asks what is here may hear that they have begun.
+    /// Rare partial pieces to advertise to a new subscriber.
     pub fn begun_pieces(&self) -> News {
         self.parts
             .pieces()
@@ -38,8 +38,7 @@ impl Download {
             .collect()
     }
 
-    /// What goes out for a request that was granted of a piece which is not here whole; `None` if those groups are no
-    /// longer here.
+    /// The answers to a granted request for a partial piece. `None` if its groups are no longer buffered.
     pub fn pass_on(&self, serve: &Serve) -> Option<Vec<Answer>> {
         let part = self.parts.get(serve.piece.1)?;
         let is_here = serve.share.groups.without(self.parts.here(serve.piece.1)).is_empty();
@@ -59,7 +58,7 @@ impl Download {
         let asked = peer.asked.contains_key(&piece);
         let Some(outline) = &self.outline else { return out.push(wasted) };
         if self.held.contains(piece) && !asked {
-            // Its sender counts what is under way.
+            // Acknowledge duplicates too: the sender counts pieces in flight.
             out.push(Action::Send { peer: id, ask: Ask::Came { blob: self.blob, pieces: vec![piece] } });
             return out.push(wasted);
         }
@@ -74,7 +73,7 @@ impl Download {
         self.keep_piece(now, id, piece, data, out);
     }
 
-    /// All of a piece is here, verified, the last of it from `id`.
+    /// Accepts a complete, verified piece whose last bytes came from `id`.
     fn keep_piece(&mut self, now: Time, id: NodeId, piece: u32, data: Vec<u8>, out: &mut Vec<Action>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         out.push(Action::Send { peer: id, ask: Ask::Came { blob: self.blob, pieces: vec![piece] } });
@@ -114,7 +113,7 @@ impl Download {
         out.push(Action::Keep { peer: id, piece, data });
     }
 
-    /// One group of a piece came. Of a piece that is asked of two peers each brings its own; the first of each counts.
+    /// Groups of one piece may arrive from two peers. The first copy of each is kept.
     pub(super) fn group_came(&mut self, now: Time, id: NodeId, came: Group, out: &mut Vec<Action>) {
         let Group { piece, group, values, data } = came;
         let Some(peer) = self.peers.get_mut(&id) else { return };
@@ -146,14 +145,14 @@ impl Download {
         }
     }
 
-    /// Hardly anybody has the piece whole, or nobody of this node's site.
+    /// Whether few peers have the complete piece or, in a site, no member does.
     fn is_rare(&self, piece: u32) -> bool {
         let (holders, most) =
             if self.locality.is_alone() { (&self.availability, RARE) } else { (&self.inside, 0) };
         holders.get(piece as usize).is_some_and(|holders| *holders <= most)
     }
 
-    /// A peer has some of a piece, or some more.
+    /// Records the groups that a peer advertises.
     pub(super) fn begun(&mut self, id: NodeId, begun: Begun) {
         let Begun { piece, here } = begun;
         if piece >= self.held.pieces() || self.held.contains(piece) {
@@ -168,7 +167,7 @@ impl Download {
         }
     }
 
-    /// A peer has given all that it can now of a piece that it has not whole.
+    /// The peer has sent all the groups it currently has of `piece`.
     pub(super) fn no_more(&mut self, now: Time, id: NodeId, piece: u32) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if !peer.asked.contains_key(&piece) {
@@ -178,7 +177,7 @@ impl Download {
             peer.begun.remove(&piece);
         }
         if peer.pieces.contains(piece) && peer.busy_until <= now {
-            // It said that it has it whole.
+            // It advertised the complete piece, so back off before asking again.
             peer.busy_until = now + peer.busy_pause();
         }
         peer.next_since = Some(now);
@@ -198,7 +197,7 @@ mod tests {
     use crate::transfer::wire::Have;
     use crate::transfer::{Outline, PieceSet};
 
-    /// Two pieces of which two peers have nothing whole.
+    /// A download of two pieces from two peers that have neither.
     struct Scene {
         content: Vec<u8>,
         download: Download,
@@ -224,7 +223,7 @@ mod tests {
             self.download.handle(Time(1), Event::Answered { peer: id(peer), answer }, &mut self.out);
         }
 
-        /// A peer says that it has so many groups of the second piece, from the first on.
+        /// The peer advertises the first `groups` groups of the second piece.
         fn begun(&mut self, peer: usize, groups: u8) {
             let here = (0..groups).fold(GroupSet::NONE, GroupSet::with);
             let begun = vec![Begun { piece: 1, here }];
@@ -243,7 +242,7 @@ mod tests {
             self.tell(peer, Answer::Group { blob: self.download.blob(), piece: 1, group, values, data });
         }
 
-        /// Of whom the piece was asked since the last call, and what was said to be here.
+        /// Requests for the second piece since the last call: the peer, and the groups already held.
         fn asked(&mut self) -> Vec<(NodeId, GroupSet)> {
             let asked = self.out.drain(..).filter_map(|action| match action {
                 Action::Send { peer, ask: Ask::Request { piece: 1, here, .. } } => Some((peer, here)),
@@ -266,7 +265,7 @@ mod tests {
         assert!(scene.out.contains(&begun), "others may have it from here");
         assert_eq!(scene.download.part(1), first);
         scene.no_more(1);
-        assert_eq!(scene.asked(), [(id(2), first)], "who said nothing new since is not asked");
+        assert_eq!(scene.asked(), [(id(2), first)], "peer 1 offered nothing new");
         scene.no_more(2);
         assert_eq!(scene.asked(), []);
         scene.begun(1, 1);
@@ -291,6 +290,6 @@ mod tests {
         scene.content[PIECE_BYTES as usize + 3 * GROUP_BYTES as usize] ^= 1;
         scene.group(2, 3);
         assert!(scene.out.contains(&Action::Corrupt { peer: id(2) }));
-        assert_eq!(scene.download.part(1), GroupSet::NONE.with(2), "what is right stays");
+        assert_eq!(scene.download.part(1), GroupSet::NONE.with(2), "verified groups are kept");
     }
 }

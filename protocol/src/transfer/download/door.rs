@@ -1,4 +1,4 @@
-//! What goes into a download and what comes out of it.
+//! The inputs and outputs of a download.
 
 use std::sync::Arc;
 
@@ -7,79 +7,61 @@ use crate::transfer::groups::Begun;
 use crate::transfer::outline::Outline;
 use crate::transfer::wire::{Answer, Ask};
 
-/// What happened.
 #[derive(Debug)]
 pub enum Event {
-    /// A peer may have the blob. `hinted`: the caller says so, not another peer.
+    /// A peer may have the blob.
     Found {
-        /// The peer.
         peer: NodeId,
-        /// Named by the caller.
+        /// Named by the caller rather than by another peer.
         hinted: bool,
     },
-    /// A peer answered, about this blob.
     Answered {
-        /// The peer.
         peer: NodeId,
-        /// Its answer.
         answer: Answer,
     },
-    /// Some of an answer is coming: the peer lives, however long it takes. To be told now and then.
+    /// Part of an answer arrived. Report this periodically so that a slow peer does not time out.
     Alive {
-        /// The peer.
         peer: NodeId,
     },
-    /// A peer says something of who brings a piece into the site: see [`Ask::is_of_turns`].
+    /// See [`Ask::is_lease_message`].
     Said {
-        /// The peer.
         peer: NodeId,
-        /// What it says.
         ask: Ask,
     },
     /// The stream to a peer could not be opened, or ended.
     Lost {
-        /// The peer.
         peer: NodeId,
     },
-    /// The deadline came.
+    /// The deadline was reached.
     Wake,
 }
 
-/// What to do.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send to a peer, opening a stream if there is none.
     Send {
-        /// To whom.
         peer: NodeId,
-        /// What.
         ask: Ask,
     },
-    /// The outline is known and verified: keep it before any piece.
+    /// The piece hashes are verified. Store them before any piece.
     Outlined(Arc<Outline>),
-    /// A verified new piece: write it, then tell those who asked.
+    /// Write a new, verified piece, then notify subscribers.
     Keep {
-        /// From whom.
         peer: NodeId,
-        /// Its number.
         piece: u32,
-        /// Its bytes.
         data: Vec<u8>,
     },
-    /// Some of a piece is here that hardly anybody has: those who asked may hear of it.
+    /// Tell subscribers that some groups of a rare piece are available.
     Begun(Begun),
-    /// Payload that was of no use: a piece that had come already, or a bad one.
+    /// Duplicate or corrupt payload arrived.
     Wasted {
-        /// From whom.
         peer: NodeId,
-        /// How much.
         bytes: u64,
     },
     /// A peer served bytes that do not verify. It is not asked again.
     Corrupt {
-        /// Who.
         peer: NodeId,
     },
-    /// Every piece has been handed out to be kept.
+    /// Every piece has been handed to the driver for storing.
     Complete,
 }

@@ -1,4 +1,4 @@
-//! What is due because of time: who is asked again, what is taken back from whom, and who is told what came.
+//! Timers of a download: peer timeouts, cancelling late requests, endgame requests and progress reports.
 
 use std::collections::BTreeSet;
 
@@ -9,32 +9,31 @@ use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::transfer::wire::{Ask, PIECES_NAMED_MAX};
 
-/// A request is not late before this, however prompt others are.
+/// Minimum time before a request counts as late, however fast other peers are.
 const LATE_FLOOR: Span = Span::milliseconds(500);
-/// While much is missing, nothing is taken back before this: lines are full of other pieces then, and mostly what is late
-/// comes a moment later, and twice.
+/// Grace while many pieces are missing. Links are busy then, so cancelling early mostly causes duplicates.
 const UNHURRIED: Patience = Patience { living: Span::milliseconds(1500), silent: Span::milliseconds(350) };
-/// Near the end nothing else comes meanwhile.
+/// No grace near the end, when nothing else keeps the links busy.
 const HURRIED: Patience = Patience { living: Span(0), silent: Span(0) };
-/// How late a deadline comes when this node stood still.
+/// A wake-up this late means that this node stalled.
 const SLEEP_MIN: Span = Span::milliseconds(50);
-/// How often those who have the blob whole hear what came.
+/// Interval between progress reports to seeders.
 const TELL_EVERY: Span = Span::milliseconds(40);
-/// How many of them, at most.
+/// Seeders notified per interval.
 const TOLD_MAX: usize = 4;
-/// Missing pieces at which, all being asked for, late ones are asked of a second peer too.
+/// With this few pieces missing and all of them requested, late ones are also requested from a second peer.
 pub const ENDGAME_PIECES_MAX: u32 = 32;
 
-/// How long a peer may owe at least what others have.
+/// Minimum wait before a request is moved to another peer.
 struct Patience {
-    /// Without giving any of it, though it is heard of.
+    /// For a peer that responds but delivers no piece.
     living: Span,
-    /// Without a sign of life: it may be gone.
+    /// For a peer that sends nothing and may be gone.
     silent: Span,
 }
 
 impl Download {
-    /// If this was to be woken earlier, it was this node that stood still: peers are not silent for that time.
+    /// A late wake-up means that this node stalled. That time must not count against its peers.
     pub(super) fn make_up_for_own_sleep(&mut self, now: Time) {
         let slept = self.next_deadline().map_or(Span(0), |deadline| now.since(deadline));
         if slept >= SLEEP_MIN {
@@ -66,17 +65,17 @@ impl Download {
         }
     }
 
-    /// How long a request to `id` may take at most, by how long others take.
+    /// How long a request to `id` may take, judging by comparable peers.
     pub(super) fn late(&self, id: &NodeId) -> Option<Span> {
         self.usual.of(self.is_outside(id)).request.estimate().map(|usual| usual.max(LATE_FLOOR))
     }
 
-    /// How long others than `id` take from one piece to the next, once any came.
+    /// The expected gap between pieces from comparable peers. `None` until a piece has arrived.
     pub(super) fn usual_pause(&self, id: &NodeId) -> Option<Span> {
         self.usual.of(self.is_outside(id)).silence()
     }
 
-    /// Takes back from peers what they owe for too long and others have. Whether there was any.
+    /// Cancels overdue requests that another peer can serve. Returns whether there were any.
     pub(super) fn take_back(&mut self, now: Time, out: &mut Vec<Action>) -> bool {
         let mut late_ones: Vec<(NodeId, u32)> = Vec::new();
         let patience = if self.nears_the_end() { HURRIED } else { UNHURRIED };
@@ -111,8 +110,8 @@ impl Download {
         !lagging.is_empty()
     }
 
-    /// Whether a peer that neither lags nor failed of late, nor rests for long, has `piece`, other than `id`. Who is
-    /// outside this node's site does not count where `id` is inside: what is inside may not be asked of it.
+    /// Whether a healthy peer other than `id` can serve `piece` soon. If `id` is in this site only members count, since
+    /// a piece that is in the site may not be requested from outside.
     pub(super) fn is_elsewhere(&self, now: Time, id: NodeId, piece: u32) -> bool {
         let is_inside = self.locality.is_near(&id);
         let mut others = self.peers.iter().filter(|(other, _)| **other != id);
@@ -126,18 +125,17 @@ impl Download {
         })
     }
 
-    /// Whether a peer has `piece` and does not send this node to others for it.
+    /// Whether the peer has `piece` and no referral for it is pending.
     pub(super) fn gives(&self, now: Time, id: &NodeId, peer: &Peer, piece: u32) -> bool {
         let refuses = |refusal: &Refusal| refusal.stands(now, peer, &self.peers, self.late(id));
         peer.pieces.contains(piece) && !peer.refusals.get(&piece).is_some_and(refuses)
     }
 
-    /// Little is missing.
     pub(super) fn nears_the_end(&self) -> bool {
         self.held.pieces() - self.held.held() <= ENDGAME_PIECES_MAX
     }
 
-    /// Near the end: a piece that was asked of one other peer and is late.
+    /// In the endgame, picks a piece that is overdue from exactly one other peer.
     pub(super) fn choose_late(&self, now: Time, id: NodeId) -> Option<u32> {
         if !self.in_endgame() {
             return None;
@@ -154,7 +152,7 @@ impl Download {
         overdue.map(|(piece, _)| *piece)
     }
 
-    /// Everything that is missing has been asked for, and it is little.
+    /// Few pieces are missing, and all of them are requested.
     pub(super) fn in_endgame(&self) -> bool {
         self.taken.is_full() && self.nears_the_end()
     }
@@ -163,7 +161,7 @@ impl Download {
         peer.whole && peer.standing == Standing::Ready && peer.told < self.came.len()
     }
 
-    /// Tells those who have the blob whole what came, so that they see what became of what they gave.
+    /// Reports received pieces to seeders, so they can tell whether their first copies are being relayed.
     pub(super) fn tell_what_came(&mut self, now: Time, out: &mut Vec<Action>) {
         if now < self.tell_at && !self.held.is_full() {
             return;

@@ -1,12 +1,11 @@
-//! The fetching of one blob from whoever has it: rarest piece first, each verified before it is kept.
+//! State machine that downloads one blob from many peers, rarest piece first, and verifies each piece.
 //!
-//! One door: [`Download::handle`] takes an [`Event`] and pushes [`Action`]s; one clock:
-//! [`Download::next_deadline`]. It completes as long as one holder of every piece lives and answers: peers
-//! that fall silent are asked again with growing pauses for ever, referrals are followed and, when they
-//! lead nowhere, answered with the names that were tried.
+//! [`Download::handle`] turns an [`Event`] into [`Action`]s, and [`Download::next_deadline`] says when to wake it. It
+//! completes as long as every piece has a responsive holder: silent peers are retried for ever with backoff, and after
+//! a failed referral the holder is asked again with the list of peers tried.
 //!
-//! A peer that serves a piece or an outline that does not verify is named and never asked again.
-//! Deliberately absent: streams, files, and the giving up, which is the driver's to decide.
+//! A peer that serves a corrupt piece or hash is reported and banned. The driver does the I/O and decides when to give
+//! up.
 
 mod arrival;
 mod door;
@@ -46,35 +45,31 @@ use pages::OutlineFetch;
 use peer::{Peer, Standing};
 use reach::Whom;
 
-/// Peers of one download, at most.
 pub const PEERS_MAX: usize = 64;
-/// Those among them that were named by other peers, at most, so that they cannot crowd out the caller's.
-/// Each peer more must be told of every piece that comes, and in a fleet of hundreds everybody is full of peers: with 48
-/// such news are 5 % of all that is sent, with 16 they are 4 %, and nobody is done later.
+/// Limit on peers learned from other peers, so they cannot crowd out the caller's. Every peer must be told of every new
+/// piece: in a fleet of hundreds that is 5 % of all traffic with 48, and 4 % with 16, at the same speed.
 pub const REFERRED_MAX: usize = 16;
-/// The same where the caller named many, in any case;
+/// Referred peers allowed however many the caller named.
 const REFERRED_MIN: usize = 4;
-/// that is for downloads with at least so many peers in all.
+/// The limit on referred peers shrinks to keep the total near this.
 const ENOUGH_PEERS: usize = 28;
-/// Requests under way at one peer: 512 KiB, which fills 10 MB/s at a round trip of 50 ms.
+/// Requests in flight per peer: 512 KiB, which fills 10 MB/s at a round trip of 50 ms.
 pub const REQUESTS_PER_PEER: usize = 8;
-/// Pieces of one holder that wait on a referral, at most; beyond, it is asked for nothing new.
+/// A holder with this many pending referrals is asked for no new pieces.
 pub const REFUSALS_MAX: usize = 512;
-/// Candidates looked at for one choice; the start is random, so large blobs are sampled.
+/// Candidates examined per choice. The start is random, so large blobs are sampled.
 const CANDIDATES_MAX: usize = 1024;
-/// Peers that are remembered as having served bad bytes.
 const BANNED_MAX: usize = 64;
-/// How long a peer that says it is busy is left alone.
+/// Longest backoff from a busy peer.
 pub(super) const BUSY_PAUSE: Span = Span::milliseconds(500);
-/// When a peer without the blob is asked again; it would tell by itself if it gained a piece.
+/// Retry interval for a peer without the blob. It can be long because peers announce new pieces.
 const ABSENT_PAUSE: Span = Span::seconds(15);
-/// How often referrals and late requests are looked at while there are any.
+/// Poll interval while referrals or requests are pending.
 const TICK: Span = Span::milliseconds(200);
 
 const _: () = assert!(CANDIDATES_MAX > REFUSALS_MAX, "one free candidate is always seen");
 const _: () = assert!(REFERRED_MAX < PEERS_MAX);
 
-/// The state of one blob's fetching.
 pub struct Download {
     me: NodeId,
     blob: Digest,
@@ -82,39 +77,39 @@ pub struct Download {
     outline: Option<Arc<Outline>>,
     outline_fetches: Vec<OutlineFetch>,
     held: PieceSet,
-    /// Pieces of which some is here.
+    /// Groups of incomplete pieces.
     parts: Parts,
-    /// Held or asked for.
+    /// Pieces held or requested.
     taken: PieceSet,
     asked_of: BTreeMap<u32, Vec<NodeId>>,
     availability: Vec<u16>,
     usual: Usual,
-    /// Pieces in the order in which they came.
+    /// In order of arrival.
     came: Vec<u32>,
-    /// When those who have the blob whole may hear of more of them.
+    /// Earliest time of the next progress report to seeders.
     tell_at: Time,
-    /// The least time that an answer took, of all peers.
+    /// Over all peers.
     nearest: Option<Span>,
     peers: BTreeMap<NodeId, Peer>,
     banned: VecDeque<NodeId>,
     random: u64,
     requests_max: usize,
     locality: Locality,
-    /// What came from outside this node's site.
+    /// Limits requests to peers outside the site.
     intake: Intake,
-    /// Requests to peers outside this node's site that are under way. Who is inside never changes in a download.
+    /// Requests in flight to peers outside the site. Membership is fixed for the whole download.
     under_way_outside: usize,
     turns: Turns,
     /// How many peers of the site have each piece.
     inside: Vec<u16>,
-    /// When to be woken, as far as was reckoned last: never later than is right.
+    /// Cached wake-up time. It may be early but is never late.
     deadline: Option<Time>,
     complete: bool,
 }
 
 impl Download {
-    /// Of a blob of `bytes` of which `held` is here already, with the outline if it is known. `entropy`
-    /// breaks ties, so that nodes which start together ask for different pieces.
+    /// Starts or resumes a download, given the pieces already `held`. `entropy` breaks ties, so nodes that start
+    /// together request different pieces.
     pub fn new(
         me: NodeId,
         blob: Digest,
@@ -154,34 +149,30 @@ impl Download {
         }
     }
 
-    /// With at most `requests` pieces (at least 1) asked for and not come, of all peers together: for who
-    /// can take only so much in, and would else mistake its own slowness for theirs.
+    /// Limits the pieces in flight from all peers (at least 1). Otherwise a rate-limited node would mistake its own
+    /// slowness for its peers'.
     pub fn with_requests_max(mut self, requests: usize) -> Self {
         self.requests_max = requests.max(1);
         self
     }
 
-    /// The blob.
     pub fn blob(&self) -> Digest {
         self.blob
     }
 
-    /// Its size.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The pieces that are kept.
     pub fn held(&self) -> &PieceSet {
         &self.held
     }
 
-    /// The outline, once known.
+    /// `None` until fetched and verified.
     pub fn outline(&self) -> Option<&Arc<Outline>> {
         self.outline.as_ref()
     }
 
-    /// Bytes of the pieces that are kept.
     pub fn held_bytes(&self) -> u64 {
         let last = self.held.pieces() - 1;
         let missing_of_last = match piece_range(self.bytes, last) {
@@ -193,23 +184,22 @@ impl Download {
         u64::from(self.held.held()) * u64::from(super::outline::PIECE_BYTES) - missing_of_last
     }
 
-    /// Peers that have some of the blob and answer.
+    /// Counts responsive peers that have at least one piece.
     pub fn ready_peers(&self) -> usize {
         self.peers.values().filter(|peer| peer.standing == Standing::Ready && peer.pieces.held() > 0).count()
     }
 
-    /// Whether a peer is known to have a piece.
     pub fn knows_to_have(&self, peer: &NodeId, piece: u32) -> bool {
         self.peers.get(peer).is_some_and(|peer| peer.pieces.contains(piece))
     }
 
-    /// Everybody known to take part, to be named to others, those that answer first.
+    /// The peers that currently respond.
     pub fn known_peers(&self) -> Vec<NodeId> {
         let ready = self.peers.iter().filter(|(_, peer)| peer.standing == Standing::Ready);
         ready.map(|(id, _)| *id).collect()
     }
 
-    /// Takes an event and pushes what follows from it.
+    /// Handles an event and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Time, event: Event, out: &mut Vec<Action>) {
         if self.complete {
             return;
@@ -285,7 +275,7 @@ impl Download {
         next.into_iter().chain(is_watching.then_some(tick)).min()
     }
 
-    /// A peer may have the blob: it is asked at `ask_at`, if it was not yet.
+    /// Adds a possible holder, to be contacted at `ask_at` unless it already was.
     fn found(&mut self, id: NodeId, hinted: bool, ask_at: Time) {
         if id == self.me || self.banned.contains(&id) {
             return;
@@ -309,13 +299,13 @@ impl Download {
         self.peers.insert(id, Peer::new(hinted, piece_count(self.bytes), ask_at));
     }
 
-    /// Who knows many by itself needs few more.
+    /// The more peers the caller named, the fewer referred ones are needed.
     fn referred_max(&self) -> usize {
         let hinted = self.peers.values().filter(|peer| peer.hinted).count();
         ENOUGH_PEERS.saturating_sub(hinted).clamp(REFERRED_MIN, REFERRED_MAX)
     }
 
-    /// Lets the peer go that failed most; the caller's only for another of the caller's.
+    /// Evicts the peer with the most failures. A hinted peer is evicted only for another hinted one.
     fn make_place(&mut self, for_hinted: bool) -> bool {
         let away = self.peers.iter().filter(|(_, peer)| {
             matches!(peer.standing, Standing::Away(_)) && peer.failures > 0 && (for_hinted || !peer.hinted)
@@ -419,7 +409,7 @@ impl Download {
         }
     }
 
-    /// The peer is gone or silent: nothing is expected of it until it is asked again.
+    /// Releases the requests to a lost or silent peer and schedules a retry.
     fn failed(&mut self, now: Time, id: NodeId) {
         self.let_go(now, id);
         let random = self.next_random();
@@ -444,7 +434,7 @@ impl Download {
         out.push(Action::Corrupt { peer: id });
     }
 
-    /// Takes back everything asked of a peer, and what it was thought to have.
+    /// Releases all requests to a peer and forgets which pieces it has.
     fn let_go(&mut self, now: Time, id: NodeId) {
         self.outline_fetches.retain(|fetch| fetch.peer != id);
         self.set_pieces(now, id, PieceSet::none(piece_count(self.bytes)));
@@ -454,7 +444,7 @@ impl Download {
         }
     }
 
-    /// Says what a peer has; requests for what it has not are taken back.
+    /// Replaces a peer's piece set and releases requests for pieces it lacks.
     fn set_pieces(&mut self, now: Time, id: NodeId, pieces: PieceSet) {
         let is_near = self.locality.is_near(&id);
         let Some(peer) = self.peers.get_mut(&id) else { return };
@@ -478,7 +468,7 @@ impl Download {
         lost.into_iter().for_each(|piece| self.release(now, id, piece));
     }
 
-    /// A request is no longer under way at this peer.
+    /// Ends a request and returns its lease, so that a missing piece can be requested again.
     fn release(&mut self, now: Time, id: NodeId, piece: u32) {
         if !self.locality.is_near(&id) {
             self.turns.give_back(now, piece);
@@ -495,7 +485,7 @@ impl Download {
         }
     }
 
-    /// Forgets a request as far as its peer goes.
+    /// Removes a request from the peer's own bookkeeping only.
     fn is_asked_no_more(&mut self, id: &NodeId, piece: u32) {
         let was_asked = self.peers.get_mut(id).is_some_and(|peer| peer.asked.remove(&piece).is_some());
         if was_asked && self.is_outside(id) {

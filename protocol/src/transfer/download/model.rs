@@ -1,5 +1,4 @@
-//! Swarms in virtual time, for tests: downloads and serving sides joined by messages that take time and get lost
-//! with their peers, over lines that may carry only so much.
+//! Test harness: a swarm in virtual time, with message latency, failing peers and limited uplinks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,20 +13,19 @@ use crate::transfer::upload::{Serve, Upload};
 use crate::transfer::wire::Have;
 use crate::transfer::{Allowance, upload};
 
-/// What happens to a node, and when.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fate {
     Lives,
     Dies(Time),
-    /// Dies, and nobody hears of it: no stream ends.
+    /// Dies without closing its streams.
     Vanishes(Time),
-    /// Is not to be reached from the first time to the second; what was said meanwhile comes then.
+    /// Unreachable between the two times. Messages are delivered afterwards.
     Sleeps(Time, Time),
-    /// Takes what it is given, answers nothing.
+    /// Downloads but never answers.
     Mute,
-    /// Says that it has all pieces from this on, and gives none.
+    /// Advertises all pieces from this index on and serves none.
     Boasts(u32),
-    /// Serves bytes that are not the piece.
+    /// Serves corrupt bytes.
     Lies,
 }
 
@@ -51,30 +49,28 @@ enum Parcel {
     Ask(Ask),
     Answer(Answer, Option<Serve>),
     Lost,
-    /// Some of an answer.
+    /// Part of an answer.
     Part,
-    /// The sender's line is free for what waits.
     LineFree,
 }
 
-/// How often a receiver hears that some of an answer came.
+/// How often a receiver is notified of a partly received answer.
 const PARTS_EVERY: Span = Span::milliseconds(50);
 
-/// Bytes of one stream that leave before those of another.
+/// Bytes a stream sends per turn.
 const QUANTUM: u64 = 4096;
 
-/// What a member can send: answers take their turns by stream. Asks are small and on streams of their own.
+/// Sends answers round-robin by stream. Asks are small and have their own streams, so they bypass it.
 struct Line {
     bytes_per_second: u64,
-    /// Each with what is still to leave of it.
+    /// Queued messages with their unsent byte counts.
     waiting: BTreeMap<NodeId, VecDeque<(u64, Parcel)>>,
     turns: VecDeque<NodeId>,
     is_busy: bool,
-    /// When a receiver last heard that something is coming.
+    /// When each receiver last got a fragment.
     told: BTreeMap<NodeId, Time>,
-    /// What is on the line now.
     leaving: Vec<(NodeId, Parcel)>,
-    /// When it has left, in microseconds.
+    /// End of the current transmission, in microseconds.
     free_at: u64,
 }
 
@@ -97,16 +93,16 @@ pub(super) struct Swarm {
     pub(super) members: BTreeMap<NodeId, Member>,
     mail: BTreeMap<(Time, u64), (NodeId, NodeId, Parcel)>,
     posted: u64,
-    /// When the last parcel posted on a stream arrives.
+    /// Arrival time of the last message on each stream.
     latest: BTreeMap<(NodeId, NodeId), Time>,
     pub(super) delay: Span,
     pub(super) weather: Weather,
     random: u64,
-    /// How many members a site has; 0 for no sites.
+    /// 0 for no sites.
     site: usize,
-    /// Bytes that came into each site from others.
+    /// Bytes that entered each site from outside.
     pub(super) crossed: BTreeMap<usize, u64>,
-    /// Those that nobody waits for.
+    /// Members that need not finish.
     pub(super) ignored: BTreeSet<NodeId>,
 }
 
@@ -115,7 +111,7 @@ pub(super) fn id(number: usize) -> NodeId {
 }
 
 impl Swarm {
-    /// `fates[0]` is the publisher's; everybody else fetches.
+    /// Member 0 is the publisher, and the others download.
     pub(super) fn new(bytes: usize, fates: &[Fate], seed: u64, rate: Option<u64>) -> Self {
         let content: Vec<u8> =
             (0..bytes.div_ceil(8) as u64).flat_map(|word| [(mix(word) % 251) as u8; 8]).take(bytes).collect();
@@ -166,7 +162,7 @@ impl Swarm {
         usize::from(member.0[0] - 1).checked_div(self.site).unwrap_or(0)
     }
 
-    /// Groups the members, in their order, into sites of `size` who know each other; `aware` of it or not.
+    /// Splits the members, in order, into fully connected sites of `size`. Site logic is enabled only if `aware`.
     pub(super) fn set_sites(&mut self, size: usize, aware: bool) {
         self.site = size;
         let all: Vec<NodeId> = self.members.keys().copied().collect();
@@ -202,13 +198,12 @@ impl Swarm {
         self.members.get(&member).is_some_and(|member| member.fate.lives(self.now))
     }
 
-    /// When a member takes in what reaches it at `at`: then, or when it does not stand still any longer.
+    /// When a member handles a message that arrives at `at`, allowing for stalls.
     fn awake_at(&self, member: NodeId, at: Time) -> Time {
         let at = self.members.get(&member).map_or(at, |member| member.fate.awake_at(at));
         self.weather.awake_at(member.0[0], at)
     }
 
-    /// What a member can send a second from now on.
     pub(super) fn set_line(&mut self, number: usize, bytes_per_second: u64) {
         let line = Line {
             bytes_per_second,
@@ -243,7 +238,7 @@ impl Swarm {
         self.travel(from, to, parcel);
     }
 
-    /// What waits on the next stream in turn takes the line, as much as fits into a few packets.
+    /// Sends one quantum from the next stream.
     fn use_line(&mut self, from: NodeId) {
         let now = self.now;
         let Some(line) = self.members.get_mut(&from).and_then(|member| member.line.as_mut()) else { return };
@@ -277,7 +272,7 @@ impl Swarm {
     fn travel(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
         self.random = self.random.wrapping_add(1);
         let at = self.now + self.delay + Span(mix(self.random) % 3) + self.weather.delay(self.random);
-        // One stream keeps its order: never before what was posted on it earlier.
+        // Keep each stream in order.
         let latest = self.latest.get(&(from, to)).copied().unwrap_or_default();
         let at = self.awake_at(to, at.max(latest));
         self.latest.insert((from, to), at);
@@ -387,7 +382,7 @@ impl Swarm {
             }
             let on_a_line = self.member(at).line.is_some();
             if on_a_line {
-                // As with streams whose buffers take whatever comes.
+                // Like a real stream, whose buffer accepts the write at once.
                 self.member(at).serving.sent(serve, true);
             }
             let last = answers.len();
@@ -463,7 +458,7 @@ impl Swarm {
             .min()
     }
 
-    /// Runs until every living receiver is complete, and says when that was.
+    /// Runs until every live receiver is complete, and returns the elapsed time.
     pub(super) fn run(&mut self, limit: Span) -> Result<Span, String> {
         let start = self.now;
         loop {
@@ -473,7 +468,7 @@ impl Swarm {
             let mail = self.mail.keys().next().map(|(at, _)| *at);
             let Some(next) = mail.into_iter().chain(self.next_wake()).min() else {
                 let unfinished: Vec<NodeId> = self.unfinished().collect();
-                return Err(format!("nothing will happen any more; {unfinished:?} wait"));
+                return Err(format!("no events left; {unfinished:?} are incomplete"));
             };
             self.now = self.now.max(next);
             if self.now.since(start) > limit {
@@ -494,7 +489,7 @@ impl Swarm {
                 if due.is_some_and(|due| due <= self.now) {
                     self.event(member, Event::Wake);
                     let next = self.members[&member].download.as_ref().and_then(Download::next_deadline);
-                    assert!(next.is_none_or(|next| next > self.now), "who was woken is due again at once");
+                    assert!(next.is_none_or(|next| next > self.now), "a wake-up must advance the deadline");
                 }
                 self.serve(member);
             }

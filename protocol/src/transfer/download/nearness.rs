@@ -1,22 +1,21 @@
-//! Who is near, by the time that answers take: of two holders of a piece the nearer is asked.
+//! Prefers the nearer of two holders, by minimum observed round trip, which filters out queueing delay.
 //!
-//! A preference, no rule: who is near and has room is asked before who is far, and nobody waits for it. Where all
-//! are about as far away nothing changes. Nobody says how far it is; the least time that an answer took tells, which
-//! no queue makes less.
+//! This is only a preference: a download never waits for a near peer that has no capacity. It has no effect when all
+//! peers are about equally far.
 
 use super::Download;
 use super::peer::Peer;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 
-/// A peer is far if its answers take more than so many times those of the nearest,
+/// A far peer's round trip exceeds the nearest one's by this factor, and by [`FAR_MARGIN`].
 const FAR_TIMES: u64 = 4;
 
-/// and so much longer: on a LAN all are near, whatever the multiples of its microseconds.
+/// Keeps all LAN peers near, whatever the ratio of their round trips.
 const FAR_BEYOND: Span = Span::milliseconds(5);
 
 impl Download {
-    /// An answer of `id` came, to what was asked at `since`.
+    /// Records an answer to a request sent at `since`.
     pub(super) fn note_round_trip(&mut self, now: Time, id: NodeId, since: Time) {
         let took = now.since(since);
         let Some(peer) = self.peers.get_mut(&id) else { return };
@@ -37,9 +36,10 @@ impl Download {
         }
     }
 
-    /// Those to be asked rather than `id`, for what they have: none if it is near itself. Who lags is asked last of all, so
-    /// nobody is passed over for it: near the end each would wait for the other. Nor is a member of the site for who is
-    /// outside, whom leave is needed to ask: there is none for what is inside.
+    /// The peers to prefer over `id`; empty if `id` is near.
+    ///
+    /// Lagging peers are excluded, or near the end each would be skipped for the other. An outside peer is never
+    /// preferred over a site member, since no lease is granted for a piece that is already in the site.
     pub(super) fn nearer_than(&self, now: Time, id: &NodeId) -> Vec<&Peer> {
         if !self.is_far(id) {
             return Vec::new();
@@ -53,7 +53,7 @@ impl Download {
 }
 
 impl Peer {
-    /// Whether `piece` is to be had here.
+    /// Whether the peer has `piece` and has not referred us elsewhere for it.
     pub(super) fn offers(&self, piece: u32) -> bool {
         self.pieces.contains(piece) && !self.refusals.contains_key(&piece)
     }
@@ -72,7 +72,7 @@ mod tests {
 
     const HOLDERS: [NodeId; 2] = [PublicKey([1; 32]), PublicKey([2; 32])];
 
-    /// A download of which two holders have answered after so long, and the page of its outline that it waits for.
+    /// A download whose two holders answered with these delays, and the hash page it is waiting for.
     fn held_by_two(pieces: u32, milliseconds: [u64; 2]) -> (Download, Event) {
         let content = vec![3; pieces as usize * PIECE_BYTES as usize];
         let outline = Arc::new(Outline::of(&content).unwrap());
@@ -95,7 +95,7 @@ mod tests {
         (download, Event::Answered { peer: first.unwrap(), answer: page })
     }
 
-    /// How many pieces are asked of each.
+    /// Counts requests per holder.
     fn requests(out: &[Action]) -> [usize; 2] {
         HOLDERS.map(|holder| {
             let is_request = |action: &&Action| matches!(action, Action::Send { peer, ask: Ask::Request { .. } } if *peer == holder);
@@ -103,8 +103,7 @@ mod tests {
         })
     }
 
-    /// How many pieces are asked at once of each of two holders whose first answers took so long, over a line with room
-    /// for all of them.
+    /// Initial requests to each of two holders with these round trips, given an ample receive window.
     fn asked(pieces: u32, milliseconds: [u64; 2]) -> [usize; 2] {
         let (mut download, page) = held_by_two(pieces, milliseconds);
         (0..8).for_each(|_| download.intake.came(Time(500)));
@@ -118,7 +117,7 @@ mod tests {
         let (mut download, page) = held_by_two(2, [1, 100]);
         download.peers.get_mut(&HOLDERS[0]).unwrap().lags(Time(400));
         let mut out = Vec::new();
-        // It has rested for long enough by then.
+        // Its backoff has expired by then.
         download.handle(Time(5_000), page, &mut out);
         assert_eq!(requests(&out), [0, 2]);
     }

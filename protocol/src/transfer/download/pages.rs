@@ -1,4 +1,4 @@
-//! The outline, which comes page by page before the first piece is asked for.
+//! Fetches a blob's piece hashes, page by page, before any piece is requested.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::transfer::wire::{Ask, OUTLINE_PAGE_VALUES};
 
-/// How long the next page is waited for before another peer is asked for all of them, doubling with each that was asked:
-/// over a narrow line it may take long from anybody.
+/// Wait for the next page before also trying another peer. It doubles per peer, since our own link may be the slow
+/// part.
 const FIRST_PATIENCE: Span = Span::seconds(1);
 
-/// The outline as it comes from one peer.
+/// The pages received from one peer so far.
 pub(super) struct OutlineFetch {
     pub(super) peer: NodeId,
     pages: BTreeMap<u16, Vec<[u8; 32]>>,
-    /// When it was asked for, or a page came.
+    /// Time of the request or of the latest page.
     since: Time,
 }
 
 impl Download {
     fn outline_pages(&self) -> u16 {
         let pages = Outline::values_needed(self.bytes).div_ceil(OUTLINE_PAGE_VALUES);
-        u16::try_from(pages).expect("BUG: an outline has at most 137 pages")
+        u16::try_from(pages).expect("BUG: piece hashes fill at most 137 pages")
     }
 
-    /// Asks one peer, and another when the last that was asked gives nothing: the first to give all of it counts.
+    /// Asks one peer, and another whenever the latest times out. The first complete set wins.
     pub(super) fn ask_outline(&mut self, now: Time, out: &mut Vec<Action>) {
         let patience = FIRST_PATIENCE.times(1 << self.outline_fetches.len().saturating_sub(1).min(6));
         let is_late = |last: &OutlineFetch| last.since + patience <= now;

@@ -1,4 +1,4 @@
-//! What a download knows of one peer: what it has, what was asked of it, how long it takes.
+//! Per-peer state of a download: its pieces, requests in flight, timing, backoff and referrals.
 
 use std::collections::BTreeMap;
 
@@ -10,36 +10,33 @@ use crate::transfer::pieces::PieceSet;
 use crate::transfer::round_trip::RoundTrip;
 use crate::transfer::wire::{Answer, PEERS_NAMED_MAX};
 
-/// How long an answer is waited for before the peer's speed is known.
+/// Used until the peer's speed is known.
 const FIRST_PATIENCE: Span = Span::seconds(10);
-/// Least patience: a busy machine stands still for a second now and then.
+/// A busy machine may stall for a second.
 const PATIENCE_FLOOR: Span = Span::seconds(2);
-/// Most patience: half of what a stream without a sign of life is kept for elsewhere.
+/// Half the time for which a silent stream is kept open.
 const PATIENCE_CEILING: Span = Span::seconds(60);
-/// First pause before a peer that failed is asked again, doubling with each failure.
+/// Initial backoff after a failure. It doubles with each one.
 const RETRY_FLOOR: Span = Span::milliseconds(250);
-/// Longest such pause.
 const RETRY_CEILING: Span = Span::seconds(15);
-/// How long a referral is waited on at the very most, however lively those referred to are.
+/// Longest wait on a referral, even if the referred peers respond.
 const REFERRAL_CEILING: Span = Span::seconds(60);
-/// Least time without a sign of life after which what a peer owes is asked of others too.
+/// Minimum silence before a peer's requests are moved to others.
 const SILENCE_FLOOR: Span = Span::milliseconds(250);
-/// How long a peer that owed pieces for too long is asked for nothing: anybody may stand still once.
+/// Backoff after a peer is first late. It is short because any machine may stall once.
 const FIRST_LAG: Span = Span::seconds(1);
-/// Half of the same for one that did so twice, doubling each time up to 32 s.
+/// Doubled for each repeat, giving 4 s to 32 s.
 const LAG: Span = Span::seconds(2);
-/// Requests that may be under way before the first was answered: what waits there cannot be asked of others, who may
-/// have it sooner.
+/// Requests in flight before the first answer. Kept small because other peers may deliver sooner.
 const FIRST_WINDOW: usize = 2;
-/// How long a peer that says it is busy is left alone, doubling up to [`BUSY_PAUSE`].
+/// Initial backoff from a busy peer. It doubles up to [`BUSY_PAUSE`].
 const FIRST_BUSY_PAUSE: Span = Span::milliseconds(10);
-/// Pieces that come quicker than one in this time are asked for as many at once as may be: their times are too
-/// short to be counted in milliseconds.
+/// Shorter gaps between pieces cannot be measured in milliseconds, so such peers get the full window.
 const BETWEEN_SURE: Span = Span::milliseconds(4);
-/// The same before its habits are known.
+/// Silence threshold until timings are known.
 const FIRST_SILENCE: Span = Span::seconds(5);
 
-/// Pieces of which a peer has some and not all that are remembered, at most.
+/// Partial pieces remembered per peer.
 pub(super) const BEGUN_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,11 +51,11 @@ pub(super) enum Standing {
     Away(Time),
 }
 
-/// What a peer said that it has of a piece.
+/// The groups of a piece that a peer advertised.
 #[derive(Clone, Copy)]
 pub(super) struct Offer {
     pub(super) here: GroupSet,
-    /// It said so since it was last asked.
+    /// Advertised since our last request for the piece.
     pub(super) is_news: bool,
 }
 
@@ -67,41 +64,38 @@ pub(super) struct Peer {
     pub(super) hinted: bool,
     pub(super) standing: Standing,
     pub(super) pieces: PieceSet,
-    /// Pieces of which it has some and not all, at most [`BEGUN_MAX`].
+    /// At most [`PARTIAL_OFFERS_MAX`].
     pub(super) begun: BTreeMap<u32, Offer>,
-    /// Requests under way, and since when.
+    /// Requests in flight, with their send times.
     pub(super) asked: BTreeMap<u32, Time>,
-    /// Outline pages under way.
+    /// Hash pages in flight.
     pub(super) pages: usize,
     pub(super) refusals: BTreeMap<u32, Refusal>,
-    /// Full of requests: nothing more before then.
     pub(super) busy_until: Time,
-    /// Times it was since it last gave a piece.
+    /// Busy answers since its last piece.
     pub(super) busies: u32,
-    /// It had the blob whole when it first said what it has: it hears what came to us.
+    /// It advertised the complete blob, so it gets our progress reports.
     pub(super) whole: bool,
-    /// How much of what came to us it heard of.
+    /// How many of our received pieces were reported to it.
     pub(super) told: usize,
-    /// Since when the next piece is waited for: the one before came, or it was asked for.
+    /// Start of the wait for its next piece: the previous arrival, or the request.
     pub(super) next_since: Option<Time>,
-    /// The least time that a request took.
     soonest: Option<Span>,
-    /// From one piece to the next.
+    /// Time between consecutive pieces.
     between: RoundTrip,
-    /// Late of late: asked for nothing before then.
+    /// End of the backoff for being late.
     lags_until: Time,
-    /// Times it was late since it last was not.
+    /// Times it was late since its last piece.
     lags: u32,
-    /// Silent for longer than it ever is while it owes something: what it owed was taken back.
+    /// Unusually quiet while an answer is outstanding, so its requests may be moved.
     pub(super) silent: bool,
     /// When it was last asked what it has.
     pub(super) asked_at: Time,
-    /// The least time that an answer took.
     pub(super) least: Option<Span>,
-    /// Since when something is owed without a sign of life.
+    /// Start of the current silence, while an answer is outstanding.
     owed_since: Option<Time>,
     pub(super) heard: Time,
-    /// Times it failed since it last gave a piece.
+    /// Failures since its last piece.
     pub(super) failures: u32,
     round_trip: RoundTrip,
 }
@@ -135,31 +129,31 @@ impl Peer {
         }
     }
 
-    /// How long without a sign of life is too long.
+    /// Silence after which the peer counts as failed.
     pub(super) fn patience(&self) -> Span {
         let patience = self.round_trip.estimate().unwrap_or(FIRST_PATIENCE).max(PATIENCE_FLOOR);
         patience.times(1 << self.failures.min(5)).min(PATIENCE_CEILING)
     }
 
-    /// How long one request may take before another peer is asked as well, when nothing else is left to ask.
+    /// In the endgame, how long a request may take before a second peer is asked.
     pub(super) fn hedge(&self) -> Span {
         self.round_trip.mean().times(2).max(Span::seconds(1)).min(PATIENCE_CEILING)
     }
 
-    /// How long it is left alone once more: soon it may have room.
+    /// Counts a busy answer and returns the backoff.
     pub(super) fn busy_pause(&mut self) -> Span {
         let pause = FIRST_BUSY_PAUSE.times(1 << self.busies.min(10)).min(BUSY_PAUSE);
         self.busies += 1;
         pause
     }
 
-    /// The pause before the next attempt, lengthened by up to a quarter so that peers do not march in step.
+    /// Backoff before the next attempt, with up to 25 % jitter so that peers do not retry together.
     pub(super) fn retry_pause(&self, random: u64) -> Span {
         let pause = RETRY_FLOOR.times(1 << self.failures.min(10)).min(RETRY_CEILING);
         Span(pause.0 + random % (pause.0 / 4 + 1))
     }
 
-    /// A piece came: how long that took from its request and from the piece before, if it was asked for.
+    /// Returns the time since the request and since the previous piece. `None` if `piece` was not requested.
     pub(super) fn measured(&mut self, now: Time, piece: u32) -> Option<(Span, Span)> {
         let took = now.since(*self.asked.get(&piece)?);
         let pause = now.since(self.next_since.unwrap_or(now));
@@ -171,19 +165,19 @@ impl Peer {
         Some((took, pause))
     }
 
-    /// It owes pieces for too long: what others have is asked of them, and of this one little and later.
+    /// Backs off from a late peer and shrinks its window.
     pub(super) fn lags(&mut self, now: Time) {
         self.lags_until = now + if self.lags == 0 { FIRST_LAG } else { LAG.times(1 << self.lags.min(4)) };
         self.lags += 1;
     }
 
-    /// Known to give less than others in the same time, or nothing since it last failed.
+    /// Whether it is silent, or was late or failed since its last piece.
     pub(super) fn is_lagging(&self) -> bool {
         self.silent || self.lags > 0 || self.failures > 0
     }
 
-    /// Requests that may be under way: twice what comes in the time that one takes at least, so that the peer never
-    /// waits for us; more would only wait there, and while it waits another peer may have the piece.
+    /// Requests allowed in flight: twice the bandwidth-delay product, so the peer never idles. More would only queue
+    /// there when another peer might serve them.
     fn window(&self) -> usize {
         if self.lags > 0 || self.failures > 0 {
             return 1;
@@ -197,28 +191,27 @@ impl Peer {
         usize::try_from(ahead).unwrap_or(usize::MAX).min(REQUESTS_PER_PEER)
     }
 
-    /// It is asked for nothing before then.
     pub(super) fn rests_until(&self) -> Time {
         self.busy_until.max(self.lags_until)
     }
 
-    /// May be asked for one piece more.
+    /// Whether one more piece may be requested.
     pub(super) fn has_room(&self, now: Time) -> bool {
         self.has_room_beside(now, 0)
     }
 
-    /// The same beside so many that are about to be asked for.
+    /// Like `has_capacity`, with `reserved` requests about to be sent.
     pub(super) fn has_room_beside(&self, now: Time, kept: usize) -> bool {
         self.may_be_asked(now) && self.asked.len() + kept < self.window()
     }
 
-    /// It answers, and there is nothing why it should be left alone.
+    /// Whether it is responsive and not in backoff.
     pub(super) fn may_be_asked(&self, now: Time) -> bool {
         self.standing == Standing::Ready && !self.silent && now >= self.rests_until()
     }
 
-    /// When this peer has been silent for longer than it, or else anybody, takes from one piece to the next, while
-    /// it owes something. `usual`: how long others take.
+    /// When the peer will count as silent, if an answer is outstanding. Uses its own gap between pieces, or else
+    /// `usual`, that of other peers.
     pub(super) fn silence(&self, usual: Option<Span>) -> Option<Time> {
         let habit = self.between.settled().or(usual).unwrap_or(FIRST_SILENCE).max(SILENCE_FLOOR);
         self.owed_since
@@ -226,19 +219,19 @@ impl Peer {
             .map(|since| since + habit)
     }
 
-    /// Whether it is silent, and owes for `least` without a sign of life.
+    /// Whether it is marked silent and has not answered for at least `least`.
     pub(super) fn is_silent_for(&self, now: Time, least: Span) -> bool {
         self.silent && self.owed_since.is_some_and(|since| since + least <= now)
     }
 
-    /// What was waited for is waited for from later on.
+    /// Discounts the time for which this node was stalled.
     pub(super) fn excuse(&mut self, now: Time, slept: Span) {
         let later = |since: Time| (since + slept).min(now);
         self.owed_since = self.owed_since.map(later);
         self.next_since = self.next_since.map(later);
     }
 
-    /// When that was asked for to which `answer` answers; none for what comes unasked.
+    /// When the matching request was sent, if `answer` is usable as a round-trip sample.
     pub(super) fn since(&self, answer: &Answer) -> Option<Time> {
         match answer {
             Answer::Have(_) | Answer::NotHere { .. } => {
@@ -253,7 +246,6 @@ impl Peer {
         }
     }
 
-    /// A sign of life.
     pub(super) fn heard(&mut self, now: Time) {
         self.silent = false;
         self.heard = now;
@@ -261,7 +253,7 @@ impl Peer {
         self.note_owed(now);
     }
 
-    /// To be called when something was asked or answered.
+    /// Call after every request or answer.
     pub(super) fn note_owed(&mut self, now: Time) {
         let asked = !self.asked.is_empty() || self.pages > 0;
         let owed = self.standing == Standing::Asked || asked || self.silent;
@@ -269,8 +261,8 @@ impl Peer {
         self.next_since = (!self.asked.is_empty()).then(|| self.next_since.unwrap_or(now));
     }
 
-    /// Whether it may still come by a piece that `holder` gave to it, or is about to, before `since`. `limit`: how long who
-    /// failed counts after its last sign of life.
+    /// Whether it may still receive a piece that `holder` granted it before `since`. A failed peer counts for `limit`
+    /// after it was last seen.
     fn may_come_by(&self, now: Time, since: Time, holder: &Self, limit: Span) -> bool {
         match self.standing {
             Standing::Away(_) => self.failures == 0,
@@ -283,7 +275,7 @@ impl Peer {
         }
     }
 
-    /// When this peer has been silent for too long, or is to be asked again.
+    /// When the peer times out or is due for a retry.
     pub(super) fn deadline(&self) -> Option<Time> {
         match self.standing {
             Standing::Absent(until) | Standing::Away(until) => Some(until),
@@ -292,25 +284,25 @@ impl Peer {
     }
 }
 
-/// A piece that a holder referred to others, and what came of it.
+/// State of a request that a holder referred to other peers.
 #[derive(Default)]
 pub(super) struct Refusal {
-    /// Whom to wait for; none while the holder itself is asked again.
+    /// Peers to wait for. Empty while the holder is asked again.
     pub(super) referred: Vec<NodeId>,
-    /// Whom we waited for in vain.
+    /// Peers that did not deliver.
     pub(super) tried: Vec<NodeId>,
     pub(super) since: Time,
 }
 
 impl Refusal {
-    /// Takes a referral. False if it names nobody new: the holder has nothing to offer.
+    /// Records a referral. Returns false if all its peers were already tried.
     pub(super) fn refer(&mut self, now: Time, peers: Vec<NodeId>) -> bool {
         self.referred = peers.into_iter().filter(|peer| !self.tried.contains(peer)).collect();
         self.since = now;
         !self.referred.is_empty()
     }
 
-    /// Counts `peers` as tried. Whether any was not yet.
+    /// Marks `peers` as tried. Returns whether any was new.
     pub(super) fn rule_out(&mut self, peers: Vec<NodeId>) -> bool {
         let before = self.tried.len();
         for peer in peers {
@@ -321,20 +313,20 @@ impl Refusal {
         self.tried.len() > before
     }
 
-    /// Gives those up that were waited for.
+    /// Marks the awaited peers as tried.
     pub(super) fn give_up(&mut self) {
         self.tried.append(&mut self.referred);
         let surplus = self.tried.len().saturating_sub(PEERS_NAMED_MAX);
         self.tried.drain(..surplus);
     }
 
-    /// No more names fit into a request: from now on we insist.
+    /// Whether `tried` fills a request, so that we must insist.
     pub(super) fn is_exhausted(&self) -> bool {
         self.tried.len() >= PEERS_NAMED_MAX
     }
 
-    /// Whether anybody referred to may still come by the piece from `holder`, who referred us and may be
-    /// as slow with them as with us. `late`: how long a request may take.
+    /// Whether a referred peer may still get the piece from `holder`, which may be as slow for it as for us. `late` is
+    /// the request timeout.
     pub(super) fn stands(
         &self,
         now: Time,
@@ -346,7 +338,7 @@ impl Refusal {
         now < self.since + limit
             && self.referred.iter().any(|referred| match peers.get(referred) {
                 Some(peer) => peer.may_come_by(now, self.since, holder, limit),
-                // No place for it among the peers: who is there will have the piece from it.
+                // It did not fit in the peer table, but our peers will get the piece from it.
                 None => now < self.since + holder.patience(),
             })
     }

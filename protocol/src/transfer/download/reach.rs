@@ -1,4 +1,4 @@
-//! What is asked of whom: the rarest of what a peer has, and what nobody has.
+//! Piece selection: chooses which piece to request from which peer, rarest first.
 
 use super::peer::{Peer, Standing};
 use super::{Action, CANDIDATES_MAX, Download, Event, REFUSALS_MAX, mix};
@@ -8,11 +8,11 @@ use crate::transfer::groups::Begun;
 use crate::transfer::upload::SMALL_BYTES_MAX;
 use crate::transfer::wire::{Answer, Ask};
 
-/// Of a small blob who is named by others is asked after this, if it did not come meanwhile from those whom the caller
-/// named: in a small fleet that asks each other, streams cost more than all of the blob.
+/// For a small blob, the delay before contacting peers learned from others. It usually arrives first, and opening the
+/// streams would cost more than the blob.
 const SMALL_PAUSE: Span = Span::milliseconds(200);
 
-/// Who can have become able to be asked for more, by an event.
+/// The peers to which an event may allow new requests.
 #[derive(Clone, Copy)]
 pub(super) enum Whom {
     All,
@@ -21,7 +21,7 @@ pub(super) enum Whom {
 }
 
 impl Download {
-    /// Most events are news: those are cheap, or a large fleet would do nothing but look at them.
+    /// Avoids scanning every peer on news, which make up most events in a large fleet.
     pub(super) fn concerned(&self, event: &Event) -> Whom {
         match event {
             Event::Answered { answer: Answer::News { gained, begun, .. }, peer } => {
@@ -33,8 +33,7 @@ impl Download {
         }
     }
 
-    /// Whether a peer that answers has more pieces for which it is not to be asked now, and nothing else is due: most events
-    /// are that, and they change nothing but what is known.
+    /// Fast path: whether the event is news that cannot lead to a request, with nothing else due.
     pub(super) fn is_only_news(&self, now: Time, event: &Event) -> bool {
         let Event::Answered { peer, answer: Answer::News { gained, begun, .. } } = event else {
             return false;
@@ -43,14 +42,14 @@ impl Download {
         self.nothing_is_due(now, peer) && (self.are_taken(gained, begun) || has_no_room())
     }
 
-    /// Who sends one group of a piece while nothing else is due. Unless it ends the piece or is wrong, nothing changes but
-    /// what is here of it.
+    /// Fast path: the sender, if the event is one group and nothing else is due. Only the buffer changes, unless the
+    /// group is corrupt or completes the piece.
     pub(super) fn is_only_a_group(&self, now: Time, event: &Event) -> Option<NodeId> {
         let Event::Answered { peer, answer: Answer::Group { .. } } = event else { return None };
         self.nothing_is_due(now, peer).then_some(*peer)
     }
 
-    /// Whether nothing has to be done now because of time, or because `peer` speaks again.
+    /// Whether no timer is due and `peer` was already responsive.
     fn nothing_is_due(&self, now: Time, peer: &NodeId) -> bool {
         let is_ready = |peer: &Peer| peer.standing == Standing::Ready && !peer.silent;
         self.deadline.is_some_and(|deadline| now < deadline) && self.peers.get(peer).is_some_and(is_ready)
@@ -61,8 +60,8 @@ impl Download {
         gained.iter().chain(begun).all(|piece| self.taken.contains(*piece))
     }
 
-    /// One request a peer in turn until nobody can be asked for anything, then the same of those who mind turns and so are
-    /// known to all of a large site, and then of those who are far.
+    /// Sends requests round-robin until no peer can take more. Near peers go first, then the coordinators of a large
+    /// site, which every member knows, then far peers.
     pub(super) fn ask_pieces(&mut self, now: Time, whom: Whom, out: &mut Vec<Action>) {
         if self.outline.is_none() {
             return;
@@ -106,12 +105,12 @@ impl Download {
         }
     }
 
-    /// Whether a peer has anything that is neither here nor asked for.
+    /// Whether the peer has anything that is neither held nor requested.
     fn has_something(&self, peer: &Peer) -> bool {
         peer.pieces.without(&self.taken).next().is_some() || self.begun_by(peer).next().is_some()
     }
 
-    /// `beside`: requests that are about to be made of it.
+    /// The peer, if it can take a request on top of `reserved` upcoming ones.
     pub(super) fn may_ask(&self, now: Time, id: NodeId, beside: usize) -> Option<&Peer> {
         if self.asked_of.len() >= self.requests_max || !self.has_line_to(now, &id) {
             return None;
@@ -119,14 +118,14 @@ impl Download {
         self.peers.get(&id).filter(|peer| peer.has_room_beside(now, beside))
     }
 
-    /// The rarest piece that this peer has and nobody was asked for. `open`: not one that may be asked of it now, but
-    /// one for which leave is to be sought.
+    /// The rarest unclaimed piece that this peer has. With `for_lease`, picks one to request a lease for rather than
+    /// one to download now.
     pub(super) fn choose(&mut self, now: Time, id: NodeId, open: bool) -> Option<u32> {
         let start = u32::try_from(self.below(u64::from(self.held.pieces()))).unwrap_or(0);
         let salt = self.random;
         let late = self.late(&id);
         let waits = self.waits_for_leave(now, &id);
-        // Room is kept from other leaves alone: who may ask without one might never use those it has.
+        // Reservations only limit further leases. A node that no longer needs leases might never use those it has.
         let kept = if open { self.turns.kept_for(&id) } else { 0 };
         let peer = self.may_ask(now, id, kept)?;
         let last_resort = peer.is_lagging() && self.nears_the_end();
@@ -149,7 +148,7 @@ impl Download {
         candidates.filter(|piece| !waits || self.is_open(now, *piece)).filter(fits).min_by_key(rarity)
     }
 
-    /// Where a peer has no whole piece to give: the rarest of which it has some that is not here.
+    /// Fallback: the rarest partial piece of which the peer has groups that we lack.
     pub(super) fn choose_begun(&mut self, now: Time, id: NodeId) -> Option<u32> {
         let salt = self.random;
         let peer = self.may_ask(now, id, 0).filter(|peer| !peer.begun.is_empty())?;
@@ -160,7 +159,7 @@ impl Download {
         self.begun_by(peer).min_by_key(rarity)
     }
 
-    /// Pieces that nobody is asked for and of which a peer has some that is not here.
+    /// Unclaimed pieces of which the peer has groups that we lack.
     fn begun_by(&self, peer: &Peer) -> impl Iterator<Item = u32> {
         let open = peer.begun.iter().filter(|(piece, _)| !self.taken.contains(**piece));
         open.filter(|(piece, offer)| !offer.here.without(self.parts.here(**piece)).is_empty())
@@ -187,17 +186,17 @@ impl Download {
         out.push(Action::Send { peer: id, ask });
     }
 
-    /// When those are asked who were named by others, and not for a piece.
+    /// When to contact a peer learned from others, except by referral.
     pub(super) fn named_are_asked_at(&self, now: Time) -> Time {
         if self.bytes <= SMALL_BYTES_MAX { now + SMALL_PAUSE } else { now }
     }
 
-    /// Everybody who was named, and whether the caller named them: to begin anew later.
+    /// Every peer with its `hinted` flag, for restarting the download later.
     pub fn named_peers(&self) -> Vec<(NodeId, bool)> {
         self.peers.iter().map(|(id, peer)| (*id, peer.hinted)).collect()
     }
 
-    /// Pieces that are not here and that no peer which answers has, rising.
+    /// Missing pieces that no responsive peer has, in ascending order.
     pub fn out_of_reach(&self) -> impl Iterator<Item = u32> {
         let nowhere = self.availability.iter().zip(0_u32..).filter(|(peers, _)| **peers == 0);
         nowhere.map(|(_, piece)| piece).filter(|piece| !self.held.contains(*piece))

@@ -1,4 +1,4 @@
-//! What comes into a node's site from outside, and through whom: see [`Turns`].
+//! Site rules of a download: fetching from outside needs a lease (see [`Leases`]) and an open receive window.
 
 use super::peer::Peer;
 use super::{Action, Download};
@@ -9,16 +9,16 @@ use crate::transfer::outline::piece_count;
 use crate::transfer::turns::Turns;
 use crate::transfer::wire::Ask;
 
-/// Who got nothing for so many times as long as a node waits asks whom it can.
+/// After this many site timeouts without a piece, a node downloads without leases.
 const FREE_AFTER: u64 = 5;
-/// The same before anything came: over a narrow line the first pieces take long.
+/// Higher before the first piece, which takes long on a slow link.
 const FREE_AT_FIRST: u64 = 15;
 
-/// Pieces from outside that may be under way to this node beyond as many as lately came.
+/// Pieces allowed in flight from outside, on top of the number that arrived recently.
 const BEYOND: usize = 4;
 
 impl Download {
-    /// As a member of a site whose members, this node among them, bring each piece in once.
+    /// Coordinates with the members of `site` so that each piece enters it once.
     pub fn with_site(mut self, now: Time, site: &[NodeId]) -> Self {
         self.locality = Locality::new(self.me, site, self.blob, piece_count(self.bytes));
         self.locality.came(now);
@@ -30,7 +30,7 @@ impl Download {
         self
     }
 
-    /// Members of the site to ask from the start.
+    /// Up to `most` site members to contact first, starting with the coordinators.
     pub fn site_to_begin_with(&self, most: usize) -> Vec<NodeId> {
         let mut named: Vec<NodeId> = self.turns.wardens().filter(|node| *node != self.me).collect();
         named.truncate(most);
@@ -42,38 +42,37 @@ impl Download {
         named
     }
 
-    /// Whether `id` is of another site than this node, or of none.
+    /// Whether `id` is in another site or in none.
     pub(super) fn is_outside(&self, id: &NodeId) -> bool {
         !self.locality.is_near(id)
     }
 
-    /// Whether the line to this node has room for a piece of `id`. True for who is inside.
+    /// Site members are exempt from the receive window.
     pub(super) fn has_line_to(&self, now: Time, id: &NodeId) -> bool {
         !self.is_outside(id) || self.line_has_room(now)
     }
 
-    /// Whether less is under way from outside than the line to this node carries.
+    /// Whether another piece may be requested from outside.
     pub(super) fn line_has_room(&self, now: Time) -> bool {
         self.under_way_outside < self.intake.room(now, BEYOND)
     }
 
-    /// Says what is to be said of who brings what in.
     pub(super) fn say_of_turns(&mut self, out: &mut Vec<Action>) {
         let said = self.turns.outbox.drain(..);
         out.extend(said.map(|(peer, ask)| Action::Send { peer, ask }));
     }
 
-    /// Whether what `id` has comes into the site with it, so that leave is needed. Not for who got nothing for long.
+    /// Whether downloading from `id` requires a lease. A starved node is exempt.
     pub(super) fn waits_for_leave(&self, now: Time, id: &NodeId) -> bool {
         let free_after = if self.came.is_empty() { FREE_AT_FIRST } else { FREE_AFTER };
         !self.locality.is_alone() && self.is_outside(id) && !self.locality.starves(now, free_after)
     }
 
-    /// Whether leave for `piece` may be sought: nobody in the site has it, or it does not come from there.
+    /// A lease may be requested if no member has `piece`, or if members fail to deliver it.
     pub(super) fn is_open(&self, now: Time, piece: u32) -> bool {
         let near = self.inside.get(piece as usize).copied().unwrap_or(0);
-        // Who had the blob from the start refers to members of other sites too: what it refused is not inside. Nor is what
-        // only those claim to have who failed and gave nothing since.
+        // Ignore a seeder that referred us, since it also refers to other sites. Also ignore peers that failed and
+        // have delivered nothing since.
         let refuses = |peer: &Peer| peer.whole && peer.refusals.contains_key(&piece);
         let in_vain = |peer: &Peer| peer.pieces.contains(piece) && (peer.failures > 0 || refuses(peer));
         let claims =
@@ -82,7 +81,7 @@ impl Download {
         self.turns.is_open(now, piece) && (!is_inside || self.locality.starves(now, 1))
     }
 
-    /// Seeks leave for a piece that `id` has outside. Whether there was one.
+    /// Requests a lease for a piece that the outside peer `id` has. Returns whether there was such a piece.
     pub(super) fn seek_leave(&mut self, now: Time, id: NodeId, out: &mut Vec<Action>) -> bool {
         if !self.waits_for_leave(now, &id) {
             return false;
@@ -94,7 +93,7 @@ impl Download {
         true
     }
 
-    /// Gives back leaves that are of no use: nobody known outside gives the piece now.
+    /// Returns leases for pieces that no known outside peer will serve now.
     pub(super) fn give_unused_back(&mut self, now: Time) {
         for piece in self.turns.unused() {
             let mut outside = self.peers.iter().filter(|(id, _)| self.is_outside(id));
@@ -104,7 +103,6 @@ impl Download {
         }
     }
 
-    /// A peer says something of who brings a piece in.
     pub(super) fn said(&mut self, now: Time, peer: NodeId, ask: &Ask) {
         if !self.locality.is_near(&peer) || self.banned.contains(&peer) {
             return;
@@ -120,7 +118,7 @@ impl Download {
             }
             Ask::Wait { piece, .. } => self.turns.waits(now, peer, piece),
             Ask::Brings { piece, who, .. } if !self.held.contains(piece) && piece < self.held.pieces() => {
-                // What comes in with who served wrong bytes has to be brought in once more.
+                // A piece leased to a banned peer must be fetched again.
                 let who = if self.banned.contains(&who) { self.me } else { who };
                 self.turns.told(now, peer, piece, who);
             }
@@ -129,7 +127,7 @@ impl Download {
         }
     }
 
-    /// Who brings `piece` in, or has it already. Nobody while `peer` is to wait.
+    /// The member that has `piece` or its lease, granting it to `peer` if possible. `None` if `peer` must wait.
     fn who_brings(&mut self, now: Time, peer: NodeId, piece: u32) -> Option<NodeId> {
         if self.held.contains(piece) {
             return Some(self.me);
@@ -179,7 +177,7 @@ mod tests {
         out
     }
 
-    /// A member of a site of nine, none of those who mind turns, and another such.
+    /// A download and another member in a site of nine. Neither is a coordinator.
     fn members() -> (Download, NodeId) {
         let outline = Arc::new(Outline::of(&vec![7; 16 * PIECE_BYTES as usize]).unwrap());
         let (blob, bytes) = (outline.blob(), outline.bytes());
@@ -191,7 +189,7 @@ mod tests {
         (download.with_site(Time(0), &site), other)
     }
 
-    /// The wardens say that `who` brings in what leave is sought for. Whether the publisher is asked for it then.
+    /// Answers each lease request with `who` as the holder. Returns whether the publisher is then asked.
     fn asks_outside(download: &mut Download, now: Time, sought: Vec<Action>, who: NodeId) -> bool {
         let mut out = Vec::new();
         for action in sought {

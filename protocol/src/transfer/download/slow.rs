@@ -1,4 +1,4 @@
-//! What peers that are slow or gone cost the others, in virtual time.
+//! Tests how much slow or dead peers delay the others, in virtual time.
 
 use std::collections::VecDeque;
 
@@ -7,20 +7,20 @@ use super::*;
 use crate::transfer::outline::PIECE_BYTES;
 use crate::transfer::wire::Have;
 
-/// What every line carries a second, as in the measurements with real nodes: 64 pieces.
+/// 64 pieces a second, as in the benchmarks with real nodes.
 const LINE: u64 = 4 << 20;
 
-/// What becomes of the last receivers.
+/// The fault injected into the last receivers.
 #[derive(Clone, Copy)]
 enum Ill {
     Nobody,
     /// It sends at a hundredth of the rate, and is not waited for.
     Slow,
-    /// So many vanish half-way.
+    /// This many vanish half-way.
     Dead(usize),
 }
 
-/// What a run came to, in thousandths: of the bound on its time, of the blob, and of all that was to come.
+/// Results in thousandths: of the time bound, of the blob, and of the total payload.
 #[derive(Debug)]
 struct Run {
     time: u64,
@@ -28,7 +28,7 @@ struct Run {
     duplicates: u64,
 }
 
-/// Seconds that no swarm can beat, in milliseconds.
+/// Lower bound on the completion time, in milliseconds.
 fn bound(receivers: usize, bytes: usize) -> u64 {
     let (receivers, bytes) = (receivers as u64, bytes as u64);
     (bytes * 1000 / LINE).max(receivers * bytes * 1000 / (LINE * (receivers + 1)))
@@ -77,10 +77,10 @@ fn peers_that_vanish_cost_the_others_a_quarter_of_a_second_and_next_to_no_duplic
     assert!(ill.duplicates <= 20, "{ill:?}");
 }
 
-/// A download of so few pieces is near its end when it begins.
+/// Few enough pieces that the download counts as nearly complete from the start.
 const FEW: u32 = 20;
 
-/// A download of `pieces` of which `peers` have all and owe some.
+/// A download with requests in flight to `peers`, which have every piece.
 fn owed_by(peers: &[NodeId], pieces: u32) -> (Download, Vec<Action>) {
     let content = vec![3; (pieces * PIECE_BYTES) as usize];
     let outline = Arc::new(Outline::of(&content).unwrap());
@@ -125,7 +125,7 @@ fn who_lagged_is_asked_again_when_nobody_else_is_there() {
         download.handle(now, Event::Alive { peer: id(2) }, &mut out);
         download.handle(now, Event::Wake, &mut out);
     }
-    // The silent one speaks again, the other one ends.
+    // The silent peer recovers and the other disconnects.
     download.handle(now, Event::Lost { peer: id(2) }, &mut out);
     download.handle(now, Event::Alive { peer: id(1) }, &mut out);
     out.clear();
@@ -154,8 +154,7 @@ fn nothing_is_taken_back_from_the_only_one_who_has_it() {
     assert_eq!(taken_back(&out), 0);
 }
 
-/// How long one of two peers owes until it is not waited for any longer, while the other one sends a piece every 10 ms and
-/// most of 300 are missing.
+/// Time until requests to a stuck peer are cancelled, while another peer sends one of 300 pieces every 10 ms.
 fn waited_for(is_heard_of: bool) -> Span {
     let (mut download, mut out) = owed_by(&[id(1), id(2)], 300);
     let (blob, data) = (download.blob(), vec![3; PIECE_BYTES as usize]);

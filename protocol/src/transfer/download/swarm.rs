@@ -1,4 +1,4 @@
-//! What swarms keep to, in virtual time.
+//! Tests properties of whole swarms in virtual time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ fn a_small_blob_comes_to_all_in_a_few_round_trips() {
 
 #[test]
 fn under_caps_the_publisher_still_sends_about_one_copy_and_little_is_wasted() {
-    // Down to one piece in six seconds from each node, which is slower than its first askers can know.
+    // Down to one piece per six seconds per node, which the first requesters cannot anticipate.
     for (bytes, rate) in [(2 << 20, 500_000), (1 << 20, 64_000), (300_000, 10_000)] {
         let mut swarm = Swarm::new(bytes, &healthy(11), 3, Some(rate));
         swarm.tell_all_of_the_publisher();
@@ -71,8 +71,7 @@ fn a_publisher_with_a_budget_keeps_to_it_while_others_can_serve() {
     }
 }
 
-/// Thousandths of the blob that entered each of `sites` sites of `size`, and how long it took, with nodes that know
-/// of their sites or not.
+/// Returns the thousandths of the blob that entered each site, and the elapsed time. `aware` enables site logic.
 fn with_sites(sites: usize, size: usize, bytes: usize, rate: Option<u64>, aware: bool) -> (Vec<u64>, Span) {
     let mut swarm = Swarm::new(bytes, &healthy(sites * size - 1), 7, rate);
     swarm.set_sites(size, aware);
@@ -91,14 +90,14 @@ fn about_one_copy_enters_each_site() {
         assert!(copies.iter().all(|copies| *copies <= 1_063), "{copies:?}: one piece of 16 may come twice");
         let (blind, blindly) = with_sites(5, 4, 1 << 20, rate, false);
         assert!(blind.iter().sum::<u64>() > 2 * copies.iter().sum::<u64>());
-        // To ask for leave takes a round trip, and here one inside a site is as long as any.
+        // A lease costs a round trip, and this model has the same latency inside and between sites.
         assert!(took.0 <= blindly.0 * 2, "{took:?}, without sites {blindly:?}");
     }
 }
 
 #[test]
 fn nobody_in_a_site_waits_for_those_outside_whom_it_may_not_ask() {
-    // Who lagged inside was not asked while somebody outside had the piece, and that one not while it was inside.
+    // Guards against a deadlock in which a lagging member and an outside holder are each skipped for the other.
     for seed in 0..12 {
         let mut swarm = Swarm::new(1 << 20, &healthy(19), seed, Some(500_000));
         swarm.set_sites(4, true);
@@ -131,7 +130,7 @@ fn a_referral_to_peers_for_whom_there_is_no_place_is_waited_on_all_the_same() {
     while download.next_deadline().is_some_and(|deadline| deadline < Time(60_000)) && out.is_empty() {
         download.handle(download.next_deadline().unwrap(), Event::Wake, &mut out);
     }
-    assert!(!out.is_empty(), "waiting has an end");
+    assert!(!out.is_empty(), "the wait must time out");
 }
 
 #[test]
@@ -261,7 +260,7 @@ proptest! {
             swarm.set_budget(1_000);
         }
         swarm.tell_all_of_the_publisher();
-        // A mute receiver never completes for others to see, but fetches like the rest.
+        // A mute receiver serves nothing but still downloads.
         if let Err(why) = swarm.run(Span::seconds(600)) { prop_assert!(false, "{}", why); }
     }
 

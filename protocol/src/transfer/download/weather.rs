@@ -1,44 +1,43 @@
-//! Swarms whose machines stand still now and then and whose messages are late now and then: nobody waits for longer
-//! than lines and weather explain, and among ill machines not for ever.
+//! Tests swarms under random stalls and message delays. Completion time must stay within what bandwidth and jitter
+//! explain, and stay bounded when peers are faulty.
 
 use super::mix;
 use super::model::{Fate, Swarm, healthy};
 use crate::time::{Span, Time};
 use crate::transfer::outline::PIECE_BYTES;
 
-/// The stories that are told every time. A change of what is waited for is to be tried with some thousands, in a release
-/// build: `0..5000` take a minute.
+/// After changing a timeout, try a few thousand seeds: `0..5000` takes a minute in a release build.
 const SEEDS: std::ops::Range<u64> = 0..4;
 
-/// Those in which somebody once stood still, for 5 to 30 seconds.
+/// Seeds that once stalled a download for 5 to 30 seconds.
 const FOUND: [u64; 10] = [374, 490, 671, 1209, 1500, 1888, 2100, 2135, 2496, 2827];
 
-/// Those that are told with a quarter of the machines ill.
+/// Seeds run with a quarter of the machines faulty.
 const ILL_SEEDS: std::ops::Range<u64> = 7..24;
 
-/// What they may cost beside: the longest wait in `0..2500` was 45 s, and in 15 of 100 somebody waited for more than
-/// 10 s. With half of the machines ill the longest was 132 s.
+/// Extra time allowed with faulty peers. In `0..2500` the longest wait was 45 s, and 15 % of runs had one over 10 s.
+/// With half the machines faulty the longest was 132 s.
 const ILL_ALLOWANCE: Span = Span::seconds(50);
 
-/// What weather may cost: a few of its pauses and late messages one after the other, and as many second thoughts.
+/// Extra time allowed for jitter: a few stalls and late messages in a row, and their retries.
 const ALLOWANCE: Span = Span::seconds(5);
 
-/// What happens to machines and messages that are well otherwise. The default is calm.
+/// Stalls and delays on otherwise healthy machines. The default has none.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Weather {
     pub(super) seed: u64,
-    /// Once in this time, at some moment of it, a machine stands still; never if zero.
+    /// A machine stalls once per period, at a random moment. Zero for never.
     pub(super) pause_every: Span,
-    /// For so long at most, less than the above.
+    /// Longest stall. Must be less than `pause_every`.
     pub(super) pause: Span,
-    /// One of so many messages is late, and what follows on its stream with it; none if zero.
+    /// A late message also delays the rest of its stream. Zero for never.
     pub(super) late_one_in: u64,
-    /// By so much at most.
+    /// Longest delay.
     pub(super) late: Span,
 }
 
 impl Weather {
-    /// When machine `number` takes in what reaches it at `at`: then, or when it does not stand still any longer.
+    /// When machine `number` handles a message that arrives at `at`, allowing for stalls.
     pub(super) fn awake_at(&self, number: u8, at: Time) -> Time {
         let Some(turn) = at.0.checked_div(self.pause_every.0) else { return at };
         let draw = mix(self.seed ^ mix(u64::from(number) << 32 | turn));
@@ -47,7 +46,6 @@ impl Weather {
         if (begins..begins + pause).contains(&at.0) { Time(begins + pause) } else { at }
     }
 
-    /// How late a message is.
     pub(super) fn delay(&self, message: u64) -> Span {
         let draw = mix(self.seed ^ message);
         let is_late = draw.checked_rem(self.late_one_in) == Some(0);
@@ -55,8 +53,8 @@ impl Weather {
     }
 }
 
-/// The swarm of a seed, in its weather, and how long it may take: 3 to 17 machines, in sites of up to 5 or in none,
-/// with a cap on what each sends or without. One of `ill_one_in` of them is ill, the publisher never; none if zero.
+/// Generates a swarm and its expected duration: 3 to 17 machines, optionally in sites of up to 5 and with upload caps.
+/// One in `faulty_one_in` receivers is faulty; zero for none.
 fn story(seed: u64, ill_one_in: usize) -> (Swarm, Span) {
     let mut drawn = mix(seed);
     let mut draw = |among: usize| {
@@ -72,7 +70,7 @@ fn story(seed: u64, ill_one_in: usize) -> (Swarm, Span) {
         late_one_in: 20 * draw(6) as u64,
         late: Span(100 * draw(10) as u64),
     };
-    // A cap explains that all leaves a machine twice, and that a piece goes through four hands.
+    // Under a cap, allow for sending the blob twice, plus four hops for one piece.
     let bytes = (2 * pieces + 4) as u64 * u64::from(PIECE_BYTES);
     let explained = rate.map_or(0, |rate| bytes * 1000 / rate);
     let mut fates = healthy(receivers);

@@ -1,16 +1,13 @@
-//! Who of a site brings which piece in: of those who know somebody outside that has it, the first who asks.
+//! Leases: for each piece, one member of a site may download it from outside.
 //!
-//! For each piece one member minds the turn: the first by lot of the few wardens that all of the site agree on without a
-//! word. Who knows a holder outside asks it for leave, and it names the one who brings the piece in. So one brings it,
-//! and it is one who can: whose lot it is to fetch a piece may not know anybody who has it.
+//! All members derive the same few coordinators by hashing, and each piece maps to one of them. The lease goes to the
+//! first member that knows an outside holder and asks. A fixed assignment could pick a member that knows none.
 //!
-//! A warden gives leave for no more pieces at once than lately came in, and one: the site's line may be narrow, and what
-//! it does not carry is late for all who wait for it. Who asks beyond that is told to wait, and hears when it is its turn.
+//! The site's link may be slow, so a coordinator grants only as many leases as pieces arrived recently, plus one.
+//! Further requests are queued. A member that is refused outside returns its lease, and the next requester gets it.
 //!
-//! Who is refused outside gives its leave back, and the next who asked has it. A warden that does not answer is passed
-//! over. That waiting has an end in any case is for [`super::locality`] to see to.
-//!
-//! What members say is not proven: a liar costs its site copies or time, never pieces.
+//! A silent coordinator is skipped, and [`super::locality`] bounds the total wait. Messages are not verified: a lying
+//! member can cost its site copies or time, but never a piece.
 
 #[cfg(test)]
 mod tests;
@@ -25,52 +22,48 @@ use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 
-/// Members of a site that mind turns: everybody in it is linked with each of them.
+/// Every member connects to each coordinator.
 pub(super) const WARDENS: usize = 4;
 
-/// How long a warden is waited for.
+/// A coordinator that takes longer is skipped.
 const ANSWER_PATIENCE: Span = Span::milliseconds(500);
 
-/// How long leave is waited for, once the warden said that it is to be waited for.
+/// How long a queued request waits for its lease.
 const WAITING_PATIENCE: Span = Span::seconds(4);
 
-/// How long somebody else is relied on to bring a piece in, before the warden is asked again.
+/// How long to rely on another lease holder before asking the coordinator again.
 const BRINGING_PATIENCE: Span = Span::seconds(1);
 
-/// How long a leave is good for, if nobody gives it back, before it is known how long it takes to bring a piece in: who
-/// has it gives up what is late by itself.
+/// Used until fetch times are known. It can be long because holders cancel late requests themselves.
 const FIRST_LEAVE: Span = Span::seconds(15);
 
-/// How long it is good for at least, afterwards,
 const LEAVE_MIN: Span = Span::seconds(4);
 
-/// and how many times as long as bringing a piece in usually takes.
+/// Lease duration as a multiple of the usual fetch time.
 const LEAVE_TIMES: u64 = 4;
 
-/// Those who are next to bring a piece in, at most.
+/// Requesters queued per piece.
 const NEXT_MAX: usize = 8;
 
-/// Pieces that may be on their way by a warden's leave beyond as many as lately came.
+/// Leases a coordinator grants on top of the number of recent arrivals.
 const BEYOND: usize = 1;
 
-/// How far this node is with its leave for a piece.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Asked for since that time, without a word of the warden.
+    /// Sent at this time and not yet answered.
     Asked(Time),
-    /// To be waited for, as the warden said then.
+    /// Queued by the coordinator at this time.
     Waits(Time),
     Given,
 }
 
-/// This node's leave to bring a piece in.
+/// A lease that this node holds or has requested.
 struct Leave {
     stage: Stage,
-    /// The peer outside that has room for the request; none once it was asked.
+    /// The outside peer at which capacity is reserved. `None` once the piece is requested.
     via: Option<NodeId>,
-    /// A peer outside was asked.
+    /// The piece was requested from outside.
     used: bool,
-    /// The warden.
     warden: NodeId,
 }
 
@@ -80,42 +73,40 @@ impl Leave {
     }
 }
 
-/// Who brings a piece in, by the warden that this node is.
+/// The coordinator's record of one piece's lease.
 struct Turn {
-    /// Nobody yet, if more would be on their way than comes in.
+    /// `None` while the window is full.
     who: Option<NodeId>,
-    /// When it was first given, and to who has it now.
     begun: Time,
     since: Time,
-    /// Others who asked, in this order; at most [`NEXT_MAX`].
+    /// Other requesters in order, at most [`NEXT_MAX`].
     next: Vec<NodeId>,
 }
 
-/// The turns of one blob's pieces, as one member sees them.
+/// One member's lease state for a blob, as requester and as coordinator.
 #[derive(Default)]
 pub(super) struct Turns {
     me: Option<NodeId>,
     wardens: Vec<(NodeId, u64)>,
-    /// Wardens that do not fetch the blob, or not yet.
+    /// Coordinators skipped until they are seen to fetch the blob.
     absent: Vec<(NodeId, u64)>,
     leaves: BTreeMap<u32, Leave>,
-    /// Pieces that others bring in, since when that is known.
+    /// Pieces leased to other members, and when we learned of it.
     others: BTreeMap<u32, Time>,
-    /// The turns that this node minds.
+    /// The pieces that this node coordinates.
     minded: BTreeMap<u32, Turn>,
-    /// Those of them that are nobody's yet, in the order in which they were asked for.
+    /// Assignments without a holder, in request order.
     waiting: VecDeque<u32>,
-    /// What came in of those that this node minds,
+    /// Arrivals of the pieces that this node coordinates.
     intake: Intake,
-    /// and how long that took.
+    /// From the first grant to arrival in the site.
     takes: RoundTrip,
-    /// What is to be said, to whom.
     pub(super) outbox: Vec<(NodeId, Ask)>,
     blob: Option<Digest>,
 }
 
 impl Turns {
-    /// Of the site that `me` shares with `others`.
+    /// For the site made up of `me` and `others`.
     pub(super) fn new(me: NodeId, others: impl Iterator<Item = NodeId>, blob: Digest) -> Self {
         let mut wardens: Vec<(NodeId, u64)> =
             others.chain([me]).map(|node| (node, salt(blob, node))).collect();
@@ -124,33 +115,30 @@ impl Turns {
         Self { me: Some(me), wardens, blob: Some(blob), ..Self::default() }
     }
 
-    /// Those who mind turns.
     pub(super) fn wardens(&self) -> impl Iterator<Item = NodeId> {
         self.wardens.iter().map(|(node, _)| *node)
     }
 
-    /// Whether this node has leave to bring `piece` in.
     pub(super) fn is_mine(&self, piece: u32) -> bool {
         self.leaves.get(&piece).is_some_and(Leave::is_given)
     }
 
-    /// Pieces that this node has leave to bring in.
+    /// Pieces whose lease this node holds.
     pub(super) fn mine(&self) -> impl Iterator<Item = u32> {
         self.leaves.iter().filter(|(_, leave)| leave.is_given()).map(|(piece, _)| *piece)
     }
 
-    /// Whether leave for `piece` may be asked for now.
     pub(super) fn is_open(&self, now: Time, piece: u32) -> bool {
         !self.leaves.contains_key(&piece)
             && self.others.get(&piece).is_none_or(|since| now.since(*since) >= BRINGING_PATIENCE)
     }
 
-    /// Requests for which the room of `peer` is kept.
+    /// How many requests to `peer` are reserved for leases.
     pub(super) fn kept_for(&self, peer: &NodeId) -> usize {
         self.leaves.values().filter(|leave| leave.via.as_ref() == Some(peer)).count()
     }
 
-    /// Asks for leave to bring `piece` in from `via`, and says whether it is had at once.
+    /// Requests a lease to fetch `piece` from `via`. Returns whether it is granted at once.
     pub(super) fn seek(&mut self, now: Time, piece: u32, via: NodeId) -> bool {
         let (Some(me), Some(blob)) = (self.me, self.blob) else { return true };
         let warden = self.wardens.iter().max_by_key(|(_, salt)| draw(*salt, piece)).map(|(node, _)| *node);
@@ -174,7 +162,7 @@ impl Turns {
         is_given
     }
 
-    /// `piece` was asked of a peer outside.
+    /// Records that `piece` was requested from outside.
     pub(super) fn used(&mut self, piece: u32) {
         if let Some(leave) = self.leaves.get_mut(&piece) {
             leave.via = None;
@@ -182,16 +170,16 @@ impl Turns {
         }
     }
 
-    /// Pieces that this node has leave to bring in and asked nobody for.
+    /// Leased pieces that have not been requested yet.
     pub(super) fn unused(&self) -> Vec<u32> {
         let unused = self.leaves.iter().filter(|(_, leave)| leave.is_given() && !leave.used);
         unused.map(|(piece, _)| *piece).collect()
     }
 
-    /// A warden says who brings `piece` in.
+    /// A coordinator names the lease holder of `piece`.
     pub(super) fn told(&mut self, now: Time, warden: NodeId, piece: u32, who: NodeId) {
         let Some(leave) = self.leaves.get_mut(&piece).filter(|leave| leave.warden == warden) else {
-            // The next in turn: this node gave up waiting for it, or asked and was told of another.
+            // A late grant: our request had timed out, or another member held the lease first.
             if self.me == Some(who) && self.wardens().any(|node| node == warden) {
                 self.has_leave(piece, warden);
             }
@@ -205,7 +193,6 @@ impl Turns {
         }
     }
 
-    /// A warden says that this node is to wait until leave for `piece` is its own.
     pub(super) fn waits(&mut self, now: Time, warden: NodeId, piece: u32) {
         let leave = self.leaves.get_mut(&piece).filter(|leave| leave.warden == warden && !leave.is_given());
         if let Some(leave) = leave {
@@ -213,14 +200,13 @@ impl Turns {
         }
     }
 
-    /// This node brings `piece` in.
     fn has_leave(&mut self, piece: u32, warden: NodeId) {
         self.others.remove(&piece);
         let given = Leave { stage: Stage::Given, via: None, used: false, warden };
         self.leaves.entry(piece).or_insert(given).stage = Stage::Given;
     }
 
-    /// `peer` asks for leave to bring `piece` in: who does. Nobody, if no more are to be on their way.
+    /// Handles a request as coordinator. Returns the lease holder, or `None` if the window is full.
     pub(super) fn asked(&mut self, now: Time, peer: NodeId, piece: u32) -> Option<NodeId> {
         let has_room = self.has_room(now);
         let turn = self.minded.entry(piece).or_insert_with(|| {
@@ -243,7 +229,7 @@ impl Turns {
         self.minded.len() - self.waiting.len() < self.intake.room(now, BEYOND)
     }
 
-    /// Gives those leave who wait for it, while there is room.
+    /// Grants queued leases while the window allows.
     fn give_waiting(&mut self, now: Time) {
         while self.has_room(now) {
             let Some(piece) = self.waiting.pop_front() else { return };
@@ -252,7 +238,7 @@ impl Turns {
         }
     }
 
-    /// Gives the next leave who asked for it; the turn ends if there is none.
+    /// Passes the lease to the next requester, or drops the assignment if there is none.
     fn give_next(&mut self, now: Time, piece: u32) {
         let Some(turn) = self.minded.get_mut(&piece) else { return };
         if turn.next.is_empty() {
@@ -268,7 +254,7 @@ impl Turns {
         }
     }
 
-    /// `peer` does not bring `piece` in: the next does.
+    /// `peer` returns its lease or withdraws its request.
     pub(super) fn given_back(&mut self, now: Time, peer: NodeId, piece: u32) {
         let Some(turn) = self.minded.get_mut(&piece) else { return };
         turn.next.retain(|next| *next != peer);
@@ -278,7 +264,7 @@ impl Turns {
         }
     }
 
-    /// This node does not bring `piece` in.
+    /// Returns this node's lease or withdraws its request.
     pub(super) fn give_back(&mut self, now: Time, piece: u32) {
         let Some(leave) = self.leaves.remove(&piece) else { return };
         if self.me == Some(leave.warden) {
@@ -288,14 +274,13 @@ impl Turns {
         }
     }
 
-    /// `piece` is here.
     pub(super) fn came(&mut self, now: Time, piece: u32) {
         self.leaves.remove(&piece);
         self.others.remove(&piece);
         self.is_inside(now, piece);
     }
 
-    /// Somebody of the site has `piece`: nobody needs to bring it in, or to wait for leave.
+    /// A member has `piece`, so no lease is needed any more.
     pub(super) fn is_inside(&mut self, now: Time, piece: u32) {
         if self.leaves.get(&piece).is_some_and(|leave| !leave.is_given()) {
             self.leaves.remove(&piece);
@@ -311,7 +296,7 @@ impl Turns {
         }
     }
 
-    /// `peer` is gone: it minds turns when it is heard of again.
+    /// Reassigns the peer's leases and suspends it as coordinator.
     pub(super) fn lost(&mut self, now: Time, peer: NodeId) {
         let minded =
             self.minded.iter().filter(|(_, turn)| turn.who == Some(peer) || turn.next.contains(&peer));
@@ -320,27 +305,26 @@ impl Turns {
         self.is_absent(&peer);
     }
 
-    /// `peer` minds no turns: it has the blob whole, or fetches nothing of it.
+    /// Stops using `peer` as coordinator, for example because it has the complete blob.
     pub(super) fn pass_over(&mut self, peer: &NodeId) {
         self.wardens.retain(|(node, _)| node != peer);
         self.leaves.retain(|_, leave| leave.is_given() || leave.warden != *peer);
     }
 
-    /// `peer` fetches nothing of the blob: it minds turns when it begins to.
+    /// Skips `peer` as coordinator until it is restored.
     pub(super) fn is_absent(&mut self, peer: &NodeId) {
         self.absent.extend(self.wardens.iter().find(|(node, _)| node == peer));
         self.pass_over(peer);
     }
 
-    /// `peer` fetches the blob now.
+    /// Call when `peer` is seen to fetch the blob.
     pub(super) fn begins(&mut self, peer: &NodeId) {
         if let Some(at) = self.absent.iter().position(|(node, _)| node == peer) {
             self.wardens.push(self.absent.swap_remove(at));
         }
     }
 
-    /// What lasted for too long has an end. A leave of which nothing came is the next one's. A warden that says nothing is
-    /// passed over until it does. What this node waited for in vain may be asked for anew.
+    /// Reassigns expired leases, drops timed-out requests so they can be retried, and suspends silent coordinators.
     pub(super) fn expire(&mut self, now: Time) {
         let good_for = self.leave_is_good_for();
         let lapsed = |turn: &Turn| turn.who.is_some() && now.since(turn.since) >= good_for;

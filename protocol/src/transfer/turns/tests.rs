@@ -1,4 +1,4 @@
-//! What a site agrees on, whoever lies or is gone.
+//! Tests lease coordination, including lost and misbehaving members.
 
 use proptest::prelude::*;
 
@@ -11,13 +11,13 @@ fn id(number: u8) -> NodeId {
     PublicKey([number; 32])
 }
 
-/// The views of a site of so many members.
+/// Each member's lease state.
 fn site(members: u8) -> BTreeMap<NodeId, Turns> {
     let view = |me| (id(me), Turns::new(id(me), (1..=members).filter(|other| *other != me).map(id), BLOB));
     (1..=members).map(view).collect()
 }
 
-/// Delivers what is to be said until nothing is.
+/// Delivers messages until all outboxes are empty.
 fn talk(site: &mut BTreeMap<NodeId, Turns>, now: Time) {
     loop {
         let said = site.iter_mut().flat_map(|(from, turns)| {
@@ -75,7 +75,7 @@ fn of_all_who_seek_leave_one_has_it_and_when_that_one_gives_it_back_another() {
     }
 }
 
-/// What the given pieces of a site's members are, each with who brings it in.
+/// Every leased piece with its holder.
 fn given(site: &BTreeMap<NodeId, Turns>) -> Vec<(u32, NodeId)> {
     site.iter().flat_map(|(node, turns)| turns.mine().map(|piece| (piece, *node))).collect()
 }
@@ -95,13 +95,13 @@ fn no_more_is_on_its_way_than_lately_came_and_a_little_and_in_the_end_all_came()
         now = now + Span(100);
         let on_their_way = given(&site);
         assert!(!on_their_way.is_empty() && on_their_way.len() <= 8 * WARDENS + WARDENS, "{on_their_way:?}");
-        // The line carries two of them in this time, whatever is under way.
+        // The link carries two pieces per step, however many are in flight.
         for (piece, _) in on_their_way.into_iter().take(2) {
             assert!(brought.insert(piece), "twice");
             came(&mut site, now, piece);
         }
     }
-    assert_eq!(now, Time(15_000), "the line was never idle");
+    assert_eq!(now, Time(15_000), "the link was never idle");
 }
 
 #[test]
@@ -205,20 +205,14 @@ fn a_warden_that_begins_later_minds_turns_from_then_on() {
 
 #[test]
 fn who_says_nothing_more_loses_its_leave() {
-    let mut site = site(9);
-    seek(&mut site, Time(0), 7);
-    let [first] = bringers(&site, 7)[..] else { panic!("one has leave") };
+    let mut coordinator = Turns::new(id(1), (2..=9).map(id), BLOB);
+    assert_eq!(coordinator.asked(Time(0), id(2), 7), Some(id(2)));
+    assert_eq!(coordinator.asked(Time(0), id(3), 7), Some(id(2)));
     let later = Time(0) + FIRST_LEAVE;
-    site.remove(&first);
-    let minds = site.iter().find(|(_, turns)| turns.minded.contains_key(&7)).map(|(node, _)| *node);
-    let Some(minds) = minds else { return };
-    let warden = site.get_mut(&minds).unwrap();
-    warden.asked(later, id(100), 7);
-    warden.expire(later);
-    assert_eq!(warden.asked(later, id(100), 7), Some(id(100)));
-    warden.asked(later, id(101), 7);
-    warden.lost(later, id(100));
-    assert_ne!(warden.asked(later, id(102), 7), Some(id(100)));
+    coordinator.expire(later);
+    assert_eq!(coordinator.asked(later, id(4), 7), Some(id(3)), "the first lease expired");
+    coordinator.lost(later, id(3));
+    assert_eq!(coordinator.asked(later, id(5), 7), Some(id(4)), "the second holder disconnected");
 }
 
 proptest! {
@@ -244,7 +238,7 @@ proptest! {
             prop_assert!(turns.minded.values().all(|turn| turn.next.len() <= NEXT_MAX));
             let waiting: Vec<u32> = turns.minded.iter().filter(|(_, turn)| turn.who.is_none()).map(|(piece, _)| *piece).collect();
             prop_assert!(turns.waiting.len() == waiting.len() && waiting.iter().all(|piece| turns.waiting.contains(piece)));
-            prop_assert!(turns.waiting.is_empty() || waiting.len() < turns.minded.len(), "who waits, waits for somebody");
+            prop_assert!(turns.waiting.is_empty() || waiting.len() < turns.minded.len(), "a queue implies an active lease");
             prop_assert!(turns.minded.values().all(|turn| turn.who.is_none_or(|who| !turn.next.contains(&who))));
         }
     }

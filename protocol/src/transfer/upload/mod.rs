@@ -1,12 +1,10 @@
-//! Whom to serve, with what, and when: a holder's side of a swarm.
+//! Upload scheduling: decides which requests to serve or refer, and in which order to send.
 //!
-//! A holder that has promised a piece to enough peers refers later askers to those, so the first holder
-//! sends about one copy however many ask in the same millisecond; the copies multiply further out. An
-//! asker comes back with the names it tried in vain and is then served, so no referral can starve it.
-//! Waiting requests are served one a peer in turn, under an optional cap.
+//! Once a piece is granted to enough peers, later requesters are referred to them, so the origin sends about one copy
+//! however many ask at once. A requester that returns with the peers it tried is served, so referrals cannot starve it.
+//! Queued requests are served round-robin by peer, under an optional cap.
 //!
-//! One door: [`Upload::request`] judges, [`Upload::next`] picks. Bytes, verification and sending are the
-//! driver's.
+//! [`Upload::request`] decides and [`Upload::next`] schedules. The driver reads, verifies and sends the bytes.
 
 #[cfg(test)]
 mod tests;
@@ -23,26 +21,23 @@ use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 
-/// Copies of a piece that a holder hands out before it refers, when it held the whole blob from the
-/// start: one, since what it sends is what a publisher pays.
+/// Copies of a piece that an origin sends before it refers. One, because the publisher pays for each.
 pub const COPIES_FROM_ORIGIN: usize = 1;
 
-/// Blobs up to this size are given to many at once while the line carries it: for them what counts is the time of a
-/// referral, not what a copy costs.
+/// Blobs up to this size go directly to all requesters while the uplink keeps up. A referral's delay costs more than
+/// the copy.
 pub const SMALL_BYTES_MAX: u64 = 256 * 1024;
 
-/// The same for a holder that fetched the blob itself a moment ago, when its line is busy: the tree of copies grows threefold
-/// a step, so 11 receivers are three steps away.
+/// Copies that a busy relay sends before it refers. With a fan-out of three, 11 receivers are three hops away.
 pub const COPIES_FROM_RELAY: usize = 3;
 
-/// How long a promise of a piece is remembered: longer than a fleet's staging of one release takes to
-/// start everywhere.
+/// How long a grant is remembered: longer than a whole fleet takes to start staging a release.
 pub const GRANT_MEMORY: Span = Span::seconds(600);
 
 /// Pieces whose receivers are remembered, at most; the oldest are forgotten and may be copied again.
 pub const GRANTS_MAX: usize = 16_384;
 
-/// Requests of one peer that wait, at most, counted in full pieces; an honest asker has fewer under way.
+/// Queued requests per peer, in full pieces. An honest peer stays below this.
 pub const WAITING_PER_PEER_MAX: usize = 32;
 
 /// Peers with requests, at most.
@@ -51,7 +46,7 @@ pub const ASKERS_MAX: usize = 256;
 /// Pieces handed to the driver and not yet sent, for one peer.
 pub const SENDING_PER_PEER_MAX: usize = 2;
 
-/// The same for all peers: 2 MiB of memory.
+/// Pieces handed to the driver and not yet sent, for all peers: 2 MiB of memory.
 pub const SENDING_MAX: usize = 32;
 
 /// The [`weight`] of a full piece.
@@ -64,62 +59,51 @@ pub fn weight(blob_bytes: u64) -> usize {
     usize::try_from(eighths).unwrap_or(PIECE_WEIGHT).clamp(1, PIECE_WEIGHT)
 }
 
-/// How a holder came by a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It had the blob whole before this run's swarm: a publisher, or a node that updated long ago.
+    /// It had the complete blob without fetching it in this run: a publisher, or a node that updated long ago.
     Origin,
     /// It fetches the blob now or did so in this run.
     Relay,
 }
 
-/// A piece of a blob.
+/// Blob digest and piece index.
 pub type PieceName = (Digest, u32);
 
-/// What an asker wants.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted<'a> {
-    /// The piece.
     pub piece: PieceName,
-    /// The size of its blob.
     pub of: u64,
-    /// What of it.
     pub share: Share,
     /// The share's length, as counted against the cap.
     pub bytes: u32,
-    /// Peers that the asker tried in vain.
+    /// Referred peers that did not deliver.
     pub tried: &'a [NodeId],
-    /// The asker will not be referred any more.
+    /// The requester accepts no more referrals.
     pub insist: bool,
-    /// How we came by the blob.
     pub standing: Standing,
 }
 
-/// What to answer to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing now: the piece comes when it is its turn.
+    /// Granted. The piece is sent in its turn.
     Wait,
-    /// These have it or are about to: 1 to [`PEERS_NAMED_MAX`].
+    /// Peers that have the piece or soon will: 1 to [`PEERS_NAMED_MAX`].
     Refer(Vec<NodeId>),
-    /// Too much is waiting.
+    /// Retry later.
     Busy,
 }
 
 /// The next piece to read and send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Serve {
-    /// To whom.
     pub peer: NodeId,
-    /// What.
     pub piece: PieceName,
-    /// What of it.
     pub share: Share,
-    /// Each group is a message of its own, so that the asker can pass on the first before the last has come.
+    /// Send one message per group, so that the receiver can relay the first before the last arrives.
     pub apart: bool,
 }
 
-/// A request that was granted.
 #[derive(Clone, Copy)]
 struct Granted {
     piece: PieceName,
@@ -146,20 +130,18 @@ impl Asker {
 
 /// The serving side of all blobs.
 pub struct Upload {
-    /// What may be sent of which release.
     pub egress: Egress,
-    /// Members of this node's site: a relay refers them to each other alone, or a piece that came into the site
-    /// would be looked for outside.
+    /// A relay refers site members only to each other, or they would look outside for a piece that is already inside.
     site: BTreeSet<NodeId>,
     allowance: Option<Allowance>,
     askers: BTreeMap<NodeId, Asker>,
-    /// Askers with something waiting, in turn.
+    /// Peers with queued requests.
     turns: VecDeque<NodeId>,
-    /// The weight of all that is being sent.
+    /// Total weight of the pieces being sent.
     sending: usize,
     spread: Spread,
     flight: Flight,
-    /// When something that waits may leave although nothing was heard.
+    /// When slow start allows the next send without an acknowledgement.
     waits: Option<Time>,
     grants: BTreeMap<PieceName, Vec<NodeId>>,
     grant_order: VecDeque<(Time, PieceName)>,
@@ -183,12 +165,11 @@ impl Upload {
         }
     }
 
-    /// Says who is of this node's site.
     pub fn set_site(&mut self, site: &[NodeId]) {
         self.site = site.iter().copied().collect();
     }
 
-    /// Changes the cap on payload bytes, or takes it away.
+    /// `None` removes the cap.
     pub fn set_rate(&mut self, now: Time, bytes_per_second: Option<u64>) {
         match (&mut self.allowance, bytes_per_second) {
             (Some(allowance), Some(rate)) => allowance.set_rate(now, rate),
@@ -196,7 +177,7 @@ impl Upload {
         }
     }
 
-    /// Judges a request for a piece that we hold.
+    /// Decides on a request for a piece that we hold.
     pub fn request(&mut self, now: Time, peer: NodeId, wanted: Wanted<'_>) -> Verdict {
         self.forget_old_grants(now);
         if self.askers.get(&peer).is_some_and(|asker| asker.has(wanted.piece)) {
@@ -212,11 +193,11 @@ impl Upload {
         if haste == Haste::Soon && !wanted.insist {
             return Verdict::Busy;
         }
-        // A relay gives to whom it can at once: others who were given the piece are as busy as it is.
+        // A relay with spare capacity serves at once: the peers it would refer to are just as busy.
         let is_relay = wanted.standing == Standing::Relay;
         let gives = is_relay && !spent && self.flight.has_room(now, self.waiting());
         if !wanted.share.completes && !gives {
-            // More of it comes: then whoever asks may be given all of it, or be told whom to ask.
+            // More groups are on their way. The request can be served in full or referred then.
             return Verdict::Busy;
         }
         if haste != Haste::Now
@@ -263,8 +244,7 @@ impl Upload {
         Verdict::Wait
     }
 
-    /// The next piece to send at `now`, if the cap and what is under way allow one. The driver reports
-    /// each with [`Upload::sent`] when it has left or failed.
+    /// The next piece to send, if the cap and windows allow one. The driver must report each with [`Upload::sent`].
     pub fn next(&mut self, now: Time) -> Option<Serve> {
         self.waits = None;
         if self.is_full() || !self.allowance.as_mut().is_none_or(|cap| cap.is_open(now)) {
@@ -295,7 +275,7 @@ impl Upload {
         }
         let apart = !share.completes || share.groups.count() > 1 && self.flight.is_slow();
         if share.completes {
-            // Of others nobody says that they came.
+            // Only completed pieces are acknowledged.
             self.flight.left(now, peer, piece);
         }
         Some(Serve { peer, piece, share, apart })
@@ -305,15 +285,14 @@ impl Upload {
         self.sending >= SENDING_MAX * PIECE_WEIGHT
     }
 
-    /// The requests of a peer to which one piece more may leave.
+    /// The peer's requests, if another piece may be sent to it.
     fn free_asker(&self, peer: &NodeId) -> Option<&Asker> {
         self.askers
             .get(peer)
             .filter(|asker| total_weight(&asker.sending) < SENDING_PER_PEER_MAX * PIECE_WEIGHT)
     }
 
-    /// A piece has left for its peer, or could not be read (`delivered` false: others are not referred
-    /// to that peer for it).
+    /// Reports the end of a send. Unless `delivered`, the grant is revoked so that nobody is referred to that peer.
     pub fn sent(&mut self, serve: Serve, delivered: bool) {
         let Some(asker) = self.askers.get_mut(&serve.peer) else { return };
         let Some(at) = asker.sending.iter().position(|granted| granted.piece == serve.piece) else {
@@ -332,7 +311,7 @@ impl Upload {
         }
     }
 
-    /// The peer says which pieces of `blob` came to it, from anybody.
+    /// The peer reports pieces that it received from any source.
     pub fn has(&mut self, now: Time, peer: NodeId, blob: Digest, pieces: &[u32]) {
         for piece in pieces {
             self.spread.has(now, peer, (blob, *piece));
@@ -340,7 +319,7 @@ impl Upload {
         }
     }
 
-    /// The peer no longer needs `piece`, if it still waits for it.
+    /// Drops the request if it is still queued.
     pub fn cancel(&mut self, peer: NodeId, piece: PieceName) {
         self.drop_waiting(peer, |waiting| waiting == piece);
     }
@@ -351,7 +330,7 @@ impl Upload {
         self.flight.forget(peer, |(left, _)| left == blob);
     }
 
-    /// The peer is gone; what it was promised and did not get is free for others.
+    /// Revokes the peer's undelivered grants.
     pub fn lost(&mut self, peer: NodeId) {
         self.drop_waiting(peer, |_| true);
         if let Some(asker) = self.askers.remove(&peer) {
@@ -365,7 +344,7 @@ impl Upload {
         self.flight.forget(peer, |_| true);
     }
 
-    /// When [`Upload::next`] may have something again because of time alone: not while all who wait have enough under way.
+    /// When to call [`Upload::next`] again. `None` if time alone will not unblock anything.
     pub fn next_deadline(&self) -> Option<Time> {
         if self.is_full() || !self.turns.iter().any(|peer| self.free_asker(peer).is_some()) {
             return None;
@@ -373,14 +352,13 @@ impl Upload {
         self.allowance.iter().map(Allowance::opens_at).chain(self.waits).max()
     }
 
-    /// Requests that wait, of all peers.
+    /// Counts the queued requests of all peers.
     pub fn waiting(&self) -> usize {
         self.askers.values().map(|asker| asker.waiting.len()).sum()
     }
 
-    /// Those to ask instead: promised the piece, not the asker, not tried by it. None if it should be
-    /// served: it insists, was promised the piece itself, or too few copies went out. When the budget of
-    /// its release is spent, only having tried everybody counts.
+    /// Untried peers that were granted the piece. `None` means serve it: the requester insists, already has a grant, or
+    /// too few copies were sent. With a spent budget it must have tried everyone.
     fn referral(&self, peer: NodeId, wanted: &Wanted<'_>, spent: bool) -> Option<Vec<NodeId>> {
         if spent {
             return self.referral_for_all(peer, wanted);
@@ -401,7 +379,7 @@ impl Upload {
         (!peers.is_empty()).then_some(peers)
     }
 
-    /// Those promised the piece, or some of its blob if nobody remembers, whom the asker has not tried.
+    /// Untried peers that were granted the piece or, if none is remembered, that received any of its blob.
     fn referral_for_all(&self, peer: NodeId, wanted: &Wanted<'_>) -> Option<Vec<NodeId>> {
         let granted = self.grants.get(&wanted.piece).into_iter().flatten().rev().copied();
         let mut peers: Vec<NodeId> = granted.filter(|granted| *granted != peer).collect();
@@ -413,7 +391,7 @@ impl Upload {
         (!wanted.insist && !peers.is_empty()).then_some(peers)
     }
 
-    /// Whether another peer waits for this piece here: the copy that others are to have it from.
+    /// Whether the piece is queued or being sent to another peer, which could then relay it.
     fn is_on_its_way(&self, peer: NodeId, piece: PieceName) -> bool {
         let others = self.grants.get(&piece).into_iter().flatten().filter(|other| **other != peer);
         others.filter_map(|other| self.askers.get(other)).any(|asker| asker.has(piece))
@@ -434,14 +412,13 @@ impl Upload {
         }
     }
 
-    /// Takes a promise back. `unknown` if some of the piece may have left all the same.
+    /// `maybe_sent` says that part of the piece may have gone out.
     fn revoke(&mut self, peer: NodeId, piece: PieceName, bytes: u32, unknown: bool) {
         self.spread.forget(piece);
         if let Some(granted) = self.grants.get_mut(&piece) {
             granted.retain(|other| *other != peer);
             if granted.is_empty() {
-                // Its place in `grant_order` must go too, or a piece granted and revoked again and again
-                // would fill the order with itself.
+                // Also remove it from `grant_order`, or repeated grants and revocations would fill that queue.
                 self.grants.remove(&piece);
                 self.grant_order.retain(|(_, other)| *other != piece);
             }

@@ -1,4 +1,4 @@
-//! What a serving side promises, whom it names, and in which order it sends.
+//! Tests grants, referrals and send order.
 
 use super::*;
 use crate::identity::PublicKey;
@@ -39,7 +39,7 @@ fn a_small_blob_goes_to_all_who_ask_as_long_as_the_line_carries_it() {
     let served = (1..100).take_while(|from| ask(&mut upload, 0, *from) == Verdict::Wait).count();
     assert_eq!(served, 16);
     assert_eq!(ask(&mut upload, 5, 50), Verdict::Busy, "it may have room in a moment");
-    assert!(matches!(ask(&mut upload, 50, 50), Verdict::Refer(_)), "the line is slow");
+    assert!(matches!(ask(&mut upload, 50, 50), Verdict::Refer(_)), "the uplink is slow");
     (1..=16).for_each(|from| upload.has(Time(51), peer(from), Digest([7; 32]), &[0]));
     assert_eq!(ask(&mut upload, 52, 50), Verdict::Wait);
 }
@@ -56,7 +56,7 @@ fn the_first_pieces_of_a_large_blob_leave_a_few_at_a_time_to_different_peers() {
     let to: BTreeSet<NodeId> = left.iter().map(|serve| serve.peer).collect();
     assert_eq!((left.len(), to.len()), (8, 8));
     let waits = upload.next_deadline().unwrap();
-    assert!(waits > Time(0) && upload.next(waits).is_some(), "silence has an end");
+    assert!(waits > Time(0) && upload.next(waits).is_some(), "the wait must time out");
     upload.has(waits, left[0].peer, left[0].piece.0, &[left[0].piece.1]);
     assert!(std::iter::from_fn(|| upload.next(waits)).count() >= 3);
 }
@@ -123,7 +123,7 @@ fn time_alone_brings_nothing_to_who_has_enough_under_way() {
     assert_eq!(
         (serves.len(), upload.next_deadline()),
         (SENDING_PER_PEER_MAX, None),
-        "or its driver never rests"
+        "or the driver would spin"
     );
     upload.sent(serves[0], true);
     assert!(upload.next(Time(0)).is_some());
@@ -183,5 +183,5 @@ fn no_second_copy_leaves_while_first_ones_wait_for_a_narrow_line() {
     upload.sent(serve, true);
     assert_eq!(upload.request(Time(3_000), peer(2), small), Verdict::Busy);
     upload.has(Time(4_000), peer(1), small.piece.0, &[0]);
-    assert_eq!(upload.request(Time(4_000), peer(2), small), Verdict::Wait, "the line is idle");
+    assert_eq!(upload.request(Time(4_000), peer(2), small), Verdict::Wait, "the uplink is idle");
 }

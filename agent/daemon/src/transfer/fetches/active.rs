@@ -1,4 +1,4 @@
-//! The blobs that are being fetched now: their weight together, and their deadlines in order.
+//! The blobs being fetched now, with their total weight and ordered deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 

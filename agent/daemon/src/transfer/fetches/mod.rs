@@ -1,4 +1,4 @@
-//! The blobs under way: which are fetched now, which wait, and what becomes of each.
+//! The fetching side: queues wanted blobs, drives their downloads and writes the pieces to the store.
 
 mod active;
 mod servable;
@@ -26,35 +26,35 @@ use super::{FetchError, TransferEvent, TransferLimits, WANTS_MAX, Want};
 use crate::store::blobs::{BlobStore, PartialBlob, StoreError};
 use active::ActiveBlobs;
 
-/// Holders kept for a blob that waits for its turn.
+/// Holders remembered for a queued blob.
 const HOLDERS_MAX: usize = 64;
 
-/// How often an unfinished blob that is still in use is tried: 5 s in all, longer than a read takes.
+/// Attempts to open an unfinished blob that is still in use: 5 s in all, longer than a read takes.
 const OPEN_ATTEMPTS: u32 = 500;
 const OPEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// How much may be under way under a cap, as a time: half of what a peer is first given to answer.
+/// Under a cap, the data in flight must arrive within this time: half a peer's initial timeout.
 const CAPPED_WINDOW: Duration = Duration::from_secs(5);
 
-/// A blob that lacks what nobody offers, and of which nothing came for so long, gives its place to one that waits.
+/// A download with unavailable pieces yields to a queued one after this long without progress.
 const STALLED: Span = Span::seconds(10);
 
-/// Blobs of which it is remembered that this run fetched them.
+/// How many blobs are remembered as fetched in this run.
 const FETCHED_MAX: usize = 4096;
 
 /// A wanted blob.
 struct Fetch {
-    /// Tells this fetch from an earlier one of the same blob.
+    /// Distinguishes this fetch from an earlier one of the same blob.
     number: u64,
     bytes: u64,
     holders: Vec<(NodeId, bool)>,
-    /// Lasts through the turns of other blobs.
+    /// Survives requeueing.
     shortage: ShortageWatch,
     stage: Stage,
 }
 
 impl Fetch {
-    /// Begins anew later, with these to ask first.
+    /// Resets the fetch so that it restarts later with `holders`.
     fn wait_again(&mut self, mut holders: Vec<(NodeId, bool)>) {
         holders.truncate(HOLDERS_MAX);
         self.holders = holders;
@@ -64,7 +64,7 @@ impl Fetch {
 
 enum Stage {
     Waiting,
-    /// The disk looks for what an earlier run had.
+    /// Loading what an earlier run left on disk.
     Preparing,
     Running(Box<Running>),
 }
@@ -75,7 +75,7 @@ struct Running {
     written: PieceSet,
     writing: usize,
     finishing: bool,
-    /// How much was here when that last changed, and since when it is so much.
+    /// Bytes held, and when that last changed.
     came: (u64, Time),
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Fetches {
     at_once: usize,
     requests_max: usize,
     fair: Span,
-    /// Other members of this node's site that are there, in the order of keys.
+    /// The other live members of this node's site, sorted.
     site: Vec<NodeId>,
     fetches: BTreeMap<Digest, Fetch>,
     waiting: VecDeque<Digest>,
@@ -97,7 +97,6 @@ pub(super) struct Fetches {
 }
 
 impl Fetches {
-    /// Under a cap, no more is asked for than comes in within [`CAPPED_WINDOW`].
     pub(super) fn new(me: NodeId, limits: &TransferLimits) -> Self {
         let mut fetches = Self {
             me,
@@ -110,7 +109,7 @@ impl Fetches {
             waiting: VecDeque::new(),
             active: ActiveBlobs::default(),
             numbers: 0,
-            // Ties between pieces are all it breaks; without a random source the key does.
+            // It only breaks ties, so the node's key will do as a fallback.
             entropy: getrandom::u64().unwrap_or(u64::from_le_bytes(std::array::from_fn(|at| me.0[at]))),
             fetched: BTreeSet::new(),
             fetched_order: VecDeque::new(),
@@ -119,13 +118,13 @@ impl Fetches {
         fetches
     }
 
-    /// Holds for the blobs that are begun from now on.
+    /// Applies to downloads started from now on.
     pub(super) fn set_site(&mut self, mut site: Vec<NodeId>) {
         site.sort_unstable();
         self.site = site;
     }
 
-    /// Holds for the blobs that are begun from now on.
+    /// Limits requests to what arrives within [`CAPPED_WINDOW`], for downloads started from now on.
     pub(super) fn set_download_cap(&mut self, bytes_per_second: Option<u64>) {
         let window = bytes_per_second.map_or(usize::MAX, |rate| {
             let pieces = rate.saturating_mul(CAPPED_WINDOW.as_secs()) / u64::from(PIECE_BYTES);
@@ -173,7 +172,7 @@ impl Fetches {
         self.fill(ways);
     }
 
-    /// Peers that may have a wanted blob; `hinted` if our caller says so.
+    /// Adds possible holders of a wanted blob. `hinted` if the caller named them.
     pub(super) fn add_holders<S: Streams>(
         &mut self,
         blob: Digest,
@@ -216,12 +215,12 @@ impl Fetches {
         }
     }
 
-    /// A peer answered. True for a piece of a blob that is not fetched, as may be on its way when one is cancelled.
+    /// Returns true for payload of a blob that is not being fetched, which is normal just after a cancellation.
     pub(super) fn answered<S: Streams>(&mut self, peer: NodeId, answer: Answer, ways: &mut Ways<S>) -> bool {
         let (blob, payload) = (answer.blob(), answer.payload_bytes());
         if payload > 0 {
             let near = self.site.binary_search(&peer).is_ok();
-            ways.board.downloaded(ways.clock.now(), peer, payload, near);
+            ways.board.downloaded(payload, near);
         }
         if let (Answer::Have(have), Some(fetch)) = (&answer, self.fetches.get(&blob))
             && have.bytes != fetch.bytes
@@ -238,12 +237,11 @@ impl Fetches {
         payload > 0
     }
 
-    /// A peer says something of who brings a piece of a blob into the site.
     pub(super) fn said<S: Streams>(&mut self, peer: NodeId, blob: Digest, ask: Ask, ways: &mut Ways<S>) {
         self.handle(blob, Event::Said { peer, ask }, ways);
     }
 
-    /// A peer asks for leave to bring a piece of a blob into the site. `is_whole`: all of it is here.
+    /// Replies directly if the blob is complete, since no download is left to do so.
     pub(super) fn leave_asked<S: Streams>(
         &mut self,
         peer: NodeId,
@@ -261,7 +259,7 @@ impl Fetches {
         }
     }
 
-    /// Some of an answer came from a peer.
+    /// Part of an answer arrived.
     pub(super) fn alive<S: Streams>(&mut self, peer: NodeId, ways: &mut Ways<S>) {
         for blob in self.active.all() {
             self.handle(blob, Event::Alive { peer }, ways);
@@ -275,7 +273,7 @@ impl Fetches {
         }
     }
 
-    /// Wakes the downloads whose time has come.
+    /// Wakes the downloads whose deadline has passed.
     pub(super) fn wake<S: Streams>(&mut self, ways: &mut Ways<S>) {
         for blob in self.active.due(ways.clock.now()) {
             self.handle(blob, Event::Wake, ways);
@@ -286,7 +284,7 @@ impl Fetches {
         self.active.next_deadline()
     }
 
-    /// The disk has looked for what an earlier run left of the blob.
+    /// Starts the download from what an earlier run left on disk.
     pub(super) fn prepared<S: Streams>(
         &mut self,
         blob: Digest,
@@ -322,7 +320,7 @@ impl Fetches {
         self.handle(blob, Event::Wake, ways);
     }
 
-    /// A piece was written, or not. True if it can be served from now on.
+    /// Returns whether the piece can now be served.
     pub(super) fn written<S: Streams>(
         &mut self,
         blob: Digest,
@@ -343,7 +341,7 @@ impl Fetches {
         true
     }
 
-    /// The blob is in the store, or could not be put there.
+    /// Handles the result of moving a complete blob into the store.
     pub(super) fn finished<S: Streams>(
         &mut self,
         blob: Digest,
@@ -368,7 +366,7 @@ impl Fetches {
         self.remove(blob, ways);
     }
 
-    /// Looks which blobs nobody who can be reached has whole, says so, and lets others have their turn.
+    /// Publishes shortages, and requeues stuck downloads so that others can run.
     pub(super) fn look_for_shortages<S: Streams>(&mut self, ways: &mut Ways<S>) {
         let now = ways.clock.now();
         for blob in self.active.all() {
@@ -381,7 +379,7 @@ impl Fetches {
             if running.came.0 != held {
                 running.came = (held, now);
             }
-            // Who offers it and then cannot give it must not keep its place for ever.
+            // A peer that advertises a blob but cannot serve it must not keep the download active for ever.
             let is_stalled =
                 now.since(running.came.1) >= STALLED && running.download.out_of_reach().next().is_some();
             let gives_way = is_short || is_stalled;
@@ -395,12 +393,11 @@ impl Fetches {
         self.fill(ways);
     }
 
-    /// Whether any blob is under way.
     pub(super) fn is_active(&self) -> bool {
         !self.active.is_empty()
     }
 
-    /// A piece of a running fetch could not be read back: the disk is asked anew what is there.
+    /// Restarts a fetch from what is on disk, after one of its pieces could not be read back.
     pub(super) fn recheck<S: Streams>(&mut self, blob: Digest, ways: &mut Ways<S>) {
         let Some(fetch) = self.fetches.get_mut(&blob) else { return };
         let Stage::Running(running) = &mut fetch.stage else { return };
@@ -414,7 +411,7 @@ impl Fetches {
         self.fill(ways);
     }
 
-    /// Begins as many fetches as may run at once.
+    /// Starts queued fetches up to the concurrency limit.
     fn fill<S: Streams>(&mut self, ways: &mut Ways<S>) {
         while self.active.is_below(self.at_once)
             && let Some(blob) = self.waiting.pop_front()
@@ -453,7 +450,7 @@ impl Fetches {
                     let eager = !matches!(ask, Ask::Forget { .. } | Ask::Cancel { .. } | Ask::Came { .. });
                     ways.ask(peer, outgoing(&ask), eager);
                 }
-                // Done at once, since pieces may follow in the same breath: a small file, not synced.
+                // Written inline because pieces may follow at once. The file is small and not synced.
                 Action::Outlined(outline) => refused = running.partial.set_outline(outline).err().or(refused),
                 Action::Keep { piece, data, .. } => {
                     running.writing += 1;
@@ -473,7 +470,7 @@ impl Fetches {
                 Action::Begun(begun) => ways.begun.push((blob, begun)),
                 Action::Wasted { bytes, .. } => ways.board.wasted(bytes),
                 Action::Corrupt { peer } => {
-                    tracing::warn!(peer = %peer.short(), blob = %blob.short(), "a peer served bytes that do not verify; it is asked no more");
+                    tracing::warn!(peer = %peer.short(), blob = %blob.short(), "a peer served corrupt data and is excluded from this download");
                     ways.board.corrupt();
                     ways.corrupted(peer);
                     ways.report(TransferEvent::Corrupt { peer, blob });
@@ -526,15 +523,14 @@ impl Fetches {
         self.numbers
     }
 
-    /// Puts blobs in an order of this node's own (by digest of name and entropy).
+    /// Orders blobs differently on each node, so that peers soon have different ones to share.
     fn shuffle(&mut self, blobs: &mut [Digest]) {
         let entropy = self.entropy.to_le_bytes();
         blobs.sort_by_cached_key(|blob| Digest::of_parts("groundswell fetch order", &[&entropy, &blob.0]));
     }
 }
 
-/// Opens an unfinished blob. One that was just cancelled may still be read for a peer: that read is waited
-/// for, on a thread that may block.
+/// Opens an unfinished blob. Blocks while a just-cancelled one is still being read for a peer.
 fn open_partial(store: &BlobStore, blob: Digest, bytes: u64) -> Result<PartialBlob, StoreError> {
     let mut attempts = OPEN_ATTEMPTS;
     loop {
@@ -546,7 +542,6 @@ fn open_partial(store: &BlobStore, blob: Digest, bytes: u64) -> Result<PartialBl
     }
 }
 
-/// The pieces of a blob of which nothing is here yet.
 pub(super) fn nothing_of(bytes: u64) -> PieceSet {
     PieceSet::none(piece_count(bytes))
 }

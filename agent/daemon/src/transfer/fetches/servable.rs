@@ -1,4 +1,4 @@
-//! What can be served to others of a blob that is still being fetched.
+//! Read-only access to downloads in progress, for the serving side.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use groundswell_protocol::transfer::{Outline, PieceSet};
 use super::{Fetches, Stage};
 use crate::store::blobs::PartialBlob;
 
-/// What a fetch can serve meanwhile.
+/// The servable state of an unfinished blob.
 pub(crate) struct Fetching<'a> {
     pub(crate) bytes: u64,
-    /// None before the disk was looked at.
+    /// `None` until the download is running.
     pub(crate) written: Option<&'a PieceSet>,
     pub(crate) partial: Option<&'a Arc<PartialBlob>>,
     pub(crate) outline: Option<&'a Arc<Outline>>,
 }
 
 impl Fetches {
-    /// What there is of a wanted blob, for those who ask for it.
+    /// `None` if the blob is not wanted.
     pub(crate) fn fetching(&self, blob: &Digest) -> Option<Fetching<'_>> {
         let fetch = self.fetches.get(blob)?;
         Some(match &fetch.stage {
@@ -39,33 +39,32 @@ impl Fetches {
         })
     }
 
-    /// Whether a peer is known to have a piece that we fetched, so that it need not hear of ours.
+    /// A peer known to have a piece needs no announcement of it.
     pub(crate) fn knows_to_have(&self, blob: &Digest, peer: &NodeId, piece: u32) -> bool {
         self.running(blob).is_some_and(|running| running.download.knows_to_have(peer, piece))
     }
 
-    /// Which groups of a piece are here that did not come whole.
+    /// The groups held of an incomplete piece.
     pub(crate) fn part(&self, blob: &Digest, piece: u32) -> GroupSet {
         self.running(blob).map_or(GroupSet::NONE, |running| running.download.part(piece))
     }
 
-    /// Pieces of which some is here and that hardly anybody has.
     pub(crate) fn begun_pieces(&self, blob: &Digest) -> News {
         self.running(blob).map(|running| running.download.begun_pieces()).unwrap_or_default()
     }
 
-    /// Whether a piece came and is not on the disk yet.
+    /// Whether a piece has arrived but is not on disk yet.
     pub(crate) fn is_being_written(&self, blob: &Digest, piece: u32) -> bool {
         self.is_not_written(blob, piece)
             && self.running(blob).is_some_and(|running| running.download.held().contains(piece))
     }
 
-    /// Whether the blob is under way and a piece of it not on the disk.
+    /// Whether the blob is being downloaded and `piece` is not on disk.
     pub(crate) fn is_not_written(&self, blob: &Digest, piece: u32) -> bool {
         self.running(blob).is_some_and(|running| !running.written.contains(piece))
     }
 
-    /// What goes out of a piece that is not here whole; `None` if it is, or nothing of it.
+    /// The answers for a partial piece. `None` if it is complete or not buffered.
     pub(crate) fn pass_on(&self, serve: &Serve) -> Option<Vec<Answer>> {
         self.running(&serve.piece.0)?.download.pass_on(serve)
     }
