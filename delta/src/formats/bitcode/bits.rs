@@ -1,11 +1,10 @@
-//! Numbers of so many bits, one after another, the lowest bit first.
+//! Bit-level reader and writer, least significant bit first.
 
-/// The widest number that is read or written at a time.
+/// Maximum bits per read or write.
 pub(super) const WIDTH_MAX: u32 = 32;
-/// Everything that is aligned begins at a multiple of so many bits.
+/// Alignment unit of the bitstream.
 const WORD_BITS: usize = 32;
 
-/// Reads numbers off bytes.
 pub(super) struct BitReader<'a> {
     bytes: &'a [u8],
     /// Bits read.
@@ -22,7 +21,7 @@ impl<'a> BitReader<'a> {
         self.at / 8
     }
 
-    /// The next number of at most [`WIDTH_MAX`] bits. None past the end.
+    /// Reads at most [`WIDTH_MAX`] bits. None past the end.
     #[inline]
     pub(super) fn read(&mut self, width: u32) -> Option<u64> {
         let from = self.at / 8;
@@ -35,20 +34,20 @@ impl<'a> BitReader<'a> {
         Some(value)
     }
 
-    /// What is left where it is less than eight bytes.
+    /// Slow path for when fewer than eight bytes remain.
     #[cold]
     fn last_bytes(&self, from: usize, width: u32) -> Option<u64> {
         let rest = self.bytes.get(from..).filter(|_| self.at + width as usize <= self.bytes.len() * 8)?;
         Some(rest.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
     }
 
-    /// Passes on to the next word, if there are only zeros before it.
+    /// Skips to the next word boundary. None if the padding is not zero.
     pub(super) fn align(&mut self) -> Option<()> {
         let left = self.at.next_multiple_of(WORD_BITS) - self.at;
         (self.read(u32::try_from(left).ok()?)? == 0).then_some(())
     }
 
-    /// So many bytes, from where a word begins.
+    /// Reads `count` bytes. The reader must be word-aligned.
     pub(super) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let from = self.at / 8;
         let taken = self.bytes.get(from..from.checked_add(count)?)?;
@@ -57,17 +56,16 @@ impl<'a> BitReader<'a> {
     }
 }
 
-/// Appends numbers to bytes.
 #[derive(Default)]
 pub(super) struct BitWriter {
     bytes: Vec<u8>,
-    /// What is not a word yet, and how many bits of it there are.
+    /// Bits that do not fill a word yet.
     rest: u64,
     rest_bits: u32,
 }
 
 impl BitWriter {
-    /// Appends a number of at most [`WIDTH_MAX`] bits that has no more than those.
+    /// `value` must fit in `width` bits, which is at most [`WIDTH_MAX`].
     #[inline]
     pub(super) fn write(&mut self, value: u64, width: u32) {
         self.rest |= value << self.rest_bits;
@@ -79,14 +77,14 @@ impl BitWriter {
         }
     }
 
-    /// Fills the word up with zeros.
+    /// Pads to a word boundary with zeros.
     pub(super) fn align(&mut self) {
         if self.rest_bits > 0 {
             self.write(0, 32 - self.rest_bits);
         }
     }
 
-    /// Appends bytes where a word begins, changes them there, and fills up the last word.
+    /// Appends bytes, transforms them in place and pads the last word. The writer must be word-aligned.
     pub(super) fn extend(&mut self, bytes: &[u8], change: impl FnOnce(&mut [u8])) {
         let at = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
@@ -94,19 +92,19 @@ impl BitWriter {
         self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
 
-    /// Bytes written, where a word begins.
+    /// Bytes written, not counting pending bits.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Replaces the word that begins at a byte.
+    /// Overwrites the word at byte offset `at`.
     pub(super) fn replace(&mut self, at: usize, word: u32) {
         if let Some(place) = self.bytes.get_mut(at..).and_then(|rest| rest.first_chunk_mut()) {
             *place = word.to_le_bytes();
         }
     }
 
-    /// What was written, up to the last whole word.
+    /// Discards pending bits.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }

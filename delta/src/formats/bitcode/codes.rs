@@ -1,16 +1,16 @@
-//! Codes that stand for types and values in place of their numbers, so that one more or less changes no other's.
+//! Maps sequential type and value ids to content-derived codes, so that inserting one does not renumber the rest.
 
-/// Modules with more types or values are not opened.
+/// Modules with more types or values are not expanded.
 const NUMBERS_MAX: usize = 1 << 18;
-/// Codes are tried one after another until one is free, but not more than so many.
+/// Limit on linear probing for a free code.
 const TRIES_MAX: usize = 32;
 
-/// Codes of what is numbered from 0 on.
+/// Two-way map between ids, counted from 0, and codes.
 #[derive(Debug)]
 pub(super) struct Codes {
-    /// By number; where none was free, that is [`NONE`].
+    /// Indexed by id; [`NONE`] if no code was free.
     codes: Vec<u32>,
-    /// By code, one more than its number. Empty before the first.
+    /// Indexed by code: the id plus one. Allocated on first use.
     numbers: Vec<u32>,
     limit: usize,
 }
@@ -18,17 +18,16 @@ pub(super) struct Codes {
 const NONE: u32 = u32::MAX;
 
 impl Codes {
-    /// Codes below a limit.
+    /// All codes will be below `limit`.
     pub(super) fn new(limit: usize) -> Self {
         Self { codes: Vec::new(), numbers: Vec::new(), limit }
     }
 
-    /// How many have a number.
     pub(super) fn len(&self) -> u64 {
         self.codes.len() as u64
     }
 
-    /// Gives the next number, and a code that depends on what it names. None when there are too many.
+    /// Assigns the next id a code derived from `hash`. None if there are too many ids.
     pub(super) fn add(&mut self, named: u64) -> Option<()> {
         let limit = self.limit;
         if self.numbers.is_empty() {
@@ -43,20 +42,17 @@ impl Codes {
         (self.codes.len() <= NUMBERS_MAX).then_some(())
     }
 
-    /// The code of a number.
     #[inline]
     pub(super) fn code(&self, number: u64) -> Option<u64> {
         let code = *self.codes.get(usize::try_from(number).ok()?)?;
         (code != NONE).then_some(code.into())
     }
 
-    /// The number with a code.
     #[inline]
     pub(super) fn number(&self, code: u64) -> Option<u64> {
         self.numbers.get(usize::try_from(code).ok()?)?.checked_sub(1).map(u64::from)
     }
 
-    /// Forgets all.
     pub(super) fn clear(&mut self) {
         for code in self.codes.drain(..) {
             if let Some(number) = self.numbers.get_mut(code as usize) {

@@ -1,4 +1,4 @@
-//! Bitcode as a [`Format`]: a module is an embedded stream, whose parameter is its number of outermost blocks.
+//! Bitcode as a [`Format`]. A module is an embedded stream whose parameter is its number of top-level blocks.
 
 use std::io::{BufRead, Read};
 
@@ -41,7 +41,7 @@ impl EmbeddedCodec for Bitcode {
     }
 }
 
-const NOT_WIDE: Reason = Reason::Malformed("bytes are no wide form of bitcode");
+const NOT_WIDE: Reason = Reason::Malformed("invalid wide form of bitcode");
 
 impl EmbeddedEncoder for Narrower {
     fn feed(&mut self, plain: &[u8]) -> Result<(), Reason> {

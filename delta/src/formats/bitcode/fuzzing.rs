@@ -5,10 +5,10 @@ use std::io::Read;
 use super::{Narrower, Widened, samples};
 use crate::fuzzing::script::{edit, take, take_part};
 
-/// Modules of bitcode in which anything may be wrong, and any bytes as the wide form of one: what widens comes back.
+/// Fuzzes with corrupted modules and with arbitrary bytes as a wide form.
 ///
 /// # Panics
-/// When it does not.
+/// If a module widens but does not round-trip.
 pub fn bitcode(mut data: &[u8]) {
     let mut module = samples::any(take(&mut data));
     edit(&mut module, take_part(&mut data));
@@ -23,7 +23,7 @@ fn comes_back(module: &[u8]) {
     let (mut wide, mut rest) = (Vec::new(), module);
     if Widened::new(&mut rest, blocks).read_to_end(&mut wide).is_ok() {
         let packed = &module[..module.len() - rest.len()];
-        assert_eq!(narrowed(&wide).as_deref(), Some(packed), "a module comes back as another");
+        assert_eq!(narrowed(&wide).as_deref(), Some(packed), "module does not round-trip");
     }
 }
 
@@ -32,10 +32,10 @@ fn narrowed(wide: &[u8]) -> Option<Vec<u8>> {
     narrower.feed(wide).then(|| narrower.finish())?
 }
 
-/// Another module's wide form.
+/// The wide form of a sample module other than `samples::any(seed)`.
 pub(crate) fn wide(lot: u8) -> Vec<u8> {
     let module = samples::any(lot + 8);
-    let blocks = super::blocks(&module).expect("BUG: a sample is no module");
+    let blocks = super::blocks(&module).expect("BUG: sample is not a module");
     let mut wide = Vec::new();
     Widened::new(&module[..], blocks).read_to_end(&mut wide).expect("BUG: a sample does not widen");
     wide

@@ -1,16 +1,16 @@
-//! Indexes of many modules, as links in several steps have them: which values there are, in which module, and what each uses.
+//! Renumbers ThinLTO summary indexes, which list the values of many modules and what each one uses.
 //!
-//! Values are numbered there in the order of the digests of their names. Of those that are known in one module only, the
-//! name holds the path of its source, so that a version in a path gives all numbers to others. In the wide form they are
-//! numbered by module and by what stays of their names; digests tell the numbers that they had.
+//! The linker numbers values in the order of their name digests (GUIDs). A module-local name includes its source path,
+//! so a version in that path renumbers everything. The wide form numbers values by module and original name instead;
+//! the linker's ids are recovered from the digests.
 
 use std::ops::Range;
 
-/// The block that names modules, and the record that does.
+/// The module path block and its entry record.
 pub(super) const MODULES: u64 = 19;
 const MODULE: u64 = 1;
 
-/// The block that tells of values, and its records that are looked at.
+/// The summary block and the records parsed in it.
 pub(super) const SUMMARY: u64 = 20;
 const DIGEST: u64 = 16;
 const FUNCTION: u64 = 4;
@@ -18,10 +18,10 @@ const VARIABLE: u64 = 6;
 const ALIAS: u64 = 8;
 const ORIGINAL_NAME: u64 = 9;
 
-/// Indexes of more values are not opened.
+/// Indexes with more values are not expanded.
 const VALUES_MAX: usize = 1 << 18;
 
-/// Whether what follows some values of a record names a value. `place` counts from the first after the record's code.
+/// Whether an operand is a value id. `operand` counts from 0, after the record code.
 pub(super) fn names_value(code: u64, place: usize) -> bool {
     match code {
         DIGEST => place == 0,
@@ -32,7 +32,7 @@ pub(super) fn names_value(code: u64, place: usize) -> bool {
     }
 }
 
-/// What is known of an index, and where in the wide form.
+/// The parsed records of an index, with their byte ranges in the wide form.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     modules: Vec<Module>,
@@ -43,7 +43,7 @@ pub(super) struct Index {
 #[derive(Debug)]
 struct Module {
     number: u64,
-    /// Of 16 bits, made of its path.
+    /// 16-bit hash of the path.
     path: u64,
 }
 
@@ -64,7 +64,7 @@ struct Summary {
 }
 
 impl Index {
-    /// Takes note of a record that names a module. None when there are too many.
+    /// None if there are too many modules.
     pub(super) fn note_module(&mut self, values: &[u64]) -> Option<()> {
         if let [MODULE, number, letters @ ..] = values {
             let path =
@@ -74,7 +74,7 @@ impl Index {
         (self.modules.len() <= VALUES_MAX).then_some(())
     }
 
-    /// Takes note of a record of a summary. None when there are too many.
+    /// None if there are too many values or summaries.
     pub(super) fn note(&mut self, values: &[u64], at: Range<usize>) -> Option<()> {
         match *values {
             [DIGEST, number, digest, ..] => self.values.push(Value { number, digest, at }),
@@ -92,19 +92,18 @@ impl Index {
         (self.values.len().max(self.summaries.len()) <= VALUES_MAX).then_some(())
     }
 
-    /// Whether it is one.
     pub(super) fn is_any(&self) -> bool {
         !self.summaries.is_empty()
     }
 
-    /// Numbers as the linker gives them: from 1 on, in the order of digests.
+    /// The linker's numbering: from 1, in digest order.
     pub(super) fn by_digest(&self) -> Numbers {
         let mut ordered: Vec<_> = self.values.iter().map(|value| (value.digest, value.number)).collect();
         ordered.sort_unstable();
         Numbers::new(ordered.into_iter().map(|(_, number)| number).zip(1..).collect())
     }
 
-    /// Numbers as wide forms have them: made of a module's path and a name without it, so that other values do not matter.
+    /// The wide form's numbering: derived from module path and original name, so other values do not affect it.
     pub(super) fn by_name(&self) -> Numbers {
         let mut paths: Vec<_> = self.modules.iter().map(|module| (module.number, module.path)).collect();
         paths.sort_unstable();
@@ -127,7 +126,7 @@ impl Index {
         Numbers::new(given.collect())
     }
 
-    /// The wide form with values in the order of their numbers. None when something else stands between them.
+    /// Sorts the value and summary records by their new ids. None if either set is not contiguous.
     pub(super) fn arranged(&self, wide: &[u8], numbers: &Numbers) -> Option<Vec<u8>> {
         let mut arranged = Vec::with_capacity(wide.len());
         let values = self.values.iter().map(|value| (numbers.of(value.number), value.at.clone()));
@@ -149,7 +148,7 @@ impl Index {
     }
 }
 
-/// What number each value is given, by the one that it has.
+/// Sorted pairs of current id and new id.
 #[derive(Debug, Default)]
 pub(super) struct Numbers(Vec<(u64, u64)>);
 
@@ -159,7 +158,7 @@ impl Numbers {
         Self(pairs)
     }
 
-    /// The number that a value is given. What is none keeps its own.
+    /// Unknown ids map to themselves.
     pub(super) fn of(&self, number: u64) -> u64 {
         let place = self.0.binary_search_by_key(&number, |(number, _)| *number);
         place.ok().and_then(|place| self.0.get(place)).map_or(number, |(_, given)| *given)

@@ -1,28 +1,27 @@
-//! What is known of a module at some place in it, and numbers as they are in the wide form because of that.
+//! Tracks a module's types, values and attributes during a walk, and uses them to convert operands to and from the wide
+//! form.
 
 use super::codes::Codes;
 use super::meaning::{AFTER_FLOATS, Meaning, block, letters};
 
-/// Numbers of 16 bits stand for values: how long before the instruction it was given or, from `SOON` on, how soon it will be;
-/// codes of arguments and constants of the function; codes of the module's values.
+/// Value operands map to 16 bits, in four ranges: backward distances, forward distances, codes of the function's
+/// arguments and constants, and codes of the module's values.
 const SOON: u64 = 0x3000;
 const OWN: u64 = 0x4000;
 const OWN_CODES: usize = 0x2000;
 const SHARED: u64 = OWN + OWN_CODES as u64;
 const SHARED_CODES: usize = 0x9f00;
-/// Numbers of 16 bits stand for types too.
+/// Type and attribute codes also fit in 16 bits.
 const TYPE_CODES: usize = 0xff00;
-/// And for attributes.
 const ATTRIBUTE_CODES: usize = 0x2000;
-/// Stands for no attributes.
 const NO_CODE: u64 = ATTRIBUTE_CODES as u64;
-/// What has no code stands beyond.
+/// Added to operands that have no code.
 const BEYOND: u64 = 0x1_0000;
 
-/// Negative distances have 32 bits.
+/// Negative distances are stored modulo 2³².
 const SHORT_END: u64 = 1 << 32;
 
-/// Records that are looked at: of attributes, of types, of the module, of constants, and instructions.
+/// Record codes in the attribute, type, module, constant and function blocks.
 const LIST: u64 = 2;
 const GROUP: u64 = 3;
 const TYPE_COUNT: u64 = 1;
@@ -37,10 +36,10 @@ const ALIAS: u64 = 14;
 const SET_TYPE: u64 = 1;
 const INVOKE: u64 = 13;
 const CALL: u64 = 34;
-/// The bit of a call's flags that says that others follow, about floating point.
+/// The call flag that says fast-math flags follow.
 const FLOATS: u32 = 17;
 
-/// So many parameters of a function count.
+/// Further parameters of a function are ignored.
 const PARAMETERS_MAX: u64 = 64;
 
 #[derive(Clone, Copy, Debug)]
@@ -54,60 +53,59 @@ enum Type {
 struct Function {
     number: u64,
     kind: u64,
-    /// The word at which its block begins, once it has come.
+    /// Word offset of the function's block; 0 until it is reached.
     word: u64,
 }
 
-/// What is known.
 #[derive(Debug)]
 pub(super) struct Known {
-    /// Blocks that are open.
+    /// Number of open blocks.
     depth: u32,
     types: Codes,
     kinds: Vec<Type>,
-    /// Values of the module, and those of the function in work that are no instruction's.
     shared: Codes,
+    /// Arguments and constants of the current function.
     own: Codes,
-    /// Groups of attributes, and lists of such groups.
+    /// Attribute groups, and lists of groups.
     groups: Codes,
     lists: Codes,
-    /// Functions that have blocks, and how many of those have come.
+    /// Functions that have a body.
     functions: Vec<Function>,
     functions_done: usize,
     instructions: u64,
-    /// The number of the block of instructions in work.
     at_block: u64,
     is_in_function: bool,
-    /// Where the last name ends.
+    /// End of the last name in the string table.
     names_end: u64,
-    /// Digests of the last name of a type, and of the type of constants.
+    /// Digest of the last type name.
     name: u64,
+    /// Digest of the current type for constants.
     constants: u64,
     record: Record,
 }
 
-/// The record in work.
+/// The record being processed.
 #[derive(Debug, Default)]
 struct Record {
-    /// The kind of its block.
+    /// Block id.
     block: u64,
-    /// Values that were there.
+    /// Operands seen so far, including the code.
     count: usize,
-    /// What values mean, and how many of the last letters go on.
+    /// As returned by `operand_pattern`.
     letters: (&'static [u8], usize),
-    /// The letter of the next value.
+    /// Index of the next operand in `pattern`.
     place: usize,
-    /// Whether the next value is no letter's, but the type of the one before.
+    /// The next operand is the type of a forward reference and is not in `pattern`.
     type_follows: bool,
-    /// The value before the next.
+    /// The previous operand.
     last: u64,
-    /// Of what stands in the wide form.
+    /// Hash of the operands in wide form.
     digest: u64,
-    /// Of the first of it: a name's size and a type tell which value of a module it is, and what follows may change.
+    /// Hash of the leading operands. Name length and type identify a global; the rest may change between versions.
     first: u64,
 }
 
-/// So many values count for [`Record::first`].
+/// Operands covered by [`Record::prefix_digest`].
 const FIRST: usize = 4;
 
 impl Known {
@@ -132,7 +130,7 @@ impl Known {
         }
     }
 
-    /// A block begins at such a word.
+    /// `word` is the block's offset in words.
     pub(super) fn enter(&mut self, id: u64, word: u64) -> Option<()> {
         if id == block::MODULE && self.depth == 0 {
             *self = Self::new();
@@ -154,7 +152,6 @@ impl Known {
         Some(())
     }
 
-    /// A block ends.
     pub(super) fn leave(&mut self, id: u64) {
         self.depth -= 1;
         if id == block::FUNCTION {
@@ -163,7 +160,6 @@ impl Known {
         }
     }
 
-    /// Where the module's last name ends.
     pub(super) fn names_end(&self) -> u64 {
         self.names_end
     }
@@ -172,12 +168,10 @@ impl Known {
         self.kinds.get(usize::try_from(number).ok()?).copied()
     }
 
-    /// A record of such a block begins.
     pub(super) fn begin(&mut self, block: u64) {
         self.record = Record { block, ..Record::default() };
     }
 
-    /// What the next value of the record in work means.
     #[inline]
     pub(super) fn meaning(&self) -> Meaning {
         let Record { letters: (letters, _), place, type_follows, .. } = self.record;
@@ -187,7 +181,7 @@ impl Known {
         letters.get(place).map_or(Meaning::Plain, |letter| Meaning::of(*letter))
     }
 
-    /// Takes note of a value, and how it stands in the wide form.
+    /// Advances past an operand, given in both forms.
     #[inline]
     pub(super) fn took(&mut self, is: Meaning, value: u64, wide: u64) {
         let later = is == Meaning::Earlier && (value == 0 || value > self.next());
@@ -216,13 +210,13 @@ impl Known {
         }
     }
 
-    /// The number that the next instruction's value is given.
+    /// The id of the next instruction's result.
     #[inline]
     fn next(&self) -> u64 {
         self.shared.len() + self.own.len() + self.instructions
     }
 
-    /// A number as it stands in the wide form.
+    /// Converts an operand to the wide form.
     #[inline]
     pub(super) fn hide(&self, is: Meaning, value: u64) -> Option<u64> {
         let coded = match is {
@@ -247,7 +241,7 @@ impl Known {
         coded.or_else(|| value.checked_add(BEYOND))
     }
 
-    /// The number that stands for one of the wide form.
+    /// Converts an operand back from the wide form.
     #[inline]
     pub(super) fn show(&self, is: Meaning, wide: u64) -> Option<u64> {
         match is {
@@ -278,13 +272,13 @@ impl Known {
         }
     }
 
-    /// Where the block of the function begins that was just named.
+    /// Word offset of the function that the previous operand refers to.
     fn place(&self) -> u64 {
         let found = self.functions.binary_search_by_key(&self.record.last, |function| function.number);
         found.ok().and_then(|at| self.functions.get(at)).map_or(0, |function| function.word)
     }
 
-    /// The code of a value that is no instruction's.
+    /// The code of a global, argument or constant.
     fn code(&self, number: u64) -> Option<u64> {
         match number.checked_sub(self.shared.len()) {
             None => Some(SHARED + self.shared.code(number)?),
@@ -292,7 +286,6 @@ impl Known {
         }
     }
 
-    /// The value with a code.
     fn coded(&self, code: u64) -> Option<u64> {
         match code.checked_sub(SHARED) {
             Some(shared) => self.shared.number(shared),
@@ -300,13 +293,13 @@ impl Known {
         }
     }
 
-    /// What stands for a value that was given its number so long before.
+    /// Encodes a backward reference: as a code if the value has one, otherwise as the distance.
     fn earlier(&self, before: u64) -> Option<u64> {
         let code = self.next().checked_sub(before).and_then(|number| self.code(number));
         code.or_else(|| (before < SOON).then_some(before))
     }
 
-    /// A record ends, whose first values these are.
+    /// `values` holds the record's code and leading operands.
     pub(super) fn end(&mut self, values: &[u64]) -> Option<()> {
         let Record { block, digest, first, count, .. } = self.record;
         match (block, values) {
@@ -347,7 +340,7 @@ impl Known {
         Some(())
     }
 
-    /// Whether an instruction's value is given a number.
+    /// Whether an instruction has a result, which takes an id.
     fn gives_value(&self, code: u64, rest: &[u64]) -> bool {
         let called = match (code, rest) {
             (CALL, [_, flags, ..]) => rest.get(if flags >> FLOATS & 1 == 1 { 3 } else { 2 }),
@@ -360,7 +353,7 @@ impl Known {
     }
 }
 
-/// What stands for a value that will be given its number so soon.
+/// Encodes a forward reference. None if it is too far ahead.
 fn soon(after: u64) -> Option<u64> {
     (after < OWN - SOON).then_some(SOON + after)
 }

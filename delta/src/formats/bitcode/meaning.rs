@@ -1,39 +1,37 @@
-//! What the numbers of records mean, as far as it helps to compare them. Kinds of blocks and codes of records are those of
+//! Classifies the record operands that matter for diffing. Block ids and record codes are from
 //! `llvm/Bitcode/LLVMBitCodes.h`.
 
-/// What a number says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// Nothing that is known.
+    /// Not interpreted.
     Plain,
-    /// Which type.
+    /// Type id.
     Type,
-    /// Which value, by its number.
+    /// Absolute value id.
     Value,
-    /// Which value, by how long before the instruction it was given its number. Its type follows if it is given later.
+    /// Value id relative to the instruction. A forward reference is followed by its type.
     Earlier,
-    /// The same, but no type follows.
+    /// Relative value id that is never followed by a type.
     EarlierBare,
-    /// The same, with a sign in the lowest bit.
+    /// Relative value id with the sign in the lowest bit.
     Signed,
-    /// Which block of instructions.
+    /// Basic block id.
     Block,
-    /// Where a name begins among all names.
+    /// Offset into the string table.
     Name,
-    /// How a function is called.
+    /// Calling convention and call flags.
     Flags,
-    /// Which list of attributes; 0 is none.
+    /// Attribute list id; 0 is none.
     Attributes,
-    /// Which group of attributes; 0 is none.
+    /// Attribute group id; 0 is none.
     Group,
-    /// The number that a group of attributes is given.
+    /// Id of the attribute group being defined.
     NewGroup,
-    /// At which word the block of the function begins that was just named.
+    /// Word offset of the function that the previous operand refers to.
     Place,
 }
 
 impl Meaning {
-    /// The meaning that a letter stands for.
     #[inline]
     pub(super) fn of(letter: u8) -> Self {
         match letter {
@@ -54,7 +52,7 @@ impl Meaning {
     }
 }
 
-/// Kinds of blocks.
+/// Block ids.
 pub(super) mod block {
     pub(in super::super) const MODULE: u64 = 8;
     pub(in super::super) const LISTS: u64 = 9;
@@ -67,7 +65,7 @@ pub(super) mod block {
     pub(in super::super) const SYMBOL_TABLE: u64 = 25;
 }
 
-/// What the numbers of a record mean after its code, a letter for each, and how many of the last ones go on for ever.
+/// Returns one letter per operand after the record code, and how many trailing letters repeat.
 pub(super) fn letters(block: u64, code: u64) -> (&'static [u8], usize) {
     match (block, code) {
         (block::MODULE, 7) => (b"n.t.", 1),
@@ -90,7 +88,7 @@ pub(super) fn letters(block: u64, code: u64) -> (&'static [u8], usize) {
     }
 }
 
-/// What follows the flags of a call if they say that others come, about floating point.
+/// Pattern for the rest of a call that has fast-math flags.
 pub(super) const AFTER_FLOATS: (&[u8], usize) = (b".teb", 1);
 
 fn instruction(code: u64) -> (&'static [u8], usize) {

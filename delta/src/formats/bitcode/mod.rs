@@ -1,25 +1,24 @@
-//! Modules of LLVM bitcode in a wide form: whole bytes in place of bits, so that a number that grows does not move all that
-//! follows by a few bits.
+//! Converts LLVM bitcode to and from a byte-aligned "wide form", so that a number that grows does not shift everything
+//! after it by a few bits.
 //!
-//! A module is packed in the sense of [`containers`](super::containers): its bits are made again from the wide form. What could
-//! not come back is not opened: numbers in more pieces than they need, bits that should be zero, sizes of blocks that are
-//! not theirs.
+//! [`containers`](super::containers) treats a module as a compressed stream and rebuilds its bits from the wide form.
+//! Modules that would not round-trip are not expanded: those with overlong VBR numbers, non-zero padding or wrong block
+//! lengths.
 //!
 //! # The wide form
-//! Numbers follow one another as they do among the bits, each in one of the two ways of [`Room`](way::Room), with these
-//! differences:
+//! Numbers keep their bitstream order, each in a [`ByteCoding`](transcode::ByteCoding), with these differences:
 //!
 //! | in a module | in the wide form |
 //! |---|---|
-//! | the first four bytes, sizes of blocks, zeros before what is aligned | left out |
-//! | numbers of types, values and attributes | codes made of what they name (`known.rs`) |
-//! | blocks of instructions, places of names and functions | the distance from the last one, or from where it is |
-//! | words of the table of symbols | what is not expected of them (`symbols.rs`) |
-//! | an index of many modules, in the order of digests | in the order of modules and names (`index.rs`) |
-//! | | a last byte: 1 for such an index, 0 for everything else |
+//! | magic, block lengths, alignment padding | omitted |
+//! | type, value and attribute ids | content-derived codes (`state.rs`) |
+//! | basic block ids, name and function offsets | difference from the previous or actual one |
+//! | symbol table words | difference from the prediction (`symbols.rs`) |
+//! | ThinLTO index, in digest order | ordered by module and name (`index.rs`) |
+//! | | a trailing byte: 1 for such an index, otherwise 0 |
 //!
-//! What a record means is of no consequence for whether it comes back: where it is not what it was taken for, other codes stand
-//! in its place, and are undone alike.
+//! The round trip does not depend on interpreting records correctly: a misread operand gets a different code, which is
+//! reversed in the same way.
 
 mod bits;
 mod codes;
@@ -45,29 +44,28 @@ use index::{Index, Numbers};
 use walk::walk;
 use way::{Narrowing, Widening};
 
-/// How a module begins.
 pub(crate) const MAGIC: [u8; 4] = *b"BC\xc0\xde";
-/// Larger modules are not opened.
+/// Larger modules are not expanded.
 const PACKED_BYTES_MAX: usize = 16 << 20;
-/// Nor are those whose wide form is larger.
+/// Modules with a larger wide form are not expanded.
 const WIDE_BYTES_MAX: usize = 32 << 20;
-/// The last byte of a wide form says what it is: a module as it stands, or an index whose values have other numbers.
+/// Trailing byte of a wide form: an ordinary module, or a renumbered index.
 const MODULE: u8 = 0;
 const INDEX: u8 = 1;
 
-/// Indexes are in memory several times, and so are smaller.
+/// Indexes have a lower limit because several copies are held in memory.
 const INDEX_BYTES_MAX: usize = 8 << 20;
-/// What is known of a module takes at most so much.
+/// Upper bound on the memory for module state.
 const KNOWN_BYTES: usize = 32 << 20;
-/// What widening or narrowing takes in memory: that and both forms, in vectors that grow by doubling.
+/// Peak memory of a conversion: the state plus both forms, in vectors that grow by doubling.
 pub(crate) const MEMORY_BYTES: u64 = (2 * (PACKED_BYTES_MAX + WIDE_BYTES_MAX) + KNOWN_BYTES) as u64;
 
-/// The outermost blocks of modules: the module, who made it, names, symbols.
+/// Top-level block ids: module, identification, string table, symbol table.
 const OUTER_BLOCKS: [u32; 4] = [8, 13, 23, 25];
-/// What says which block begins, and its size.
+/// A block header holds the block's id and length.
 const HEAD_BYTES: usize = 8;
 
-/// How many outermost blocks the module has that begins here. None if none does.
+/// Counts the top-level blocks of the module at the start of `bytes`. None if there is no module.
 pub(crate) fn blocks(bytes: &[u8]) -> Option<u8> {
     let mut rest = bytes.strip_prefix(&MAGIC)?;
     let mut count = 0;
@@ -82,17 +80,17 @@ pub(crate) fn blocks(bytes: &[u8]) -> Option<u8> {
     (count > 0).then_some(count)
 }
 
-/// The size of the outermost block with this head, if it is one.
+/// Length in bytes of a top-level block. None if the header is invalid.
 fn size(head: &[u8; HEAD_BYTES]) -> Option<usize> {
     let [begin, words] =
         [0, 4].map(|at| head[at..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word)));
-    // Two bits say that a block begins, eight which one, four how many bits the numbers of its abbreviations have.
+    // Two bits for ENTER_SUBBLOCK, eight for the block id, four for the abbreviation id width.
     let is_outer = begin & 3 == 1 && OUTER_BLOCKS.contains(&(begin >> 2 & 0xff)) && begin >> 13 == 0;
     let bytes = usize::try_from(words).ok()?.checked_mul(4)?;
     (is_outer && bytes <= PACKED_BYTES_MAX).then_some(bytes)
 }
 
-/// Reads the wide form of the module that a reader gives, and takes no more of it than so many outermost blocks.
+/// Yields the wide form of a module, consuming only `blocks` top-level blocks of the input.
 pub(crate) struct Widened<R> {
     packed: Option<R>,
     blocks: u8,
@@ -115,7 +113,7 @@ impl<R: BufRead> Read for Widened<R> {
     }
 }
 
-/// Reads a module's outermost blocks with their heads.
+/// Reads a module's top-level blocks, including their headers.
 fn load(mut packed: impl Read, blocks: u8) -> io::Result<Vec<u8>> {
     let mut magic = [0; MAGIC.len()];
     packed.read_exact(&mut magic)?;
@@ -133,7 +131,7 @@ fn load(mut packed: impl Read, blocks: u8) -> io::Result<Vec<u8>> {
     if magic == MAGIC { Ok(module) } else { Err(io::ErrorKind::InvalidData.into()) }
 }
 
-/// The wide form of outermost blocks.
+/// Converts top-level blocks to the wide form.
 fn widen(blocks: &[u8]) -> Option<Vec<u8>> {
     let (mut wide, index) = widen_with(blocks, &Numbers::default())?;
     if index.is_any() && wide.len() <= INDEX_BYTES_MAX {
@@ -141,7 +139,7 @@ fn widen(blocks: &[u8]) -> Option<Vec<u8>> {
         let (renumbered, index) = widen_with(blocks, &numbers)?;
         if let Some(mut arranged) = index.arranged(&renumbered, &numbers) {
             arranged.push(INDEX);
-            // Who made the index may number values otherwise.
+            // The producer may not have numbered values by digest, so check the round trip.
             if narrow(&arranged).is_some_and(|module| module.strip_prefix(&MAGIC) == Some(blocks)) {
                 return Some(arranged);
             }
@@ -157,7 +155,7 @@ fn widen_with(blocks: &[u8], numbers: &Numbers) -> Option<(Vec<u8>, Index)> {
     Some((way.into_bytes(), index))
 }
 
-/// The module with a wide form.
+/// Inverse of `widen`; also restores the magic.
 fn narrow(wide: &[u8]) -> Option<Vec<u8>> {
     let (kind, wide) = wide.split_last()?;
     let (module, index) = narrow_with(wide, &Numbers::default())?;
@@ -177,20 +175,20 @@ fn narrow_with(wide: &[u8], numbers: &Numbers) -> Option<(Vec<u8>, Index)> {
     Some((way.into_bytes(), index))
 }
 
-/// Makes a module again from its wide form.
+/// Rebuilds a module from its wide form.
 #[derive(Default)]
 pub(crate) struct Narrower {
     wide: Vec<u8>,
 }
 
 impl Narrower {
-    /// Takes the next part of the wide form. False if it is too large to be one.
+    /// Appends input. Returns false once it exceeds the size limit.
     pub(crate) fn feed(&mut self, wide: &[u8]) -> bool {
         self.wide.extend_from_slice(wide);
         self.wide.len() <= WIDE_BYTES_MAX
     }
 
-    /// The module. None if it was no wide form.
+    /// None if the input is not a valid wide form.
     pub(crate) fn finish(self) -> Option<Vec<u8>> {
         narrow(&self.wide)
     }

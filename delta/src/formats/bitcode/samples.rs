@@ -1,5 +1,5 @@
-//! Modules as they may be, made by lot: blocks in blocks, abbreviations of every kind, records with and without them. What
-//! their records say makes no sense.
+//! Generates modules for tests and fuzzing: nested blocks, every kind of abbreviation, abbreviated and unabbreviated
+//! records. The contents of random records are meaningless.
 
 #![expect(clippy::cast_possible_truncation, reason = "every number here is small")]
 
@@ -9,16 +9,16 @@ use super::{MAGIC, OUTER_BLOCKS};
 struct Maker {
     lot: u64,
     bits: BitWriter,
-    /// Records that may still be made.
+    /// Remaining record budget.
     left: u32,
-    /// What blocks of constants begin with.
+    /// Abbreviations that BLOCKINFO defines for constants blocks.
     told: Vec<Abbreviation>,
 }
 
-/// The kind of blocks that constants are in.
+/// Id of the constants block.
 const CONSTANTS: u64 = 11;
 
-/// How a field stands in records.
+/// Encoding of an abbreviation operand.
 #[derive(Clone, Copy)]
 enum Field {
     Always,
@@ -34,7 +34,7 @@ struct Abbreviation {
     has_bytes: bool,
 }
 
-/// A module; which one is decided by a number.
+/// A pseudo-random module.
 pub(crate) fn module(lot: u64) -> Vec<u8> {
     let mut maker = Maker { lot, bits: BitWriter::default(), left: 200, told: Vec::new() };
     maker.bits.extend(&MAGIC, |_| {});
@@ -56,8 +56,8 @@ pub(crate) fn any(lot: u8) -> Vec<u8> {
     }
 }
 
-/// A module with a function that adds, calls and returns. If there is more, another type, variable, constant and list of
-/// attributes come first.
+/// A module with a function that adds, calls and returns. `more` prepends an extra type, variable, constant and
+/// attribute list.
 pub(crate) fn function(more: bool) -> Vec<u8> {
     let first = u64::from(more);
     let [number, pointer, kind] = [first, first + 1, first + 2];
@@ -105,7 +105,7 @@ pub(crate) fn function(more: bool) -> Vec<u8> {
     maker.bits.into_bytes()
 }
 
-/// An index of values in some modules, whose digests depend on a version.
+/// A summary index whose digests depend on `version`.
 pub(crate) fn index(values: u64, version: u64) -> Vec<u8> {
     let digest = |value: u64, salt: u64| *blake3::hash(&(value ^ salt << 32).to_le_bytes()).as_bytes();
     let digest = |value, salt| u64::from_le_bytes(*digest(value, salt).first_chunk().expect("BUG: 32 bytes"));
@@ -141,7 +141,7 @@ pub(crate) fn index(values: u64, version: u64) -> Vec<u8> {
     maker.bits.into_bytes()
 }
 
-/// The modules of an index.
+/// Number of modules in a sample index.
 const MODULES: u64 = 5;
 
 impl Maker {
@@ -198,7 +198,7 @@ impl Maker {
         self.end(width, size_at);
     }
 
-    /// Begins a block; gives where its size stands.
+    /// Starts a block and returns the offset of its length word.
     fn enter(&mut self, id: u64, width: u32) -> usize {
         self.pieces(id, 8);
         self.pieces(width.into(), 4);
@@ -215,7 +215,6 @@ impl Maker {
         self.bits.replace(size_at, words as u32);
     }
 
-    /// Tells what blocks of constants begin with.
     fn about(&mut self) {
         let size_at = self.enter(0, 2);
         self.plain(2, 1, &[CONSTANTS]);

@@ -1,19 +1,20 @@
-//! The table of symbols that follows a module: words of 32 bits, many of which say where a name begins among all names, so that
-//! one more name changes half of them.
+//! Delta-codes the symbol table that follows a module. Many of its 32-bit words are string table offsets, so one added
+//! name would otherwise change half of them.
 
-/// Words of the head: where names of its own begin, and where symbols do.
+/// Header words that hold offsets of the table's own strings.
 const OWN_NAMES: [usize; 3] = [1, 11, 13];
+/// Header word that holds the offset of the symbols.
 const SYMBOLS_AT: usize = 7;
 const HEAD_WORDS: usize = 17;
-/// Words of a symbol: where its name begins, the size of it, the same of its name in the module, two others.
+/// A symbol is the offset and size of its name, the offset and size of its IR name, and two more words.
 const SYMBOL_WORDS: usize = 6;
 
-/// Puts what is not expected in the place of each word. `names_end` is where the module's last name ends.
+/// Replaces each word with its difference from the prediction. `names_end` is the end of the module's last name.
 pub(super) fn hide(table: &mut [u8], names_end: u64) {
     change(table, names_end, |word, expected| (word, word.wrapping_sub(expected)));
 }
 
-/// Undoes that.
+/// Inverse of [`encode`].
 pub(super) fn show(table: &mut [u8], names_end: u64) {
     change(table, names_end, |word, expected| {
         let word = word.wrapping_add(expected);
@@ -21,7 +22,7 @@ pub(super) fn show(table: &mut [u8], names_end: u64) {
     });
 }
 
-/// `of` gives what a word was in the table, and what is put in its place.
+/// `convert` maps a word and its prediction to the original word and the replacement.
 fn change(table: &mut [u8], names_end: u64, of: impl Fn(u32, u32) -> (u32, u32)) {
     let names_end = u32::try_from(names_end & 0xffff_ffff).unwrap_or_default();
     let mut symbols_at = usize::MAX;
@@ -54,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// A table of symbols with names of these sizes.
+    /// A symbol table with names of these lengths.
     fn table(names: &[u32]) -> Vec<u8> {
         let mut words = vec![3; 20];
         words[SYMBOLS_AT] = 4 * 20;

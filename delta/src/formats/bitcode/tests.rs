@@ -1,3 +1,5 @@
+//! Round-trip and stability tests for the wide form of bitcode.
+
 use proptest::prelude::*;
 
 use super::samples::{function, index, module};
@@ -33,7 +35,7 @@ proptest! {
             _ => module[at] ^= 1 << bit,
         }
         if let Some(wide) = wide_of(&module) {
-            let back = narrow_of(&wide).expect("what was widened is narrowed");
+            let back = narrow_of(&wide).expect("a widened module must narrow");
             prop_assert!(module.starts_with(&back));
         }
     }
@@ -46,8 +48,8 @@ proptest! {
         if let Some(module) = narrow_of(&wide)
             && let Some(wide) = wide_of(&module)
         {
-            // Fewer outermost blocks may be taken for some.
-            let back = narrow_of(&wide).expect("what was widened is narrowed");
+            // Only some of the top-level blocks may be recognised.
+            let back = narrow_of(&wide).expect("a widened module must narrow");
             prop_assert!(module.starts_with(&back));
         }
     }
@@ -68,7 +70,7 @@ fn a_number_in_more_pieces_than_it_needs_is_refused() {
     let module = |version: &[u64]| {
         let mut bits = bits::BitWriter::default();
         bits.extend(&MAGIC, |_| {});
-        // A module's block, the numbers of whose abbreviations have 3 bits; one word, which is a record: its code, 1 value.
+        // A module block with 3-bit abbreviation ids, one word long, holding a record with one operand.
         [(1, 2), (8, 8), (3, 4), (0, 18), (1, 32), (3, 3), (1, 6), (1, 6)]
             .into_iter()
             .for_each(|(n, width)| bits.write(n, width));
@@ -97,7 +99,7 @@ fn an_index_comes_back_and_its_order_does_not_matter() {
     let (old_wide, new_wide) = (wide_of(&old).unwrap(), wide_of(&new).unwrap());
     assert_eq!(narrow_of(&old_wide), Some(old));
     assert_eq!(narrow_of(&new_wide), Some(new));
-    // Of 300 digests of 8 bytes each hardly a byte is the same, and there is nothing else that differs.
+    // Only the 300 eight-byte digests differ, in nearly every byte.
     assert_eq!(old_wide.len(), new_wide.len());
     let other = old_wide.iter().zip(&new_wide).filter(|(old, new)| old != new).count();
     assert!((2_000..=2_400).contains(&other), "{other}");
@@ -107,7 +109,7 @@ fn an_index_comes_back_and_its_order_does_not_matter() {
 fn an_index_in_another_order_comes_back() {
     let index = index(300, 1);
     let mut turned = index.clone();
-    // Digests begin here, which decide on the order.
+    // These bytes hold digests, which determine the order.
     for at in 400..1_000 {
         turned.copy_from_slice(&index);
         turned[at] ^= 0x55;

@@ -1,4 +1,4 @@
-//! Walks through the blocks and records of a module.
+//! Parses the blocks, abbreviations and records of a module, passing each number through a transcoder.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,32 +9,32 @@ use super::meaning::{Meaning, block};
 use super::symbols;
 use super::way::{Coding, Room, Way};
 
-/// Blocks are never deeper in one another.
+/// Maximum block nesting.
 const DEPTH_MAX: usize = 16;
-/// An abbreviation never has more fields, which bounds what a record of few bits can cost.
+/// Maximum fields per abbreviation. Bounds the work that a record of a few bits can cause.
 const FIELDS_MAX: u64 = 64;
-/// A block never has more abbreviations, which bounds what it costs to begin one.
+/// Maximum abbreviations per block. Bounds the cost of entering a block.
 const ABBREVIATIONS_MAX: usize = 64;
-/// So many values of a record are looked at.
+/// Maximum operands of a record that are kept for interpretation.
 const VALUES_MAX: usize = 1 << 12;
-/// Most bits of an abbreviation's number.
+/// Maximum bits in an abbreviation id.
 const NUMBER_WIDTH_MAX: u64 = 16;
 
-/// Numbers of abbreviations that every block has.
+/// Built-in abbreviation ids.
 const END_BLOCK: u64 = 0;
 const ENTER_BLOCK: u64 = 1;
 const DEFINE: u64 = 2;
 const PLAIN_RECORD: u64 = 3;
 const FIRST_OWN: u64 = 4;
 
-/// The block that tells of others which abbreviations they begin with, and its record that says of which.
+/// BLOCKINFO predefines abbreviations for other blocks; its SETBID record selects the block.
 const ABOUT_BLOCKS: u64 = 0;
 const ABOUT_BLOCK: u64 = 1;
 
-/// The outermost abbreviations' numbers have so many bits.
+/// Abbreviation id width at the top level.
 const OUTER_WIDTH: u32 = 2;
 
-/// How a record stands among the bits.
+/// The bit layout of a record.
 #[derive(Debug)]
 struct Abbreviation {
     fields: Vec<Field>,
@@ -43,12 +43,12 @@ struct Abbreviation {
 
 #[derive(Clone, Copy, Debug)]
 enum Field {
-    /// Always this, and so in no record.
+    /// A constant, which is not stored in the record.
     Always(u64),
     Number(Coding),
 }
 
-/// What follows the fields.
+/// The variable-length operand after the scalar fields.
 #[derive(Clone, Copy, Debug)]
 enum Rest {
     Nothing,
@@ -56,20 +56,19 @@ enum Rest {
     Bytes,
 }
 
-/// Letters of six bits.
 const LETTER: Coding = Coding::Fixed(6);
-/// How counts stand in abbreviated records, and everything in others.
+/// Used for lengths in abbreviated records and for everything in unabbreviated ones.
 const SIX: Coding = Coding::Pieces(6);
 
 /// An open block.
 struct Block {
     id: u64,
-    /// Bits of its abbreviations' numbers.
+    /// Bits per abbreviation id.
     width: u32,
     abbreviations: Vec<Rc<Abbreviation>>,
 }
 
-/// Walks through all there is, and gives values of an index other numbers.
+/// Transcodes the entire input, renumbering the value ids of a summary index.
 pub(super) fn walk(way: &mut impl Way, numbers: &Numbers) -> Option<Index> {
     let mut walker = Walker {
         way,
@@ -82,7 +81,7 @@ pub(super) fn walk(way: &mut impl Way, numbers: &Numbers) -> Option<Index> {
         numbers,
     };
     while !walker.way.is_at_end() {
-        // Each outermost block is a module of its own, or has no abbreviations but its own.
+        // BLOCKINFO does not carry over between top-level blocks.
         walker.about.clear();
         if walker.way.number(Coding::Fixed(OUTER_WIDTH), Room::Small)? != ENTER_BLOCK {
             return None;
@@ -94,11 +93,11 @@ pub(super) fn walk(way: &mut impl Way, numbers: &Numbers) -> Option<Index> {
 
 struct Walker<'a, W> {
     way: &'a mut W,
-    /// What blocks begin with.
+    /// Predefined abbreviations by block id.
     about: BTreeMap<u64, Vec<Rc<Abbreviation>>>,
-    /// The kind of the block in work.
+    /// Id of the current block.
     block: u64,
-    /// The first values of the record in work, and how many it has by now.
+    /// Code and leading operands of the current record.
     values: Vec<u64>,
     place: usize,
     known: Known,
@@ -107,10 +106,10 @@ struct Walker<'a, W> {
 }
 
 impl<W: Way> Walker<'_, W> {
-    /// A block and all in it.
+    /// Transcodes a block and those nested in it.
     fn block(&mut self) -> Option<()> {
         let mut open = vec![self.enter()?];
-        // Of which block abbreviations are told.
+        // The block id selected by the last SETBID.
         let mut told = None;
         while let Some(block) = open.last_mut() {
             self.block = block.id;
@@ -182,7 +181,7 @@ impl<W: Way> Walker<'_, W> {
         Some(Abbreviation { fields, rest: Rest::Nothing })
     }
 
-    /// A field of a definition.
+    /// Transcodes one operand of an abbreviation definition.
     fn field(&mut self) -> Option<Told> {
         if self.way.number(Coding::Fixed(1), Room::Small)? == 1 {
             return Some(Told::Field(Field::Always(self.way.number(Coding::Pieces(8), Room::Small)?)));
@@ -203,7 +202,6 @@ impl<W: Way> Walker<'_, W> {
         coding.checked().map(|coding| Told::Field(Field::Number(coding)))
     }
 
-    /// A record without an abbreviation.
     fn plain_record(&mut self) -> Option<()> {
         self.begin();
         self.value(SIX)?;
@@ -246,7 +244,7 @@ impl<W: Way> Walker<'_, W> {
         Some(())
     }
 
-    /// A value that is in no record.
+    /// Tracks a literal operand, which is stored in neither form.
     fn always(&mut self, value: u64) -> Option<()> {
         let is = self.known.meaning();
         let wide = self.known.hide(is, value)?;
@@ -260,7 +258,7 @@ impl<W: Way> Walker<'_, W> {
         self.place = 0;
     }
 
-    /// The next value of the record in work.
+    /// Transcodes the next operand of the current record.
     fn value(&mut self, coding: Coding) -> Option<()> {
         let is = self.known.meaning();
         let (value, wide) = match self.values.first() {
@@ -291,7 +289,7 @@ impl<W: Way> Walker<'_, W> {
         }
     }
 
-    /// Takes note of a record that began there.
+    /// `at` is the record's start in the wide form.
     fn note(&mut self, at: usize) -> Option<()> {
         self.known.end(&self.values)?;
         match self.block {
@@ -302,7 +300,7 @@ impl<W: Way> Walker<'_, W> {
     }
 }
 
-/// A field as a definition tells it.
+/// An operand of an abbreviation definition.
 enum Told {
     Field(Field),
     Array,

@@ -1,19 +1,19 @@
-//! The two ways: from bits to bytes, and from bytes to the same bits. Both take each number off one form and append it to the
-//! other, so that whoever walks through a module need not know which way it goes.
+//! Transcoders from the bitstream to the wide form and back. Both read a number from one form and append it to the
+//! other, so one walker serves both directions.
 
 use super::bits::{BitReader, BitWriter, WIDTH_MAX};
 
-/// How a number stands among the bits.
+/// Encoding of a number in the bitstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Coding {
-    /// So many bits.
+    /// Fixed width in bits.
     Fixed(u32),
-    /// Pieces of so many bits, of which the highest says that another follows.
+    /// Variable bit rate: chunks of this width, whose top bit is a continuation flag.
     Pieces(u32),
 }
 
 impl Coding {
-    /// If numbers may have it: of no bits are none, and a piece has room for more than its highest bit.
+    /// None if the width is invalid. A VBR chunk needs at least one bit besides the flag.
     pub(super) fn checked(self) -> Option<Self> {
         let widths = if matches!(self, Self::Fixed(_)) { 1..=WIDTH_MAX } else { 2..=WIDTH_MAX };
         let (Self::Fixed(width) | Self::Pieces(width)) = self;
@@ -21,25 +21,25 @@ impl Coding {
     }
 }
 
-/// How a number stands among the bytes.
+/// Encoding of a number in the wide form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Room {
     /// One byte below `f0`; `f0`, `f1`, `f2`: 2, 4, 8 bytes follow.
     Small,
-    /// Two bytes, the higher first, below `ff00`; `ff00`, `ff01`: 4, 8 bytes follow. For codes.
+    /// Two big-endian bytes below `ff00`; `ff00`, `ff01`: 4, 8 bytes follow.
     Code,
 }
 
-/// A way. Everything gives None when the form that is read is not as it should be.
+/// One direction of the conversion. Methods return None on malformed input.
 pub(super) trait Way {
-    /// Passes a number on.
+    /// Copies a number unchanged.
     #[inline]
     fn number(&mut self, coding: Coding, room: Room) -> Option<u64> {
         self.changed(coding, room, Some, Some).map(|(value, _)| value)
     }
 
-    /// Passes on a number that stands as another among the bytes: it is hidden on the way there, and shown on the way back.
-    /// Gives both.
+    /// Copies a number, applying `encode` when widening and `decode` when narrowing. Returns the bitstream value and
+    /// the wide value.
     fn changed(
         &mut self,
         coding: Coding,
@@ -48,17 +48,16 @@ pub(super) trait Way {
         show: impl Fn(u64) -> Option<u64>,
     ) -> Option<(u64, u64)>;
 
-    /// How many bytes there are before what comes next.
+    /// Current byte offset in the wide form.
     fn at(&self) -> usize;
 
-    /// How many words of bits there are before that, where a word begins; the first bytes do not count.
+    /// Current word offset in the bitstream, not counting the magic. Requires word alignment.
     fn word(&self) -> u64;
 
-    /// Passes on to the next word of the bits.
+    /// Advances the bitstream to a word boundary.
     fn align(&mut self) -> Option<()>;
 
-    /// Passes on so many bytes and what fills up their last word, from where a word begins. Among the bytes they are hidden
-    /// like numbers.
+    /// Copies a word-aligned blob and handles its padding. Applies `encode` or `decode` as `mapped` does.
     fn bytes(
         &mut self,
         count: usize,
@@ -66,17 +65,16 @@ pub(super) trait Way {
         show: impl FnOnce(&mut [u8]),
     ) -> Option<()>;
 
-    /// Passes the size of a block, which begins after it.
+    /// Handles the length word that precedes a block's contents.
     fn begin(&mut self) -> Option<()>;
 
-    /// Ends the block that began last, where a word begins.
+    /// Closes the innermost block. Requires word alignment.
     fn end(&mut self) -> Option<()>;
 
-    /// Whether everything was read.
     fn is_at_end(&self) -> bool;
 }
 
-/// From bits to bytes.
+/// Bitstream to wide form.
 pub(super) struct Widening<'a> {
     bits: BitReader<'a>,
     size: usize,
@@ -97,7 +95,7 @@ impl<'a> Widening<'a> {
     }
 }
 
-/// Reads a number in pieces, if it has no more of them than it needs.
+/// Rejects overlong encodings, which would not round-trip.
 #[inline]
 fn read_pieces(bits: &mut BitReader<'_>, width: u32) -> Option<u64> {
     let more = 1 << (width - 1);
@@ -183,17 +181,17 @@ impl Way for Widening<'_> {
     }
 }
 
-/// From bytes to bits.
+/// Wide form to bitstream.
 pub(super) struct Narrowing<'a> {
     wide: &'a [u8],
     size: usize,
-    /// Where the sizes of open blocks stand.
+    /// Offsets of the length words of open blocks.
     sizes: Vec<usize>,
     bits: BitWriter,
 }
 
 impl<'a> Narrowing<'a> {
-    /// What it makes follows some first bytes.
+    /// The output starts with `magic`.
     pub(super) fn new(wide: &'a [u8], first: [u8; 4]) -> Self {
         let mut bits = BitWriter::default();
         bits.extend(&first, |_| {});
@@ -262,7 +260,6 @@ impl Way for Narrowing<'_> {
     }
 }
 
-/// Appends a number to bytes.
 #[inline]
 fn put(wide: &mut Vec<u8>, room: Room, value: u64) {
     let bytes = value.to_le_bytes();
@@ -283,7 +280,6 @@ fn put(wide: &mut Vec<u8>, room: Room, value: u64) {
     }
 }
 
-/// Takes a number off bytes.
 #[inline]
 fn take(wide: &mut &[u8], room: Room) -> Option<u64> {
     let (first, rest) = wide.split_first()?;

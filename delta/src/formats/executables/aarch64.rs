@@ -1,7 +1,7 @@
-//! AArch64 code: every instruction is a word, of which some bits name an address.
+//! Finds references in AArch64 code: branches and PC-relative addresses.
 //!
-//! An address in data takes two instructions: ADRP loads its page, and an ADD, a load or a store adds where in the page it
-//! is. Both name the same target, so the second is sought right after the first.
+//! A data address takes two instructions: ADRP loads the page, then an ADD, load or store adds the page offset. Both
+//! have the same target, so the scan looks ahead from each ADRP for its partner.
 
 use std::io;
 
@@ -14,10 +14,10 @@ use super::target::{in_page, split_immediate};
 
 const PAGE_SHIFT: u32 = 12;
 const WORD_BYTES: usize = 4;
-/// So many words after ADRP the other one is sought.
+/// How many instructions after ADRP are searched for its partner.
 const PAIR_WORDS_MAX: usize = 12;
 const REGISTERS: usize = 32;
-/// Jumps on conditions and literals reach less far.
+/// Plausible reach of conditional branches and literal loads.
 const NEAR_BYTES: u32 = 64 << 10;
 
 pub(super) fn find(file: &File<'_>, section: &Section, _: &mut Tables, out: &mut Writer) -> io::Result<()> {
@@ -80,14 +80,14 @@ impl Scan<'_> {
             {
                 out.push(place, Kind::InPage, page);
             }
-            // What is loaded or added up replaces the page.
+            // A load or ADD overwrites the page in its destination register.
             if word & 0x3f40_0000 != 0x3900_0000 {
                 pages[to] = None;
             }
         }
     }
 
-    /// What the first instruction that takes a page from a register adds to it.
+    /// The page offset added by the first instruction that uses `register` as its base.
     fn pair(&self, register: usize) -> Option<u32> {
         let words = (1..PAIR_WORDS_MAX).map_while(|index| self.at(index));
         let using = |word: &u32| is_in_page(*word) && *word as usize >> 5 & 31 == register;
@@ -97,7 +97,7 @@ impl Scan<'_> {
     }
 }
 
-/// Functions are not that large: what names something further away is data between them.
+/// A longer displacement would leave the function, so the word is probably data.
 fn is_near(distance: u32) -> bool {
     distance.cast_signed().unsigned_abs() < NEAR_BYTES
 }

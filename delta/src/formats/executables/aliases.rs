@@ -1,7 +1,7 @@
-//! Slots through which code reaches what other libraries define: each stands for its symbol.
+//! Maps GOT slots to the symbols they are bound to.
 //!
-//! Slots, the stubs that jump through them and the relocations that fill them are all alike, so a table of them matches
-//! with itself one further down. What tells them apart is the name behind them.
+//! GOT slots, PLT stubs and their relocations all look alike, so such a table also matches itself shifted by one entry.
+//! Only the symbol tells the entries apart.
 
 use std::collections::HashMap;
 use std::io;
@@ -11,10 +11,10 @@ use super::elf::{Header, KIND_RELOCATIONS};
 use super::layout::Layout;
 use super::source::Source;
 
-/// The types of relocations of slots: GLOB_DAT and JUMP_SLOT of both machines.
+/// GLOB_DAT and JUMP_SLOT for x86-64 and AArch64.
 const SLOT_TYPES: [u32; 4] = [6, 7, 1025, 1026];
 
-/// For the place of each slot that of its symbol.
+/// Slot position to symbol position.
 #[derive(Default)]
 pub(super) struct Aliases(HashMap<u32, u32>);
 
@@ -25,7 +25,7 @@ impl Aliases {
         aliases
     }
 
-    /// The symbol that a slot stands for, or the place itself.
+    /// Positions other than GOT slots are returned unchanged.
     pub(super) fn resolve(&self, place: u32) -> u32 {
         self.0.get(&place).copied().unwrap_or(place)
     }

@@ -1,5 +1,6 @@
-//! BTF: how a kernel and its modules describe their types. Types name each other by number and have names by offset. A
-//! module's types go on counting where the kernel's end, and so do its names; where that is, it does not say.
+//! Finds references in BTF, the type information of Linux kernels and modules. Types refer to each other by id and to
+//! names by offset. A module's ids and offsets continue from the kernel's; the starting values are not stored and must
+//! be inferred.
 
 use std::io;
 use std::ops::Range;
@@ -11,9 +12,9 @@ use super::store::Writer;
 
 const MAGIC: [u8; 4] = [0x9f, 0xeb, 1, 0];
 const HEADER_BYTES: u8 = 24;
-/// Most types of one section.
+/// Limit per section.
 const TYPES_MAX: usize = 512 << 10;
-/// What a type begins with: its name, its kind and how much follows, its size or the type that it is made of.
+/// Every type starts with three words: name, kind and entry count, and size or referenced type.
 const HEAD_BYTES: u64 = 12;
 
 const ARRAY: u8 = 3;
@@ -22,9 +23,9 @@ const FUNCTION: u8 = 12;
 const FUNCTION_TYPE: u8 = 13;
 const SECTION: u8 = 15;
 
-/// What follows a type: entries of some size, with names and types at some places in them.
+/// The entries after a type's header, with the offsets of the name and type ids in each.
 struct Shape {
-    /// Whether its third word is a type.
+    /// Whether the header's third word is a type id.
     is_made_of: bool,
     count: u64,
     entry_bytes: u64,
@@ -33,7 +34,7 @@ struct Shape {
 }
 
 impl Shape {
-    /// From a type's second word. None: what it is, is not known.
+    /// Parses the header's second word. None for an unknown kind.
     fn of(word: u32) -> Option<Self> {
         let [low, high, _, kind] = word.to_le_bytes();
         let count = u64::from(u16::from_le_bytes([low, high]));
@@ -58,12 +59,11 @@ impl Shape {
     }
 }
 
-/// A section of types.
 struct Types {
     names: Range<u64>,
-    /// Where each type is.
+    /// File offset of each type.
     at: Vec<u64>,
-    /// What stands before its own: types, and bytes of names.
+    /// Number of types, and bytes of names, in the kernel BTF that this one extends.
     types_before: u32,
     names_before: u32,
 }
@@ -115,7 +115,7 @@ impl Types {
         Ok(Some(types))
     }
 
-    /// Finds the types, and from what they name how many types and names stand before them.
+    /// Locates the types and infers `types_before` and `names_before`.
     fn walk(&mut self, file: &File<'_>, range: Range<u64>) -> io::Result<()> {
         let mut last_name = 0;
         let mut votes = Votes::default();
@@ -131,7 +131,7 @@ impl Types {
                 }
             }
             if word >> 24 & 0x1f == u32::from(FUNCTION) {
-                // The type of a function mostly stands before it.
+                // A function usually comes right after its prototype.
                 let index = u32::try_from(self.at.len()).unwrap_or(0);
                 votes.add(file.source.u32(at + 8)?.unwrap_or(0).wrapping_sub(index));
             }
@@ -139,7 +139,7 @@ impl Types {
             at += shape.bytes();
         }
         self.types_before = votes.winner();
-        // The last of its own names is named by something.
+        // The highest name offset in use must refer to the last string.
         let last_own = last_string(file, &self.names)?;
         self.names_before = last_name.saturating_sub(last_own);
         Ok(())
@@ -166,7 +166,7 @@ impl Types {
     }
 }
 
-/// Where the last string of a table begins, counted from the table's beginning.
+/// Offset of the last string within a string table.
 fn last_string(file: &File<'_>, strings: &Range<u64>) -> io::Result<u32> {
     const STRING_BYTES_MAX: u64 = 4096;
     let mut at = strings.end.saturating_sub(1).max(strings.start);
@@ -179,7 +179,7 @@ fn last_string(file: &File<'_>, strings: &Range<u64>) -> io::Result<u32> {
     Ok(u32::try_from(at - strings.start).unwrap_or(0))
 }
 
-/// The number that was named most, as far as a majority goes.
+/// Boyer-Moore majority vote.
 #[derive(Default)]
 struct Votes {
     number: u32,

@@ -1,5 +1,5 @@
-//! Images of a window for matching: moved code is not like the code that it was, because what it names is another distance
-//! away. In these images each field holds something that stays.
+//! Normalised images of a window for the matcher. Moved code differs from the original in its displacements, so these
+//! images replace each reference with a value that survives the move.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use super::layout::{BEYOND, Layout};
 use super::projection::Projection;
 use super::target::{Address, Locator};
 
-/// The window with nothing in its fields.
+/// Zeroes every reference.
 pub(crate) fn blank(mut window: Vec<u8>, references: &References) -> Vec<u8> {
     each(references, &mut window, |reference, field| {
         let value = read(field);
@@ -20,7 +20,7 @@ pub(crate) fn blank(mut window: Vec<u8>, references: &References) -> Vec<u8> {
     window
 }
 
-/// The old window with the new places of their targets in its fields.
+/// Replaces each reference in the old window with its target's projected position in the new one.
 pub(crate) fn comparable_old(
     window: &[u8],
     layout: &Layout,
@@ -38,7 +38,7 @@ pub(crate) fn comparable_old(
     })
 }
 
-/// The new window with the places of their targets in its fields.
+/// Replaces each reference in the new window with its target's position.
 pub(crate) fn comparable_new(window: &[u8], layout: &Layout, references: &References) -> Vec<u8> {
     let aliases = Aliases::read(layout, window);
     comparable(window, layout, references, |place| aliases.resolve(place))
@@ -76,7 +76,7 @@ fn comparable(
             if !reference.kind.is_length() {
                 before = Some((reference.at, locator.target(target)));
             }
-            // What names nothing but zeros says only how far down it is in a table.
+            // A target surrounded by zeros is only an index into a table and identifies nothing.
             let is_told = reference.kind != Kind::LongBased || !is_empty(window, target);
             write(field, if is_told { reference.kind.standing_for(was, moved(target)) } else { 0 });
         }
@@ -93,13 +93,12 @@ fn each(references: &References, image: &mut [u8], mut visit: impl FnMut(Referen
     }
 }
 
-/// Whether there are only zeros around a place.
 fn is_empty(window: &[u8], place: u32) -> bool {
     let at = place as usize;
     window.get(at.saturating_sub(4)..at + 12).is_some_and(|around| around.iter().all(|byte| *byte == 0))
 }
 
-/// The tokens of a table by their rank in the order of what they stand for: their numbers differ in every build.
+/// Ranks kallsyms tokens by their text, because their ids differ in every build.
 fn ranks(window: &[u8], place: u32) -> [u8; TOKENS] {
     let table = window.get(place as usize..).unwrap_or_default();
     let mut order: Vec<(&[u8], usize)> = table.split(|byte| *byte == 0).take(TOKENS).zip(0..).collect();

@@ -1,4 +1,4 @@
-//! Data that is not described elsewhere: pointers where addresses are told from numbers, and jump tables.
+//! Heuristically finds pointers and jump tables in data sections that have no dedicated parser.
 
 use std::io;
 
@@ -9,11 +9,10 @@ use super::prepared::Prepared;
 use super::store::Writer;
 use super::tables::Tables;
 
-/// So many bytes are looked at from a word on.
 const BEYOND_BYTES: usize = 20;
-/// Numbers below are hardly ever addresses.
+/// Smaller values are rarely addresses.
 const SMALLEST_ADDRESS: u64 = 0x1000;
-/// Fewer words than this are no jump table.
+/// Minimum entries in a jump table.
 const TABLE_WORDS_MIN: usize = 3;
 
 pub(super) fn find(
@@ -53,7 +52,7 @@ pub(super) fn find(
 
 struct Scan<'a> {
     pairs: bool,
-    /// What is known of this section already.
+    /// References in this section that other parsers found.
     prepared: &'a [Reference],
     pointers: bool,
     smallest: u64,
@@ -62,7 +61,7 @@ struct Scan<'a> {
     table: Option<Table>,
 }
 
-/// A jump table, as far as it was read.
+/// The jump table being scanned.
 struct Table {
     place: u32,
     address: u64,
@@ -87,7 +86,7 @@ impl Scan<'_> {
             let address = address.wrapping_add(done as u64);
             self.write_prepared(here, out);
             if !self.pointers && !self.pairs && self.table.is_none() && self.prepared.is_empty() {
-                // Nothing but tables can be here.
+                // Only jump tables are possible here, so skip to the next candidate.
                 let none = tables.none_for(here);
                 if none > 0 {
                     done = done.saturating_add(none.saturating_mul(4)).min(until.next_multiple_of(4));
@@ -96,7 +95,7 @@ impl Scan<'_> {
             }
             let next = self.prepared.first().map_or(u32::MAX, |next| next.at);
             if out.end() > here || next < here.saturating_add(8) {
-                // This is known, or what is known begins in it.
+                // Overlaps a known reference.
                 done += 4;
                 continue;
             }
@@ -125,7 +124,7 @@ impl Scan<'_> {
         done
     }
 
-    /// Adds what is known of a place already, and of those before.
+    /// Writes the prepared references up to and including `here`.
     fn write_prepared(&mut self, here: u32, out: &mut Writer) {
         while let Some((next, rest)) = self.prepared.split_first().filter(|(next, _)| next.at <= here) {
             out.push(next.at, next.kind, next.base);
@@ -133,9 +132,9 @@ impl Scan<'_> {
         }
     }
 
-    /// Takes two words for distances from themselves, if the first leads into code and the next entry's does, too. A kernel has
-    /// many such tables, for code that is patched: where it is, where else to go on or what it asks; sometimes then, in
-    /// eight bytes, how far the switch is.
+    /// Accepts two words as self-relative offsets if this entry and the next both start with an offset into code.
+    /// Kernels have many such tables for code patching: the patch site, a target or key, and sometimes an eight-byte
+    /// offset to a static key.
     fn pair(&self, place: u32, address: u64, bytes: &[u8], out: &mut Writer) -> bool {
         let word = |at: usize| {
             let word = bytes.get(at..).and_then(<[u8]>::first_chunk)?;
@@ -159,7 +158,7 @@ impl Scan<'_> {
         self.code.iter().any(|code| code.contains(&address))
     }
 
-    /// Takes a word for the next entry of a jump table, if it leads into code.
+    /// Accepts a word as the next jump table entry if it points into code.
     fn table_word(&mut self, word: u32, out: &mut Writer) -> bool {
         let Some(table) = &mut self.table else { return false };
         let target = table.address.wrapping_add(signed(u64::from(word)));
@@ -168,7 +167,7 @@ impl Scan<'_> {
             return false;
         }
         table.words += 1;
-        // The first ones are added once there are enough of them.
+        // The first entries are held back until the table reaches its minimum length.
         let first = if table.words == TABLE_WORDS_MIN { 0 } else { table.words - 1 };
         if table.words >= TABLE_WORDS_MIN {
             for index in first..table.words {

@@ -1,4 +1,4 @@
-//! What the dynamic linker reads: relocations, symbols and the tables to find them by.
+//! Finds references in dynamic linking sections: relocations, symbols, hash tables and `.dynamic`.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use super::store::Writer;
 pub(super) const RELOCATION_BYTES: usize = 24;
 pub(super) const SYMBOL_BYTES: usize = 24;
 
-/// Calls back for each entry of a table that is in the window, with its place.
+/// Visits each table entry in the window with its file offset and position.
 pub(super) fn entries<const N: usize>(
     file: &File<'_>,
     section: &Section,
@@ -36,9 +36,9 @@ pub(super) fn short(bytes: &[u8], at: usize) -> u32 {
     bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |short| u32::from_le_bytes(*short))
 }
 
-/// Relocations with addends: where, by which symbol, what to add.
+/// RELA entries: address, symbol index and addend.
 pub(super) fn find_relocations(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
-    /// Types whose addend is an address: RELATIVE and IRELATIVE of both machines.
+    /// Types whose addend is an address: RELATIVE and IRELATIVE for x86-64 and AArch64.
     const ADDRESS_TYPES: [u32; 4] = [8, 37, 1027, 1032];
     let symbols = file.sections.get(section.link as usize);
     let symbols = file.place_of(symbols.filter(|symbols| is_symbols(symbols)));
@@ -56,8 +56,8 @@ pub(super) fn find_relocations(file: &File<'_>, section: &Section, out: &mut Wri
     })
 }
 
-/// Whether data that is relocated holds its addresses, too. Some linkers leave zeros, since the relocations have them; then what
-/// looks like an address is a number.
+/// Samples whether relocated words contain their addends. Some linkers leave them zero; then a value that looks like an
+/// address is just a number.
 pub(super) fn holds_addresses(file: &File<'_>) -> io::Result<bool> {
     const RELATIVE_TYPES: [u32; 2] = [8, 1027];
     const SAMPLES: u64 = 64;
@@ -77,7 +77,7 @@ pub(super) fn holds_addresses(file: &File<'_>) -> io::Result<bool> {
     Ok(2 * held >= all)
 }
 
-/// Relocations as addresses and, after each, bits for the words that follow.
+/// RELR entries: addresses, each followed by bitmaps for the subsequent words.
 pub(super) fn find_packed_relocations(
     file: &File<'_>,
     section: &Section,
@@ -116,7 +116,7 @@ pub(super) fn find_symbols(file: &File<'_>, section: &Section, out: &mut Writer)
     })
 }
 
-/// GNU's hash table: its buckets are numbers of symbols.
+/// The buckets of `.gnu.hash` are symbol indexes.
 pub(super) fn find_gnu_hash(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
     const HEADER_BYTES: usize = 16;
     let Some(symbols) = file.place_of(file.sections.get(section.link as usize)) else { return Ok(()) };
@@ -131,7 +131,7 @@ pub(super) fn find_gnu_hash(file: &File<'_>, section: &Section, out: &mut Writer
     find_numbers(file, &part, symbols, out)
 }
 
-/// The older hash table: all but its two counts are numbers of symbols.
+/// In the SysV hash table, everything after the two counts is a symbol index.
 pub(super) fn find_hash(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
     const HEADER_BYTES: u64 = 8;
     let Some(symbols) = file.place_of(file.sections.get(section.link as usize)) else { return Ok(()) };
@@ -149,7 +149,7 @@ fn find_numbers(file: &File<'_>, section: &Section, symbols: u32, out: &mut Writ
     })
 }
 
-/// Tags and what they stand for.
+/// `.dynamic` entries: tag and value.
 pub(super) fn find_dynamic(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
     /// Tags whose value is an address.
     const ADDRESSES: [u64; 16] =

@@ -1,16 +1,15 @@
-//! The headers of ELF files, as far as they say where things are. Nothing in them is trusted: what does not fit reads
-//! as nothing.
+//! Parses ELF file, program and section headers. The input is untrusted: anything out of bounds is treated as absent.
 
 use std::io;
 use std::ops::Range;
 
 use super::source::Source;
 
-/// How every ELF file of 64 bits in little-endian order begins.
+/// 64-bit little-endian ELF.
 pub(super) const MAGIC: [u8; 6] = *b"\x7fELF\x02\x01";
-/// Most sections of one file.
+/// Limit per file.
 const SECTIONS_MAX: u16 = 8192;
-/// Most segments of one file that are loaded.
+/// Limit on loadable segments per file.
 pub(super) const SEGMENTS_MAX: usize = 32;
 
 const HEADER_BYTES: usize = 64;
@@ -18,19 +17,18 @@ pub(super) const SECTION_HEADER_BYTES: u16 = 64;
 const SEGMENT_HEADER_BYTES: usize = 56;
 const NAME_BYTES_MAX: usize = 24;
 
-/// The kind of processor that its code is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Machine {
     X86,
     Aarch64,
 }
 
-/// The header of an ELF file that begins at some place of a window.
+/// The header of an ELF file that starts at offset `at` of the source.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) at: u64,
     pub(super) machine: Machine,
-    /// An object to be linked, as kernel modules are: its sections have no addresses.
+    /// A relocatable object, such as a kernel module. Its sections have no addresses.
     pub(super) relocatable: bool,
     segments_at: u64,
     segments: u16,
@@ -39,7 +37,7 @@ pub(super) struct Header {
     names: u16,
 }
 
-/// A segment that is loaded. Places count from the beginning of the ELF file.
+/// A loadable segment. `at` is relative to the ELF file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Segment {
     pub(super) at: u64,
@@ -48,7 +46,7 @@ pub(super) struct Segment {
     pub(super) memory_bytes: u64,
 }
 
-/// A section. Places count from the beginning of the window.
+/// A section. `at` is relative to the source, which may hold several ELF files.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Section {
     pub(super) name: [u8; NAME_BYTES_MAX],
@@ -75,13 +73,13 @@ const FLAG_LOADED: u64 = 2;
 const FLAG_CODE: u64 = 4;
 
 impl Section {
-    /// Its name, at least how it begins.
+    /// Truncated to [`NAME_BYTES_MAX`].
     pub(super) fn name(&self) -> &[u8] {
         let end = self.name.iter().position(|byte| *byte == 0).unwrap_or(self.name.len());
         self.name.get(..end).unwrap_or_default()
     }
 
-    /// Where its bytes are in the window; nowhere if it has none.
+    /// Its byte range in the source; empty if it has no stored bytes.
     pub(super) fn range(&self) -> Range<u64> {
         if matches!(self.kind, 0 | KIND_NOTHING) {
             return 0..0;
@@ -103,7 +101,7 @@ impl Section {
 }
 
 impl Header {
-    /// Reads the header that begins at a place. None if there is no such file that fits into the window.
+    /// None unless a supported ELF header starts at `at`.
     pub(super) fn read(source: &Source<'_>, at: u64) -> io::Result<Option<Self>> {
         let Some(bytes) = source.get::<HEADER_BYTES>(at)? else { return Ok(None) };
         let short = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]);
@@ -130,7 +128,7 @@ impl Header {
         Ok((known && sizes && sections && bounded).then_some(header))
     }
 
-    /// The segments that are loaded, in the order of the file.
+    /// The loadable segments, in file order.
     pub(super) fn segments(&self, source: &Source<'_>) -> io::Result<Vec<Segment>> {
         let mut found = Vec::new();
         if self.relocatable {
@@ -152,7 +150,7 @@ impl Header {
         Ok(found)
     }
 
-    /// All sections, in the order of their headers: others refer to them by number.
+    /// All sections in header order, so that section indexes stay valid.
     pub(super) fn sections(&self, source: &Source<'_>) -> io::Result<Vec<Section>> {
         let mut found = Vec::new();
         let Some(names) = self.section(source, self.names, 0)? else { return Ok(found) };
@@ -163,7 +161,6 @@ impl Header {
         Ok(found)
     }
 
-    /// Where the header of a section is.
     pub(super) fn section_at(&self, index: u16) -> u64 {
         self.at
             .saturating_add(self.sections_at)
@@ -201,7 +198,7 @@ impl Header {
         }))
     }
 
-    /// How many bytes the file has at least.
+    /// A lower bound on the file's size.
     pub(super) fn extent(&self, segments: &[Segment], sections: &[Section]) -> u64 {
         let headers =
             self.sections_at.saturating_add(u64::from(self.sections) * u64::from(SECTION_HEADER_BYTES));
@@ -212,7 +209,7 @@ impl Header {
 }
 
 impl Segment {
-    /// Whether its numbers can be added up, and it is small enough for places to have 32 bits.
+    /// Whether its fields can be added without overflow and fit 32-bit positions.
     pub(super) fn is_sane(&self) -> bool {
         const BYTES_MAX: u64 = 1 << 32;
         self.file_bytes <= self.memory_bytes
@@ -222,7 +219,7 @@ impl Segment {
     }
 }
 
-/// Empties sections that overlap others in the file: what is looked at twice would be looked at without end.
+/// Empties sections that overlap earlier ones, so that a crafted file cannot have the same bytes scanned repeatedly.
 pub(super) fn part(sections: &mut [Section]) {
     let mut order: Vec<usize> = (0..sections.len()).collect();
     order.sort_by_key(|index| sections[*index].range().start);

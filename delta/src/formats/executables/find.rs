@@ -1,4 +1,4 @@
-//! Finds the references of a window: element by element, section by section, each by what it is.
+//! Finds the references in a window by dispatching each section of each ELF file to its scanner.
 
 use std::io;
 use std::ops::Range;
@@ -16,12 +16,12 @@ use super::{aarch64, btf, data, dynamic, go, kallsyms, kernel, objects, unwind, 
 use crate::access::ReadAt;
 
 impl References {
-    /// Finds the references in a window whose layout was read.
+    /// Finds and stores all references.
     pub(crate) fn find(layout: &Layout, bytes: &dyn ReadAt) -> io::Result<Self> {
         Self::find_all(layout, bytes, true)
     }
 
-    /// The same, but leaves those of x86-64 code to be found when they are asked for.
+    /// Like `find`, but x86-64 code is scanned on demand.
     pub(crate) fn find_but_code(layout: &Layout, bytes: &dyn ReadAt) -> io::Result<Self> {
         Self::find_all(layout, bytes, false)
     }
@@ -49,18 +49,18 @@ impl References {
     }
 }
 
-/// Most sections of a linked file that are looked at.
+/// Further sections of a linked file are ignored.
 const LINKED_SECTIONS_MAX: usize = 256;
 
-/// An ELF file whose references are being found.
+/// An ELF file being scanned.
 pub(super) struct File<'a> {
     pub(super) source: &'a Source<'a>,
     pub(super) layout: &'a Layout,
     pub(super) header: Header,
     pub(super) sections: Vec<Section>,
-    /// From the first address to the end of the last.
+    /// The address range it occupies in memory.
     pub(super) bounds: Range<u64>,
-    /// Whether addresses stand in its data.
+    /// Whether relocated words contain addresses rather than zeros.
     pub(super) holds_addresses: bool,
 }
 
@@ -69,24 +69,24 @@ impl File<'_> {
         self.sections.iter().find(|section| section.name() == name)
     }
 
-    /// The place in the window of a byte of the file.
+    /// Converts a file offset to a window position.
     pub(super) fn place(&self, file_at: u64) -> Option<u32> {
         self.layout.place_in_window(file_at)
     }
 
-    /// What of a section is in the window: never before the section, not even where it has no bytes.
+    /// The file range of a section, clipped to the window. Never starts before the section, even if empty.
     pub(super) fn visible(&self, section: &Section) -> Range<u64> {
         let (range, window) = (section.range(), &self.layout.window);
         let start = section.at.max(window.start);
         start..range.end.min(window.end).min(self.source.size()).max(start)
     }
 
-    /// The place of a section's beginning.
+    /// Position of a section's first byte.
     pub(super) fn place_of(&self, section: Option<&Section>) -> Option<u32> {
         self.place(section.filter(|section| !section.range().is_empty())?.at)
     }
 
-    /// Where in the file the byte at an address is.
+    /// Converts an address to a file offset.
     pub(super) fn file_at(&self, address: u64) -> Option<u64> {
         let stored =
             self.sections.iter().filter(|section| section.is_loaded() && !section.range().is_empty());
@@ -95,19 +95,19 @@ impl File<'_> {
         section.at.checked_add(distance)
     }
 
-    /// Whether addresses are so large that small numbers are not taken for them.
+    /// Whether addresses are large enough to be distinguished from small integers.
     pub(super) fn is_high(&self) -> bool {
         const HIGH: u64 = 1 << 20;
         let loaded = self.sections.iter().filter(|section| section.is_loaded() && section.address > 0);
         loaded.map(|section| section.address).min().is_some_and(|lowest| lowest >= HIGH)
     }
 
-    /// Whether it is a kernel, which lives at the end of all addresses.
+    /// Kernels are linked in the upper half of the address space.
     pub(super) fn is_kernel(&self) -> bool {
         self.bounds.end >> 63 == 1
     }
 
-    /// A writer of references from some byte of the file on.
+    /// A writer for references from `file_at` onwards.
     pub(super) fn writer(&self, file_at: u64, dialect: Dialect) -> Option<Writer> {
         Some(Writer::new(self.place(file_at)?, self.layout.window_bytes(), dialect))
     }
@@ -122,7 +122,7 @@ fn find_linked(file: &File<'_>, code_too: bool, parts: &mut Vec<Part>) -> io::Re
     prepared.sort();
     let mut catches = Vec::new();
     let data = file.sections.iter().filter(|section| !section.is_code());
-    // What functions catch is found by their frames.
+    // The exception table goes last, because its entries are found through `.eh_frame`.
     let (later, first): (Vec<_>, Vec<_>) = data.partition(|section| section.name() == CATCHES);
     for section in first.into_iter().chain(later) {
         if file.visible(section).is_empty() {
@@ -199,7 +199,7 @@ fn find_data(
     }
 }
 
-/// The section headers say where sections are.
+/// Finds the addresses and offsets in the section headers.
 fn find_headers(file: &File<'_>) -> Option<Writer> {
     let mut writer = file.writer(file.header.section_at(0), Dialect::Object)?;
     push_headers(file, &mut writer);

@@ -1,4 +1,5 @@
-//! Executables as a [`Format`]: they have no body of their own, and are predicted in any window that holds them.
+//! Executables as a [`Format`]. They have no body type of their own; prediction applies to any window that contains
+//! them.
 
 use std::io;
 use std::rc::Rc;
@@ -20,8 +21,7 @@ impl Format for Executables {
 }
 
 impl FieldPredictor for Executables {
-    /// Finds the regions of executables: first with nothing in the fields that name addresses, then with where the regions found
-    /// so far say that their targets went.
+    /// Matches first with all references zeroed, then refines with targets projected through the regions found so far.
     fn find_regions<'a>(
         &self,
         pair: &Pair<'a>,
@@ -61,7 +61,7 @@ impl FieldPredictor for Executables {
     ) -> Result<Rebuilder<'a>, Reason> {
         let told = told.ok_or(Reason::Malformed("a window of executables has no layout"))?;
         let layout = Layout::read(old, windows.old.clone()).map_err(Reason::from_old)?;
-        let layout = layout.ok_or(Reason::Malformed("a layout is told where the old file has none"))?;
+        let layout = layout.ok_or(Reason::Malformed("got an ELF layout but the old file has none"))?;
         let new = Layout::decode(told, &layout, windows.new)?;
         let references = References::find_but_code(&layout, old).map_err(Reason::from_old)?;
         let model = ElfModel::new(references, Ground { old: layout, new, regions: Rc::clone(regions) });

@@ -1,4 +1,4 @@
-//! All references of a window: those that are kept in memory, and those of code, which are found when a region reaches it.
+//! The set of references in a window. They are stored in memory or, for x86-64 code, decoded on demand.
 
 use std::ops::Range;
 
@@ -8,14 +8,14 @@ use super::x86::{Code, Lanes};
 use crate::limits::REFERENCES_BYTES_MAX;
 use crate::models::Piece;
 
-/// In order, without overlap.
+/// Sorted and non-overlapping.
 #[derive(Debug, Default)]
 pub(crate) struct References {
     parts: Vec<Part>,
     lanes: Lanes,
 }
 
-/// A part of the window whose references were found in order, or will be.
+/// Supplies the references in one range of the window.
 #[derive(Debug)]
 pub(super) enum Part {
     Kept(Stretch),
@@ -43,7 +43,7 @@ impl Part {
 }
 
 impl References {
-    /// Takes parts in any order. Of two that overlap, the one that begins first stays.
+    /// Sorts the parts, dropping any that overlap an earlier one or exceed the memory budget.
     pub(super) fn new(mut parts: Vec<Part>) -> Self {
         parts.retain(|part| !part.is_empty());
         parts.sort_by_key(|part| part.range().start);
@@ -59,14 +59,14 @@ impl References {
         Self { parts, lanes: Lanes::default() }
     }
 
-    /// How many are kept.
+    /// Number of stored references.
     #[cfg(test)]
     pub(crate) fn count(&self) -> u64 {
         let kept = self.parts.iter().map(|part| if let Part::Kept(kept) = part { kept.count() } else { 0 });
         kept.map(u64::from).sum()
     }
 
-    /// Those kept that lie wholly within a part of the window.
+    /// The stored references that lie entirely within `range`.
     pub(crate) fn within(&self, range: Range<u32>) -> impl Iterator<Item = Reference> {
         let (start, end) = (range.start, range.end);
         let first = self.parts.partition_point(|part| part.range().end <= start);
@@ -81,7 +81,7 @@ impl References {
             })
     }
 
-    /// Visits those that lie wholly within a piece of a region, in order, but for some that stay as they are.
+    /// Visits the references entirely within `piece`, in order. May skip those that cannot change.
     #[inline]
     pub(crate) fn visit(&mut self, piece: &Piece<'_>, mut visit: impl FnMut(Reference)) {
         let range = piece.range();

@@ -1,40 +1,39 @@
-//! Slots of the stack.
+//! Predicts stack slot displacements.
 //!
-//! When a function keeps one more value, its frame grows, and all slots beyond the new one move by the same. So what one
-//! displacement turned out to be tells about those next to it, up to the function's end.
+//! When a function gains a local, its frame grows and all slots past the new one shift equally. One observed
+//! displacement therefore predicts its neighbours until the function ends.
 
 use super::kind::{Kind, signed, signed_byte};
 use crate::models::cut;
 
-/// Most displacements remembered of one function.
+/// Maximum displacements remembered per function.
 const SLOTS_MAX: usize = 48;
-/// So many are put in order at one time.
+/// Maximum displacements buffered before sorting.
 const WAITING_MAX: usize = 256;
-/// Slots do not move further: what seems to is another instruction.
+/// A larger change is taken to be a different instruction.
 const MOVE_MAX: u64 = 64 << 10;
-/// So far apart, two fields are not in one function.
+/// Fields further apart are assumed to be in different functions.
 const FUNCTION_BYTES_MAX: u32 = 16 << 10;
 
-/// What is known of the function in work.
+/// State for the current function.
 #[derive(Default)]
 pub(super) struct Frames {
-    /// Displacements from the stack pointer, old and new, in order.
+    /// Displacements from the stack pointer.
     stack: Slots,
-    /// The same from the frame pointer.
+    /// Displacements from the frame pointer.
     frame: Slots,
-    /// The size of the stack that it takes.
+    /// Old and new frame size.
     size: Option<Moved>,
     last_at: u32,
 }
 
-/// Displacements that were seen, in order.
+/// Observed displacements from one base register.
 #[derive(Default)]
 struct Slots {
-    /// In order of the old ones, without those that wait.
+    /// Sorted by old displacement; excludes `pending`.
     known: Vec<Moved>,
-    /// Seen since, and as they were, as almost all are: put in order only when one has moved.
+    /// Unchanged displacements, the common case. Sorting is deferred until one changes.
     waiting: Vec<i64>,
-    /// Whether any has moved.
     moved: bool,
 }
 
@@ -45,7 +44,7 @@ struct Moved {
 }
 
 impl Frames {
-    /// What a field will be. None: as it was, or none of these.
+    /// None if the field is predicted unchanged or is not a frame field.
     #[inline]
     pub(super) fn predict(&mut self, kind: Kind, was: u64, at: u32) -> Option<u64> {
         if at.wrapping_sub(self.last_at) > FUNCTION_BYTES_MAX {
@@ -79,7 +78,7 @@ impl Frames {
         }
     }
 
-    /// Predicts a slot of which it is known that it is as predicted, and learns that. None: as it was.
+    /// Predicts and learns a slot whose prediction is known to be right. None means unchanged.
     #[inline]
     pub(super) fn confirm(&mut self, kind: Kind, was: u64, at: u32) -> Option<u64> {
         if at.wrapping_sub(self.last_at) > FUNCTION_BYTES_MAX {
@@ -115,7 +114,7 @@ impl Slots {
         self.moved = false;
     }
 
-    /// A slot moves like the nearest one. None: as it was.
+    /// Shifts a slot like the nearest known one. None means unchanged.
     #[inline]
     fn guess(&self, old: i64) -> Option<i64> {
         if self.moved { nearest(&self.known, old) } else { None }

@@ -4,11 +4,10 @@ use super::{Layout, References};
 use crate::access::ReadAt;
 use crate::fuzzing::script::{edit, sample, take, take_part};
 
-/// Executables in which anything may be wrong: references are found within them, in order, and a layout that was told
-/// is read.
+/// Fuzzes reference discovery with corrupted executables, and layout decoding with arbitrary bytes.
 ///
 /// # Panics
-/// When they lie elsewhere.
+/// If references overlap, are out of order or lie outside the window.
 pub fn references(mut data: &[u8]) {
     let mut old = sample(take(&mut data)).pair.old.clone();
     edit(&mut old, take_part(&mut data));
@@ -18,13 +17,13 @@ pub fn references(mut data: &[u8]) {
     let Some(layout) = layout else { return };
     let _ = Layout::decode(data, &layout, window.clone());
     let told = layout.encode(&layout);
-    assert!(told.is_empty(), "something is told of a layout that is as before");
+    assert!(told.is_empty(), "an unchanged layout must encode to nothing");
     let found = References::find(&layout, &old).expect("memory can be read");
     let bytes = u32::try_from(window.end - window.start).expect("BUG: samples are small");
     let mut end = 0;
     for reference in found.within(0..bytes) {
         assert!(reference.at >= end, "references overlap");
         end = reference.at + u32::from(reference.bytes());
-        assert!(end <= bytes, "a reference lies outside");
+        assert!(end <= bytes, "a reference lies outside the window");
     }
 }

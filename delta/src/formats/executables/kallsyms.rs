@@ -1,8 +1,9 @@
-//! A kernel's table of its own symbols: addresses in order, names packed by a table of tokens, and the names in order.
+//! Finds references in kallsyms, the kernel's own symbol table: sorted addresses, token-compressed names and a
+//! name-order index.
 //!
-//! Tokens are numbered anew in every build, so nearly all names change, though few symbols do. The tables stand in
-//! read-only data without headers. They are found by the address that all others are counted from, and believed
-//! when the markers, which say where every 256th name is, agree with the names.
+//! Tokens are renumbered in every build, so nearly all names change even if few symbols do. The tables sit in `.rodata`
+//! without headers. They are located by their base address and accepted if the markers, which point to every 256th
+//! name, match the names.
 
 use std::io;
 
@@ -11,18 +12,17 @@ use super::find::File;
 use super::kind::Kind;
 use super::prepared::Prepared;
 
-/// How many symbols a kernel has.
+/// Plausible range of the symbol count.
 const SYMBOLS_MIN: u32 = 1000;
 const SYMBOLS_MAX: u32 = 2_000_000;
-/// A marker for every so many names.
 const MARKED: u32 = 256;
 pub(super) const TOKENS: usize = 256;
 const TOKEN_BYTES_MAX: u64 = 64;
-/// Places where the address is found that are tried.
+/// Maximum occurrences of the base address that are tried.
 const CANDIDATES_MAX: usize = 16;
 const RANK_BYTES: u64 = 3;
 
-/// Where the tables are in the file.
+/// The symbol count and the file offset of each table.
 struct Tables {
     count: u32,
     offsets: u64,
@@ -49,7 +49,7 @@ pub(super) fn prepare(file: &File<'_>, out: &mut Prepared) -> io::Result<()> {
     Ok(())
 }
 
-/// The places in a section where an address stands.
+/// File offsets at which a section contains `address`.
 fn find_address(file: &File<'_>, section: &Section, address: u64) -> io::Result<Vec<u64>> {
     let mut found = Vec::new();
     let range = file.visible(section);
@@ -66,7 +66,7 @@ fn find_address(file: &File<'_>, section: &Section, address: u64) -> io::Result<
 }
 
 impl Tables {
-    /// The order until 6.3: offsets, the address, the number of symbols, names, markers, perhaps ranks, tokens.
+    /// Layout up to Linux 6.3: offsets, base address, symbol count, names, markers, optional ranks, tokens.
     fn before_names(file: &File<'_>, address_at: u64) -> io::Result<Option<Self>> {
         let count = file.source.u32(address_at + 8)?.unwrap_or(0);
         if !(SYMBOLS_MIN..SYMBOLS_MAX).contains(&count) {
@@ -88,7 +88,7 @@ impl Tables {
         Ok(None)
     }
 
-    /// The order since then: the number of symbols, names, markers, tokens, offsets, the address, ranks.
+    /// Later layout: symbol count, names, markers, tokens, offsets, base address, ranks.
     fn after_names(file: &File<'_>, data: &Section, address_at: u64) -> io::Result<Option<Self>> {
         let range = file.visible(data);
         let mut offsets = address_at.saturating_sub(4 * u64::from(SYMBOLS_MIN)) & !7;
@@ -118,7 +118,7 @@ impl Tables {
         for number in 0..u64::from(self.count) {
             let at = self.offsets + 4 * number;
             let (Some(offset), Some(place)) = (file.source.u32(at)?, place(at)) else { break };
-            // Those of a processor's own data are addresses; the others count down from just below the first.
+            // Per-CPU symbols are absolute; the others are stored as `base - 1 - address`.
             let kind = if offset.cast_signed() < 0 { Kind::Down } else { Kind::ShortPointer };
             out.add(place, kind, text);
         }
@@ -149,14 +149,14 @@ impl Tables {
     }
 }
 
-/// A packed name: where its tokens are.
+/// The file range of a name's tokens.
 struct Name {
     start: u64,
     end: u64,
 }
 
 impl Name {
-    /// Its length stands before it, in two bytes if it is large.
+    /// The tokens follow a one- or two-byte length.
     fn read(file: &File<'_>, at: u64) -> io::Result<Option<Self>> {
         let Some(first) = file.source.u8(at)?.filter(|first| *first > 0) else { return Ok(None) };
         if first < 0x80 {
@@ -168,7 +168,7 @@ impl Name {
     }
 }
 
-/// Where the markers are that follow so many names, if they are right.
+/// Offset of the markers after `count` names. None if they do not match the names.
 fn markers_after(file: &File<'_>, names: u64, count: u32) -> io::Result<Option<u64>> {
     let mut at = names;
     let mut marked = Vec::new();
@@ -188,7 +188,7 @@ fn markers_after(file: &File<'_>, names: u64, count: u32) -> io::Result<Option<u
     Ok(Some(markers))
 }
 
-/// Where the index of a table of tokens is, if one begins here.
+/// Offset of the token index, if a valid token table starts at `tokens`.
 fn token_index_after(file: &File<'_>, tokens: u64) -> io::Result<Option<u64>> {
     let mut starts = Vec::new();
     let mut at = tokens;
@@ -210,7 +210,7 @@ fn token_index_after(file: &File<'_>, tokens: u64) -> io::Result<Option<u64>> {
     Ok(Some(index))
 }
 
-/// Where the table of tokens begins whose index ends at a place.
+/// Offset of the token table whose index ends at `end`.
 fn tokens_before(file: &File<'_>, end: u64) -> io::Result<Option<u64>> {
     const INDEX_BYTES: u64 = 2 * TOKENS as u64;
     let index = end.saturating_sub(INDEX_BYTES);
@@ -226,9 +226,9 @@ fn tokens_before(file: &File<'_>, end: u64) -> io::Result<Option<u64>> {
     Ok(None)
 }
 
-/// Where so many names and their markers are, which end at a place.
+/// Offsets of `count` names and of their markers, which end at `end`.
 fn names_before(file: &File<'_>, end: u64, count: u32) -> io::Result<Option<(u64, u64)>> {
-    /// The last marked names take no more.
+    /// Maximum size of the names after the last marker.
     const REST_BYTES: u64 = 64 << 10;
     const TRIED_MAX: usize = 4;
     if !(SYMBOLS_MIN..SYMBOLS_MAX).contains(&count) {

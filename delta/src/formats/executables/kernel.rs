@@ -1,4 +1,5 @@
-//! What only Linux kernels have: tables of distances to code, and relocations after the end of the file.
+//! Finds references specific to Linux kernels: tables of self-relative offsets, and relocations appended to the ELF
+//! file.
 
 use std::io;
 use std::ops::Range;
@@ -8,8 +9,8 @@ use super::find::File;
 use super::kind::{Kind, signed};
 use super::store::{Dialect, Writer};
 
-/// Sections that are such tables, though little in them leads to code: how many words an entry has, and which of them are
-/// distances (a bit for each).
+/// Known tables, which the heuristic may miss: section name, words per entry, and a bit mask of the words that are
+/// offsets.
 const TABLES: [(&[u8], usize, u8); 8] = [
     (b"__ksymtab", 3, 0b111),
     (b"__ksymtab_gpl", 3, 0b111),
@@ -20,10 +21,10 @@ const TABLES: [(&[u8], usize, u8); 8] = [
     (b".smp_locks", 1, 1),
     (b".orc_unwind_ip", 1, 1),
 ];
-/// Distances that are shorter are numbers.
+/// Smaller values are taken to be plain integers.
 const SHORTEST_DISTANCE: i64 = 256;
 
-/// Whether a section is a table of words that are distances from themselves: many lead to code.
+/// Whether a section is a known table or over 30% of its words are self-relative offsets into code.
 pub(super) fn is_table(file: &File<'_>, section: &Section) -> io::Result<bool> {
     if TABLES.iter().any(|(name, ..)| section.name() == *name) {
         return Ok(true);
@@ -73,7 +74,7 @@ fn words(file: &File<'_>, section: &Section, mut visit: impl FnMut(u32, u64, u32
     })
 }
 
-/// The relocations that a packed kernel carries after its end: addresses in four bytes with a sign.
+/// The payload of a compressed kernel has relocations after the ELF file: sign-extended 32-bit addresses.
 pub(super) fn find_relocations(file: &File<'_>) -> io::Result<Option<Writer>> {
     let sections = file.sections.iter().map(|section| section.range().end);
     let headers = file.header.section_at(file.header.sections);

@@ -1,148 +1,145 @@
-//! What a field says about an address, and how.
+//! References and the ways in which they encode their targets.
 
-/// How a field names an address.
+/// A [`Reference`] without its position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Name {
     kind: Kind,
     base: u32,
 }
 
-/// A field that names an address.
+/// A field that encodes an address or another predictable value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reference {
-    /// Its place: where it is in the window.
+    /// Position in the window.
     pub(crate) at: u32,
-    /// How it names its target.
     pub(super) kind: Kind,
-    /// What the target is counted from, if the kind says so; else nothing.
+    /// Depends on the kind; usually the position that the value is relative to. Zero if unused.
     pub(super) base: u32,
 }
 
 impl Reference {
-    /// Its size: at most eight bytes.
+    /// Field size, at most eight.
     pub(crate) fn bytes(&self) -> u8 {
         self.kind.bytes()
     }
 
-    /// All about it but its place.
     pub(crate) fn name(&self) -> Name {
         Name { kind: self.kind, base: self.base }
     }
 
-    /// The reference at a place, by its name.
     pub(crate) fn named(at: u32, name: Name) -> Self {
         Self { at, kind: name.kind, base: name.base }
     }
 }
 
-/// What tells what fields of a kind will be.
+/// Selects the predictor for a kind of field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sort {
-    /// Where a place went.
+    /// Refers to a position, which is projected through the regions.
     Place,
-    /// The stack's other slots.
+    /// Stack slot or frame size.
     Frame,
-    /// Other numbers of lines.
+    /// Source line number.
     Line,
-    /// Other members of structures.
+    /// Struct member offset.
     Member,
-    /// Other numbers of what it stands for.
+    /// BTF id or name offset, or symbol checksum.
     Number,
-    /// What other tokens became.
+    /// Kallsyms tokens.
     Token,
 }
 
-/// How a field names its target. Signed numbers of four bytes, unless it says otherwise.
+/// How a field encodes its target. Fields are signed 32-bit values unless noted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
-    /// The distance from the end of the field.
+    /// Displacement from the end of the field.
     Ahead,
-    /// The distance from the end of the instruction, which is one byte after the field.
+    /// Displacement from the end of the instruction, followed by a one-byte immediate.
     Ahead1,
-    /// Two bytes after it.
+    /// Displacement followed by a two-byte immediate.
     Ahead2,
-    /// Four bytes after it.
+    /// Displacement followed by a four-byte immediate.
     Ahead4,
-    /// The distance from the beginning of the field.
+    /// Offset from the start of the field.
     Here,
-    /// The distance back from the beginning of the field.
+    /// Backward offset from the start of the field.
     Back,
-    /// The address, in eight bytes.
+    /// 64-bit address.
     Pointer,
-    /// The address, in four bytes.
+    /// Zero-extended 32-bit address.
     ShortPointer,
-    /// The address, in four bytes with a sign.
+    /// Sign-extended 32-bit address.
     SignedPointer,
-    /// The distance from the base.
+    /// Offset from the base.
     Based,
-    /// The distance from the base, in eight bytes.
+    /// 64-bit offset from the base.
     LongBased,
-    /// The number of entries of 24 bytes from the base.
+    /// Index of a 24-byte entry from the base.
     Symbol,
-    /// The number of words from the base.
+    /// Index of a four-byte word from the base.
     Word,
-    /// The number of bytes from the target of the field before.
+    /// Length in bytes, starting at the previous field's target.
     Length,
-    /// The same in eight bytes.
+    /// 64-bit `Length`.
     LongLength,
-    /// AArch64: the distance in a jump or call, of 26 bits.
+    /// AArch64: 26-bit displacement of B or BL.
     Branch26,
-    /// AArch64: the distance in a conditional jump or a load, of 19 bits.
+    /// AArch64: 19-bit displacement of a conditional branch or literal load.
     Branch19,
-    /// AArch64: the distance of 14 bits in a jump on a bit.
+    /// AArch64: 14-bit displacement of TBZ or TBNZ.
     Branch14,
-    /// AArch64: a distance of 21 bits.
+    /// AArch64: 21-bit displacement.
     Near,
-    /// AArch64: the distance of the target's page, of 21 bits. The base is where in its page the target is.
+    /// AArch64: 21-bit page displacement. The base is the target's page offset.
     Page,
-    /// AArch64: where in its page the target is. The base is the page's number.
+    /// AArch64: the target's page offset. The base is the page number.
     InPage,
-    /// The distance in the file from the base, in eight bytes.
+    /// 64-bit file offset from the base.
     Offset,
-    /// The distance from the end of the field, in one byte.
+    /// 8-bit displacement from the end of the field.
     Short,
-    /// A displacement from the stack pointer, in one byte.
+    /// 8-bit displacement from the stack pointer.
     Slot,
-    /// The same in four bytes.
+    /// 32-bit displacement from the stack pointer.
     LongSlot,
-    /// A displacement from the frame pointer, in one byte.
+    /// 8-bit displacement from the frame pointer.
     FrameSlot,
-    /// The same in four bytes.
+    /// 32-bit displacement from the frame pointer.
     LongFrameSlot,
-    /// How much of the stack a function takes, in one byte.
+    /// 8-bit frame size in a prologue.
     Enter,
-    /// The same in four bytes.
+    /// 32-bit frame size in a prologue.
     LongEnter,
-    /// How much of the stack a function gives back, in one byte.
+    /// 8-bit frame size in an epilogue.
     Leave,
-    /// The same in four bytes.
+    /// 32-bit frame size in an epilogue.
     LongLeave,
-    /// A number that is passed on, such as that of a line.
+    /// An immediate that may be a source line number.
     Number,
-    /// The number of entries of eight bytes from the base.
+    /// Index of an eight-byte entry from the base.
     Function,
-    /// A displacement from any other register: where in a structure something is.
+    /// Displacement from any other register: a struct member offset.
     Member,
-    /// The number of a type. The base is where the type is described.
+    /// BTF type id. The base is the position of the type's definition.
     Type,
-    /// The number of a type of another file.
+    /// BTF id of a type in another file.
     ForeignType,
-    /// The distance to a name from the base, which may be before all places.
+    /// BTF name offset from the base, which may wrap below position zero.
     Name,
-    /// The number of a name of another file.
+    /// BTF offset of a name in another file.
     ForeignName,
-    /// The checksum of what a symbol is.
+    /// Symbol version CRC.
     Checksum,
-    /// One less than the distance down from the base.
+    /// Bitwise complement of the offset from the base.
     Down,
-    /// The number of words from the base, in three bytes, highest first.
+    /// 24-bit big-endian index of a word from the base.
     Rank,
-    /// A number of a token of packed names, in one byte. The base is where the tokens are.
+    /// One-byte kallsyms token. The base is the token table.
     Token,
-    /// Four of them.
+    /// Four tokens.
     Tokens4,
-    /// Eight of them.
+    /// Eight tokens.
     Tokens8,
 }
 
@@ -213,7 +210,6 @@ impl Kind {
         }
     }
 
-    /// Whether it needs a base.
     #[inline]
     pub(super) fn has_base(self) -> bool {
         matches!(
@@ -236,7 +232,7 @@ impl Kind {
         )
     }
 
-    /// How far from the field its target is, if it tells a distance.
+    /// For branch-like kinds, the target's offset from the start of the field.
     #[inline]
     pub(super) fn distance(self, value: u64) -> Option<u32> {
         let [a, b, c, d, ..] = value.to_le_bytes();
@@ -250,7 +246,7 @@ impl Kind {
         }
     }
 
-    /// Whether a field is what names some place, and so names no other.
+    /// Whether `actual` equals `predicted` in an encoding where that implies the same target.
     #[inline]
     pub(super) fn is_one_to_one(self, named: u64, is: u64) -> bool {
         match self {
@@ -262,12 +258,11 @@ impl Kind {
         }
     }
 
-    /// Whether it is a number of bytes from the target of the field before.
     pub(super) fn is_length(self) -> bool {
         matches!(self, Self::Length | Self::LongLength)
     }
 
-    /// Whether what it names may be what the length after it is counted from: distances in code are followed by none.
+    /// Whether a following length may start at this field's target. Never true of x86 rel32 displacements.
     #[inline]
     pub(super) fn is_before_length(self) -> bool {
         !matches!(
@@ -276,7 +271,6 @@ impl Kind {
         )
     }
 
-    /// What tells what it will be.
     #[inline]
     pub(super) fn sort(self) -> Sort {
         match self {
@@ -296,12 +290,11 @@ impl Kind {
         }
     }
 
-    /// Whether it is tokens.
     pub(super) fn is_of_tokens(self) -> bool {
         self.sort() == Sort::Token
     }
 
-    /// How far after the field its distance begins.
+    /// Bytes from the start of the field to the origin of its displacement.
     pub(super) fn ahead(self) -> u64 {
         match self {
             Self::Short => 1,
@@ -314,7 +307,7 @@ impl Kind {
     }
 }
 
-/// A distance in words, with a sign, from some bits of an instruction.
+/// Extracts a signed word displacement of `count` bits at `shift` and converts it to bytes.
 #[inline]
 pub(super) fn bits(word: u64, shift: u32, count: u32) -> u32 {
     let [a, b, c, d, ..] = word.to_le_bytes();
@@ -322,14 +315,14 @@ pub(super) fn bits(word: u64, shift: u32, count: u32) -> u32 {
     (value.cast_signed() >> (32 - count - 2)).cast_unsigned() & !3
 }
 
-/// A number of four bytes with a sign, as one of eight.
+/// Sign-extends from 32 bits.
 #[inline]
 pub(super) fn signed(value: u64) -> u64 {
     let [a, b, c, d, ..] = value.to_le_bytes();
     i64::from(i32::from_le_bytes([a, b, c, d])).cast_unsigned()
 }
 
-/// A number of one byte with a sign, as one of eight.
+/// Sign-extends from 8 bits.
 pub(super) fn signed_byte(value: u64) -> u64 {
     i64::from(value.to_le_bytes()[0].cast_signed()).cast_unsigned()
 }

@@ -1,13 +1,12 @@
-//! Where a window's bytes live in memory.
+//! Maps between a window's bytes and the virtual addresses of the ELF files in it.
 //!
-//! A window of a file may hold one ELF file, or thousands of them: in a tar, in a disk image, in a container that was
-//! opened. Each is an [`Element`] with addresses of its own. So that a target can be spoken of without saying whose it
-//! is, all of them are mapped to **places**, numbers of 32 bits. The place of a byte in the window is where it is in the
-//! window. Memory that has no byte there (zeros that are not stored, parts of the file beyond the window) is given places
-//! from [`BEYOND`] on, in the order of the segments.
+//! A window may hold one ELF file or thousands, as in a tar, a disk image or an expanded container. Each is an
+//! [`Element`] with its own address space. All are mapped into one 32-bit space of **positions**. The position of a
+//! byte in the window is its offset there. Memory with no byte in the window (`.bss`, or file contents outside it) gets
+//! positions from [`VIRTUAL_START`] upwards, in segment order.
 //!
-//! An applier gets the new file's layout with the delta ([`encode`](Layout::encode)), because addresses are predicted
-//! before the headers that say them are there.
+//! The delta carries the new layout ([`encode`](Layout::encode)), because the applier predicts addresses before it has
+//! rebuilt the headers.
 
 use std::cmp::Reverse;
 use std::io;
@@ -17,49 +16,49 @@ use super::elf::{Header, MAGIC, Machine, Segment};
 use super::source::Source;
 use crate::access::ReadAt;
 
-/// The first place that is no byte of the window.
+/// First position for memory that has no byte in the window.
 pub(super) const BEYOND: u32 = crate::limits::WINDOW_BYTES_MAX;
-/// Most ELF files in one window; more are left alone.
+/// Further ELF files in a window are ignored.
 pub(super) const ELEMENTS_MAX: usize = 16 << 10;
-/// Most headers that are read for one window, of files and sections.
+/// Maximum file and section headers read per window.
 const HEADERS_MAX: usize = 1 << 20;
-/// Most segments in one window.
+/// Maximum segments per window.
 pub(super) const ALL_SEGMENTS_MAX: usize = 64 << 10;
 
-/// Where the bytes of a window of a file live in memory.
+/// The address map of one window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(super) window: Range<u64>,
     pub(super) elements: Vec<Element>,
-    /// Element by element, in the order of addresses.
+    /// Sorted by element, then address.
     spans: Vec<Span>,
-    /// The same spans in the order of places.
+    /// Indexes into `spans`, sorted by position.
     by_place: Vec<u32>,
-    /// For a layout that was told: which of the old files with segments each was compared with.
+    /// In a decoded layout: for each element, the index of the old linked file it was encoded against.
     pub(super) likes: Vec<usize>,
 }
 
 /// An ELF file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Element {
-    /// Where it begins in the file (not in the window).
+    /// Offset in the containing file, not in the window.
     pub(super) at: u64,
-    /// How many bytes it has; zero where that was not told.
+    /// Size; zero if unknown, as it is not encoded in deltas.
     pub(super) bytes: u64,
     pub(super) machine: Machine,
-    /// Empty for an object to be linked.
+    /// Empty for a relocatable object.
     pub(super) segments: Vec<Segment>,
     spans: Range<u32>,
 }
 
-/// Bytes that are in a row, both in memory and in places.
+/// A range that is contiguous in both addresses and positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) address: u64,
     pub(super) place: u32,
     pub(super) bytes: u32,
     pub(super) element: u32,
-    /// Which part of which segment it is.
+    /// `segment index * PARTS + part index`.
     pub(super) role: u8,
 }
 
@@ -77,7 +76,7 @@ impl Span {
 const PARTS: usize = 4;
 
 impl Layout {
-    /// Looks for ELF files in a window of a file. None: there is nothing here to predict.
+    /// Scans a window for ELF files. None if there are none.
     pub(crate) fn read(bytes: &dyn ReadAt, window: Range<u64>) -> io::Result<Option<Self>> {
         let source = Source::new(bytes, 0..bytes.size());
         let mut layout = Self { window: window.clone(), ..Self::default() };
@@ -107,14 +106,13 @@ impl Layout {
         Ok((!layout.elements.is_empty()).then_some(layout))
     }
 
-    /// A layout that was told.
     pub(super) fn told(window: Range<u64>, elements: Vec<Element>, likes: Vec<usize>) -> Self {
         let mut layout = Self { window, elements, likes, ..Self::default() };
         layout.lay();
         layout
     }
 
-    /// Gives every segment its places.
+    /// Assigns positions to every segment.
     fn lay(&mut self) {
         self.spans.clear();
         let mut free = u64::from(BEYOND);
@@ -127,13 +125,13 @@ impl Layout {
                             .saturating_sub(self.window.start),
                         _ => {
                             let place = free;
-                            // A page is left between, for addresses just beyond an end.
+                            // Leave a one-page gap for addresses just past the end.
                             free += (bytes.end - bytes.start).div_ceil(PAGE_BYTES) * PAGE_BYTES + PAGE_BYTES;
                             place
                         }
                     };
                     let stored = bytes.end - bytes.start;
-                    // The end of a segment is spoken of as well.
+                    // References may also point at the end of a segment.
                     let length = if part == PARTS - 1 { stored + END_BYTES } else { stored };
                     let (Ok(place), Ok(length)) = (u32::try_from(place), u32::try_from(length)) else {
                         continue;
@@ -146,7 +144,7 @@ impl Layout {
                 }
             }
             let spans = self.spans.get_mut(first..).unwrap_or_default();
-            // What is in the window comes last, and so is found where an end is a beginning, too.
+            // Of spans with the same address, the one in the window sorts last, so lookups find it.
             spans.sort_by_key(|span| (span.address, Reverse(span.place)));
             let short = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
             element.spans = short(first)..short(self.spans.len());
@@ -155,13 +153,12 @@ impl Layout {
         self.by_place.sort_by_key(|index| self.spans[*index as usize].place);
     }
 
-    /// Where a byte of the file is in the window.
+    /// None if the file offset is outside the window.
     pub(super) fn place_in_window(&self, file_at: u64) -> Option<u32> {
         let place = file_at.checked_sub(self.window.start)?;
         u32::try_from(place).ok().filter(|place| *place < self.window_bytes())
     }
 
-    /// The size of the window.
     pub(super) fn window_bytes(&self) -> u32 {
         let bytes = self.window.end.saturating_sub(self.window.start);
         u32::try_from(bytes).map_or(BEYOND, |bytes| bytes.min(BEYOND))
@@ -171,7 +168,6 @@ impl Layout {
         self.elements.get(index as usize)
     }
 
-    /// All spans.
     pub(super) fn spans(&self) -> &[Span] {
         &self.spans
     }
@@ -181,7 +177,6 @@ impl Layout {
         self.spans.get(range.start as usize..range.end as usize).unwrap_or_default()
     }
 
-    /// The span that a place is in.
     #[inline]
     pub(super) fn span_at(&self, place: u32) -> Option<Span> {
         let at = self.by_place.partition_point(|index| self.spans[*index as usize].place <= place);
@@ -189,7 +184,6 @@ impl Layout {
         self.spans.get(index as usize).copied().filter(|span| span.has_place(place))
     }
 
-    /// The span of an element that an address is in.
     #[inline]
     pub(super) fn span_of(&self, element: u32, address: u64) -> Option<Span> {
         let spans = self.spans_of(element);
@@ -198,13 +192,12 @@ impl Layout {
         span.has_address(address).then_some(*span)
     }
 
-    /// The place of an address of an element.
     pub(super) fn place_of(&self, element: u32, address: u64) -> Option<u32> {
         let span = self.span_of(element, address)?;
         span.place.checked_add(u32::try_from(address.wrapping_sub(span.address)).ok()?)
     }
 
-    /// The element that a place in the window belongs to, whether or not it is loaded.
+    /// The element containing a window position, whether or not that byte is loaded.
     pub(super) fn element_at(&self, place: u32) -> u32 {
         let at = self.window.start.saturating_add(u64::from(place));
         let next = self.elements.partition_point(|element| element.at <= at);
@@ -217,13 +210,11 @@ impl Layout {
         first.wrapping_add(u64::from(number).wrapping_mul(PAGE_BYTES))
     }
 
-    /// The span of an element that plays a role.
     pub(super) fn span_with_role(&self, element: u32, role: u8) -> Option<Span> {
         self.spans_of(element).iter().find(|span| span.role == role).copied()
     }
 
-    /// The smallest and the first address beyond the largest of an element. Those of a kernel are in the upper half; what it
-    /// has for each processor is not counted.
+    /// An element's address range. For a kernel, only the upper half counts, which excludes per-CPU data.
     pub(super) fn bounds(&self, element: u32) -> Range<u64> {
         let spans = self.spans_of(element);
         let end = spans.iter().map(|span| span.address + u64::from(span.bytes)).max();
@@ -250,7 +241,7 @@ fn parts(element_at: u64, segment: &Segment, window: &Range<u64>) -> [Range<u64>
     ]
 }
 
-/// Reads one, while there is work left to spend on headers.
+/// Reads the ELF file at `at`, charging its headers to `budget`. None if it is invalid or over budget.
 fn read_element(source: &Source<'_>, at: u64, work: &mut usize) -> io::Result<Option<Element>> {
     let header = Header::read(source, at)?;
     let cost = header.map(|header| 1 + usize::from(header.sections));
@@ -267,7 +258,7 @@ fn read_element(source: &Source<'_>, at: u64, work: &mut usize) -> io::Result<Op
     Ok((fits && !empty).then_some(element))
 }
 
-/// The first place where an ELF file may begin. Steps grow, because most files in an archive follow one another.
+/// Finds the next ELF magic. Reads start small and grow, because files in an archive are usually adjacent.
 fn search(source: &Source<'_>, range: Range<u64>) -> io::Result<Option<u64>> {
     const STEP_BYTES: Range<u64> = 4 << 10..256 << 10;
     let end = range.end.min(source.size());
@@ -304,7 +295,7 @@ impl Element {
         Self { at, bytes: 0, machine, segments, spans: 0..0 }
     }
 
-    /// An object to be linked: its bytes' addresses are taken to be their places.
+    /// Relocatable objects have no addresses, so positions are used instead.
     pub(super) fn is_relocatable(&self) -> bool {
         self.segments.is_empty()
     }

@@ -1,39 +1,37 @@
-//! What fields turned out to be, kept for those that name the same target or one near it.
+//! Remembers where targets actually moved, to predict later references to them or their neighbours.
 //!
-//! Everything is kept in tables of fixed size, in which new entries displace old ones: how much there is to learn
-//! depends on files from strangers.
+//! The input is untrusted, so all tables have a fixed size and new entries evict old ones.
 
 use crate::blocks::Blocks;
 
-/// How much is kept, as powers of two: what moved otherwise than expected, and what moved near what was not expected at all,
-/// for each of the distances.
+/// Log2 of the entries in the exception table and in each neighbour table.
 #[derive(Clone, Copy)]
 pub(super) struct Room {
     pub(super) exceptions_log: u32,
     pub(super) near_log: u32,
 }
 
-/// For targets of fields: 2.9 MB.
+/// For reference targets: 2.9 MB.
 pub(super) const FOR_TARGETS: Room = Room { exceptions_log: 18, near_log: 14 };
-/// For numbers of one sort: 600 kB.
+/// For one class of ids: 600 kB.
 pub(super) const FOR_NUMBERS: Room = Room { exceptions_log: 16, near_log: 10 };
 
-/// Blocks of so many bytes, as powers of two, from near to far.
+/// Log2 of each neighbour table's block size, finest first.
 const NEAR_SHIFTS: [u32; 5] = [6, 9, 12, 16, 20];
 
-/// The complement of an old place, and its new one. An empty entry is all zeros, so that what is never touched takes neither
-/// memory nor the time to fill it.
+/// `(!old, new)`. The complement makes an empty entry all zeros, so untouched pages cost neither memory nor
+/// initialisation.
 type Moved = (u32, u32);
 
-/// No place is this: it is beyond all that layouts give out.
+/// A position that no layout assigns.
 const NOWHERE: u32 = u32::MAX;
 
 pub(super) struct Learned {
     room: Room,
     exceptions: Vec<Moved>,
-    /// Blocks of 256 places of which any may be an exception: 32 KiB of bits. Most have none.
+    /// A 32 KiB filter of the 256-position blocks that may contain an exception. Most contain none.
     blocks: Blocks<18, 8>,
-    /// A few bits of what each of them is of, or zero: nearly all targets are no exceptions, and this says so from a cache.
+    /// A hash tag per exception, or zero. Rejects most lookups without a cache miss.
     tags: Vec<u8>,
     near: [Vec<Moved>; NEAR_SHIFTS.len()],
 }
@@ -50,7 +48,7 @@ impl Learned {
         }
     }
 
-    /// Where a target is known to have gone, if not where it was projected to.
+    /// The target's observed new position, if it differed from the projection.
     #[inline]
     pub(super) fn exception(&self, old: u32) -> Option<u32> {
         if !self.blocks.may_hold(old) {
@@ -64,7 +62,7 @@ impl Learned {
         (!known == old).then_some(*new)
     }
 
-    /// A target was projected, and is there or elsewhere.
+    /// Records an exception if `new` differs from the projection, and clears it otherwise.
     #[inline]
     pub(super) fn learn(&mut self, old: u32, projected: Option<u32>, new: u32) {
         let slot = slot(old, self.room.exceptions_log);
@@ -85,7 +83,7 @@ impl Learned {
         }
     }
 
-    /// Where something nearby went tells where this is.
+    /// Shifts `old` like its nearest known neighbour, searching block sizes up to `farthest`.
     pub(super) fn neighbour(&self, old: u32, farthest: u32) -> Option<u32> {
         for (table, shift) in self.near.iter().zip(NEAR_SHIFTS) {
             if 1 << shift > farthest {
@@ -114,7 +112,7 @@ impl Learned {
     }
 }
 
-/// Other bits than those that say the slot.
+/// Uses different hash bits from `slot`. Never zero.
 #[inline]
 fn tag(key: u32) -> u8 {
     key.wrapping_mul(0x9e37_79b1).to_le_bytes()[0] | 1

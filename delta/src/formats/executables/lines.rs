@@ -1,38 +1,37 @@
-//! Numbers of lines, which code passes on for messages.
+//! Predicts source line numbers that code passes as immediates, for example to log calls.
 //!
-//! When a source file grows by a line, all numbers after it do. So what the last few numbers turned out to be tells about
-//! the next one: those near in value most, because they are of the same source file. Numbers that are none of
-//! lines mostly stay as they are, and that is learned in the same way.
+//! Inserting a line shifts all later line numbers. Recent numbers therefore predict the next, especially those close in
+//! value, which probably come from the same source file. Other constants are learned as unchanged in the same way.
 
-/// How many numbers are remembered.
+/// Number of recent values remembered.
 const NUMBERS: usize = 16;
 const SLOTS: u32 = 16;
 const _: () = assert!(SLOTS as usize == NUMBERS);
-/// Numbers so far apart in the code tell nothing about each other.
+/// Fields further apart in the code are assumed unrelated.
 const FILE_BYTES: u32 = 64 << 10;
-/// Smaller numbers are hardly ever those of lines.
+/// Smaller values are rarely line numbers.
 const SMALLEST: u32 = 48;
-/// Lines do not move further: what seems to is another number.
+/// A larger change is taken to be a different constant.
 const MOVE_MAX: u32 = 10_000;
-/// One number further back counts like so much difference in value.
+/// Cost per step of age, added to the difference in value.
 const STEP: u32 = 16;
-/// A number that is less like the next one than this tells nothing.
+/// Candidates that reach this cost are ignored.
 const UNLIKE: u32 = 2000;
 
-/// The last few numbers, each in the slot that its turn gives. A slot that holds none has no old number.
+/// Ring buffer of recent values. `old` is zero in empty slots.
 #[derive(Default)]
 pub(super) struct Lines {
     old: [u32; NUMBERS],
     new: [u32; NUMBERS],
     at: [u32; NUMBERS],
-    /// Where the next one goes.
+    /// Write cursor.
     next: u32,
 }
 
 impl Lines {
     pub(super) fn predict(&self, was: u64, at: u32) -> Option<u64> {
         let was = u32::try_from(was).ok().filter(|was| *was >= SMALLEST)?;
-        // All slots are looked at, without a branch: how unlike, then how old, then which.
+        // Branch-free minimum over (cost, age, slot).
         let mut best = u32::MAX;
         for (slot, (old, known_at)) in (0..SLOTS).zip(self.old.iter().zip(&self.at)) {
             let age = self.next.wrapping_sub(slot + 1) % SLOTS;

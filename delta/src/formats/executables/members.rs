@@ -1,14 +1,14 @@
-//! Where in structures things are, as code says that reaches them.
+//! Predicts struct member offsets in displacements.
 //!
-//! When a structure gets one more member, those behind it move, and all code that reaches them changes alike. So what one
-//! displacement turned out to be tells about the same one elsewhere, and about those next to it.
+//! Adding a member shifts the later ones in all code that accesses them. One observed displacement therefore predicts
+//! equal and nearby displacements.
 
-/// Code so far apart is about different structures.
+/// Code further apart is assumed to use different structs.
 const REACH_BYTES: u32 = 64 << 10;
 const SAME_LOG: u32 = 10;
 const NEAR_LOG: u32 = 8;
 const NEAR_SHIFT: u32 = 6;
-/// Members do not move further: what seems to is another instruction.
+/// A larger change is taken to be a different instruction.
 const MOVE_MAX: u32 = 4096;
 
 #[derive(Clone, Copy, Default)]
@@ -18,7 +18,7 @@ struct Moved {
     at: u32,
 }
 
-/// What is known of displacements seen lately.
+/// Recent displacements, hashed by exact value and by 64-byte block.
 pub(super) struct Members {
     same: Vec<Moved>,
     near: Vec<Moved>,

@@ -1,24 +1,26 @@
-//! Fields that name addresses: which an executable has, and what they will be in its next version.
+//! Finds the references in ELF executables and predicts their values in the next version.
 //!
-//! A call says how far away the function is, a table where the text is. When a version grows by one instruction, most of
-//! these fields change, though nothing about them is news: what they name has moved, and where to follows from the
-//! regions of the patch. So both sides predict the fields of the new file, and only what was mispredicted travels.
+//! Inserting one instruction changes most call displacements and pointers, but only because their targets moved, and
+//! the patch's regions already say where to. Both sides therefore predict these fields, and the delta carries only the
+//! mispredictions.
 //!
-//! - A [`Layout`] says where the window's bytes live in memory. There may be thousands of ELF files in it. The applier
-//!   is told the new one, as far as it differs.
-//! - [`References`] are the fields of the old window, found by what code, tables and headers are. Those of x86-64 code, by far
-//!   the most, are found anew whenever a region reaches them: to keep them would take longer.
-//! - A [`Predictor`] says what each of them will be in the new window, region by region, and learns from what it is.
-//! - For matching, [`blank`], [`comparable_old`] and [`comparable_new`] are images in which moved code looks alike.
+//! - A [`Layout`] maps a window, which may hold thousands of ELF files, to virtual addresses. The delta carries the
+//!   difference between the old and new layouts.
+//! - [`References`] are the fields found in the old window's code, tables and headers. Those in x86-64 code, by far the
+//!   most, are decoded whenever a region covers them, which is faster than storing them.
+//! - A [`Predictor`] predicts each field region by region and learns from its actual value.
+//! - [`blank`], [`comparable_old`] and [`comparable_new`] build images in which moved code still matches.
 //!
-//! All that is predicted follows from the old bytes, the new layout as it was told, the regions and the new
-//! fields so far: making a patch and following it compute the same. Old files may be anything: what is not as it
-//! should be is not predicted, or wrongly, which costs bytes but never more.
+//! Predictions depend only on the old bytes, the encoded layout, the regions and the new fields so far, so encoder and
+//! applier agree. A malformed old file can make the delta larger, but never incorrect.
 //!
-//! # The rooms
-//! `layout`, `told`, `elf` where things are · `find` who looks for what: `x86`, `aarch64` code; `data`, `tables` pointers and jump
-//! tables; `dynamic`, `unwind`, `objects`, `go`, `kernel` · `kind`, `target` how a field names a target · `found`, `store` references in memory ·
-//! `projection`, `shifts`, `learning`, `predictor` where targets went · `comparable`
+//! # Modules
+//! - Address mapping: `elf`, `layout`, `layout_codec`.
+//! - Scanning: `find` dispatches to `x86`, `aarch64`, `data`, `jump_tables`, `dynamic`, `unwind`, `objects`, `go`,
+//!   `kernel`, `kallsyms` and `btf`.
+//! - Representation: `kind`, `target`, `references`, `store`.
+//! - Prediction: `predictor`, using `projection`, `shifts`, `learning`, `frames`, `lines`, `members` and `ids`.
+//! - Matching: `comparable`.
 
 mod aarch64;
 mod aliases;

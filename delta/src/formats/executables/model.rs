@@ -1,4 +1,4 @@
-//! The references of executables.
+//! Adapts the reference predictor to the [`Model`] trait.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use super::{Layout, Name, Predictor, Reference, References};
 use crate::matching::Region;
 use crate::models::{Field, Model, Piece};
 
-/// What a predictor leans on.
+/// The data that a predictor borrows.
 pub(crate) struct Ground {
     pub(crate) old: Layout,
     pub(crate) new: Layout,
@@ -30,7 +30,7 @@ pub(crate) struct ElfModel {
 }
 
 impl ElfModel {
-    /// The references are those of the old window, the layouts those of both.
+    /// `references` are those of the old window.
     pub(crate) fn new(references: References, ground: Ground) -> Self {
         let prediction =
             Prediction::new(ground, |ground| Predictor::new(&ground.old, &ground.new, &ground.regions));

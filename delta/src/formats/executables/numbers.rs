@@ -1,36 +1,36 @@
-//! Numbers that stand for things: what one turned out to be, it is wherever it occurs, and those counted next to it
-//! have moved by as much.
+//! Predicts renumbered ids (BTF types and names, symbol checksums): a learned mapping holds everywhere, and neighbours
+//! shift alike.
 
 use super::kind::{Kind, Reference};
 use super::learning::{FOR_NUMBERS, Learned};
 use super::projection::Projection;
 
-/// How far what is known of one number tells of others.
+/// How far away a known id may be used as a neighbour.
 const NEIGHBOURHOOD: u32 = 1 << 20;
 
-/// A number does not move by so much: it stands for not knowing.
+/// Sentinel for an unknown shift. No real shift is this large.
 const UNKNOWN: u32 = 1 << 31;
 
-/// What is known of numbers of each sort.
+/// One table per class of id, allocated on first use.
 #[derive(Default)]
 pub(super) struct Numbers {
     types: Option<Box<Learned>>,
     foreign_types: Option<Box<Learned>>,
     foreign_names: Option<Box<Learned>>,
     checksums: Option<Box<Learned>>,
-    /// For each piece that went somewhere as a whole, how much its types' numbers have moved.
+    /// The shift of type ids in each piece of the projection.
     pieces: Vec<u32>,
     own_names: Option<Box<Learned>>,
-    /// The beginning of the table of names in work, and how much names in it have moved beside their places.
+    /// Base of the current name table, and how much its offsets shifted beyond the projection.
     names: Option<(u32, u32)>,
 }
 
 impl Numbers {
-    /// What a number will be. None: as it was.
+    /// None means unchanged.
     pub(super) fn predict(&self, reference: &Reference, was: u64, projection: &Projection) -> Option<u64> {
         let old = u32::try_from(was).ok()?;
         let moved = match reference.kind {
-            // By where the type is described: the same for all in a row.
+            // Keyed by the position of the definition: adjacent types shift alike.
             Kind::Type => {
                 let types = self.types.as_ref()?;
                 let place = reference.base;
@@ -91,7 +91,7 @@ impl Numbers {
 }
 
 impl Numbers {
-    /// What a name's number will be if it went with its region.
+    /// The new offset of a name that moved with its region.
     fn name(&self, reference: &Reference, old: u32, projection: &Projection) -> Option<u32> {
         let place = reference.base.wrapping_add(old);
         let projected = projection.project(place)?.place;

@@ -1,5 +1,4 @@
-//! Objects to be linked, such as kernel modules: what their relocations and symbols count from is the beginning of a
-//! section.
+//! Finds references in relocatable objects such as kernel modules, whose relocations and symbols are section-relative.
 
 use std::io;
 
@@ -10,7 +9,7 @@ use super::find::{File, push_headers};
 use super::kind::Kind;
 use super::store::{Dialect, Stretch, Writer};
 
-/// A checksum, and the name of the symbol that is checked.
+/// Size of a `__versions` entry: a checksum and a symbol name.
 const VERSION_BYTES: usize = 64;
 
 pub(super) fn find(file: &File<'_>) -> io::Result<Option<Stretch>> {
@@ -82,7 +81,7 @@ fn find_symbols(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Res
     })
 }
 
-/// Checksums of symbols, at the beginning of each entry.
+/// Each `N`-byte entry starts with a symbol checksum.
 fn find_checksums<const N: usize>(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
     entries::<N>(file, section, |_, place, _| {
         out.push(place, Kind::Checksum, 0);

@@ -1,14 +1,15 @@
-//! Spans by page: code names constants, variables and other code in turn, and to ask one span after another costs more.
+//! A page table for span lookups. Targets alternate between code, constants and variables, so trying spans in turn is
+//! slower.
 
 use super::layout::Span;
 
 const PAGE_SHIFT: u32 = 12;
-/// Most pages that have a number. What lies beyond is looked up otherwise.
+/// Later pages are not indexed; callers fall back to a search.
 const PAGES_MAX: u64 = 1 << 17;
-/// The number of a page that has no span, or several.
+/// Marks a page without a span.
 const NONE: u8 = u8::MAX;
 
-/// Finds the span that may hold a place or an address.
+/// Finds a candidate span for a position or an address.
 pub(super) struct Pages {
     spans: Vec<Span>,
     first: u64,
@@ -16,7 +17,7 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Spans by the number that each begins at.
+    /// `start` selects the key: a span's position or its address.
     pub(super) fn new(spans: &[Span], start: impl Fn(&Span) -> u64) -> Self {
         let spans: Vec<_> = spans.iter().take(NONE.into()).copied().collect();
         let first = spans.iter().map(|span| start(span) >> PAGE_SHIFT).min().unwrap_or(0);
@@ -38,7 +39,7 @@ impl Pages {
         pages
     }
 
-    /// The span of the page that a place or an address is in; it need not reach to there.
+    /// A span on the same page as `at`. The caller must check that it contains `at`.
     #[inline]
     pub(super) fn get(&self, at: u64) -> Option<&Span> {
         let page = (at >> PAGE_SHIFT).wrapping_sub(self.first);

@@ -1,8 +1,8 @@
-//! What a field will be in the new file.
+//! Predicts the value of each reference in the new file.
 //!
-//! The place that it named in the old window is projected through the regions into the new one, and named from there. If
-//! a field with the same target was seen before and was not as projected, then this one will be like it. Targets
-//! in no region go where something near them went.
+//! The old target is projected through the regions into the new window and encoded again. If an earlier reference
+//! showed that the target went elsewhere, that takes precedence. Targets outside all regions move like their
+//! neighbours.
 
 mod confirm;
 
@@ -19,41 +19,40 @@ use super::shifts::Shifts;
 use super::target::{Address, Locator};
 use crate::matching::Region;
 
-/// How far what was learned of a neighbour reaches, for targets that are in the window.
+/// How far away a known neighbour may be, for targets inside the window.
 const NEIGHBOURHOOD_BYTES: u32 = 4096;
 
-/// What went astray takes along what is so near.
+/// Targets this close to the last misprojected one are assumed to have moved with it.
 const STREAK_BYTES: u32 = 64;
-/// Lengths change by so much at most, if not by half.
+/// A length may change by half its value plus this much.
 const LENGTH_CHANGE_BYTES: u64 = 64;
 
-/// Predicts the fields of regions, which come in the new file's order, and learns from what they are.
+/// Predicts fields and learns from their actual values. Fields must arrive in the order of the new file.
 pub(crate) struct Predictor<'a> {
     old: Locator<'a>,
     new: Locator<'a>,
     regions: &'a [Region],
-    /// The region in work.
+    /// Index of the current region.
     current: usize,
-    /// Old places in it that are in a row in memory, in both files, with the last field.
+    /// The run containing the last field.
     within: Within,
     projection: Projection,
     shifts: Shifts,
-    /// The base that was asked for last, and its address.
+    /// Cache of the last base and its address.
     base: Option<(u32, u64)>,
     learned: Learned,
     frames: Frames,
     lines: Lines,
     members: Members,
     numbers: Numbers,
-    /// What token each became.
+    /// New kallsyms token for each old one.
     tokens: [u8; TOKENS],
     /// The new element for each old one.
     successors: Vec<u32>,
-    /// The field that was predicted last.
+    /// The most recent prediction.
     last: Option<Predicted>,
-    /// The last target that was not where it was projected to: old, projected, new.
+    /// The last misprojected target: its old, projected and actual positions.
     astray: Option<(u32, u32, u32)>,
-    /// What the field before named.
     before: Option<Before>,
     /// AArch64: the page that each register was last loaded with, in the new file.
     pages: [Option<Address>; REGISTERS],
@@ -61,7 +60,7 @@ pub(crate) struct Predictor<'a> {
 
 const REGISTERS: usize = 32;
 
-/// The number of a register in an instruction.
+/// Extracts an AArch64 register number.
 fn register(word: u64, shift: u32) -> usize {
     usize::from((word >> shift).to_le_bytes()[0] & 31)
 }
@@ -69,28 +68,29 @@ fn register(word: u64, shift: u32) -> usize {
 struct Predicted {
     new_at: u32,
     target: u32,
-    /// Where the regions say it is.
+    /// The target's new position according to the regions.
     projected: Option<Projected>,
     guess: Option<u32>,
-    /// What the field has to be to name the guess.
+    /// The field value that encodes `guess`.
     named: Option<u64>,
 }
 
-/// A length that has little to do with the old one comes from an end that went elsewhere.
+/// A very different length means that its end was projected somewhere unrelated.
 fn is_plausible_length(was: u64, named: u64) -> bool {
     named.abs_diff(was) <= was / 2 + LENGTH_CHANGE_BYTES
 }
 
-/// A stretch of places.
+/// Old positions in one region whose addresses are contiguous in both files.
 #[derive(Clone, Copy, Default)]
 struct Within {
     start: u32,
     bytes: u32,
-    /// The region that they are of.
+    /// The enclosing region.
     region_start: u32,
     region_bytes: u32,
-    /// What is added to a place to have its address, and to that to have its new one.
+    /// Added to a position to get its old address.
     to_address: u64,
+    /// Added to an old address to get the new one.
     by: u64,
 }
 
@@ -104,10 +104,10 @@ impl Within {
 #[derive(Clone, Copy)]
 struct Before {
     old_at: u32,
-    /// What it named.
+    /// Its target in each file.
     old: Target,
     new: Target,
-    /// Whether it was where the regions say.
+    /// Whether the target moved as projected.
     expected: bool,
 }
 
@@ -127,7 +127,7 @@ impl Target {
 }
 
 impl<'a> Predictor<'a> {
-    /// Regions in the new window's order. `successors` says for each old element which new one it became.
+    /// `regions` must be in the order of the new window.
     pub(crate) fn new(old: &'a Layout, new: &'a Layout, regions: &'a [Region]) -> Self {
         Self {
             old: Locator::new(old),
@@ -152,7 +152,7 @@ impl<'a> Predictor<'a> {
         }
     }
 
-    /// What the field will be, that was `was` and goes to `new_at`. None: as it was.
+    /// Predicts the value of a field that moves to `new_at`. None means unchanged.
     #[inline]
     pub(crate) fn predict(&mut self, reference: &Reference, was: u64, new_at: u32) -> Option<u64> {
         self.last = None;
@@ -168,7 +168,7 @@ impl<'a> Predictor<'a> {
         }
     }
 
-    /// Something went where the regions say: so will what is near it.
+    /// A correct projection near the last miss ends that miss's influence.
     #[inline]
     fn return_from_astray(&mut self, target: u32) {
         if self.astray.is_some_and(|(old, ..)| old.abs_diff(target) <= STREAK_BYTES) {
@@ -183,7 +183,7 @@ impl<'a> Predictor<'a> {
             && self.within.has(reference.at.wrapping_add(distance))
             && self.within.has(reference.at)
         {
-            // Most jumps: what a distance tells of is in the same region, and it stays as it is.
+            // Most branches stay within the region, so their displacement is unchanged.
             return Some(was);
         }
         let before = self.before.filter(|before| reference.at.wrapping_sub(before.old_at) <= 8);
@@ -194,7 +194,7 @@ impl<'a> Predictor<'a> {
         let guess = self.guess(target, projected);
         self.last = Some(Predicted { new_at, target, projected, guess, named: None });
         if reference.kind.is_length() && before.is_some_and(|before| !before.expected) {
-            // It went elsewhere as a whole.
+            // The whole object moved elsewhere, so keep its length.
             return None;
         }
         let base = if reference.kind.has_base() { self.base(reference)? } else { 0 };
@@ -209,7 +209,7 @@ impl<'a> Predictor<'a> {
         plausible.then_some(named)
     }
 
-    /// What the field was predicted as last is.
+    /// Learns the actual value of the field that was just predicted.
     #[inline]
     pub(crate) fn learn(&mut self, reference: &Reference, was: u64, new_at: u32, is: u64) {
         match reference.kind.sort() {
@@ -245,7 +245,7 @@ impl<'a> Predictor<'a> {
             self.before = Some(Before { old_at: reference.at, old, new, expected });
         }
         if expected && last.guess == Some(actual) {
-            // Nothing is news.
+            // Nothing new to learn.
             self.return_from_astray(last.target);
             return;
         }
@@ -263,7 +263,7 @@ impl<'a> Predictor<'a> {
         }
     }
 
-    /// What a field names that was predicted.
+    /// Decodes the actual target of the field that was just predicted.
     #[inline]
     fn actual(
         &mut self,
@@ -308,7 +308,7 @@ impl<'a> Predictor<'a> {
         self.learned.neighbour(target, farthest).or(projected.map(|projected| projected.place))
     }
 
-    /// Turns to the region that a new field is in, and to what of it is in a row in memory with the field, in both files.
+    /// Advances to the region and the run that contain a field.
     #[inline]
     fn enter(&mut self, at: u32, new_at: u32) {
         let ends = |region: &Region| region.new + (region.bytes.max(1) - 1);
@@ -345,7 +345,7 @@ impl<'a> Predictor<'a> {
         }
     }
 
-    /// Where a target is that a field of the region in work names.
+    /// Projects a target, preferring the current region.
     #[inline]
     fn project(&self, target: u32) -> Option<Projected> {
         if let Some(region) = self.regions.get(self.current)
@@ -360,7 +360,7 @@ impl<'a> Predictor<'a> {
         if target < BEYOND { self.projection.project(target) } else { self.beyond(target) }
     }
 
-    /// Memory that is not stored went with its segment.
+    /// Memory outside the window moves with its segment.
     fn beyond(&self, target: u32) -> Option<Projected> {
         let old = self.old.layout.span_at(target)?;
         let element = *self.successors.get(old.element as usize)?;

@@ -1,14 +1,14 @@
-//! References that are found out of the file's order, and wait for their turn.
+//! Buffers references that are found out of file order until the section scan reaches them.
 
 use std::ops::Range;
 
 use super::kind::{Kind, Reference};
 use super::store::Writer;
 
-/// Most references that wait.
+/// Further references are dropped.
 const PREPARED_MAX: usize = 768 << 10;
 
-/// References of one file.
+/// The buffered references of one ELF file.
 #[derive(Default)]
 pub(super) struct Prepared {
     references: Vec<Reference>,
@@ -21,20 +21,20 @@ impl Prepared {
         }
     }
 
-    /// Most were added in long rows that are in order, which a stable sort makes use of.
+    /// Uses the stable sort, which exploits the long runs that are already in order.
     pub(super) fn sort(&mut self) {
         self.references
             .sort_by_key(|reference| u64::from(reference.at) << 8 | u64::from(reference.kind.number()));
     }
 
-    /// Those that begin in a part of the window, once they are sorted.
+    /// The references that start in `range`. Call `sort` first.
     pub(super) fn within(&self, range: Range<u32>) -> &[Reference] {
         let start = self.references.partition_point(|reference| reference.at < range.start);
         let end = self.references.partition_point(|reference| reference.at < range.end);
         self.references.get(start..end).unwrap_or_default()
     }
 
-    /// Writes those that begin in a part of the window.
+    /// Writes the references that start in `range`.
     pub(super) fn write(&self, range: Range<u32>, out: &mut Writer) {
         for reference in self.within(range) {
             out.push(reference.at, reference.kind, reference.base);

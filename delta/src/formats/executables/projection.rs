@@ -1,16 +1,16 @@
-//! Where places of the old window are in the new one, as far as the regions say.
+//! Maps positions in the old window to the new one through the matched regions.
 
 use std::collections::BinaryHeap;
 
 use crate::matching::Region;
 
-/// Most pieces that are kept: with more, the shortest regions are left out. They take 4.5 MiB.
+/// Limits the pieces to 4.5 MiB. The shortest regions are dropped to fit.
 const PIECES_MAX: usize = 384 << 10;
 const BLOCK_SHIFT: u32 = 11;
-/// So many pieces of a block are looked at one after another before the right one is sought.
+/// Pieces checked linearly before falling back to binary search.
 const LOOKED_AT: usize = 4;
 
-/// A stretch of the old window and where it went, where several regions claim it: with the longest of them.
+/// A range of the old window and its new position. Where regions overlap, the longest wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Piece {
     old: u32,
@@ -18,7 +18,7 @@ struct Piece {
     bytes: u32,
 }
 
-/// The pieces, in the old window's order and without overlap.
+/// Non-overlapping pieces, sorted by old position.
 #[derive(Debug)]
 pub(crate) struct Projection {
     pieces: Vec<Piece>,
@@ -26,16 +26,16 @@ pub(crate) struct Projection {
     blocks: Vec<u32>,
 }
 
-/// Where a place is in the new window.
+/// A position in the new window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Projected {
     pub(super) place: u32,
-    /// Whether a region covers it; else it is thought to have moved with the nearest one.
+    /// Whether a region covers it. Otherwise it is assumed to move with the nearest one.
     pub(super) covered: bool,
 }
 
 impl Projection {
-    /// Takes regions in any order.
+    /// The regions may be in any order.
     pub(crate) fn new(regions: &[Region]) -> Self {
         let mut regions: Vec<Region> = regions.to_vec();
         regions.retain(|region| {
@@ -54,32 +54,31 @@ impl Projection {
         Self { pieces, blocks }
     }
 
-    /// The piece that covers a place, by its number.
+    /// Index of the piece that covers `old`.
     pub(super) fn piece_over(&self, old: u32) -> Option<usize> {
         let next = self.piece_from(old);
         self.pieces.get(next).is_some_and(|piece| piece.old <= old).then_some(next)
     }
 
-    /// Where a stretch went that one piece covers.
+    /// The new start of a range, if a single piece covers it.
     pub(super) fn project_as_one(&self, old: u32, bytes: u32) -> Option<u32> {
         let piece = self.pieces.get(self.piece_over(old)?)?;
         let within = old - piece.old;
         (piece.bytes - within >= bytes).then(|| piece.new + within)
     }
 
-    /// How many pieces there are.
     pub(super) fn pieces(&self) -> usize {
         self.pieces.len()
     }
 
-    /// The first piece that ends after a place.
+    /// Index of the first piece that ends after `old`.
     #[inline]
     fn piece_from(&self, old: u32) -> usize {
         let block = (old >> BLOCK_SHIFT) as usize;
         let from = self.blocks.get(block).map_or(self.pieces.len(), |first| *first as usize);
         let until = self.blocks.get(block + 1).map_or(self.pieces.len(), |next| *next as usize + 1);
         let candidates = self.pieces.get(from..until.min(self.pieces.len())).unwrap_or_default();
-        // Mostly there are few.
+        // Most blocks have few pieces.
         for (number, piece) in candidates.iter().take(LOOKED_AT).enumerate() {
             if piece.old + (piece.bytes - 1) >= old {
                 return from + number;
@@ -88,7 +87,7 @@ impl Projection {
         from + candidates.partition_point(|piece| piece.old + (piece.bytes - 1) < old)
     }
 
-    /// Where a place went. None if there are no regions at all.
+    /// None only if there are no regions.
     #[inline]
     pub(super) fn project(&self, old: u32) -> Option<Projected> {
         let next = self.piece_from(old);
@@ -108,10 +107,10 @@ impl Projection {
     }
 }
 
-/// Gives every place to the longest region that covers it. The regions come in the old window's order.
+/// Assigns each position to the longest region covering it. `regions` must be sorted by old position.
 fn flatten(regions: &[Region]) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
-    // By length, then by where they come in the order: the earlier one wins.
+    // Longest first; the earlier region wins a tie.
     let mut open: BinaryHeap<(u32, std::cmp::Reverse<usize>)> = BinaryHeap::new();
     let mut at = 0;
     let mut next = 0;

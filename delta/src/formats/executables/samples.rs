@@ -1,6 +1,5 @@
 //! Small ELF files for tests.
 
-/// A section to be: name, kind, flags, bytes.
 pub(super) struct Part {
     pub(super) name: &'static str,
     pub(super) kind: u32,
@@ -13,29 +12,28 @@ pub(super) const READ: u64 = 2;
 pub(super) const WRITE: u64 = 3;
 pub(super) const CODE: u64 = 6;
 
-/// Where the parts' addresses begin.
+/// Load address of ordinary executables.
 pub(super) const ADDRESS: u64 = 0x40_0000;
-/// The same for kernels.
 pub(super) const KERNEL_ADDRESS: u64 = 0xffff_ffff_8100_0000;
-/// How many zeros follow in memory.
+/// Size of the zero-filled memory after the file contents.
 pub(super) const ZEROS: u64 = 0x3000;
 
-/// An ELF file: one segment of all parts, at addresses as far apart as they are in the file, then zeros.
+/// An executable with a single segment: all sections, then zero-filled memory.
 pub(super) fn linked(machine: u16, parts: &[Part]) -> Vec<u8> {
     elf(machine, 2, parts, ADDRESS)
 }
 
-/// The same with addresses like a kernel's.
+/// Like `linked`, at a kernel address.
 pub(super) fn kernel(parts: &[Part]) -> Vec<u8> {
     elf(62, 2, parts, KERNEL_ADDRESS)
 }
 
-/// An object whose sections have no addresses.
+/// A relocatable object.
 pub(super) fn object(parts: &[Part]) -> Vec<u8> {
     elf(62, 1, parts, 0)
 }
 
-/// Where a part is in such a file.
+/// File offset of a section.
 pub(super) fn offset(parts: &[Part], index: usize) -> u64 {
     let before = parts[..index].iter().map(|part| part.bytes.len().next_multiple_of(16) as u64);
     128 + before.sum::<u64>()

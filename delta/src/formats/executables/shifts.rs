@@ -1,20 +1,19 @@
-//! How far blocks of memory moved, for who asks for every field.
+//! Caches how far each block of memory moved, for the per-field hot path.
 //!
-//! Most targets lie where one region covers all that is around them, and moved by as much as it did. What it takes to know
-//! that (which span an address is in, which region covers its place, in which span that comes to be) is the same for
-//! all addresses of a block, so it is found once.
+//! Most targets lie well inside one region and move with it. The lookups (old span, region, new span) then give the
+//! same result for a whole block, so they are done once.
 
 use super::layout::{BEYOND, Layout, Span};
 use super::projection::Projection;
 use super::target::Address;
 
-/// Bytes of a block, as a power of two. Larger memory has larger blocks.
+/// Log2 of the smallest block size. Larger executables use larger blocks.
 const BLOCK_LOG: u32 = 8;
 const BLOCK_LOG_MAX: u32 = 12;
-/// Most blocks: they take 2 MiB.
+/// Limits the cache to 2 MiB.
 const BLOCKS_MAX: u64 = 1 << 18;
 
-/// The blocks of an executable's memory. There are none where addresses or places could be of several spans.
+/// Empty unless each layout is a single ELF file without overlapping spans.
 pub(super) struct Shifts {
     /// The first address.
     start: u64,
@@ -22,17 +21,17 @@ pub(super) struct Shifts {
     blocks: Vec<Block>,
 }
 
-/// All zeros until it is asked for, so that what is never asked for takes no memory.
+/// All zeros until first used, so untouched blocks take no memory.
 #[derive(Clone, Copy, Default)]
 struct Block {
-    /// What is added to addresses, with its first bit changed, or one of the states.
+    /// The address shift with its sign bit flipped, or [`UNCOMPUTED`] or [`NOT_UNIFORM`].
     moved: u32,
-    /// What is added to an address to have its place, modulo 2³².
+    /// Added to an address to get its position, modulo 2³².
     to_place: u32,
 }
 
 impl Block {
-    /// How far an address in it moved, if it is known to have moved as one.
+    /// None unless the block is known to have shifted uniformly.
     #[inline]
     fn shifted(self, address: u64) -> Option<Shifted> {
         if self.moved <= NOT_AS_ONE {
@@ -49,12 +48,12 @@ const NOT_ASKED: u32 = 0;
 const NOT_AS_ONE: u32 = 1;
 const SIGN: u32 = 1 << 31;
 
-/// An address in a block that moved as one.
+/// An address in a uniformly shifted block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shifted {
-    /// What is added to it, modulo 2⁶⁴.
+    /// New address minus old, modulo 2⁶⁴.
     pub(super) by: u64,
-    /// Its place in the old window.
+    /// Position in the old window.
     pub(super) place: u32,
 }
 
@@ -74,20 +73,20 @@ impl Shifts {
         Self { start, block_log, blocks }
     }
 
-    /// Whether no address and no place can be of several spans.
+    /// Whether every address and position belongs to at most one span.
     #[inline]
     pub(super) fn is_unambiguous(&self) -> bool {
         !self.blocks.is_empty()
     }
 
-    /// How far an address moved, if it was asked for its block before, and that moved as one.
+    /// Like `get`, but never computes a missing block.
     #[inline]
     pub(super) fn known(&self, address: u64) -> Option<Shifted> {
         let number = usize::try_from(address.wrapping_sub(self.start) >> self.block_log).ok()?;
         self.blocks.get(number)?.shifted(address)
     }
 
-    /// How far an address moved, if its block did as one.
+    /// The shift of an address, if its block shifted uniformly.
     #[inline]
     pub(super) fn get(
         &mut self,
@@ -116,7 +115,7 @@ impl Shifts {
     }
 }
 
-/// The block from some address on.
+/// None unless one projection piece and one span on each side cover the whole block.
 fn moved_as_one(
     first: u64,
     bytes: u32,
@@ -139,7 +138,7 @@ fn moved_as_one(
     (moved > NOT_AS_ONE).then_some(Block { moved, to_place })
 }
 
-/// Whether it has one element, every address and every place of which is in one span at most.
+/// Whether the layout has one element, whose spans overlap in neither addresses nor positions.
 fn is_of_one_element(layout: &Layout) -> bool {
     let mut by_address: Vec<&Span> = layout.spans().iter().collect();
     by_address.sort_by_key(|span| span.address);
@@ -151,7 +150,7 @@ fn is_of_one_element(layout: &Layout) -> bool {
         && by_place.windows(2).all(|pair| apart(pair, (pair[1].place - pair[0].place).into()))
 }
 
-/// The only element's address.
+/// An address in the only element.
 pub(super) fn address(value: u64) -> Address {
     Address { element: 0, value }
 }
@@ -190,7 +189,7 @@ mod tests {
         assert_eq!(get(0x1fff), Some(Shifted { by: 0x80, place: 0xfff }));
         assert_eq!(get(0x3080), Some(Shifted { by: 0x1100, place: 0x1080 }));
         assert_eq!(get(0x3080), Some(Shifted { by: 0x1100, place: 0x1080 }));
-        // In its block a region ends, there is none, it is in no span, and beyond all.
+        // A region ends in the block; no region; no span; out of range (twice).
         assert_eq!([0x3210, 0x3700, 0x2800, 0x9000, u64::MAX].map(get), [None; 5]);
         assert_eq!(shifts.get(0x3310, (&old, &new), &projection).map(|shifted| shifted.by), Some(0x1100));
     }

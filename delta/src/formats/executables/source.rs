@@ -1,4 +1,4 @@
-//! Reading a window of a file in any order, a few bytes at a time.
+//! Small random reads from a window of a file, through a block cache.
 
 use std::cell::RefCell;
 use std::io;
@@ -9,7 +9,7 @@ use crate::access::ReadAt;
 const BLOCK_BYTES: usize = 4 << 10;
 const BLOCKS: usize = 256;
 
-/// A window of a file. Places in it count from its beginning; what is outside of it reads as nothing.
+/// Offsets are relative to the window. Reads outside it return None.
 pub(super) struct Source<'a> {
     bytes: &'a dyn ReadAt,
     window: Range<u64>,
@@ -18,13 +18,13 @@ pub(super) struct Source<'a> {
 
 #[derive(Default)]
 struct Block {
-    /// Its number, plus one; zero while it holds nothing.
+    /// Block number plus one; zero if empty.
     name: u64,
     bytes: Vec<u8>,
 }
 
 impl<'a> Source<'a> {
-    /// The part of the window that is in the file.
+    /// Clips the window to the file.
     pub(super) fn new(bytes: &'a dyn ReadAt, window: Range<u64>) -> Self {
         let end = window.end.min(bytes.size());
         let window = window.start.min(end)..end;
@@ -36,7 +36,7 @@ impl<'a> Source<'a> {
         self.window.end - self.window.start
     }
 
-    /// Fills the buffer from a place on; false if it reaches past the end.
+    /// Reads without caching. Returns false if the range extends past the end.
     pub(super) fn fill(&self, at: u64, buffer: &mut [u8]) -> io::Result<bool> {
         if at.checked_add(buffer.len() as u64).is_none_or(|end| end > self.size()) {
             return Ok(false);
@@ -45,7 +45,7 @@ impl<'a> Source<'a> {
         Ok(true)
     }
 
-    /// A few bytes, through blocks that are kept.
+    /// Reads `N` bytes through the cache.
     pub(super) fn get<const N: usize>(&self, at: u64) -> io::Result<Option<[u8; N]>> {
         if at.checked_add(N as u64).is_none_or(|end| end > self.size()) {
             return Ok(None);
@@ -58,7 +58,7 @@ impl<'a> Source<'a> {
             let number = at / BLOCK_BYTES as u64;
             let place = usize::try_from(number % BLOCKS as u64).unwrap_or_default();
             let within = usize::try_from(at % BLOCK_BYTES as u64).unwrap_or_default();
-            let block = blocks.get_mut(place).expect("BUG: a place beyond the blocks");
+            let block = blocks.get_mut(place).expect("BUG: cache index out of range");
             self.load(block, number)?;
             let part = block.bytes.get(within..).unwrap_or_default();
             let taken = part.len().min(N - done);
@@ -93,8 +93,8 @@ impl<'a> Source<'a> {
         Ok(self.get(at)?.map(u64::from_le_bytes))
     }
 
-    /// Reads a stretch piece by piece, each with the bytes after it that the stretch has, at most so many. The visitor
-    /// says how many bytes of it are done.
+    /// Reads `range` in pieces, each with up to `lookahead` extra bytes. `visit` gets the offset, the bytes and whether
+    /// the piece is the last, and returns how many bytes it consumed.
     pub(super) fn pieces(
         &self,
         stretch: Range<u64>,
@@ -119,5 +119,4 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The size of a piece.
 const PIECE_BYTES: usize = 256 << 10;

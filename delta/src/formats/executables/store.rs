@@ -1,15 +1,15 @@
-//! References, about a byte each.
+//! Compact in-memory lists of references, at about one byte each.
 //!
-//! A file of 200 MB has some 20 million of them, and an applier keeps them all. They are written one after another:
+//! A 200 MB file has some 20 million references. Each is encoded as:
 //!
 //! | bytes | what |
 //! |---|---|
-//! | 1 | bits 5 to 7: the kind, as a number in the stretch's dialect, or 7 for any other; bits 0 to 4: the distance from the end of the reference before, or 31 for more |
-//! | number | if 31: the distance, less 31 |
-//! | 1 | if 7: the kind; 128 is added if it has another base than the last of its kind |
-//! | number | if 128 was added: the difference to that base |
+//! | 1 | bits 5-7: the kind's index in the list's dialect, or 7 for any other; bits 0-4: the gap after the previous reference, capped at 31 |
+//! | varint | if the gap field is 31: the gap minus 31 |
+//! | 1 | if the index is 7: the kind, plus 128 if its base differs from the last one of that kind |
+//! | varint | if 128 was added: the zigzag difference from that base |
 //!
-//! In every block of the file the writing begins anew, so that reading can begin there.
+//! The encoder's state resets at each block of the file, so reading can start at any block.
 
 use std::ops::Range;
 
@@ -17,19 +17,19 @@ use super::kind::{Kind, Reference};
 use crate::limits::REFERENCES_BYTES_MAX;
 
 const BLOCK_BYTES: u32 = 512;
-/// Most bytes of the references of a block: each has at least a byte of it.
+/// Upper bound on one block's encoding: each reference covers at least one byte.
 const BLOCK_REFERENCES_BYTES: usize = 12 * BLOCK_BYTES as usize;
 const ANY_KIND: u8 = 7;
 const FAR: u32 = 31;
 const NEW_BASE: u8 = 0x80;
 
-/// Which kinds have short numbers.
+/// Selects the kinds that get a three-bit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
     X86,
     Aarch64,
     Data,
-    /// Objects to be linked.
+    /// Relocatable objects.
     Object,
 }
 
@@ -45,34 +45,32 @@ impl Dialect {
     }
 }
 
-/// A part of the window whose references were found in order.
+/// The encoded references in one range of the window, in order.
 #[derive(Debug)]
 pub(super) struct Stretch {
     range: Range<u32>,
     dialect: Dialect,
-    /// For each block from the one that the range begins in on, where in the bytes it begins.
+    /// Offset into `bytes` for each block, starting with the one containing `range.start`.
     blocks: Vec<u32>,
     bytes: Vec<u8>,
     count: u32,
 }
 
 impl Stretch {
-    /// From its first reference, or before, to the end of its last.
+    /// Starts at or before the first reference and ends with the last.
     pub(super) fn range(&self) -> &Range<u32> {
         &self.range
     }
 
-    /// How many there are.
     pub(super) fn count(&self) -> u32 {
         self.count
     }
 
-    /// What it takes in memory.
     pub(super) fn size(&self) -> usize {
         self.bytes.len() + 4 * self.blocks.len() + size_of::<Self>()
     }
 
-    /// Visits those that lie wholly within a part of the window, in order.
+    /// Visits the references entirely within `range`, in order.
     #[inline]
     pub(super) fn visit(&self, range: &Range<u32>, visit: &mut impl FnMut(Reference)) {
         for reference in self.from(range.start) {
@@ -85,7 +83,7 @@ impl Stretch {
         }
     }
 
-    /// Its references from some place before the given one on.
+    /// Iterates from the start of the block containing `at`.
     pub(super) fn from(&self, at: u32) -> Reader<'_> {
         let first = self.range.start / BLOCK_BYTES;
         let block = (at / BLOCK_BYTES).saturating_sub(first);
@@ -106,19 +104,19 @@ impl Stretch {
     }
 }
 
-/// Writes the references of a stretch.
+/// Builds a [`ReferenceList`].
 pub(super) struct Writer {
     stretch: Stretch,
     limit: u32,
     end: u32,
     bases: [Option<u32>; Kind::COUNT],
-    /// Whether any of them is known.
+    /// Whether any of `bases` is set.
     based: bool,
     short: [u8; Kind::COUNT],
 }
 
 impl Writer {
-    /// References are added from `start` on, up to the end of the window.
+    /// Accepts references from `start` to the end of the window.
     pub(super) fn new(start: u32, window_bytes: u32, dialect: Dialect) -> Self {
         let mut short = [ANY_KIND; Kind::COUNT];
         for (number, kind) in (0..).zip(dialect.kinds()) {
@@ -174,7 +172,7 @@ impl Writer {
                 self.bases = [None; Kind::COUNT];
                 self.based = false;
             }
-            // Grown by a quarter and not to twice the size: what is reserved is held, too.
+            // Grow by a quarter instead of doubling: spare capacity counts as memory use too.
             let bytes = &mut self.stretch.bytes;
             if bytes.capacity() - bytes.len() < BLOCK_REFERENCES_BYTES {
                 bytes.reserve_exact(BLOCK_REFERENCES_BYTES.max(bytes.len() / 4));
@@ -187,7 +185,7 @@ impl Writer {
         self.stretch.range.end
     }
 
-    /// The stretch, in no more memory than it takes: a window may have tens of thousands.
+    /// Releases spare capacity, since a window may have tens of thousands of lists.
     pub(super) fn finish(mut self) -> Stretch {
         self.stretch.bytes.shrink_to_fit();
         self.stretch.blocks.shrink_to_fit();
@@ -201,14 +199,14 @@ fn block_start(block: u32) -> u32 {
 
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    /// How much is left when the next block begins.
+    /// The length of `rest` at which the next block starts.
     next_block: usize,
     blocks: &'a [u32],
     bytes: usize,
     block: u32,
     end: u32,
     bases: [u32; Kind::COUNT],
-    /// Whether any of them is not zero.
+    /// Whether any of `bases` is non-zero.
     based: bool,
     kinds: [Kind; ANY_KIND as usize],
 }

@@ -1,8 +1,8 @@
-//! Where jump tables may begin: words that code loads the address of.
+//! Candidate jump table starts: the words whose address is loaded by code.
 
 use super::find::File;
 
-/// A bit for each word of the window's beginning that is not code.
+/// One bit per word, from the start of the window to the end of the last data section.
 pub(super) struct Tables {
     bits: Vec<u64>,
 }
@@ -15,7 +15,7 @@ impl Tables {
         Self { bits: vec![0; words.div_ceil(64)] }
     }
 
-    /// Code loads the address of a place.
+    /// Records that code loads the address of `position`.
     pub(super) fn mark(&mut self, place: u32) {
         let word = place as usize / WORD_BYTES;
         if (place as usize).is_multiple_of(WORD_BYTES)
@@ -25,7 +25,7 @@ impl Tables {
         }
     }
 
-    /// How many words from a place on begin none.
+    /// Words from `position` to the next candidate; `usize::MAX` if there is none.
     pub(super) fn none_for(&self, place: u32) -> usize {
         let word = place as usize / WORD_BYTES;
         let mut rest = self.bits.iter().skip(word / 64);

@@ -1,10 +1,10 @@
-//! From a field's value to the place that it names, and back.
+//! Decodes a field's value to its target position, and encodes a target as a field value.
 
 use super::kind::{Kind, Reference, bits, signed, signed_byte};
 use super::layout::{BEYOND, Layout, Span};
 use super::pages::Pages;
 
-/// An element's number, where there is none: addresses are places.
+/// Marks an address outside every span. Its value is a position.
 const NO_ELEMENT: u32 = u32::MAX;
 
 /// An address in some element.
@@ -31,18 +31,17 @@ fn address_in(span: Option<Span>, place: u32) -> Address {
     }
 }
 
-/// Maps places and addresses to each other, and remembers where it last was.
+/// Converts between positions and addresses, caching recent spans.
 pub(super) struct Locator<'a> {
     pub(super) layout: &'a Layout,
     /// The span of the last field.
     fields: Option<Span>,
-    /// Those of the last targets, the latest first: code names other code, constants and variables in turn.
+    /// Spans of recent targets, newest first. Targets alternate between code, constants and variables.
     targets: [Option<Span>; RECENT],
     by_place: Pages,
     by_address: Pages,
 }
 
-/// How many spans are remembered.
 const RECENT: usize = 3;
 
 impl<'a> Locator<'a> {
@@ -79,7 +78,6 @@ impl<'a> Locator<'a> {
         span
     }
 
-    /// The place of an address.
     #[inline]
     fn place(&mut self, address: Address) -> Option<u32> {
         if address.element == NO_ELEMENT {
@@ -96,27 +94,27 @@ impl<'a> Locator<'a> {
         span.place.checked_add(within)
     }
 
-    /// The element that a field belongs to, for addresses that say nothing about it.
+    /// The element containing a field, needed to resolve absolute addresses.
     pub(super) fn element_of_field(&mut self, place: u32) -> u32 {
         let element = self.field(place).element;
         if element == NO_ELEMENT { self.layout.element_at(place) } else { element }
     }
 
-    /// The place that a distance ahead leads to.
+    /// The target of a 32-bit relative field.
     #[inline]
     pub(super) fn ahead(&mut self, at: u32, kind: Kind, value: u64) -> Option<u32> {
         let address = self.field(at).plus(kind.ahead().wrapping_add(signed(value)));
         self.place(address)
     }
 
-    /// What a distance ahead has to be to lead to a place.
+    /// The displacement from the field at `at` to `position`.
     #[inline]
     pub(super) fn naming_ahead(&mut self, at: u32, kind: Kind, place: u32) -> u64 {
         let target = self.target(place).value;
         target.wrapping_sub(self.field(at).value).wrapping_sub(kind.ahead())
     }
 
-    /// The place that a field names. `before` is the target of the field before.
+    /// The target of a field. `before` is the previous field's target, used for lengths.
     #[inline]
     pub(super) fn named_by(
         &mut self,
@@ -141,7 +139,7 @@ impl<'a> Locator<'a> {
             Kind::Symbol | Kind::Word | Kind::Function => {
                 self.target(base).plus(value * reference.kind.entry_bytes())
             }
-            // The last byte that it spans: what comes after may have moved otherwise.
+            // Use the last byte covered: whatever follows may have moved differently.
             Kind::Length | Kind::LongLength => before.filter(|_| value > 0)?.plus(value - 1),
             Kind::Branch26 => self.field(at).plus(signed(bits(value, 0, 26).into())),
             Kind::Branch19 => self.field(at).plus(signed(bits(value, 5, 19).into())),
@@ -179,19 +177,19 @@ impl<'a> Locator<'a> {
         self.place(address)
     }
 
-    /// The page that ADRP at a place loads.
+    /// The page loaded by the ADRP at `at`.
     pub(super) fn page(&mut self, at: u32, word: u64) -> Address {
         let field = self.field(at);
         let value = (field.value & !IN_PAGE).wrapping_add(split_immediate(word) << PAGE_SHIFT);
         Address { value, ..field }
     }
 
-    /// The place that an instruction names by where it is in a page.
+    /// The target of an instruction that adds an offset to `page`.
     pub(super) fn in_page(&mut self, page: Address, word: u64) -> Option<u32> {
         self.place(page.plus(in_page(word)))
     }
 
-    /// What a field has to be to name a place.
+    /// The field value that refers to `position`. Opcode bits are kept from `old_value`.
     #[inline]
     pub(super) fn naming(
         &mut self,
@@ -260,7 +258,7 @@ const PAGE_SHIFT: u32 = 12;
 const IN_PAGE: u64 = (1 << PAGE_SHIFT) - 1;
 
 impl Kind {
-    /// The size of what a field counts from its base, if it does not count bytes.
+    /// Entry size for index kinds; 1 for all others.
     #[inline]
     pub(super) fn entry_bytes(self) -> u64 {
         match self {
@@ -271,12 +269,12 @@ impl Kind {
         }
     }
 
-    /// A field's value without what it names.
+    /// Zeroes the bits that encode the target.
     pub(super) fn blanked(self, was: u64) -> u64 {
         self.standing_for(was, 0)
     }
 
-    /// A field's value, with a place in it instead of how the place is named.
+    /// Replaces the bits that encode the target with a value derived from `position`.
     pub(super) fn standing_for(self, was: u64, place: u32) -> u64 {
         let value = u64::from(place);
         match self {
@@ -286,7 +284,7 @@ impl Kind {
             Self::Near => with_split_immediate(was, value),
             Self::Page => with_split_immediate(was, value >> 2),
             Self::InPage => with_bits(was, value, 10, 12),
-            // So that another target differs in every byte.
+            // Hash, so that different targets differ in every byte.
             Self::Pointer | Self::LongBased => value.wrapping_mul(0x9e37_79b9_7f4a_7c15),
             Self::Based | Self::Symbol | Self::Word | Self::Here => value.wrapping_mul(0x9e37_79b9),
             _ => value,
@@ -294,13 +292,13 @@ impl Kind {
     }
 }
 
-/// A number of three bytes with the other end first, in both directions.
+/// Reverses the byte order of a 24-bit value.
 fn rank(value: u64) -> u64 {
     let [a, b, c, ..] = value.to_le_bytes();
     u64::from(u32::from_le_bytes([c, b, a, 0]))
 }
 
-/// How many times a size is in a distance, if nothing is left over.
+/// None if there is a remainder.
 #[inline]
 pub(super) fn exactly(distance: u64, size: u64) -> Option<u64> {
     distance.is_multiple_of(size).then_some(distance / size)
@@ -321,7 +319,7 @@ fn with_split_immediate(word: u64, value: u64) -> u64 {
     with_bits(with_bits(word, value >> 2, 5, 19), value, 29, 2)
 }
 
-/// What an instruction adds to a page: ADD counts bytes, loads and stores count in their own size.
+/// The page offset in bytes. Loads and stores scale their immediate by the access size; ADD does not.
 pub(super) fn in_page(word: u64) -> u64 {
     ((word >> 10) & IN_PAGE) << in_page_shift(word)
 }

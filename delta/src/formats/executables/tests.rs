@@ -1,4 +1,4 @@
-//! All of it together: on small files made here, on files broken at random, and on layouts and regions from strangers.
+//! End-to-end tests of reference prediction on generated files, corrupted files, and untrusted layouts and regions.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ use super::samples::{
 use super::*;
 use crate::matching::Region;
 
-/// Predicts every field of the regions and learns from the new window. Returns what was predicted wrongly.
+/// Runs the predictor over all regions. Returns each mispredicted field with its predicted and actual values.
 fn mispredicted(old: &[u8], new: &[u8], regions: &[Region]) -> Vec<(Reference, u64, u64)> {
     let (old_layout, new_layout) = (read(old), read(new));
     let told = new_layout.encode(&old_layout);
@@ -122,7 +122,7 @@ fn in_images_for_matching_moved_code_is_equal() {
     assert!(!same(&old, &new));
 }
 
-/// A kernel's table of symbols, whose tokens are numbered by rotating them.
+/// Kallsyms tables with token ids rotated by `rotated`.
 fn symbols(count: u32, rotated: u8, later: bool) -> Vec<u8> {
     let align = |out: &mut Vec<u8>| out.resize(out.len().next_multiple_of(8), 0);
     let token = |token: u8| token.wrapping_add(rotated);
@@ -177,7 +177,7 @@ fn a_kernels_symbols_are_predicted_though_tokens_have_other_numbers() {
     }
 }
 
-/// A file of every kind of section, filled with given bytes.
+/// One section of every kind, filled with the given bytes.
 fn any_parts(fill: &[u8]) -> Vec<Part> {
     let mut fill = fill.iter().copied().cycle();
     let mut bytes = |count: usize| fill.by_ref().take(count).collect::<Vec<u8>>();
@@ -247,7 +247,7 @@ fn any_regions() -> impl Strategy<Value = Vec<Region>> {
     })
 }
 
-/// Everything that an applier does with an old file and a layout from strangers.
+/// Runs scanning, prediction and normalisation on untrusted input.
 fn follow(old: &[u8], told: &Layout, regions: &[Region], fields: u64) {
     let layout = read(old);
     let references = References::find(&layout, &old).unwrap();
@@ -324,7 +324,7 @@ proptest! {
         };
         for (at, byte) in broken {
             let at = usize::from(at) % old.len();
-            // Headers more often than anything else.
+            // Bias the corruption towards the headers.
             let at = if byte & 1 == 0 { at % 128 } else { at };
             old[at] = byte;
         }

@@ -1,19 +1,19 @@
-//! What an applier is told of the new file's layout: how its ELF files' segments differ from old ones'.
+//! Encodes the new window's layout as differences from the old one's segments.
 //!
-//! Numbers as in `numbers.rs`; those with a sign say by how much something differs from the old file that is named:
+//! All values are varints. Signed ones are differences from the predecessor, the old ELF file chosen for comparison:
 //!
 //! | bytes | what |
 //! |---|---|
-//! | number | how many ELF files with segments |
-//! | column of signed | which old one each is compared with, less the one expected |
-//! | column of signed | where each begins, from the beginning of the one before |
-//! | column of numbers | how many segments |
-//! | column of signed | where each segment is |
-//! | column of signed | its address, less the difference before |
-//! | column of signed | its size in the file |
-//! | column of signed | its size in memory, less the difference before |
+//! | unsigned | number of linked ELF files |
+//! | signed column | index of each predecessor, minus the expected index |
+//! | signed column | start of each file, relative to the start of the previous one |
+//! | unsigned column | segment count |
+//! | signed column | file offset of each segment |
+//! | signed column | its address, minus the change in offset |
+//! | signed column | its file size |
+//! | signed column | its memory size, minus the change in file size |
 //!
-//! If all is as before, nothing is told. Objects to be linked are not told of: their fields are predicted without it.
+//! An unchanged layout encodes to no bytes. Relocatable objects are omitted: predicting their fields needs no layout.
 
 use std::ops::Range;
 
@@ -22,11 +22,11 @@ use super::layout::{ALL_SEGMENTS_MAX, ELEMENTS_MAX, Element, Layout};
 use crate::error::Reason;
 use crate::numbers;
 
-/// How far from the one expected another old file is considered.
+/// How far from the expected index to search for a predecessor.
 const NEARBY: usize = 12;
 
 impl Layout {
-    /// What must be told of this layout to someone who has the old one.
+    /// Encodes this layout relative to `old`.
     pub(crate) fn encode(&self, old: &Self) -> Vec<u8> {
         let olds = linked(old);
         let news = linked(self);
@@ -49,7 +49,7 @@ impl Layout {
         out
     }
 
-    /// The new layout of a window, as far as it was told. Predictions on both sides lean on nothing else.
+    /// Both sides must predict from the decoded layout, never from the original.
     pub(crate) fn decode(mut bytes: &[u8], old: &Self, window: Range<u64>) -> Result<Self, Reason> {
         let olds = linked(old);
         if bytes.is_empty() {
@@ -85,7 +85,7 @@ impl Layout {
         let mut signed = || column(all, || numbers::take_signed(bytes));
         let (ats, addresses, files, memories) = (signed()?, signed()?, signed()?, signed()?);
         if !bytes.is_empty() {
-            return Err(Reason::Malformed("bytes follow the layout"));
+            return Err(Reason::Malformed("trailing bytes after the layout"));
         }
         let mut differences = ats.into_iter().zip(addresses).zip(files.into_iter().zip(memories));
         let mut elements = Vec::new();
@@ -102,12 +102,12 @@ impl Layout {
                     memory_bytes: old.memory_bytes.wrapping_add_signed(memory.wrapping_add(file)),
                 };
                 if !segment.is_sane() {
-                    return Err(Reason::Malformed("a segment is not sane"));
+                    return Err(Reason::Malformed("invalid segment in the layout"));
                 }
                 segments.push(segment);
             }
             if at > 1 << 60 || segments.is_empty() {
-                return Err(Reason::Malformed("an ELF file is not sane"));
+                return Err(Reason::Malformed("invalid ELF file in the layout"));
             }
             elements.push(Element::new(at, old.map_or(Machine::X86, |old| old.machine), segments));
         }
@@ -117,7 +117,7 @@ impl Layout {
         Ok(Self::told(window, elements, likes))
     }
 
-    /// For each old element, which new one was compared with it.
+    /// For each old element, the first new one encoded against it, or `u32::MAX`.
     pub(super) fn successors(&self, old: &Self) -> Vec<u32> {
         let mut successors = vec![u32::MAX; old.elements.len()];
         let indices = (0..).zip(&old.elements).filter(|(_, element)| !element.is_relocatable());
@@ -136,7 +136,7 @@ fn linked(layout: &Layout) -> Vec<&Element> {
     layout.elements.iter().filter(|element| !element.is_relocatable()).collect()
 }
 
-/// The old file that is most like a new one, among those around the one expected.
+/// Picks the most similar old file near the expected index.
 fn choose(olds: &[&Element], expected: usize, new: &Element) -> (usize, Element) {
     let around = expected.saturating_sub(NEARBY)..(expected + NEARBY).min(olds.len());
     let unlike = |old: &Element| {

@@ -1,4 +1,5 @@
-//! Unwind tables: for each function where it begins, how long it is, and where what it catches is described.
+//! Finds references in unwind tables: `.eh_frame`, its index, and the exception handling data (LSDAs) in
+//! `.gcc_except_table`.
 
 use std::io;
 use std::ops::Range;
@@ -9,29 +10,27 @@ use super::find::File;
 use super::kind::{Kind, signed};
 use super::store::Writer;
 
-/// Four bytes with a sign, counted from where they are; the highest bit says that there the address is found.
+/// DWARF pointer encodings: `DW_EH_PE_pcrel | DW_EH_PE_sdata4`, `DW_EH_PE_indirect` and `DW_EH_PE_omit`.
 const RELATIVE: u8 = 0x1b;
 const INDIRECT: u8 = 0x80;
 const NOTHING: u8 = 0xff;
 
-/// Most descriptions of what functions catch in one file.
+/// Limit per file.
 const CATCHES_MAX: usize = 768 << 10;
 
-/// What a common entry says of those that name it.
+/// A common information entry, shared by the frame description entries (FDEs) that point to it.
 #[derive(Clone, Copy)]
 struct Common {
     at: u64,
-    /// How addresses of functions are written.
     functions: u8,
-    /// How the addresses of what they catch are written.
     catches: u8,
-    /// Whether a length and more stand behind the range of a function.
+    /// Whether FDEs have augmentation data after the address range.
     augmented: bool,
-    /// Where the address of the routine for exceptions is, if it has one.
+    /// File offset of the pointer to the personality routine.
     routine: Option<u64>,
 }
 
-/// Finds the frames of functions, and appends where in the file what they catch is described.
+/// Scans `.eh_frame` and appends the file offsets of the LSDAs to `lsdas`.
 pub(super) fn find_frames(
     file: &File<'_>,
     section: &Section,
@@ -65,7 +64,7 @@ pub(super) fn find_frames(
     Ok(())
 }
 
-/// Finds what a function's entry names. Returns where in the file what it catches is described.
+/// Scans one FDE and returns the file offset of its LSDA.
 fn find_frame(
     file: &File<'_>,
     section: &Section,
@@ -92,7 +91,6 @@ fn find_frame(
     Ok(None)
 }
 
-/// Reads the common entry at a place.
 fn read_common(file: &File<'_>, at: u64, end: u64) -> io::Result<Option<Common>> {
     const LETTERS_MAX: usize = 8;
     let mut common = Common { at, functions: 0, catches: NOTHING, augmented: false, routine: None };
@@ -114,7 +112,7 @@ fn read_common(file: &File<'_>, at: u64, end: u64) -> io::Result<Option<Common>>
         }
     }
     cursor += 1;
-    // Alignments of code and data, the return address's register.
+    // Skip the code alignment, data alignment and return address register.
     for _ in 0..3 {
         (_, cursor) = read_number(file, cursor)?;
     }
@@ -144,7 +142,7 @@ fn read_common(file: &File<'_>, at: u64, end: u64) -> io::Result<Option<Common>>
     Ok(Some(common))
 }
 
-/// The index: where the frames are, then pairs of function and frame, counted from the index's beginning.
+/// Scans `.eh_frame_hdr`: a pointer to `.eh_frame`, then pairs of function and FDE offsets relative to the section.
 pub(super) fn find_frame_index(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
     const HEADER_BYTES: u64 = 12;
     const ENCODINGS: u32 = u32::from_le_bytes([1, RELATIVE, 3, 0x3b]);
@@ -161,7 +159,7 @@ pub(super) fn find_frame_index(file: &File<'_>, section: &Section, out: &mut Wri
     })
 }
 
-/// What functions catch: descriptions that move with them, at whose ends may be distances to descriptions of types.
+/// Scans the type table at the end of each LSDA. The rest is function-relative and does not change when code moves.
 pub(super) fn find_catches(
     file: &File<'_>,
     section: &Section,
@@ -182,7 +180,7 @@ pub(super) fn find_catches(
         let next = catches.get(index + 1).copied().unwrap_or(range.end);
         let end = types.end.min(next);
         let mut first = end;
-        // They are numbered from the end back.
+        // The type table is indexed backwards from its end.
         while let Some(before) = first.checked_sub(4).filter(|before| *before >= types.start) {
             let Some(distance) = file.source.u32(before)? else { break };
             let address = section.address.wrapping_add(before - section.at);
@@ -202,10 +200,10 @@ pub(super) fn find_catches(
     Ok(())
 }
 
-/// No function catches so many types.
+/// Larger type tables are implausible.
 const TYPES_BYTES_MAX: u64 = 4096;
 
-/// Where the distances to types are within a description, at most.
+/// The range of an LSDA that may hold its type table.
 fn read_types(file: &File<'_>, at: u64) -> io::Result<Option<Range<u64>>> {
     let Some([landing, types]) = file.source.get::<2>(at)? else { return Ok(None) };
     if landing != NOTHING || types & !INDIRECT != RELATIVE {
@@ -218,7 +216,7 @@ fn read_types(file: &File<'_>, at: u64) -> io::Result<Option<Range<u64>>> {
     Ok((start < end).then_some(start..end))
 }
 
-/// Reads a number of seven bits a byte. Returns it and where it ends.
+/// Returns the value and the offset after it.
 fn read_number(file: &File<'_>, mut at: u64) -> io::Result<(u64, u64)> {
     let mut number = 0_u64;
     for shift in [0, 7, 14, 21, 28] {

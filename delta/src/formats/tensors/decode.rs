@@ -1,4 +1,4 @@
-//! Making new tensors of old ones.
+//! Reconstructs new tensors from old ones and the coded differences.
 
 use std::ops::Range;
 
@@ -10,23 +10,23 @@ use crate::access::ReadAt;
 use crate::codec::Section;
 use crate::error::Reason;
 
-/// Makes new tensors, block by block, in at most [`TENSORS_MEMORY_BYTES`](super::TENSORS_MEMORY_BYTES).
+/// Decodes block by block, using at most [`TENSORS_MEMORY_BYTES`](super::TENSORS_MEMORY_BYTES).
 pub(crate) struct Decoder<'a> {
     reader: Reader<'a>,
     models: [Option<Box<Model>>; ELEMENTS.len()],
-    /// The type of the elements before.
+    /// Element type of the previous block.
     element: Option<Element>,
 }
 
 impl<'a> Decoder<'a> {
-    /// Begins at what [`encode()`](super::encode()) wrote, which is that stretch of the delta.
+    /// `range` locates the output of [`encode()`](super::encode()) in the delta.
     pub(crate) fn new(delta: &'a dyn ReadAt, range: Range<u64>) -> Result<Self, Reason> {
         let mut head = Section::new(delta, range.clone())?;
         let chosen_bytes = head.number()?;
         let plain_bytes = head.number()?;
         let plain_at = head.at().checked_add(chosen_bytes).ok_or(Reason::Truncated)?;
         if plain_at.checked_add(plain_bytes) != Some(range.end) {
-            return Err(Reason::Malformed("the tensors' streams are not as long as said"));
+            return Err(Reason::Malformed("tensor streams do not match their declared lengths"));
         }
         let chosen = Section::new(delta, head.at()..plain_at)?;
         let plain = Section::new(delta, plain_at..range.end)?;
@@ -34,11 +34,11 @@ impl<'a> Decoder<'a> {
         Ok(Self { reader: Reader::new(chosen, plain), models, element: None })
     }
 
-    /// Makes the next block, in the order of the pairs. The blocks are equally long, in whole elements; how the pairs
-    /// are cut into blocks is free.
+    /// Decodes the next block, in pair order. `old` and `new` must hold the same whole number of elements; pairs may be
+    /// split at any element.
     pub(crate) fn decode(&mut self, element: Element, old: &[u8], new: &mut [u8]) -> Result<(), Reason> {
         if old.len() != new.len() || !old.len().is_multiple_of(element.bytes()) {
-            return Err(Reason::Malformed("a tensor is cut within an element"));
+            return Err(Reason::Malformed("a tensor ends in the middle of an element"));
         }
         if old.is_empty() {
             return Ok(());
@@ -56,7 +56,7 @@ impl<'a> Decoder<'a> {
         self.reader.check()
     }
 
-    /// Ends: all of the streams must have been used.
+    /// Fails unless both streams were fully consumed.
     pub(crate) fn end(self) -> Result<(), Reason> {
         self.reader.end()
     }

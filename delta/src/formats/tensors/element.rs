@@ -1,17 +1,17 @@
-//! The types of a tensor's elements, and their integer order.
+//! Tensor element types and their order-preserving mapping to integers.
 
-/// What a tensor's elements are. Any bytes can be taken as any type: a wrong guess costs size, never truth.
+/// Any bytes can be coded as any type: a wrong guess affects size, never correctness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Element {
     Bf16,
     F16,
     F32,
     F64,
-    /// Integers of eight bits: weights that were quantised.
+    /// Quantised weights.
     I8,
 }
 
-/// All of them, as they are numbered in a delta.
+/// Indexed by the type tag used in deltas.
 pub(crate) const ELEMENTS: [Element; 5] =
     [Element::Bf16, Element::F16, Element::F32, Element::F64, Element::I8];
 
@@ -29,7 +29,6 @@ impl Element {
         }
     }
 
-    /// Bits of the fraction.
     pub(super) const fn fraction(self) -> u32 {
         match self {
             Self::I8 => 0,
@@ -40,7 +39,7 @@ impl Element {
         }
     }
 
-    /// Its place among [`ELEMENTS`].
+    /// Index into [`ELEMENT_TYPES`].
     pub(crate) const fn index(self) -> usize {
         match self {
             Self::Bf16 => 0,
@@ -51,7 +50,7 @@ impl Element {
         }
     }
 
-    /// The exponent below which all count as one: 2^-27, where weights no longer matter.
+    /// Exponents up to this one share a class: weights below 2^-27 no longer matter.
     const fn least_exponent(self) -> u64 {
         match self {
             Self::I8 | Self::F16 => 0,
@@ -60,7 +59,7 @@ impl Element {
         }
     }
 
-    /// The magnitude's class by powers of two, below [`CLASSES`].
+    /// Power-of-two magnitude class, below [`CLASSES`].
     #[inline(always)]
     pub(super) fn class(self, raw: u64) -> usize {
         let class = match self {
@@ -87,7 +86,7 @@ impl Element {
         raw & self.sign() != 0
     }
 
-    /// The integer that rises as the number does; -0 is just below 0, infinities and NaNs lie outside.
+    /// Maps to an integer with the same ordering. -0 is just below 0; infinities and NaNs are at the extremes.
     #[inline(always)]
     pub(super) fn rank(self, raw: u64) -> i64 {
         let spare = 64 - self.bits();
@@ -98,7 +97,7 @@ impl Element {
         }
     }
 
-    /// The element of a rank; of a rank out of range, the one that it wraps to.
+    /// Inverse of `ordinal`. Out-of-range values wrap.
     #[inline(always)]
     pub(super) fn of_rank(self, rank: i64) -> u64 {
         let spare = 64 - self.bits();
@@ -111,5 +110,5 @@ impl Element {
     }
 }
 
-/// How many classes of magnitude there are.
+/// Number of magnitude classes.
 pub(super) const CLASSES: usize = 32;

@@ -1,4 +1,4 @@
-//! Writing the differences of tensors.
+//! Encodes the differences between old and new tensors.
 
 use std::io;
 
@@ -9,15 +9,12 @@ use super::range::Writer;
 use crate::access::ReadAt;
 use crate::numbers;
 
-/// How much is read at one time: whole groups of any type.
+/// Buffer size; a whole number of groups for every element type.
 const READ_BYTES: usize = 64 << 10;
 
 const _: () = assert!(READ_BYTES.is_multiple_of(8 * GROUP_ELEMENTS as usize));
 
-/// Writes what makes the new tensors of the old ones, pair by pair in the order given. The result is in memory.
-///
-/// # Errors
-/// When bytes cannot be read, or are not there.
+/// Encodes the pairs in the given order. Fails if a pair's bytes cannot be read.
 pub(crate) fn encode(old: &dyn ReadAt, new: &dyn ReadAt, pairs: &[Pair]) -> io::Result<Vec<u8>> {
     let mut encoder = Encoder::new();
     for pair in pairs {
@@ -37,7 +34,7 @@ pub(crate) fn encode(old: &dyn ReadAt, new: &dyn ReadAt, pairs: &[Pair]) -> io::
 struct Encoder {
     writer: Writer,
     models: [Option<Box<Model>>; ELEMENTS.len()],
-    /// Elements of one type that wait to be written: the way of a group depends on all of it, wherever pairs end.
+    /// Type of the buffered elements. A group's mode depends on all its elements, even across pairs.
     element: Element,
     old: Vec<u8>,
     new: Vec<u8>,
@@ -54,7 +51,7 @@ impl Encoder {
         }
     }
 
-    /// How many bytes can wait beside those that do.
+    /// Flushes if the buffers are full or the type changes. Returns the free bytes.
     fn room(&mut self, element: Element) -> usize {
         if self.element != element || self.old.len() >= READ_BYTES {
             self.write();
@@ -68,7 +65,7 @@ impl Encoder {
         READ_BYTES - self.old.len()
     }
 
-    /// Places for so many more bytes, old and new.
+    /// Extends the old and new buffers and returns the added slices.
     fn more(&mut self, bytes: usize) -> (&mut [u8], &mut [u8]) {
         let from = self.old.len();
         self.old.resize(from + bytes, 0);
@@ -76,7 +73,6 @@ impl Encoder {
         (&mut self.old[from..], &mut self.new[from..])
     }
 
-    /// Writes what waits.
     fn write(&mut self) {
         let Self { writer, models, element, old, new } = self;
         let model = models[element.index()].get_or_insert_with(|| Box::new(Model::new(*element)));
@@ -119,7 +115,7 @@ fn follow<const N: usize>(model: &mut Model, writer: &mut Writer, old: &[u8], ne
     }
 }
 
-/// An element's bits.
+/// Zero-extends a little-endian element.
 #[inline(always)]
 pub(super) fn raw<const N: usize>(bytes: [u8; N]) -> u64 {
     let mut raw = [0; 8];

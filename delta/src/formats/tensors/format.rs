@@ -1,11 +1,10 @@
-//! A file of weights: its tensors by their own coding, everything around them by windows.
+//! Model weights as a [`Format`]. Paired tensors are range-coded. The remaining bytes are diffed in ordinary windows,
+//! with the tensors cut out of both files.
 //!
-//! What is around the tensors is compared as if the tensors were not there: both files without the stretches that the
-//! pairs name.
-//!
-//! The body, after its tag:
-//! a stream: pairs of tensors (`pair.rs`); number: size of their differences, those;
-//! windows, which make what is around them.
+//! After its tag, the body holds:
+//! - a stream of tensor pairs (`pair.rs`)
+//! - the length of the coded differences as a varint, then the differences
+//! - the windows for the remaining bytes
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
@@ -29,14 +28,14 @@ impl Format for Tensors {
 }
 
 impl BodyCodec for Tensors {
-    /// A body of tensors and what is around them, if both files have some and their coding pays.
+    /// None unless paired tensors make up half the new file and coding shrinks them by a tenth.
     fn make(
         &self,
         old: &dyn ReadAt,
         new: &dyn ReadAt,
         mut body: BodyWriter<'_, '_>,
     ) -> io::Result<Option<Candidate>> {
-        /// Repetitive weights, or such as were only moved, are better off as any other bytes.
+        /// Repetitive or merely moved weights do better with the generic diff.
         const PAYS_PART: u64 = 10;
         let pairs = super::pairs(&super::find(old), &super::find(new));
         let in_tensors = pairs.iter().map(|pair| pair.bytes).sum::<u64>();
@@ -71,7 +70,7 @@ impl BodyCodec for Tensors {
         let mut rest = &encoded[..];
         let pairs = super::take_pairs(&mut rest, old_bytes, new_bytes)?;
         if !rest.is_empty() {
-            return Err(Reason::Malformed("bytes follow the pairs of tensors"));
+            return Err(Reason::Malformed("trailing bytes after the tensor pairs"));
         }
         let coded_bytes = section.number()?;
         let start = section.at();
@@ -80,15 +79,14 @@ impl BodyCodec for Tensors {
     }
 }
 
-/// What is made of tensors and of what is around them.
 struct Weights {
     pairs: Vec<Pair>,
-    /// Where in the delta the tensors' differences are.
+    /// Location of the coded differences in the delta.
     coded: Range<u64>,
     new_bytes: u64,
 }
 
-/// What is decoded at one time: whole elements of every type.
+/// Bytes decoded at a time; a multiple of every element size.
 const BLOCK_BYTES: usize = 64 << 10;
 
 impl Weights {
@@ -150,16 +148,16 @@ fn copy(from: &mut impl Read, to: &mut dyn Write, bytes: u64) -> Result<(), Reas
     Ok(())
 }
 
-/// A file without some stretches of it.
+/// A view of a file with some ranges cut out.
 struct Without<'a> {
     file: &'a dyn ReadAt,
-    /// What is left: where it begins without the stretches, and where it is in the file.
+    /// For each remaining range, its offset in the view and its location in the file.
     kept: Vec<(u64, Range<u64>)>,
     size: u64,
 }
 
 impl<'a> Without<'a> {
-    /// The stretches lie within the file, in any order.
+    /// `cuts` must lie within the file and may be in any order.
     fn new(file: &'a dyn ReadAt, mut stretches: Vec<Range<u64>>) -> Self {
         stretches.sort_unstable_by_key(|stretch| (stretch.start, stretch.end));
         let mut without = Self { file, kept: Vec::new(), size: 0 };
@@ -231,7 +229,7 @@ mod tests {
         }
     }
 
-    /// A safetensors file of two tensors, whose weights are a step further for each version.
+    /// A safetensors file with two tensors whose weights change slightly with each version.
     fn weights(version: u16) -> Vec<u8> {
         let header = br#"{"a":{"dtype":"F32","shape":[5000],"data_offsets":[0,20000]},"b":{"dtype":"BF16","shape":[3001],"data_offsets":[20000,26002]}}"#;
         let mut file = (header.len() as u64).to_le_bytes().to_vec();

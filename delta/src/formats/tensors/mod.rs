@@ -1,21 +1,20 @@
-//! Tensors: the weights of models, by what training does to them.
+//! Delta coding of model weights.
 //!
-//! A model that was trained further differs from its old self in nearly every weight, mostly by a few units in the last
-//! place: nothing in it repeats, and only the differences are small. They are taken in the integer order of the numbers and
-//! coded by an adaptive range coder, whose chances know how large the old weight is and how lively its neighbours are.
+//! Further training changes nearly every weight, mostly by a few units in the last place (ULPs), so byte matching finds
+//! nothing. Instead, the differences in ULPs go through an adaptive range coder whose contexts are the old weight's
+//! magnitude and how much its neighbours changed.
 //!
-//! [`find()`] says where tensors are in a file, [`pairs`] which old one became which new one, [`encode()`] writes all their
-//! differences, and a [`Decoder`] makes the new tensors block by block. The differences stand in a delta so:
+//! [`find()`] locates the tensors in a file, [`pairs`] matches old to new, [`encode()`] writes the differences and a
+//! [`Decoder`] rebuilds the new tensors block by block. The encoding is:
 //!
 //! | bytes | what |
 //! |---|---|
-//! | number | bytes of the range coder's stream |
-//! | number | bytes of the plain bits |
+//! | varint | length of the range coder's stream |
+//! | varint | length of the plain (uncoded) bits, in bytes |
 //! | … | the range coder's stream, in units of four bytes, highest bit first |
 //! | … | the plain bits, lowest bit first |
 //!
-//! `element` the types and their order · `model` what an element costs, given the old one and those before · `range` the
-//! coder · `pair` which belongs to which · `find/` the files.
+//! `element` defines the element types, `model` the context model and `range` the range coder.
 
 mod decode;
 mod element;
@@ -35,7 +34,7 @@ use encode::encode;
 use find::find;
 use pair::{Pair, pairs, take_pairs, write_pairs};
 
-/// Most memory that a [`Decoder`] holds.
+/// Upper bound on a [`Decoder`]'s memory.
 const TENSORS_MEMORY_BYTES: usize = 2 << 20;
-// What is around tensors has neither references nor many literals.
+// The bytes around tensors have no references and few literals, so the decoder can use that budget.
 const _: () = assert!(TENSORS_MEMORY_BYTES <= crate::limits::REFERENCES_BYTES_MAX);

@@ -1,56 +1,54 @@
-//! How an element follows from the old one: the walk that both sides run, and what it learns on the way.
+//! The adaptive context model that codes a new element given the old one. Encoder and decoder share it.
 //!
-//! A training step moves weights by amounts that depend little on their size. Counted in units in the last place, the same
-//! move is twice as many in the next smaller power of two: so chances are kept for each class of the old magnitude. Rows of
-//! a table that saw no training stand still, while their neighbours move: so chances also know how lively the elements
-//! before were, for what is usual in their classes, over a short and a long stretch.
+//! A training step moves weights by amounts largely independent of their size, so the difference in ULPs doubles with
+//! each smaller power of two. Probabilities are therefore kept per magnitude class of the old value. Untrained rows of
+//! a table stay unchanged while their neighbours move, so probabilities also depend on short- and long-term activity:
+//! how much recent elements changed relative to the average for their classes.
 //!
-//! Elements go in groups, coded in one of three ways: nothing has changed, by differences, or, if those are as large as the
-//! elements, by themselves.
+//! Each group of elements is coded as unchanged, as differences, or as literals if the differences are as large as the
+//! elements.
 
 use super::element::{CLASSES, Element};
 use super::range::{Chance, Coder};
 
-/// How many elements decide together which way they are coded.
+/// Number of elements that share one [`GroupMode`].
 pub(super) const GROUP_ELEMENTS: u32 = 2048;
 
 /// How a group is coded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// As it was.
     Same,
-    /// By differences.
     Apart,
-    /// By itself, whatever was there.
+    /// Coded without reference to the old values.
     Alone,
 }
 
-/// Everything learnt of one type of element.
+/// Adaptive state for one element type.
 pub(super) struct Model {
     element: Element,
-    /// Elements left in the group, and how it is coded.
+    /// Elements left in the current group.
     group_left: u32,
     way: Way,
     same: Chance,
     alone: Chance,
     lively: Lively,
     drift: Drift,
-    /// By class, long and short liveliness: not what was expected.
+    /// Whether the difference was mispredicted. Context: class, long- and short-term activity.
     moved: Vec<Chance>,
-    /// By class: the second guess is right.
+    /// Whether the second guess is right. Context: class.
     second: Vec<Chance>,
-    /// By class and whether the old one was negative: the move's sign.
+    /// Sign of the difference. Context: class, and whether the difference is one ULP.
     sign: Vec<Chance>,
-    /// By class, long liveliness: the move's length in bits, as a tree or step by step.
+    /// Bit length of the difference, as a bit tree or in unary. Context: class and long-term activity.
     length: Vec<Chance>,
-    /// By length, long liveliness: the two bits below the highest.
+    /// The two bits below the leading one. Context: bit length and class.
     top: Vec<Chance>,
     own: Own,
 }
 
-/// Lengths of moves: 0 for none, at most 64.
+/// Size of the bit tree for lengths, which range from 0 to 64.
 const LENGTHS: usize = 128;
-/// Types of at most so many bits have short moves: their length is coded step by step.
+/// Types up to this width have short differences, whose length is coded in unary.
 const STEPPED_BITS: u32 = 16;
 
 impl Model {
@@ -73,7 +71,6 @@ impl Model {
         }
     }
 
-    /// What it takes in memory.
     #[cfg(test)]
     pub(super) fn memory_bytes(element: Element) -> usize {
         let model = Self::new(element);
@@ -85,17 +82,16 @@ impl Model {
             + model.drift.cells.capacity() * size_of::<(i64, i64)>()
     }
 
-    /// How many elements follow before the next group begins.
     pub(super) fn group_left(&self) -> u32 {
         self.group_left
     }
 
-    /// Ends the group: elements of another type came between.
+    /// Ends the group early, when the element type changes.
     pub(super) fn end_group(&mut self) {
         self.group_left = 0;
     }
 
-    /// Begins a group, whatever was left of the one before. Reading, `way` is any.
+    /// Starts a group and codes its mode. `mode` is ignored when decoding.
     pub(super) fn begin_group<C: Coder>(&mut self, coder: &mut C, way: Way) {
         self.group_left = GROUP_ELEMENTS;
         self.way = if coder.bit(&mut self.same, way == Way::Same) {
@@ -107,7 +103,7 @@ impl Model {
         };
     }
 
-    /// One element of a group that has begun. Reading, `new` is anything.
+    /// Codes one element of the current group and returns its new value. `new` is ignored when decoding.
     #[inline(always)]
     pub(super) fn element<C: Coder>(&mut self, coder: &mut C, old: u64, new: u64) -> u64 {
         self.group_left = self.group_left.saturating_sub(1);
@@ -118,7 +114,7 @@ impl Model {
         }
     }
 
-    /// How a group is best coded, by an estimate in halves of a bit.
+    /// Picks the cheapest mode, estimating costs in half bits.
     pub(super) fn best_way(&self, elements: impl Iterator<Item = (u64, u64)>) -> Way {
         let (mut apart, mut alone, mut same) = (0_u64, 0_u64, true);
         for (old, new) in elements {
@@ -143,7 +139,7 @@ impl Model {
         let (long, short) = self.lively.levels();
         let place = class * LONG_LEVELS + long;
 
-        // Moves are counted away from zero.
+        // A positive difference points away from zero.
         let is = toward(element.rank(new).wrapping_sub(element.rank(old)));
         let expected = self.drift.expected(old);
         let moved = coder.bit(&mut self.moved[place * SHORT_LEVELS + short], is != expected);
@@ -158,7 +154,7 @@ impl Model {
         element.of_rank(element.rank(old).wrapping_add(toward(by)))
     }
 
-    /// The move of an element that did not do what was expected.
+    /// Codes a difference that the first guess missed.
     #[inline(always)]
     fn how_far<C: Coder>(&mut self, coder: &mut C, old: u64, class: usize, place: usize, is: i64) -> i64 {
         if let Some(guess) = self.drift.second(old)
@@ -190,7 +186,7 @@ impl Model {
             let length = tree(coder, chances, LENGTHS.ilog2(), u64::from(length));
             return u32::try_from(length).map_or(u64::BITS, |length| length.min(u64::BITS));
         }
-        // What is expected is no move here, so that there is a first bit.
+        // These types always predict no change, so a miss has a length of at least one.
         let mut at = 1;
         while at < STEPPED_BITS + 1 && coder.bit(&mut chances[at as usize], length > at) {
             at += 1;
@@ -199,13 +195,12 @@ impl Model {
     }
 }
 
-/// How many bits a number has without leading zeros.
 #[inline(always)]
 fn length_of(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
 }
 
-/// A value of few bits, highest first, each with a chance of its own for what came before it.
+/// Codes a small value, highest bit first, with the preceding bits as context.
 #[inline(always)]
 fn tree<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u64) -> u64 {
     let mut node = 1;
@@ -216,7 +211,7 @@ fn tree<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u64) 
     node as u64 - (1 << bits)
 }
 
-/// A value of `bits` bits: the highest two with chances, the rest plain.
+/// Range-codes the top two of `bits` bits and stores the rest uncoded.
 #[inline(always)]
 fn bits_of<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u64) -> u64 {
     let upper = bits.min(2);
@@ -230,9 +225,9 @@ fn bits_of<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u6
     found
 }
 
-/// How lively the elements before were.
+/// Moving averages of how much recent elements changed, relative to their class.
 struct Lively {
-    /// What is usual, by class, in 256ths of a bit of length.
+    /// Mean bit length per class, with 16 fractional bits.
     usual: [i32; CLASSES],
     long: i32,
     short: i32,
@@ -267,11 +262,11 @@ impl Lively {
     }
 }
 
-/// What elements do that no training reached: stand still, or shrink a little with each step if weights decay. By how
-/// much then depends on the fraction alone, in long steps.
+/// Predicts untrained elements, which stay unchanged or shrink slightly under weight decay. In ULPs, the decay is a
+/// coarse step function of the fraction alone.
 struct Drift {
     shift: u32,
-    /// By the fraction's highest bits: what is expected, and the last move seen that was another.
+    /// Indexed by the fraction's top bits: the expected difference, and the most recent other one.
     cells: Vec<(i64, i64)>,
 }
 
@@ -280,7 +275,7 @@ const DRIFT_BITS: u32 = 8;
 impl Drift {
     fn new(element: Element) -> Self {
         match element {
-            // A decay is less than half a unit in the last place here.
+            // Decay is less than half a ULP for these types.
             Element::Bf16 | Element::F16 | Element::I8 => Self { shift: 0, cells: Vec::new() },
             Element::F32 | Element::F64 => {
                 Self { shift: element.fraction() - DRIFT_BITS, cells: vec![(0, 0); 1 << DRIFT_BITS] }
@@ -303,7 +298,7 @@ impl Drift {
         self.cells.get(self.cell(old)).map(|cell| cell.1)
     }
 
-    /// A move that is seen twice in turn is expected from then on: trained elements hardly ever repeat one.
+    /// Makes the second guess the first, since trained elements rarely repeat a difference.
     #[inline(always)]
     fn confirm(&mut self, old: u64) {
         let cell = self.cell(old);
@@ -321,7 +316,7 @@ impl Drift {
     }
 }
 
-/// Elements by themselves: the sign, the exponent, the fraction.
+/// Codes sign, exponent and fraction without reference to the old element.
 struct Own {
     element: Element,
     sign: Chance,

@@ -1,14 +1,14 @@
-//! Which old tensor became which new one.
+//! Matches new tensors to old ones and serialises the pairs.
 //!
-//! How pairs stand in a delta, in the new file's order:
+//! Pairs are stored in the order of the new file:
 //!
 //! | bytes | what |
 //! |---|---|
-//! | number | how many, then each: |
-//! | 1 | type of the elements: 0 bf16, 1 f16, 2 f32, 3 f64, 4 i8 |
-//! | number | new bytes since the pair before |
-//! | number, may be negative | old bytes since the pair before |
-//! | number | elements |
+//! | varint | number of pairs; then for each: |
+//! | 1 | element type: 0 bf16, 1 f16, 2 f32, 3 f64, 4 i8 |
+//! | varint | gap since the previous pair in the new file |
+//! | signed varint | gap since the previous pair in the old file |
+//! | varint | number of elements |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -18,7 +18,7 @@ use super::find::{TENSORS_MAX, Tensor};
 use crate::error::Reason;
 use crate::numbers;
 
-/// A new tensor and the old one that it is made of.
+/// A new tensor and the old one it is coded against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pair {
     pub(crate) old_at: u64,
@@ -28,19 +28,20 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// Where the old tensor is.
     pub(crate) fn old_range(&self) -> Range<u64> {
         self.old_at..self.old_at + self.bytes
     }
 
-    /// Where the new tensor is.
     pub(crate) fn new_range(&self) -> Range<u64> {
         self.new_at..self.new_at + self.bytes
     }
 }
 
-/// Pairs of old and new tensors, in the new file's order: by name and type, else the next one in turn of the same type
-/// and size. A name may be there twice, in graphs within graphs; then they pair in turn. Of two that have one name and not one size, the first part is a pair: tables of words grow at their end.
+/// Matches tensors by name and type, falling back to the next unused one of the same type and size. The result is in
+/// the order of the new file.
+///
+/// Duplicate names, which occur in subgraphs, pair in order. If sizes differ the common prefix is paired, because
+/// embedding tables grow at the end.
 pub(crate) fn pairs(old: &[Tensor], new: &[Tensor]) -> Vec<Pair> {
     let mut by_name: BTreeMap<(&[u8], usize), VecDeque<&Tensor>> = BTreeMap::new();
     for tensor in old.iter().filter(|tensor| !tensor.name.is_empty()) {
@@ -68,12 +69,12 @@ pub(crate) fn pairs(old: &[Tensor], new: &[Tensor]) -> Vec<Pair> {
     found
 }
 
-/// Appends pairs to a delta. They are in the new file's order and do not overlap there.
+/// `pairs` must be sorted and non-overlapping in the new file.
 pub(crate) fn write_pairs(pairs: &[Pair], out: &mut Vec<u8>) {
     numbers::put(out, pairs.len() as u64);
     let (mut old_end, mut new_end) = (0, 0);
     for pair in pairs {
-        out.push(u8::try_from(pair.element.index()).expect("BUG: more types than numbers for them"));
+        out.push(u8::try_from(pair.element.index()).expect("BUG: element type tag exceeds a byte"));
         numbers::put(out, pair.new_at - new_end);
         numbers::put_signed(out, pair.old_at.wrapping_sub(old_end).cast_signed());
         numbers::put(out, pair.bytes / pair.element.bytes() as u64);
@@ -81,7 +82,7 @@ pub(crate) fn write_pairs(pairs: &[Pair], out: &mut Vec<u8>) {
     }
 }
 
-/// Takes pairs off the bytes of a delta. All lie within the files, in the new one's order and without overlap.
+/// Parses pairs and advances `bytes`. They lie within both files, sorted and non-overlapping in the new one.
 pub(crate) fn take_pairs(bytes: &mut &[u8], old_bytes: u64, new_bytes: u64) -> Result<Vec<Pair>, Reason> {
     const OUTSIDE: Reason = Reason::Malformed("a tensor is outside its file");
     let count = numbers::take_at_most(bytes, TENSORS_MAX as u64, "tensors")?;

@@ -1,13 +1,13 @@
-//! An adaptive binary range coder: each bit costs what its chance says, and its chance learns from it.
+//! An adaptive binary range coder.
 //!
-//! Bits without a pattern do not go through the coder but beside it, as they are: that is several times faster.
+//! Incompressible ("plain") bits bypass the coder in a second stream, which is several times faster.
 
 use std::io::Read;
 
 use crate::codec::Section;
 use crate::error::Reason;
 
-/// How likely a bit is to be zero, of 65,536. The mean of two guesses: one that learns fast, one that remembers.
+/// Probability of a zero bit, out of 65,536: the mean of a fast- and a slow-adapting estimate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chance {
     fast: u16,
@@ -20,7 +20,7 @@ const SLOW: u32 = 7;
 impl Chance {
     pub(super) const EVEN: Self = Self { fast: 1 << 15, slow: 1 << 15 };
 
-    /// Never 0, never 65,536: both guesses stay away from either end by what they would move.
+    /// Never 0 or 65,536, because updates round to zero before an estimate reaches either end.
     #[inline(always)]
     fn of_zero(self) -> u64 {
         (u64::from(self.fast) + u64::from(self.slow)) >> 1
@@ -38,21 +38,21 @@ impl Chance {
     }
 }
 
-/// One side of the coder. The walk over the elements is written once, for both sides: writing, it gives each bit; reading,
-/// what it gives is ignored and what it gets back counts.
+/// Lets one model drive both directions. The encoder writes and returns the given bits; the decoder ignores them and
+/// returns what it reads.
 pub(super) trait Coder {
-    /// A bit that has a chance.
+    /// Codes one bit and updates its probability.
     fn bit(&mut self, chance: &mut Chance, bit: bool) -> bool;
-    /// At most 32 bits that have none, lowest first.
+    /// Passes up to 32 uncoded bits, lowest first.
     fn plain(&mut self, count: u32, bits: u64) -> u64;
 }
 
-/// The writing side; all of it is in memory.
+/// Buffers all output in memory.
 pub(super) struct Writer {
     low: u64,
     range: u64,
     pub(super) chosen: Vec<u8>,
-    /// Bits that do not fill a byte yet.
+    /// Plain bits not yet flushed.
     waiting: u64,
     waiting_count: u32,
     pub(super) plain: Vec<u8>,
@@ -63,7 +63,7 @@ impl Writer {
         Self { low: 0, range: u64::MAX, chosen: Vec::new(), waiting: 0, waiting_count: 0, plain: Vec::new() }
     }
 
-    /// A sum that no longer fits in 64 bits adds one to what was written.
+    /// Propagates an overflow of `low` into the bytes already written.
     fn carry(&mut self) {
         for byte in self.chosen.iter_mut().rev() {
             *byte = byte.wrapping_add(1);
@@ -73,7 +73,7 @@ impl Writer {
         }
     }
 
-    /// Ends both streams: first the coder's, then the plain bits.
+    /// Returns the range-coded stream and the plain bits.
     pub(super) fn finish(mut self) -> (Vec<u8>, Vec<u8>) {
         self.chosen.extend_from_slice(&self.low.to_be_bytes());
         let bytes = self.waiting_count.div_ceil(8) as usize;
@@ -119,8 +119,7 @@ impl Coder for Writer {
     }
 }
 
-/// The reading side. Past the end it reads zeros and remembers that it did, so that the many steps need not each be
-/// checked.
+/// Reads zeros past the end and records the overrun, so that individual reads need no error check.
 pub(super) struct Reader<'a> {
     code: u64,
     range: u64,
@@ -145,20 +144,20 @@ impl<'a> Reader<'a> {
         reader
     }
 
-    /// Whether all that was read so far was there.
+    /// Reports any read error or overrun so far.
     pub(super) fn check(&mut self) -> Result<(), Reason> {
         self.chosen.check(0)?;
-        // The last bits were written without the bytes that would fill four.
+        // The plain stream is not padded to a multiple of four bytes.
         self.plain.check(self.waiting_count as usize / 8)
     }
 
-    /// Ends both streams: nothing may be left.
+    /// Fails unless both streams were fully consumed.
     pub(super) fn end(mut self) -> Result<(), Reason> {
         self.check()?;
         if self.chosen.is_at_end() && self.plain.is_at_end() && self.waiting == 0 {
             return Ok(());
         }
-        Err(Reason::Malformed("the tensors' streams hold more than is used"))
+        Err(Reason::Malformed("trailing data in the tensor streams"))
     }
 }
 
@@ -194,12 +193,12 @@ impl Coder for Reader<'_> {
     }
 }
 
-/// Four bytes at a time from a stretch of the delta.
+/// Reads a range of the delta four bytes at a time.
 struct Bytes<'a> {
     section: Section<'a>,
     buffer: Vec<u8>,
     used: usize,
-    /// How many bytes were asked for that were not there.
+    /// Bytes requested past the end.
     missing: usize,
     failed: Option<Reason>,
 }

@@ -1,3 +1,5 @@
+//! Round-trip, size and robustness tests for tensor coding.
+
 use proptest::prelude::*;
 
 use super::element::ELEMENTS;
@@ -10,7 +12,7 @@ fn element() -> impl Strategy<Value = Element> {
     proptest::sample::select(&ELEMENTS[..])
 }
 
-/// Old and new bytes that mostly resemble each other, as weights do, in whole elements of any type.
+/// Mostly similar old and new bytes. The length is a multiple of every element size.
 fn weights() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
     let special =
         proptest::sample::select(vec![[0_u8; 8], [0xff; 8], [0x80; 8], [0, 0, 0, 0, 0, 0, 0xf0, 0x7f]]);
@@ -151,7 +153,7 @@ fn weights_moved_by_training_cost_far_less_than_themselves() {
     assert!(still.len() < 200, "{}", still.len());
 }
 
-/// A file of tensors in the safetensors format, each of so many elements of bf16.
+/// A safetensors file holding the given bf16 tensors.
 fn safetensors_file(tensors: &[(&str, &[u8])]) -> Vec<u8> {
     let mut at = 0;
     let entries = tensors.iter().map(|(name, bytes)| {

@@ -1,5 +1,5 @@
-//! The table of functions: for each of them offsets into tables of names, files, lines and frame sizes, and what
-//! it has beside code.
+//! Finds references in Go's function table (pclntab). Each function has offsets into the tables of names, files, lines
+//! and frame sizes, and to its funcdata.
 
 use std::io;
 
@@ -10,18 +10,18 @@ use crate::formats::executables::kind::Kind;
 use crate::formats::executables::prepared::Prepared;
 use crate::formats::executables::store::Writer;
 
-/// The sections that it may be in.
+/// Sections that may hold the table.
 pub(in crate::formats::executables) const SECTIONS: [&[u8]; 2] = [b".gopclntab", b".data.rel.ro.gopclntab"];
 
 const MAGIC_1_18: u32 = 0xffff_fff0;
 const MAGIC_1_20: u32 = 0xffff_fff1;
 
-/// The table's header: where in it other tables begin.
+/// The pclntab header, with the offsets of its subtables.
 pub(super) struct Table {
     pub(super) at: u64,
     pub(super) address: u64,
     end: u64,
-    /// The size of a function's entry, before what its numbers of tables add.
+    /// Size of the fixed part of a function entry.
     function_bytes: u64,
     functions: u64,
     pub(super) names: u64,
@@ -34,14 +34,14 @@ pub(super) struct Table {
 /// A function's entry.
 struct Function {
     at: u64,
-    /// How many offsets of values follow, then how many of data.
+    /// Numbers of pcdata and funcdata offsets after the fixed part.
     values: u64,
     datas: u64,
 }
 
-/// Most data of functions that are looked at.
+/// Further funcdata is ignored.
 const BLOBS_MAX: usize = 512 << 10;
-/// Data that a function has beside code, by number.
+/// Funcdata indexes.
 const STACK_OBJECTS: u64 = 2;
 const INLINED_CALLS: u64 = 3;
 
@@ -74,7 +74,7 @@ impl Table {
         file.place(self.at.saturating_add(offset))
     }
 
-    /// Visits the functions that are in order and do not overlap.
+    /// Skips entries that are out of order or overlap.
     fn each(&self, file: &File<'_>, mut visit: impl FnMut(Function) -> io::Result<()>) -> io::Result<()> {
         const TABLES_MAX: u32 = 64;
         let index = self.at.saturating_add(self.index);
@@ -95,7 +95,7 @@ impl Table {
     }
 }
 
-/// Finds the references of the section that it is in.
+/// Finds the references in the pclntab section.
 pub(super) fn find(
     file: &File<'_>,
     table: &Table,
@@ -148,7 +148,7 @@ pub(super) fn find(
     Ok(())
 }
 
-/// Finds what stands in the data that functions have beside code.
+/// Finds the references in funcdata and the function lookup buckets.
 pub(super) fn prepare(file: &File<'_>, table: &Table, module: &Module, out: &mut Prepared) -> io::Result<()> {
     let Some(start) = file.file_at(module.function_data) else { return Ok(()) };
     let (Some(names), Some(types)) =
@@ -156,7 +156,7 @@ pub(super) fn prepare(file: &File<'_>, table: &Table, module: &Module, out: &mut
     else {
         return Ok(());
     };
-    // Where each begins, and in the lowest bits what it is: a number is sorted sooner than what has parts.
+    // File offsets with the kind in the low two bits: integers sort faster than tuples.
     let mut blobs: Vec<u64> = Vec::new();
     table.each(file, |function| {
         for number in 0..function.datas {
@@ -185,7 +185,7 @@ pub(super) fn prepare(file: &File<'_>, table: &Table, module: &Module, out: &mut
     Ok(())
 }
 
-/// Calls that were inlined: 16 bytes each, of which the second four name the function.
+/// Inlined calls are 16 bytes each, with the function's name offset at byte 4.
 fn prepare_inlined(file: &File<'_>, range: std::ops::Range<u64>, names: u32, out: &mut Prepared) {
     for at in range.clone().step_by(16).take_while(|at| at + 16 <= range.end) {
         if let Some(place) = file.place(at) {
@@ -194,7 +194,7 @@ fn prepare_inlined(file: &File<'_>, range: std::ops::Range<u64>, names: u32, out
     }
 }
 
-/// Objects on the stack: their number, then 16 bytes each, of which the last four say where their pointers are told.
+/// Stack objects: a count, then 16 bytes each, ending in the offset of the GC pointer mask.
 fn prepare_objects(
     file: &File<'_>,
     range: std::ops::Range<u64>,
@@ -213,7 +213,7 @@ fn prepare_objects(
     Ok(())
 }
 
-/// For each 4096 bytes of code, the number of the first function, then 16 bytes for its parts.
+/// One bucket per 4096 bytes of code: the index of its first function, then 16 sub-bucket bytes.
 fn prepare_buckets(file: &File<'_>, table: &Table, module: &Module, out: &mut Prepared) {
     const BUCKET_BYTES: usize = 20;
     let Some(start) = file.file_at(module.function_buckets) else { return };

@@ -1,5 +1,5 @@
-//! Programs written in Go: the tables that the runtime finds functions and types by. They hold no addresses but distances of
-//! four bytes from one of a few beginnings, which only the program's description of itself tells.
+//! Finds references in the Go runtime's function and type tables. These hold 32-bit offsets from a few base addresses,
+//! which are recorded only in `moduledata`.
 
 mod functions;
 mod module;
@@ -13,7 +13,7 @@ use super::store::Writer;
 
 pub(super) use functions::SECTIONS;
 
-/// Finds what stands in sections that hold other things as well.
+/// Collects the references that lie in general data sections.
 pub(super) fn prepare(file: &File<'_>, out: &mut Prepared) -> io::Result<()> {
     let Some(table) = functions::Table::read(file)? else { return Ok(()) };
     let Some(module) = module::Module::find(file, &table)? else { return Ok(()) };
@@ -21,7 +21,6 @@ pub(super) fn prepare(file: &File<'_>, out: &mut Prepared) -> io::Result<()> {
     types::prepare(file, &module, out)
 }
 
-/// Finds the references of the table of functions.
 pub(super) fn find_function_table(file: &File<'_>, prepared: &Prepared, out: &mut Writer) -> io::Result<()> {
     let Some(table) = functions::Table::read(file)? else { return Ok(()) };
     let module = module::Module::find(file, &table)?;

@@ -1,4 +1,4 @@
-//! A program's description of itself: where its tables begin.
+//! Locates and parses Go's `moduledata`, which holds the base addresses of the runtime tables.
 
 use std::io;
 
@@ -7,29 +7,28 @@ use crate::formats::executables::dynamic::long;
 use crate::formats::executables::elf::Section;
 use crate::formats::executables::find::File;
 
-/// Words of it, by their number.
+/// Word indexes in `moduledata`.
 const FUNCTION_BUCKETS: usize = 19;
 const TEXT: usize = 22;
 const TYPES: usize = 37;
 const TYPES_END: usize = 38;
 const FUNCTION_DATA: usize = 40;
-/// In versions before 1.20 two words are not there yet.
 const LATER_WORDS: usize = 2;
 const WORDS: usize = 41;
 
-/// Addresses of beginnings.
+/// Base addresses.
 pub(super) struct Module {
     pub(super) text: u64,
     pub(super) types: u64,
     pub(super) types_end: u64,
-    /// What functions have beside code.
+    /// Base of funcdata offsets.
     pub(super) function_data: u64,
-    /// For each 4096 bytes of code, the first function.
+    /// Lookup table with the first function in each 4096 bytes of code.
     pub(super) function_buckets: u64,
 }
 
 impl Module {
-    /// It begins with the address of the table of functions, and then that of the names in it.
+    /// Searches for its first two words: the addresses of the function table and of the function names.
     pub(super) fn find(file: &File<'_>, table: &Table) -> io::Result<Option<Self>> {
         const SECTIONS: [&[u8]; 3] = [b".go.module", b".noptrdata", b".data"];
         let begins = [table.address, table.address.wrapping_add(table.names)];
@@ -64,7 +63,7 @@ impl Module {
     }
 }
 
-/// Where two words stand next to each other in a section.
+/// File offset of the first occurrence of two adjacent words.
 fn find_pair(file: &File<'_>, section: &Section, pair: [u64; 2]) -> io::Result<Option<u64>> {
     let mut found = None;
     file.source.pieces(file.visible(section), 16, |at, bytes, last| {

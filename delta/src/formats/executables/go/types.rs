@@ -1,4 +1,4 @@
-//! Descriptions of types, which name each other, their own names and their methods by distances of four bytes.
+//! Walks Go type descriptors, which refer to other types, names and methods by 32-bit offsets.
 
 use std::collections::HashSet;
 use std::io;
@@ -8,14 +8,14 @@ use crate::formats::executables::find::File;
 use crate::formats::executables::kind::Kind;
 use crate::formats::executables::prepared::Prepared;
 
-/// Most descriptions that are followed.
+/// Maximum descriptors visited.
 const TYPES_MAX: usize = 1 << 18;
-/// Most methods, fields and parameters of all types.
+/// Maximum methods, fields and parameters across all types.
 const ALL_MEMBERS_MAX: u64 = 4 << 20;
-/// Most methods or fields of one type.
+/// Maximum methods or fields per type.
 const MEMBERS_MAX: u64 = 4096;
 
-/// The size of what all descriptions begin with.
+/// Size of the header common to all descriptors.
 const HEAD_BYTES: usize = 48;
 const HAS_METHODS: u8 = 1;
 
@@ -55,13 +55,13 @@ struct Walk<'a, 'b> {
     text: u32,
     seen: HashSet<u64>,
     open: Vec<u64>,
-    /// Members that may still be looked at.
+    /// Members that may still be visited.
     left: u64,
     out: &'b mut Prepared,
 }
 
 impl Walk<'_, '_> {
-    /// The list of types that can be found by name.
+    /// Seeds the walk from `.typelink`.
     fn links(&mut self) -> io::Result<()> {
         let Some(section) = self.file.section(b".typelink") else { return Ok(()) };
         let range = self.file.visible(section);
@@ -71,7 +71,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// A distance of four bytes to a type, at a place in the file.
+    /// Records the type offset stored at `at` and queues that type.
     fn distance(&mut self, at: u64) -> io::Result<()> {
         if let Some(distance) = self.name(at)? {
             self.visit(self.module.types.saturating_add(u64::from(distance)));
@@ -79,7 +79,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// A distance of four bytes to a name.
+    /// Records and returns the name offset stored at `at`.
     fn name(&mut self, at: u64) -> io::Result<Option<u32>> {
         let distance = self.file.source.u32(at)?;
         let distance = distance.filter(|distance| {
@@ -91,7 +91,7 @@ impl Walk<'_, '_> {
         Ok(distance)
     }
 
-    /// A distance of four bytes to code.
+    /// Records the code offset stored at `at`.
     fn code(&mut self, at: u64) -> io::Result<()> {
         let distance = self.file.source.u32(at)?.filter(|distance| !matches!(*distance, 0 | u32::MAX));
         if let (Some(_), Some(place)) = (distance, self.file.place(at)) {
@@ -100,7 +100,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// An address of a type, in eight bytes.
+    /// Queues the type whose address is stored at `at`.
     fn pointer(&mut self, at: u64) -> io::Result<()> {
         if let Some(address) = self.file.source.u64(at)? {
             self.visit(address);
@@ -108,7 +108,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// How many of so many members may be looked at.
+    /// Returns how many of `members` the budget allows.
     fn afford(&mut self, members: u64) -> u64 {
         let afforded = members.min(self.left);
         self.left -= afforded;
@@ -172,7 +172,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Parameters and results follow a function's type.
+    /// Parameter and result types follow a function's descriptor.
     fn function(&mut self, at: u64, has_methods: bool) -> io::Result<()> {
         const METHODS_BYTES: u64 = 16;
         let (taken, given) = (self.file.source.u8(at)?, self.file.source.get::<2>(at + 2)?);
@@ -185,7 +185,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Entries of some size, whose address and number stand at a place.
+    /// Visits the `size`-byte entries of the slice whose header is at `at`.
     fn members(
         &mut self,
         at: u64,
@@ -202,12 +202,12 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Maps have been described in two ways; the later one came with 1.24.
+    /// The map descriptor grew in Go 1.24.
     fn map_bytes(&self) -> u64 {
         if self.file.section(b".go.fipsinfo").is_some() { 56 } else { 40 }
     }
 
-    /// What a type with methods has behind the rest: its package, and where its methods are.
+    /// Scans the `uncommonType` trailer: package path and methods.
     fn methods(&mut self, at: u64) -> io::Result<()> {
         const METHOD_BYTES: u64 = 16;
         self.name(at)?;

@@ -1,5 +1,5 @@
-//! Predicting fields of which it is known that they are as predicted: nearly all. What is learned of them is what would be
-//! learned if that were not known, but most of it is nothing.
+//! Fast paths for fields whose prediction is known to be right, which is nearly all of them. They must learn exactly
+//! what `predict` and `learn` would, which is usually nothing.
 
 use super::{Before, Predicted, Predictor, STREAK_BYTES, Target, is_plausible_length};
 use crate::formats::executables::kind::{Kind, Name, Reference, Sort, signed};
@@ -9,8 +9,8 @@ use crate::formats::executables::target::exactly;
 use crate::models::{Field, cut, read, write};
 
 impl Predictor<'_> {
-    /// Makes all these fields of a piece of a region what they are predicted to be, and learns that. The piece begins at a place
-    /// of the old window and one of the new. Returns how many were predicted.
+    /// Overwrites the fields in `piece` with their predictions and learns from them. The piece starts at `old_at` and
+    /// `new_at` in the two windows. Returns the number predicted.
     pub(crate) fn confirm_all(
         &mut self,
         fields: &[Field<Name>],
@@ -41,8 +41,8 @@ impl Predictor<'_> {
         predicted
     }
 
-    /// The same for a distance ahead, as most fields of code are, that leads out of the region in work to where a block moved as
-    /// one, of which nothing else is known.
+    /// Fastest path: a rel32 whose target is outside the current region, in a uniformly shifted block, with no learned
+    /// exception. None if it does not apply.
     #[inline]
     fn confirm_distance(&mut self, at: u32, distance: i32) -> Option<i32> {
         let here = self.within;
@@ -59,7 +59,7 @@ impl Predictor<'_> {
         i32::try_from(i64::from(distance).wrapping_add_unsigned(shifted.by.wrapping_sub(here.by))).ok()
     }
 
-    /// Predicts a field of which it is known that it is as predicted, and learns that. None: as it was.
+    /// Predicts and learns one field. None means unchanged.
     #[inline]
     fn confirm(&mut self, reference: &Reference, was: u64, new_at: u32) -> Option<u64> {
         match reference.kind {
@@ -86,7 +86,7 @@ impl Predictor<'_> {
         }
     }
 
-    /// The same for a distance ahead: most fields of code.
+    /// `confirm` for rel32 displacements, which are most fields in code.
     #[inline]
     fn confirm_ahead(&mut self, reference: &Reference, was: u64, new_at: u32) -> Option<u64> {
         let (at, kind) = (reference.at, reference.kind);
@@ -110,7 +110,7 @@ impl Predictor<'_> {
             && projected == (Projected { place: guess, covered: true })
             && named == signed(named)
         {
-            // As expected: nothing is news.
+            // As projected: nothing new to learn.
             self.return_from_astray(target);
             return Some(named);
         }
@@ -119,14 +119,14 @@ impl Predictor<'_> {
         named
     }
 
-    /// The same for a field of the region in work whose target, and base if it has one, moved as usual: with all that is
-    /// around, and nothing is known of it. Nothing else is learned of these than what they name.
+    /// Fast path for a field whose target and base both shifted with their surroundings and have no learned exception.
+    /// Records only the target. None if it does not apply.
     #[inline]
     fn confirm_usual(&mut self, reference: &Reference, was: u64, before: Option<Before>) -> Option<u64> {
         let Reference { at, kind, base } = *reference;
         let here = self.within;
         let at_address = || here.has(at).then(|| here.to_address.wrapping_add(at.into()));
-        // The target, what is added to the field, and whether it is so.
+        // The old target with its shift, and the new field value.
         let (target, named) = match kind {
             Kind::Ahead | Kind::Ahead1 | Kind::Ahead2 | Kind::Ahead4 | Kind::Here => {
                 let distance = signed(was);
@@ -182,7 +182,7 @@ impl Predictor<'_> {
         Some(named)
     }
 
-    /// How far an address moved, if that is as usual: with the region in work if that covers it, else with its block.
+    /// The shift of an address that moved with the current region or, outside it, with its block.
     #[inline]
     fn usual(&mut self, address: u64) -> Option<Shifted> {
         let here = self.within;
@@ -199,14 +199,14 @@ impl Predictor<'_> {
         (!is_here && self.is_usual(shifted.place)).then_some(shifted)
     }
 
-    /// Whether nothing is known of a place but what the regions say.
+    /// Whether nothing learned overrides the projection of this position.
     #[inline]
     fn is_usual(&self, place: u32) -> bool {
         let is_astray = self.astray.is_some_and(|(old, ..)| old.abs_diff(place) <= STREAK_BYTES);
         !is_astray && self.learned.exception(place).is_none()
     }
 
-    /// The address of a base, and how far it moved if that is as usual. It does not count whether the region in work covers it.
+    /// A base's address and uniform shift. The current region gets no preference here.
     #[inline]
     fn usual_base(&mut self, base: u32) -> Option<(u64, Shifted)> {
         let address = match self.base.filter(|(known, _)| *known == base) {

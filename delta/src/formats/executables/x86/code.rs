@@ -1,4 +1,4 @@
-//! Code whose references are found when a region reaches it: nothing of them is kept.
+//! Decodes the references in a code section on demand, without storing them.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -14,20 +14,19 @@ use crate::models::Piece;
 
 const _: () = assert!(LEAD_BYTES <= crate::models::BEFORE_BYTES_MAX);
 
-/// A section of code.
 #[derive(Debug)]
 pub(in crate::formats::executables) struct Code {
-    /// Where it is in the window.
+    /// Positions in the window.
     range: Range<u32>,
     /// The address of its first byte.
     address: u64,
     surroundings: Rc<Surroundings>,
-    /// Where the relocations are whose numbers it pushes.
+    /// For `.plt`: the position of the relocation table whose indexes it pushes.
     relocations: Option<u32>,
 }
 
 impl Code {
-    /// What of a section is in the window, if anything.
+    /// Clips the section to the window. None if nothing remains.
     pub(in crate::formats::executables) fn new(
         file: &File<'_>,
         section: &Section,
@@ -48,8 +47,8 @@ impl Code {
         &self.range
     }
 
-    /// Visits the references that lie wholly within a piece, in order, but for those that lead to somewhere else in the piece's
-    /// region: as both move together, they stay as they are.
+    /// Visits the references entirely within `piece`, in order. Skips displacements to targets in the same region,
+    /// which do not change.
     pub(in crate::formats::executables) fn visit(
         &self,
         piece: &Piece<'_>,
@@ -72,7 +71,7 @@ impl Code {
         }
     }
 
-    /// Visits what an instruction names, of a piece of code that begins at a place.
+    /// Visits one instruction's references. `start` is the position of `code`.
     #[inline]
     fn visit_found(
         &self,
@@ -107,7 +106,8 @@ impl Code {
         }
     }
 
-    /// Decodes the code before a piece. Returns how many of the piece's bytes belong to an instruction that began before it.
+    /// Decodes the code before a piece to find an instruction boundary. Returns the first boundary's offset in the
+    /// piece.
     fn catch_up(&self, piece: &Piece<'_>, fields: &mut Fields<'_, impl FnMut(Reference)>) -> u32 {
         let inside = piece.at.saturating_sub(self.range.start);
         let lead = (inside as usize).min(LEAD_BYTES).min(piece.before.len());
@@ -143,7 +143,7 @@ impl Code {
     }
 }
 
-/// Stubs to functions of other libraries push the number of their relocation.
+/// PLT stubs push the index of their relocation.
 fn relocations_of(file: &File<'_>, section: &Section) -> Option<u32> {
     if section.name() == b".plt" { file.place_of(file.section(b".rela.plt")) } else { None }
 }

@@ -1,57 +1,56 @@
-//! x86-64 code: where instructions end, and which of their fields name addresses.
+//! An x86-64 length decoder that also locates displacements and immediates.
 //!
-//! A table says for every opcode whether a ModRM byte follows and how large its immediate is; nothing else about
-//! an instruction matters here. Code is read from front to back. Where data lies between functions the reader may lose
-//! step for a few instructions. That is found out soon, because almost every byte begins some instruction, and costs at
-//! most a few fields that are predicted wrongly.
+//! For each opcode, a table gives the immediate's size and whether a ModRM byte follows; nothing else matters here.
+//! Code is decoded in a linear sweep. Data between functions can desynchronise the decoder, but it recovers within a
+//! few instructions, at the cost of a few mispredicted fields.
 
 use super::opcodes::{Form, ONE_BYTE, TWO_BYTE};
 use super::quick::decode_quickly;
 
-/// The longest instruction. A piece of code is decoded with so many bytes after its end.
+/// Also the lookahead needed at the end of a piece of code.
 pub(super) const INSTRUCTION_BYTES_MAX: usize = 15;
 
-/// What an instruction has that may name something.
+/// The length and operand layout of an instruction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Instruction {
-    /// Its length; at least one.
+    /// At least one.
     pub(super) bytes: u8,
-    /// How much of it stands before its immediate: where a displacement ends.
+    /// Offset of the immediate, which is also the end of any displacement.
     pub(super) before_immediate: u8,
-    /// What it has.
+    /// A combination of the flags below.
     pub(super) facts: u16,
 }
 
-/// It loads an address into a register.
+/// LEA.
 pub(super) const LOADS: u16 = 0x01;
-/// It pushes a number onto the stack.
+/// PUSH of an immediate.
 pub(super) const PUSHES: u16 = 0x02;
-/// It moves a number into a register.
+/// MOV of an immediate to a register.
 pub(super) const MOVES: u16 = 0x04;
-/// It has four bytes of distance from its end, before its immediate.
+/// Has a RIP-relative displacement.
 pub(super) const RELATIVE: u16 = 0x08;
-/// It has a displacement of four bytes that is added to no program counter.
+/// Has a 32-bit displacement that is not RIP-relative.
 pub(super) const DISPLACEMENT: u16 = 0x10;
-/// It has a displacement from the stack or frame pointer, of one byte, or of four if it has [`DISPLACEMENT`] as well.
+/// Has a displacement from RSP or RBP: 32 bits with [`DISPLACEMENT`], otherwise 8.
 pub(super) const SLOT: u16 = 0x20;
-/// Its immediate is four bytes of distance from its end.
+/// The immediate is a rel32 branch or call target.
 pub(super) const BRANCH: u16 = 0x40;
-/// Its immediate is a byte of distance from its end.
+/// The immediate is a rel8 branch target.
 pub(super) const SHORT_BRANCH: u16 = 0x80;
-/// It has an immediate of four bytes.
+/// Has a 32-bit immediate.
 pub(super) const IMMEDIATE: u16 = 0x100;
-/// Its displacement, if it has [`SLOT`], is from the stack pointer.
+/// With [`SLOT`]: the base is RSP.
 pub(super) const STACK: u16 = 0x200;
-/// It has a prefix for the segment that Linux keeps a processor's own data in.
+/// Has a GS prefix, which Linux uses for per-CPU data.
 pub(super) const OWN_SEGMENT: u16 = 0x400;
-/// It takes its immediate, of one byte or of four, from the stack pointer, as functions do at their beginning.
+/// `sub rsp, imm`, as in a prologue.
 pub(super) const ENTERS: u16 = 0x800;
-/// It adds its immediate to the stack pointer, as functions do at their end.
+/// `add rsp, imm`, as in an epilogue.
 pub(super) const LEAVES: u16 = 0x1000;
-/// Facts that speak of a field.
+/// The flags that indicate a predictable field.
 pub(super) const FIELDS: u16 = !(LOADS | PUSHES | MOVES | STACK | OWN_SEGMENT);
 
-/// What an opcode of the first map tells by itself.
+/// Flags implied by a one-byte opcode.
 pub(super) const fn facts_of_opcode(opcode: u8) -> u16 {
     match opcode {
         0x68 => PUSHES,
@@ -62,7 +61,7 @@ pub(super) const fn facts_of_opcode(opcode: u8) -> u16 {
     }
 }
 
-/// What a ModRM byte tells behind an opcode that adds a number.
+/// Flags implied by the ModRM byte after opcode 0x81 or 0x83.
 pub(super) const fn facts_of_adding(modrm: u8) -> u16 {
     match modrm {
         0xec => ENTERS,
@@ -71,10 +70,10 @@ pub(super) const fn facts_of_adding(modrm: u8) -> u16 {
     }
 }
 
-/// What the byte after the ModRM byte is if the displacement is from RSP, or R12.
+/// The SIB byte for base RSP or R12 with no index.
 pub(super) const STACK_POINTER: u8 = 0x24;
 
-/// Decodes the instruction at the beginning of the bytes. What is none, or is cut off, passes as one byte without facts.
+/// Decodes the first instruction. An invalid or truncated one counts as one byte with no flags.
 #[inline(always)]
 pub(super) fn decode(code: &[u8]) -> Instruction {
     if let Some((first, _)) = code.split_first_chunk::<INSTRUCTION_BYTES_MAX>()
@@ -85,7 +84,7 @@ pub(super) fn decode(code: &[u8]) -> Instruction {
     decode_slowly(code)
 }
 
-/// Every instruction.
+/// The general path, which handles every instruction.
 fn decode_slowly(code: &[u8]) -> Instruction {
     Cursor { code, at: 0, wide: false, high_base: false, short: false, short_address: false }
         .decode()
@@ -96,7 +95,6 @@ fn decode_slowly(code: &[u8]) -> Instruction {
 struct Cursor<'a> {
     code: &'a [u8],
     at: u8,
-    /// REX.W, REX.B, operand size and address size.
     wide: bool,
     high_base: bool,
     short: bool,
@@ -174,7 +172,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// An opcode behind a vector prefix, of which `payload` bytes are left.
+    /// Reads the opcode after a VEX or EVEX prefix that has `payload` bytes left.
     fn vector(&mut self, map: u8, payload: u8) -> Option<Form> {
         self.at += payload;
         let opcode = self.next()?;
@@ -237,7 +235,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Passes over a ModRM byte and what belongs to it. Returns it.
+    /// Consumes the ModRM byte, SIB byte and displacement. Returns the ModRM byte.
     #[inline]
     fn modrm(&mut self, instruction: &mut Instruction) -> Option<u8> {
         let modrm = self.next()?;

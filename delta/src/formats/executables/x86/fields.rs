@@ -1,4 +1,4 @@
-//! Which fields of an instruction name something.
+//! Classifies an instruction's displacement and immediate as references.
 
 use std::ops::Range;
 
@@ -10,18 +10,18 @@ use super::lanes::Interest;
 use crate::formats::executables::find::File;
 use crate::formats::executables::kind::{Kind, Reference, signed};
 
-/// Where in a structure something may be, if it takes four bytes to say so.
+/// Plausible struct member offsets in a 32-bit displacement.
 const MEMBERS: Range<u32> = 128..65_536;
-/// What may be the number of a line.
+/// Plausible source line numbers.
 const NUMBERS: Range<u32> = 16..100_000;
 
-/// What is known of a file that code is in.
+/// Properties of the ELF file needed to classify fields.
 #[derive(Debug)]
 pub(in crate::formats::executables) struct Surroundings {
     bounds: Range<u64>,
-    /// How addresses stand in immediates, if they do.
+    /// The encoding of absolute addresses in code, if they can be recognised.
     high: Option<Kind>,
-    /// A processor's own data, whose addresses begin at zero.
+    /// Size of the per-CPU data, whose addresses start at zero.
     own: u64,
 }
 
@@ -35,12 +35,12 @@ impl Surroundings {
         }
     }
 
-    /// What is of interest in code of which a part moves together.
+    /// `together` is the range of code that moves as a unit.
     pub(super) fn interest(&self, together: Range<u32>) -> Interest {
         Interest::new(self.high.is_some(), together)
     }
 
-    /// How an address stands in four bytes, if it is one.
+    /// None unless `value` is an absolute address in this file.
     #[inline]
     fn kind_of_address(&self, value: u32) -> Option<Kind> {
         let kind = self.high?;
@@ -54,13 +54,13 @@ impl Surroundings {
     }
 }
 
-/// Takes the fields of instructions, in order.
+/// Passes references to a visitor, in order and without overlap.
 pub(super) struct Fields<'a, Visit> {
     surroundings: &'a Surroundings,
     relocations: Option<u32>,
-    /// The code that moves together: distances within it stay.
+    /// The code that moves as a unit. Displacements within it do not change.
     region: Range<u32>,
-    /// Fields lie within these places.
+    /// Only fields within `start..end` are emitted.
     start: u32,
     end: u32,
     visit: &'a mut Visit,
@@ -77,13 +77,13 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         Self { surroundings, relocations, region, start: 0, end, visit }
     }
 
-    /// The same, but for fields before a place.
+    /// Skips fields before `start`.
     pub(super) fn from(&mut self, start: u32) -> &mut Self {
         self.start = start;
         self
     }
 
-    /// Takes the fields of an instruction, given its place and its address.
+    /// Emits the fields of the instruction at `position`.
     #[inline]
     pub(super) fn of(&mut self, place: u32, address: u64, code: &[u8], found: &Instruction) {
         let end = found.before_immediate;
@@ -117,7 +117,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         self.region.contains(&place)
     }
 
-    /// A distance in the last byte of an instruction, given the place of its end.
+    /// A trailing 8-bit displacement. `end` is the position after the instruction.
     #[inline]
     pub(super) fn short_ahead(&mut self, end: u32, distance: u8) {
         if !self.moves_together(end.wrapping_add_signed(distance.cast_signed().into())) {
@@ -125,7 +125,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         }
     }
 
-    /// A distance in the last four bytes of an instruction, given the place and the address of its end.
+    /// A trailing 32-bit displacement. `end` and `address` both refer to the end of the instruction.
     #[inline]
     pub(super) fn ahead(&mut self, end: u32, address: u64, distance: u32) {
         if !self.moves_together(end.wrapping_add(distance))
@@ -135,7 +135,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         }
     }
 
-    /// A distance from the instruction's end to something in this file.
+    /// A PC-relative displacement at offset `at` of the instruction, if its target is in this file.
     #[inline]
     fn relative(&mut self, place: u32, address: u64, code: &[u8], found: &Instruction, at: u8) {
         let distance = field(code, at);
@@ -156,7 +156,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         }
     }
 
-    /// An address that something is added to. A processor's own data has small addresses.
+    /// A displacement that is not PC-relative. Small values may be per-CPU addresses.
     fn displacement(&mut self, place: u32, code: &[u8], found: &Instruction) {
         let at = found.before_immediate - 4;
         let value = field(code, at);
@@ -168,7 +168,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         }
     }
 
-    /// The same at a place, but for a processor's own data.
+    /// Classifies a displacement that is not a per-CPU address.
     #[inline]
     pub(super) fn displaced(&mut self, place: u32, value: u32) {
         if let Some(kind) = self.surroundings.kind_of_address(value) {
@@ -178,7 +178,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         }
     }
 
-    /// A number that is moved to a register: an address, or that of a line.
+    /// Classifies an immediate that is moved to a register.
     #[inline]
     pub(super) fn number(&mut self, place: u32, number: u32) {
         if let Some(kind) = self.surroundings.kind_of_address(number) {
@@ -188,7 +188,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
         }
     }
 
-    /// An address, the number of a relocation or of a line, or how much a function takes of the stack.
+    /// Classifies an immediate as a frame size, address, relocation index or line number.
     #[inline]
     fn immediate(&mut self, place: u32, code: &[u8], found: &Instruction) {
         let at = place + u32::from(found.before_immediate);
@@ -219,7 +219,7 @@ impl<'a, Visit: FnMut(Reference)> Fields<'a, Visit> {
     }
 }
 
-/// Subtracting from and adding to the stack pointer, at a function's beginning and end.
+/// The kind of a stack adjustment in a prologue or epilogue.
 fn frame_size(facts: u16) -> Kind {
     match (facts & ENTERS != 0, facts & IMMEDIATE != 0) {
         (true, false) => Kind::Enter,

@@ -1,54 +1,51 @@
-//! Measuring code at four places at once.
+//! Decodes instruction lengths in four interleaved lanes.
 //!
-//! Where an instruction begins is known only once the one before it was measured, and a processor spends most of that time
-//! waiting. So a piece of code is parted in lanes that are measured in turns. A lane begins at any place: by decoding what is
-//! before it, it is almost always in step. Nothing is done here about what an instruction names but to put it down: to act on
-//! it at once would make the processor guess, and guess wrongly.
+//! Each instruction's start depends on the previous one's length, so a single sweep is latency-bound. Splitting the
+//! code into lanes lets the CPU overlap them. A lane can start anywhere: decoding a few bytes before it almost always
+//! synchronises it. Candidates are only recorded here, because handling them at once would cause branch mispredictions.
 
 use std::ops::Range;
 
 use super::decode::{FIELDS, INSTRUCTION_BYTES_MAX, decode};
 use super::steps::{Counting, Names, Steps};
 
-/// How many are measured in turns.
 const LANES: usize = 4;
 const PARTS: u32 = 4;
 const _: () = assert!(PARTS as usize == LANES);
-/// Smaller pieces are measured in one lane.
+/// Smaller pieces use a single lane.
 const PARTED_BYTES: u32 = 256;
-/// So much of the code before a place is decoded, to be in step there. Most code is in step after two or three instructions.
+/// Bytes decoded before a position to synchronise. Two or three instructions usually suffice.
 pub(super) const LEAD_BYTES: usize = 32;
-/// Most bytes that are measured in one go.
+/// Limit per scan, because offsets are packed into 24 bits.
 const CODE_BYTES_MAX: u32 = 1 << 24;
-/// No step is longer.
 const STEP_BYTES_MAX: u32 = 16;
 const _: () = assert!(STEP_BYTES_MAX as usize >= INSTRUCTION_BYTES_MAX);
-/// So many steps of each lane are made in a row, at most.
+/// Maximum steps per lane in one batch.
 const ROW: usize = 32;
 const ROW_STEPS: u32 = 32;
 const _: () = assert!(ROW_STEPS as usize == ROW);
 const ROW_BYTES_MAX: u32 = ROW_STEPS * STEP_BYTES_MAX;
-/// Short branches reach no further, from their first byte.
+/// Upper bound on a short branch's reach, from its first byte.
 const SHORT_REACH_BYTES: u32 = 136;
 
-/// What of a piece of code is of interest: all but short branches that lead to what moves together with them.
+/// Selects the instructions to report. Short branches that cannot leave their region are skipped.
 #[derive(Clone, Debug)]
 pub(super) struct Interest {
-    /// What addresses are in code is looked at.
+    /// Whether immediates may be absolute addresses.
     addresses: bool,
-    /// Where short branches are not.
+    /// Short branches in this range are skipped.
     inside: Range<u32>,
 }
 
 impl Interest {
-    /// Takes whether there may be addresses, and which part of the code moves together.
+    /// `together` is the range of code that moves as a unit.
     pub(super) fn new(addresses: bool, together: Range<u32>) -> Self {
         let start = together.start.saturating_add(SHORT_REACH_BYTES);
         let end = together.end.saturating_sub(SHORT_REACH_BYTES).max(start);
         Self { addresses, inside: start..end }
     }
 
-    /// What counts from some place on, in a row of steps. Some that is not of interest may count as well.
+    /// The filter for a batch starting at `at`. It may accept more than necessary.
     #[inline]
     fn counting(&self, at: u32) -> Counting {
         let inside = self.inside.start <= at && at.saturating_add(ROW_BYTES_MAX) <= self.inside.end;
@@ -56,7 +53,7 @@ impl Interest {
     }
 }
 
-/// An instruction that may name something.
+/// An instruction that may contain a reference.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found {
     pub(super) at: u32,
@@ -64,7 +61,7 @@ pub(super) struct Found {
     pub(super) names: Names,
 }
 
-/// The same in a word: the place in the upper 24 bits, then the size, then the number of the names.
+/// From the top: 24 bits of offset, 4 of length and 4 of operand class.
 #[derive(Clone, Copy, Debug, Default)]
 struct Packed(u32);
 
@@ -81,20 +78,20 @@ impl Packed {
     }
 }
 
-/// What was found in each lane.
+/// Reusable candidate buffers, one per lane.
 #[derive(Debug, Default)]
 pub(crate) struct Lanes {
     found: [Vec<Packed>; LANES],
 }
 
-/// A lane in work.
+/// The range that a lane has yet to scan.
 #[derive(Clone, Copy, Default)]
 struct Lane {
     at: u32,
     end: u32,
 }
 
-/// What a lane finds in a row of steps.
+/// The candidates from one batch of steps in a lane.
 struct Row {
     found: [Packed; ROW],
     count: usize,
@@ -102,7 +99,6 @@ struct Row {
 }
 
 impl Row {
-    /// From some place on.
     fn new(at: u32, interest: &Interest) -> Self {
         Self { found: [Packed::default(); ROW], count: 0, counting: interest.counting(at) }
     }
@@ -113,8 +109,8 @@ impl Row {
 }
 
 impl Lanes {
-    /// Measures code from an instruction on. Returns the instructions that may name something of interest, in order but for a few
-    /// where a lane was not in step. Of those that name [`Names::Other`] the size is not told.
+    /// Scans from the instruction at `from`. Candidates are in order, except where a lane started unsynchronised. The
+    /// length of an [`OperandClass::Other`] candidate is unspecified.
     pub(super) fn measure<'a>(
         &'a mut self,
         code: &[u8],
@@ -127,7 +123,7 @@ impl Lanes {
         let steps = Steps::new();
         let mut rows = lanes.map(|lane| Row::new(lane.at, interest));
         loop {
-            // So many steps of each lane are in it for sure.
+            // Every lane can take this many steps without passing its end.
             let left = lanes.map(|lane| lane.end.saturating_sub(lane.at));
             let sure = left.into_iter().min().unwrap_or_default() / STEP_BYTES_MAX;
             if sure == 0 {
@@ -168,7 +164,8 @@ impl Lanes {
     }
 }
 
-/// Makes a step from some place on. Returns where it leads. One that counts is put down; others are, too, until the next one.
+/// Steps over one instruction and returns the next offset. To avoid a branch it is always recorded, and overwritten by
+/// the next one unless it is a candidate.
 #[inline(always)]
 fn step(at: u32, code: &[u8], steps: Steps, row: &mut Row) -> u32 {
     let start = at as usize;
@@ -193,7 +190,7 @@ fn slow_step(code: &[u8], at: u32, counting: Counting) -> (u8, usize) {
     (instruction.bytes << 4 | names as u8, usize::from(counting.has(names)))
 }
 
-/// Parts code. The last lane measures all of a small piece.
+/// A small range goes entirely to the last lane.
 fn part(code: &[u8], range: Range<u32>) -> [Lane; LANES] {
     let mut lanes = [Lane::default(); LANES];
     let bytes = range.end - range.start;
@@ -210,7 +207,7 @@ fn part(code: &[u8], range: Range<u32>) -> [Lane; LANES] {
     lanes
 }
 
-/// Where the first instruction from a place on begins.
+/// The first instruction boundary at or after `position`.
 fn in_step(code: &[u8], place: u32) -> u32 {
     let mut at = place.saturating_sub(u32::try_from(LEAD_BYTES).unwrap_or_default());
     let steps = Steps::new();
@@ -220,13 +217,13 @@ fn in_step(code: &[u8], place: u32) -> u32 {
     at
 }
 
-/// The size of the instruction at a place, for who wants to know no more.
+/// The length of the instruction at `at`.
 #[inline]
 pub(super) fn size_at(code: &[u8], at: usize, steps: Steps) -> u8 {
     let rest = code.get(at..at + INSTRUCTION_BYTES_MAX);
     if let Some(word) = rest.and_then(<[u8]>::first_chunk) {
         let step = steps.step(u64::from_le_bytes(*word), Counting::new(false, false));
-        // A prefix is a step, but not an instruction, and none after REX.
+        // The table treats a prefix as a step of its own, even after REX, so use the decoder.
         let is_prefix = matches!(word, [0x66 | 0xf2 | 0xf3, ..] | [0x40..=0x4f, 0x66 | 0xf2 | 0xf3, ..]);
         if step.is_known() && !is_prefix {
             return step.low() >> 4;
@@ -293,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_short_branch_is_found_where_it_may_leave_what_moves_together() {
-        // jmp short, and room.
+        // jmp short, then padding.
         let code = [&[0xeb, 1][..], &[0x90; 62]].concat().repeat(64);
         let bytes = u32::try_from(code.len()).unwrap();
         let mut lanes = Lanes::default();
@@ -301,7 +298,7 @@ mod tests {
         let places: Vec<_> = lanes.measure(&code, 0, &interest).map(|found| found.at).collect();
         let outside = [0, 64, 128, bytes - 128, bytes - 64];
         assert!(outside.iter().all(|place| places.contains(place)), "{places:?}");
-        // There may be more, but not further than a row.
+        // Extra candidates are allowed, but only within one batch of the edge.
         let near = |place: &u32| *place < 192 || *place >= bytes - 192 - ROW_BYTES_MAX;
         assert!(places.iter().all(near), "{places:?}");
     }

@@ -1,5 +1,5 @@
-//! Which constants code loads the addresses of: where jump tables may begin. That has to be known before the tables are
-//! met, and they come before the code, so it is sought by pattern: decoding everything would take ten times as long.
+//! Finds LEA instructions that point into read-only data, where jump tables may start. The tables precede the code, so
+//! this runs up front. It matches a byte pattern because full decoding would take ten times as long.
 
 use std::io;
 use std::ops::Range;
@@ -9,10 +9,9 @@ use crate::formats::executables::find::File;
 use crate::formats::executables::kind::signed;
 use crate::formats::executables::tables::Tables;
 
-/// LEA with REX.W, its ModRM byte and four bytes of distance.
+/// REX.W, opcode, ModRM and a 32-bit displacement.
 const BYTES: usize = 7;
 
-/// Marks what the code of a section loads the address of.
 pub(in crate::formats::executables) fn mark(
     file: &File<'_>,
     section: &Section,
@@ -36,7 +35,7 @@ pub(in crate::formats::executables) fn mark(
     })
 }
 
-/// What of the window is neither code nor written to: addresses, and where they are in the window.
+/// Address range and start position of each read-only data section in the window.
 fn constants_of(file: &File<'_>) -> Vec<(Range<u64>, u32)> {
     let sections = file.sections.iter();
     let constants =
@@ -57,7 +56,7 @@ fn each_load(code: &[u8], mut visit: impl FnMut(usize, u32)) {
     let mut at = 0;
     while let Some(window) = code.get(at..at + STRIDE + 2) {
         let triples = window.iter().zip(&window[1..]).zip(&window[2..]);
-        // Nearly all strides have none, and to say so takes a few instructions for all of its bytes.
+        // Nearly all strides have no match, and this branch-free check takes only a few instructions.
         let any = triples.fold(false, |any, ((rex, opcode), modrm)| any | looks_like(*rex, *opcode, *modrm));
         if any {
             visit_triples(code, at..at + STRIDE, looks_like, &mut visit);

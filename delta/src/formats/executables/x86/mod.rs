@@ -1,8 +1,8 @@
-//! References in x86-64 code: calls, jumps, data named relative to the program counter and, in files that are not
-//! position-independent, addresses in immediates and displacements.
+//! Finds references in x86-64 code: call and jump targets, RIP-relative operands and, in position-dependent files,
+//! absolute addresses.
 //!
-//! `code` finds those of a piece of code, `fields` says what an instruction names, `lanes`, `steps` and `quick` pass over
-//! most instructions in a few look-ups, `decode` and `opcodes` know all of them, `loads` finds where jump tables may begin.
+//! `code` drives the scan and `fields` classifies operands. `lanes`, `steps` and `quick` are table-driven fast paths;
+//! `decode` and `opcodes` handle every instruction. `loads` finds candidate jump tables.
 
 mod code;
 mod decode;
@@ -35,7 +35,7 @@ pub(super) fn find(file: &File<'_>, code: &Code, out: &mut Writer) -> io::Result
     let mut before = Vec::new();
     let mut lanes = Lanes::default();
     file.source.pieces(at(range.start)..at(range.end), INSTRUCTION_BYTES_MAX, |_, bytes, last| {
-        // Nothing moves as a whole here.
+        // An empty region, so that no displacement is skipped.
         let piece = Piece { region: place..place, at: place, bytes, before: &before };
         code.visit(&piece, &mut lanes, &mut |reference| {
             out.push(reference.at, reference.kind, reference.base);

@@ -1,6 +1,6 @@
-//! For every opcode, how the instruction goes on.
+//! Operand forms for the one- and two-byte opcode maps.
 
-/// How an opcode goes on.
+/// The bytes that follow an opcode.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     Bare,
@@ -12,9 +12,9 @@ pub(super) enum Form {
     Wide,
     /// An address of eight bytes, or four with an address-size prefix.
     Address,
-    /// Two bytes and one.
+    /// A 16-bit and an 8-bit immediate.
     Enter,
-    /// Four bytes of distance.
+    /// A rel32 displacement.
     Branch,
     Modrm,
     ModrmByte,
@@ -31,7 +31,7 @@ pub(super) enum Form {
     Invalid,
 }
 
-/// The opcode that says that another follows.
+/// Selects the two-byte opcode map.
 pub(super) const ESCAPE: u8 = 0x0f;
 
 pub(super) const ONE_BYTE: [Form; 256] = one_byte();

@@ -1,8 +1,8 @@
-//! Decoding most instructions with two look-ups and almost no branches: all code that moved is decoded whenever a patch is
-//! followed, so this is done with as little work as can be.
+//! Decodes common instructions with two table lookups and almost no branches. This is a hot path: applying a patch
+//! decodes all moved code.
 //!
-//! A table says for each opcode of which class it is; another, for each class and ModRM byte, how many bytes there are and
-//! what is in them. Prefixes but one before REX, vector instructions and the third opcode maps are left to the slow way.
+//! One table maps an opcode to a class; another maps class and ModRM byte to length and flags. Multiple legacy
+//! prefixes, vector instructions and three-byte opcodes fall back to the general decoder.
 
 use super::decode::{
     BRANCH, DISPLACEMENT, IMMEDIATE, INSTRUCTION_BYTES_MAX, Instruction, LOADS, MOVES, RELATIVE,
@@ -10,19 +10,17 @@ use super::decode::{
 };
 use super::opcodes::{ESCAPE, Form, ONE_BYTE, TWO_BYTE};
 
-/// What instructions with an opcode are like, but for what the ModRM byte says.
+/// The properties of an opcode that do not depend on the ModRM byte.
 #[derive(Clone, Copy)]
 struct Class {
     /// Bytes of the immediate.
     immediate: u32,
     facts: u16,
-    /// A ModRM byte follows.
     has_modrm: bool,
     /// The immediate is there only where the ModRM byte says TEST.
     is_test: bool,
-    /// It may add to the stack pointer.
     is_adding: bool,
-    /// Bits that say when the quick way does not know it.
+    /// Conditions that require the general decoder.
     unless: u32,
 }
 
@@ -30,10 +28,9 @@ const BARE: Class =
     Class { immediate: 0, facts: 0, has_modrm: false, is_test: false, is_adding: false, unless: 0 };
 const MODRM: Class = Class { has_modrm: true, ..BARE };
 
-/// How many classes there are.
 pub(super) const CLASSES: usize = 16;
 
-/// By number; opcodes of the first are not known.
+/// Indexed by class. Class 0 always falls back.
 const CLASS_OF: [Class; CLASSES] = [
     Class { unless: UNKNOWN, ..BARE },
     BARE,
@@ -53,10 +50,10 @@ const CLASS_OF: [Class; CLASSES] = [
     Class { facts: LOADS, ..MODRM },
 ];
 
-/// The number of an opcode's class, in the first map or the second.
+/// `is_first` selects the one-byte opcode map.
 const fn class_of(form: Form, opcode: u8, is_first: bool) -> u16 {
     match (form, opcode, is_first) {
-        // What it pushes is looked at.
+        // PUSH imm32 needs its own flag; 0x38 and 0x3a start three-byte opcodes.
         (_, 0x68, true) | (_, 0x38 | 0x3a, false) => 0,
         (_, 0x81, true) => 14,
         (_, 0x83, true) => 13,
@@ -77,7 +74,8 @@ const fn class_of(form: Form, opcode: u8, is_first: bool) -> u16 {
     }
 }
 
-/// The class of an opcode in the upper byte, for both opcode maps in a row; in the lower one all bits if a ModRM byte follows.
+/// Indexed by opcode, plus 256 for the two-byte map. The high byte is the class; the low byte is 0xff if a ModRM byte
+/// follows.
 const OPCODES: [u16; 512] = opcodes();
 
 const fn opcodes() -> [u16; 512] {
@@ -93,24 +91,25 @@ const fn opcodes() -> [u16; 512] {
     table
 }
 
-/// What is known of a class and a ModRM byte: how many bytes there are before the immediate, without prefixes,
+/// In a [`FORMS`] entry: the bytes before the immediate, excluding prefixes.
 const BEFORE: u32 = 0xf;
-/// the bytes of the immediate,
+/// Locates the immediate's size in an entry.
 const AFTER_SHIFT: u32 = 4;
 const AFTER: u32 = 7;
-/// whether the byte after the ModRM byte says that the displacement is from RSP, or R12,
+/// The SIB byte decides whether the base is RSP or R12.
 const MAYBE_STACK: u32 = 0x80;
-/// or that there is one at all,
+/// The SIB byte decides whether there is a displacement.
 const SCALED: u32 = 0x100;
-/// and whether the quick way does not know it,
+/// Always fall back.
 const UNKNOWN: u32 = 0x200;
-/// or not with REX.W,
+/// Fall back with REX.W.
 const WIDE: u32 = 0x400;
-/// or not with an operand-size prefix.
+/// Fall back with an operand-size prefix.
 const SHORT: u32 = 0x800;
-/// Above these are the facts.
+/// The instruction flags occupy the upper half of an entry.
 const FACTS_SHIFT: u32 = 16;
 
+/// Indexed by class and ModRM byte.
 static FORMS: [u32; 4096] = forms();
 
 const fn forms() -> [u32; 4096] {
@@ -166,28 +165,27 @@ const fn forms() -> [u32; 4096] {
     table
 }
 
-/// What the opcode and the byte after it say of an instruction's size.
+/// The instruction layout implied by an opcode and the next byte.
 pub(super) struct Measure {
-    /// Its bytes from the opcode on, without the escape before it.
+    /// Length from the opcode on, excluding the escape byte.
     pub(super) bytes: u8,
-    /// How many of them are an immediate.
+    /// Size of the immediate.
     pub(super) immediate: u8,
-    /// What it has.
     pub(super) facts: u16,
-    /// It has a slot of the stack if the byte after the ModRM byte says so.
+    /// The SIB byte decides whether it accesses a stack slot.
     pub(super) maybe_stack: bool,
-    /// It has four bytes of displacement more if the byte after the ModRM byte has no base.
+    /// Has an extra 32-bit displacement if the SIB byte has no base.
     pub(super) baseless: bool,
-    /// This holds only without REX.W.
+    /// Valid only without REX.W.
     pub(super) unless_wide: bool,
 }
 
-/// The number of an opcode's class, of both maps in a row. Opcodes of a class are measured alike.
+/// `opcode` indexes [`OPCODES`]. Opcodes in a class have the same layout.
 pub(super) fn class(opcode: usize) -> usize {
     OPCODES.get(opcode).map_or(0, |of_opcode| usize::from(of_opcode >> 8))
 }
 
-/// Measures the instructions with an opcode, of both maps in a row, and a byte after it. None: they have to be decoded.
+/// `opcode` indexes [`OPCODES`]. None if the general decoder is needed.
 pub(super) fn measure(opcode: usize, next: u8) -> Option<Measure> {
     let of_opcode = *OPCODES.get(opcode)?;
     let known = FORMS[usize::from(of_opcode & (0xff00 | u16::from(next))) & 0xfff];
@@ -202,7 +200,7 @@ pub(super) fn measure(opcode: usize, next: u8) -> Option<Measure> {
     })
 }
 
-/// The instruction at the beginning of the bytes, if it is one of most.
+/// Decodes the first instruction. None if the general decoder is needed.
 #[inline(always)]
 pub(super) fn decode_quickly(code: &[u8; INSTRUCTION_BYTES_MAX]) -> Option<Instruction> {
     let word = u64::from_le_bytes(*code.first_chunk()?);

@@ -1,8 +1,8 @@
-//! How far it is to the next instruction, with one look-up for most.
+//! Finds the length of most instructions with one table lookup.
 //!
-//! Where an instruction begins is known only once the one before was measured, so measuring is what takes the time, and most
-//! instructions name nothing. A table says of an opcode and the byte after it how long the instruction is, and whether
-//! there is reason to decode it. Vector instructions, other prefixes than REX, 66, F2 and F3, and what is rare are left to the decoder.
+//! Length decoding is sequential and dominates the scan, and most instructions hold no reference. A table indexed by
+//! the opcode and the next byte gives the length and whether the instruction needs decoding. Vector instructions, rare
+//! forms and prefixes other than REX, 66, F2 and F3 go to the decoder.
 
 use std::sync::LazyLock;
 
@@ -12,58 +12,57 @@ use super::decode::{
 use super::opcodes::{ESCAPE, Form, ONE_BYTE};
 use super::quick::{CLASSES, Measure, class, measure};
 
-/// In an entry's upper bits: the bytes of the instruction, without REX and the escape.
+/// High nibble of an entry: the length, excluding REX and the escape byte.
 const BYTES: u8 = 0xf0;
 const BYTES_SHIFT: u32 = 4;
-/// In the lower bits: what it may name, as a number of [`Names`], or more than that:
+/// Low nibble: an [`OperandClass`] below 8, or one of the following cases.
 const HOW: u8 = 0x0f;
-/// four bytes more, and to be decoded, if the byte after the ModRM byte has no base;
+/// Four bytes longer, and needs decoding, if the SIB byte has no base.
 const BASELESS: u8 = 8;
-/// it has a slot of the stack if the byte after the ModRM byte says so;
+/// A stack slot if the SIB base is RSP.
 const MAYBE_STACK: u8 = 9;
-/// it is not known with REX.W, and moves a number without;
+/// MOV of an immediate; needs the decoder with REX.W.
 const UNLESS_WIDE: u8 = 10;
-/// nothing is known;
 const NOT_KNOWN: u8 = 11;
-/// four bytes of a slot from the frame pointer come last, or a displacement from another register;
+/// Ends in a 32-bit displacement, which is a frame slot unless REX.B is set.
 const LONG_FRAME_SLOT: u8 = 12;
-/// four bytes of a slot from the stack pointer come last if the byte after the ModRM byte says so, else a displacement;
+/// Ends in a 32-bit displacement, which is a stack slot if the SIB base is RSP.
 const MAYBE_LONG_SLOT: u8 = 13;
-/// a displacement comes last.
+/// Ends in any other 32-bit displacement.
 const DISPLACED: u8 = 14;
 
-/// What an instruction may name, and where.
+/// The kind of field that an instruction ends in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Names {
-    /// Nothing of interest.
+    /// No reference.
     Nothing = 0,
-    /// A place, in its last four bytes, that may be near: a jump or a call.
+    /// A rel32 jump or call target.
     Branch = 1,
-    /// A place, in its last four bytes.
+    /// A RIP-relative displacement.
     Relative = 2,
-    /// A slot from the frame pointer, in its last byte.
+    /// An 8-bit displacement from the frame pointer.
     FrameSlot = 3,
-    /// A slot from the stack pointer, in its last byte.
+    /// An 8-bit displacement from the stack pointer.
     Slot = 4,
-    /// An address, in its last four bytes, if addresses stand in code.
+    /// A 32-bit immediate that may be an absolute address.
     Address = 5,
-    /// A place, in its last byte, that is near.
+    /// A rel8 jump target.
     ShortBranch = 6,
-    /// It has to be decoded to know.
+    /// Needs the decoder.
     Other = 7,
-    /// A slot from the stack pointer, in its last four bytes.
+    /// A 32-bit displacement from the stack pointer.
     LongSlot = 8,
-    /// A slot from the frame pointer, in its last four bytes.
+    /// A 32-bit displacement from the frame pointer.
     LongFrameSlot = 9,
-    /// A displacement from another register, in its last four bytes.
+    /// A 32-bit displacement from another register.
     Displacement = 10,
-    /// A number that is moved to a register, in its last four bytes.
+    /// A 32-bit immediate moved to a register.
     Number = 11,
 }
 
 impl Names {
-    /// By number.
+    /// Indexed by discriminant.
     pub(super) const ALL: [Self; 12] = [
         Self::Nothing,
         Self::Branch,
@@ -80,55 +79,54 @@ impl Names {
     ];
 }
 
-/// Prefixes: of vector instructions, or operands of two bytes.
+/// Legacy prefixes, which also select SSE instructions.
 const SHORT: usize = 0x66;
 const REPEAT_NOT: usize = 0xf2;
 const REPEAT: usize = 0xf3;
 
 const ENTRIES: usize = 1 << 17;
 
-/// For an opcode and the byte after it, in the first map and then in the second.
+/// Indexed by opcode map, opcode and next byte.
 static TABLE: LazyLock<Box<[u8; ENTRIES]>> = LazyLock::new(table);
 
-/// The step to the next instruction: what it may name, as a number of [`Names`], and its size, in four bits each; then two bits.
+/// Bits 0-3 hold the [`OperandClass`] and bits 4-7 the length. The high byte holds two flags.
 #[derive(Clone, Copy)]
 pub(super) struct Step(u16);
 
 impl Step {
-    /// It names something of interest.
+    /// The instruction passes the filter.
     const COUNTS: u16 = 1 << 8;
     const UNKNOWN: u16 = 1 << 15;
 
-    /// Whether it is known. If not, the instruction has to be decoded.
+    /// If false, the instruction needs the decoder.
     #[inline(always)]
     pub(super) fn is_known(self) -> bool {
         self.0 & Self::UNKNOWN == 0
     }
 
-    /// Its size in the upper four bits, what it may name in the lower ones.
+    /// The length in the high nibble and the operand class in the low one.
     #[inline(always)]
     pub(super) fn low(self) -> u8 {
         self.0.to_le_bytes()[0]
     }
 
-    /// One if it is of interest, else none.
+    /// 1 if the instruction passes the filter, otherwise 0.
     #[inline(always)]
     pub(super) fn counts(self) -> usize {
         usize::from((self.0 / Self::COUNTS) & 1)
     }
 }
 
-/// Which steps count.
+/// Selects the operand classes that are reported.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counting(u8);
 
 impl Counting {
-    /// Those that name something else than an address or a place that is near, and these as told.
+    /// Absolute addresses and short branches are optional; other fields are always reported.
     pub(super) fn new(addresses: bool, short_branches: bool) -> Self {
         Self(if addresses { ADDRESSES } else { 0 } | if short_branches { SHORT_BRANCHES } else { 0 })
     }
 
-    /// Whether a step that names so counts.
     pub(super) fn has(self, names: Names) -> bool {
         counts(self.0, names as u8)
     }
@@ -149,7 +147,7 @@ const fn counts(counting: u8, names: u8) -> bool {
     }
 }
 
-/// Measures instructions.
+/// A handle to the initialised length table.
 #[derive(Clone, Copy)]
 pub(super) struct Steps(&'static [u8; ENTRIES]);
 
@@ -158,7 +156,7 @@ impl Steps {
         Self(&TABLE)
     }
 
-    /// The step from an instruction, given its first eight bytes. Prefixes that change nothing are steps of their own.
+    /// `word` holds the instruction's first eight bytes. A prefix that does not affect the layout is a step of its own.
     #[inline(always)]
     pub(super) fn step(self, word: u64, counting: Counting) -> Step {
         let rex = REX[usize::from(low(word))];
@@ -174,8 +172,8 @@ impl Steps {
     }
 }
 
-/// What a first byte tells as REX: in bit 3 whether it is one, and in the upper bits whether the base is another register, which looks
-/// like the stack's or the frame's pointer but for that bit, and whether it is wide.
+/// Indexed by the first byte. Bit 3: it is a REX prefix. Bit 6: REX.B, which turns RSP and RBP into R12 and R13. Bit 7:
+/// REX.W.
 static REX: [u8; 256] = {
     let mut table = [0; 256];
     let mut byte = 0x40;
@@ -187,7 +185,7 @@ static REX: [u8; 256] = {
     table
 };
 
-/// What the byte after a ModRM byte tells: in two bits whether the base is the stack pointer, without an index, and whether there is no base.
+/// Indexed by the SIB byte. Bit 4: the base is RSP with no index. Bit 5: there is no base.
 static SCALED: [u8; 256] = {
     let mut table = [0; 256];
     let mut byte = 0_usize;
@@ -199,8 +197,7 @@ static SCALED: [u8; 256] = {
     table
 };
 
-/// The step of an instruction by how its entry says so, whether its displacement is from the stack pointer or from nothing, two
-/// bits of REX: whether the base is another register, and whether it is wide; and by what counts. Without its entry's bytes.
+/// Maps an entry's case, the [`SIB`] and [`REX`] bits and the filter to a step. The entry's length must still be added.
 static LOOKS: [u16; 1024] = looks();
 
 const fn looks() -> [u16; 1024] {
@@ -233,7 +230,7 @@ const fn looks() -> [u16; 1024] {
     table
 }
 
-/// Asks about every entry. Opcodes of a class have the same.
+/// Builds [`TABLE`], computing one row per opcode class.
 fn table() -> Box<[u8; ENTRIES]> {
     let mut table = Box::new([0; ENTRIES]);
     let mut rows: [Option<[u8; 256]>; CLASSES] = [None; CLASSES];
@@ -250,7 +247,7 @@ fn table() -> Box<[u8; ENTRIES]> {
     table
 }
 
-/// Whether what a prefix stands before is the same without it, but for its size.
+/// Whether the prefix leaves the layout of the following instruction unchanged.
 fn is_step(prefix: usize, next: u8) -> bool {
     match prefix {
         REPEAT_NOT | REPEAT => true,

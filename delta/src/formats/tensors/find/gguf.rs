@@ -1,4 +1,4 @@
-//! GGUF: magic, version, numbers of tensors and settings; the settings; the index; the tensors.
+//! Locates tensors in GGUF files: magic, version, tensor and metadata counts, metadata, tensor index, data.
 
 use std::io::Read;
 
@@ -7,9 +7,9 @@ use crate::access::ReadAt;
 use crate::codec::Section;
 use crate::formats::tensors::element::Element;
 
-/// Most settings; models have some dozens.
+/// Real models have a few dozen metadata entries.
 const SETTINGS_MAX: u64 = 1 << 16;
-/// Most lists within lists.
+/// Maximum array nesting.
 const DEPTH_MAX: u32 = 4;
 const ALIGNMENT: &[u8] = b"general.alignment";
 const ALIGNMENT_DEFAULT: u64 = 32;
@@ -47,7 +47,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
     Some(tensors)
 }
 
-/// One tensor, placed from where the data begin; none inside if it is of another type.
+/// Reads an index entry, whose offset is relative to the data. `Some(None)` for an unsupported type.
 fn entry(section: &mut Section<'_>) -> Option<Option<Tensor>> {
     let name = name(section)?;
     let dimensions = usize::try_from(u32(section)?).ok().filter(|count| *count <= DIMENSIONS_MAX)?;
@@ -81,14 +81,14 @@ fn pass_value(section: &mut Section<'_>, kind: u32, depth: u32) -> Option<()> {
             if let Some(bytes) = fixed_bytes(kind) {
                 return section.pass(bytes.checked_mul(count)?).ok();
             }
-            // Each takes bytes of the file: no count makes this long.
+            // Each item consumes input, so the file size bounds this loop.
             (0..count).try_for_each(|_| pass_value(section, kind, depth - 1))
         }
         _ => None,
     }
 }
 
-/// The size of a setting's type, if it has one.
+/// Size of a metadata value type, if fixed.
 fn fixed_bytes(kind: u32) -> Option<u64> {
     match kind {
         0 | 1 | 7 => Some(1),

@@ -1,7 +1,7 @@
-//! Where the tensors of a file are.
+//! Locates the tensors in a model file.
 //!
-//! A file that breaks a rule of its format has no tensors here: nothing is guessed, and nothing depends on a file's name.
-//! Only makers of deltas search. A delta says where its tensors are, so that an applier parses no model.
+//! A malformed file yields no tensors; nothing is guessed and the file name is ignored. Only the encoder runs this
+//! code. The delta records the tensor positions, so the applier never parses a model.
 
 mod gguf;
 mod numpy;
@@ -14,11 +14,9 @@ mod zip;
 use super::element::Element;
 use crate::access::ReadAt;
 
-/// Most tensors of a file; of one that has more, none are found.
+/// A file with more tensors is treated as having none.
 pub(crate) const TENSORS_MAX: usize = 1 << 16;
-/// Most bytes of a tensor's name.
 const NAME_BYTES_MAX: usize = 1 << 10;
-/// Most dimensions of a tensor.
 const DIMENSIONS_MAX: usize = 16;
 
 /// A tensor in a file.
@@ -27,11 +25,11 @@ pub(crate) struct Tensor {
     pub(crate) at: u64,
     pub(crate) bytes: u64,
     pub(crate) element: Element,
-    /// Empty if it has none.
+    /// Empty if unnamed.
     pub(crate) name: Vec<u8>,
 }
 
-/// The tensors of a file, in its order and without overlap; none if it is of no known format, or not wholly so.
+/// Returns non-overlapping tensors in file order. Empty if the format is unknown or the file is malformed.
 pub(crate) fn find(file: &dyn ReadAt) -> Vec<Tensor> {
     let mut start = [0; 8];
     if file.read_exact_at(&mut start, 0).is_err() {
@@ -49,7 +47,7 @@ pub(crate) fn find(file: &dyn ReadAt) -> Vec<Tensor> {
     found.and_then(|tensors| in_order(tensors, file.size())).unwrap_or_default()
 }
 
-/// Puts tensors in order, if all are whole and within the file and none overlap.
+/// None if any tensor overlaps another, exceeds the file or ends in the middle of an element.
 fn in_order(mut tensors: Vec<Tensor>, file_bytes: u64) -> Option<Vec<Tensor>> {
     tensors.retain(|tensor| tensor.bytes > 0);
     tensors.sort_by_key(|tensor| tensor.at);
@@ -63,7 +61,7 @@ fn in_order(mut tensors: Vec<Tensor>, file_bytes: u64) -> Option<Vec<Tensor>> {
     (end <= file_bytes && tensors.len() <= TENSORS_MAX).then_some(tensors)
 }
 
-/// Bytes that so many elements take.
+/// Size of a tensor with this shape. None on overflow.
 fn bytes_of(shape: &[u64], element: Element) -> Option<u64> {
     shape.iter().try_fold(element.bytes() as u64, |bytes, dimension| bytes.checked_mul(*dimension))
 }

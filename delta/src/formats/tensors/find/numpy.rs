@@ -1,4 +1,4 @@
-//! NumPy's .npy: magic, version, a head that is a Python dictionary, the elements.
+//! Locates the array in NumPy .npy files: magic, version, a Python dictionary as header, data.
 
 use std::ops::Range;
 
@@ -6,10 +6,10 @@ use super::{Tensor, bytes_of};
 use crate::access::{ReadAt, load};
 use crate::formats::tensors::element::Element;
 
-/// Most bytes of the head; those of arrays of numbers have 118.
+/// Numeric arrays typically have a 118-byte header.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 
-/// The array in a stretch of the file.
+/// Parses the .npy file that occupies `range`.
 pub(super) fn find(file: &dyn ReadAt, range: Range<u64>) -> Option<Tensor> {
     let mut start = [0; 12];
     file.read_exact_at(&mut start, range.start).ok()?;
@@ -40,7 +40,7 @@ pub(super) fn find(file: &dyn ReadAt, range: Range<u64>) -> Option<Tensor> {
     (at.checked_add(bytes)? == range.end).then_some(Tensor { at, bytes, element, name: Vec::new() })
 }
 
-/// What follows a key.
+/// The header text after `key`.
 fn value<'a>(head: &'a str, key: &str) -> Option<&'a str> {
     head.split_once(key).map(|(_, value)| value.trim_start())
 }

@@ -1,6 +1,5 @@
-//! ONNX: one message of protocol buffers, tensors deep inside.
-//!
-//! Followed are the fields that lead to tensors; others are passed over, whatever they are.
+//! Locates tensors in ONNX files, which are one nested protobuf message. Fields that cannot lead to a tensor are
+//! skipped.
 
 use std::io::Read;
 
@@ -11,9 +10,9 @@ use crate::formats::tensors::element::Element;
 
 /// The tag of the first field, the format's version.
 pub(super) const FIRST_BYTE: u8 = 0x08;
-/// Most messages within each other; graphs within graphs are rare.
+/// Maximum message nesting. Subgraphs are rare.
 const DEPTH_MAX: usize = 64;
-/// The highest field of the outermost message. Other files soon have a higher one.
+/// Highest field number accepted in the top-level message. This rejects other file types early.
 const MODEL_FIELDS: u64 = 31;
 
 /// The messages that lead to tensors.
@@ -27,7 +26,7 @@ enum Message {
 }
 
 impl Message {
-    /// What message a field of this one is.
+    /// The message type of a field, if it can lead to tensors.
     fn field(self, field: u64) -> Option<Self> {
         match (self, field) {
             (Self::Model, 7) | (Self::Attribute, 6 | 11) => Some(Self::Graph),
@@ -39,11 +38,11 @@ impl Message {
     }
 }
 
-/// What is known so far of the tensor being read.
+/// The fields read so far of the current tensor.
 #[derive(Default)]
 struct Found {
     element: Option<Element>,
-    /// Where its data are, and how many bytes; in raw bytes, or as packed floats.
+    /// Offset and length of the data, stored as raw bytes or as packed floats.
     raw: Option<(u64, u64)>,
     floats: Option<(u64, u64)>,
     name: Vec<u8>,
@@ -72,7 +71,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
     Some(tensors)
 }
 
-/// Reads one field, or only its head if a message follows that is of interest: that message and its end.
+/// Reads one field. For a relevant nested message, reads only the header and returns its type and end offset.
 fn field(
     section: &mut Section<'_>,
     message: Message,
@@ -119,7 +118,7 @@ fn field(
 }
 
 impl Found {
-    /// The tensor, if its elements are of a type of interest and of a whole number.
+    /// None unless the data is a whole number of elements of a supported type.
     fn tensor(self) -> Option<Tensor> {
         let element = self.element?;
         let floats = self.floats.filter(|_| element == Element::F32);

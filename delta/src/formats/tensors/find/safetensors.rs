@@ -1,4 +1,4 @@
-//! Safetensors: a size in eight bytes, an index in JSON, the tensors.
+//! Locates tensors in safetensors files: an eight-byte length, a JSON index, data.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{Tensor, bytes_of};
 use crate::access::{ReadAt, load};
 use crate::formats::tensors::element::Element;
 
-/// Most bytes of the index. The format allows 100 MB; the largest models have some 100 kB.
+/// The format allows 100 MB, but the largest models need on the order of 100 kB.
 const INDEX_BYTES_MAX: u64 = 16 << 20;
 
 /// An entry of the index. `__metadata__` has none of these fields.

@@ -1,3 +1,5 @@
+//! Tests tensor discovery on a small file of each format.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -19,7 +21,7 @@ fn safetensors_file() -> (Vec<u8>, Vec<Tensor>) {
     (file, vec![tensor("b", at + 8, 24, Element::F32), tensor("a", at + 32, 8, Element::Bf16)])
 }
 
-/// A field of protocol buffers that holds bytes.
+/// A length-delimited protobuf field.
 fn message(field: u8, bytes: &[u8]) -> Vec<u8> {
     let length = u8::try_from(bytes.len()).unwrap();
     assert!(length < 0x80);
@@ -76,7 +78,7 @@ fn numpy_file() -> (Vec<u8>, Vec<Tensor>) {
     (file, vec![tensor("", at, 24, Element::F64)])
 }
 
-/// An archive of members stored as they are, and where each one's bytes are.
+/// Returns an uncompressed zip archive and each member's data offset.
 fn archive(members: &[(&str, &[u8])]) -> (Vec<u8>, Vec<u64>) {
     let (mut file, mut directory, mut places) = (Vec::new(), Vec::new(), Vec::new());
     for (name, bytes) in members {

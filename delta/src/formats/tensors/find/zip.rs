@@ -1,7 +1,7 @@
-//! Zip archives whose members are stored as they are: PyTorch's checkpoints, NumPy's .npz.
+//! Locates tensors in uncompressed zip members: PyTorch checkpoints and NumPy .npz files.
 //!
-//! A checkpoint's tensors are the members `NAME/data/NUMBER`; what their elements are, its pickle says, and is only
-//! looked at for the type that it names most. Of archives beyond 4 GiB nothing is found.
+//! A checkpoint's tensors are the members `NAME/data/NUMBER`. All are assumed to have the first storage type named in
+//! its pickle. Archives over 4 GiB are not supported.
 
 use super::{TENSORS_MAX, Tensor, numpy};
 use crate::access::{ReadAt, load};
@@ -12,7 +12,7 @@ const COMMENT_BYTES_MAX: u64 = 1 << 16;
 const DIRECTORY_BYTES_MAX: u64 = 16 << 20;
 const PICKLE_BYTES_MAX: u64 = 4 << 20;
 
-/// A stored member.
+/// An uncompressed member.
 struct Member<'a> {
     name: &'a [u8],
     at: u64,
@@ -36,13 +36,13 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
     Some(arrays.collect())
 }
 
-/// The members in the folder of tensors.
+/// The tensors in a checkpoint's data folder.
 fn checkpoint(members: &[Member<'_>], folder: &[u8], element: Element) -> Vec<Tensor> {
     let tensors = members.iter().filter_map(|member| {
         let number = member.name.strip_prefix(folder)?.strip_prefix(b"/")?;
         let whole =
             number.iter().all(u8::is_ascii_digit) && member.bytes.is_multiple_of(element.bytes() as u64);
-        // The checkpoint's own name is in the folder's: it may change.
+        // Leave the folder out of the name: it contains the checkpoint's name, which may change.
         whole.then(|| Tensor { at: member.at, bytes: member.bytes, element, name: number.to_vec() })
     });
     tensors.collect()
@@ -59,13 +59,13 @@ fn pickled_element(file: &dyn ReadAt, pickle: &Member<'_>) -> Option<Element> {
         (b"\nFloatStorage\n", Element::F32),
         (b"\nDoubleStorage\n", Element::F64),
     ];
-    // A type is named once, and by a number afterwards: the one that is named first is the one of the weights.
+    // Pickle spells out each type only once. Assume the first is that of the weights.
     let place = |name: &[u8]| pickle.windows(name.len()).position(|part| part == name);
     let placed = names.into_iter().filter_map(|(name, element)| Some((place(name)?, element)));
     placed.min_by_key(|(place, _)| *place).map(|(_, element)| element)
 }
 
-/// Loads the directory that the archive ends with.
+/// Loads the central directory.
 fn directory(file: &dyn ReadAt) -> Option<Vec<u8>> {
     let from = file.size().saturating_sub(END_BYTES + COMMENT_BYTES_MAX);
     let tail = load(file, from..file.size()).ok()?;
@@ -78,7 +78,7 @@ fn directory(file: &dyn ReadAt) -> Option<Vec<u8>> {
     load(file, at..ends).ok()
 }
 
-/// The members that are stored; the order is the directory's.
+/// The uncompressed members, in directory order.
 fn members<'a>(file: &dyn ReadAt, directory: &'a [u8]) -> Option<Vec<Member<'a>>> {
     let mut members = Vec::new();
     let mut rest = directory;
@@ -100,7 +100,7 @@ fn members<'a>(file: &dyn ReadAt, directory: &'a [u8]) -> Option<Vec<Member<'a>>
     Some(members)
 }
 
-/// Where a member's bytes begin, behind a head whose size may differ from what the directory says.
+/// Offset of a member's data. The local header's size may differ from that in the central directory.
 fn data_at(file: &dyn ReadAt, head_at: u64) -> Option<u64> {
     let mut head = [0; 30];
     file.read_exact_at(&mut head, head_at).ok()?;
