@@ -1,4 +1,4 @@
-//! A file made again from its plain form and its shells.
+//! Rebuilds a file from its plain form by recompressing its containers.
 
 use std::io::{self, Read};
 use std::vec;
@@ -7,28 +7,26 @@ use super::packer::Packer;
 use super::shells::{Chain, Shell};
 use crate::error::Reason;
 
-/// What is packed at a time.
+/// Bytes compressed per step.
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// Reads the file whose plain form a reader gives. Nothing is held but the encoders of the open shells, one on each
-/// depth, and their buffers.
+/// Streams the rebuilt file. Holds only one encoder and its buffers per nesting level.
 pub(crate) struct Closed<R> {
     plain: R,
-    /// The chains that are in work: the file's, then that of the shell in work in it, and so on.
+    /// The layouts in progress, outermost first.
     levels: Vec<Level>,
 }
 
-/// A chain in work.
+/// Progress through one layout.
 struct Level {
-    /// Bytes to be taken as they are before what comes next.
+    /// Bytes still to copy verbatim before `next`.
     raw: u64,
-    /// The next shell, after those bytes.
     next: Option<Shell>,
     rest: vec::IntoIter<Shell>,
     tail: u64,
-    /// Packs what the level below gives.
+    /// Compresses the output of the next inner level.
     packer: Option<Packer>,
-    /// What it has packed, and how much of that was given.
+    /// Pending output, of which `consumed` bytes have been returned.
     packed: Vec<u8>,
     given: usize,
     buffer: Vec<u8>,
@@ -50,7 +48,7 @@ impl Level {
         level
     }
 
-    /// Passes on to the next shell, or to the tail.
+    /// Moves to the next container, or to the tail.
     fn go_on(&mut self) {
         self.next = self.rest.next();
         self.raw = match &self.next {
@@ -61,12 +59,10 @@ impl Level {
 }
 
 impl<R: Read> Closed<R> {
-    /// Reads the file with these shells.
     pub(crate) fn new(chain: Chain, plain: R) -> Self {
         Self { plain, levels: vec![Level::new(chain)] }
     }
 
-    /// Reads from the chain at some depth.
     fn pull(&mut self, depth: usize, out: &mut [u8]) -> io::Result<usize> {
         if out.is_empty() {
             return Ok(0);
@@ -101,7 +97,7 @@ impl<R: Read> Closed<R> {
         }
     }
 
-    /// Packs some of what the level below gives.
+    /// Compresses one buffer of the next inner level's output.
     fn pack(&mut self, depth: usize) -> io::Result<()> {
         let mut buffer = std::mem::take(&mut self.levels[depth].buffer);
         buffer.resize(BUFFER_BYTES, 0);

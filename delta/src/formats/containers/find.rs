@@ -1,6 +1,6 @@
-//! Finds what is packed in a file, by its first bytes and by unpacking it.
+//! Scans a file for compressed streams by their magic bytes.
 //!
-//! Nothing is believed: a stretch counts only when it unpacks to its end and its check is right, where it has one.
+//! A candidate counts only if it decompresses completely and its checksum, if any, matches.
 
 use std::io::Read;
 use std::ops::Range;
@@ -12,40 +12,36 @@ use super::packer::Sum;
 use super::{DEPTH_MAX, SHELLS_MAX};
 use crate::formats::registry;
 
-/// A packed stretch, and what it holds.
 pub(crate) struct Found {
-    /// The packed bytes.
     pub(crate) packed: Range<usize>,
-    /// How they are packed, as far as unpacking must know.
+    /// Only the settings needed to decompress are accurate.
     pub(crate) method: Method,
-    /// What they hold.
     pub(crate) plain: Vec<u8>,
-    /// Packed stretches in that.
+    /// Streams nested in `plain`.
     pub(crate) inner: Vec<Found>,
-    /// Names the packed bytes.
+    /// Hash of the compressed bytes.
     pub(crate) digest: blake3::Hash,
 }
 
 impl Found {
-    /// Where the bytes end that the method makes.
+    /// The end of the stream, including its checksum trailer.
     pub(crate) fn end(&self) -> usize {
         self.packed.end + super::shells::check_bytes(self.method)
     }
 }
 
-/// Smaller stretches are left as they are.
+/// Smaller streams are not opened.
 const PACKED_BYTES_MIN: usize = 32;
-/// What holds more than so many times its packed size, and more than is harmless, is left as it is.
+/// Guards against bombs: a stream that expands by more than this factor, and beyond `HARMLESS_BYTES`, is not opened.
 const EXPANSION_MAX: usize = 250;
 const HARMLESS_BYTES: usize = 16 << 20;
 
-/// What may still be spent on one file.
+/// The remaining allowance for scanning one file.
 pub(crate) struct Budget {
     /// Bytes of plain form.
     plain: usize,
-    /// Bytes unpacked in vain.
+    /// Bytes decompressed for candidates that are then rejected.
     waste: usize,
-    /// Shells.
     shells: usize,
 }
 
@@ -56,7 +52,7 @@ impl Budget {
     }
 }
 
-/// Finds all packed stretches in some bytes, and in what they hold, down to a depth.
+/// Finds compressed streams recursively, down to `DEPTH_MAX`.
 pub(crate) fn find(bytes: &[u8], depth: usize, budget: &mut Budget) -> Vec<Found> {
     let starts = starts();
     let mut all = Vec::new();
@@ -85,7 +81,7 @@ pub(crate) fn find(bytes: &[u8], depth: usize, budget: &mut Budget) -> Vec<Found
     all
 }
 
-/// The first bytes of what can be unpacked, and of what must stay as it is.
+/// Marks the first bytes of supported streams, and of ELF files, which are skipped.
 fn starts() -> [bool; 256] {
     let mut starts = [false; 256];
     let embedded = registry::embedded_codecs().map(|(_, codec)| codec.first_byte());
@@ -95,7 +91,7 @@ fn starts() -> [bool; 256] {
     starts
 }
 
-/// What begins at a place: nothing, one packed stretch, or as many as an xz file has blocks.
+/// The streams starting at `at`: one per block for xz, otherwise at most one.
 fn candidates(bytes: &[u8], at: usize, budget: &mut Budget) -> Vec<Found> {
     let rest = &bytes[at..];
     let one = match rest[0] {
@@ -127,7 +123,6 @@ fn deflated(bytes: &[u8], start: usize, check: Check, budget: &mut Budget) -> Op
     found(bytes, start, packed.ok(), plain, Method::Deflate { habits, check }, budget)
 }
 
-/// The blocks of an xz file.
 fn blocks(bytes: &[u8], at: usize, budget: &mut Budget) -> Vec<Found> {
     let Some((mut start, check_bytes)) = headers::xz(&bytes[at..]).map(|(head, check)| (at + head, check))
     else {
@@ -145,7 +140,7 @@ fn blocks(bytes: &[u8], at: usize, budget: &mut Budget) -> Vec<Found> {
     all
 }
 
-/// What is packed otherwise than by deflate.
+/// Handles every method except deflate.
 fn other(bytes: &[u8], start: usize, method: Method, budget: &mut Budget) -> Option<Found> {
     if budget.waste == 0 {
         return None;
@@ -183,7 +178,7 @@ fn found(
     Some(Found { packed, method, plain, inner: Vec::new(), digest })
 }
 
-/// LZMA as far as unpacking must know.
+/// Settings for decompression; the preset is a placeholder.
 pub(crate) fn lzma(dictionary: u8, properties: u8) -> Lzma {
     Lzma { dictionary, properties, preset: 6 }
 }

@@ -1,8 +1,8 @@
-//! Containers as a [`Format`]: a body between plain forms.
+//! The [`Format`] for containers: a patch body between the plain forms of two files.
 //!
-//! The body, after its tag:
-//! two streams: the containers of the old and of the new file (`shells.rs`);
-//! windows, which make the new file's plain form of the old one's.
+//! After its tag, the body holds:
+//! - two streams: the container layouts of the old and the new file (`layout.rs`);
+//! - windows that turn the old plain form into the new one.
 
 use std::io::{self, Write};
 
@@ -15,13 +15,13 @@ use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, pump};
 use crate::limits::{CHAIN_BYTES_MAX, NUMBERS_WINDOW_LOG, OPENED_FILE_BYTES_MAX, PLAIN_BYTES_MAX};
 use crate::patch::{BodyApplier, BodyWriter, Seen};
 
-/// Most bytes of either plain form while a patch is made.
+/// Maximum size of either plain form while diffing.
 const OPENED_PLAIN_BYTES_MAX: u64 = 768 << 20;
 
-/// Telling of containers is cheap up to here, or up to this part of a body; beyond, the files are compared closed as well.
+/// If the layouts exceed both this size and 1/`LAYOUT_DIVISOR` of the body, the files are also diffed unopened.
 const TOLD_BYTES_SMALL: usize = 4 << 10;
 const TOLD_PART: usize = 64;
-/// So are small files with a tiny change: telling of containers may be most of its body.
+/// Small files with a tiny body are also diffed unopened, because the layouts may be most of it.
 const TINY_BODY_BYTES: usize = 1 << 10;
 const QUICKLY_COMPARED_BYTES: u64 = 4 << 20;
 
@@ -34,7 +34,7 @@ impl Format for Containers {
 }
 
 impl BodyCodec for Containers {
-    /// A body on what is in containers, if both files have some that can be opened and closed again.
+    /// Diffs the plain forms, if both files have containers that can be opened and reproduced.
     fn make(
         &self,
         old: &dyn ReadAt,
@@ -78,7 +78,6 @@ impl BodyCodec for Containers {
     }
 }
 
-/// What is made of opened containers.
 struct Opened {
     old: Chain,
     new: Chain,
@@ -119,7 +118,7 @@ impl BodyHeader for Opened {
 }
 
 impl Opened {
-    /// The most memory that unpacking the old file or packing the new one takes.
+    /// Peak memory for decompressing the old file or recompressing the new one.
     fn memory_bytes(&self) -> u64 {
         self.old.memory_bytes(Method::unpacking_bytes).max(self.new.memory_bytes(Method::packing_bytes))
     }
@@ -145,13 +144,12 @@ impl Opened {
     }
 }
 
-/// Reads the containers of a file.
 fn read_chain(section: &mut Section<'_>, delta: &dyn ReadAt) -> Result<(Chain, Stream), Reason> {
     let stream = Stream::locate(section, CHAIN_BYTES_MAX)?;
     let encoded = stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)?;
     let mut rest = &encoded[..];
     let chain = Chain::take(&mut rest)?;
-    if rest.is_empty() { Ok((chain, stream)) } else { Err(Reason::Malformed("bytes follow the containers")) }
+    if rest.is_empty() { Ok((chain, stream)) } else { Err(Reason::Malformed("trailing bytes after the container layout")) }
 }
 
 /// Counts containers by kind.

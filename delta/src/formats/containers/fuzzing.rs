@@ -1,4 +1,4 @@
-//! The fuzz entries and seeds for containers.
+//! Fuzz targets and seeds for containers.
 
 use std::io::{self, Read, Write};
 
@@ -6,48 +6,48 @@ use super::{Chain, Closed, Method, Options, open, unpack};
 use crate::access::{ReadAt, load};
 use crate::fuzzing::script::{NEW_BYTES_MAX, edit, sample, take, take_part};
 
-/// Most memory that shells may take: a caller asks before it follows them.
+/// Layouts that need more memory are skipped, as a real caller would reject them.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
-/// Containers in which anything may be wrong: what opens closes again to the same bytes.
+/// Checks that a damaged file, if it opens, is rebuilt to the same bytes.
 ///
 /// # Panics
-/// When it does not.
+/// If the round trip fails.
 pub fn containers(mut data: &[u8]) {
     let sample = sample(take(&mut data));
     let (mut old, mut new) = (sample.pair.old.clone(), sample.pair.new.clone());
     edit(&mut old, take_part(&mut data));
     edit(&mut new, data);
     let options = Options { plain_bytes_max: NEW_BYTES_MAX, memory_bytes_max: MEMORY_BYTES_MAX };
-    let opened = open(&old, &new, options).expect("what is opened can be held");
+    let opened = open(&old, &new, options).expect("plain forms can be buffered");
     let Some((opened_old, opened_new)) = opened else { return };
-    let all = |held: &dyn ReadAt| load(held, 0..held.size()).expect("what is held can be read");
+    let all = |held: &dyn ReadAt| load(held, 0..held.size()).expect("the buffer is readable");
     let mut told = Vec::new();
     opened_old.chain.put(&mut told);
     opened_new.chain.put(&mut told);
     let told = &mut &told[..];
-    let old_chain = Chain::take(told).expect("shells read back");
-    let new_chain = Chain::take(told).expect("shells read back");
+    let old_chain = Chain::take(told).expect("the layout decodes");
+    let new_chain = Chain::take(told).expect("the layout decodes");
     let mut plain = Vec::new();
-    unpack(&old, &old_chain, &mut plain).expect("what was opened opens again");
-    assert_eq!(plain, all(&opened_old.plain), "an old file opens to something else");
+    unpack(&old, &old_chain, &mut plain).expect("the old file decompresses");
+    assert_eq!(plain, all(&opened_old.plain), "the old plain form differs");
     let mut closed = Vec::new();
     let plain = all(&opened_new.plain);
     let mut reader = Closed::new(new_chain, &plain[..]);
-    reader.read_to_end(&mut closed).expect("what was opened closes");
-    assert_eq!(closed, new, "a new file closes to something else");
+    reader.read_to_end(&mut closed).expect("the new file recompresses");
+    assert_eq!(closed, new, "the rebuilt file differs");
 }
 
-/// Any bytes as the shells of a file that may have none: they are refused, or followed as far as it goes.
+/// Decodes arbitrary bytes as a container layout and applies it to a sample file.
 ///
 /// # Panics
-/// When shells do not read back as they were written.
+/// If a decoded layout does not round-trip.
 pub fn shells(mut data: &[u8]) {
     let sample = sample(take(&mut data));
     let Ok(chain) = Chain::take(&mut data) else { return };
     let mut told = Vec::new();
     chain.put(&mut told);
-    assert_eq!(Chain::take(&mut &told[..]).ok().as_ref(), Some(&chain), "shells do not read back");
+    assert_eq!(Chain::take(&mut &told[..]).ok().as_ref(), Some(&chain), "the layout does not round-trip");
     let of = |of: fn(Method) -> u64| chain.memory_bytes(of);
     if of(Method::unpacking_bytes).max(of(Method::packing_bytes)) > MEMORY_BYTES_MAX {
         return;
@@ -57,7 +57,7 @@ pub fn shells(mut data: &[u8]) {
     let _ = io::copy(&mut reader.take(NEW_BYTES_MAX), &mut io::sink());
 }
 
-/// Takes so many bytes and no more.
+/// Discards up to this many bytes, then fails.
 struct Room(u64);
 
 impl Write for Room {
@@ -71,14 +71,14 @@ impl Write for Room {
     }
 }
 
-/// The shells of a sample's old file, and what it holds.
+/// A seed: the layout of a sample's old file, then the start of its plain form.
 pub(crate) fn shells_seed(which: u8) -> Option<Vec<u8>> {
     let pair = &sample(which).pair;
     let options = Options { plain_bytes_max: 1 << 20, memory_bytes_max: 64 << 20 };
-    let (old, _) = open(&pair.old, &pair.new, options).expect("what is opened can be held")?;
+    let (old, _) = open(&pair.old, &pair.new, options).expect("plain forms can be buffered")?;
     let mut out = vec![which];
     old.chain.put(&mut out);
-    let plain = load(&old.plain, 0..old.plain.size().min(3000)).expect("what is held can be read");
+    let plain = load(&old.plain, 0..old.plain.size().min(3000)).expect("the buffer is readable");
     out.extend(plain);
     Some(out)
 }

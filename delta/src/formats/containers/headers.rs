@@ -1,4 +1,4 @@
-//! The heads of containers: what must be known to unpack what follows them.
+//! Parses container headers for the offsets and settings needed to decompress their streams.
 
 use super::find::lzma;
 use super::method::{Method, WINDOW_LOG_MAX, is_filter};
@@ -8,14 +8,14 @@ fn u16_at(bytes: &[u8], at: usize) -> Option<usize> {
     Some(usize::from(two[0]) | usize::from(two[1]) << 8)
 }
 
-/// A local file header of a zip archive whose entry is deflated; gives its size.
+/// The size of a zip local file header, if its entry is deflated.
 pub(super) fn zip(bytes: &[u8]) -> Option<usize> {
     let deflated = bytes.starts_with(b"PK\x03\x04") && u16_at(bytes, 8)? == 8;
     // Bit 0: encrypted.
     (deflated && u16_at(bytes, 6)? & 1 == 0).then_some(30 + u16_at(bytes, 26)? + u16_at(bytes, 28)?)
 }
 
-/// The head of a gzip member; gives its size.
+/// The size of a gzip member's header.
 pub(super) fn gzip(bytes: &[u8]) -> Option<usize> {
     let flags = *bytes.get(3)?;
     if !bytes.starts_with(&[0x1f, 0x8b, 8]) || flags & 0xe0 != 0 {
@@ -33,7 +33,7 @@ pub(super) fn gzip(bytes: &[u8]) -> Option<usize> {
     Some(size + if flags & 2 != 0 { 2 } else { 0 })
 }
 
-/// The head of a zlib stream with a window of 32 KiB and no dictionary; gives its size.
+/// The size of a zlib header, if it has a 32 KiB window and no dictionary.
 pub(super) fn zlib(bytes: &[u8]) -> Option<usize> {
     let flags = *bytes.get(1)?;
     (bytes[0] == 0x78 && (0x7800 + u16::from(flags)) % 31 == 0 && flags & 0x20 == 0).then_some(2)
@@ -58,7 +58,7 @@ pub(super) fn zstd(bytes: &[u8]) -> Option<Method> {
         let (count, more) = [(1, 0), (2, 256), (4, 0), (8, 0)][usize::from(flags >> 6)];
         bytes[..count].iter().rev().fold(0, |size, byte| size << 8 | u64::from(*byte)).checked_add(more)?
     } else {
-        // The upper five bits are a power of two, the lower three eighths of it.
+        // The upper five bits are the exponent; the lower three add eighths.
         let window = *bytes.get(5)?;
         (8 | u64::from(window & 7)) << (window >> 3) << 7
     };
@@ -71,7 +71,7 @@ pub(super) fn zstd(bytes: &[u8]) -> Option<Method> {
     })
 }
 
-/// The head of a `.lzma` file that does not tell its size; gives its own size and the method.
+/// The header size and method of a `.lzma` file that does not state its uncompressed size.
 pub(super) fn lzma_alone(bytes: &[u8]) -> Option<(usize, Method)> {
     let dictionary = u32::from_le_bytes(bytes.get(1..5)?.try_into().ok()?);
     let properties = *bytes.first()?;
@@ -85,7 +85,7 @@ fn power_of_two(dictionary: u64) -> Option<u8> {
     (12..=WINDOW_LOG_MAX).find(|log| dictionary <= 1 << log)
 }
 
-/// The head of an xz stream; gives its size and that of the check after each block.
+/// The sizes of an xz stream's header and of the checksum after each block.
 pub(super) fn xz(bytes: &[u8]) -> Option<(usize, usize)> {
     let check = usize::from(*bytes.get(7)?);
     if !bytes.starts_with(&[0xfd, b'7', b'z', b'X', b'Z', 0, 0]) || check > 15 {
@@ -94,8 +94,7 @@ pub(super) fn xz(bytes: &[u8]) -> Option<(usize, usize)> {
     Some((12, [0, 4, 4, 4, 8, 8, 8, 16, 16, 16, 32, 32, 32, 64, 64, 64][check]))
 }
 
-/// The head of a block of an xz stream; gives its size and the method. None too for the index, which follows the last
-/// block.
+/// The header size and method of an xz block. Also `None` at the index that follows the last block.
 pub(super) fn xz_block(bytes: &[u8]) -> Option<(usize, Method)> {
     let size = usize::from(*bytes.first().filter(|size| **size > 0)?) * 4 + 4;
     let head = bytes.get(..size)?;
@@ -108,7 +107,7 @@ pub(super) fn xz_block(bytes: &[u8]) -> Option<(usize, Method)> {
     }
     let mut filter = 0;
     if flags & 3 == 1 {
-        // A filter that begins at the block's start, and so has no properties.
+        // Only filters with start offset 0, which have no properties.
         filter = *head.get(at)?;
         if filter == 0 || !is_filter(filter) || head.get(at + 1)? != &0 {
             return None;
@@ -124,7 +123,7 @@ pub(super) fn xz_block(bytes: &[u8]) -> Option<(usize, Method)> {
     Some((size, Method::Lzma2 { filter, lzma: lzma(power_of_two(bytes_of_dictionary)?, properties) }))
 }
 
-/// The properties in the first LZMA chunk of LZMA2 data; usual ones when there is none.
+/// The properties of the first LZMA chunk in LZMA2 data, or the defaults if there is none.
 fn lzma2_properties(bytes: &[u8]) -> Option<u8> {
     let mut at = 0;
     loop {
@@ -134,15 +133,16 @@ fn lzma2_properties(bytes: &[u8]) -> Option<u8> {
         match *bytes.get(at)? {
             0 => return Some(0x5d),
             1 | 2 => at += 3 + size(at + 1)?,
-            // New properties: from 0xe0 on with a new dictionary, which an uncompressed chunk may have begun before.
+            // New properties. 0xe0 and above also reset the dictionary, which an earlier uncompressed chunk may have
+            // done instead.
             0xc0.. => return bytes.get(at + 5).copied().filter(|properties| *properties < 225),
             _ => return None,
         }
     }
 }
 
-/// The size of the ELF file of 64 bits that begins here, up to the end of its section headers. Nothing in an executable is
-/// opened: its addresses say where things are in it as it is.
+/// The size of a 64-bit ELF file, to the end of its section headers. Streams inside an executable are never opened,
+/// because that would invalidate its addresses.
 pub(super) fn elf(bytes: &[u8]) -> Option<usize> {
     if !bytes.starts_with(b"\x7fELF\x02\x01") {
         return None;

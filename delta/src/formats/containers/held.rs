@@ -1,43 +1,41 @@
-//! Bytes held packed: a plain form is several times as large as its container, and read only now and then.
+//! A compressed in-memory buffer for plain forms, which are several times larger than their files and rarely read.
 //!
-//! Whoever compares plain forms has copies of them in work; two more beside these would be most of what making a patch holds.
+//! The differ has its own working copies; two more uncompressed ones would dominate its memory use.
 
 use std::cell::RefCell;
 use std::io::{self, Write};
 
 use crate::access::ReadAt;
 
-/// What is packed and unpacked together.
+/// The unit of compression.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Blocks kept unpacked, each in the place that its number gives: 4 MiB.
+/// Size of the direct-mapped cache of decompressed blocks: 4 MiB.
 const KEPT: usize = 64;
-/// A level of zstd that unpacks about as quickly as bytes are copied.
+/// This zstd level decompresses at about the speed of a copy.
 const LEVEL: i32 = 1;
 
-/// Bytes written from their beginning to their end, then read from any place.
+/// Written sequentially, then read at any offset.
 #[derive(Debug)]
 pub(crate) struct Held {
     packed: Vec<Box<[u8]>>,
-    /// What follows the packed blocks: less than a block.
+    /// The last, incomplete block, uncompressed.
     rest: Vec<u8>,
     kept: RefCell<Vec<Kept>>,
 }
 
-/// A block as it is.
 #[derive(Clone, Debug, Default)]
 struct Kept {
-    /// Its number, plus one; zero while it holds nothing.
+    /// The block number plus one, or 0 if empty.
     name: usize,
     bytes: Vec<u8>,
 }
 
 impl Held {
-    /// Nothing yet.
     pub(crate) fn new() -> Self {
         Self { packed: Vec::new(), rest: Vec::new(), kept: RefCell::new(vec![Kept::default(); KEPT]) }
     }
 
-    /// Copies from a packed block, from a place in it on, as much as there is room for; says how much that was.
+    /// Copies as much of a block as fits, from offset `within`. Returns the byte count.
     fn copy(&self, number: usize, within: usize, out: &mut [u8]) -> io::Result<usize> {
         let packed = &self.packed[number];
         let count = (BLOCK_BYTES - within).min(out.len());

@@ -1,13 +1,13 @@
-//! How a stretch of bytes is packed, as far as one must know to unpack it and to pack it again.
+//! Compression methods, with the settings needed to decompress a stream and to reproduce it.
 //!
-//! | bytes | what |
+//! | bytes | meaning |
 //! |---|---|
-//! | 0, level, memory level, check | deflate; level: +16 when four bytes are looked up; check: 0 none follows, 1 Adler-32, 2 CRC-32 and size |
-//! | 1, filter, dictionary, properties, preset | LZMA2 as in xz; the filter's number there, or 0; the dictionary as a power of two; 9 × (5 × pb + lp) + lc; preset as of `xz`, +128 for `-e` |
-//! | 2, dictionary, properties, preset | LZMA as in `.lzma`, with an end mark |
+//! | 0, level, memory level, check | deflate; level +16 for four-byte hashing; check: 0 none, 1 Adler-32, 2 CRC-32 and size |
+//! | 1, filter, dictionary, properties, preset | LZMA2 as in xz; xz filter ID or 0; log2 of the dictionary; 9 × (5 × pb + lp) + lc; `xz` preset, +128 for `-e` |
+//! | 2, dictionary, properties, preset | LZMA as in `.lzma`, with an end marker |
 //! | 3, level | bzip2 |
-//! | 4, level, flags, window | a zstd frame; flags: bit 0 checksum, bit 1 size in its head; the window as a power of two |
-//! | tag from 5 on, parameter | a stream of another format (`formats/registry.rs`) |
+//! | 4, level, flags, window | a zstd frame; flags: bit 0 checksum, bit 1 size in the header; log2 of the window |
+//! | tag of 5 or more, parameter | a stream of another format (`formats/registry.rs`) |
 
 use std::io::{self, BufRead, Read};
 
@@ -21,39 +21,34 @@ use crate::error::Reason;
 use crate::formats::interface::EmbeddedCodec;
 use crate::formats::registry;
 
-/// Windows and dictionaries are never larger, as a power of two: what old containers may ask for.
+/// Log2 of the largest window or dictionary that a container may ask for.
 pub(crate) const WINDOW_LOG_MAX: u8 = 27;
 
-/// A kind of packing with all that decides what bytes it makes.
+/// A compressor and every setting that affects its output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Method {
-    /// A raw deflate stream, and what is known to follow it.
+    /// A raw deflate stream and its trailer.
     Deflate {
-        /// How its writer chose.
         habits: Habits,
-        /// What follows.
         check: Check,
     },
-    /// The packed part of a block of an xz file.
+    /// The payload of an xz block.
     Lzma2 {
-        /// The number of a filter before it, or 0.
+        /// The ID of the preceding filter, or 0.
         filter: u8,
-        /// How its writer chose.
         lzma: Lzma,
     },
-    /// The packed part of a `.lzma` file.
+    /// The payload of a `.lzma` file.
     Lzma(Lzma),
-    /// A bzip2 stream of a level from 1 to 9.
+    /// The level, 1 to 9.
     Bzip2(u8),
-    /// A zstd frame.
     Zstd {
         /// 1 to 22.
         level: u8,
-        /// Whether a checksum ends it.
         checksum: bool,
-        /// Whether its head tells its size.
+        /// Whether the frame header states the content size.
         sized: bool,
-        /// How much of what it holds must be in memory while it is unpacked, as a power of two.
+        /// Log2 of the window size.
         window: u8,
     },
     /// A stream of another format.
@@ -63,7 +58,7 @@ pub(crate) enum Method {
 /// Lower tags are compressors.
 const FIRST_EMBEDDED_TAG: u8 = 5;
 
-/// A stream of a format that this build has.
+/// A stream of another format that is enabled in this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Embedded {
     tag: u8,
@@ -71,7 +66,7 @@ pub(crate) struct Embedded {
 }
 
 impl Embedded {
-    /// The stream that starts here, if any does.
+    /// Recognises a stream at the start of `bytes`.
     pub(crate) fn detect(bytes: &[u8]) -> Option<Self> {
         registry::embedded_codecs()
             .find_map(|(tag, codec)| Some(Self { tag, parameter: codec.detect(bytes)? }))
@@ -82,10 +77,9 @@ impl Embedded {
     }
 }
 
-/// What follows a deflate stream and can be computed.
+/// The checksum that follows a deflate stream and can be recomputed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
-    /// Nothing that is known.
     None,
     /// As in zlib streams.
     Adler,
@@ -94,7 +88,6 @@ pub(crate) enum Check {
 }
 
 impl Check {
-    /// How many bytes.
     pub(crate) fn bytes(self) -> usize {
         match self {
             Self::None => 0,
@@ -104,10 +97,9 @@ impl Check {
     }
 }
 
-/// How LZMA data were made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Lzma {
-    /// The dictionary, as a power of two.
+    /// Log2 of the dictionary size.
     pub(crate) dictionary: u8,
     /// 9 × (5 × pb + lp) + lc.
     pub(crate) properties: u8,
@@ -115,7 +107,7 @@ pub(crate) struct Lzma {
     pub(crate) preset: u8,
 }
 
-/// Extreme presets.
+/// The preset flag for `xz -e`.
 pub(crate) const EXTREME: u8 = 128;
 
 impl Lzma {
@@ -128,7 +120,7 @@ impl Lzma {
         1 << self.dictionary
     }
 
-    /// Whether the search is by chains, which take half as much memory as trees.
+    /// Hash chains need half the memory of binary trees.
     fn by_chains(self) -> bool {
         self.preset <= 3
     }
@@ -136,7 +128,7 @@ impl Lzma {
     fn options(self) -> Result<LzmaOptions, Reason> {
         let extreme = if self.preset & EXTREME == 0 { 0 } else { PRESET_EXTREME };
         let preset = u32::from(self.preset & !EXTREME) | extreme;
-        let wrong = |_| Reason::Malformed("a container's LZMA preset");
+        let wrong = |_| Reason::Malformed("invalid LZMA preset in a container");
         let mut options = LzmaOptions::new_preset(preset).map_err(wrong)?;
         let lc = self.properties % 9;
         let lp = self.properties / 9 % 5;
@@ -151,7 +143,6 @@ impl Lzma {
 }
 
 impl Method {
-    /// Appends the method to bytes.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         match self {
             Self::Deflate { habits, check } => {
@@ -170,7 +161,7 @@ impl Method {
         }
     }
 
-    /// Its name for people.
+    /// The name shown to users.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Deflate { .. } => "deflate",
@@ -182,7 +173,7 @@ impl Method {
         }
     }
 
-    /// Takes a method off the bytes.
+    /// Decodes a method and advances `bytes` past it.
     pub(crate) fn take(bytes: &mut &[u8]) -> Result<Self, Reason> {
         if let [tag @ FIRST_EMBEDDED_TAG..=u8::MAX, parameter, ref rest @ ..] = **bytes {
             registry::embedded_codec(tag)?;
@@ -223,10 +214,10 @@ impl Method {
                 _ => return None,
             })
         };
-        method().ok_or(Reason::Malformed("a container's method is none"))
+        method().ok_or(Reason::Malformed("invalid container method"))
     }
 
-    /// The filters of LZMA data.
+    /// The liblzma filter chain. Fails for methods other than LZMA.
     pub(crate) fn filters(self) -> Result<Filters, Reason> {
         let mut filters = Filters::new();
         match self {
@@ -250,13 +241,13 @@ impl Method {
         Ok(filters)
     }
 
-    /// Unpacks what a reader gives, taking no more of it than the packed bytes.
+    /// A decoder that consumes nothing past the end of the stream.
     pub(crate) fn unpacked<'a>(self, packed: &'a mut dyn BufRead) -> Result<Box<dyn Read + 'a>, Reason> {
         Ok(match self {
             Self::Deflate { .. } => Box::new(DeflateDecoder::new(packed)),
             Self::Lzma2 { .. } | Self::Lzma(_) => {
                 let stream = Stream::new_raw_decoder(&self.filters()?)
-                    .map_err(|_| Reason::Malformed("a container's LZMA properties"))?;
+                    .map_err(|_| Reason::Malformed("invalid LZMA properties in a container"))?;
                 Box::new(XzDecoder::new_stream(packed, stream))
             }
             Self::Bzip2(_) => Box::new(BzDecoder::new(packed)),
@@ -265,7 +256,7 @@ impl Method {
         })
     }
 
-    /// The method with no more memory than unpacking so many bytes needs.
+    /// Shrinks the dictionary to what decompressing `plain_bytes` needs.
     pub(crate) fn for_unpacking(self, plain_bytes: u64) -> Self {
         let most = dictionary_for(plain_bytes);
         let small = |lzma: Lzma| Lzma { dictionary: lzma.dictionary.min(most), ..lzma };
@@ -276,16 +267,15 @@ impl Method {
         }
     }
 
-    /// Whether packing so many bytes costs in proportion to them: a delta may hold many small containers.
+    /// Whether the encoder's cost is proportionate to the input. A delta may hold many small containers.
     pub(crate) fn suits(self, plain_bytes: u64) -> bool {
         match self {
-            // Memory that LZMA does not use costs nothing: it is not even cleared.
+            // LZMA does not touch unused memory, so it costs nothing.
             Self::Zstd { sized: false, .. } => self.packing_bytes() <= (48 << 20) + plain_bytes * 64,
             _ => true,
         }
     }
 
-    /// Memory that unpacking takes.
     pub(crate) fn unpacking_bytes(self) -> u64 {
         match self {
             Self::Deflate { .. } => 256 << 10,
@@ -296,11 +286,10 @@ impl Method {
         }
     }
 
-    /// Memory that packing again takes.
     pub(crate) fn packing_bytes(self) -> u64 {
         match self {
             Self::Deflate { .. } => deflate::ENCODER_BYTES,
-            // Dictionary and half as much again, tables of hashes, a chain of 4 or a tree of 8 bytes for each byte.
+            // 1.5 times the dictionary, the hash tables, and 4 (chains) or 8 (trees) bytes per dictionary byte.
             Self::Lzma2 { lzma, .. } | Self::Lzma(lzma) => {
                 lzma.dictionary_bytes() * if lzma.by_chains() { 8 } else { 12 } + (2 << 20)
             }
@@ -318,17 +307,17 @@ impl Method {
     }
 }
 
-/// The smallest dictionary that holds so many bytes, if one does.
+/// Log2 of the smallest dictionary that holds `plain_bytes`, capped at `WINDOW_LOG_MAX`.
 pub(crate) fn dictionary_for(plain_bytes: u64) -> u8 {
     (16..WINDOW_LOG_MAX).find(|log| plain_bytes <= 1 << log).unwrap_or(WINDOW_LOG_MAX)
 }
 
-/// Whether a number names a filter of branches.
+/// Whether this is the ID of a branch (BCJ) filter, or 0 for none.
 pub(crate) fn is_filter(number: u8) -> bool {
     number == 0 || (4..=11).contains(&number)
 }
 
-/// Unpacks one zstd frame.
+/// Decodes a single frame.
 fn zstd_decoder<R: BufRead>(packed: R, window: u8) -> io::Result<zstd::stream::read::Decoder<'static, R>> {
     let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)?;
     decoder.window_log_max(window.into())?;

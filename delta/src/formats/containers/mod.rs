@@ -1,18 +1,16 @@
-//! Containers: shells around bytes that are packed.
+//! Deltas between files that contain compressed streams (containers).
 //!
-//! A wheel, a deb or a compressed kernel whose insides changed a little is packed to other bytes throughout, so that
-//! old and new have nothing in common. Here both are opened: what is packed in them is unpacked, and what is packed in
-//! that, and stands in the place of the packed bytes. That is the plain form; all other bytes stay as they are. The
-//! new file is packed again bit by bit from its plain form.
+//! A small change inside a wheel, a deb or a compressed kernel changes all of its compressed bytes. So we open both
+//! files: each stream is replaced, recursively, by its decompressed contents, and other bytes stay as they are. The
+//! result is the *plain form*. The new file is recompressed bit for bit from its plain form.
 //!
-//! - [`open`] finds what can be opened in two files, when a delta is made. It knows no formats of archives: it looks
-//!   for what begins like a packed stretch, and unpacks it. What stands in both files with the same packed bytes
-//!   stays closed: there is nothing to gain.
-//! - [`unpack`] writes the plain form of the old file, when a delta is followed.
-//! - [`Closed`] reads the new file from its plain form.
+//! - [`open`] finds the containers of two files when a delta is made. It scans for stream headers and parses no archive
+//!   formats. A stream that is identical in both files stays closed, as there is nothing to gain.
+//! - [`decompress`] writes the old file's plain form when a delta is applied.
+//! - [`RecompressingReader`] rebuilds the new file from its plain form.
 //!
-//! Both follow [`Chain`]s, which travel in the delta and may say anything: what they may cost in memory is known from
-//! them beforehand ([`Chain::memory_bytes`]), and what they make is compared by whoever asks for it.
+//! The last two use a [`ContainerLayout`] from the delta, which is untrusted. The caller checks its memory cost first
+//! ([`ContainerLayout::memory_bytes`]) and verifies the output.
 
 mod close;
 mod deflate;
@@ -41,9 +39,9 @@ use self::{
     unpack::unpack,
 };
 
-/// Containers in containers are opened this deep: a kernel module in a tar in a deb in an archive.
+/// Maximum nesting: enough for a kernel module in a tar in a deb in an archive.
 pub(crate) const DEPTH_MAX: usize = 4;
-/// Most packed stretches that are opened in one file: a squashfs of 16 GiB has so many.
+/// Maximum containers opened per file: enough for a 16 GiB squashfs.
 pub(crate) const SHELLS_MAX: usize = 1 << 17;
-/// Most bytes of notes for one file: they are in memory while it is made.
+/// Limit per file. The corrections stay in memory while it is rebuilt.
 pub(crate) const NOTES_BYTES_MAX: usize = 16 << 20;

@@ -1,4 +1,4 @@
-//! Opens an old and a new file, so that their insides can be compared.
+//! Chooses which containers of an old and a new file to open, and produces both plain forms and layouts.
 
 use std::collections::HashSet;
 use std::io::{self, Write};
@@ -11,28 +11,22 @@ use super::study::Student;
 use super::{NOTES_BYTES_MAX, deflate::Notes};
 use crate::access::ReadAt;
 
-/// What opening may cost.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
-    /// Most bytes of either plain form.
+    /// Maximum size of either plain form.
     pub(crate) plain_bytes_max: u64,
-    /// Most memory for packing again, or for unpacking, when the delta is followed.
+    /// Maximum memory for decompressing or recompressing when the delta is applied.
     pub(crate) memory_bytes_max: u64,
 }
 
-/// A file whose shells are open.
 #[derive(Debug)]
 pub(crate) struct Opened {
-    /// Its plain form.
     pub(crate) plain: Held,
-    /// Where its shells were.
     pub(crate) chain: Chain,
 }
 
-/// Opens what differs in two files. None when nothing can be opened in both.
-///
-/// # Errors
-/// When a plain form cannot be packed to be held.
+/// Opens the containers that differ between the files. `None` unless both have one that can be opened. Fails only if
+/// buffering a plain form does.
 pub(crate) fn open(old: &[u8], new: &[u8], options: Options) -> io::Result<Option<(Opened, Opened)>> {
     let mut old_found = find(old, 0, &mut Budget::new(old, options.plain_bytes_max));
     if old_found.is_empty() {
@@ -65,13 +59,13 @@ fn digests(found: &[Found]) -> HashSet<blake3::Hash> {
     all
 }
 
-/// Leaves closed what both files hold.
+/// Streams that occur in both files stay closed.
 fn close_same(found: &mut Vec<Found>, same: &HashSet<blake3::Hash>) {
     found.retain(|found| !same.contains(&found.digest));
     found.iter_mut().for_each(|found| close_same(&mut found.inner, same));
 }
 
-/// Keeps what can be made again exactly, and tells how.
+/// Keeps the streams that can be reproduced exactly and returns their layout.
 fn study(file: &[u8], found: &mut Vec<Found>, student: &mut Student, memory_bytes: u64) -> Chain {
     let mut chain = Chain::default();
     let mut after = 0;
@@ -88,7 +82,7 @@ fn study(file: &[u8], found: &mut Vec<Found>, student: &mut Student, memory_byte
     chain
 }
 
-/// Keeps what is packed in a way that is also opened in the new file, at the same depth.
+/// Keeps the old file's streams whose method is also opened in the new file at the same depth.
 fn keep(
     bytes: usize,
     found: &mut Vec<Found>,
@@ -124,14 +118,14 @@ fn note_kinds(chain: &Chain, depth: usize, kinds: &mut HashSet<(usize, u8)>) {
     }
 }
 
-/// The kind of a method, whatever its settings.
+/// Identifies the compressor, ignoring its settings.
 fn kind(method: Method) -> u8 {
     let mut bytes = Vec::new();
     method.put(&mut bytes);
     bytes[0]
 }
 
-/// Writes the plain form. What is written is let go at once.
+/// Writes the plain form, freeing each stream once it is written.
 fn flatten(file: &[u8], found: Vec<Found>, plain: &mut Held) -> io::Result<()> {
     let mut after = 0;
     for found in found {

@@ -1,4 +1,4 @@
-//! Packs plain bytes again, part by part.
+//! One streaming compressor interface over all container methods.
 
 use std::io::{self, Write};
 
@@ -13,22 +13,17 @@ use super::method::{Check, Method};
 use crate::error::Reason;
 use crate::formats::interface::EmbeddedEncoder;
 
-/// Takes plain bytes and gives packed ones.
 pub(crate) enum Packer {
-    /// With what follows the stream.
     Deflate(Box<Encoder>, Sum),
-    /// LZMA of either kind.
+    /// LZMA or LZMA2.
     Lzma(XzEncoder<Vec<u8>>),
-    /// bzip2.
     Bzip2(BzEncoder<Vec<u8>>),
-    /// zstd.
     Zstd(ZstdEncoder<'static, Vec<u8>>),
     /// A stream of another format.
     Embedded(Box<dyn EmbeddedEncoder>),
 }
 
 impl Packer {
-    /// For so many plain bytes.
     pub(crate) fn new(method: Method, notes: Notes, plain_bytes: u64) -> Result<Self, Reason> {
         if !method.suits(plain_bytes) {
             return Err(Reason::Malformed("a container takes too much memory for its size"));
@@ -36,12 +31,12 @@ impl Packer {
         Ok(match method {
             Method::Deflate { habits, check } => {
                 let bytes = u32::try_from(plain_bytes).ok().filter(|bytes| *bytes < 1 << 31);
-                let bytes = bytes.ok_or(Reason::Malformed("a deflate stream's size"))?;
+                let bytes = bytes.ok_or(Reason::Malformed("a deflate stream is too large"))?;
                 Self::Deflate(Box::new(Encoder::new(habits, notes, bytes)?), Sum::new(check))
             }
             Method::Lzma2 { .. } | Method::Lzma(_) => {
                 let stream = Stream::new_raw_encoder(&method.filters()?)
-                    .map_err(|_| Reason::Malformed("a container's LZMA properties"))?;
+                    .map_err(|_| Reason::Malformed("invalid LZMA properties in a container"))?;
                 Self::Lzma(XzEncoder::new_stream(Vec::new(), stream))
             }
             Method::Bzip2(level) => {
@@ -54,7 +49,7 @@ impl Packer {
         })
     }
 
-    /// Takes plain bytes, and appends the packed bytes that they decide.
+    /// Compresses `plain` and appends any output that is ready.
     pub(crate) fn feed(&mut self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Reason> {
         match self {
             Self::Deflate(encoder, sum) => {
@@ -68,7 +63,7 @@ impl Packer {
         }
     }
 
-    /// Appends the rest of the packed bytes.
+    /// Appends the remaining output.
     pub(crate) fn finish(self, out: &mut Vec<u8>) -> Result<(), Reason> {
         let rest = match self {
             Self::Deflate(mut encoder, sum) => {
@@ -104,11 +99,9 @@ fn zstd_encoder(
     Ok(encoder)
 }
 
-/// The check of a deflate stream.
+/// The running checksum for a deflate stream's trailer.
 pub(crate) enum Sum {
-    /// None.
     None,
-    /// The two sums of Adler-32.
     Adler(simd_adler32::Adler32),
     /// CRC-32 and size.
     Crc(Crc),
@@ -142,7 +135,7 @@ impl Sum {
         }
     }
 
-    /// The check of some bytes.
+    /// The encoded trailer for `plain`.
     pub(crate) fn of(check: Check, plain: &[u8]) -> Vec<u8> {
         let mut sum = Self::new(check);
         sum.feed(plain);

@@ -1,19 +1,20 @@
-//! Where a file is packed and how, in few bytes.
+//! The layout of a file's containers, and its encoding in a delta.
 //!
-//! A file is a chain of stretches: some as they are, some packed. What a packed stretch holds is such a chain again.
-//! Depth first, one column of LEB128 numbers for each thing told, so that like stands by like:
+//! A file alternates between verbatim and compressed ranges, and so do the contents of each compressed range.
+//! Containers are listed depth first, with one column of LEB128 numbers per attribute so that similar values are
+//! adjacent:
 //!
-//! | column | what |
+//! | numbers | meaning |
 //! |---|---|
-//! | 1 | shells; after how many of them the file's own chain has no more; bytes after the last of that chain |
-//! | methods | how many; each as in `method.rs` |
-//! | 1 each | method |
-//! | 1 each | shells directly inside |
-//! | 1 each | bytes between the stretch before, or the start of the chain, and this one |
-//! | 1 each | bytes after the last shell inside, or all that it holds |
-//! | 1 each with shells inside | size of what it holds |
-//! | 2 each by deflate | sizes of the notes on tokens and on blocks |
-//! | … | all notes on tokens, all notes on blocks |
+//! | 3 | count of all containers; count of top-level ones; bytes after the last top-level one |
+//! | methods | count, then each as in `method.rs` |
+//! | 1 each | method index |
+//! | 1 each | count of directly nested containers |
+//! | 1 each | bytes since the previous container, or since the start of the parent |
+//! | 1 each | bytes after the last nested container, or the whole contents if there is none |
+//! | 1 each with nested containers | size of the contents |
+//! | 2 each for deflate | sizes of the token and block corrections |
+//! | … | all token corrections, then all block corrections |
 
 use std::collections::BTreeMap;
 
@@ -23,39 +24,38 @@ use super::{DEPTH_MAX, NOTES_BYTES_MAX, SHELLS_MAX};
 use crate::error::Reason;
 use crate::numbers;
 
-/// A packed stretch.
+/// One compressed range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shell {
-    /// Bytes as they are between the stretch before and this one.
+    /// Verbatim bytes before this container, since the previous one.
     pub(crate) gap: u64,
-    /// How it is packed.
     pub(crate) method: Method,
-    /// What packing alone does not tell.
+    /// Empty unless the method is deflate.
     pub(crate) notes: Notes,
-    /// The size of what it holds, as packed.
+    /// Size of the contents, with nested containers still compressed.
     pub(crate) size: u64,
-    /// What it holds.
+    /// The layout of the contents.
     pub(crate) chain: Chain,
 }
 
-/// A file, or what a packed stretch holds.
+/// The containers in a file, or in another container's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Chain {
-    /// Packed stretches in order.
+    /// In file order.
     pub(crate) shells: Vec<Shell>,
-    /// Bytes as they are after the last.
+    /// Verbatim bytes after the last container.
     pub(crate) tail: u64,
 }
 
 impl Chain {
-    /// How many bytes it has with everything unpacked. None when it is beyond counting.
+    /// The size with everything decompressed. `None` on overflow.
     pub(crate) fn plain_bytes(&self) -> Option<u64> {
         self.shells.iter().try_fold(self.tail, |sum, shell| {
             sum.checked_add(shell.gap)?.checked_add(shell.chain.plain_bytes()?)
         })
     }
 
-    /// The most memory that is used at one time, where `of` tells what a method takes.
+    /// Peak memory, given the `cost` of each method.
     pub(crate) fn memory_bytes(&self, of: fn(Method) -> u64) -> u64 {
         let each = self.shells.iter().map(|shell| of(shell.method) + shell.chain.memory_bytes(of));
         each.max().unwrap_or(0)
@@ -68,7 +68,6 @@ impl Chain {
         }
     }
 
-    /// Appends the encoding.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let mut all = Vec::new();
         self.depth_first(&mut all);
@@ -98,7 +97,7 @@ impl Chain {
         all.iter().for_each(|shell| out.extend_from_slice(&shell.notes.blocks));
     }
 
-    /// Takes an encoding off the bytes.
+    /// Decodes an untrusted layout and advances `bytes` past it.
     pub(crate) fn take(bytes: &mut &[u8]) -> Result<Self, Reason> {
         let count = numbers::take_at_most(bytes, SHELLS_MAX as u64, "containers in a file")?;
         let outer = numbers::take_at_most(bytes, count, "containers in a file")?;
@@ -115,7 +114,7 @@ impl Chain {
         let mut shells = Vec::with_capacity(whole(count));
         for place in 0..whole(count) {
             let method =
-                *methods.get(whole(kind[place])).ok_or(Reason::Malformed("a container's method is none"))?;
+                *methods.get(whole(kind[place])).ok_or(Reason::Malformed("invalid container method"))?;
             let chain = Chain { shells: Vec::new(), tail: tails[place] };
             shells.push(Shell {
                 gap: gap[place],
@@ -132,16 +131,16 @@ impl Chain {
         let mut rest = shells.into_iter().zip(inner.into_iter().map(whole));
         let shells = nest(&mut rest, whole(outer), DEPTH_MAX)?;
         if rest.next().is_some() {
-            return Err(Reason::Malformed("containers are in no container"));
+            return Err(Reason::Malformed("a nested container has no parent"));
         }
         Ok(Self { shells, tail })
     }
 }
 
-/// Sizes beyond are never true, and sums of sizes below do not overflow.
+/// Larger than any real size, and small enough that sums cannot overflow.
 const SIZE_MAX: u64 = 1 << 40;
 
-/// A number that was found small.
+/// For numbers that have already been bounds-checked.
 fn whole(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
@@ -155,7 +154,7 @@ fn take_notes(shells: &mut [Shell], bytes: &mut &[u8]) -> Result<(), Reason> {
     let mut left = NOTES_BYTES_MAX as u64;
     let mut sizes = Vec::with_capacity(2 * noted());
     for _ in 0..2 * noted() {
-        let size = numbers::take_at_most(bytes, left, "bytes of notes on containers")?;
+        let size = numbers::take_at_most(bytes, left, "bytes of container corrections")?;
         left -= size;
         sizes.push(whole(size));
     }
@@ -175,14 +174,14 @@ fn take_notes(shells: &mut [Shell], bytes: &mut &[u8]) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Puts shells that come depth first into one another.
+/// Rebuilds the tree from a depth-first list of containers and their child counts.
 fn nest(
     rest: &mut impl Iterator<Item = (Shell, usize)>,
     count: usize,
     depth: usize,
 ) -> Result<Vec<Shell>, Reason> {
     if count > 0 && depth == 0 {
-        return Err(Reason::Malformed("containers are too deep in containers"));
+        return Err(Reason::Malformed("containers are nested too deeply"));
     }
     let mut shells = Vec::new();
     for _ in 0..count {
@@ -193,7 +192,7 @@ fn nest(
     Ok(shells)
 }
 
-/// How many bytes after a packed stretch belong to it.
+/// The size of the checksum that follows a stream.
 pub(crate) fn check_bytes(method: Method) -> usize {
     match method {
         Method::Deflate { check, .. } => check.bytes(),

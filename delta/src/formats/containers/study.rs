@@ -1,26 +1,26 @@
-//! Finds how a packed stretch is made again from what it holds.
+//! Infers the compressor settings that reproduce a stream exactly.
 
 use super::deflate::{self, Habits, Notes};
 use super::find::Found;
 use super::method::{EXTREME, Lzma, Method, dictionary_for};
 use super::packer::Packer;
 
-/// What is packed at a time while trying.
+/// Bytes compressed between comparisons with the original.
 const STEP_BYTES: usize = 128 << 10;
-/// Presets of xz that differ in more than the dictionary, the likeliest first.
+/// The xz presets that differ in more than dictionary size, most likely first.
 const PRESETS: [u8; 9] = [6, 6 | EXTREME, 5, 4, 3, 2, 1, 0, 5 | EXTREME];
-/// Levels of zstd, the likeliest first.
+/// zstd levels, most likely first.
 const LEVELS: [u8; 22] = [3, 19, 22, 10, 9, 6, 15, 12, 1, 2, 4, 5, 7, 8, 11, 13, 14, 16, 17, 18, 20, 21];
-/// Notes are at most this part of the packed bytes: beyond, packed bytes that change little travel cheaper as they are.
+/// Corrections may take a third of the compressed size. Beyond that, a stream that changes little is cheaper unopened.
 const NOTES_PART: usize = 3;
 
-/// What the last stretches were like: the next ones mostly are the same.
+/// Remembers the last settings that worked, because the next stream usually shares them.
 #[derive(Default)]
 pub(crate) struct Student {
     deflate: Option<Habits>,
     lzma: Option<Lzma>,
     zstd: Option<u8>,
-    /// Bytes of notes that may still be written.
+    /// Remaining budget in bytes.
     notes_left: usize,
 }
 
@@ -29,7 +29,7 @@ impl Student {
         Self { notes_left: notes_bytes_max, ..Self::default() }
     }
 
-    /// The method that makes the packed bytes exactly, and the notes that it needs, with so much memory.
+    /// Finds a method and corrections that reproduce the stream within `memory_bytes`.
     pub(crate) fn study(
         &mut self,
         packed: &[u8],
@@ -68,8 +68,8 @@ impl Student {
         }
     }
 
-    /// Ways to make LZMA data. A dictionary beyond the data mostly only costs memory, so a smaller one is tried first;
-    /// but it also makes the search a little different.
+    /// LZMA settings to try. A dictionary larger than the data usually just wastes memory, so a smaller one comes
+    /// first. The full size is tried too, because it changes the search slightly.
     fn presets(&self, lzma: Lzma, plain_bytes: usize) -> impl Iterator<Item = Lzma> + use<> {
         let dictionary = lzma.dictionary.min(dictionary_for(plain_bytes as u64));
         let last = self.lzma.filter(|last| last.properties == lzma.properties);
@@ -82,7 +82,7 @@ impl Student {
     }
 }
 
-/// Whether packing some bytes gives exactly those.
+/// Whether compressing `plain` gives exactly `compressed`.
 fn reproduces(method: Method, plain: &[u8], packed: &[u8]) -> bool {
     let Ok(mut packer) = Packer::new(method, Notes::default(), plain.len() as u64) else { return false };
     let mut out = Vec::new();

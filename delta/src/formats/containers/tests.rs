@@ -1,4 +1,4 @@
-//! Containers of several kinds, opened and closed.
+//! Round trips and limits for every kind of container.
 
 use std::io::{Read, Write};
 
@@ -72,7 +72,7 @@ fn zip(plain: &[u8], level: u32) -> Vec<u8> {
     out
 }
 
-/// Opens a pair, follows what was written down on it, and gives the two plain forms.
+/// Opens a pair, checks that the encoded layouts reproduce it, and returns both plain forms.
 fn round(old: &[u8], new: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let (opened_old, opened_new) = open(old, new, OPTIONS).unwrap()?;
     let all = |held: &dyn ReadAt| load(held, 0..held.size()).unwrap();
@@ -98,11 +98,11 @@ fn round(old: &[u8], new: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((old_plain, new_plain))
 }
 
-/// Whether a pair opens down to what both packed.
+/// Whether a pair made with `compress` opens down to the original text.
 fn opens(pack: impl Fn(&[u8]) -> Vec<u8>) -> bool {
     let (one, other) = (text(1, 60_000), text(2, 50_000));
     let around = |packed: Vec<u8>| [&b"before "[..], &packed, b" and after"].concat();
-    // The first part is enough: heads of blocks may stand between parts.
+    // Check only the start: block headers may interrupt the text.
     let holds = |all: &[u8], part: &[u8]| all.windows(8_000).any(|window| window == &part[..8_000]);
     let plain = round(&around(pack(&one)), &around(pack(&other)));
     plain.is_some_and(|(old, new)| holds(&old, &one) && holds(&new, &other))
@@ -141,7 +141,7 @@ fn bitcode_opens_wherever_it_is() {
     for plain in [old_plain, new_plain] {
         assert!(!plain.windows(4).any(|four| four == bitcode::MAGIC));
     }
-    // Beside nothing else it is a container too.
+    // A standalone module is a container too.
     assert!(round(&bitcode::samples::module(5), &module).is_some());
 }
 
@@ -219,7 +219,7 @@ fn nothing_in_an_executable_is_opened() {
         file.extend(gzip(&text(seed, 20_000), 6));
         file
     };
-    assert!(round(&after(old, 3), &after(new, 4)).is_some(), "what follows it is");
+    assert!(round(&after(old, 3), &after(new, 4)).is_some(), "a stream after the executable opens");
 }
 
 #[test]
@@ -289,7 +289,7 @@ proptest! {
     }
 }
 
-/// Follows shells that may say anything, as a careful caller does.
+/// Applies an untrusted layout after checking its cost, as a real caller does.
 fn follow(encoded: &[u8], old: &[u8]) {
     let Ok(chain) = Chain::take(&mut &encoded[..]) else { return };
     let is_small = |of| chain.memory_bytes(of) < 64 << 20;

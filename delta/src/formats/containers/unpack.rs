@@ -1,4 +1,4 @@
-//! The plain form of a file whose shells are known.
+//! Decompresses a file to its plain form, given its container layout.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
@@ -6,12 +6,9 @@ use super::shells::{Chain, check_bytes};
 use crate::access::ReadAt;
 use crate::error::Reason;
 
-/// What is read at a time.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Writes the plain form of a file: exactly as many bytes as the shells say.
-///
-/// Only one shell on each depth is open at a time, and nothing is held but their windows.
+/// Writes exactly as many bytes as the layout states. Holds only one decoder and its window per nesting level.
 pub(crate) fn unpack(
     file: &(impl ReadAt + ?Sized),
     chain: &Chain,
@@ -40,7 +37,7 @@ fn copy(source: &mut dyn BufRead, count: u64, out: &mut dyn Write) -> Result<(),
     while left > 0 {
         let ready = source.fill_buf().map_err(reason)?;
         if ready.is_empty() {
-            return Err(Reason::Malformed("a container holds less than it should"));
+            return Err(Reason::Malformed("a container is shorter than declared"));
         }
         let count = ready.len().min(usize::try_from(left).unwrap_or(usize::MAX));
         out.write_all(&ready[..count]).map_err(Reason::Write)?;
@@ -54,20 +51,20 @@ fn at_end(source: &mut dyn BufRead) -> Result<(), Reason> {
     if source.fill_buf().map_err(reason)?.is_empty() {
         Ok(())
     } else {
-        Err(Reason::Malformed("a container holds more than it should"))
+        Err(Reason::Malformed("a container is longer than declared"))
     }
 }
 
-/// Bytes that do not unpack are the fault of whoever said that they do; those that cannot be read are the disk's.
+/// Blames read errors on the old file and decompression errors on the delta.
 fn reason(error: io::Error) -> Reason {
     if error.get_ref().is_some_and(<dyn std::error::Error + Send + Sync>::is::<Unreadable>) {
         Reason::from_old(error)
     } else {
-        Reason::Malformed("a container does not open")
+        Reason::Malformed("a container fails to decompress")
     }
 }
 
-/// A file from its start to its end.
+/// Adapts [`ReadAt`] to [`Read`].
 struct Sequence<'a, F: ?Sized> {
     file: &'a F,
     at: u64,

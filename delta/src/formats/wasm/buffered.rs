@@ -1,36 +1,33 @@
-//! A reader with some bytes at hand. What is read from it while bytes are at hand cannot fail for any other reason than
-//! that they end.
+//! A buffered reader for the parser. Reads return `None` when the bytes run out; I/O errors are stored for later.
 
 use std::io::{self, Read};
 
-/// So many bytes are at hand after [`Buffered::more`], unless the source ends. No instruction without a list, and no
-/// step of a list, is longer.
+/// Bytes buffered after [`LookaheadReader::refill`], unless the source ends. Enough for any list item, or any
+/// instruction without a list.
 pub(super) const AT_HAND_BYTES: usize = 64;
-/// A good piece to read a long source in.
+/// The read size for long sources.
 pub(super) const PIECE_BYTES: usize = 64 << 10;
 
-/// A source and the bytes read from it in advance.
 pub(super) struct Buffered<R> {
     source: R,
     bytes: Vec<u8>,
-    /// How much is read at a time.
     piece: usize,
-    /// The next byte.
+    /// Index of the next byte.
     at: usize,
-    /// Where the bytes end that may be taken.
+    /// End of the available bytes: the fence, or else `filled`.
     end: usize,
-    /// Where the bytes end that were read.
+    /// End of the buffered bytes.
     filled: usize,
-    /// How many bytes were dropped from the front.
+    /// Source position of the start of the buffer.
     dropped: u64,
-    /// Whether only what is at hand may be taken, and it stays where it is.
+    /// While set, the buffer is neither refilled nor moved.
     fenced: bool,
     ended: bool,
     failure: Option<io::Error>,
 }
 
 impl<R: Read> Buffered<R> {
-    /// A source whose first byte has this position, read in pieces of some size.
+    /// `position` is that of the source's first byte.
     pub(super) fn new(source: R, position: u64, piece: usize) -> Self {
         Self {
             source,
@@ -46,23 +43,23 @@ impl<R: Read> Buffered<R> {
         }
     }
 
-    /// Goes on with another source.
+    /// Switches to another source, reusing the buffer.
     pub(super) fn restart(&mut self, source: R, position: u64) {
         let bytes = std::mem::take(&mut self.bytes);
         *self = Self { bytes, ..Self::new(source, position, self.piece) };
     }
 
-    /// Where the next byte is in the source.
+    /// Source position of the next byte.
     pub(super) fn position(&self) -> u64 {
         self.dropped + self.at as u64
     }
 
-    /// Why no more bytes came, if it was not the end.
+    /// The I/O error that ended reading, if any.
     pub(super) fn take_failure(&mut self) -> Option<io::Error> {
         self.failure.take()
     }
 
-    /// Reads on, unless enough is at hand.
+    /// Tops the buffer up to at least `LOOKAHEAD_BYTES`.
     #[inline]
     pub(super) fn more(&mut self) {
         if self.filled - self.at < AT_HAND_BYTES && !self.ended && !self.fenced {
@@ -70,7 +67,7 @@ impl<R: Read> Buffered<R> {
         }
     }
 
-    /// Whether so many bytes are at hand, after reading on if need be.
+    /// Whether `bytes` are available, after refilling if necessary.
     pub(super) fn has(&mut self, bytes: usize) -> bool {
         if self.filled - self.at < bytes && !self.ended && !self.fenced {
             self.fill(bytes);
@@ -102,13 +99,13 @@ impl<R: Read> Buffered<R> {
         self.end = self.filled;
     }
 
-    /// Lets no more than the next `bytes` be taken, which must be at hand.
+    /// Restricts reading to the next `bytes`, which must be buffered.
     pub(super) fn fence(&mut self, bytes: usize) {
         self.end = self.filled.min(self.at + bytes);
         self.fenced = true;
     }
 
-    /// Lifts the fence; false if there were bytes left before it.
+    /// Returns false if unread bytes remained before the fence.
     pub(super) fn lift_fence(&mut self) -> bool {
         let reached = self.at == self.end;
         self.end = self.filled;
@@ -116,18 +113,17 @@ impl<R: Read> Buffered<R> {
         reached
     }
 
-    /// Goes back by bytes that were taken since the last time that any were read.
+    /// Cannot go back past the last refill.
     pub(super) fn back(&mut self, bytes: usize) {
         self.at = self.at.saturating_sub(bytes);
     }
 
-    /// The bytes that may be taken without reading on.
+    /// The bytes available without a refill.
     #[inline]
     pub(super) fn rest(&self) -> &[u8] {
         self.bytes.get(self.at..self.end).unwrap_or_default()
     }
 
-    /// The next byte.
     #[inline]
     pub(super) fn byte(&mut self) -> Option<u8> {
         let byte = *self.rest().first()?;
@@ -135,7 +131,6 @@ impl<R: Read> Buffered<R> {
         Some(byte)
     }
 
-    /// The next few bytes.
     #[inline]
     pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let found = *self.rest().first_chunk::<N>()?;
@@ -143,7 +138,7 @@ impl<R: Read> Buffered<R> {
         Some(found)
     }
 
-    /// As many of the next bytes as are at hand, but not more than `bytes`; none only at the end.
+    /// Consumes up to `bytes` buffered bytes. `None` at the end.
     pub(super) fn some(&mut self, bytes: usize) -> Option<&[u8]> {
         self.more();
         let taken = bytes.min(self.end - self.at);
@@ -152,7 +147,7 @@ impl<R: Read> Buffered<R> {
         (taken > 0).then(|| self.bytes.get(at..at + taken).unwrap_or_default())
     }
 
-    /// Moves on over bytes seen in [`Self::rest`].
+    /// Consumes bytes from [`Self::rest`].
     #[inline]
     pub(super) fn skip(&mut self, bytes: usize) {
         self.at = self.end.min(self.at + bytes);

@@ -1,8 +1,8 @@
-//! WebAssembly as a [`Format`]: a body between wide forms, whose indices are predicted.
+//! The [`Format`] for WebAssembly: a patch body between two wide forms, with predicted indices.
 //!
-//! The body, after its tag:
-//! number: size of the new module's wide form;
-//! windows, which make it of the old one's.
+//! After its tag, the body holds:
+//! - a number: the size of the new wide form;
+//! - windows that turn the old wide form into the new one.
 
 use std::io::{self, Write};
 use std::rc::Rc;
@@ -28,7 +28,7 @@ impl Format for Wasm {
 }
 
 impl BodyCodec for Wasm {
-    /// A body on the wide forms of two WebAssembly modules, if the files are such.
+    /// Diffs the wide forms, if both files are WebAssembly modules.
     fn make(
         &self,
         old: &dyn ReadAt,
@@ -85,22 +85,22 @@ impl BodyHeader for ModuleSizes {
     }
 }
 
-/// Writes the wide form of the old module to scratch space. That it is a module was known when the patch was made.
+/// Writes the old module's wide form to scratch space. It parsed when the patch was made, so it must parse now.
 fn widen_old(old: &dyn ReadAt, scratch: &dyn Scratch) -> Result<(Box<dyn ScratchFile>, Map), Reason> {
     let mut wide = scratch.file().map_err(Reason::Write)?;
-    // It reads and writes in large pieces.
+    // `widen` does its own buffering.
     let widened =
         super::widen(&mut Reading::new(old), old.size(), &mut *wide).map_err(|error| match error {
             NotWasm::Write(error) => Reason::Write(error),
             NotWasm::Read(error) => Reason::from_old(error),
-            _ => Reason::Malformed("the old file is no module, and it was taken for one"),
+            _ => Reason::Malformed("the old file is not a WebAssembly module"),
         })?;
     wide.flush().map_err(Reason::Write)?;
     Ok((wide, widened.map))
 }
 
 impl FieldPredictor for Map {
-    /// Finds the regions of modules: first as they are, then with the numbers of the old one as most of them became.
+    /// Matches the modules as they are, then again with the old one's references rewritten to their likely new values.
     fn find_regions<'a>(
         &self,
         pair: &Pair<'a>,
@@ -136,7 +136,7 @@ impl FieldPredictor for Map {
         told: Option<&[u8]>,
         _: &Rc<[Region]>,
     ) -> Result<Rebuilder<'a>, Reason> {
-        let mut rest = told.ok_or(Reason::Malformed("it does not say how a module's numbers moved"))?;
+        let mut rest = told.ok_or(Reason::Malformed("a module's renumbering hints are missing"))?;
         let hints = Hints::decode(&mut rest)?;
         let indices = Indices::new(Index::new(old, self), windows.old.start, hints);
         Ok(Rebuilder::with_model(indices))

@@ -1,10 +1,10 @@
-//! How numbers moved, as it travels.
+//! Encodes the hints in a patch that describe how a module's indices and addresses shifted.
 //!
-//! | bytes | what |
+//! | encoding | meaning |
 //! |---|---|
-//! | numbers | which values a word of data has if it may be an address: the first, and how many |
-//! | number | for each of six spaces: how many pieces, then each: |
-//! | number, signed number | how far after the last it begins; by how much more it shifts |
+//! | 2 numbers | start and length of the range of data word values that may be addresses |
+//! | number | for each of the six spaces: the count of runs, each encoded as below |
+//! | number, signed number | the run's start and shift, each relative to the previous run |
 
 use std::ops::Range;
 
@@ -12,10 +12,9 @@ use super::spaces::{Moves, Piece, SPACES};
 use crate::error::Reason;
 use crate::numbers;
 
-/// Most pieces of one space.
+/// Maximum runs per space.
 pub(super) const PIECES_MAX: usize = 1 << 16;
 
-/// What the maker of a patch tells of how numbers moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hints {
     pub(super) moves: [Moves; SPACES],
@@ -23,7 +22,6 @@ pub(crate) struct Hints {
 }
 
 impl Hints {
-    /// Appends them to a patch.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         numbers::put(out, u64::from(self.words.start));
         numbers::put(out, u64::from(self.words.end.saturating_sub(self.words.start)));
@@ -38,22 +36,22 @@ impl Hints {
         }
     }
 
-    /// Takes them off the bytes of a patch.
+    /// Decodes untrusted hints and advances `bytes` past them.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Result<Self, Reason> {
         let short = |bytes: &mut &[u8], most: u32| {
-            let number = numbers::take_at_most(bytes, u64::from(most), "a number of a module")?;
+            let number = numbers::take_at_most(bytes, u64::from(most), "units in a module's renumbering hint")?;
             Ok::<_, Reason>(u32::try_from(number).unwrap_or(most))
         };
         let start = short(bytes, u32::MAX)?;
         let count = short(bytes, u32::MAX - start)?;
         let mut hints = Self { words: start..start + count, ..Self::default() };
         for moves in &mut hints.moves {
-            let pieces = numbers::take_at_most(bytes, PIECES_MAX as u64, "pieces of a module's moves")?;
+            let pieces = numbers::take_at_most(bytes, PIECES_MAX as u64, "runs in a module's renumbering hints")?;
             let (mut from, mut shift) = (0, 0_u32);
             for _ in 0..pieces {
                 from += short(bytes, u32::MAX - from)?;
                 let more = i32::try_from(numbers::take_signed(bytes)?);
-                let more = more.map_err(|_| Reason::Malformed("a module's numbers move too far"))?;
+                let more = more.map_err(|_| Reason::Malformed("a module's index shift is out of range"))?;
                 shift = shift.wrapping_add(more.cast_unsigned());
                 moves.pieces.push(Piece { from, shift });
             }

@@ -1,4 +1,4 @@
-//! Where the fields of a wide form are, a block at a time: as noted when it was made, or found by reading it again.
+//! Locates the fields of a wide form block by block, from the field cache or by parsing the block again.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -11,36 +11,34 @@ use super::tape::Kind;
 use crate::access::ReadAt;
 use crate::limits::NOTES_BYTES_MAX;
 
-/// A block has at least so many bytes.
+/// Minimum block size.
 const BLOCK_BYTES: u64 = 2 << 10;
-/// A form has about so many blocks at most; those of larger forms are larger.
+/// Approximate maximum block count; larger forms get larger blocks.
 const BLOCKS: u64 = 1 << 16;
 const PIECE_BYTES: usize = 16 << 10;
 
-/// A field, and the body that it is in.
+/// A predictable field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reference {
     pub(super) at: u64,
     pub(super) bytes: u8,
     pub(super) kind: Kind,
-    /// A number that no other body has.
+    /// Identifies the enclosing function body.
     pub(super) body: u32,
 }
 
-/// Where reading can begin.
+/// The parser state at the start of a block.
 #[derive(Clone, Copy, Debug)]
 struct Beginning {
     at: u64,
     module: Module,
-    /// The opcode before it.
     before: u8,
-    /// Where the notes of the block begin.
+    /// Offset of the block's entries in the field cache.
     notes: usize,
-    /// Whether its fields are noted.
     is_noted: bool,
 }
 
-/// The places of a wide form where reading can begin, found while it is made.
+/// The checkpoints and cached fields of a wide form, recorded while widening.
 #[derive(Debug)]
 pub(crate) struct Map {
     beginnings: Vec<Beginning>,
@@ -51,24 +49,23 @@ pub(crate) struct Map {
 }
 
 impl Map {
-    /// For a module of so many bytes.
+    /// `bytes` is the module's size.
     pub(super) fn new(bytes: u64) -> Self {
         Self::with_stride(BLOCK_BYTES.max(bytes / BLOCKS), NOTES_BYTES_MAX)
     }
 
-    /// With blocks of at least so many bytes, and room for notes of so many.
+    /// `stride` is the minimum block size.
     pub(super) fn with_stride(stride: u64, notes_bytes: usize) -> Self {
         let first = Beginning { at: 0, module: Module::new(), before: 0, notes: 0, is_noted: false };
         Self { beginnings: vec![first], notes: Notes::new(notes_bytes), stride, end: 0, data_end: 0 }
     }
 
-    /// What is noted of the block in work.
     #[inline]
     pub(super) fn notes(&mut self) -> &mut Notes {
         &mut self.notes
     }
 
-    /// The form was written up to some place, and the last instruction had this opcode. Returns whether a block begins there.
+    /// Starts a new block at `at` if the current one is full. Returns whether it did.
     #[inline]
     pub(super) fn pass(&mut self, at: u64, module: &Module, before: u8) -> bool {
         let is_due = self.beginnings.last().is_none_or(|last| at >= last.at + self.stride);
@@ -87,7 +84,7 @@ impl Map {
         }
     }
 
-    /// What was written after some place was taken back, and so are the notes of it.
+    /// Discards the checkpoints and cached fields after `at`.
     pub(super) fn roll_back(&mut self, at: u64, taken: notes::Taken) {
         let ended = self.beginnings.len();
         while self.beginnings.len() > 1 && self.beginnings.last().is_some_and(|last| last.at > at) {
@@ -99,13 +96,13 @@ impl Map {
         }
     }
 
-    /// The form ends. The data ends in memory at some address, or before.
+    /// Ends the form at `at`. `data_end` is an upper bound on the memory addresses of the data.
     pub(super) fn end(&mut self, at: u64, data_end: u64) {
         self.end_block();
         (self.end, self.data_end) = (at, data_end);
     }
 
-    /// The same without notes.
+    /// Forces every block to be parsed again.
     #[cfg(test)]
     pub(super) fn without_notes(mut self) -> Self {
         self.beginnings.iter_mut().for_each(|beginning| beginning.is_noted = false);
@@ -113,7 +110,7 @@ impl Map {
     }
 }
 
-/// A wide form whose fields can be found.
+/// Looks up the fields in any range of a wide form.
 pub(crate) struct Index<'a> {
     wide: &'a dyn ReadAt,
     map: &'a Map,
@@ -125,32 +122,33 @@ pub(crate) struct Index<'a> {
 }
 
 impl<'a> Index<'a> {
-    /// The form must be the one that the map is of.
+    /// `map` must have been built for `wide`.
     pub(crate) fn new(wide: &'a dyn ReadAt, map: &'a Map) -> Self {
         let source = Buffered::new(From { wide, at: 0 }, 0, PIECE_BYTES);
         let reading = Reading::new(source, Finding::default());
         Self { wide, map, reading, block: usize::MAX, budget: u64::MAX }
     }
 
-    /// Where the data ends in memory, or more than that.
+    /// An upper bound on the memory addresses of the data.
     pub(super) fn data_end(&self) -> u64 {
         self.map.data_end
     }
 
-    /// From now on, reads no more than some multiple of the form; regions that leap about without end find nothing then.
+    /// Caps further reading at a multiple of the form's size, to bound the work for regions that jump around. Past the
+    /// cap, no fields are found.
     pub(super) fn limit_reading(&mut self) {
         const TIMES: u64 = 16;
         const BYTES: u64 = 64 << 20;
         self.budget = self.map.end.saturating_mul(TIMES).saturating_add(BYTES);
     }
 
-    /// Words of data are only of interest if their value is in this range.
+    /// Only data words with a value in this range count as references.
     pub(super) fn set_words(&mut self, words: Range<u32>) {
         self.reading.listener.words = words;
         self.block = usize::MAX;
     }
 
-    /// Visits the references that lie wholly within a stretch, in order.
+    /// Visits the references that lie entirely within `range`, in order.
     pub(super) fn visit(&mut self, stretch: Range<u64>, mut visit: impl FnMut(&Reference)) -> io::Result<()> {
         let mut block =
             self.map.beginnings.partition_point(|begin| begin.at <= stretch.start).saturating_sub(1);
@@ -171,7 +169,7 @@ impl<'a> Index<'a> {
         Ok(())
     }
 
-    /// Reads a block; false if it is one too many.
+    /// Returns false if the block does not exist or the budget is spent.
     fn read(&mut self, block: usize) -> io::Result<bool> {
         if self.block == block {
             return Ok(true);
@@ -216,7 +214,7 @@ impl<'a> Index<'a> {
     }
 }
 
-/// What can be read, from some place on.
+/// Adapts [`ReadAt`] to [`Read`], starting at an offset.
 struct From<'a> {
     wide: &'a dyn ReadAt,
     at: u64,
@@ -232,7 +230,6 @@ impl Read for From<'_> {
     }
 }
 
-/// Collects references.
 #[derive(Default)]
 struct Finding {
     found: Vec<Reference>,

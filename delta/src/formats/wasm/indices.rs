@@ -1,4 +1,4 @@
-//! What the fields of a module become: predicted by how the numbers of their space moved, and by what was seen so far.
+//! Predicts the new values of a module's fields from the patch's hints and the values seen so far.
 
 use std::cell::RefCell;
 
@@ -10,9 +10,8 @@ use super::spaces::{SPACES, mask_of, space_of};
 use super::tape::Kind;
 use crate::models::{Field, Model, Piece, cut};
 
-/// Predicts the fields of a wide form.
 pub(crate) struct Indices<'a> {
-    /// Where the window begins in the form.
+    /// Offset of the window in the wide form.
     window_at: u64,
     index: RefCell<Index<'a>>,
     spaces: [Space; SPACES],
@@ -20,7 +19,6 @@ pub(crate) struct Indices<'a> {
 }
 
 impl<'a> Indices<'a> {
-    /// The fields of a window that begins at some place of a wide form, with what the maker of the patch told of them.
     pub(crate) fn new(mut index: Index<'a>, window_at: u64, hints: Hints) -> Self {
         index.set_words(hints.words);
         index.limit_reading();
@@ -37,7 +35,7 @@ impl Model for Indices<'_> {
         let old = piece.range();
         let window_at = self.window_at;
         let old = window_at + u64::from(old.start)..window_at + u64::from(old.end);
-        // A form that cannot be read again has no fields; its digest will tell.
+        // A read error yields no fields; the digest check catches the wrong result.
         _ = self.index.borrow_mut().visit(old, |reference| {
             let at = u32::try_from(reference.at - window_at).unwrap_or(u32::MAX);
             let name = u64::from(reference.body) << 8 | u64::from(reference.kind as u8);

@@ -1,16 +1,16 @@
-//! Which immediates an instruction has: WebAssembly 3.0 (SIMD, threads, exceptions old and new, tail calls, references,
-//! garbage collection, several memories), wide arithmetic.
+//! Parses instructions and their immediates. Covers WebAssembly 3.0 (SIMD, threads, old and new exceptions, tail calls,
+//! references, garbage collection, multiple memories) and wide arithmetic.
 
 use super::tape::{Kind, Tape};
 
-/// Most steps of one list within an instruction; what has longer ones is left as it is.
+/// Maximum list length in an instruction. A body with a longer list is left raw.
 pub(super) const LIST_MAX: u32 = 1 << 13;
 
-/// Most bytes of instructions that are copied at one time.
+/// Verbatim instructions are copied in runs of about this size.
 const COPIED_BYTES: usize = 64;
 
-/// For each opcode: how many bytes the instruction has if its second and third byte are at most so large. Only
-/// instructions that are the same on both sides, and neither open nor close a block; others have no bytes here.
+/// Per opcode: the instruction's size, and the largest second and third bytes for which it holds. The size is 0 unless
+/// the instruction is the same in both forms and neither opens nor closes a block.
 const COPIED: [[u8; 3]; 256] = {
     let mut copied = [[0; 3]; 256];
     let mut opcode = 0;
@@ -26,7 +26,7 @@ const COPIED: [[u8; 3]; 256] = {
     copied
 };
 
-/// How many bytes of instructions can be copied off the front. Visits the places of the locals among them.
+/// The size of the leading instructions that can be copied verbatim. Visits the offset of each local index in them.
 #[inline]
 pub(super) fn copied(bytes: &[u8], mut visit_local: impl FnMut(usize)) -> usize {
     let mut at = 0;
@@ -45,20 +45,19 @@ pub(super) fn copied(bytes: &[u8], mut visit_local: impl FnMut(usize)) -> usize 
     at
 }
 
-/// What an instruction says to whoever reads an expression.
+/// The distinctions that the expression parser needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
-    /// Nothing of interest.
     Other,
-    /// A number of 32 bits.
+    /// An `i32.const`.
     Constant(u32),
-    /// A list, maybe a long one.
+    /// Contains a list, which may be long.
     List,
     /// The end of the expression.
     End,
 }
 
-/// Takes one instruction. `depth` is the number of blocks that are open.
+/// Transcodes one instruction. `depth` counts the open blocks.
 #[inline]
 pub(super) fn instruction<T: Tape>(tape: &mut T, depth: &mut u32) -> Option<Seen> {
     tape.more();
@@ -137,7 +136,7 @@ fn list<T: Tape>(tape: &mut T, mut step: impl FnMut(&mut T) -> Option<()>) -> Op
     Some(())
 }
 
-/// A value's type: a byte, or a reference to a kind of thing.
+/// One byte, followed by a heap type for typed references.
 pub(super) fn value_type<T: Tape>(tape: &mut T) -> Option<()> {
     match tape.byte()? {
         0x63 | 0x64 => tape.any_number(),

@@ -1,14 +1,11 @@
-//! LEB128 as WebAssembly has it: numbers of seven bits a byte, not always in their shortest encoding.
+//! WebAssembly's LEB128 numbers, which may be padded beyond their shortest encoding.
 
-/// The longest encoding of a number of 32 bits.
 pub(super) const SHORT_BYTES_MAX: usize = 5;
-/// The longest encoding of a number of 64 bits.
 pub(super) const LONG_BYTES_MAX: usize = 10;
 
-/// A number and how many bytes its encoding has.
+/// A value and its encoded size.
 pub(super) type Read<T> = Option<(T, usize)>;
 
-/// Reads a number of 32 bits off the front.
 #[inline]
 pub(super) fn unsigned(bytes: &[u8]) -> Read<u32> {
     let first = *bytes.first()?;
@@ -25,14 +22,12 @@ pub(super) fn unsigned(bytes: &[u8]) -> Read<u32> {
     None
 }
 
-/// Reads a signed number of 32 bits off the front.
 #[inline]
 pub(super) fn signed(bytes: &[u8]) -> Read<i32> {
     let (value, size) = signed_long(bytes.get(..bytes.len().min(SHORT_BYTES_MAX)).unwrap_or_default())?;
     Some((i32::try_from(value).ok()?, size))
 }
 
-/// Reads a signed number of 64 bits off the front.
 #[inline]
 pub(super) fn signed_long(bytes: &[u8]) -> Read<i64> {
     let mut value = 0_i64;
@@ -50,7 +45,7 @@ pub(super) fn signed_long(bytes: &[u8]) -> Read<i64> {
     None
 }
 
-/// How many bytes the front's encoding has, whatever it encodes.
+/// The encoded size of the first number, of any type.
 #[inline]
 pub(super) fn length(bytes: &[u8]) -> Option<usize> {
     bytes.iter().take(LONG_BYTES_MAX).position(|byte| *byte < 0x80).map(|last| last + 1)
@@ -69,7 +64,7 @@ pub(super) fn signed_size(value: i64) -> usize {
     (64 - magnitude.leading_zeros() as usize) / 7 + 1
 }
 
-/// Encodes a number in so many bytes, at least the shortest encoding's.
+/// Encodes `value` padded to `bytes`, which must be at least its shortest size.
 #[inline]
 pub(super) fn encode(value: i64, bytes: usize) -> ([u8; LONG_BYTES_MAX], usize) {
     let bytes = bytes.clamp(1, LONG_BYTES_MAX);

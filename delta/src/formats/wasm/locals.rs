@@ -1,16 +1,15 @@
-//! The locals of the body in work: compilers number them anew when one comes or goes.
+//! Predicts local indices within a function body. Compilers renumber locals when one is added or removed.
 
 const LOCALS: usize = 1 << 10;
-/// A local that was not yet seen moved like one of so many before it.
+/// An unseen local takes the shift of the nearest seen one, up to this many indices below it.
 const NEAR: usize = 32;
 
-/// What the locals of one body became.
 pub(super) struct Locals {
     body: u32,
-    /// How each moved, and the round in which that was seen.
+    /// Each local's shift and the round that recorded it. Every body starts a new round.
     moved: Vec<(u32, u32)>,
     round: u32,
-    /// Whether any moved in this round.
+    /// Whether any local has moved in this round.
     any: bool,
 }
 
@@ -19,7 +18,6 @@ impl Locals {
         Self { body: u32::MAX, moved: vec![(0, 0); LOCALS], round: 1, any: false }
     }
 
-    /// What a local becomes, if it is not what it was.
     #[inline]
     pub(super) fn predict(&mut self, body: u32, was: u32) -> Option<u32> {
         if body != self.body {
@@ -36,7 +34,7 @@ impl Locals {
         Some(was.wrapping_add(seen.map_or(0, |(shift, _)| *shift)))
     }
 
-    /// A local of the body that was predicted last became another.
+    /// Records a local's actual index in the body last passed to `predict`.
     #[inline]
     pub(super) fn learn(&mut self, was: u32, is: u32) {
         if let Some(slot) = self.moved.get_mut(was as usize) {

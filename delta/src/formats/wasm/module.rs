@@ -1,27 +1,26 @@
-//! What a module consists of, step by step. A step is short, so that whoever takes them can stop after each.
+//! The module grammar as a resumable parser. Each step is short, and the caller can pause after any of them.
 
 use super::instructions::{LIST_MAX, Seen, instruction, value_type};
 use super::tape::{Body, Kind, Tape};
 
-/// Most bytes of one body that is opened.
+/// A module with a larger function body is not widened.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
-/// Most bytes of a name: what browsers take.
+/// The limit that browsers accept.
 const NAME_BYTES_MAX: u32 = 100_000;
-/// Most instructions of an expression outside of bodies.
+/// Maximum instructions in an expression outside a body.
 const EXPRESSION_MAX: u32 = 1 << 10;
-/// Most declarations of locals of one body.
+/// Maximum local declarations per body.
 const DECLARATIONS_MAX: u32 = LIST_MAX;
-/// Bytes that are copied in one step.
+/// Bytes copied per step.
 const PIECE_BYTES: u32 = 1 << 10;
-/// Instructions that are taken in one step, with those that are copied before each.
+/// Instructions parsed per step, not counting the verbatim run before each.
 const STEP_INSTRUCTIONS: u32 = 32;
 const PREAMBLE: [u8; 8] = *b"\0asm\x01\0\0\0";
 
-/// How far a module has been taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Module {
     place: Place,
-    /// Steps left in the list of the section.
+    /// Items left in the section's list.
     left: u32,
 }
 
@@ -35,7 +34,7 @@ enum Place {
     Raw {
         bytes: u32,
     },
-    /// In a list of things.
+    /// In a section's list of items.
     List(List),
     /// In the functions or expressions of an element segment.
     Elements {
@@ -51,21 +50,21 @@ enum Place {
     Instructions {
         depth: u32,
     },
-    /// In a body that is left as it is.
+    /// In a body that is copied verbatim.
     RawBody {
         bytes: u32,
     },
-    /// In the custom section of names: its bytes left.
+    /// In the custom name section, with `bytes` left.
     Names {
         bytes: u32,
     },
-    /// In one list of names: how many are left, the index before, the bytes left after the list.
+    /// In a name map: the names left, the previous index, and the section's bytes after the map.
     Name {
         names: u32,
         before: u32,
         bytes: u32,
     },
-    /// In a list of lists of names: the same, and for the inner list, how many are left and the index before.
+    /// In an indirect name map. `lists` and `previous` track the outer map, `names` and `inner` the inner one.
     InnerName(InnerName),
 }
 
@@ -98,17 +97,17 @@ impl Module {
         self.place == Place::End
     }
 
-    /// A number that no other body of the module has, while in a body.
+    /// Identifies the current body within the module. Valid only inside a body.
     pub(super) fn body(&self) -> u32 {
         self.left
     }
 
-    /// The body is left as it is: so many bytes follow.
+    /// Switches to copying the current body, of size `bytes`, verbatim.
     pub(super) fn leave_body(&mut self, bytes: u32) {
         self.place = Place::RawBody { bytes };
     }
 
-    /// Takes the next step. Nothing: this is no module.
+    /// `None` if the input is malformed.
     pub(super) fn step<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
         tape.more();
         match self.place {
@@ -234,7 +233,7 @@ impl Module {
     }
 
     fn data<T: Tape>(&mut self, tape: &mut T, bytes: u32, address: u32) -> Option<()> {
-        // Pieces end at whole words.
+        // End each step on a word boundary.
         let piece = bytes.min(PIECE_BYTES - address % 4);
         tape.data(piece, address)?;
         self.place = match bytes - piece {
@@ -410,7 +409,7 @@ fn export<T: Tape>(tape: &mut T) -> Option<()> {
     tape.field(kind, 0).map(drop)
 }
 
-/// An expression outside of bodies. Returns its first number.
+/// Parses an expression outside a body. Returns its first `i32.const`, or 0.
 fn expression<T: Tape>(tape: &mut T) -> Option<u32> {
     let mut depth = 0;
     let mut first = None;
@@ -428,7 +427,7 @@ fn expression<T: Tape>(tape: &mut T) -> Option<u32> {
     None
 }
 
-/// What a body begins with: how many locals of which types it has.
+/// The local declarations at the start of a body.
 fn declarations<T: Tape>(tape: &mut T) -> Option<()> {
     let (count, _) = tape.number()?;
     for _ in 0..(count <= DECLARATIONS_MAX).then_some(count)? {

@@ -1,4 +1,4 @@
-//! From a wide form back to the module.
+//! Converts a wide form back to the original module.
 
 use std::io::{self, Read};
 
@@ -8,19 +8,19 @@ use super::module::{BODY_BYTES_MAX, Module};
 use super::reading::{Found, Listener, Reading};
 use super::tape;
 
-/// Made in pieces of about this size.
+/// Approximate output per refill.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The module that a wide form stands for, made as it is read. Holds one body at a time.
+/// Streams the module, buffering one body at a time.
 pub(crate) struct Narrowed<R> {
     module: Module,
     reading: Reading<R, Narrowing>,
-    /// How much of what was made is given away.
+    /// Bytes of buffered output already returned.
     given: usize,
 }
 
 impl<R: Read> Narrowed<R> {
-    /// The wide form is all that can be read.
+    /// Reads `wide` to its end.
     pub(crate) fn new(wide: R) -> Self {
         let narrowing = Narrowing { out: Vec::with_capacity(2 * PIECE_BYTES), body: None };
         let reading = Reading::new(Buffered::new(wide, 0, buffered::PIECE_BYTES), narrowing);
@@ -37,7 +37,7 @@ impl<R: Read> Narrowed<R> {
                 return Err(error);
             }
             if step.is_none() || self.reading.listener.is_too_long() {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "no wide form of a module"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "malformed wide form of a module"));
             }
         }
         Ok(())
@@ -55,10 +55,9 @@ impl<R: Read> Read for Narrowed<R> {
     }
 }
 
-/// Writes the module.
 struct Narrowing {
     out: Vec<u8>,
-    /// Where the body in work begins, after room for its size, and what is kept of that.
+    /// The current body's start, after the space reserved for its size, and its size tag.
     body: Option<(usize, u8)>,
 }
 

@@ -1,20 +1,20 @@
-//! Where the fields of a wide form are, noted while it is made: about a byte each, so that it need not be taken apart again.
+//! Caches field positions while widening, at about a byte each, to avoid parsing the wide form again.
 //!
-//! The notes of a block of the form stand in a row:
+//! A block's entries are consecutive. Each is:
 //!
-//! | bytes | what |
+//! | bytes | meaning |
 //! |---|---|
-//! | 1 | bits 5 to 7: the kind, as a number of `COMMON`, or 7 for what is rare; bits 0 to 4: the distance from the end of the field before, or of the block's beginning, or 31 for more |
-//! | number | if 31: the distance, less 31 |
-//! | 1 | if 7: 0 a local in two bytes, 1 a number after a global that was taken before the block, 2 the body's number follows: no field |
+//! | 1 | bits 5-7: index into `COMMON`, or 7 for a rare entry; bits 0-4: gap since the previous field or the block's start, capped at 31 |
+//! | number | if 31: the gap minus 31 |
+//! | 1 | if 7: 0 a two-byte local, 1 a constant after a `global.get` in the previous block, 2 no field but a body ID follows |
 //!
-//! Words of data are not noted: which of them are fields is known only when a patch says so. A block with any has no notes,
-//! and one that finds no room has none either: both are taken apart again.
+//! Data words are not cached, because only the patch says which of them are fields. A block that has any, or that does
+//! not fit in the cache, is parsed again.
 
 use super::index::Reference;
 use super::tape::Kind;
 
-/// Kinds with a number of their own; the first is a local in one byte, all others have four.
+/// Kinds with a short code. A local is one byte wide, the others four.
 const COMMON: [Kind; 7] =
     [Kind::Local, Kind::Constant, Kind::Offset, Kind::Function, Kind::Global, Kind::Type, Kind::Relative];
 const RARE: u8 = 7;
@@ -23,34 +23,33 @@ const LONG_LOCAL: u8 = 0;
 const CARRIED: u8 = 1;
 const BODY: u8 = 2;
 
-/// The notes of all blocks, as they are taken.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     bytes: Vec<u8>,
-    /// Where the notes of the block in work begin.
+    /// Offset of the current block's entries.
     start: usize,
-    /// Where the last field of the block ends, or the block begins.
+    /// End of the block's last field, or the block's start if it has none.
     end: u64,
-    /// The body that its last local is in.
+    /// The body of the block's last local.
     body: Option<u32>,
-    /// Whether the block has what cannot be noted.
+    /// Applies to the current block.
     spoiled: bool,
-    /// Most bytes of notes.
+    /// In bytes.
     room: usize,
 }
 
-/// What is to be noted of a field: as it will be found by who takes the form apart again.
+/// A field, exactly as parsing the wide form would report it.
 #[derive(Clone, Copy)]
 pub(super) struct Note {
     pub(super) at: u64,
     pub(super) bytes: u8,
     pub(super) kind: Kind,
     pub(super) body: u32,
-    /// It is [`Kind::Relative`] because of an instruction before the block.
+    /// The kind is [`FieldKind::Relative`] because of an instruction in the previous block.
     pub(super) carried: bool,
 }
 
-/// How far notes were taken.
+/// A state to roll back to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Taken {
     bytes: usize,
@@ -60,12 +59,10 @@ pub(super) struct Taken {
 }
 
 impl Notes {
-    /// With room for so many bytes.
     pub(super) fn new(room: usize) -> Self {
         Self { room, ..Self::default() }
     }
 
-    /// Notes a field.
     #[inline]
     pub(super) fn take(&mut self, note: Note) {
         let Note { at, bytes, kind, body, carried } = note;
@@ -101,7 +98,7 @@ impl Notes {
         self.end = at + u64::from(bytes);
     }
 
-    /// What cannot be noted is in the block.
+    /// Excludes the current block from the cache.
     pub(super) fn spoil(&mut self) {
         self.spoiled = true;
     }
@@ -114,7 +111,7 @@ impl Notes {
         self.bytes.push(value.to_le_bytes()[0]);
     }
 
-    /// Ends the block in work. Returns whether it has notes.
+    /// Returns whether the block was cached.
     pub(super) fn end_block(&mut self) -> bool {
         let is_noted = !self.spoiled && self.bytes.len() <= self.room;
         if !is_noted {
@@ -123,9 +120,9 @@ impl Notes {
         is_noted
     }
 
-    /// Begins a block at a place. Returns where its notes begin.
+    /// Returns the offset of the new block's entries.
     pub(super) fn begin_block(&mut self, at: u64) -> usize {
-        // Grown by a quarter and not to twice the size: what is reserved is held, too.
+        // Grow by a quarter instead of doubling: spare capacity counts as memory use too.
         const MORE_BYTES: usize = 64 << 10;
         if self.bytes.capacity() - self.bytes.len() < MORE_BYTES {
             self.bytes.reserve_exact(MORE_BYTES.max(self.bytes.len() / 4));
@@ -134,31 +131,27 @@ impl Notes {
         self.start
     }
 
-    /// Goes on with a block that was ended.
     pub(super) fn reopen_block(&mut self, start: usize, is_noted: bool) {
         self.start = start;
         self.spoiled |= !is_noted;
     }
 
-    /// How far they were taken.
     pub(super) fn taken(&self) -> Taken {
         Taken { bytes: self.bytes.len(), end: self.end, body: self.body, spoiled: self.spoiled }
     }
 
-    /// Gives up what was taken since.
     pub(super) fn give_up(&mut self, taken: Taken) {
         self.bytes.truncate(taken.bytes);
         (self.end, self.body, self.spoiled) = (taken.end, taken.body, taken.spoiled);
     }
 
-    /// The notes of a block, given where they begin and where those of the next one do.
+    /// A block's entries, given its offset and the next block's.
     pub(super) fn of_block(&self, start: usize, next: Option<usize>) -> &[u8] {
         self.bytes.get(start..next.unwrap_or(self.bytes.len())).unwrap_or_default()
     }
 }
 
-/// Appends the fields that the notes of a block tell of, from the block's beginning on. `goes_on` says whether the block before was
-/// read last.
+/// Decodes the entries of the block starting at `at`. `is_sequential` is true if the previous block was read last.
 pub(super) fn read(mut notes: &[u8], mut at: u64, goes_on: bool, found: &mut Vec<Reference>) {
     let mut body = 0;
     while let Some((first, rest)) = notes.split_first() {

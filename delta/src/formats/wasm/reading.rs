@@ -1,4 +1,4 @@
-//! Taking things from a wide form, for whoever wants to know of them.
+//! Reads a wide form and reports its contents to a listener. Used for narrowing and for finding fields.
 
 use std::io::Read;
 
@@ -9,7 +9,6 @@ use super::tape::{
     self, Body, GLOBAL_GET, I32_CONST, I64_CONST, INDEX_BITS, INDEX_MASK, Kind, LOCAL_GET, Tape, wide,
 };
 
-/// A field of the wide form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) at: u64,
@@ -17,27 +16,24 @@ pub(super) struct Found {
     pub(super) kind: Kind,
 }
 
-/// What is told of a wide form while it is read.
 pub(super) trait Listener {
-    /// Bytes that are the same on both sides.
+    /// Bytes that are the same in both forms.
     fn copied(&mut self, bytes: &[u8]);
-    /// A number that is not widened on the other side; its encoding there has so many bytes.
+    /// A widened number whose encoding in the module is `bytes` long.
     fn number(&mut self, value: i64, bytes: usize);
-    /// A field.
     fn field(&mut self, found: Found);
     /// Bytes of a data segment.
     fn data(&mut self, at: u64, address: u32, bytes: &[u8]);
-    /// A body begins. The encoding of its size has so many bytes, or is the shortest.
+    /// `size_tag` is the encoded length of the body's size, or 0 for the shortest.
     fn begin_body(&mut self, kept: u8);
-    /// It ends. Nothing: it must not be so long.
+    /// `None` if the body is too long.
     fn end_body(&mut self) -> Option<()>;
 }
 
-/// Takes from a wide form, tells a listener.
 pub(super) struct Reading<R, L> {
     pub(super) source: Buffered<R>,
     pub(super) listener: L,
-    /// The opcode of the wide side before the immediates that are taken next.
+    /// The wide-form opcode of the current instruction.
     opcode: u8,
     before: u8,
 }
@@ -47,7 +43,7 @@ impl<R: Read, L: Listener> Reading<R, L> {
         Self { source, listener, opcode: 0, before: 0 }
     }
 
-    /// Goes on at another place, after an opcode.
+    /// Resumes at `position`. `after` is the preceding opcode.
     pub(super) fn restart(&mut self, source: R, position: u64, after: u8) {
         self.source.restart(source, position);
         self.opcode = after;
@@ -65,7 +61,7 @@ impl<R: Read, L: Listener> Reading<R, L> {
         self.listener.field(Found { at, bytes, kind });
     }
 
-    /// A number of seven bits that stands as it is.
+    /// Copies a one-byte number, which is never widened.
     #[inline]
     fn small(&mut self) -> Option<u8> {
         let byte = self.source.byte().filter(|byte| *byte < 0x80)?;
@@ -73,7 +69,6 @@ impl<R: Read, L: Listener> Reading<R, L> {
         Some(byte)
     }
 
-    /// The kind of a number in code.
     #[inline]
     fn constant_kind(&self) -> Kind {
         if self.before == GLOBAL_GET { Kind::Relative } else { Kind::Constant }
@@ -206,7 +201,7 @@ impl<R: Read, L: Listener> Tape for Reading<R, L> {
     fn constant(&mut self) -> Option<u32> {
         if self.opcode == I32_CONST {
             let value = u32::from(self.small()?);
-            // The sign of seven bits.
+            // Sign-extend from seven bits.
             return Some(if value & 0x40 == 0 { value } else { value | !0x7f });
         }
         let size = match self.opcode {
@@ -277,7 +272,7 @@ impl<R: Read, L: Listener> Tape for Reading<R, L> {
     }
 }
 
-/// The size of a signed number's encoding: the shortest if none was kept.
+/// The encoded size of a signed number. A `size_tag` of 0 means the shortest.
 #[inline]
 fn long_size(value: i64, kept: usize, most: usize) -> Option<usize> {
     let shortest = leb::signed_size(value);

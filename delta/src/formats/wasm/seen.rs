@@ -1,19 +1,19 @@
-//! What numbers became, as far as it was seen and is not what the moves say.
+//! Remembers observed old-to-new mappings that contradict the hinted shifts.
 
 use crate::blocks::Blocks;
 
 const SLOTS_LOG: u32 = 17;
 
-/// A table of fixed size. Numbers that fall on one slot displace each other.
+/// A fixed-size hash table in which colliding entries evict each other.
 pub(super) struct Seen {
     slots: Vec<(u32, u32)>,
-    /// Blocks of 32 numbers of which any may be in the table: 16 KiB of bits.
+    /// A 16 KiB filter with one bit per block of 32 numbers that may be in the table.
     blocks: Blocks<17, 5>,
 }
 
 impl Seen {
     pub(super) fn new() -> Self {
-        // The slot of no number holds it, except for the number 0, which becomes itself.
+        // An empty slot matches only the number 0, and maps it to itself.
         let mut blocks = Blocks::new();
         blocks.add(0);
         Self { slots: vec![(0, 0); 1 << SLOTS_LOG], blocks }
@@ -23,7 +23,6 @@ impl Seen {
         (number.wrapping_mul(0x9e37_79b1) >> (32 - SLOTS_LOG)) as usize
     }
 
-    /// What a number became.
     #[inline]
     pub(super) fn get(&self, number: u32) -> Option<u32> {
         if !self.blocks.may_hold(number) {
@@ -33,7 +32,7 @@ impl Seen {
         (was == number).then_some(is)
     }
 
-    /// A number became another; without this table, `expected` would have been predicted.
+    /// Records a mapping. `expected` is the prediction without this table.
     #[inline]
     pub(super) fn learn(&mut self, was: u32, is: u32, expected: u32) {
         if is == expected && !self.blocks.may_hold(was) {

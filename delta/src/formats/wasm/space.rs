@@ -1,30 +1,30 @@
-//! One space of numbers while a patch is made or followed: what was seen of it, and what that lets expect.
+//! Predicts the new value of an index or address in one number space. Diffing and applying run it identically.
 
 use super::seen::Seen;
 use super::spaces::{Moves, Sorted};
 
-/// References kept to compare with.
+/// Recent references kept for comparison.
 const RECENT: usize = 8;
-/// How far apart two numbers can be, as classes of distances.
+/// Classes of distance to the nearest recent reference. Each counts as its own strategy.
 const DISTANCES: usize = 9;
 const WAYS: usize = 3 + DISTANCES;
 const SEEN: usize = 0;
 const MOVED: usize = 1;
 const SAME: usize = 2;
 const RECENTLY: usize = 3;
-/// How much one success or failure counts, as a power of two.
+/// Each outcome moves a success rate by 2^-`RATE_LOG` of the remaining range.
 const RATE_LOG: u32 = 5;
 
-/// Ways to predict, each with its success so far; the best is taken.
+/// Runs several strategies and uses the one with the best recent success rate.
 pub(super) struct Space {
     moves: Sorted,
     seen: Seen,
-    /// The last numbers and by how much they moved.
+    /// A ring of recent numbers and their shifts.
     recent: [(u32, u32); RECENT],
     next: usize,
-    /// How often each way was right of late.
+    /// Recent success rate per strategy.
     rates: [u16; WAYS],
-    /// What the ways said of the number that was predicted last, if they said anything.
+    /// (strategy, value) for the last prediction.
     said: [(usize, u32); 4],
 }
 
@@ -37,7 +37,6 @@ impl Space {
         Self { moves: Sorted::new(moves), seen: Seen::new(), recent: [(0, 0); RECENT], next: 0, rates, said }
     }
 
-    /// What a number becomes.
     #[inline]
     pub(super) fn predict(&mut self, was: u32) -> u32 {
         let moved = self.moves.apply(was);
@@ -61,12 +60,12 @@ impl Space {
         best.1
     }
 
-    /// Predicts a number of which it is known that it is as predicted, and learns that.
+    /// Predicts and learns in one step, for a prediction known to be right.
     #[inline]
     pub(super) fn confirm(&mut self, was: u32, mask: u32) -> u32 {
         let is = self.predict(was) & mask;
         if self.said.iter().all(|(_, said)| *said == is) {
-            // All agree: neither which is best nor what was seen is news.
+            // All strategies agree, so the rates and overrides need no update.
             self.remember(was, is);
         } else {
             self.learn(was, is);
@@ -80,7 +79,7 @@ impl Space {
         self.next = (self.next + 1) % RECENT;
     }
 
-    /// The shift of the recent number that is nearest, and the class of its distance.
+    /// The distance class and shift of the nearest recent number.
     fn nearest(&self, was: u32) -> (usize, u32) {
         let mut best = (u32::MAX, 0);
         for number in 0..RECENT {
@@ -94,10 +93,10 @@ impl Space {
         (class.min(DISTANCES - 1), best.1)
     }
 
-    /// What the number that was predicted last became.
+    /// Records the actual value for the last prediction.
     #[inline]
     pub(super) fn learn(&mut self, was: u32, is: u32) {
-        // Where all agree, nothing is learned of which is best.
+        // Unanimous guesses say nothing about which strategy is best.
         let agreed = self.said.iter().all(|(_, said)| *said == self.said[0].1);
         for (way, said) in self.said.into_iter().filter(|_| !agreed) {
             let rate = &mut self.rates[way];

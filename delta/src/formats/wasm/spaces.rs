@@ -1,11 +1,11 @@
-//! Spaces of numbers that name things, and how they moved from the old module to the new one.
+//! The number spaces (functions, types, globals, addresses) and maps of how each shifted from the old module to the
+//! new.
 
 use super::tape::{INDEX_MASK, Kind};
 
-/// How many spaces there are.
 pub(super) const SPACES: usize = 6;
 
-/// Which space a field's number is of; none for locals.
+/// `None` for locals and unpredicted fields.
 pub(super) fn space_of(kind: Kind) -> Option<usize> {
     match kind {
         Kind::Function => Some(0),
@@ -18,7 +18,7 @@ pub(super) fn space_of(kind: Kind) -> Option<usize> {
     }
 }
 
-/// The part of a field that is its number; the rest stays as it is.
+/// The bits of a field that hold its value. The others are left unchanged.
 pub(super) fn mask_of(kind: Kind) -> u32 {
     match kind {
         Kind::Function | Kind::Type | Kind::Global => INDEX_MASK,
@@ -26,23 +26,21 @@ pub(super) fn mask_of(kind: Kind) -> u32 {
     }
 }
 
-/// From some number on, all have moved by the same distance, up to where the next piece begins.
+/// The numbers from `from` up to the next run, which all shift by the same amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Piece {
-    /// The first number.
     pub(crate) from: u32,
-    /// What is added, modulo 2³².
+    /// Added modulo 2³².
     pub(crate) shift: u32,
 }
 
-/// How the numbers of one space moved: pieces in rising order.
+/// The shifts of one space, as runs in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Moves {
     pub(super) pieces: Vec<Piece>,
 }
 
 impl Moves {
-    /// Where a number moved.
     #[inline]
     pub(super) fn apply(&self, number: u32) -> u32 {
         let next = self.pieces.partition_point(|piece| piece.from <= number);
@@ -51,16 +49,16 @@ impl Moves {
     }
 }
 
-/// How many parts the numbers are sorted into, as a power of two.
+/// Log2 of the maximum bucket count.
 const PARTS_LOG: u32 = 12;
 
-/// The same, for who asks often: pieces are sought among those of a part of the numbers.
+/// A [`ShiftMap`] for frequent lookups: each searches only one bucket's runs.
 #[derive(Debug)]
 pub(super) struct Sorted {
     moves: Moves,
-    /// For each part, how many pieces begin before it; then how many there are.
+    /// For each bucket, the count of runs that start before it; then the total.
     before: Vec<u32>,
-    /// The numbers of a part, as a power of two.
+    /// Log2 of the bucket width.
     part_shift: u32,
 }
 
@@ -80,7 +78,6 @@ impl Sorted {
         Self { moves, before, part_shift }
     }
 
-    /// Where a number moved.
     #[inline]
     pub(super) fn apply(&self, number: u32) -> u32 {
         let part = (number >> self.part_shift) as usize;

@@ -1,5 +1,5 @@
-//! How the numbers of each space moved, found from the regions in which two wide forms resemble each other. Only the
-//! maker of a patch does this; what it finds travels.
+//! Works out how each number space shifted, from the matched regions of two wide forms. Runs only when diffing; the
+//! result goes into the patch as hints.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -11,25 +11,25 @@ use super::spaces::{Moves, Piece, SPACES, mask_of, space_of};
 use super::tape::Kind;
 use crate::matching::Region;
 
-/// What a piece costs in a patch, in numbers mispredicted once. Measured on modules made by Go and by C compilers.
+/// The cost of encoding a run, in mispredictions. Measured on modules from Go and C compilers.
 const PIECE_COST: i64 = 4;
 
-/// What a number became, as far as most of its references say.
+/// A running majority vote among a number's references on its new value.
 #[derive(Clone, Copy)]
 struct Vote {
     is: u32,
     count: i32,
 }
 
-/// What became of every number.
+/// The likely new value of every referenced number.
 pub(crate) struct Survey {
     data_end: u64,
     votes: [BTreeMap<u32, Vote>; SPACES],
 }
 
 impl Survey {
-    /// Compares the references of all regions. The bytes are those of the two windows, of which the old one begins at some
-    /// place of its form.
+    /// Compares the references in all regions. `old` and `new` are the windows; `old` starts at `window_at` in its wide
+    /// form.
     pub(crate) fn new(
         index: &mut Index<'_>,
         window_at: u64,
@@ -61,7 +61,7 @@ impl Survey {
         Ok(Self { data_end: index.data_end(), votes })
     }
 
-    /// What travels of it: the cheapest pieces that tell most.
+    /// Summarises the votes as the cheapest list of runs per space.
     pub(crate) fn hints(&self) -> Hints {
         let mut moves = self.votes.each_ref().map(|votes| Moves { pieces: pieces(votes) });
         for moves in &mut moves {
@@ -70,8 +70,8 @@ impl Survey {
         Hints { moves, words: self.words() }
     }
 
-    /// Which values a word of data has if it may be a reference: those that addresses in code have. What lies far
-    /// after the data is no address.
+    /// The values at which a data word may be a pointer: the range of the moved addresses in code. Values far past the
+    /// data are ignored.
     fn words(&self) -> Range<u32> {
         let most = 2 * self.data_end + (1 << 20);
         let [.., addresses, _, _] = &self.votes;
@@ -81,13 +81,13 @@ impl Survey {
         first..last.max(first)
     }
 
-    /// Rewrites the references of the old form to what most of them became.
+    /// Returns `old` with each reference rewritten to its likely new value.
     pub(crate) fn project(&self, index: &mut Index<'_>, window_at: u64, old: &[u8]) -> io::Result<Vec<u8>> {
         let hints = self.hints();
         let mut image = old.to_vec();
         index.set_words(hints.words.clone());
         index.visit(window_at..window_at + old.len() as u64, |reference| {
-            // Words are mostly no references; those that are name the same as numbers in code.
+            // Most data words are not pointers; those that are share the address space of constants in code.
             let kind = if reference.kind == Kind::Word { Kind::Constant } else { reference.kind };
             let Some(space) = space_of(kind) else { return };
             let mask = mask_of(reference.kind);
@@ -102,19 +102,19 @@ impl Survey {
     }
 }
 
-/// A way to tell the moves up to some number, ending with some shift: a list of where pieces begin, newest first.
+/// The cheapest list of runs so far that ends in a given shift, linked from its last run backwards.
 struct Way {
     cost: i64,
     from: u32,
     before: Option<usize>,
 }
 
-/// Finds the cheapest list of pieces, where each number that a piece tells wrongly costs one.
+/// Finds the cheapest list of runs, where each mispredicted number costs 1.
 fn pieces(votes: &BTreeMap<u32, Vote>) -> Vec<Piece> {
-    // Nodes of all lists: where a piece begins, its shift, the node before it.
+    // Nodes shared by all paths: (start, shift, previous node).
     let mut nodes: Vec<(u32, u32, Option<usize>)> = Vec::new();
     let mut ways: HashMap<u32, Way> = HashMap::new();
-    // Every way's true cost is `base` more than it says.
+    // A path's true cost is its `cost` plus `base`.
     let mut base = 0;
     ways.insert(0, Way { cost: 0, from: 0, before: None });
     let mut best_shift = 0;

@@ -1,73 +1,61 @@
-//! The two sides of a module, read in step: whoever knows the grammar asks for one thing after another, and a tape takes
-//! it from the one side and writes it on the other.
+//! The interface that lets one grammar convert in both directions: the parser asks for each item, and a [`Transcoder`]
+//! reads it in one form and emits it in the other. Also defines the wide form's opcodes and size tags.
 
 use super::leb;
 
-/// What a field names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// A function, by its index.
     Function,
-    /// A type.
     Type,
-    /// A global.
     Global,
-    /// A number in code that may be an address or a place in a table.
+    /// A constant in code that may be an address or a table index.
     Constant,
-    /// The same, after a global was taken, to which it is probably added.
+    /// A constant after a `global.get`, probably added to that global.
     Relative,
-    /// What is added to an address by a load or a store.
+    /// The offset of a load or store.
     Offset,
-    /// A word of data.
+    /// A word in a data segment.
     Word,
-    /// A local of a function.
     Local,
-    /// Nothing that could be predicted.
+    /// Not predicted.
     Plain,
 }
 
-/// A function's body.
 pub(super) enum Body {
-    /// Its instructions follow.
+    /// Instructions follow.
     Open,
-    /// So many bytes follow as they are.
+    /// This many bytes follow verbatim.
     Raw(u32),
 }
 
-/// Takes what is asked for from one side and writes it on the other. Nothing: there is no such thing there.
+/// Each method converts one item, and returns `None` if the input does not hold one.
 pub(super) trait Tape {
-    /// Whether there is nothing more.
     fn is_at_end(&mut self) -> bool;
-    /// Makes sure that an instruction, or a step of a list, is at hand.
+    /// Buffers enough input for one instruction or list item.
     fn more(&mut self);
-    /// A byte.
     fn byte(&mut self) -> Option<u8>;
-    /// Bytes, any number.
     fn bytes(&mut self, count: u32) -> Option<()>;
-    /// Bytes of a data segment; the address of the first, as far as it is known.
+    /// Bytes of a data segment. `address` is that of the first, as far as it is known.
     fn data(&mut self, count: u32, address: u32) -> Option<()>;
     /// A number that is not widened, and the size of its encoding.
     fn number(&mut self) -> Option<(u32, u32)>;
-    /// A number that is not widened, signed or not, of whatever size.
+    /// A number of any size or sign that is not widened.
     fn any_number(&mut self) -> Option<()>;
-    /// An index or size that is widened. The wide side has its distance from the base.
+    /// A widened index or size. The wide form stores it relative to `base`.
     fn field(&mut self, kind: Kind, base: u32) -> Option<u32>;
-    /// The size of a section.
     fn section_size(&mut self) -> Option<u32>;
-    /// The section must be at its end.
+    /// Fails unless the section has been consumed.
     fn end_section(&mut self) -> Option<()>;
-    /// How a function's body begins.
     fn begin_body(&mut self) -> Option<Body>;
-    /// The body must be at its end.
+    /// Fails unless the body has been consumed.
     fn end_body(&mut self) -> Option<()>;
-    /// Some instructions at once that are the same on both sides, if any come next.
+    /// Copies the next run of instructions that are the same in both forms, if any.
     fn copied_instructions(&mut self);
-    /// An instruction's first byte.
     fn opcode(&mut self) -> Option<u8>;
-    /// The number of an `i32.const`.
+    /// The operand of an `i32.const`.
     fn constant(&mut self) -> Option<u32>;
-    /// The number of an `i64.const`.
+    /// The operand of an `i64.const`.
     fn long_constant(&mut self) -> Option<()>;
     /// The index of a local.
     fn local(&mut self) -> Option<()>;
@@ -75,7 +63,7 @@ pub(super) trait Tape {
     fn memory_argument(&mut self) -> Option<()>;
 }
 
-/// Opcodes of the wide side for what stands in other ways than the shortest. No proposal has them.
+/// Opcodes and flags that exist only in the wide form. No WebAssembly proposal uses them.
 pub(super) mod wide {
     /// `i32.const`, four bytes.
     pub(in super::super) const CONSTANT: u8 = 0xf0;
@@ -92,9 +80,8 @@ pub(super) mod wide {
     /// `local.get`, two bytes; `local.set` and `local.tee` follow.
     pub(in super::super) const LOCAL_GET: u8 = 0xf6;
     pub(in super::super) const LOCAL_TEE: u8 = 0xf8;
-    /// The first of them.
+    /// `FIRST..=LAST` covers the opcodes above.
     pub(in super::super) const FIRST: u8 = CONSTANT;
-    /// The last.
     pub(in super::super) const LAST: u8 = LOCAL_TEE;
     /// In an alignment: the offset has four bytes.
     pub(in super::super) const OFFSET: u8 = 0x80;
@@ -109,17 +96,17 @@ pub(super) const I64_CONST: u8 = 0x42;
 pub(super) const LOCAL_GET: u8 = 0x20;
 pub(super) const GLOBAL_GET: u8 = 0x23;
 
-/// A widened index keeps the size of its encoding above these bits, or nothing there if that is the shortest.
+/// A widened index holds its value in this many low bits, and its size tag above them.
 pub(super) const INDEX_BITS: u32 = 28;
-/// Every index is less.
+/// Also the largest supported index.
 pub(super) const INDEX_MASK: u32 = (1 << INDEX_BITS) - 1;
 
-/// What the size of an encoding is kept as: nothing for the shortest.
+/// A size tag is 0 for the shortest encoding, otherwise the encoded size.
 pub(super) fn size_kept(value: u32, size: usize) -> u8 {
     if size == leb::unsigned_size(value) { 0 } else { u8::try_from(size).unwrap_or(0) }
 }
 
-/// The size of the encoding that was kept so, if there is such an encoding.
+/// `None` if `value` has no padded encoding of that size.
 pub(super) fn size_of(value: u32, kept: u8) -> Option<usize> {
     let shortest = leb::unsigned_size(value);
     let size = usize::from(kept);

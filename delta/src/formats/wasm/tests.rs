@@ -1,3 +1,5 @@
+//! Tests of widening, narrowing, field lookup and prediction.
+
 use std::io::{Read, Write};
 
 use proptest::collection::vec;
@@ -29,7 +31,7 @@ fn narrow_of(wide: &[u8]) -> Option<Vec<u8>> {
     Some(narrow)
 }
 
-/// Every reference: place, size and kind.
+/// The offset, size and kind of every reference in `range`.
 fn fields((wide, map): &(Vec<u8>, Map), stretch: std::ops::Range<u64>) -> Vec<(u64, u8, u8)> {
     let mut index = Index::new(wide, map);
     index.set_words(1..1 << 20);
@@ -44,7 +46,7 @@ proptest! {
     #[test]
     fn a_module_comes_back_from_its_wide_form(entropy in vec(any::<u8>(), 0..600)) {
         let module = module(&mut Dice::new(&entropy));
-        let wide = wide_of(&module).expect("a module as it should be");
+        let wide = wide_of(&module).expect("a well-formed module");
         prop_assert!(narrow_of(&wide).unwrap() == module);
     }
 
@@ -160,7 +162,7 @@ proptest! {
     }
 }
 
-/// Instructions of every proposal, each without the values that it would need.
+/// Instructions from every proposal, without their stack operands.
 const INSTRUCTIONS: [&[u8]; 24] = [
     &[0x02, 0x40, 0x0b],
     &[0x03, 0x7f, 0x0c, 0x00, 0x0b],
@@ -194,7 +196,7 @@ const INSTRUCTIONS: [&[u8]; 24] = [
 #[test]
 fn instructions_of_every_proposal_are_opened() {
     for instructions in INSTRUCTIONS {
-        // The call after them is found only if they were understood.
+        // The trailing call is found only if they were parsed correctly.
         let module = code(&[body(&[instructions, &[0x10, 0x01]].concat())]);
         let wide = mapped(&module).unwrap();
         assert_eq!(narrow_of(&wide.0).unwrap(), module);
@@ -223,7 +225,7 @@ fn what_is_too_large_is_not_opened() {
     assert!(narrow_of(&wide).unwrap() == module);
     long.push(0x01);
     assert!(wide_of(&code(&[body(&long)])).is_none());
-    // Small constants become long ones in the wide form, and nothing else does.
+    // Narrowing enforces the limit too.
     let mut wide = wide;
     let end = wide.pop().unwrap();
     wide.extend_from_slice(&[0x01; 9]);
@@ -257,7 +259,7 @@ fn failures_of_files_are_told_from_bad_modules() {
     assert!(matches!(write, Err(NotWasm::Write(_))));
 }
 
-/// Predicts each field of the regions as both sides do; returns how many were wrong, of how many.
+/// Predicts every field in the regions. Returns (mispredicted, total).
 fn mispredicted((old, map): &(Vec<u8>, Map), new: &[u8], regions: &[Region], hints: Hints) -> (usize, usize) {
     let mut indices = Indices::new(Index::new(old, map), 0, hints);
     let mut fields: Vec<Field<u64>> = Vec::new();
@@ -290,7 +292,7 @@ fn calls_are_predicted_after_a_function_was_put_in() {
     let bodies: Vec<_> = (0..100).map(call).collect();
     let mapped_old = mapped(&code(&bodies)).unwrap();
     let (old, map) = &mapped_old;
-    // Function 40 is new: the calls of all from there on change.
+    // Function 40 is new, so calls to all later functions change.
     let mut moved: Vec<_> = (0..100).map(|function| call(function + u8::from(function >= 40))).collect();
     moved.insert(40, body(&[0x01; 30]));
     let new = wide_of(&code(&moved)).unwrap();

@@ -1,4 +1,4 @@
-//! From a module to its wide form.
+//! Converts a module to its wide form, recording where the fields are.
 
 use std::io::{self, Read, Write};
 
@@ -10,37 +10,31 @@ use super::module::{BODY_BYTES_MAX, Module};
 use super::notes::{Note, Taken};
 use super::tape::{self, Body, GLOBAL_GET, I32_CONST, I64_CONST, INDEX_BITS, INDEX_MASK, Kind, Tape, wide};
 
-/// Written in pieces of about this size.
+/// Approximate size of each write.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Why a module was not widened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotWasm {
-    /// It is none, or none that can be opened.
-    #[error("not a WebAssembly module that can be opened")]
+    #[error("not a supported WebAssembly module")]
     Form,
-    /// It could not be read.
     #[error("reading a module")]
     Read(#[source] io::Error),
-    /// Its wide form could not be written.
     #[error("writing a module's wide form")]
     Write(#[source] io::Error),
 }
 
-/// A module that was widened.
 pub(crate) struct Widened {
     /// The size of the wide form.
     pub(crate) bytes: u64,
-    /// Where its fields can be found.
     pub(crate) map: Map,
 }
 
-/// Widens the module that is the next `bytes` of the reader. Holds one body at a time, at most [`BODY_BYTES_MAX`](super::module::BODY_BYTES_MAX) of it.
+/// Widens the next `bytes` of `module`. Buffers one body at a time, up to [`BODY_BYTES_MAX`].
 pub(crate) fn widen(module: &mut dyn Read, bytes: u64, out: &mut dyn Write) -> Result<Widened, NotWasm> {
     widen_with(Map::new(bytes), module, bytes, out)
 }
 
-/// The same with a map that is empty yet.
+/// Like [`widen`], but fills the given empty map.
 pub(super) fn widen_with(
     map: Map,
     module: &mut dyn Read,
@@ -77,38 +71,37 @@ pub(super) fn widen_with(
     Ok(Widened { bytes: widening.written, map: widening.map })
 }
 
-/// Takes from a module, writes its wide form.
 struct Widening<R> {
     source: Buffered<R>,
     out: Vec<u8>,
-    /// How much was written before the output.
+    /// Bytes already flushed from `out`.
     written: u64,
     map: Map,
     section_end: u64,
-    /// Where data ends in memory; at least the size of all data.
+    /// The end address of the data in memory; at least the total data size.
     data_end: u64,
     data_bytes: u64,
     body: Option<Opened>,
-    /// The number that the body in work has for who takes the wide form apart.
+    /// The current body's ID, as a parser of the wide form will see it.
     body_number: u32,
-    /// The last opcode, or zero after instructions that were copied, and the one before it.
+    /// The last opcode, or 0 after a verbatim run.
     opcode: u8,
     before: u8,
-    /// Whether no instruction of the block was taken yet, and whether the one in work is its first.
+    /// No instruction of the current block has been read yet.
     is_first: bool,
+    /// The current instruction is the first of its block.
     carries: bool,
 }
 
-/// A body in work.
+/// The state needed to roll the current body back.
 struct Opened {
-    /// Where it begins in the output, with the byte before it.
+    /// Output offset of the body's size tag.
     out: usize,
-    /// Where it begins in the source.
+    /// Source position of the body.
     begin: u64,
     bytes: u32,
-    /// What is kept of its size's encoding.
     kept: u8,
-    /// What was known before it.
+    /// This and the fields below hold the state before the body.
     taken: Taken,
     opcode: u8,
     is_first: bool,
@@ -135,26 +128,25 @@ impl<R: Read> Widening<R> {
         }
     }
 
-    /// Where in the wide form the next byte comes.
+    /// Offset of the next byte in the wide form.
     #[inline]
     fn at(&self) -> u64 {
         self.written + self.out.len() as u64
     }
 
-    /// Notes a field that comes next.
+    /// Records the field about to be written.
     #[inline]
     fn note(&mut self, kind: Kind, bytes: u8) {
         let (at, body) = (self.at(), self.body_number);
         self.map.notes().take(Note { at, bytes, kind, body, carried: self.carries });
     }
 
-    /// The same for a number in code.
     #[inline]
     fn note_constant(&mut self) {
         self.note(if self.before == GLOBAL_GET { Kind::Relative } else { Kind::Constant }, 4);
     }
 
-    /// Gives up on the body in work. Returns how many bytes follow as they are.
+    /// Restarts the current body as a raw one and returns its size.
     fn roll_back(&mut self) -> Option<u32> {
         let body = self.body.take()?;
         let taken = self.source.position() - body.begin;
@@ -168,7 +160,7 @@ impl<R: Read> Widening<R> {
         Some(body.bytes)
     }
 
-    /// Takes a number of 32 bits, and the size of its encoding.
+    /// Reads a `u32` and its encoded size.
     #[inline]
     fn unsigned(&mut self) -> Option<(u32, usize)> {
         let (value, size) = leb::unsigned(self.source.rest())?;
@@ -176,7 +168,6 @@ impl<R: Read> Widening<R> {
         Some((value, size))
     }
 
-    /// Changes the opcode that was written last.
     fn become_opcode(&mut self, opcode: u8) {
         if let Some(last) = self.out.last_mut() {
             *last = opcode;

@@ -1,6 +1,6 @@
-//! Bits of a deflate stream: the lowest of each byte comes first.
+//! Bit reader and writer for deflate streams, least significant bit first.
 
-/// Reads from a stretch of memory. Beyond its end there are zeros, which [`overrun`](Self::overrun) tells.
+/// Reads bits from a slice. Yields zeros past the end; check with [`overrun`](Self::overrun).
 pub(super) struct BitReader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -13,7 +13,7 @@ impl<'a> BitReader<'a> {
         Self { bytes, at: 0, held: 0, count: 0 }
     }
 
-    /// Makes at least 48 bits ready.
+    /// Buffers at least 48 bits.
     #[inline]
     pub(super) fn refill(&mut self) {
         if let Some(eight) = self.bytes.get(self.at..self.at + 8).and_then(|part| part.try_into().ok()) {
@@ -35,13 +35,13 @@ impl<'a> BitReader<'a> {
         }
     }
 
-    /// Bits that are ready, the next one lowest.
+    /// The buffered bits, the next one lowest.
     #[inline]
     pub(super) fn peek(&self) -> u64 {
         self.held
     }
 
-    /// Passes bits that are ready.
+    /// The bits must already be buffered.
     #[inline]
     pub(super) fn skip(&mut self, bits: u32) {
         self.held >>= bits;
@@ -59,18 +59,18 @@ impl<'a> BitReader<'a> {
         value
     }
 
-    /// Whether more was taken than there is.
+    /// Whether reading has gone past the end.
     pub(super) fn overrun(&self) -> bool {
         self.at.saturating_sub(self.count as usize / 8) > self.bytes.len()
     }
 
-    /// Passes the rest of a byte that was begun. None when it is not zero.
+    /// Skips to the next byte boundary. `None` if the padding is not zero.
     pub(super) fn align(&mut self) -> Option<()> {
         let rest = self.count % 8;
         (self.take(rest) == 0).then_some(())
     }
 
-    /// Takes whole bytes, at a byte's border.
+    /// The reader must be at a byte boundary.
     pub(super) fn bytes(&mut self, count: usize) -> Option<&'a [u8]> {
         let start = self.position();
         let part = self.bytes.get(start..start.checked_add(count)?)?;
@@ -80,13 +80,13 @@ impl<'a> BitReader<'a> {
         Some(part)
     }
 
-    /// How many bytes were taken or begun.
+    /// Bytes consumed, including a partly read one.
     pub(super) fn position(&self) -> usize {
         self.at - self.count as usize / 8
     }
 }
 
-/// Writes bits; whole bytes are added to the end of a buffer.
+/// Collects bits and appends complete bytes to a buffer.
 #[derive(Default)]
 pub(super) struct BitWriter {
     held: u64,

@@ -1,4 +1,4 @@
-//! Makes a deflate stream again from what it holds, its writer's habits and the notes on it.
+//! Reproduces a deflate stream from its plain bytes, the original encoder's settings and the corrections.
 
 use super::bits::BitWriter;
 use super::matcher::{AHEAD, BEHIND, Habits, Matcher, Text};
@@ -7,15 +7,15 @@ use super::token::{Codes, DISTANCES, LENGTHS, SYMBOL_ORDER, Token, distance_code
 use super::trees::{self, Counts, run_bits};
 use crate::error::Reason;
 
-/// Takes the plain bytes part by part, and gives the stream as far as it is decided by them.
+/// A streaming encoder that emits each block as soon as the input determines it.
 pub(crate) struct Encoder {
     matcher: Matcher,
     notes: NotesReader,
     block_tokens: usize,
-    /// Plain bytes around the next token, and the place of the first.
+    /// Plain bytes around the next token, from position `start`.
     window: Vec<u8>,
     start: u32,
-    /// The place of the next token, and of the end.
+    /// Position of the next token.
     place: u32,
     end: u32,
     block: Option<Told>,
@@ -25,7 +25,6 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// For a stream that holds so many bytes.
     pub(crate) fn new(habits: Habits, notes: Notes, plain_bytes: u32) -> Result<Self, Reason> {
         Ok(Self {
             matcher: Matcher::new(habits),
@@ -42,7 +41,7 @@ impl Encoder {
         })
     }
 
-    /// Takes more plain bytes; together they are as many as were announced.
+    /// All calls together must supply exactly `plain_bytes`.
     pub(crate) fn feed(&mut self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Reason> {
         self.window.extend_from_slice(plain);
         self.advance(out)?;
@@ -54,17 +53,17 @@ impl Encoder {
         Ok(())
     }
 
-    /// Ends the stream, when all plain bytes were fed.
+    /// Call after all plain bytes have been fed.
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), Reason> {
         self.advance(out)?;
-        if self.is_done { Ok(()) } else { Err(Reason::Malformed("a deflate stream has no end")) }
+        if self.is_done { Ok(()) } else { Err(Reason::Malformed("a deflate stream has no final block")) }
     }
 
     fn ready(&self) -> usize {
         self.window.len() - (self.place - self.start) as usize
     }
 
-    /// Goes as far as the bytes at hand decide.
+    /// Encodes as far as the buffered input allows.
     fn advance(&mut self, out: &mut Vec<u8>) -> Result<(), Reason> {
         while !self.is_done {
             let told = match self.block.take() {
@@ -87,12 +86,12 @@ impl Encoder {
         Ok(())
     }
 
-    /// Whether so many bytes after the next token are at hand, or all that there are.
+    /// Whether the next `count` bytes, or all remaining ones, are buffered.
     fn is_ready(&self, count: usize) -> bool {
         self.ready() >= count.min((self.end - self.place) as usize)
     }
 
-    /// Decides tokens until there are so many or the plain bytes end. False when more bytes are needed.
+    /// Collects tokens until there are `count` or the stream ends. Returns false if more input is needed.
     fn take_tokens(&mut self, count: usize) -> Result<bool, Reason> {
         while self.tokens.len() < count && self.place < self.end {
             if !self.is_ready(AHEAD) {
@@ -139,7 +138,7 @@ impl Encoder {
     fn write_stored(&mut self, size: u16, last: bool, out: &mut Vec<u8>) -> Result<(), Reason> {
         let count = u32::from(size);
         if count > self.end - self.place {
-            return Err(Reason::Malformed("a stored block in a deflate stream"));
+            return Err(Reason::Malformed("a stored deflate block runs past the end"));
         }
         self.is_done = last;
         self.writer.put(u32::from(last), 3, out);
@@ -173,7 +172,7 @@ impl Encoder {
     fn write_tokens(&mut self, literals: &[u8], distances: &[u8], out: &mut Vec<u8>) {
         let mut literals = codes_of(literals);
         let mut distances = codes_of(distances);
-        // Codes that were told may lack symbols that are used.
+        // Corrections are untrusted and may omit symbols that are in use.
         literals.resize(288, (0, 0));
         distances.resize(30, (0, 0));
         for token in &self.tokens {
@@ -198,7 +197,7 @@ impl Encoder {
     }
 }
 
-/// The code of each symbol, its first bit lowest, and the number of its bits.
+/// Each symbol's canonical Huffman code (bit-reversed) and its length.
 fn codes_of(lengths: &[u8]) -> Vec<(u16, u8)> {
     let mut counts = [0u32; 16];
     for length in lengths {
@@ -216,7 +215,7 @@ fn codes_of(lengths: &[u8]) -> Vec<(u16, u8)> {
         }
         let code = next[usize::from(bits)];
         next[usize::from(bits)] += 1;
-        // Lengths that were told may give more codes than there are: what is beyond is cut.
+        // Untrusted lengths may oversubscribe the code; excess bits are dropped.
         ((code as u16).reverse_bits() >> (16 - bits), bits)
     };
     lengths.iter().map(code).collect()

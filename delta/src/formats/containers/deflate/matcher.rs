@@ -1,33 +1,32 @@
-//! Foretells the next token of a deflate stream, as zlib at some level would choose it.
+//! Predicts the next token of a deflate stream by imitating zlib's match finder.
 //!
-//! What zlib does is known from its source; every writer that works alike is foretold well. The foretelling is told
-//! what the stream really holds after each token, so that a writer that differs now and then costs only that.
+//! The matcher learns the actual token after each prediction, so an encoder that occasionally differs from zlib costs
+//! only those tokens.
 
 use super::token::Token;
 
-/// Copies are never longer.
 const LENGTH_MAX: usize = 258;
-/// zlib copies from no further back.
+/// zlib's maximum match distance.
 const DISTANCE_MAX: u32 = 32768 - 262;
-/// Three bytes from further back are not worth a copy to zlib.
+/// zlib discards three-byte matches from further back.
 const SHORT_DISTANCE_MAX: u32 = 4096;
 const RING: usize = 32768;
-/// How much must lie before a token that may be copied from, and after one that is foretold.
+/// History needed before a token.
 pub(super) const BEHIND: usize = 32768;
 pub(super) const AHEAD: usize = LENGTH_MAX + 6;
 
-/// How hard zlib searches at one level.
+/// zlib's search parameters for one level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Effort {
-    /// A copy this long makes the search for a longer one shorter.
+    /// After a match this long, the search for a longer one is cut short.
     good: u32,
-    /// A copy this long is taken at once. When not lazy: one longer is not entered in the table.
+    /// A match this long is taken at once. Without lazy matching, the inside of a longer one is not hashed.
     lazy: u32,
-    /// A copy this long ends the search.
+    /// A match this long ends the search.
     nice: usize,
-    /// So many earlier places are looked at.
+    /// Maximum hash chain entries to try.
     chain: u32,
-    /// Whether the next place is looked at before a copy is taken.
+    /// Whether to try the next position before accepting a match.
     is_lazy: bool,
 }
 
@@ -35,7 +34,7 @@ const fn effort(good: u32, lazy: u32, nice: usize, chain: u32, is_lazy: bool) ->
     Effort { good, lazy, nice, chain, is_lazy }
 }
 
-/// zlib's table of levels; level 0 looks for no copies.
+/// Indexed by zlib level. Level 0 does not search.
 const EFFORTS: [Effort; 10] = [
     effort(0, 0, 0, 0, false),
     effort(4, 4, 8, 4, false),
@@ -49,19 +48,19 @@ const EFFORTS: [Effort; 10] = [
     effort(32, 258, 258, 4096, true),
 ];
 
-/// What is known of a stream's writer.
+/// The inferred settings of the encoder that wrote a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Habits {
     /// zlib's level, 0 to 9.
     pub(crate) level: u8,
-    /// zlib's memory level, 1 to 9: how many tokens fill a block, and how large the table is.
+    /// zlib's memory level, 1 to 9. Sets the block and hash table sizes.
     pub(crate) memory: u8,
-    /// Whether it looks up four bytes, as Chromium's zlib, which is also Node's, and not three.
+    /// Chromium's zlib, also used by Node, hashes four bytes instead of three.
     pub(crate) by_four: bool,
 }
 
 impl Habits {
-    /// From numbers that may be anything.
+    /// Validates untrusted values.
     pub(crate) fn checked(level: u8, memory: u8, by_four: bool) -> Option<Self> {
         (level <= 9 && (1..=9).contains(&memory)).then_some(Self { level, memory, by_four })
     }
@@ -77,23 +76,23 @@ impl Habits {
     }
 }
 
-/// Foretells tokens. Places are counted from the start of the stream; `text` is some stretch around the next one.
+/// Positions count from the start of the plain stream.
 pub(super) struct Matcher {
     effort: Effort,
     by_four: bool,
     shift: u32,
     mask: u32,
-    /// The last place entered for each hash; 0 stands for none, as in zlib.
+    /// The latest position for each hash; 0 means none, as in zlib.
     heads: Vec<u32>,
-    /// The place before, with the same hash, for each of the last 32,768.
+    /// Hash chains: for each of the last 32,768 positions, the previous one with the same hash.
     earlier: Vec<u32>,
-    /// Places before this are entered, or were passed over.
+    /// Positions before this have been inserted or skipped.
     entered: u32,
-    /// The copy found at the next place while the one before was looked at.
+    /// The match (length, distance) that lazy matching found for the next position.
     pending: Option<(usize, u32)>,
 }
 
-/// A stretch of the stream and the place where it begins.
+/// A slice of the plain stream and its start position.
 #[derive(Clone, Copy)]
 pub(super) struct Text<'a> {
     pub(super) bytes: &'a [u8],
@@ -124,7 +123,7 @@ impl Matcher {
         }
     }
 
-    /// Foretells the token at `place`; there must be a byte.
+    /// At least one byte must remain at `position`.
     #[inline]
     pub(super) fn foretell(&mut self, text: Text<'_>, place: u32) -> Token {
         let rest = text.from(place);
@@ -148,7 +147,7 @@ impl Matcher {
         Token::copy(length as u32, distance)
     }
 
-    /// Learns what the token at `place` really is, and whether it was foretold.
+    /// Updates the hash chains with the actual token at `position`.
     #[inline]
     pub(super) fn learn(&mut self, text: Text<'_>, place: u32, token: Token, foretold: bool) {
         if !foretold {
@@ -166,7 +165,6 @@ impl Matcher {
         }
     }
 
-    /// Learns that bytes were stored.
     pub(super) fn pass(&mut self, text: Text<'_>, place: u32, count: u32) {
         self.pending = None;
         if self.effort.chain != 0 {
@@ -174,7 +172,7 @@ impl Matcher {
         }
     }
 
-    /// Enters all places before `end` that are not yet.
+    /// Inserts all outstanding positions before `end` into the hash chains.
     #[inline]
     fn enter(&mut self, text: Text<'_>, end: u32) {
         while self.entered < end {
@@ -197,7 +195,7 @@ impl Matcher {
         Some((hash & self.mask) as usize)
     }
 
-    /// Finds the first of the longest copies at `place` that is longer than `length`.
+    /// Finds the nearest of the longest matches at `position`, if it is longer than `length`.
     #[inline]
     fn search(&mut self, text: Text<'_>, place: u32, length: usize, chain: u32) -> Option<(usize, u32)> {
         self.enter(text, place + 1);
@@ -237,13 +235,13 @@ impl Matcher {
     }
 }
 
-/// The two bytes that a copy longer than `length` must end with.
+/// The two bytes to compare first when looking for a match longer than `length`.
 #[inline]
 fn ends(bytes: &[u8], length: usize) -> [u8; 2] {
     [bytes[length - 1], bytes[length]]
 }
 
-/// How many bytes at the start are the same; `other` is no shorter.
+/// `other` must be at least as long as `bytes`.
 #[inline]
 fn common(bytes: &[u8], other: &[u8]) -> usize {
     let mut same = 0;

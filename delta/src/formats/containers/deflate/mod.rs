@@ -1,11 +1,10 @@
-//! Deflate streams, taken apart into what they hold and a few notes, from which they are made again bit by bit.
+//! Splits a deflate stream into its plain bytes and a few corrections, and reproduces it bit for bit from them.
 //!
-//! A stream is a chain of choices: where to copy from, when to end a block, which codes to give it. Nearly all writers
-//! choose as zlib does at one of its levels, or almost. So the choices are foretold ([`matcher`], [`trees`]), and only
-//! those that are not as foretold are noted ([`notes`]). Streams by zlib itself need no notes at all.
+//! Nearly all encoders choose matches, block boundaries and codes much as zlib does at some level. We predict those
+//! choices ([`matcher`], [`trees`]) and record only the mispredictions ([`corrections`]). zlib's own streams need none.
 //!
-//! There is a library for this, but what it reads may make it take any amount of memory, or panic; and the two sizes
-//! that matter, of notes and of memory, are smaller here.
+//! The existing library for this can panic or use unbounded memory on hostile input. It also needs larger corrections
+//! and more memory.
 
 #![expect(
     clippy::cast_possible_truncation,
@@ -32,24 +31,24 @@ use notes::{NotesWriter, TOKENS_MAX};
 use parse::Sink;
 use token::{Block, Coding, Token};
 
-/// What making a stream again takes in memory: the window, the tables, a block's tokens and the notes on it.
+/// Memory for re-encoding: the window, hash tables, and one block's tokens and corrections.
 pub(crate) const ENCODER_BYTES: u64 = 8 << 20;
 
-/// Writers are told apart by so many tokens.
+/// Tokens sampled to identify the encoder.
 const SAMPLE_TOKENS: usize = 30_000;
-/// Levels in the order in which they are tried: the most used first.
+/// Levels to try, most common first.
 const LEVELS: [u8; 10] = [6, 9, 1, 8, 5, 7, 4, 3, 2, 0];
-/// How many levels that the sample cannot tell apart are tried on the whole.
+/// Maximum candidates tried on the full stream when they tie on the sample.
 const ROUNDS_MAX: usize = 3;
 
-/// Unpacks the stream at the start of some bytes into `plain`, which may grow up to `limit` bytes; gives the stream's
+/// Decompresses the stream at the start of `bytes` into `plain`, which may grow to `limit`. Returns the compressed
 /// size.
 pub(crate) fn unpack(bytes: &[u8], plain: &mut Vec<u8>, limit: usize) -> Result<usize, Refused> {
     parse::parse(bytes, plain, limit, &mut ())
 }
 
-/// Finds how to make a stream again. None when that takes more than `notes_max` bytes of notes. `like` is what the
-/// last stream's writer did.
+/// Finds settings and corrections that reproduce a stream, trying the `previous` stream's settings first. `None` if the
+/// corrections would exceed `corrections_max` bytes.
 pub(crate) fn study(packed: &[u8], notes_max: usize, like: Option<Habits>) -> Option<(Habits, Notes)> {
     let mut parts = Parts::default();
     let mut plain = Vec::new();
@@ -74,7 +73,7 @@ pub(crate) fn study(packed: &[u8], notes_max: usize, like: Option<Habits>) -> Op
         }
         tried.push((wrong, habits));
     }
-    // Stable: among equals the earlier stays first.
+    // A stable sort, so ties keep their order.
     tried.sort_by_key(|(wrong, _)| *wrong);
     let least = tried.first()?.0;
     let best = tried.iter().take(ROUNDS_MAX).filter(|(wrong, _)| *wrong == least);
@@ -82,7 +81,6 @@ pub(crate) fn study(packed: &[u8], notes_max: usize, like: Option<Habits>) -> Op
         .min_by_key(|(_, notes)| notes.bytes())
 }
 
-/// All tokens and blocks of a stream.
 #[derive(Default)]
 struct Parts {
     tokens: Vec<Token>,
@@ -101,14 +99,14 @@ impl Sink for Parts {
 }
 
 impl Parts {
-    /// zlib's memory level, by the tokens of a full block.
+    /// Infers zlib's memory level from the token count of a full block.
     fn memory_level(&self) -> Option<u8> {
         let full = |memory: u8| Habits { level: 0, memory, by_four: false }.block_tokens();
         let most = self.blocks.iter().map(|block| block.tokens).max()?;
         (1..=9).find(|memory| full(*memory) == most)
     }
 
-    /// How many of the first tokens are not as foretold.
+    /// Covers the first `SAMPLE_TOKENS` only.
     fn count_wrong(&self, plain: &[u8], habits: Habits) -> usize {
         let mut wrong = 0;
         let mut left = SAMPLE_TOKENS;
@@ -120,7 +118,7 @@ impl Parts {
         wrong
     }
 
-    /// Goes through the tokens with what is foretold for each, until told to stop.
+    /// Calls `each` with every predicted and actual token until it returns false.
     fn walk(&self, plain: &[u8], habits: Habits, each: &mut impl FnMut(Token, Token) -> bool) {
         let mut matcher = Matcher::new(habits);
         let text = Text { bytes: plain, start: 0 };
@@ -142,7 +140,7 @@ impl Parts {
         }
     }
 
-    /// All notes, unless they become longer than `most` bytes.
+    /// `None` if the corrections exceed `max` bytes.
     fn notes(&self, plain: &[u8], habits: Habits, most: usize) -> Option<Notes> {
         let mut writer = NotesWriter::default();
         self.walk(plain, habits, &mut |foretold, real| {

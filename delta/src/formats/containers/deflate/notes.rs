@@ -1,41 +1,39 @@
-//! Notes on where a deflate stream is not as foretold, in bytes.
+//! Encodes the corrections needed where a deflate stream differs from the prediction.
 //!
-//! Two streams of LEB128 numbers. On tokens, again and again:
+//! There are two streams of LEB128 numbers. Each token correction is:
 //!
-//! | number | what |
+//! | number | meaning |
 //! |---|---|
-//! | run | so many tokens are as foretold; then one is not |
-//! | kind | 0: a literal; else a copy of two more bytes than this |
-//! | distance | of a copy: 0 as foretold, else the distance |
+//! | run | correctly predicted tokens before this one |
+//! | kind | 0 for a literal, otherwise the match length minus 2 |
+//! | distance | matches only; 0 if as predicted |
 //!
-//! On blocks, again and again:
+//! Each block correction is:
 //!
-//! | number | what |
+//! | number | meaning |
 //! |---|---|
-//! | run | so many blocks are as foretold; then one is not |
-//! | flags | bits 0-1: 0 stored, 1 fixed codes, 2 own codes; 2: it is the last; and what follows: 3: the number of tokens, 4: code lengths, 5: their runs, 6: the code of the runs |
-//! | size | stored: bytes |
-//! | tokens | bit 3 |
-//! | literals, distances, changes, then (gap, length) each | bit 4: how many lengths, and those that differ |
-//! | runs, then (symbol, extra) each | bit 5 |
-//! | symbols, then each length | bit 6 |
+//! | run | correctly predicted blocks before this one |
+//! | flags | bits 0-1: 0 stored, 1 fixed codes, 2 dynamic codes; bit 2: final block; bits 3-6: see below |
+//! | size | if stored: byte count |
+//! | tokens | if bit 3: token count |
+//! | literals, distances, changes, then (gap, length) each | if bit 4: counts of code lengths, and those that differ |
+//! | runs, then (symbol, extra) each | if bit 5: run-length coding of the code lengths |
+//! | symbols, then each length | if bit 6: code lengths of the run symbols |
 //!
-//! Where the notes end, all the rest is as foretold.
+//! Everything after the last correction is as predicted.
 
 use super::token::{Block, Codes, Coding, Token};
 use super::trees::{self, Counts, run_bits};
 use crate::error::Reason;
 use crate::numbers;
 
-/// Most tokens of one block: it is held in memory until its codes can be written.
+/// Maximum tokens per block. A block stays in memory until its codes can be written.
 pub(super) const TOKENS_MAX: usize = 1 << 20;
 
-/// What is written down of one stream.
+/// The encoded corrections for one stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Notes {
-    /// On tokens.
     pub(crate) tokens: Vec<u8>,
-    /// On blocks.
     pub(crate) blocks: Vec<u8>,
 }
 
@@ -45,7 +43,6 @@ impl Notes {
     }
 }
 
-/// Writes notes.
 #[derive(Default)]
 pub(super) struct NotesWriter {
     notes: Notes,
@@ -71,7 +68,7 @@ impl NotesWriter {
         numbers::put(out, if same { 0 } else { u64::from(distance) });
     }
 
-    /// Notes a block that holds these tokens; `ends`: with it the plain bytes end.
+    /// Records a block. `ends` is true if no plain bytes follow it.
     pub(super) fn block(&mut self, block: &Block, tokens: &[Token], block_tokens: usize, ends: bool) {
         let counts = Counts::of(tokens);
         let foretold_count = tokens.len() == block_tokens || tokens.len() < block_tokens && ends;
@@ -163,13 +160,11 @@ fn put_changes(out: &mut Vec<u8>, codes: &Codes, mut literals: Vec<u8>, mut dist
     }
 }
 
-/// What the notes say of a block before its tokens are known.
+/// Overrides for one block, read before its tokens. `None` means as predicted.
 #[derive(Default)]
 pub(super) struct Told {
     pub(super) coding: ToldCoding,
-    /// Whether it is the last; as foretold when not told.
     pub(super) last: Option<bool>,
-    /// How many tokens it holds; as foretold when not told.
     pub(super) tokens: Option<usize>,
 }
 
@@ -187,11 +182,11 @@ pub(super) enum ToldCoding {
 struct Lengths {
     literals: usize,
     distances: usize,
-    /// Where, counted over both, and the real lengths.
+    /// (index, actual length). The index runs over the literals, then the distances.
     changes: Vec<(usize, u8)>,
 }
 
-/// How a block's own codes differ from what zlib would choose.
+/// How a block's dynamic codes differ from zlib's choice.
 #[derive(Default)]
 pub(super) struct Changes {
     lengths: Option<Lengths>,
@@ -200,7 +195,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// The codes of a block.
+    /// Applies the changes to the codes that zlib would choose.
     pub(super) fn codes(self, counts: &Counts) -> Codes {
         let (mut literals, mut distances) = counts.code_lengths();
         if let Some(told) = self.lengths {
@@ -224,13 +219,13 @@ impl Changes {
     }
 }
 
-/// Reads notes, which may hold anything.
+/// Decodes untrusted corrections.
 pub(super) struct NotesReader {
     tokens: Cursor,
     blocks: Cursor,
 }
 
-/// Some notes, and how many things are as foretold before the next one; none: all the rest.
+/// A position in one correction stream. `run` counts the items before the next correction; `None` if there is no more.
 struct Cursor {
     bytes: Vec<u8>,
     at: usize,
@@ -251,7 +246,7 @@ impl Cursor {
 
     fn number(&mut self, most: u64) -> Result<u64, Reason> {
         let mut rest = &self.bytes[self.at..];
-        let number = numbers::take_at_most(&mut rest, most, "units in a note on a deflate stream")?;
+        let number = numbers::take_at_most(&mut rest, most, "units in a deflate correction")?;
         self.at = self.bytes.len() - rest.len();
         Ok(number)
     }
@@ -263,10 +258,10 @@ impl Cursor {
     fn byte(&mut self, most: u8) -> Result<u8, Reason> {
         let byte = self.bytes.get(self.at).filter(|byte| **byte <= most);
         self.at += 1;
-        byte.copied().ok_or(Reason::Malformed("a note on a deflate stream"))
+        byte.copied().ok_or(Reason::Malformed("invalid deflate correction"))
     }
 
-    /// Whether the next thing is as foretold.
+    /// Consumes one item of the current run, if any is left.
     #[inline]
     fn is_foretold(&mut self) -> bool {
         match &mut self.run {
@@ -285,7 +280,7 @@ impl NotesReader {
         Ok(Self { tokens: Cursor::new(notes.tokens)?, blocks: Cursor::new(notes.blocks)? })
     }
 
-    /// The real token where one was foretold and at least one and at most so many bytes are left.
+    /// Returns the actual token. `left` is the number of plain bytes remaining, at least 1.
     #[inline]
     pub(super) fn token(&mut self, foretold: Token, literal: u8, left: u32) -> Result<Token, Reason> {
         if self.tokens.is_foretold() {
@@ -293,18 +288,17 @@ impl NotesReader {
         }
         let real = match self.tokens.number(256)? as u32 {
             0 => Token::literal(literal),
-            kind if kind + 2 > left => return Err(Reason::Malformed("a copy in a deflate stream")),
+            kind if kind + 2 > left => return Err(Reason::Malformed("a deflate match runs past the end")),
             kind => {
                 let told = self.tokens.number(32768)? as u32;
                 let distance = if told == 0 { foretold.distance() } else { Some(told) };
-                Token::copy(kind + 2, distance.ok_or(Reason::Malformed("a copy in a deflate stream"))?)
+                Token::copy(kind + 2, distance.ok_or(Reason::Malformed("a deflate match has no distance"))?)
             }
         };
         self.tokens.next_run()?;
         Ok(real)
     }
 
-    /// What is known of the next block.
     pub(super) fn block(&mut self) -> Result<Told, Reason> {
         let notes = &mut self.blocks;
         if notes.is_foretold() {
@@ -321,7 +315,7 @@ impl NotesReader {
             (_, Some(size)) => ToldCoding::Stored(size),
             (1, _) => ToldCoding::Fixed,
             (2, _) => ToldCoding::Own(Changes { lengths, runs, symbols }),
-            _ => return Err(Reason::Malformed("a note on a block of a deflate stream")),
+            _ => return Err(Reason::Malformed("invalid deflate block correction")),
         };
         notes.next_run()?;
         Ok(Told { coding, last: Some(is(2)), tokens })

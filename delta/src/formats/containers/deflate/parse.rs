@@ -1,33 +1,30 @@
-//! Reads a deflate stream token by token, as strictly as its writers are.
+//! A strict deflate parser that reports every token and block. Rejects encodings that no known encoder produces.
 
 use super::bits::BitReader;
 use super::token::{Block, Codes, Coding, DISTANCES, LENGTHS, SYMBOL_ORDER, Token, fixed_codes};
 
-/// Why a stream was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// It is no deflate stream, or one that no known writer would make.
+    /// Not a deflate stream, or one that no known encoder would produce.
     Malformed,
-    /// It holds more than was allowed.
+    /// The output exceeds the limit.
     TooLarge,
 }
 
-/// Takes what a stream is made of.
 pub(super) trait Sink {
-    /// A literal or a copy.
     fn token(&mut self, token: Token);
-    /// A block has ended.
+    /// Called at the end of each block.
     fn block(&mut self, block: Block);
 }
 
-/// Takes nothing.
+/// Discards everything.
 impl Sink for () {
     fn token(&mut self, _: Token) {}
     fn block(&mut self, _: Block) {}
 }
 
-/// Reads the stream at the start of some bytes: what it holds is added to `plain`, which may grow up to `limit`
-/// bytes. Gives the stream's size.
+/// Parses the stream at the start of `bytes`, appending its output to `plain`, which may grow to `limit`. Returns the
+/// compressed size.
 pub(super) fn parse(
     bytes: &[u8],
     plain: &mut Vec<u8>,
@@ -95,7 +92,7 @@ fn compressed(
         if symbol == 256 {
             return Ok(tokens);
         }
-        // Asked for each token, since the zeros beyond the end may go on for ever.
+        // Check on every token: the zeros past the end could decode for ever.
         if bits.overrun() {
             return Err(Refused::Malformed);
         }
@@ -110,7 +107,7 @@ fn compressed(
         }
         let (base, extra) = *LENGTHS.get(usize::from(symbol) - 257).ok_or(Refused::Malformed)?;
         let more = bits.take(u32::from(extra));
-        // The longest copy has a code of its own; the other way to say it is never used.
+        // Length 258 has its own code; no encoder uses this alternative.
         if symbol == 284 && more == 31 {
             return Err(Refused::Malformed);
         }
@@ -185,7 +182,7 @@ fn read_codes(bits: &mut BitReader<'_>) -> Option<Codes> {
     (ends && is_complete(&codes.literals, true) && is_complete(&codes.distances, true)).then_some(codes)
 }
 
-/// Whether code lengths give a code that leaves nothing over. `few`: no code or a single one of one bit will do.
+/// Whether the lengths form a complete Huffman code. `allow_trivial` also accepts no code or a single one-bit code.
 fn is_complete(lengths: &[u8], few: bool) -> bool {
     let used = lengths.iter().filter(|length| **length > 0);
     let sum: u32 = used.clone().map(|length| 1 << (15 - length)).sum();
@@ -194,9 +191,9 @@ fn is_complete(lengths: &[u8], few: bool) -> bool {
 
 const FAST_BITS: u32 = 10;
 
-/// Finds symbols by their code: short ones in a table, long ones by counting.
+/// Decodes short codes by table lookup and long ones bit by bit.
 struct Table {
-    /// The symbol, and in the upper bits the length of its code; 0: a longer code, or none.
+    /// The symbol, with its code length in the top four bits. 0 for a longer or unused code.
     fast: Vec<u16>,
     /// How many codes have each length.
     counts: [u16; 16],
@@ -243,7 +240,7 @@ impl Table {
         }
     }
 
-    /// Takes a symbol; at least 15 bits must be ready.
+    /// At least 15 bits must be buffered.
     #[inline]
     fn symbol(&self, bits: &mut BitReader<'_>) -> Option<u16> {
         let entry = self.fast[(bits.peek() & ((1 << FAST_BITS) - 1)) as usize];

@@ -1,4 +1,4 @@
-//! Streams of several writers, taken apart and made again.
+//! Round trips of deflate streams from several encoders.
 
 use std::io::Write;
 
@@ -24,12 +24,12 @@ fn make_again(plain: &[u8], habits: Habits, notes: &Notes, step: usize) -> Resul
     Ok(out)
 }
 
-/// Takes a stream apart, makes it again, and gives the size of the notes.
+/// Returns the size of the corrections.
 fn check(packed: &[u8], plain: &[u8], step: usize) -> usize {
     let mut unpacked = Vec::new();
     assert_eq!(unpack(packed, &mut unpacked, plain.len()), Ok(packed.len()));
     assert!(unpacked == plain, "unpacked bytes differ");
-    let (habits, notes) = study(packed, usize::MAX, None).expect("a way to make it again");
+    let (habits, notes) = study(packed, usize::MAX, None).expect("the stream is reproducible");
     assert!(make_again(plain, habits, &notes, step).unwrap() == packed, "{habits:?} {notes:?}");
     notes.bytes()
 }

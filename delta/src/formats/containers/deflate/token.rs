@@ -1,4 +1,4 @@
-//! What a deflate stream is made of: literals and copies, and the blocks that hold them.
+//! Deflate's tokens, blocks and standard code tables.
 
 /// A literal byte, or a copy of up to 258 bytes from up to 32 KiB before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,13 +15,13 @@ impl Token {
         Self(length << 16 | distance)
     }
 
-    /// How many bytes it stands for.
+    /// The number of plain bytes produced.
     #[inline]
     pub(super) fn length(self) -> u32 {
         (self.0 >> 16).max(1)
     }
 
-    /// How far back it copies from; none for a literal.
+    /// `None` for a literal.
     #[inline]
     pub(super) fn distance(self) -> Option<u32> {
         (self.0 >> 16 != 0).then_some(self.0 & 0xffff)
@@ -33,40 +33,36 @@ impl Token {
     }
 }
 
-/// How a block is coded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Coding {
-    /// So many bytes as they are.
+    /// Uncompressed, with the byte count.
     Stored(u16),
-    /// With the codes that the standard gives.
     Fixed,
-    /// With codes of its own.
     Dynamic(Box<Codes>),
 }
 
-/// The codes of a block, as its head tells them.
+/// The Huffman codes in a dynamic block's header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Codes {
     /// Code lengths of literals and copy lengths, 257 to 286.
     pub(super) literals: Vec<u8>,
     /// Code lengths of distances, 1 to 30.
     pub(super) distances: Vec<u8>,
-    /// How the lengths are told: symbols 0 to 18, and what their extra bits say.
+    /// Run-length coding of the lengths: symbols 0 to 18 and their extra bits.
     pub(super) runs: Vec<(u8, u8)>,
     /// Code lengths of those symbols, in the standard's order, 4 to 19.
     pub(super) symbols: Vec<u8>,
 }
 
-/// The end of a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Block {
     pub(super) coding: Coding,
-    /// How many tokens it holds; none when stored.
+    /// Token count; 0 for a stored block.
     pub(super) tokens: usize,
     pub(super) last: bool,
 }
 
-/// The order in which the code lengths of run symbols are told.
+/// The order of the run symbols' code lengths in a block header.
 pub(super) const SYMBOL_ORDER: [usize; 19] =
     [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
 
@@ -143,7 +139,6 @@ pub(super) fn length_code(length: u32) -> usize {
     usize::from(LENGTH_CODES[(length - 3) as usize & 0xff])
 }
 
-/// The code of a copy's distance.
 #[inline]
 pub(super) fn distance_code(distance: u32) -> usize {
     let before = distance - 1;

@@ -1,6 +1,6 @@
-//! The codes that zlib would choose for a block, given how often it uses each symbol.
+//! Builds the Huffman codes that zlib would choose for a block's symbol frequencies.
 //!
-//! Most writers build codes the way zlib does, ties included: what they chose then need not be told.
+//! Most encoders match zlib, even in tie-breaking, so their codes need no corrections.
 
 use super::token::{Codes, SYMBOL_ORDER, Token, distance_code, length_code};
 
@@ -26,7 +26,7 @@ impl Counts {
         counts
     }
 
-    /// Bits of the tokens, without those that follow a code and are the same whatever the codes.
+    /// Size of the tokens in bits, excluding extra bits, which do not depend on the codes.
     fn cost(&self, literals: &[u8], distances: &[u8]) -> u64 {
         let sum = |counts: &[u32], lengths: &[u8]| -> u64 {
             counts.iter().zip(lengths).map(|(count, length)| u64::from(*count) * u64::from(*length)).sum()
@@ -40,7 +40,7 @@ impl Counts {
     }
 }
 
-/// The codes for a block; none when the standard's fixed codes are as short.
+/// The dynamic codes for a block, or `None` if the fixed codes are at least as short.
 pub(super) fn choose(counts: &Counts) -> Option<Codes> {
     let (literals, distances) = counts.code_lengths();
     let codes = complete(literals, distances);
@@ -50,7 +50,7 @@ pub(super) fn choose(counts: &Counts) -> Option<Codes> {
     (fixed > own).then_some(codes)
 }
 
-/// Tells code lengths as zlib would.
+/// Builds the header that zlib would write for these code lengths.
 pub(super) fn complete(literals: Vec<u8>, distances: Vec<u8>) -> Codes {
     let mut runs = Vec::new();
     tell_lengths(&literals, &mut runs);
@@ -59,7 +59,7 @@ pub(super) fn complete(literals: Vec<u8>, distances: Vec<u8>) -> Codes {
     Codes { literals, distances, runs, symbols }
 }
 
-/// The code lengths of run symbols, as zlib would tell them.
+/// The code lengths of the run symbols, as zlib would write them.
 pub(super) fn tell_symbols(runs: &[(u8, u8)]) -> Vec<u8> {
     let mut counts = [0; 19];
     for (symbol, _) in runs {
@@ -123,8 +123,7 @@ fn tell_lengths(lengths: &[u8], runs: &mut Vec<(u8, u8)>) {
     }
 }
 
-/// The lengths of a Huffman code, none beyond `longest` bits, cut after the last used symbol. At least two symbols
-/// get a code.
+/// Huffman code lengths of at most `longest` bits, without trailing unused symbols. At least two symbols get a code.
 fn build(counts: &[u32], longest: u8) -> Vec<u8> {
     let mut heap = Heap::new(counts);
     let symbols = heap.symbols;
@@ -237,7 +236,7 @@ impl Heap {
         top
     }
 
-    /// Puts a node above two in the place of the second, which is on top.
+    /// Replaces `second`, the top of the heap, with a new parent of both nodes.
     fn join(&mut self, first: usize, second: usize) -> usize {
         let joined = self.counts.len();
         self.counts.push(self.counts[first] + self.counts[second]);

@@ -1,8 +1,8 @@
-//! Modules made up of chance: right in form, senseless in content.
+//! Generates random modules that are well-formed but meaningless.
 
 use super::super::leb;
 
-/// Throws dice from bytes of entropy, and only ones after their end.
+/// Draws random choices from a byte slice, and zeros once it runs out.
 pub(in super::super) struct Dice<'a> {
     entropy: &'a [u8],
 }
@@ -27,7 +27,7 @@ impl<'a> Dice<'a> {
         (0..bytes).fold(0, |number, _| number << 8 | u32::from(self.byte()))
     }
 
-    /// A number, now and then in an encoding that could be shorter.
+    /// Encodes a number, sometimes with padding.
     fn leb(&mut self, value: u32) -> Vec<u8> {
         let shortest = leb::unsigned_size(value);
         let size = match self.below(8) {
@@ -209,13 +209,13 @@ fn some_body(dice: &mut Dice<'_>) -> Vec<u8> {
     [dice.leb(u32::try_from(contents.len()).unwrap()), contents].concat()
 }
 
-/// A body without locals, with some instructions and an end.
+/// A body with no locals: `instructions`, then `end`.
 pub(in super::super) fn body(instructions: &[u8]) -> Vec<u8> {
     let size = u32::try_from(instructions.len() + 2).unwrap();
     [&encoded(i64::from(size), leb::unsigned_size(size)), &[0][..], instructions, &[0x0b]].concat()
 }
 
-/// A module of nothing but bodies.
+/// A module with only a code section.
 pub(in super::super) fn code(bodies: &[Vec<u8>]) -> Vec<u8> {
     let count = u32::try_from(bodies.len()).unwrap();
     let contents = [encoded(i64::from(count), leb::unsigned_size(count)), bodies.concat()].concat();
