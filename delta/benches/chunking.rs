@@ -1,9 +1,8 @@
-//! How fast streams are cut, and how much of a new version is found again in the chunks of the old one:
+//! Measures chunking speed, and how much of a new version the old version's chunks cover:
 //! `cargo bench -p groundswell-delta --bench chunking -- OLD NEW [OLD NEW ...]`.
 //!
-//! Compares [`chunks`] with FastCDC as its library has it, at each of its levels, in one run. Sizes are scaled until chunks are
-//! as long on average as ours: shorter ones are always found more often. Seconds are of the processor, not
-//! of the clock on the wall.
+//! Compares [`chunks`] with the FastCDC library at each level. Its sizes are scaled to our mean chunk length, because
+//! shorter chunks always match more often. Times are CPU seconds.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -12,7 +11,7 @@ use std::io;
 use fastcdc::v2020::{FastCDC, Normalization};
 use groundswell_delta::{CHUNK_BYTES_AVERAGE, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, chunks};
 
-/// The scale at which sizes are as ours are.
+/// The scale that leaves our sizes unchanged.
 const AS_OURS: usize = 32;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -47,7 +46,7 @@ fn speed(stream: &[u8]) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The least of a few times.
+/// The fastest of several runs.
 fn seconds(work: impl Fn() -> usize) -> Result<f64, Box<dyn Error>> {
     const TIMES: usize = 7;
     let mut best = f64::INFINITY;
@@ -59,7 +58,7 @@ fn seconds(work: impl Fn() -> usize) -> Result<f64, Box<dyn Error>> {
     Ok(best)
 }
 
-/// What this thread has used.
+/// CPU time of this thread.
 fn processor_seconds() -> Result<f64, Box<dyn Error>> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat")?;
     let nanoseconds: u64 = text.split_whitespace().next().unwrap_or("0").parse()?;

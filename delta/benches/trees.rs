@@ -72,7 +72,7 @@ fn step<T>(name: &str, work: impl FnOnce() -> Result<T, Box<dyn Error>>) -> Resu
     Ok(result)
 }
 
-/// A figure of this process, in MiB.
+/// A memory figure from `/proc/self/status`, in MiB.
 fn resident(name: &str) -> Result<u64, Box<dyn Error>> {
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix(name));
@@ -80,7 +80,7 @@ fn resident(name: &str) -> Result<u64, Box<dyn Error>> {
     Ok(kib / 1024)
 }
 
-/// A directory, or a file as the only one in it.
+/// A directory, or a single file treated as a one-file directory.
 struct Directory {
     root: PathBuf,
     only: Option<TreePath>,

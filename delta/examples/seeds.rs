@@ -1,6 +1,6 @@
 //! Writes the seeds that fuzzers begin with: `cargo run -p groundswell-delta --features fuzzing --example seeds`.
 //!
-//! Inputs that were added by hand, because a fuzzer found something with them, stay.
+//! Keeps the regression inputs that fuzzers found.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,7 +1,7 @@
-//! The doors to files: this crate opens none itself.
+//! Traits for file access. This crate opens no file itself.
 //!
-//! Whoever implements these decides what a path means on disk (a slot's directory, an archive, memory) and must not
-//! follow symbolic links of the tree on the way to a file.
+//! The implementer decides what a path refers to (a slot directory, an archive, memory), and must not follow the tree's
+//! symbolic links when resolving it.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -10,73 +10,51 @@ use std::os::unix::fs::FileExt;
 
 use crate::tree::{Private, TreePath};
 
-/// Something found in a tree of files.
+/// An entry returned by [`ReadTree::list`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
-    /// Where.
     pub path: TreePath,
-    /// What.
     pub kind: ListedKind,
-    /// Who may use a file or directory, if not everybody.
+    /// Permissions, if not world-readable.
     pub private: Option<Private>,
 }
 
-/// What was found, as far as it is known without reading files.
+/// An entry's type, as known without reading its content.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListedKind {
-    /// A directory.
     Directory,
-    /// A symbolic link.
     Symlink {
-        /// Its text, as stored.
         target: String,
     },
-    /// A regular file.
     File {
         /// Whether its owner may execute it.
         executable: bool,
     },
 }
 
-/// Files that can be read.
+/// Read access to a tree of files.
 pub trait ReadTree {
-    /// An open file.
     type File: ReadAt;
 
-    /// Lists everything, in any order: each directory (but not the root), each link, each file.
-    ///
-    /// # Errors
-    /// When something cannot be listed, or is none of the three kinds.
+    /// Lists all directories (except the root), links and files, in any order. Fails on any other file type.
     fn list(&self) -> io::Result<Vec<Listed>>;
 
-    /// Opens a regular file.
-    ///
-    /// # Errors
-    /// When it cannot be opened or is not a regular file.
+    /// Fails if the path is not a regular file.
     fn open(&self, path: &TreePath) -> io::Result<Self::File>;
 }
 
-/// A place where a new tree is built. Called with each directory before what is in it.
+/// The destination of a new tree. A directory is always created before its contents.
 pub trait WriteTree {
-    /// A file being written. Dropped without [`finish`](Self::finish), it must never become visible as whole.
+    /// If dropped without [`finish`](Self::finish), it must never appear as a complete file.
     type File: Write;
 
-    /// Makes a directory. Its parent exists. A private one has these permissions from the first moment on.
-    ///
-    /// # Errors
-    /// When the directory cannot be made.
+    /// Creates a directory whose parent exists. Private permissions must hold from creation.
     fn directory(&mut self, path: &TreePath, private: Option<Private>) -> io::Result<()>;
 
     /// Makes a symbolic link, whose target has been checked to stay inside the tree.
-    ///
-    /// # Errors
-    /// When the link cannot be made.
     fn symlink(&mut self, path: &TreePath, target: &str) -> io::Result<()>;
 
-    /// Begins a file that does not exist yet. A private one has these permissions from the first moment on.
-    ///
-    /// # Errors
-    /// When the file cannot be made.
+    /// Creates a file that does not exist yet. Private permissions must hold from creation.
     fn create(
         &mut self,
         path: &TreePath,
@@ -84,29 +62,20 @@ pub trait WriteTree {
         private: Option<Private>,
     ) -> io::Result<Self::File>;
 
-    /// Ends a file: all its bytes were written and their digest is right.
-    ///
-    /// # Errors
-    /// When the file cannot be completed.
+    /// Called once the file is fully written and its digest verified.
     fn finish(&mut self, file: Self::File) -> io::Result<()>;
 }
 
-/// Bytes of a known number that can be read from any place: an old file, a delta, scratch space.
+/// Random access to bytes of known size: an old file, a delta, scratch space.
 ///
-/// Files are read, not mapped: one that shrinks under its reader gives an error and not a signal, and what is held
-/// in memory is only what is being worked on.
+/// Files are read rather than mapped, so truncation gives an error instead of a signal and memory use stays bounded.
 pub trait ReadAt {
-    /// How many bytes there are.
     fn size(&self) -> u64;
 
-    /// Fills the buffer with the bytes from `offset` on.
-    ///
-    /// # Errors
-    /// [`UnexpectedEof`](io::ErrorKind::UnexpectedEof) when they end before the buffer does; else when they cannot be
-    /// read.
+    /// Fails with [`UnexpectedEof`](io::ErrorKind::UnexpectedEof) if the buffer cannot be filled.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// All of them, where they are in memory anyway: then they need not be copied to be compared.
+    /// The full content if it is already in memory, which saves a copy.
     fn in_memory(&self) -> Option<&[u8]> {
         None
     }
@@ -179,10 +148,6 @@ pub struct OpenFile {
 }
 
 impl OpenFile {
-    /// Takes an open file.
-    ///
-    /// # Errors
-    /// When its size cannot be had.
     pub fn new(file: std::fs::File) -> io::Result<Self> {
         let bytes = file.metadata()?.len();
         Ok(Self { file, bytes })
@@ -199,16 +164,13 @@ impl ReadAt for OpenFile {
     }
 }
 
-/// Room for bytes that do not stay: what was taken out of old containers, files between two versions.
+/// Temporary storage for decompressed containers and files of intermediate versions.
 pub trait Scratch {
-    /// An empty file, gone when it is dropped.
-    ///
-    /// # Errors
-    /// When there is no room.
+    /// Creates an empty file that is deleted on drop.
     fn file(&self) -> io::Result<Box<dyn ScratchFile>>;
 }
 
-/// A file to write from its beginning to its end, then to read from any place.
+/// A file that is written sequentially, then read at random.
 pub trait ScratchFile: Write + ReadAt {}
 
 impl<F: Write + ReadAt> ScratchFile for F {}
@@ -223,7 +185,7 @@ impl Scratch for ScratchMemory {
     }
 }
 
-/// Reads a stretch into memory.
+/// Reads a range into memory.
 pub(crate) fn load(source: &dyn ReadAt, range: Range<u64>) -> io::Result<Vec<u8>> {
     let bytes = range.end.checked_sub(range.start).and_then(|bytes| usize::try_from(bytes).ok());
     let mut loaded = vec![0; bytes.ok_or(io::ErrorKind::UnexpectedEof)?];
@@ -231,7 +193,7 @@ pub(crate) fn load(source: &dyn ReadAt, range: Range<u64>) -> io::Result<Vec<u8>
     Ok(loaded)
 }
 
-/// A stretch as it is in memory, or else read into it.
+/// Borrows the range if it is in memory; otherwise loads it.
 pub(crate) fn view(source: &dyn ReadAt, range: Range<u64>) -> io::Result<Cow<'_, [u8]>> {
     let Some(all) = source.in_memory() else { return load(source, range).map(Cow::Owned) };
     let place = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);

@@ -1,14 +1,12 @@
-//! Which blocks of numbers may hold one that a table knows.
+//! A cache-sized bit filter in front of the prediction tables.
 //!
-//! Tables of what was learned are asked for every field, and nearly always know nothing. A bit for each block of numbers says
-//! that from the nearest cache: what is named together is mostly near together. Blocks share bits in turns, so a bit that is
-//! set promises nothing.
+//! The tables are queried for every field and nearly always miss. Related numbers tend to be close, so one bit covers a
+//! block of them. Blocks share bits modulo the filter size, so false positives are possible.
 
 /// A set of blocks: `2^BITS_LOG` bits, each for blocks of `2^BLOCK_LOG` numbers.
 pub(crate) struct Blocks<const BITS_LOG: u32, const BLOCK_LOG: u32>(Vec<u64>);
 
 impl<const BITS_LOG: u32, const BLOCK_LOG: u32> Blocks<BITS_LOG, BLOCK_LOG> {
-    /// None.
     pub(crate) fn new() -> Self {
         Self(vec![0; (1 << BITS_LOG) / u64::BITS as usize])
     }
@@ -48,7 +46,7 @@ mod tests {
         blocks.add(70);
         let held: Vec<u32> = (0..4096).filter(|number| blocks.may_hold(*number)).collect();
         assert_eq!(held, (64..96).collect::<Vec<u32>>());
-        assert!(blocks.may_hold(4096 + 64), "blocks share bits in turns");
+        assert!(blocks.may_hold(4096 + 64), "blocks wrap around");
         blocks.add(u32::MAX);
         assert!(blocks.may_hold(u32::MAX));
     }

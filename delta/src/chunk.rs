@@ -1,27 +1,22 @@
-//! Content-defined chunks: a stream cut where its content says so.
+//! Content-defined chunking with FastCDC (2020, normalisation level 2, no seed).
 //!
-//! The one door is [`chunks`]. A cut depends on the bytes just before it (FastCDC of 2020, normalisation level 2, no
-//! seed), so an insertion moves the cuts around it and no others: equal stretches of two versions have equal
-//! chunks, named by BLAKE3. The cuts are the publisher's choice: whoever reads a tree takes its chunks as they are and
-//! verifies digests. Deliberately absent: any index or store of chunks.
+//! A boundary depends only on the bytes just before it, so an insertion changes only nearby chunks. Chunks are
+//! identified by BLAKE3. Readers of a tree accept the publisher's boundaries and verify digests. This module does not
+//! index or store chunks.
 
 use std::io::{self, Read};
 
 use blake3::Hash;
 use fastcdc::v2020::{Normalization, StreamCDC};
 
-/// No chunk but a file's last is shorter, in bytes.
+/// Only a file's last chunk may be shorter.
 pub const CHUNK_BYTES_MIN: usize = 16 << 10;
-/// The length that chunks have on average, in bytes.
 pub const CHUNK_BYTES_AVERAGE: usize = 64 << 10;
-/// No chunk is longer, in bytes.
 pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 
-/// How strongly lengths are drawn to the average. Of all levels this one finds the most bytes of a new version in chunks of
-/// the old one at the same mean length (`benches/chunking.rs`).
+/// At equal mean chunk length, this level reuses the most bytes between versions (`benches/chunking.rs`).
 const LEVEL: Normalization = Normalization::Level2;
 
-/// A stretch of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     /// The bytes: 1 to [`CHUNK_BYTES_MAX`] of them.
@@ -54,7 +49,7 @@ pub fn chunks<R: Read>(reader: R) -> impl Iterator<Item = io::Result<Chunk>> {
     })
 }
 
-/// The cutter gives up on any error, and an interrupted read is none.
+/// Retries interrupted reads, which the chunker would treat as fatal.
 struct Uninterrupted<R>(R);
 
 impl<R: Read> Read for Uninterrupted<R> {
@@ -111,7 +106,7 @@ mod tests {
         assert!((1..=3).contains(&fresh), "{fresh} of {}", after.len());
     }
 
-    /// The golden vector: another cut would name every chunk anew, and nothing would be shared with older versions.
+    /// Golden vector: with other boundaries, no chunk would be shared with older versions.
     #[test]
     fn the_cuts_stay_where_they_are() {
         let lengths: Vec<usize> = cut(&noise(500_000)).iter().map(|c| c.bytes.len()).collect();

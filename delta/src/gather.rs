@@ -1,4 +1,4 @@
-//! Building a tree from chunks alone: the way that always works, whatever is here.
+//! Builds a tree from chunks. This fallback needs no old version.
 
 use std::io::{self, Write};
 
@@ -9,9 +9,6 @@ use crate::witness::Witness;
 
 /// Builds a tree, asking for each chunk in order (one that occurs twice is asked for twice). Every chunk is verified
 /// before it is written and every file before it is finished. Holds one chunk in memory.
-///
-/// # Errors
-/// Names the file in work, and says whose fault it is.
 pub fn build_from_chunks(
     new: &Tree,
     chunk: &mut dyn FnMut(&ChunkRef) -> io::Result<Vec<u8>>,

@@ -1,7 +1,7 @@
-//! What is in a delta: where its bytes go, and what each part of the new file is made of.
+//! Statistics about a delta: where its bytes go, and where each part of the new file comes from.
 //!
-//! Two doors: [`inspect()`] for a delta between files, [`inspect_tree`] for one between trees. They give an [`Inspection`], plain figures for people; nothing here decides anything. All
-//! sizes are bytes. [`Map`] says what the new file is made of, in [`MAP_PARTS`] equal parts, whatever its size.
+//! Use [`inspect()`] for a file delta and [`inspect_tree`] for a tree delta. The figures are for display only. Sizes
+//! are in bytes.
 
 use crate::access::{ReadAt, ReadTree};
 use crate::blob;
@@ -12,50 +12,48 @@ use crate::tree::Tree;
 /// Equal parts that a [`Map`] divides the new file into.
 pub const MAP_PARTS: usize = 512;
 
-/// How far from the end of the stretch before it, in the old file, one may begin and still follow it: what was
-/// inserted or removed there moves nothing else.
+/// A region counts as copied rather than moved if it starts within this distance of the previous region's end in the
+/// old file.
 pub const NEAR_BYTES: u64 = 64 << 10;
 
-/// What a delta leads between.
+/// Whether a delta is between files or trees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// Two files.
     File,
-    /// Two trees; how each file of the new one is made.
+    /// Counts of the new tree's files, by encoding.
     Tree {
         /// Files with the bytes of an old file.
         same: u64,
         /// Files made from old ones.
         patched: u64,
-        /// Files that travel whole.
+        /// Files encoded without a source.
         whole: u64,
     },
 }
 
-/// Everything that is known about a delta without following it.
+/// The result of inspecting a delta.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
-    /// The engine that made it, for people.
+    /// Display name of the engine.
     pub engine: String,
-    /// Its format's number.
+    /// Format version.
     pub format: u16,
-    /// Files or trees.
     pub subject: Subject,
-    /// Size of the delta: the packed bytes of all streams and [`framing_bytes`](Self::framing_bytes).
+    /// Size of the delta: the compressed bytes of all streams and [`framing_bytes`](Self::framing_bytes).
     pub delta_bytes: u64,
-    /// Size of the old file or files, where the delta says so.
+    /// Size of the old file or files, if known.
     pub old_bytes: Option<u64>,
-    /// Size of the new file or files; of those that are the same too.
+    /// Size of the new file or files, including unchanged ones.
     pub new_bytes: u64,
-    /// What is in no stream: header, digests, tables.
+    /// Bytes outside any stream: header, digests, tables.
     pub framing_bytes: u64,
-    /// Memory that whoever follows the delta needs, as it declares.
+    /// Declared memory needed to apply the delta.
     pub apply_memory_bytes: u64,
-    /// Where its bytes go, in the order of the format.
+    /// In format order.
     pub streams: Vec<Stream>,
-    /// The windows that it can be followed by, each by itself, in order.
+    /// In new-file order.
     pub windows: Vec<Window>,
-    /// What the new file is made of. `None` where that cannot be told without the old file.
+    /// `None` if it cannot be computed without the old file.
     pub map: Option<Map>,
     /// References that were found in the new file, by kind.
     pub references: Vec<References>,
@@ -63,69 +61,68 @@ pub struct Inspection {
     pub containers: Vec<Containers>,
 }
 
-/// Bytes of one sort, over all windows.
+/// Totals for one kind of stream across all windows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stream {
-    /// What it holds, in a word or two: `literals`, `gaps`.
+    /// For example `literals` or `gaps`.
     pub name: String,
-    /// Size before packing.
+    /// Uncompressed size.
     pub raw_bytes: u64,
     /// Size in the delta.
     pub packed_bytes: u64,
-    /// What packed it: `zstd`, `plain`. Windows that differ are named together: `zstd, plain`.
+    /// Compression methods used, comma-separated: `zstd, stored`.
     pub method: String,
 }
 
-/// A part of the new file that is followed and verified by itself.
+/// A range of the new file that is applied independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// Its size in the new file.
     pub new_bytes: u64,
     /// Its size in the delta.
     pub packed_bytes: u64,
-    /// Stretches of the old file that it is made of.
+    /// Number of matched ranges of the old file.
     pub regions: u64,
 }
 
-/// Fields that name a place: the target of a call, an address in a table.
+/// Prediction counts for fields such as call targets and table addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct References {
-    /// What they are: `x86-64 calls`, `relocations`.
+    /// For example `x86-64 calls` or `relocations`.
     pub kind: String,
-    /// Their value was predicted, and right.
+    /// Predicted correctly.
     pub predicted: u64,
-    /// Their value was predicted, and is corrected by the delta.
+    /// Mispredicted, and corrected by the delta.
     pub wrong: u64,
 }
 
-/// Files around other, packed files, that were unpacked to be compared and are packed again to the same bytes.
+/// Containers that are decompressed for comparison and recompressed to the same bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Containers {
-    /// How they are packed: `deflate`, `xz`.
+    /// For example `deflate` or `xz`.
     pub kind: String,
-    /// How many.
     pub count: u64,
-    /// What they hold, unpacked.
+    /// Total decompressed size.
     pub bytes: u64,
 }
 
-/// What a byte of the new file is made of. Every byte is of one origin.
+/// Where a byte of the new file comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// An unchanged old byte, of a stretch that begins near where the one before it ended in the old file.
+    /// Unchanged, in a region that starts near the previous one's end in the old file.
     Copied,
-    /// An unchanged old byte, of a stretch from elsewhere: more than [`NEAR_BYTES`] away.
+    /// Unchanged, in a region more than [`NEAR_BYTES`] away.
     Moved,
     /// A byte of a reference that was predicted: it differs from the old byte and costs nothing.
     Predicted,
     /// An old or predicted byte that the delta corrects.
     Corrected,
-    /// A byte that the delta brings.
+    /// Stored in the delta.
     Literal,
 }
 
 impl Origin {
-    /// All of them, from the cheapest to the dearest.
+    /// Cheapest first.
     pub const ALL: [Self; 5] = [Self::Copied, Self::Moved, Self::Predicted, Self::Corrected, Self::Literal];
 }
 
@@ -138,20 +135,18 @@ pub struct MapPart {
 }
 
 impl MapPart {
-    /// Its bytes of this origin.
     #[must_use]
     pub fn of(&self, origin: Origin) -> u64 {
         self.by_origin.get(origin as usize).copied().unwrap_or(0)
     }
 
-    /// All its bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.by_origin.iter().sum()
     }
 }
 
-/// What the new file is made of, by offset, in at most [`MAP_PARTS`] equal parts.
+/// Byte origins of the new file, in at most [`MAP_PARTS`] equal parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Map {
     new_bytes: u64,
@@ -160,14 +155,14 @@ pub struct Map {
 }
 
 impl Map {
-    /// The map of a new file of this size, of which nothing is known yet.
+    /// An empty map for a file of this size.
     #[must_use]
     pub fn new(new_bytes: u64) -> Self {
         let parts = usize::try_from(new_bytes).map_or(MAP_PARTS, |bytes| bytes.min(MAP_PARTS));
         Self { new_bytes, filled: 0, parts: vec![MapPart::default(); parts] }
     }
 
-    /// Says what the file's next bytes are made of. Bytes beyond its end are left out.
+    /// Records the origin of the next bytes. Ignores any past the end of the file.
     pub fn add(&mut self, origin: Origin, bytes: u64) {
         let from = self.filled;
         self.filled = from.saturating_add(bytes).min(self.new_bytes);
@@ -178,13 +173,13 @@ impl Map {
         });
     }
 
-    /// Says that a container was opened here. Bytes beyond the file's end are left out.
+    /// Marks a range as inside an opened container. Ignores bytes past the end of the file.
     pub fn open(&mut self, offset: u64, bytes: u64) {
         let to = offset.saturating_add(bytes).min(self.new_bytes);
         self.spread(offset, to, |part, bytes| part.opened += bytes);
     }
 
-    /// How many of its bytes are known.
+    /// Bytes recorded so far.
     pub(crate) fn filled(&self) -> u64 {
         self.filled
     }
@@ -195,7 +190,7 @@ impl Map {
         &self.parts
     }
 
-    /// Where a part begins in the new file; where the last ends, for the number of parts.
+    /// Start offset of a part; the file size for `parts().len()`.
     #[must_use]
     pub fn offset(&self, part: usize) -> u64 {
         let offset = u128::from(self.new_bytes) * part as u128 / self.parts.len().max(1) as u128;
@@ -214,7 +209,7 @@ impl Map {
         self.parts.iter().map(|part| part.opened).sum()
     }
 
-    /// Hands each part its share of the bytes from `from` to `to`.
+    /// Calls `visit` for each part with its share of `from..to`.
     fn spread(&mut self, from: u64, to: u64, mut hand: impl FnMut(&mut MapPart, u64)) {
         let mut at = from;
         let mut number = self.part_at(from);
@@ -240,22 +235,14 @@ impl Map {
     }
 }
 
-/// Looks at a delta between two files. Takes some MiB of memory, and the time to unpack the delta.
+/// Inspects a file delta. Decompresses it, using a few MiB of memory.
 ///
-/// With the old file, references are told from other bytes, and the delta is followed to count them. Nothing is verified
-/// but the delta's form: digests are for whoever applies it.
-///
-/// # Errors
-/// When the bytes are no delta, or are malformed.
+/// Given the old file, it also applies the delta to count predictions. It validates the structure but no digests.
 pub fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<Inspection, ApplyError> {
     Ok(patch::inspect(delta, old)?)
 }
 
-/// Looks at a delta between two trees, and follows it to count references, as [`inspect()`] does. It can be read with the
-/// old tree only.
-///
-/// # Errors
-/// When the bytes are no delta, lead from another tree, or are malformed.
+/// Inspects a tree delta, and applies it to count predictions. `old` must be the tree that it was made from.
 pub fn inspect_tree(
     delta: &dyn ReadAt,
     old: &Tree,
@@ -271,10 +258,7 @@ impl Inspection {
         self.streams.iter().map(|stream| stream.packed_bytes).sum()
     }
 
-    /// What the streams and the framing come to must be the delta: whoever fills this checks itself with it.
-    ///
-    /// # Errors
-    /// When a byte of the delta is in no stream, or in two.
+    /// Checks that streams and framing add up to the delta's size.
     pub(crate) fn balanced(self) -> Result<Self, Reason> {
         if self.packed_bytes().checked_add(self.framing_bytes) == Some(self.delta_bytes) {
             Ok(self)

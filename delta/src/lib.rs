@@ -1,46 +1,43 @@
 //! Binary deltas between files and between trees of files, and content-defined chunks.
 //!
-//! Functions on bytes: this crate opens no file and knows no clock, network or fleet. It starts threads only to make deltas,
-//! as many as [`Options::threads`] allows. It knows three things and how they relate:
+//! This crate opens no files and uses no clock or network. It starts threads only to make deltas, up to
+//! [`Options::threads`].
 //!
-//! - A [`Tree`] is a version's files as one canonical index, named by its digest. [`scan()`] makes it from files,
-//!   [`verify`] says whether files still are what it names.
-//! - A **chunk** is a stretch of a file cut where the content says so ([`chunks`]) and named by its BLAKE3 digest.
-//!   [`build_from_chunks`] makes a tree of chunks from anywhere.
-//! - A **delta** leads from one tree to another ([`diff_trees`], [`apply_tree`]), or from one file to another
-//!   ([`diff`], [`apply`]). Several deltas are followed in one go ([`apply_chain`]), by the [`cheapest`] way.
+//! - A [`Tree`] is the canonical index of a version's files, identified by its digest. [`scan()`] builds one and
+//!   [`verify`] checks files against it.
+//! - A **chunk** is a content-defined range of a file ([`chunks`]), identified by its BLAKE3 digest.
+//!   [`build_from_chunks`] assembles a tree from chunks.
+//! - A **delta** turns one tree into another ([`diff_trees`], [`apply_tree`]), or one file into another ([`diff`],
+//!   [`apply`]). [`cheapest`] picks a chain of deltas and [`apply_chain`] applies it.
 //!
-//! Files are reached through traits that the caller implements, [`ReadTree`] and [`WriteTree`], or are read from any place
-//! ([`ReadAt`]). What does not fit in memory while a delta is followed goes to [`Scratch`] space.
+//! The caller provides file access through [`ReadTree`], [`WriteTree`] and [`ReadAt`], and [`Scratch`] space for data
+//! that does not fit in memory.
 //!
-//! # How a delta comes to be small
-//! 1. Containers are opened and what is in them is compared: a wheel, tarball, package or kernel image is packed again to the
-//!    very same bytes, and the numbers of a WebAssembly module are given fixed sizes (`formats/`). Tensors of models are coded by what training does to weights (`formats/tensors/`).
-//! 2. Stretches of the new file are found that resemble stretches of the old one (`matching/`): bsdiff's idea, on a suffix
-//!    array, with all stretches priced together.
-//! 3. Fields that name addresses, or follow from others, are predicted from where everything else went (`formats/executables/` for
-//!    executables, `models/`). Both sides predict alike; only what was mispredicted travels.
-//! 4. What is left is parted into streams of one kind each, and each packed by whichever method makes it smallest
-//!    (`patch/`, `codec/`).
+//! # How a delta is made
+//! 1. Known formats are transformed (`formats/`). Wheels, tarballs, packages and kernel images are decompressed, to be
+//!    recompressed to the same bytes. WebAssembly integers get fixed widths. Tensors are coded as weight differences.
+//! 2. Similar regions of the two files are found with a suffix array, as in bsdiff, then optimised together by cost
+//!    (`matching/`).
+//! 3. Addresses and derived fields are predicted from how the regions moved (`formats/executables/`, `models/`). Both
+//!    sides predict identically, so only mispredictions are stored.
+//! 4. The rest is split into streams by kind, each compressed with the best method for it (`patch/`, `codec/`).
 //!
 //! # Cargo features
 //! Each file format is a feature: `executables`, `containers`, `bitcode` (which needs `containers`), `wasm` and `tensors`.
 //! The default, `all-formats`, has them all. A build without a format makes generic deltas of such files, which every
 //! build applies, and refuses a delta that needs it with [`Reason::MissingFeature`].
 //!
-//! # What holds
-//! - **Everything read is hostile until verified.** Every size is compared with a bound ([`Limits`], or a constant
-//!   named in this crate) before memory is taken for it; arbitrary bytes give an error that says whose [`Fault`] it
-//!   is, and never a panic or a wrong success.
-//! - **What is made is verified before it is finished:** each file's digest is compared before
-//!   [`WriteTree::finish`], and a delta's ends are compared with the trees before anything is written.
-//! - **Following a delta streams**, on one thread, in at most [`APPLY_MEMORY_BYTES`] beside the trees; packing containers
-//!   again may take [`Limits::container_memory_bytes`] more.
-//! - **Making one takes at most some ten times the larger file in memory**, and no more than for files of
-//!   [`WINDOW_BYTES_MAX`]: larger ones are made window by window.
-//! - **A delta is never much larger than the packed file**, at most 64 bytes more than `zstd -19` leaves of it.
-//! - **Equal inputs give equal bytes**: trees, chunks and deltas depend on nothing else, threads included. Deltas do
-//!   depend on the cargo features.
+//! # Guarantees
+//! - **All input is untrusted.** Every size is checked against [`Limits`] or a named constant before allocation. Bad
+//!   input gives an error with a [`Fault`], never a panic or a wrong result.
+//! - **Output is verified.** A delta's tree digests are checked before anything is written, and each file's digest
+//!   before [`WriteTree::finish`].
+//! - **Applying streams** on one thread, in at most [`APPLY_MEMORY_BYTES`] plus the trees. Recompressing containers may
+//!   add [`Limits::container_memory_bytes`].
+//! - **Making a delta needs up to about ten times the larger file in memory.** Files above [`WINDOW_BYTES_MAX`] are
+//!   processed in windows and need no more.
+//! - **A file delta is at most 64 bytes larger than the `zstd -19` output** for the new file.
+//! - **Output is deterministic**, whatever the thread count. Deltas do depend on the cargo features.
 //!
 //! # The formats
 //! All integers are little-endian; each format has a magic and a version. A tree, format 1, or 2 if anything in it is
@@ -51,20 +48,15 @@
 //! | 6, 2 | `GSTREE`, 1 or 2 |
 //! | 4 | number of entries, then each: |
 //! | 1 | kind: 0 directory, 1 symbolic link, 2 file, 3 executable file, 4 private directory, 5 private file |
-//! | 2 + n | path: length, UTF-8; strictly rising |
-//! | 2 | private: permission bits, by which others may not read |
+//! | 2 + n | path: length, UTF-8; strictly ascending |
+//! | 2 | private: permission bits, not world-readable |
 //! | 2 + n | link: target: length, UTF-8 |
 //! | 8, 32 | file: size, BLAKE3 |
 //! | 4 | file: number of chunks, then each: |
 //! | 4, 32 | size, BLAKE3 |
 //!
-//! A delta between trees (`GSDELT`, format 3) is described in `blob/mod.rs`; a patch of a file alone (`GSPT`, format 6) in
+//! A delta between trees (`GSDELT`, format 3) is described in `blob/mod.rs`; a single-file patch (`GSPT`, format 6) in
 //! `patch/mod.rs`, its body in `patch/body.rs` and `patch/window.rs`.
-//!
-//! # The rooms
-//! `tree/` the index and its rules · `blob/` deltas between trees · `route/` several of them · `patch/` one file against
-//! another · `matching/` what resembles what · `models/` fields that are predicted · `formats/` file formats ·
-//! `codec/` packed streams · `chunk`, `scan`, `gather` · `inspect` what is in a delta · `access` the
 //! traits, `reading` what is read in order, `numbers` integers · `limits` every bound.
 
 // Shared code has helpers that only some formats call, and must not name those formats. The full build finds dead code.

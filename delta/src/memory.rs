@@ -1,4 +1,4 @@
-//! A tree of files in memory, for the tests of this crate.
+//! An in-memory tree of files for tests and fuzzing.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -6,15 +6,15 @@ use std::io::{self, Write};
 use crate::access::{Listed, ListedKind, ReadTree, WriteTree};
 use crate::tree::{Private, TreePath};
 
-/// Files by path; content only for files.
+/// Directories and links have empty content.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Memory {
     pub(crate) things: BTreeMap<TreePath, (ListedKind, Vec<u8>)>,
-    /// Who may use them, if not everybody.
+    /// Permissions of entries that are not world-readable.
     pub(crate) private: BTreeMap<TreePath, Private>,
-    /// How many files, directories and links were begun.
+    /// Entries created, whether or not they were finished.
     pub(crate) begun: usize,
-    /// As on a full disk: how many bytes may still be written, in all.
+    /// Simulates a full disk: writing a file past this size fails.
     pub(crate) room: Option<usize>,
 }
 
@@ -35,7 +35,6 @@ impl Memory {
         self
     }
 
-    /// Gives a thing a mode.
     #[cfg(test)]
     pub(crate) fn with_mode(mut self, text: &str, mode: u32) -> Self {
         let path = path(text);

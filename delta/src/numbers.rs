@@ -1,11 +1,9 @@
-//! Integers as they stand in deltas: LEB128, at most ten bytes, each value in its only encoding.
+//! Integer encoding in deltas: canonical LEB128, at most ten bytes.
 
 use crate::error::Reason;
 
-/// The longest encoding.
 pub(crate) const NUMBER_BYTES_MAX: usize = 10;
 
-/// Appends a number.
 pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value.to_le_bytes()[0] | 0x80);
@@ -14,12 +12,12 @@ pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value.to_le_bytes()[0]);
 }
 
-/// Appends a number that may be negative: small ones of either sign become small ones.
+/// Appends a zigzag-encoded integer.
 pub(crate) fn put_signed(out: &mut Vec<u8>, value: i64) {
     put(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
 }
 
-/// Takes the first number off the bytes.
+/// Reads an integer and advances the slice.
 pub(crate) fn take(bytes: &mut &[u8]) -> Result<u64, Reason> {
     if let Some((byte, rest)) = bytes.split_first()
         && *byte < 0x80
@@ -43,16 +41,16 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Result<u64, Reason> {
             return Ok(value);
         }
     }
-    Err(Reason::Malformed("a number is not in its only encoding"))
+    Err(Reason::Malformed("a number is not canonically encoded"))
 }
 
-/// Takes the first number, which may be negative, off the bytes.
+/// Reads a zigzag-encoded integer.
 pub(crate) fn take_signed(bytes: &mut &[u8]) -> Result<i64, Reason> {
     let zigzag = take(bytes)?;
     Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
-/// Takes the first number off the bytes, which must be at most `limit`.
+/// Reads an integer, and fails if it exceeds `limit`.
 pub(crate) fn take_at_most(bytes: &mut &[u8], limit: u64, what: &'static str) -> Result<u64, Reason> {
     let found = take(bytes)?;
     if found > limit {

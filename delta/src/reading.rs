@@ -1,10 +1,10 @@
-//! Bytes that can be read from any place, read in order.
+//! Adapters for [`ReadAt`]: sequential reading and subranges.
 
 use std::io::{self, Read, Seek, SeekFrom};
 
 use crate::access::ReadAt;
 
-/// A reader of what can be read from any place, from its first byte on.
+/// Implements `Read` and `Seek` for a [`ReadAt`].
 #[derive(Debug)]
 pub struct Reading<T> {
     from: T,
@@ -44,7 +44,6 @@ impl<T: ReadAt> Seek for Reading<T> {
     }
 }
 
-/// A stretch of what can be read from any place.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part<T> {
     of: T,
@@ -53,7 +52,7 @@ pub(crate) struct Part<T> {
 }
 
 impl<T: ReadAt> Part<T> {
-    /// The `bytes` from `start` on; `None` if they do not exist.
+    /// `None` if the range is out of bounds.
     pub(crate) fn new(of: T, start: u64, bytes: u64) -> Option<Self> {
         let exists = start.checked_add(bytes).is_some_and(|end| end <= of.size());
         exists.then_some(Self { of, start, bytes })

@@ -1,4 +1,4 @@
-//! From files to their tree, and back to the question whether they are still what it says.
+//! Builds a tree from files, and verifies files against a tree.
 
 use std::io;
 
@@ -10,29 +10,21 @@ use crate::reading::Reading;
 use crate::tree::{ChunkRef, Entry, EntryKind, Tree, TreeError, TreePath};
 use crate::witness::witness;
 
-/// Why files have no tree.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
-    /// The files could not be listed.
     #[error("the files could not be listed: {0}")]
     List(io::Error),
-    /// A file could not be read.
     #[error("{file} could not be read: {error}")]
     Read {
-        /// The file.
         file: TreePath,
-        /// Why.
         error: io::Error,
     },
-    /// The files cannot be a tree as they are: a link leads out, or a size is beyond a bound.
+    /// The files break a tree rule, such as an escaping link or a size limit.
     #[error("these files cannot be a version: {0}")]
     Tree(#[from] TreeError),
 }
 
 /// Reads all files once and makes their tree. Holds the tree and one chunk in memory.
-///
-/// # Errors
-/// When something cannot be read or the files break a rule of trees.
 pub fn scan(files: &impl ReadTree) -> Result<Tree, ScanError> {
     let mut entries = Vec::new();
     for Listed { path, kind, private } in files.list().map_err(ScanError::List)? {
@@ -62,38 +54,28 @@ fn scan_file(files: &impl ReadTree, path: &TreePath, executable: bool) -> io::Re
     Ok(EntryKind::File { executable, bytes: total, digest: hasher.finalize(), chunks: refs })
 }
 
-/// How files differ from a tree. Always the fault of the disk, or of who changed the files.
+/// A difference between local files and their tree. Always a local fault.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// The files could not be listed.
     #[error("the files could not be listed: {0}")]
     List(io::Error),
-    /// A file could not be read.
     #[error("{file} could not be read: {error}")]
     Read {
-        /// The file.
         file: TreePath,
-        /// Why.
         error: io::Error,
     },
-    /// The tree has it, the disk has not.
     #[error("{0} is missing on this disk")]
     Missing(TreePath),
-    /// The disk has it, the tree has not.
     #[error("{0} is on this disk and not in the version")]
     Unexpected(TreePath),
-    /// A file where a directory should be, another link target, other permissions.
+    /// The entry type, link target or permissions differ.
     #[error("{0} is of another kind on this disk (or another link, or has other permissions)")]
     Kind(TreePath),
-    /// Other bytes.
     #[error("the content of {0} on this disk is not that of the version")]
     Content(TreePath),
 }
 
-/// Checks that what is on disk is exactly the tree: nothing missing, nothing more, every byte.
-///
-/// # Errors
-/// Names the first difference.
+/// Checks that the files match the tree exactly, with none missing or extra. Reports the first difference.
 pub fn verify(tree: &Tree, files: &impl ReadTree) -> Result<(), VerifyError> {
     let mut listed = files.list().map_err(VerifyError::List)?;
     listed.sort();

@@ -1,4 +1,4 @@
-//! What was written, and its digest; copying through a bounded buffer.
+//! Helpers that hash and copy streams through a bounded buffer.
 
 use std::io::{self, Read, Write};
 
@@ -6,7 +6,7 @@ use blake3::{Hash, Hasher};
 
 use crate::limits::BUFFER_BYTES;
 
-/// Hashes and counts all that passes through to a writer.
+/// Hashes and counts the bytes written.
 pub(crate) struct Witness<W> {
     inner: W,
     hasher: Hasher,
@@ -50,7 +50,7 @@ pub(crate) enum CopyError {
     Write(io::Error),
 }
 
-/// Copies exactly so many bytes; a shorter source is an error of reading.
+/// A source shorter than `bytes` is a read error.
 pub(crate) fn copy_exact(from: &mut impl Read, to: &mut impl Write, bytes: u64) -> Result<(), CopyError> {
     let mut buffer = vec![0; usize::try_from(bytes).map_or(BUFFER_BYTES, |n| n.min(BUFFER_BYTES))];
     let mut left = bytes;
@@ -64,7 +64,7 @@ pub(crate) fn copy_exact(from: &mut impl Read, to: &mut impl Write, bytes: u64) 
     Ok(())
 }
 
-/// Whether a stream is at its end.
+/// Consumes a byte if there is one.
 pub(crate) fn at_end(from: &mut impl Read) -> io::Result<bool> {
     loop {
         match from.read(&mut [0]) {
@@ -74,7 +74,7 @@ pub(crate) fn at_end(from: &mut impl Read) -> io::Result<bool> {
     }
 }
 
-/// Reads a stream to its end: its size and digest.
+/// Reads to the end, and returns the size and digest.
 pub(crate) fn witness(mut from: impl Read) -> io::Result<(u64, Hash)> {
     let mut witness = Witness::new(io::sink());
     let mut buffer = vec![0; BUFFER_BYTES];

@@ -1,4 +1,4 @@
-//! Building a new tree with a delta and the old tree.
+//! Applies a tree delta to the old tree.
 
 use blake3::Hash;
 
@@ -17,13 +17,14 @@ use super::plan::Group;
 use super::spread::Spread;
 use super::work::Work;
 
-/// Builds the tree named `expected`, and returns it. Each file is finished only after its digest was found right; the
-/// tree is complete only if this succeeds, and the caller makes it visible only then. Files come in the delta's order,
-/// after all directories and links. Memory: see [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES).
+/// Builds and returns the tree with digest `expected`. Each file is verified before it is finished, but the caller must
+/// not expose the tree unless this succeeds.
+///
+/// Directories and links are written first, then files in the delta's order. For memory use, see
+/// [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES).
 ///
 /// # Errors
-/// Names the file in work, and says whose fault it is. A delta from or to another tree, or beyond the limits, is
-/// refused before anything is written.
+/// A delta between other trees, or over the limits, is rejected before anything is written.
 pub fn apply_tree(
     old: &Tree,
     old_files: &impl ReadTree,
@@ -38,7 +39,6 @@ pub fn apply_tree(
     Ok(opened.new)
 }
 
-/// Writes everything: directories and links, files that are here, and all groups.
 pub(crate) fn write_tree<D: ReadAt + ?Sized>(
     opened: &Opened<'_, D>,
     old: &Tree,
@@ -51,7 +51,6 @@ pub(crate) fn write_tree<D: ReadAt + ?Sized>(
     write_groups(opened, old, old_files, new_files, scratch, &|_| true)
 }
 
-/// Writes directories and links.
 fn write_frame(new: &Tree, new_files: &mut impl WriteTree) -> Result<(), ApplyError> {
     for entry in new.entries() {
         let made = match &entry.kind {
@@ -64,7 +63,7 @@ fn write_frame(new: &Tree, new_files: &mut impl WriteTree) -> Result<(), ApplyEr
     Ok(())
 }
 
-/// Writes the files that no group makes: those whose content an old file has, and empty ones.
+/// Writes the files that are in no group: copies of old files, and empty files.
 fn write_copies<D: ReadAt + ?Sized>(
     opened: &Opened<'_, D>,
     old: &Tree,
@@ -88,7 +87,7 @@ fn copy(
     let from = match source {
         _ if new.bytes == 0 => None,
         Some(source) => Some(Reading::new(base::open(old_files, &source)?)),
-        None => return Err(Reason::Malformed("it has nothing of a file that is in no old one")),
+        None => return Err(Reason::Malformed("a new file is in neither the delta nor the old tree")),
     };
     let out = new_files.create(&new.entry.path, new.executable, new.entry.private).map_err(Reason::Write)?;
     let mut out = Witness::new(out);
@@ -105,7 +104,7 @@ fn copy(
     new_files.finish(out.into_inner()).map_err(Reason::Write)
 }
 
-/// Writes the files of those groups of which any file is wanted.
+/// Writes every group that contains a wanted file.
 pub(crate) fn write_groups<D: ReadAt + ?Sized>(
     opened: &Opened<'_, D>,
     old: &Tree,

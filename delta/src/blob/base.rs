@@ -1,4 +1,4 @@
-//! Old files in a row, as one.
+//! Reads a group's source files as one concatenated file.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use crate::witness::witness;
 
 use super::files::{File, file};
 
-/// What a patch is made from: the old files of a group, in a row.
+/// The old side of a group's patch.
 pub(super) enum Base<F> {
     /// Small files in memory, all verified.
     Loaded(Vec<u8>),
@@ -38,7 +38,7 @@ impl<F: ReadAt> Base<F> {
         Ok(Self::Open(Joined::new(opened?)))
     }
 
-    /// After a patch gave the wrong bytes: an error if an old file is to blame.
+    /// Called after a patch produced wrong bytes. Fails if a source file has changed.
     pub(super) fn acquit(&self, old: &Tree, sources: &[u32]) -> Result<(), Reason> {
         let Self::Open(joined) = self else { return Ok(()) };
         for (source, (_, opened)) in named(old, sources)?.iter().zip(&joined.parts) {
@@ -79,7 +79,7 @@ fn named<'a>(old: &'a Tree, sources: &[u32]) -> Result<Vec<File<'a>>, Reason> {
     files.collect::<Option<_>>().ok_or(Reason::Malformed("it names an old file that does not exist"))
 }
 
-/// Opens an old file; its size on disk must be that of the tree.
+/// Opens an old file and checks its size against the tree.
 pub(super) fn open<F: ReadAt>(old_files: &impl ReadTree<File = F>, old: &File<'_>) -> Result<F, Reason> {
     let file = old_files.open(&old.entry.path).map_err(Reason::OldUnreadable)?;
     if file.size() != old.bytes {
@@ -88,7 +88,7 @@ pub(super) fn open<F: ReadAt>(old_files: &impl ReadTree<File = F>, old: &File<'_
     Ok(file)
 }
 
-/// Reads files whose sizes were bounded, and verifies them.
+/// Loads and verifies files. The caller has bounded their total size.
 fn load(old_files: &impl ReadTree, sources: &[File<'_>]) -> Result<Vec<u8>, Reason> {
     let mut loaded = Vec::new();
     for source in sources {
@@ -104,9 +104,8 @@ fn load(old_files: &impl ReadTree, sources: &[File<'_>]) -> Result<Vec<u8>, Reas
     Ok(loaded)
 }
 
-/// Files in a row.
 pub(super) struct Joined<F> {
-    /// Each with the place where it ends.
+    /// Each file with its end offset.
     parts: Vec<(u64, F)>,
 }
 

@@ -1,4 +1,4 @@
-//! A body: bytes made from other bytes. The only file of this room that knows the engine.
+//! Makes and applies the bodies of a tree delta by calling the patch engine.
 
 use std::io::{self, Write};
 
@@ -8,8 +8,7 @@ use crate::patch::{self, Body, Options};
 
 use super::work::Work;
 
-/// The body that makes the new bytes from the old, or from nothing where that is smaller. Tells how many of the new bytes the
-/// work done so far stands for.
+/// Encodes `new` against `old`, or on its own if that is smaller. Reports progress in bytes of `new`.
 pub(super) fn make(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
@@ -23,8 +22,8 @@ pub(super) fn make(
     })
 }
 
-/// Follows a body: writes exactly so many bytes. The caller compares their digest. What the plain forms of containers cost is
-/// spent before they are unpacked.
+/// Writes exactly `bytes` bytes; the caller verifies their digest. Containers are charged to `work` before they are
+/// decompressed.
 pub(super) fn follow(
     old: &dyn ReadAt,
     body: &dyn ReadAt,
@@ -39,7 +38,7 @@ pub(super) fn follow(
     located.follow(old, body, scratch, container_memory_bytes, out)
 }
 
-/// What following a body costs in plain forms, if it makes so many bytes of so many.
+/// The transformed bytes that applying this body charges to the work budget.
 pub(super) fn plain_bytes(body: &[u8], old_bytes: u64, bytes: u64) -> Result<u64, Reason> {
     Ok(Body::read_all(&body, old_bytes, bytes)?.plain_bytes())
 }

@@ -1,5 +1,5 @@
-//! The beginning and the end of a delta: what it leads from and to, and its plan. Nothing is written before all of it has
-//! been checked.
+//! The header and trailer of a tree delta: both digests, the new tree and the plan. All are validated before any file
+//! is written.
 
 use std::io::{self, Write};
 
@@ -17,12 +17,11 @@ use super::files::{File, files};
 use super::plan::{self, Group};
 use super::work::Work;
 
-/// How a delta between trees begins.
 pub const DELTA_MAGIC: [u8; 6] = *b"GSDELT";
 /// The format that this crate writes and reads.
 pub const DELTA_VERSION: u16 = 3;
 
-/// What a plan is made from.
+/// The base that a plan is encoded against.
 const NOTHING: &Vec<u8> = &Vec::new();
 
 const HEADER_BYTES: u64 = 6 + 2 + 32 + 32;
@@ -35,7 +34,7 @@ pub(super) fn write_header(old: &Tree, new: &Tree, out: &mut impl Write) -> io::
     out.write_all(new.digest().as_bytes())
 }
 
-/// What follows the bodies.
+/// Writes the index, the plan and their sizes.
 pub(super) fn write_trailer(
     old: &Tree,
     new: &Tree,
@@ -56,18 +55,17 @@ pub(super) fn write_trailer(
     Ok(())
 }
 
-/// A delta whose ends were read: it leads from a tree that is here to one that is wanted.
+/// A delta whose header and trailer have been validated.
 pub(crate) struct Opened<'a, D: ?Sized> {
     delta: &'a D,
     pub(crate) new: Tree,
     pub(crate) plan: Vec<Group>,
-    /// Most memory for containers.
     pub(crate) container_memory_bytes: u64,
-    /// What is in no group.
+    /// The index and the plan.
     pub(super) parts: [EndPart; 2],
 }
 
-/// What makes the new tree's encoding, or the plan.
+/// Sizes of the index or the plan, for inspection.
 #[derive(Clone, Copy)]
 pub(super) struct EndPart {
     pub(super) name: &'static str,
@@ -76,7 +74,7 @@ pub(super) struct EndPart {
 }
 
 impl<'a, D: ReadAt + ?Sized> Opened<'a, D> {
-    /// Reads the ends, and compares them with what is here, what is wanted and what may be taken.
+    /// Parses the header and trailer and checks them against `old`, `expected` and `limits`.
     pub(crate) fn read(old: &Tree, delta: &'a D, expected: &Hash, limits: &Limits) -> Result<Self, Reason> {
         within("bytes of delta", delta.size(), limits.delta_bytes)?;
         let encoding = old.encode();
@@ -122,7 +120,7 @@ fn within(what: &'static str, found: u64, limit: u64) -> Result<(), Reason> {
     if found > limit { Err(Reason::Limit { what, found, limit }) } else { Ok(()) }
 }
 
-/// The digest of the tree that a delta says it leads to.
+/// The new tree's digest as stated in the header, unverified.
 pub(super) fn leads_to(delta: &(impl ReadAt + ?Sized)) -> Result<Hash, Reason> {
     array(delta, 40).map(Hash::from_bytes)
 }
@@ -146,7 +144,7 @@ fn read_header(here: Hash, expected: &Hash, delta: &(impl ReadAt + ?Sized)) -> R
     Ok(())
 }
 
-/// Where the parts behind the bodies are.
+/// Offsets and sizes of the index and the plan.
 struct Trailer {
     index_start: u64,
     index_bytes: u64,
@@ -190,7 +188,8 @@ impl Trailer {
         ]
     }
 
-    /// The new tree, made from the old one's encoding: most of both are digests, which do not pack.
+    /// Decodes the new tree. It is a patch against the old tree's encoding, because both are mostly incompressible
+    /// digests.
     fn read_index(
         &self,
         old: &[u8],
@@ -202,7 +201,7 @@ impl Trailer {
         let work = &mut Work::small();
         body::follow(&old, &body, &ScratchMemory, 0, work, &mut encoding, self.encoding_bytes)?;
         if blake3::hash(&encoding) != *expected {
-            return Err(Reason::Malformed("its index is not the one it names"));
+            return Err(Reason::Malformed("its index does not match its digest"));
         }
         Ok(Tree::decode(&encoding)?)
     }
@@ -215,11 +214,11 @@ impl Trailer {
         Ok(plan)
     }
 
-    /// The bodies fill all that is between the header and the index.
+    /// The bodies must exactly fill the space between the header and the index.
     fn check_bodies(&self, plan: &[Group]) -> Result<(), Reason> {
         let end = plan.iter().try_fold(HEADER_BYTES, |end, group| end.checked_add(group.bytes));
         if end != Some(self.index_start) {
-            return Err(Reason::Malformed("its parts do not fill it"));
+            return Err(Reason::Malformed("its body sizes do not add up"));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Files among a tree's entries, by place and by content.
+//! Looks up a tree's files by entry index or by digest.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,9 @@ use blake3::Hash;
 
 use crate::tree::{ChunkRef, Entry, EntryKind, Tree};
 
-/// A file of a tree.
 #[derive(Clone, Copy)]
 pub(crate) struct File<'a> {
-    /// Its place among the tree's entries.
+    /// Index into the tree's entries.
     pub(crate) at: u32,
     pub(crate) entry: &'a Entry,
     pub(crate) executable: bool,
@@ -18,7 +17,7 @@ pub(crate) struct File<'a> {
     pub(crate) chunks: &'a [ChunkRef],
 }
 
-/// The file at a place, if there is one.
+/// `None` if the entry is missing or is not a file.
 pub(crate) fn file(tree: &Tree, at: u32) -> Option<File<'_>> {
     let entry = tree.entries().get(at as usize)?;
     match &entry.kind {
@@ -34,7 +33,6 @@ pub(crate) fn files(tree: &Tree) -> impl Iterator<Item = File<'_>> {
     (0..).zip(tree.entries()).filter_map(|(at, _)| file(tree, at))
 }
 
-/// Finds files by what is in them.
 pub(crate) struct ByContent<'a> {
     first: BTreeMap<[u8; 32], File<'a>>,
 }

@@ -1,7 +1,7 @@
-//! Which new files share a body.
+//! Decides which new files share a body.
 //!
-//! A small file alone pays for a body of its own, and cannot know that its neighbour has the same new lines. So small files
-//! of one sort are put in a row, with all their sources in a row; new ones without sources among them.
+//! On its own, a small file pays the overhead of a body and cannot share content with its neighbours. So small files,
+//! with or without sources, are sorted by extension and concatenated. Their sources are concatenated too.
 
 use std::collections::BTreeSet;
 
@@ -10,24 +10,24 @@ use crate::limits::BASE_LOADED_BYTES_MAX;
 use super::files::File;
 use super::sources::Choice;
 
-/// Files up to this size are put together.
+/// Files up to this size are grouped.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
-/// Most bytes of new files in a row.
+/// Limit on the total size of grouped new files.
 const GROUP_BYTES_MAX: u64 = 8 << 20;
 
-/// New files in a row, and the old files that they are made from, in a row.
+/// New files that share a body, and their sources.
 #[derive(Default)]
 pub(super) struct Row<'a> {
     pub(super) files: Vec<File<'a>>,
     pub(super) sources: Vec<File<'a>>,
-    /// New files that have sources of their own.
+    /// Number of new files that have sources.
     pub(super) patched: u64,
     new_bytes: u64,
     old_bytes: u64,
     held: BTreeSet<u32>,
 }
 
-/// Puts all choices in rows. `stays_alone` says of a small file that it is better off by itself.
+/// `stays_alone` selects small files that need their own group.
 pub(super) fn rows<'a, E>(
     choices: Vec<Choice<'a>>,
     stays_alone: &dyn Fn(&File<'a>) -> Result<bool, E>,
@@ -56,7 +56,7 @@ pub(super) fn rows<'a, E>(
     Ok(rows)
 }
 
-/// What comes after the last dot of its name: files of one sort pack well together.
+/// Files with the same extension compress well together.
 fn sort_of<'a>(file: &File<'a>) -> &'a str {
     file.entry.path.name().rsplit_once('.').map_or("", |(_, sort)| sort)
 }

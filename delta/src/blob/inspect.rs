@@ -1,4 +1,4 @@
-//! Looking into a delta between trees.
+//! Collects statistics about a tree delta.
 
 use crate::access::{ReadAt, ReadTree};
 use crate::error::{ApplyError, Reason};
@@ -12,7 +12,7 @@ use super::base::Base;
 use super::ends::{DELTA_VERSION, Opened, leads_to};
 use super::plan::{Group, Kind};
 
-/// Reads all of a delta's groups, and follows them to count what they predict.
+/// Parses every group, and applies it to count predictions.
 pub(crate) fn inspect(
     delta: &dyn ReadAt,
     old: &Tree,

@@ -1,4 +1,4 @@
-//! Making a delta between trees.
+//! Makes a delta between two trees.
 
 use std::io::{self, Write};
 
@@ -17,11 +17,11 @@ use super::sources::choose;
 use super::work::Work;
 use super::{body, ends};
 
-/// How files begin that the engine may open and rebuild. Such a file is looked at by itself, however small.
+/// Magic numbers of formats that the engine may transform. Such files are never grouped, however small.
 const OPENED: [&[u8]; 7] =
     [b"\x7fELF", b"\0asm", b"PK\x03\x04", b"\x1f\x8b", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"!<arch>"];
 
-/// What a delta came to.
+/// Size and file counts of a finished delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeltaSummary {
     /// The delta's size.
@@ -30,38 +30,29 @@ pub struct DeltaSummary {
     pub reused_files: u64,
     /// Files made from old files or their chunks.
     pub patched_files: u64,
-    /// Files made from nothing.
+    /// Files encoded without a source.
     pub new_files: u64,
 }
 
-/// Why a delta was not made. What was written of it is useless.
+/// Why [`diff_trees`] failed. Discard any partial output.
 #[derive(Debug, thiserror::Error)]
 pub enum DiffError {
-    /// A file could not be read.
     #[error("{file} could not be read: {error}")]
     Read {
-        /// The file.
         file: TreePath,
-        /// Why.
         error: io::Error,
     },
-    /// A file is not what its tree says.
+    /// A file does not match its tree.
     #[error("{file} has changed since its tree was made: leave the files alone until the release is built")]
     Changed {
-        /// The file.
         file: TreePath,
     },
-    /// The delta could not be written.
     #[error("the delta could not be written: {0}")]
     Write(io::Error),
 }
 
-/// Writes the delta that leads from one tree to another; from [`Tree::empty`] it holds everything. Calls
-/// `progress` with the bytes of the new tree done so far. The same trees give the same delta. Takes memory as
-/// [`diff`](crate::diff) does.
-///
-/// # Errors
-/// Names the file that could not be read or has changed.
+/// Writes the delta from `old` to `new`. A delta from [`Tree::empty`] contains every file. Calls `progress` with the
+/// bytes of the new tree done so far. Deterministic; uses as much memory as [`diff`](crate::diff).
 pub fn diff_trees(
     old: &Tree,
     old_files: &impl ReadTree,
@@ -128,7 +119,7 @@ impl<O: ReadTree, N: ReadTree, W: Write> Maker<'_, O, N, W> {
         Ok(())
     }
 
-    /// Whether following a row's body from its sources is within the delta's budget. If so, it is spent.
+    /// Charges the body to the work budget. Returns false, charging nothing, if it does not fit.
     fn affords(&mut self, row: &Row<'_>, body: &[u8]) -> Result<bool, DiffError> {
         let sum = |files: &[File<'_>]| files.iter().map(|file| file.bytes).sum::<u64>();
         let (old, new) = (sum(&row.sources), sum(&row.files));
@@ -161,7 +152,7 @@ impl<O: ReadTree, N: ReadTree, W: Write> Maker<'_, O, N, W> {
         made.map_err(DiffError::Write)
     }
 
-    /// Opens a new file, and checks that it is what its tree says.
+    /// Opens a new file and verifies it against its tree.
     fn verified(&self, file: &File<'_>) -> Result<N::File, DiffError> {
         let read = |error| DiffError::Read { file: file.entry.path.clone(), error };
         let opened = self.new_files.open(&file.entry.path).map_err(read)?;
@@ -173,7 +164,6 @@ impl<O: ReadTree, N: ReadTree, W: Write> Maker<'_, O, N, W> {
     }
 }
 
-/// Whether a file may be one that the engine opens.
 fn is_opened(files: &impl ReadTree, file: &File<'_>) -> Result<bool, DiffError> {
     let read = |error| DiffError::Read { file: file.entry.path.clone(), error };
     let opened = files.open(&file.entry.path).map_err(read)?;
@@ -184,7 +174,7 @@ fn is_opened(files: &impl ReadTree, file: &File<'_>) -> Result<bool, DiffError> 
     Ok(OPENED.iter().any(|magic| start.starts_with(magic)))
 }
 
-/// Files in a row, in memory.
+/// Concatenates files in memory.
 fn load(files: &impl ReadTree, row: &[File<'_>]) -> Result<Vec<u8>, DiffError> {
     let size = row.iter().map(|file| file.bytes).sum::<u64>();
     let size = usize::try_from(size).expect("BUG: files beyond LOADED_BYTES_MAX");
@@ -195,7 +185,7 @@ fn load(files: &impl ReadTree, row: &[File<'_>]) -> Result<Vec<u8>, DiffError> {
     Ok(bytes)
 }
 
-/// Copies a file, and checks that it is what its tree says.
+/// Copies a file and verifies it against its tree.
 fn copy(files: &impl ReadTree, file: &File<'_>, to: &mut impl Write) -> Result<(), DiffError> {
     let path = &file.entry.path;
     let read = |error| DiffError::Read { file: path.clone(), error };

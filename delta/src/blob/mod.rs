@@ -1,11 +1,10 @@
-//! Between trees: one self-contained delta.
+//! Self-contained deltas between trees: [`diff_trees`] makes one and [`apply_tree`] applies it.
 //!
-//! Two doors: [`diff_trees`] makes one, [`apply_tree`] builds the new tree with it. Files are named by their
-//! place in a tree's entries, which both sides have; sizes and digests stand in the two trees, and are
-//! not repeated. A new file whose digest an old file has is a copy of the first such, and an empty file is
-//! empty: neither takes a byte of the delta. All others are in **groups**, each with a **body**. A group is one new
-//! file, or many small ones in a row, made from up to eight old files, or from many small ones, in a row. Format 3,
-//! integers little-endian:
+//! Files are identified by entry index. Sizes and digests are in the two trees and are not repeated. Empty files cost
+//! no bytes, nor do unchanged ones, which are copied from the first old file with the same digest.
+//!
+//! All other files are in **groups**, each with one **body**. A group is one new file or many small ones, made from up
+//! to eight old files or many small ones. Format 3, integers little-endian:
 //!
 //! | bytes | what |
 //! |---|---|
@@ -15,26 +14,21 @@
 //! | 32 | the new tree's digest |
 //! | … | the groups' bodies, one after another |
 //! | … | the index: a patch that makes the new tree's encoding from the old tree's |
-//! | … | the plan: a body from nothing |
+//! | … | the plan: a body with an empty base |
 //! | 4, 4 | sizes of the new tree's encoding and of the index |
-//! | 4, 4 | sizes of the plan, unpacked and packed |
+//! | 4, 4 | sizes of the plan, raw and compressed |
 //!
-//! The plan names the groups, all numbers in LEB128, differences with their sign in the lowest bit (zigzag):
+//! The plan lists the groups. Numbers are LEB128; differences are zigzag-encoded:
 //!
 //! | number | what |
 //! |---|---|
 //! | 1 | how many groups, then each: |
 //! | 1 | kind: 0 patch, 1 whole |
-//! | 1 + n | new files: how many, and each one's entry, less that of the file named before in the plan |
-//! | 1 + n | patch: old files: how many, and each one's entry, less that of the file named before in the plan |
+//! | 1 + n | new files: count, then each entry index minus the previous new one in the plan |
+//! | 1 + n | patch: old files: count, then each entry index minus the previous old one in the plan |
 //! | 1 | size of the body in bytes |
 //!
-//! A body is one of a patch (`patch/body.rs`): from the old files in a row, or from nothing, it makes the new files in a row.
-//!
-//! # The files
-//! `sources/` which old files a new one is made from · `groups` what is packed together · `make` · `plan` and `ends` the
-//! format · `base` old files in a row · `spread` a row cut into new files · `work` what it may cost · `apply` · `inspect` · `body`, through which making and
-//! following go.
+//! A body (`patch/body.rs`) turns the concatenated old files, if any, into the concatenated new files.
 
 mod apply;
 mod base;

@@ -1,4 +1,4 @@
-//! The plan of a delta: its groups, as they stand in it.
+//! Encodes and decodes a delta's plan: its list of groups.
 
 use crate::error::Reason;
 use crate::limits::SOURCES_MAX;
@@ -9,7 +9,6 @@ use super::files::{File, file};
 const PATCH: u64 = 0;
 const WHOLE: u64 = 1;
 
-/// Bytes that a number takes at most.
 const NUMBER_BYTES_MAX: u32 = 10;
 
 /// New files that one body makes.
@@ -22,15 +21,14 @@ pub(crate) struct Group {
     pub(crate) bytes: u64,
 }
 
-/// How a body makes its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// From old files in a row.
+    /// Encoded against concatenated old files.
     Patch {
         /// Entries of the old tree.
         sources: Vec<u32>,
     },
-    /// From nothing.
+    /// Encoded without a source.
     Whole,
 }
 
@@ -43,7 +41,7 @@ impl Group {
         }
     }
 
-    /// The bytes of those files, each as often as it is named.
+    /// Total size of the sources, counting repeats.
     pub(crate) fn source_bytes(&self, old: &Tree) -> u64 {
         let sources = self.sources().iter().filter_map(|at| file(old, *at));
         sources.fold(0, |sum, source| sum.saturating_add(source.bytes))
@@ -74,7 +72,7 @@ pub(crate) fn encode(groups: &[Group]) -> Vec<u8> {
     out
 }
 
-/// Reads a plan of any origin: all entries that it names are files of their trees, and each new one is named once.
+/// Decodes an untrusted plan. Every entry must be a file of its tree, and no new file may appear twice.
 pub(crate) fn decode(mut bytes: &[u8], old: &Tree, new: &Tree) -> Result<Vec<Group>, Reason> {
     let count = take_count(&mut bytes)?;
     let mut groups = Vec::new();
@@ -93,7 +91,7 @@ pub(crate) fn decode(mut bytes: &[u8], old: &Tree, new: &Tree) -> Result<Vec<Gro
             PATCH => {
                 let sources = take_entries(&mut bytes, &mut old_at, old)?;
                 if sources.len() > files.len().saturating_mul(SOURCES_MAX) {
-                    return Err(Reason::Malformed("its plan makes files from too many"));
+                    return Err(Reason::Malformed("its plan has too many sources for a group"));
                 }
                 Kind::Patch { sources }
             }
@@ -156,11 +154,11 @@ fn take(bytes: &mut &[u8]) -> Result<u64, Reason> {
     Err(Reason::Malformed("its plan has a number that is too large"))
 }
 
-/// How many things follow; none of them is less than a byte, so that no more memory is taken than the plan has.
+/// Reads an item count. Each item takes at least a byte, so the plan's size bounds allocation.
 fn take_count(bytes: &mut &[u8]) -> Result<usize, Reason> {
     let count = take(bytes)?;
     usize::try_from(count)
         .ok()
         .filter(|count| *count <= bytes.len())
-        .ok_or(Reason::Malformed("its plan counts more than it has"))
+        .ok_or(Reason::Malformed("a count in its plan exceeds the plan's size"))
 }

@@ -1,4 +1,4 @@
-//! A row of bytes cut into new files, each checked before it is finished.
+//! Splits a group's output into its files, verifying each before it is finished.
 
 use std::io::{self, Write};
 
@@ -9,8 +9,8 @@ use crate::witness::Witness;
 
 use super::files::File;
 
-/// Writes one new file after another. Whoever writes to it sees an error of writing; what really happened, and to which
-/// file, it keeps.
+/// `Write` returns only a generic error. The cause comes from [`end`](Self::end) and the file from
+/// [`path`](Self::path).
 pub(super) struct Spread<'a, W: WriteTree, I> {
     files: I,
     into: &'a mut W,
@@ -31,12 +31,12 @@ impl<'a, W: WriteTree, I: Iterator<Item = File<'a>>> Spread<'a, W, I> {
         spread
     }
 
-    /// The file in work.
+    /// The file being written.
     pub(super) fn path(&self) -> Option<&'a TreePath> {
         self.open.as_ref().map(|open| &open.file.entry.path)
     }
 
-    /// After everything was written, or could not be: what went wrong.
+    /// Returns the stored error in preference to `outcome`. An incomplete file is also an error.
     pub(super) fn end(&mut self, outcome: Result<(), Reason>) -> Result<(), Reason> {
         match (self.failed.take(), outcome) {
             (Some(reason), _) => Err(reason),
@@ -58,7 +58,6 @@ impl<'a, W: WriteTree, I: Iterator<Item = File<'a>>> Spread<'a, W, I> {
         Ok(())
     }
 
-    /// Finishes the file in work if all its bytes are there.
     fn finish_whole(&mut self) -> Result<(), Reason> {
         let Some(open) = self.open.take_if(|open| open.out.bytes() == open.file.bytes) else {
             return Ok(());
@@ -73,7 +72,7 @@ impl<'a, W: WriteTree, I: Iterator<Item = File<'a>>> Spread<'a, W, I> {
 
     fn write_some(&mut self, bytes: &[u8]) -> Result<usize, Reason> {
         let Some(open) = &mut self.open else {
-            return Err(Reason::Malformed("a group makes more than its files"));
+            return Err(Reason::Malformed("a group's output is longer than its files"));
         };
         let left = open.file.bytes - open.out.bytes();
         let length = usize::try_from(left).map_or(bytes.len(), |left| left.min(bytes.len()));

@@ -1,3 +1,5 @@
+//! Tests of tree deltas: round trips, source selection and malformed input.
+
 use std::io;
 
 use proptest::prelude::*;
@@ -13,13 +15,13 @@ use crate::{
 use super::plan::{self, Group, Kind};
 use super::{DELTA_MAGIC, body, ends, files};
 
-/// A body of these bytes from nothing.
+/// Encodes a body with an empty base.
 fn pack(bytes: &[u8]) -> Result<Vec<u8>, std::convert::Infallible> {
     let old: &[u8] = &[];
     Ok(body::make(&old, &bytes, &Options::default(), &mut |_| {}).unwrap())
 }
 
-/// A release from one version to the next, as its publisher makes it.
+/// Two versions and the delta between them.
 struct Release {
     old: Memory,
     old_tree: Tree,
@@ -49,7 +51,7 @@ impl Release {
         apply_tree(&self.old_tree, &self.old, delta, &expected, made, &ScratchMemory, &limits)
     }
 
-    /// Applies it and compares all.
+    /// Applies the delta and verifies the result.
     fn check(&self) {
         let mut made = Memory::default();
         let tree = self.apply(&self.delta, &mut made).unwrap();
@@ -58,7 +60,7 @@ impl Release {
         verify(&tree, &made).unwrap();
     }
 
-    /// The error of a delta that must not succeed, and of which no wrong file may be finished.
+    /// Asserts that the delta fails without finishing a wrong file.
     fn refused(&self, delta: &[u8]) -> ApplyError {
         let mut made = Memory::default();
         let error = self.apply(delta, &mut made).unwrap_err();
@@ -266,7 +268,7 @@ fn forged_groups_are_refused() {
     }
 }
 
-/// Many small files, each of which a delta may say is made from all of a large one.
+/// A forged delta names one large source for each of many small files.
 #[test]
 fn a_delta_that_reads_old_files_without_end_is_refused_before_it_reads() {
     const FILES: u32 = 1200;
@@ -340,7 +342,7 @@ fn a_tree_is_built_from_chunks_and_a_wrong_chunk_is_named() {
     assert!(matches!(error.reason, Reason::ChunkMissing { .. }), "{error}");
 }
 
-/// The golden vector of a delta's form.
+/// Golden vector.
 #[test]
 fn the_ends_are_those_of_format_3() {
     let old = Memory::default().with("a", "one").with("b", "two");
@@ -348,7 +350,7 @@ fn the_ends_are_those_of_format_3() {
     let encoding = release.new_tree.encode();
     let whole = pack(b"xyz").unwrap();
     let index = body::make(&release.old_tree.encode(), &encoding, &Options::default(), &mut |_| {}).unwrap();
-    // One group: whole, of one file, entry 1, whose body has so many bytes.
+    // One group: kind whole, one file, entry 1, body size.
     let plan = [1, 1, 1, 2, u8::try_from(whole.len()).unwrap()];
     let packed = pack(&plan).unwrap();
     let sizes = [encoding.len(), index.len(), plan.len(), packed.len()];

@@ -1,4 +1,4 @@
-//! The only file that knows LZMA.
+//! LZMA compression of delta streams.
 
 use std::io::{self, Read, Write};
 
@@ -7,11 +7,11 @@ use lzma_rust2::{EncodeMode, LzmaOptions, LzmaReader, LzmaWriter, MfType};
 use super::Section;
 use crate::error::Reason;
 
-/// Literal context, literal position and position bits worth trying: text and code, words of four bytes, bytes alone.
+/// The `lc`, `lp` and `pb` values to try: for text and code, four-byte words, and single bytes.
 const SETTINGS: [Setting; 3] = [Setting::new(3, 0, 2), Setting::new(0, 2, 2), Setting::new(4, 0, 0)];
 /// Streams below this size are too small for a choice of settings to matter.
 const CHOICE_BYTES_MIN: usize = 256;
-/// Streams beyond this size are packed with the first setting only: time matters more.
+/// Larger streams use only the first setting, to save time.
 const CHOICE_BYTES_MAX: usize = 4 << 20;
 /// Smallest dictionary (LZMA's own bound).
 const DICTIONARY_LOG_MIN: u32 = 12;
@@ -38,13 +38,13 @@ impl Setting {
         let number = u32::from(byte);
         let found = Self::new(number % 9, number / 9 % 5, number / 45);
         if found.position > 4 || found.literal_context + found.literal_position > 4 {
-            return Err(Reason::Malformed("a stream has settings that LZMA does not know"));
+            return Err(Reason::Malformed("a stream has invalid LZMA settings"));
         }
         Ok(found)
     }
 }
 
-/// The stream packed with each setting that is worth trying.
+/// Returns one result per setting tried.
 pub(super) fn pack(raw: &[u8], primer: &[u8], window_log: u32) -> io::Result<Vec<Vec<u8>>> {
     let settings = match raw.len() {
         CHOICE_BYTES_MIN..CHOICE_BYTES_MAX => &SETTINGS[..],

@@ -1,16 +1,14 @@
-//! Packed streams: bytes compressed by whichever method makes them smallest, or hardly larger and is much sooner undone.
-//!
-//! A stream of a delta:
+//! Compressed streams. Each uses the smallest method, unless another is nearly as small and much faster to decode.
 //!
 //! | bytes | what |
 //! |---|---|
 //! | 1 | method: 0 stored, 1 zstd, 2 LZMA |
-//! | number | size unpacked |
-//! | number | size packed (not if stored) |
+//! | number | raw size |
+//! | number | compressed size (absent if stored) |
 //! | … | stored: the bytes; zstd: one frame without checksum; LZMA: two bytes (literal and position bits; dictionary's size as a power of two), then the range coder's bytes |
 //!
-//! A stream may lean on a *primer*: bytes that both sides have and that resemble what is packed. Unpacking takes at most
-//! the window that [`Strength::window_log`] allows, whatever a delta says.
+//! A stream may use a *primer*: a preset dictionary of similar bytes that both sides have. Decompression never uses a
+//! window above the caller's `window_log`, whatever the delta claims.
 
 mod lzma;
 mod section;
@@ -26,7 +24,6 @@ use lzma::LzmaUnpacker;
 pub(crate) use section::Section;
 use zstandard::ZstdUnpacker;
 
-/// How hard to try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strength {
     /// One quick method.
@@ -35,7 +32,6 @@ pub(crate) enum Strength {
     Best,
 }
 
-/// How bytes were made smaller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Method {
     Stored,
@@ -44,7 +40,6 @@ pub(crate) enum Method {
 }
 
 impl Method {
-    /// Its name for people.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Stored => "stored",
@@ -54,7 +49,7 @@ impl Method {
     }
 }
 
-/// A stream as it stands in a delta.
+/// A stream ready to be written to a delta.
 #[derive(Clone, Debug)]
 pub(crate) struct Packed {
     method: Method,
@@ -63,7 +58,7 @@ pub(crate) struct Packed {
 }
 
 impl Packed {
-    /// Its size with its head.
+    /// Encoded size, including the header.
     pub(crate) fn size(&self) -> usize {
         let mut head = Vec::new();
         self.write_head(&mut head);
@@ -89,19 +84,18 @@ impl Packed {
     }
 }
 
-/// Packs bytes in the smallest way found. The window is that of `window_log`, at most; see [`Stream::unpack`].
+/// Returns the smallest encoding found, with a window of at most `2^window_log` bytes.
 pub(crate) fn pack(raw: &[u8], primer: &[u8], window_log: u32, strength: Strength) -> io::Result<Packed> {
     pack_unless(raw, primer, window_log, strength, |_| 0)
 }
 
-/// The same for streams of numbers. LZMA takes ten times as long to unpack, which matters where there is much: it is taken for
-/// a large stream only where that becomes smaller by more than one part in 32.
+/// LZMA decodes ten times slower, so a large stream of numbers uses it only if it saves more than 1/32.
 pub(crate) fn pack_numbers(raw: &[u8], window_log: u32, strength: Strength) -> io::Result<Packed> {
     const LARGE_BYTES: usize = 16 << 10;
     pack_unless(raw, &[], window_log, strength, |size| if size >= LARGE_BYTES { size / 32 } else { 0 })
 }
 
-/// Packs bytes in the smallest way found, but for LZMA where it gains no more than `least_gain` says, given the size without it.
+/// Uses LZMA only if it saves more than `least_gain(size without LZMA)` bytes.
 fn pack_unless(
     raw: &[u8],
     primer: &[u8],
@@ -129,18 +123,18 @@ fn pack_unless(
     Ok(by_lzma.filter(gains).unwrap_or(quick))
 }
 
-/// Whether much is to be packed of which quick packing saves nothing: the strongest would spend seconds on the same.
+/// Detects large input that fast compression cannot shrink, on which the best level would waste seconds.
 fn is_noise(source: &dyn ReadAt, primer: &[u8], window_log: u32) -> io::Result<bool> {
     const BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=crate::limits::WINDOW_BYTES_MAX as u64;
     if !BYTES.contains(&source.size()) || (estimate(source)? as u64) < source.size() {
         return Ok(false);
     }
-    // The estimate knows neither the primer nor repetitions that are far apart.
+    // The estimate ignores the primer and distant repeats.
     let raw = view(source, 0..source.size())?;
     Ok(zstandard::pack(&raw, primer, window_log, Strength::Fast)?.len() >= raw.len())
 }
 
-/// Packs all that can be read as `zstd -19` does, or smaller: what a delta must not exceed.
+/// Compresses a file at least as well as `zstd -19`. This is the upper bound for a delta.
 pub(crate) fn pack_whole(source: &dyn ReadAt, window_log: u32) -> io::Result<Packed> {
     let bytes = zstandard::pack_source(source, zstandard::LEVEL_BEST, window_log)?;
     let raw_bytes = source.size();
@@ -151,13 +145,12 @@ pub(crate) fn pack_whole(source: &dyn ReadAt, window_log: u32) -> io::Result<Pac
     Ok(Packed { method: Method::Zstd, raw_bytes, bytes })
 }
 
-/// About how large packed bytes are: the strongest packing leaves more than a third of it.
+/// A quick estimate of the compressed size. The best level stays above a third of it.
 pub(crate) fn estimate(source: &dyn ReadAt) -> io::Result<usize> {
     Ok(zstandard::pack_source(source, zstandard::LEVEL_ESTIMATE, u32::MAX)?.len())
 }
 
-/// About how large the strongest packing leaves bytes that hardly pack: each part packed by itself, which takes a few MiB of
-/// memory however large the tables for all of them would be.
+/// Estimates the best compressed size of barely compressible data. Working in parts needs only a few MiB of memory.
 pub(crate) fn estimate_in_parts(source: &dyn ReadAt) -> io::Result<usize> {
     const PART_BYTES: u64 = 256 << 10;
     let mut bytes = 0;
@@ -171,24 +164,24 @@ pub(crate) fn estimate_in_parts(source: &dyn ReadAt) -> io::Result<usize> {
     Ok(bytes)
 }
 
-/// Where a packed stream is in a delta, and what it says of itself.
+/// The header and location of a compressed stream in a delta.
 #[derive(Clone, Debug)]
 pub(crate) struct Stream {
     pub(crate) method: Method,
     pub(crate) raw_bytes: u64,
     pub(crate) packed_bytes: u64,
-    /// Where its packed bytes begin in the delta.
+    /// Offset of the compressed bytes.
     at: u64,
 }
 
 impl Stream {
-    /// Reads a stream's head and passes over its bytes.
+    /// Reads the header and skips the payload.
     pub(crate) fn locate(section: &mut Section<'_>, raw_bytes_max: u64) -> Result<Self, Reason> {
         let method = match section.byte()? {
             0 => Method::Stored,
             1 => Method::Zstd,
             2 => Method::Lzma,
-            _ => return Err(Reason::Malformed("a stream is packed by an unknown method")),
+            _ => return Err(Reason::Malformed("a stream has an unknown compression method")),
         };
         let raw_bytes = section.number_at_most(raw_bytes_max, "bytes in a stream")?;
         let packed_bytes = match method {
@@ -200,7 +193,7 @@ impl Stream {
         Ok(Self { method, raw_bytes, packed_bytes, at })
     }
 
-    /// Unpacks it, bit by bit.
+    /// Starts streaming decompression.
     pub(crate) fn unpack<'a>(
         &self,
         delta: &'a dyn ReadAt,
@@ -218,7 +211,7 @@ impl Stream {
         Ok(Unpacker { how, left: self.raw_bytes, buffer: Vec::new(), used: 0 })
     }
 
-    /// Unpacks all of it at once; its size was bounded when it was located.
+    /// Decompresses into memory. [`locate`](Self::locate) has bounded the size.
     pub(crate) fn unpack_all(
         &self,
         delta: &dyn ReadAt,
@@ -239,17 +232,15 @@ impl Stream {
     }
 }
 
-/// A stream being unpacked.
 pub(crate) struct Unpacker<'a> {
     how: How<'a>,
-    /// Bytes still to come from it.
+    /// Bytes not yet decoded.
     left: u64,
-    /// Bytes that came and were not asked for yet: most requests are for a few, and methods do better with many.
+    /// Read-ahead: most reads are tiny, and decoders are faster in bulk.
     buffer: Vec<u8>,
     used: usize,
 }
 
-/// How many bytes are unpacked at one time.
 const UNPACKED_BYTES: usize = 8 << 10;
 
 enum How<'a> {
@@ -260,18 +251,17 @@ enum How<'a> {
 }
 
 impl Unpacker<'_> {
-    /// Bytes that are unpacked already.
+    /// Wraps bytes that are already decompressed.
     pub(crate) fn of(bytes: Vec<u8>) -> Self {
         let left = bytes.len() as u64;
         Self { how: How::Unpacked(io::Cursor::new(bytes)), left, buffer: Vec::new(), used: 0 }
     }
 
-    /// How many bytes are left to unpack.
     pub(crate) fn left(&self) -> u64 {
         self.left + (self.buffer.len() - self.used) as u64
     }
 
-    /// Fills a buffer; less is an error.
+    /// Fails if the stream ends before the buffer is full.
     #[inline]
     pub(crate) fn fill(&mut self, buffer: &mut [u8]) -> Result<(), Reason> {
         if let Some(part) = self.buffer.get(self.used..self.used + buffer.len()) {
@@ -282,7 +272,7 @@ impl Unpacker<'_> {
         self.read_exact(buffer).map_err(Reason::from_delta)
     }
 
-    /// Reads past the buffer, which is empty.
+    /// Bypasses the read-ahead buffer, which must be empty.
     fn read_unpacked(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let most = usize::try_from(self.left).map_or(buffer.len(), |left| left.min(buffer.len()));
         let part = buffer.get_mut(..most).unwrap_or_default();
@@ -296,10 +286,10 @@ impl Unpacker<'_> {
         Ok(read)
     }
 
-    /// Ends the stream: all of it must have been used, and no more be packed than it said.
+    /// Checks that the stream was fully consumed and is no longer than declared.
     pub(crate) fn end(mut self) -> Result<(), Reason> {
         if self.left() > 0 {
-            return Err(Reason::Malformed("a stream holds more than is used"));
+            return Err(Reason::Malformed("a stream has unused bytes"));
         }
         let over = match &mut self.how {
             How::Unpacked(_) | How::Stored(_) => 0,
@@ -307,7 +297,7 @@ impl Unpacker<'_> {
             How::Lzma(unpacker) => unpacker.read(&mut [0]).map_err(Reason::from_delta)?,
         };
         if over > 0 {
-            return Err(Reason::Malformed("a packed stream holds more than it says"));
+            return Err(Reason::Malformed("a compressed stream is longer than declared"));
         }
         Ok(())
     }

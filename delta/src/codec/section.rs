@@ -1,4 +1,4 @@
-//! A part of a delta, read from its beginning to its end.
+//! A buffered sequential reader over a byte range of a delta.
 
 use std::io::{self, BufRead, Read};
 use std::ops::Range;
@@ -9,7 +9,7 @@ use crate::numbers::NUMBER_BYTES_MAX;
 
 const BUFFER_BYTES: u64 = 16 << 10;
 
-/// Reads a stretch of a delta through a small buffer; nothing beyond it is seen.
+/// Never reads outside its range.
 pub(crate) struct Section<'a> {
     delta: &'a dyn ReadAt,
     /// Where the buffer's unread part ends in the delta.
@@ -20,7 +20,7 @@ pub(crate) struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    /// The stretch must lie within the delta.
+    /// Fails if the range is outside the delta.
     pub(crate) fn new(delta: &'a dyn ReadAt, range: Range<u64>) -> Result<Self, Reason> {
         if range.start > range.end || range.end > delta.size() {
             return Err(Reason::Truncated);
@@ -28,12 +28,11 @@ impl<'a> Section<'a> {
         Ok(Self { delta, next: range.start, end: range.end, buffer: Vec::new(), used: 0 })
     }
 
-    /// Where in the delta the next byte is.
+    /// Offset of the next byte in the delta.
     pub(crate) fn at(&self) -> u64 {
         self.next - (self.buffer.len() - self.used) as u64
     }
 
-    /// Whether nothing is left.
     pub(crate) fn is_at_end(&self) -> bool {
         self.at() == self.end
     }
@@ -48,7 +47,7 @@ impl<'a> Section<'a> {
         Ok(bytes)
     }
 
-    /// A number of [`numbers`](crate::numbers).
+    /// Reads a LEB128 integer; see [`numbers`](crate::numbers).
     pub(crate) fn number(&mut self) -> Result<u64, Reason> {
         let mut bytes = [0; NUMBER_BYTES_MAX];
         for length in 1..=NUMBER_BYTES_MAX {
@@ -69,7 +68,6 @@ impl<'a> Section<'a> {
         Ok(found)
     }
 
-    /// Passes over bytes without reading them.
     pub(crate) fn pass(&mut self, bytes: u64) -> Result<(), Reason> {
         let to = self.at().checked_add(bytes).filter(|to| *to <= self.end).ok_or(Reason::Truncated)?;
         let buffered = (self.buffer.len() - self.used) as u64;
@@ -99,7 +97,7 @@ impl BufRead for Section<'_> {
             let bytes = (self.end - self.next).min(BUFFER_BYTES);
             self.buffer.resize(usize::try_from(bytes).unwrap_or_default(), 0);
             self.used = 0;
-            // Nothing counts as read before it was.
+            // After a failed read the buffer must not look filled.
             if let Err(error) = self.delta.read_exact_at(&mut self.buffer, self.next) {
                 self.buffer.clear();
                 return Err(error);

@@ -1,3 +1,5 @@
+//! Tests of stream compression: round trips, method choice and malformed input.
+
 use proptest::prelude::*;
 use proptest::sample::Index;
 

@@ -1,4 +1,4 @@
-//! The only file that knows zstd.
+//! Zstandard compression of delta streams.
 
 use std::io::{self, Read, Write};
 
@@ -9,20 +9,20 @@ use crate::access::ReadAt;
 use crate::error::Reason;
 use crate::limits::BUFFER_BYTES;
 
-/// The strongest level that keeps its promise of a bounded window.
+/// The highest level whose window stays within our bound.
 pub(super) const LEVEL_BEST: i32 = 19;
 /// The window that zstd chooses at that level.
 const LEVEL_BEST_WINDOW_LOG: u32 = 23;
-/// A level that packs hundreds of megabytes in a second.
+/// Hundreds of MB/s.
 pub(super) const LEVEL_ESTIMATE: i32 = 1;
-/// A level that packs tens of megabytes in a second.
+/// Tens of MB/s.
 const LEVEL_FAST: i32 = 9;
 /// Smallest window of a frame (zstd's own bound).
 const WINDOW_LOG_MIN: u32 = 10;
-/// What begins a trained dictionary; a primer is none, and must not look like one.
+/// Prepended to a primer so that zstd never mistakes it for a trained dictionary.
 const RAW: [u8; 1] = [0];
 
-/// One frame.
+/// Produces one frame.
 pub(super) fn pack(raw: &[u8], primer: &[u8], window_log: u32, strength: Strength) -> io::Result<Vec<u8>> {
     let level = match strength {
         Strength::Best => LEVEL_BEST,
@@ -40,7 +40,7 @@ pub(super) fn pack(raw: &[u8], primer: &[u8], window_log: u32, strength: Strengt
     encoder.finish()
 }
 
-/// One frame of everything that can be read, with zstd's own choice of a window, which is at most `window_log`.
+/// Produces one frame with zstd's default window, which must not exceed `window_log`.
 pub(super) fn pack_source(source: &dyn ReadAt, level: i32, window_log: u32) -> io::Result<Vec<u8>> {
     let mut encoder = write::Encoder::new(Vec::new(), level)?;
     encoder.include_checksum(false)?;

@@ -55,7 +55,7 @@ pub(crate) trait BodyHeader {
 
 /// Predicts the fields of a window, such as addresses, from where its regions moved.
 pub(crate) trait FieldPredictor {
-    /// Finds the regions and the layout to send; calls `looked` after each pass. None if the window is not of this format.
+    /// Finds the regions and the layout to send; calls `on_pass` after each pass. None if the window is not of this format.
     fn find_regions<'a>(
         &self,
         pair: &Pair<'a>,
@@ -63,7 +63,7 @@ pub(crate) trait FieldPredictor {
         looked: &mut dyn FnMut(),
     ) -> io::Result<Option<Resemblance<'a>>>;
 
-    /// Sets up prediction from the layout that was sent (`told`), which is untrusted. Both sides of a patch call it.
+    /// Sets up prediction from the patch's untrusted layout. Called when making and when applying a patch.
     fn rebuilder<'a>(
         &'a self,
         old: &'a dyn ReadAt,
@@ -103,7 +103,7 @@ pub(crate) trait EmbeddedEncoder {
     fn finish(self: Box<Self>) -> Result<Vec<u8>, Reason>;
 }
 
-/// Writes exactly so many bytes, which must be all that a reader gives.
+/// Copies a reader to its end. Fails unless it yields exactly `bytes` bytes.
 pub(super) fn pump(mut from: impl Read, to: &mut dyn Write, bytes: u64) -> Result<(), Reason> {
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut left = bytes;
@@ -115,7 +115,7 @@ pub(super) fn pump(mut from: impl Read, to: &mut dyn Write, bytes: u64) -> Resul
         left = left
             .checked_sub(read as u64)
             .filter(|_| read > 0)
-            .ok_or(Reason::Malformed("what is in its containers is not the new file"))?;
+            .ok_or(Reason::Malformed("the restored file has the wrong size"))?;
         to.write_all(buffer.get(..read).unwrap_or_default()).map_err(Reason::Write)?;
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `tensors` | codes the weights of models as differences between numbers | [`BodyCodec`] |
 //! | `wasm` | gives the numbers of a module fixed sizes, and predicts its indices | [`BodyCodec`] |
-//! | `containers` | unpacks compressed streams, and packs them again to the same bytes | [`BodyCodec`] |
+//! | `containers` | decompresses streams, and recompresses them to the same bytes | [`BodyCodec`] |
 //! | `bitcode` | turns the bit fields of LLVM bitcode into whole bytes | [`EmbeddedCodec`] |
 //! | `executables` | predicts the addresses in ELF files | [`FieldPredictor`] |
 //!

@@ -77,7 +77,7 @@ pub(crate) fn embedded_codecs() -> impl Iterator<Item = (u8, &'static dyn Embedd
 pub(crate) fn embedded_codec(tag: u8) -> Result<&'static dyn EmbeddedCodec, Reason> {
     lookup(Marker::Embedded(tag))?
         .and_then(Format::embedded_codec)
-        .ok_or(Reason::Malformed("a container's method is none"))
+        .ok_or(Reason::Malformed("a container has an unknown method"))
 }
 
 /// The predictor for windows whose body brings none.

@@ -1,23 +1,17 @@
-//! Patches of files.
+//! Fuzz entries for single-file patches.
 
 use super::pairs::pair;
 use super::script::{applied, edit, patch, sample, take, take_part};
 use crate::Effort;
 
-/// The patch between any two files makes the second.
-///
-/// # Panics
-/// When it does not.
+/// Any two files must round-trip.
 pub fn round_trip(mut data: &[u8]) {
     let effort = effort(take(&mut data));
     let old = take_part(&mut data);
     check(old, data, effort);
 }
 
-/// So does the patch between versions of the samples in which anything may be wrong.
-///
-/// # Panics
-/// When it does not.
+/// Arbitrarily corrupted samples must round-trip.
 pub fn round_trip_edited(mut data: &[u8]) {
     let sample = sample(take(&mut data));
     let effort = effort(take(&mut data));
@@ -27,10 +21,7 @@ pub fn round_trip_edited(mut data: &[u8]) {
     check(&old, &new, effort);
 }
 
-/// So does the patch between two versions as updates have them, of any kind.
-///
-/// # Panics
-/// When it does not.
+/// Generated pairs of every kind must round-trip.
 pub fn round_trip_pair(mut data: &[u8]) {
     let effort = effort(take(&mut data));
     let pair = pair(data);
@@ -47,10 +38,7 @@ fn effort(choice: u8) -> Effort {
     if choice.is_multiple_of(2) { Effort::Fast } else { Effort::Best }
 }
 
-/// A patch that was changed makes its new file or none. So it does from another old file.
-///
-/// # Panics
-/// When it makes another one.
+/// A corrupt patch, or one applied to the wrong old file, must fail or produce the correct file.
 pub fn changed_patch(mut data: &[u8]) {
     let which = take(&mut data);
     let old = &sample(which.wrapping_add(take(&mut data))).pair.old;

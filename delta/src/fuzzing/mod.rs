@@ -1,11 +1,11 @@
-//! Entry functions for fuzzers: each takes any bytes, and panics if and only if a law of this crate is broken.
+//! Fuzz entries. Each takes arbitrary bytes and panics only if a property of this crate is violated.
 //!
-//! Behind the feature `fuzzing`, and outside of what this crate promises. The targets in `fuzz/targets/` call these
-//! functions; a plain test calls them with all stored seeds (`fuzz/seeds/`). To add one: a function in the file where it
-//! belongs, its line in [`ENTRIES`], its target with a `[[bin]]` in `fuzz/Cargo.toml`, and seeds in `seeds.rs`.
+//! They need the `fuzzing` feature and are not a stable API. `fuzz/targets/` calls them, and a unit test replays
+//! `fuzz/seeds/`. A new entry needs a line in [`ENTRIES`], a target with a `[[bin]]` in `fuzz/Cargo.toml`, and seeds in
+//! `seeds.rs`.
 //!
-//! Hostile bytes must never be checked by an outer digest only, nor be caught by compression: so besides whole
-//! deltas there are entries that take a delta's parts one by one, as they are once unpacked.
+//! Digests and compression reject most mutations before the inner parsers see them, so some entries feed those parsers
+//! directly.
 
 mod files;
 mod parsers;
@@ -24,7 +24,6 @@ pub use parts::{body, windows};
 pub use seeds::seeds;
 pub use trees::{changed_delta, delta_parts};
 
-/// Takes any bytes.
 pub type Entry = fn(&[u8]);
 
 /// All entries, by the name of their target.

@@ -1,23 +1,17 @@
-//! What reads bytes of strangers, one reader at a time.
+//! Fuzz entries for individual parsers of untrusted input.
 
 use super::script::{sample, take, take_part};
 use crate::codec::{Section, Stream};
 use crate::{CHUNK_BYTES_MAX, ReadAt, Tree};
 
-/// What decodes as a tree is its own only encoding.
-///
-/// # Panics
-/// When it is not.
+/// A decoded tree must encode back to the same bytes.
 pub fn tree(data: &[u8]) {
     if let Ok(tree) = Tree::decode(data) {
         assert_eq!(tree.encode(), data, "a tree has two encodings");
     }
 }
 
-/// Any bytes as a packed stream that leans on other bytes: no more comes out than it says.
-///
-/// # Panics
-/// When more does.
+/// A primed stream must fail or decompress to exactly its declared size.
 pub fn streams(mut data: &[u8]) {
     const RAW_BYTES_MAX: u64 = 1 << 16;
     const WINDOW_LOG: u32 = 20;
@@ -33,12 +27,9 @@ pub fn streams(mut data: &[u8]) {
     let _ = unpack();
 }
 
-/// A stream, however it is read, is cut in the same places; its chunks are all of it.
-///
-/// # Panics
-/// When it is not so.
+/// Chunks must cover the stream, and their boundaries must not depend on read sizes.
 pub fn chunks(mut data: &[u8]) {
-    // Few bytes make a long stream: pieces are repeated.
+    // Repeat parts to get a long stream from a short input.
     let mut stream = Vec::new();
     let step = 1 + usize::from(take(&mut data)) * 100;
     while !data.is_empty() && stream.len() < CHUNK_BYTES_MAX {
@@ -55,7 +46,7 @@ pub fn chunks(mut data: &[u8]) {
     assert_eq!(cut(&mut Slowly { stream: &stream, step }), at_once, "cuts depend on how a stream is read");
 }
 
-/// Gives a few bytes at a time.
+/// Returns at most `step` bytes per read.
 struct Slowly<'a> {
     stream: &'a [u8],
     step: usize,

@@ -1,4 +1,4 @@
-//! Patches taken apart: what is behind the header and the digests, and what is behind the compression.
+//! Fuzz entries for the inside of a patch, bypassing its header, digests and compression.
 
 use super::script::{NEW_BYTES_MAX, sample, take, take_part};
 use crate::codec::Section;
@@ -7,20 +7,14 @@ use crate::numbers;
 use crate::patch::Body;
 use crate::{ReadAt, ScratchMemory};
 
-/// Any bytes as the body of a patch that is to make a file of any size.
-///
-/// # Panics
-/// When it makes more bytes than it should.
+/// An arbitrary body must never write more than the declared size.
 pub fn body(mut data: &[u8]) {
     let old = &sample(take(&mut data)).pair.old;
     let new_bytes = u64::from(u32::from_le_bytes([take(&mut data), take(&mut data), take(&mut data), 0]));
     follow(old, data, new_bytes.min(NEW_BYTES_MAX));
 }
 
-/// Windows whose streams are any bytes.
-///
-/// # Panics
-/// When they make more bytes than they should.
+/// Windows with arbitrary streams must never write more than the declared size.
 pub fn windows(mut data: &[u8]) {
     let old = &sample(take(&mut data)).pair.old;
     let mut windows = Vec::new();
@@ -38,7 +32,7 @@ pub fn windows(mut data: &[u8]) {
     follow(old, &body, all_new_bytes);
 }
 
-/// Writes a window of the format whose streams are stored as they are.
+/// Writes a window with uncompressed streams.
 fn window(old_bytes: u64, new_bytes: u64, data: &mut &[u8], out: &mut Vec<u8>) {
     const LAYOUT: u8 = 2;
     const STREAMS: usize = 8;

@@ -1,4 +1,4 @@
-//! What a fuzzer's bytes are read as: samples to begin with, and changes to them.
+//! Interprets fuzzer input as a choice of sample and a script of edits.
 
 use std::sync::OnceLock;
 
@@ -8,7 +8,7 @@ use crate::{Effort, Options, ScratchMemory, apply, diff};
 /// Samples of each kind of pair.
 const VARIANTS: usize = 2;
 
-/// A pair and the patch between.
+/// Two files and their patch.
 pub(crate) struct Sample {
     pub(crate) pair: Pair,
     pub(crate) patch: Vec<u8>,
@@ -26,7 +26,7 @@ pub(crate) fn sample(which: u8) -> &'static Sample {
     })
 }
 
-/// Choices of which the first is the kind of pair.
+/// Input for the pair generator. The first byte selects the kind.
 pub(crate) fn choices(which: usize) -> Vec<u8> {
     let mut choices = vec![0; 400];
     blake3::Hasher::new().update(&which.to_le_bytes()).finalize_xof().fill(&mut choices);
@@ -41,7 +41,7 @@ pub(crate) fn patch(old: &[u8], new: &[u8], effort: Effort) -> Vec<u8> {
     patch
 }
 
-/// The file that a patch makes, if it makes one.
+/// `None` if the patch fails.
 pub(crate) fn applied(old: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
     let mut new = Vec::new();
     let limits = crate::Limits { new_bytes: NEW_BYTES_MAX, ..crate::Limits::default() };
@@ -58,7 +58,7 @@ pub(crate) fn take(data: &mut &[u8]) -> u8 {
     *byte
 }
 
-/// Takes a stretch whose length comes first.
+/// Takes a length-prefixed slice.
 pub(crate) fn take_part<'a>(data: &mut &'a [u8]) -> &'a [u8] {
     let length = u16::from_le_bytes([take(data), take(data)]);
     let (part, rest) = data.split_at(usize::from(length).min(data.len()));
@@ -69,7 +69,7 @@ pub(crate) fn take_part<'a>(data: &mut &'a [u8]) -> &'a [u8] {
 /// Bytes per step of a script.
 const STEP_BYTES: usize = 4;
 
-/// Changes bytes as a script says: each step is a place (two bytes), what to do there, and a value.
+/// Each step of the script is an offset (two bytes), an operation and a value.
 pub(crate) fn edit(bytes: &mut Vec<u8>, script: &[u8]) {
     for step in script.chunks_exact(STEP_BYTES) {
         let (what, value) = (step[2], step[3]);

@@ -1,4 +1,4 @@
-//! What fuzzers begin with: a few inputs for each entry, small and of every kind. `examples/seeds.rs` writes them.
+//! Generates a small, varied seed corpus for each fuzz entry. `examples/seeds.rs` writes it to disk.
 
 use super::pairs::KINDS;
 use super::script::{choices, sample};
@@ -38,14 +38,13 @@ pub fn seeds(entry: &str) -> Vec<Vec<u8>> {
 
 /// One whole group of one file, entry 0; one patch of entry 1 from entry 1.
 const PLAN: [u8; 11] = [2, 1, 1, 0, 4, 0, 1, 2, 1, 2, 0];
-/// A place in the window, then the layout of one ELF file with one segment.
+/// An offset in the window, then the layout of one ELF file with one segment.
 const LAYOUT: [u8; 9] = [0, 1, 0, 2, 1, 0, 8, 2, 2];
 
 fn kinds() -> impl Iterator<Item = u8> {
     (0_u8..).take(2 * KINDS.len())
 }
 
-/// A stretch after its length.
 fn part(bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).expect("BUG: seeds are small");
     [&length.to_le_bytes()[..], bytes].concat()

@@ -1,3 +1,5 @@
+//! Checks that every fuzz entry is set up, and replays the stored seeds.
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Deltas between trees.
+//! Fuzz entries for tree deltas.
 
 use std::sync::OnceLock;
 
@@ -8,7 +8,7 @@ use crate::memory::Memory;
 use crate::numbers;
 use crate::{Limits, Options, ScratchMemory, Tree, apply_tree, diff_trees, scan, verify};
 
-/// Two trees and the delta between.
+/// Two trees and their delta.
 struct Release {
     old: Memory,
     old_tree: Tree,
@@ -25,7 +25,7 @@ fn release(which: u8) -> &'static Release {
     SAMPLES[which].get_or_init(|| make(which))
 }
 
-/// A release of a few of the samples: changed, as they were, moved, gone and new.
+/// A release with changed, unchanged, moved, removed and added files.
 fn make(which: usize) -> Release {
     let (mut old, mut new) = (Memory::default(), Memory::default());
     for part in 0..5 {
@@ -47,7 +47,7 @@ fn make(which: usize) -> Release {
 }
 
 impl Release {
-    /// What is finished is right, whatever the delta is; all of it if it succeeds.
+    /// Every finished file must be correct. On success the tree must also be complete.
     fn check(&self, delta: &Vec<u8>) {
         let mut made = Memory::default();
         let expected = self.new_tree.digest();
@@ -62,14 +62,11 @@ impl Release {
     }
 }
 
-/// A delta that was changed makes its new tree or an error, and no wrong file.
-///
-/// # Panics
-/// When it makes one.
+/// A corrupt delta must fail or produce the new tree, and never finish a wrong file.
 pub fn changed_delta(mut data: &[u8]) {
     let release = release(take(&mut data));
     let mut delta = release.delta.clone();
-    // Half of all places are counted from the end, where the plan is.
+    // Half of the inputs count offsets from the end, where the plan is.
     if take(&mut data).is_multiple_of(2) {
         edit(&mut delta, data);
     } else {
@@ -80,10 +77,7 @@ pub fn changed_delta(mut data: &[u8]) {
     release.check(&delta);
 }
 
-/// A delta whose ends are right, with any plan and any bodies.
-///
-/// # Panics
-/// When it makes a wrong file.
+/// A valid header and index with an arbitrary plan and bodies must never produce a wrong file.
 pub fn delta_parts(mut data: &[u8]) {
     /// As in `blob/mod.rs`.
     const HEADER_BYTES: usize = 6 + 2 + 32 + 32;
@@ -97,7 +91,7 @@ pub fn delta_parts(mut data: &[u8]) {
     let (index_bytes, packed_bytes) = (size(1), size(3));
     let index_end = front.len() - packed_bytes;
     let plan = take_part(&mut data);
-    // A body that is whole, of a stream that is stored.
+    // A whole-file body with a stored stream.
     let mut packed = vec![0, 0];
     numbers::put(&mut packed, plan.len() as u64);
     packed.extend_from_slice(plan);

@@ -1,22 +1,20 @@
-//! The cheapest way along the diagonals that were found.
+//! Optimises a list of regions for patch size with the Viterbi algorithm.
 //!
-//! The scan looks at two diagonals at a time and counts bytes that agree. What a patch costs is another matter: a
-//! region has its price whatever its length, a wrong byte costs more than one that is sent as it is. Here all
-//! regions are weighed at once. At each byte of the new file one may be on any diagonal of the regions nearby, or on
-//! none, and the cheapest way to get there is kept for each (Viterbi's algorithm). So regions are dropped, joined,
-//! lengthened and cut wherever that pays, and the result is never dearer than what was given.
+//! The scan only counts matching bytes. But each region has a fixed cost, and a mismatch costs more than a literal.
+//! Here the state at each new byte is the diagonal of a nearby region, or none, and the cheapest path to each state is
+//! kept. This drops, joins, extends and splits regions, and never raises the cost.
 
 use super::Region;
 use super::agree::{common, differing};
 
-/// So many regions before and after the one at a byte lend their diagonals.
+/// Regions on each side whose diagonals are candidates.
 const NEARBY: usize = 6;
-/// No more diagonals are followed at once.
+/// Diagonals tracked at once.
 const FOLLOWED_MAX: usize = 20;
-/// An agreeing stretch of this length is passed at once.
+/// A matching run of at least this length is consumed in one step.
 const STRETCH_BYTES: usize = 16;
 
-/// What things cost in a patch, in some unit; a bit or so.
+/// Estimated encoding costs, roughly in bits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Prices {
     /// A region, whatever its length.
@@ -53,7 +51,6 @@ pub(crate) fn clean(old: &[u8], new: &[u8], regions: &[Region], prices: &Prices)
     ways.finish()
 }
 
-/// The price of regions.
 #[cfg(test)]
 pub(super) fn price(old: &[u8], new: &[u8], regions: &[Region], prices: &Prices) -> u64 {
     let mut literals = new.len();
@@ -68,24 +65,23 @@ pub(super) fn price(old: &[u8], new: &[u8], regions: &[Region], prices: &Prices)
         + literals as u64 * u64::from(prices.literal)
 }
 
-/// No step is kept.
 const NOWHERE: u32 = u32::MAX;
 
-/// The cheapest way to the byte at hand that ends on one diagonal.
+/// The cheapest path to the current byte that ends on a given diagonal.
 #[derive(Clone, Copy)]
 struct Way {
     /// None: in no region.
     diagonal: Option<isize>,
     cost: u64,
-    /// Since where it has been on the diagonal.
+    /// Offset at which the path joined the diagonal.
     start: usize,
-    /// The step before that.
+    /// Index of the previous step.
     before: u32,
-    /// The step on this diagonal, once another way needs it.
+    /// Index of the current step, once another path has branched from it.
     kept: u32,
 }
 
-/// A stretch on one diagonal, up to the start of the step after it.
+/// A range on one diagonal, up to the start of the step after it.
 struct Step {
     diagonal: Option<isize>,
     start: usize,
@@ -98,16 +94,16 @@ struct Ways<'a> {
     prices: Prices,
     /// The byte of the new file that comes next.
     at: usize,
-    /// The first is that in no region.
+    /// The first path is the literal one, outside any region.
     open: Vec<Way>,
     kept: Vec<Step>,
 }
 
 impl<'a> Ways<'a> {
-    /// Sees to it that the diagonals of these regions are followed, and forgets others that are not worth it.
+    /// Tracks the diagonals of these regions, and prunes costly others.
     fn follow(&mut self, nearby: &[Region]) {
         let ceiling = self.ceiling();
-        // The others go on from the cheapest: it stays whatever it is.
+        // Always keep the cheapest path: the others branch from it.
         let cheapest = self.open[self.cheapest()].diagonal;
         let wanted = |diagonal: isize| nearby.iter().any(|region| region.diagonal() == diagonal);
         let room = FOLLOWED_MAX - nearby.len();
@@ -146,7 +142,7 @@ impl<'a> Ways<'a> {
         self.open[self.cheapest()].cost + u64::from(self.prices.region)
     }
 
-    /// Keeps the step that a way is in, so that others can go on from it.
+    /// Saves a path's current step so that others can branch from it.
     fn keep(&mut self, index: usize) -> u32 {
         let way = &mut self.open[index];
         if way.kept == NOWHERE {
@@ -170,7 +166,7 @@ impl<'a> Ways<'a> {
         }
     }
 
-    /// Goes on by so many bytes: one, or a stretch in which the cheapest way has none wrong.
+    /// Consumes one byte, or a run that the cheapest path matches exactly.
     fn pass(&mut self, bytes: usize) {
         let ceiling = self.ceiling();
         let cheapest = self.cheapest();
@@ -178,7 +174,7 @@ impl<'a> Ways<'a> {
         for (index, way) in self.open.iter_mut().enumerate() {
             let each = match way.diagonal {
                 None => Some(bytes as u64 * u64::from(self.prices.literal)),
-                // It could as well begin after the stretch.
+                // Restarting after the run would cost no more.
                 Some(_) if way.cost >= ceiling && bytes > 1 && index != cheapest => None,
                 Some(diagonal) => beneath(self.old, self.at, diagonal)
                     .get(..bytes)
@@ -190,7 +186,7 @@ impl<'a> Ways<'a> {
         self.level();
     }
 
-    /// Where changing over from the cheapest way costs no more than a way did, it begins anew here.
+    /// Restarts each path for which branching from the cheapest one costs less.
     fn level(&mut self) {
         let cheapest = self.cheapest();
         let least = self.open[cheapest].cost;
@@ -223,7 +219,7 @@ impl<'a> Ways<'a> {
     }
 }
 
-/// The old file from below a place of the new one on; empty where there is nothing.
+/// The old bytes aligned with `new[at..]`; empty if out of range.
 fn beneath(old: &[u8], at: usize, diagonal: isize) -> &[u8] {
     at.checked_add_signed(diagonal).and_then(|at| old.get(at..)).unwrap_or_default()
 }

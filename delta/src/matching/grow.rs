@@ -1,18 +1,14 @@
-//! What lies between two exact matches is given to the diagonal of the one or the other, as long as enough bytes
-//! agree.
+//! Extends two neighbouring exact matches into the gap between them, while enough bytes match.
 
 use super::agree::common;
 use super::scan::Place;
 
-/// What an agreeing byte is worth.
 const RIGHT: isize = 6;
-/// What a byte that does not agree costs.
 const WRONG: isize = 4;
-/// What is lost by so much is not won back.
+/// Stop once the score falls this far below the best.
 const HOPELESS: isize = 1 << 14;
 
-/// How far the region at the anchor goes on, and how far the one at the next anchor (or none, at the new file's end)
-/// reaches back, without overlap.
+/// How far `anchor` extends forwards and `next` backwards, without overlap. `next` is `None` at the end of the file.
 pub(super) fn grow(old: &[u8], new: &[u8], anchor: Place, next: Option<Place>) -> (usize, usize) {
     let between = &new[anchor.new..next.map_or(new.len(), |next| next.new)];
     let ahead = forward(&old[anchor.old..], between);
@@ -27,7 +23,7 @@ pub(super) fn grow(old: &[u8], new: &[u8], anchor: Place, next: Option<Place>) -
     (ahead - overlap + kept, back - kept)
 }
 
-/// The length at which going on from the beginning is worth the most.
+/// The prefix length with the best score.
 fn forward(old: &[u8], new: &[u8]) -> usize {
     let length = old.len().min(new.len());
     let (mut at, mut score, mut best, mut best_length) = (0, 0, 0, 0);
@@ -44,7 +40,7 @@ fn forward(old: &[u8], new: &[u8]) -> usize {
     best_length
 }
 
-/// The length at which going back from the end is worth the most.
+/// The suffix length with the best score.
 fn backward(old: &[u8], new: &[u8]) -> usize {
     let (mut score, mut best, mut best_length) = (0, 0, 0);
     for (length, (old, new)) in (1..).zip(old.iter().rev().zip(new.iter().rev())) {
@@ -58,7 +54,7 @@ fn backward(old: &[u8], new: &[u8]) -> usize {
     best_length
 }
 
-/// How much of disputed bytes goes to the first of two old stretches, for most bytes to agree.
+/// How many overlapping bytes to give to `first` so that the most bytes match.
 fn border(disputed: &[u8], first: &[u8], second: &[u8]) -> usize {
     let (mut score, mut best, mut best_length) = (0_isize, 0, 0);
     for (length, ((new, first), second)) in (1..).zip(disputed.iter().zip(first).zip(second)) {

@@ -1,20 +1,16 @@
-//! Which stretches of the new file resemble which stretches of the old one.
+//! Finds [`Region`]s: ranges of the new file that approximately match the old one.
 //!
-//! The idea is bsdiff's (Percival, "Naive differences of executable code", 2003). A pair of files is followed along a
-//! **diagonal**, a constant distance between a place in the old file and its place in the new one. It is left where
-//! an exact match elsewhere is clearly better than going on. What lies between two such matches is then given to
-//! the one or the other as long as most bytes agree, and the rest to neither. The result is a list of [`Region`]s.
+//! The method is bsdiff's (Percival, "Naive differences of executable code", 2003). The scan stays on a **diagonal**, a
+//! constant offset between old and new positions, until an exact match elsewhere is clearly better. Neighbouring
+//! matches are then extended towards each other while most bytes agree. Unlike bsdiff:
 //!
-//! Three things differ from bsdiff. The place to leave is not sought byte by byte: only where the diagonal has gone
-//! wrong several times may a match be better, and it has to span all of these places, so that everything in
-//! between is passed over (`scan`). Whether that short string is in the old file at all is asked first of a small
-//! table (`present`). And the list is improved at the end as a whole, by price (`clean`).
+//! - A better match must span several mismatches, so the positions between them are skipped (`scan`).
+//! - A Bloom filter rules out absent strings before the search (`bloom`).
+//! - The finished list is optimised by cost (`optimise`).
 //!
-//! What is asked for a match is one of two indices of the old file: all its suffixes in order (`suffixes`,
-//! [`Effort::Best`]), or the places of every few bytes by hash (`seeds`, [`Effort::Fast`]).
-//!
-//! The new file is cut into pieces of a fixed size that threads may take in any order (`pieces`): the same files give
-//! the same regions whatever the number of threads. Files beyond 256 MiB are cut before (`window`).
+//! The old file is indexed by a suffix array (`suffixes`, [`Effort::Best`]) or a sampled hash table (`seeds`,
+//! [`Effort::Fast`]). Threads scan fixed pieces of the new file, so their number does not affect the result (`pieces`).
+//! Files above 256 MiB are first split into windows (`window`).
 
 mod agree;
 mod clean;
@@ -35,14 +31,13 @@ use suffixes::Suffixes;
 pub(crate) use clean::{Prices, clean};
 pub(crate) use window::{Window, windows};
 
-/// A stretch of the new file that resembles one of the old file, though not in every byte.
+/// An approximate match between the old and the new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Region {
-    /// Where it is in the old file.
+    /// Offset in the old file.
     pub(crate) old: u32,
-    /// Where it is in the new file.
+    /// Offset in the new file.
     pub(crate) new: u32,
-    /// Its length in both.
     pub(crate) bytes: u32,
 }
 
@@ -52,13 +47,12 @@ impl Region {
         self.new + self.bytes
     }
 
-    /// How far its place in the old file is from that in the new one.
+    /// Old offset minus new offset.
     pub(crate) fn diagonal(&self) -> isize {
         (self.old as usize).cast_signed() - (self.new as usize).cast_signed()
     }
 }
 
-/// How hard to look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
     /// An index of every few bytes: quick, but short matches are missed.
@@ -67,8 +61,7 @@ pub(crate) enum Effort {
     Best,
 }
 
-/// Finds the regions of a pair of files (each of less than 2 GiB): in the new file's order, without overlap there, none
-/// empty.
+/// Returns non-empty regions, sorted and disjoint in the new file. Each file must be under 2 GiB.
 pub(crate) fn find(old: &[u8], new: &[u8], effort: Effort, threads: usize) -> Vec<Region> {
     find_in(old, new, effort, Pieces::default(), threads)
 }

@@ -1,7 +1,7 @@
-//! The new file cut into pieces that threads take in turn.
+//! Scans the new file in parallel, piece by piece.
 //!
-//! A piece is scanned from somewhat before it, so that at its beginning the diagonal is the one that a scan of the
-//! whole file would be on. What is found before it is dropped, and regions that go on over a seam are joined.
+//! Each scan starts a little early, to enter its piece on the diagonal that a sequential scan would. Matches in the
+//! lead-in are dropped, and regions that cross a boundary are joined.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -12,9 +12,9 @@ use super::scan::{Index, scan as scan_part};
 /// How the new file is cut.
 #[derive(Clone, Copy)]
 pub(super) struct Pieces {
-    /// No piece is larger.
+    /// Maximum piece size.
     pub(super) bytes: usize,
-    /// So much is scanned before one.
+    /// Bytes scanned before each piece.
     pub(super) approach: usize,
 }
 

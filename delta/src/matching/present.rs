@@ -1,11 +1,11 @@
-//! Which short strings are in a file: a table of bits by hash, which may say yes wrongly but never no.
+//! A Bloom filter of the short strings in a file.
 
 use super::agree::word;
 
 /// The length of the strings.
 pub(super) const SHORT_BYTES: usize = 9;
 
-/// The short strings of a file, each as two bits of one word (a blocked Bloom filter): as large as the file.
+/// Blocked: each string sets two bits of one word. Takes as much memory as the file.
 pub(super) struct Present {
     words: Vec<u64>,
 }
@@ -32,10 +32,10 @@ impl Present {
     }
 }
 
-/// The place that a hash has among so many.
+/// Maps a hash to `0..buckets`.
 pub(super) fn share(hash: u64, places: usize) -> usize {
     let place = (u128::from(hash) * places as u128) >> u64::BITS;
-    usize::try_from(place).expect("BUG: a place beyond the last")
+    usize::try_from(place).expect("BUG: bucket index out of range")
 }
 
 /// Spreads a number over all bits.

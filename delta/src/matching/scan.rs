@@ -1,14 +1,14 @@
-//! Following the files along diagonals, and leaving one for a better.
+//! Scans along a diagonal, and switches when another matches clearly better.
 
 use super::Region;
 use super::agree::{Overlay, common};
 use super::grow::grow;
 
-/// A diagonal is left for an exact match in which it would have so many bytes wrong. Bsdiff asks for nine; as regions
-/// are priced afterwards, seven gave smaller deltas of programs.
+/// Switch to an exact match that covers this many mismatches. Bsdiff uses nine; with the later cost pass, seven gave
+/// smaller deltas of programs.
 const BETTER_BYTES: usize = 7;
 
-/// Bytes of both files that belong together.
+/// Corresponding offsets in both files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) old: usize,
@@ -21,16 +21,16 @@ impl Place {
     }
 }
 
-/// An old file, searchable.
+/// A search index of the old file.
 pub(super) trait Index: Sync {
-    /// The length of the shortest matches that are sought.
+    /// Minimum match length.
     const SHORTEST: usize;
 
-    /// The first start, from `from` on, of an exact match that reaches up to `end`, which is at least
-    /// [`SHORTEST`](Self::SHORTEST) further. A shorter end than from `fresh` on has been sought in vain.
+    /// The earliest exact match that starts at or after `from` and reaches `end`, which is at least
+    /// [`SHORTEST`](Self::SHORTEST) further. Starts before `fresh` have already failed for a smaller `end`.
     fn reaching(&self, new: &[u8], from: usize, fresh: usize, end: usize) -> Option<Place>;
 
-    /// The place in the old file that resembles best what begins at a place found.
+    /// The best old position for a match that starts at `place.new`.
     fn best(&self, new: &[u8], place: Place, diagonal: isize) -> Place;
 }
 
@@ -57,7 +57,7 @@ fn region(place: Place, bytes: usize) -> Region {
     Region { old: short(place.old), new: short(place.new), bytes: short(bytes) }
 }
 
-/// The first place from `at` on where another diagonal is clearly better than that of the anchor.
+/// The first position from `at` on where another diagonal is clearly better than that of the anchor.
 fn leave(old: &[u8], new: &[u8], index: &impl Index, anchor: Place, at: usize) -> Option<Place> {
     let diagonal = anchor.diagonal();
     let mut trail = Trail::new(Overlay { old, new, diagonal }, at);
@@ -85,15 +85,15 @@ fn shortest<I: Index>(_: &I) -> usize {
     I::SHORTEST
 }
 
-/// The next places where a diagonal is wrong.
+/// A ring buffer of the next mismatch offsets on a diagonal.
 struct Trail<'a> {
     overlay: Overlay<'a>,
     wrong: [usize; BETTER_BYTES],
-    /// Which of them is the first.
+    /// Index of the oldest entry.
     first: usize,
-    /// How many places are known.
+    /// Number of entries.
     known: usize,
-    /// Places before this one have been looked at.
+    /// Bytes before this offset have been compared.
     done: usize,
 }
 
@@ -102,7 +102,7 @@ impl<'a> Trail<'a> {
         Self { overlay, wrong: [0; BETTER_BYTES], first: 0, known: 0, done: at }
     }
 
-    /// Where a stretch from `at` on ends that is wrong in [`BETTER_BYTES`]. Never asked for an earlier place than before.
+    /// End of the shortest range from `at` with [`BETTER_BYTES`] mismatches. `at` must not decrease between calls.
     fn end(&mut self, at: usize) -> Option<usize> {
         while self.known > 0 && self.wrong[self.first] < at {
             self.first = (self.first + 1) % BETTER_BYTES;

@@ -1,24 +1,21 @@
-//! The places of every few bytes of the old file by hash: the index that is quickly made.
+//! The fast index: hash tables of strings sampled from the old file.
 //!
-//! A seed is a string of a fixed length at a multiple of a stride in the old file. A match that is longer than a seed
-//! by a stride holds one. There are two tables: short seeds find what short matches there are, and long ones, which
-//! are in few places, find the right one of many places with the same short seed. Both together take some three bytes
-//! for each byte of the old file.
+//! A seed is a fixed-length string at a multiple of a stride, so any match of seed plus stride bytes contains one.
+//! Short seeds find short matches; long seeds choose among positions that share a short seed. The two tables take about
+//! three bytes per byte of the old file.
 
 use super::agree::{common, common_end, word};
 use super::present::{hash, share};
 use super::scan::{Index, Place};
 
-/// The lengths of seeds and their strides.
 const SHORT: Kind = Kind { bytes: 12, stride: 4 };
 const LONG: Kind = Kind { bytes: 32, stride: 8 };
-/// So many seeds with one hash are kept.
+/// Seeds per bucket.
 const WAYS: usize = 4;
 /// Longer matches are not compared with others.
 const LONG_BYTES: usize = 1 << 12;
 const NONE: u32 = u32::MAX;
 
-/// A file's seeds.
 pub(super) struct Seeds<'a> {
     text: &'a [u8],
     short: Table,
@@ -75,9 +72,9 @@ struct Kind {
 /// Seeds of one kind.
 struct Table {
     kind: Kind,
-    /// Numbers of seeds, bits of their hash above; buckets by hash.
+    /// Each slot holds a seed number in its low bits and a hash tag above.
     buckets: Vec<[u32; WAYS]>,
-    /// The bits that number a seed.
+    /// Width of a seed number.
     number_bits: u32,
 }
 
@@ -105,7 +102,7 @@ impl Table {
         ways[way] = tag | number;
     }
 
-    /// The bucket of a seed, and the bits above the numbers in it.
+    /// The seed's bucket index and tag.
     fn bucket(&self, seed: &[u8]) -> (usize, u32) {
         let last = word(&seed[self.kind.bytes - 8..]).rotate_left(29);
         let middle = word(&seed[(self.kind.bytes / 2) & !7..]).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -114,7 +111,7 @@ impl Table {
         (share(hash, self.buckets.len()), u32::try_from(tag).expect("BUG: a tag of more than its bits"))
     }
 
-    /// Where the seed may be.
+    /// Offsets at which the seed may occur.
     fn places(&self, seed: &[u8]) -> impl Iterator<Item = usize> {
         let (bucket, tag) = self.bucket(seed);
         let number = (1 << self.number_bits) - 1;

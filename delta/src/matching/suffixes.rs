@@ -1,8 +1,7 @@
-//! All suffixes of the old file in order: the index that finds every match.
+//! The exhaustive index: a suffix array of the old file.
 //!
-//! Sorted by libsais (Grebnov), in time linear in the size on every input. The table takes four bytes for each byte of
-//! the old file; the first letters of every 32nd suffix, which the search begins with, a quarter of a byte;
-//! the short strings that are present, one byte.
+//! Built by libsais (Grebnov) in linear time. Per byte of the old file, the array takes four bytes, the sampled
+//! prefixes that start a search a quarter, and the Bloom filter one.
 
 use std::cmp::Reverse;
 
@@ -12,21 +11,20 @@ use super::agree::common;
 use super::present::{Present, SHORT_BYTES};
 use super::scan::{Index, Place};
 
-/// Of so many suffixes one has its first letters in the table.
+/// One suffix in this many has its prefix cached.
 const SAMPLE: usize = 32;
 /// Longer matches are not compared with others.
 const LONG_BYTES: usize = 1 << 16;
-/// So many equally long matches on each side in the order are weighed against each other,
+/// Equally long matches to compare on each side in suffix order.
 const RIVALS: usize = 8;
-/// by so many bytes on each side of the match.
+/// Context on each side of a match that is used to break ties.
 const AROUND_BYTES: usize = 48;
 
-/// A file's suffixes, searchable.
 pub(super) struct Suffixes<'a> {
     text: &'a [u8],
-    /// Where they begin, in their order.
+    /// Start offsets in suffix order.
     sorted: Vec<i32>,
-    /// The first letters of each [`SAMPLE`]th.
+    /// The first eight bytes of every [`SAMPLE`]th suffix.
     heads: Vec<u64>,
     present: Present,
 }
@@ -49,13 +47,13 @@ impl<'a> Suffixes<'a> {
         self.sorted[rank].cast_unsigned() as usize
     }
 
-    /// The rank of a suffix that shares the most letters with what is wanted, and how many.
+    /// The rank of the suffix with the longest common prefix, and that length.
     fn longest(&self, wanted: &[u8]) -> (usize, usize) {
         let first = head(wanted);
         let low = self.heads.partition_point(|head| *head < first);
         let high = low + self.heads[low..].partition_point(|head| *head <= first);
-        // All before `low` are smaller than what is wanted, all from `high` on are not; each with the letters that
-        // the nearest of them shares.
+        // Suffixes before `low` sort before `wanted`; those from `high` on do not. `below` and `above` hold the
+        // nearest one's rank and common prefix length.
         let (mut low, mut high) = (low.saturating_sub(1) * SAMPLE, (high * SAMPLE).min(self.sorted.len()));
         let (mut below, mut above) = ((0, 0), (0, 0));
         while low < high {
@@ -74,7 +72,7 @@ impl<'a> Suffixes<'a> {
     }
 }
 
-/// The first eight letters as a number in the order of suffixes; missing ones count as 0.
+/// The first eight bytes, zero-padded and big-endian to preserve order.
 fn head(text: &[u8]) -> u64 {
     let mut head = [0; 8];
     let length = text.len().min(8);

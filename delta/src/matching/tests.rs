@@ -1,4 +1,4 @@
-//! What holds of regions, on pairs of every kind.
+//! Tests of region matching, optimisation and windowing.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use super::*;
 
 const EFFORTS: [Effort; 2] = [Effort::Fast, Effort::Best];
 
-/// Bytes without a pattern, the same for the same seed.
+/// Deterministic pseudo-random bytes.
 fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(2).wrapping_add(1);
     let mut next = || {
@@ -40,7 +40,7 @@ fn unlike(old: &[u8], new: &[u8], regions: &[Region]) -> u64 {
     price(old, new, regions, &Prices { region: 0, wrong: 1, literal: 1 })
 }
 
-/// An edit: what of the old file to take, and what to put before it.
+/// An old file, and a new one made of its ranges and random insertions.
 fn edited() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
     let letters = prop_oneof![Just(1_u8), Just(2), Just(4), Just(255)];
     let edit = (0_usize..3000, 0_usize..400, proptest::collection::vec(any::<u8>(), 0..40), any::<u8>());
@@ -116,7 +116,7 @@ proptest! {
     }
 
     #[test]
-    // A shorter copy costs less as it is than as a region.
+    // A shorter copy is cheaper as literals.
     fn a_copy_is_one_region(seed in any::<u64>(), length in 17_usize..5000) {
         let old = noise(seed, length);
         for effort in EFFORTS {
@@ -190,12 +190,12 @@ fn threads_and_pieces_change_nothing() {
         check(&old, &new, &regions);
         assert_eq!(regions, find_in(&old, &new, effort, pieces, 2));
         assert_eq!(regions, find_in(&old, &new, effort, pieces, 7));
-        // The seams between pieces are not to be seen.
+        // Piece boundaries leave no trace.
         assert_eq!(regions, find(&old, &new, effort, 1));
     }
 }
 
-/// Inputs on which a matcher in the manner of bsdiff takes time in the square of the size.
+/// These inputs make a plain bsdiff matcher quadratic.
 #[test]
 fn repetitive_files_take_time_in_proportion() {
     const LENGTH: usize = 100_000;

@@ -1,8 +1,8 @@
-//! Large files are cut into windows, each with the part of the old file that it has most in common with.
+//! Splits a large new file into windows, and pairs each with the most similar range of the old file.
 //!
-//! Both files are read once, in order. A place is sampled when a rolling hash of the 64 bytes before it begins with
-//! enough zeros ("gear" hash: Xia et al., FastCDC, 2016), so that what is common to both files is sampled at the same
-//! places wherever it lies. Few enough are kept for both files' samples to stay in some 40 MiB.
+//! Both files are read once. A position is sampled if the rolling gear hash of the preceding 64 bytes has enough
+//! leading zeros (Xia et al., FastCDC, 2016), so shared content is sampled alike wherever it is. The samples of both
+//! files fit in about 40 MiB.
 
 use std::io;
 use std::ops::Range;
@@ -11,37 +11,31 @@ use crate::access::ReadAt;
 
 use super::present::hash;
 
-/// Neither part of a window is larger.
+/// Applies to both the old and the new range.
 pub(crate) const WINDOW_BYTES_MAX: u64 = 256 << 20;
-/// No more samples are kept of a file.
+/// Per file.
 const SAMPLES_MAX: usize = 1 << 20;
-/// One in two to the power of this many bytes is sampled at first.
+/// Sampling starts at one position in `2^RARITY_MIN`.
 const RARITY_MIN: u32 = 9;
-/// Beyond this rarity samples say nothing: the file repeats itself.
+/// Above this the file is too repetitive for samples to help.
 const RARITY_MAX: u32 = 40;
-/// Content that is in more places of the old file does not say where to look.
+/// Content that occurs more often in the old file is ignored.
 const PLACES_MAX: usize = 4;
-/// A file is read so much at a time.
 const READ_BYTES: usize = 1 << 20;
-/// A cut is moved at most so far to fall between two files of an archive.
+/// How far a cut may move to fall between two tar members.
 const CUT_SLACK: u64 = 16 << 20;
-/// The unit of a tar archive, and what stands where in a header.
+/// Tar's block size, and the offset and value of its header magic.
 const TAR_BLOCK: u64 = 512;
 const TAR_MAGIC: (usize, &[u8]) = (257, b"ustar");
 
 /// A part of the new file and the part of the old one to make it from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Window {
-    /// What to look in.
     pub(crate) old: Range<u64>,
-    /// What to make.
     pub(crate) new: Range<u64>,
 }
 
 /// Cuts a pair of files into windows, which cover the new file in order.
-///
-/// # Errors
-/// When one of the files cannot be read.
 pub(crate) fn windows(old: &dyn ReadAt, new: &dyn ReadAt) -> io::Result<Vec<Window>> {
     cut(old, new, WINDOW_BYTES_MAX)
 }
@@ -74,7 +68,7 @@ pub(super) fn cut(old: &dyn ReadAt, new: &dyn ReadAt, most: u64) -> io::Result<V
         .collect())
 }
 
-/// Shows a file block by block, each with where it begins. Blocks begin at multiples of [`READ_BYTES`].
+/// Calls `visit` with each block and its offset, a multiple of [`READ_BYTES`].
 fn read(file: &dyn ReadAt, mut show: impl FnMut(&[u8], u64)) -> io::Result<()> {
     let mut buffer = vec![0; READ_BYTES];
     let mut at = 0;
@@ -87,7 +81,7 @@ fn read(file: &dyn ReadAt, mut show: impl FnMut(&[u8], u64)) -> io::Result<()> {
     Ok(())
 }
 
-/// The part of the old file, of at most so many bytes, in which the most pairs are.
+/// The old range of at most `bytes_max` bytes that contains the most pairs.
 fn most_common(pairs: &[Pair], part: &Range<u64>, whole: u64, most: u64) -> Range<u64> {
     let most = most.min(whole);
     let mut places: Vec<u64> = pairs.iter().map(|pair| pair.old).collect();
@@ -101,7 +95,7 @@ fn most_common(pairs: &[Pair], part: &Range<u64>, whole: u64, most: u64) -> Rang
             best = first..last + 1;
         }
     }
-    // What is around the pairs may be common too; without any, what lies at the same place.
+    // Centre on the pairs, as their surroundings may match too. Without any, use the same offset.
     let middle = match best.is_empty() {
         true => part.start.midpoint(part.end),
         false => places[best.start].midpoint(places[best.end - 1]),
@@ -129,7 +123,7 @@ impl Cuts {
         Self { size, count, slack: slack.min(CUT_SLACK), between: vec![false; at.len()], at }
     }
 
-    /// Looks for headers of an archive in a block.
+    /// Moves cuts to nearby tar headers in this block.
     fn look(&mut self, block: &[u8], at: u64) {
         for cut in 1..self.count {
             let aim = even_cut(self.size, self.count, cut);
@@ -158,7 +152,7 @@ fn even_cut(size: u64, count: u64, cut: u64) -> u64 {
     u64::try_from(place).expect("BUG: a cut beyond the end")
 }
 
-/// A number that is within a block.
+/// Converts a number known to be small.
 fn index(number: u64) -> usize {
     usize::try_from(number).expect("BUG: a block beyond memory")
 }
@@ -175,10 +169,9 @@ struct Sample {
     at: u64,
 }
 
-/// The samples of a file.
 struct Samples {
     kept: Vec<Sample>,
-    /// A hash begins with so many zeros to be kept.
+    /// Leading zero bits that a hash needs to be kept.
     rarity: u32,
     rolling: u64,
     last: u64,
@@ -212,7 +205,7 @@ impl Samples {
     }
 }
 
-/// Where the content sampled is in the old file.
+/// The old file's samples, sorted by hash.
 struct Places {
     by_hash: Vec<Sample>,
     rarity: u32,
@@ -225,7 +218,7 @@ impl Places {
         Self { by_hash, rarity: samples.rarity }
     }
 
-    /// The sample of the new file with each place of the same content in the old one.
+    /// Pairs a new sample with each occurrence in the old file.
     fn pairs(&self, sample: &Sample) -> impl Iterator<Item = Pair> {
         let first = self.by_hash.partition_point(|place| place.hash < sample.hash);
         let same = self.by_hash[first..].iter().take_while(|place| place.hash == sample.hash);

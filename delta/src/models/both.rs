@@ -1,11 +1,11 @@
-//! Two models at once, each with fields of its own: executables in an archive.
+//! Combines two models, as for executables inside a tar archive.
 
 use super::{Field, Model, Piece};
 
-/// Two models. Where their fields overlap, those that begin first stay, and of two that begin together the first model's.
+/// Of two overlapping fields the earlier one wins; on a tie, the first model's.
 pub(crate) struct Both<First, Second>(pub(crate) First, pub(crate) Second);
 
-/// Whose field it is, and what that one knows it by.
+/// A field key, tagged with its model.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Either<First, Second> {
     First(First),
@@ -54,7 +54,6 @@ impl<First: Model, Second: Model> Model for Both<First, Second> {
     }
 }
 
-/// The same field by another name.
 fn named<Name, Other>(field: &Field<Name>, name: Other) -> Field<Other> {
     Field { at: field.at, bytes: field.bytes, name }
 }
@@ -63,7 +62,7 @@ fn named<Name, Other>(field: &Field<Name>, name: Other) -> Field<Other> {
 mod tests {
     use super::*;
 
-    /// Has fields of four bytes at some places.
+    /// Has four-byte fields at the given offsets.
     struct At(&'static [u32]);
 
     impl Model for At {

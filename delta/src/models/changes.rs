@@ -1,7 +1,6 @@
-//! What values became, as far as a table of fixed size remembers.
+//! A fixed-size cache from a field's old value to its new one.
 
-/// Remembers changes by a hash of what was; a later one may take the place of an earlier one. Its size is fixed, and what it
-/// remembers depends on nothing but what it was told, in order.
+/// Direct-mapped: a collision evicts the earlier entry. Its content depends only on the sequence of inserts.
 pub(super) struct Changes {
     entries: Vec<Option<Change>>,
 }
@@ -13,7 +12,7 @@ struct Change {
     is: u64,
 }
 
-/// As a power of two: a MiB.
+/// The table takes 1 MiB.
 const ENTRIES_LOG: u32 = 15;
 
 impl Changes {
@@ -21,7 +20,7 @@ impl Changes {
         Self { entries: vec![None; 1 << ENTRIES_LOG] }
     }
 
-    /// What this value of this kind became last time.
+    /// The last new value recorded for this kind and old value.
     pub(super) fn get(&self, kind: u64, was: u64) -> Option<u64> {
         let change = self.entries.get(place(kind, was))?.as_ref()?;
         (change.kind == kind && change.was == was).then_some(change.is)

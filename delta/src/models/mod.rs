@@ -1,8 +1,8 @@
-//! What a file's fields are predicted by, if it has any that can be.
+//! Models predict the new values of fields such as addresses and checksums.
 //!
-//! A model knows one kind of file. It finds in the old file the fields whose new value follows from what has been made
-//! already, says what they will be, and is told what they are. Both sides of a patch run the same models over the same
-//! regions: what is predicted right needs no byte in the patch.
+//! A model finds the fields of one file type in the old file, predicts each from the output so far, then learns its
+//! actual value. Making and applying a patch run the same models over the same regions, so a correct prediction costs
+//! no bytes.
 
 mod both;
 mod changes;
@@ -15,19 +15,19 @@ pub(crate) use both::Both;
 pub(crate) use nothing::Nothing;
 pub(crate) use tar::TarModel;
 
-/// A field of the old file that names something which may have moved: an address, an index.
+/// A field of the old file that refers to something that may have moved, such as an address or an index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Field<Name> {
-    /// Where it is in the old window.
+    /// Offset in the old window.
     pub(crate) at: u32,
     /// Its size: at most eight bytes.
     pub(crate) bytes: u8,
-    /// What the model knows it by.
+    /// The model's key for the field.
     pub(crate) name: Name,
 }
 
 impl<Name> Field<Name> {
-    /// Its bytes, in a piece that begins at some place.
+    /// The field's bytes within a piece that starts at `piece_at`.
     #[inline]
     pub(crate) fn of<'a>(&self, piece: &'a mut [u8], piece_at: u32) -> &'a mut [u8] {
         let at = self.at.wrapping_sub(piece_at) as usize;
@@ -35,48 +35,45 @@ impl<Name> Field<Name> {
     }
 }
 
-/// A piece of a region of the old window, whose fields are sought.
+/// A part of an old region to search for fields.
 #[derive(Clone, Debug)]
 pub(crate) struct Piece<'a> {
-    /// The region: it moves as a whole.
+    /// The enclosing region, which moves as a unit.
     pub(crate) region: Range<u32>,
-    /// Where in the old window the piece begins.
+    /// Offset in the old window.
     pub(crate) at: u32,
     pub(crate) bytes: &'a [u8],
-    /// Some of what is before it, whether or not it is of the region.
+    /// The preceding bytes, possibly from outside the region.
     pub(crate) before: &'a [u8],
 }
 
-/// Most bytes before a piece that a model may look at.
+/// Maximum length of [`Piece::before`].
 pub(crate) const BEFORE_BYTES_MAX: usize = 64;
 
 impl Piece<'_> {
-    /// Where in the old window it ends.
     pub(crate) fn end(&self) -> u32 {
         self.at.saturating_add(u32::try_from(self.bytes.len()).unwrap_or(u32::MAX))
     }
 
-    /// Its places.
     pub(crate) fn range(&self) -> Range<u32> {
         self.at..self.end()
     }
 }
 
-/// Predicts fields, region by region in the new file's order, and learns from what they turned out to be. Making a patch
-/// and following one call it alike, so that both predict alike.
+/// Predicts fields in new-file order. It gets the same fields and values when a patch is made and when it is applied.
 pub(crate) trait Model {
-    /// What it knows a field by.
+    /// The model's key for a field.
     type Name: Copy;
-    /// Whether it looks at what is before a piece.
+    /// Whether the model reads [`Piece::before`].
     const LOOKS_BEFORE: bool;
     /// Appends the fields that lie wholly within a piece, in order and without overlap. Fields that stay as they are when their
     /// region moves may be left out.
     fn fields(&mut self, piece: &Piece<'_>, out: &mut Vec<Field<Self::Name>>);
-    /// What the field will be, given what it was and its place in the new window. Nothing: as it was.
+    /// Predicts a field from its old value and its offset in the new window. `None` means unchanged.
     fn predict(&mut self, field: &Field<Self::Name>, was: u64, new_at: u32) -> Option<u64>;
-    /// What it is.
+    /// Records the field's actual new value, `is`.
     fn learn(&mut self, field: &Field<Self::Name>, was: u64, new_at: u32, is: u64);
-    /// Predicts a field of which it is known that it is as predicted, and learns that. Nothing: as it was.
+    /// Predicts and learns a field whose prediction is known to be correct. `None` means unchanged.
     #[inline]
     fn confirm(&mut self, field: &Field<Self::Name>, was: u64, new_at: u32) -> Option<u64> {
         let predicted = self.predict(field, was, new_at);
@@ -84,8 +81,8 @@ pub(crate) trait Model {
         self.learn(field, was, new_at, is);
         predicted
     }
-    /// Makes all these fields of a piece what they are predicted to be, which is known to be right. The piece begins at a place of
-    /// the old window and one of the new. Returns how many were predicted.
+    /// Confirms each field and writes its value into `piece`, which starts at the given window offsets. Returns the
+    /// number predicted.
     #[inline]
     fn confirm_all(
         &mut self,
@@ -106,7 +103,7 @@ pub(crate) trait Model {
     }
 }
 
-/// The value of a field.
+/// Reads a little-endian field.
 #[inline]
 pub(crate) fn read(field: &[u8]) -> u64 {
     match *field {
@@ -122,7 +119,7 @@ pub(crate) fn read(field: &[u8]) -> u64 {
     }
 }
 
-/// Gives a field a value.
+/// Writes a little-endian field.
 #[inline]
 pub(crate) fn write(field: &mut [u8], value: u64) {
     let bytes = value.to_le_bytes();
@@ -139,24 +136,21 @@ pub(crate) fn write(field: &mut [u8], value: u64) {
     }
 }
 
-/// What a field of so many bytes holds of a value.
+/// Keeps the low `bytes` bytes.
 #[inline]
 pub(crate) fn cut(value: u64, bytes: u8) -> u64 {
     let unused = u64::BITS - 8 * u32::from(bytes.clamp(1, 8));
     value << unused >> unused
 }
 
-/// How predictions came out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Fields that were predicted, and right.
     pub(crate) right: u64,
-    /// Fields that were predicted, and wrong.
     pub(crate) wrong: u64,
 }
 
 impl Counts {
-    /// Counts a field of so many bytes.
+    /// Compares only the low `bytes` bytes.
     #[inline]
     pub(crate) fn count(&mut self, bytes: u8, predicted: u64, is: u64) {
         let unused = u64::BITS - 8 * u32::from(bytes.clamp(1, 8));
@@ -165,7 +159,6 @@ impl Counts {
         self.wrong += u64::from(!is_right);
     }
 
-    /// These and more.
     pub(crate) fn plus(self, more: Self) -> Self {
         Self { right: self.right + more.right, wrong: self.wrong + more.wrong }
     }

@@ -1,8 +1,8 @@
-//! Files of which nothing is known.
+//! The model for files of unknown format.
 
 use super::{Field, Model, Piece};
 
-/// Predicts nothing: every byte is as it was.
+/// Has no fields, so every byte is expected to be unchanged.
 pub(crate) struct Nothing;
 
 impl Model for Nothing {

@@ -1,8 +1,7 @@
-//! The headers of a tar archive (POSIX.1-2001, "ustar Interchange Format" and "pax Interchange Format").
+//! Predicts tar headers (POSIX.1-2001, ustar and pax interchange formats).
 //!
-//! From one release to the next nearly every header changes, and in the same way: the owner, the first directory's name, the
-//! times. So a header's bytes are expected to change as those of the header before it did. Two fields follow from
-//! others: the time of a member from the pax record before it, and the checksum from all the rest.
+//! Between releases nearly all headers change alike, in owner, top directory and times, so each is expected to change
+//! like the previous one. The time is derived from the preceding pax record, and the checksum from the other fields.
 
 use std::io;
 use std::ops::Range;
@@ -12,7 +11,6 @@ use super::{Field, Model, Piece};
 use crate::access::ReadAt;
 
 const BLOCK_BYTES: u64 = 512;
-/// Where a header says what it is, and what it says.
 const MAGIC: Range<usize> = 257..262;
 const USTAR: &[u8] = b"ustar";
 /// A member's size in a header, in octal digits.
@@ -21,9 +19,9 @@ const SIZE: Range<usize> = 124..135;
 const TIME: Range<usize> = 136..148;
 const CHECKSUM: Range<usize> = 148..156;
 const KIND: usize = 156;
-/// The kind of a pax header for the member after it.
+/// The type flag of a pax header, which describes the next member.
 const PAX: u8 = b'x';
-/// What a time in a pax record begins with, and how many digits its seconds have until the year 2286.
+/// The pax key for the time. Its seconds have ten digits until the year 2286.
 const PAX_TIME: &[u8] = b"mtime=";
 const PAX_TIME_DIGITS: usize = 10;
 
@@ -46,16 +44,16 @@ const FIELDS: [Range<usize>; 16] = [
     345..500,
     500..512,
 ];
-/// A field's name: its header's number above, its part below. The two highest parts are a pax record's seconds.
+/// A field's key is `header << PART_BITS | part`. The two highest parts are a pax record's seconds.
 const PART_BITS: u32 = 8;
 const PAX_PARTS: [(u64, Range<usize>); 2] = [(254, 0..8), (255, 8..PAX_TIME_DIGITS)];
 
-/// How far the first header of a window is sought.
+/// How far into a window to search for the first header.
 const SEARCHED_BYTES: u64 = 8 << 20;
-/// Most headers that are predicted: the rest is taken as it is.
+/// Further headers are not predicted.
 const HEADERS_MAX: usize = 1 << 20;
 
-/// A header in the old window, with the seconds of its pax record before it.
+/// Offsets in the old window of a header and of the seconds in its pax record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Header {
     at: u32,
@@ -68,20 +66,19 @@ pub(crate) struct TarModel<'a> {
     window_at: u64,
     headers: Vec<Header>,
     parts: Vec<Range<usize>>,
-    /// What a part became, by what it was.
+    /// Maps a part's old value to its new one.
     learned: Changes,
-    /// The last header, as it was and as it is.
+    /// The previous header, old and new.
     before: [[u8; 512]; 2],
-    /// The header in work, as it was and, as far as it is known, as it is.
+    /// The current header, old and (so far) new.
     current: [[u8; 512]; 2],
     current_number: Option<u64>,
-    /// The seconds of the latest pax record, as they are.
+    /// The new seconds of the latest pax record.
     pax_time: [u8; PAX_TIME_DIGITS],
 }
 
 impl<'a> TarModel<'a> {
-    /// Reads the headers of archives in a window of the old file, the first of which begins near the window's start. None if
-    /// there is no archive.
+    /// Indexes the tar headers in a window of the old file. `None` unless one is near the window's start.
     pub(crate) fn find(old: &'a dyn ReadAt, window: Range<u64>) -> io::Result<Option<Self>> {
         let mut headers = Vec::new();
         if let Some(start) = first_header(old, &window)? {
@@ -100,7 +97,7 @@ impl<'a> TarModel<'a> {
         }))
     }
 
-    /// Begins another header when a part belongs to it.
+    /// Loads the header unless it is already current.
     fn turn_to(&mut self, number: u64) {
         if self.current_number == Some(number) {
             return;
@@ -109,7 +106,7 @@ impl<'a> TarModel<'a> {
         self.current_number = Some(number);
         let header = usize::try_from(number).ok().and_then(|number| self.headers.get(number));
         let at = header.map_or(0, |header| self.window_at + u64::from(header.at));
-        // A header that cannot be read now could be read before: what is made of it will not be what was promised.
+        // This header was readable earlier. If it fails now, the digest check catches any wrong output.
         let [was, is] = &mut self.current;
         if self.old.read_exact_at(was, at).is_err() {
             was.fill(0);
@@ -121,7 +118,7 @@ impl<'a> TarModel<'a> {
         usize::try_from(part).ok().and_then(|part| self.parts.get(part)).cloned().unwrap_or_default()
     }
 
-    /// What a part is expected to be: what the same became before, else changed as in the header before.
+    /// Uses the learned change for this value, or else repeats the previous header's byte changes.
     fn expected(&self, part: u64, was: u64) -> u64 {
         if let Some(is) = self.learned.get(part, was) {
             return is;
@@ -143,7 +140,7 @@ impl<'a> TarModel<'a> {
         octal.as_bytes().get(range.start - TIME.start..range.end - TIME.start).map(number)
     }
 
-    /// The sum of all bytes, this field's taken as blanks; those after it as they are expected.
+    /// Sums the header, with spaces for the checksum field and predictions for the fields after it.
     fn checksum(&self) -> u64 {
         let [was, is] = &self.current;
         let known = is.iter().take(CHECKSUM.start).map(|byte| u32::from(*byte)).sum::<u32>();
@@ -224,7 +221,7 @@ impl Model for TarModel<'_> {
     }
 }
 
-/// Where the first header of a window is: at its start, or where the member ends that the window begins within.
+/// A window may start inside a member, so its first header may come later.
 fn first_header(old: &dyn ReadAt, window: &Range<u64>) -> io::Result<Option<u64>> {
     let mut at = window.start.next_multiple_of(BLOCK_BYTES);
     let end = if window.start == 0 { BLOCK_BYTES } else { window.start.saturating_add(SEARCHED_BYTES) };
@@ -239,7 +236,7 @@ fn first_header(old: &dyn ReadAt, window: &Range<u64>) -> io::Result<Option<u64>
     Ok(None)
 }
 
-/// Appends the headers of one archive after another.
+/// Appends consecutive headers until a block is not one.
 fn find_headers(
     old: &dyn ReadAt,
     start: u64,
@@ -265,7 +262,7 @@ fn find_headers(
     Ok(())
 }
 
-/// The size of the member whose header this is, if it is one. Links and directories have none in fact.
+/// `None` if the block is not a header. Links and directories have size 0, whatever it states.
 fn member_size(block: &[u8; 512]) -> Option<u64> {
     if block[MAGIC] != *USTAR {
         return None;
@@ -277,7 +274,7 @@ fn member_size(block: &[u8; 512]) -> Option<u64> {
     Some(if has_content { size } else { 0 })
 }
 
-/// Where a block of pax records has the seconds of a time, all of whose digits are there.
+/// Offset of the `mtime` seconds in a pax block, if all digits are present.
 fn find_pax_time(block: &[u8; 512]) -> Option<u64> {
     let at = block.windows(PAX_TIME.len()).position(|window| window == PAX_TIME)? + PAX_TIME.len();
     let digits = block.get(at..at + PAX_TIME_DIGITS)?;
@@ -333,7 +330,7 @@ mod tests {
         block
     }
 
-    /// An archive whose members' times are all different, as a release has it.
+    /// An archive in which every member has a different time.
     fn archive(members: u64, version: &str, time: u64, owner: &str) -> Vec<u8> {
         let mut archive = Vec::new();
         for number in 0..members {

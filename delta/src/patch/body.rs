@@ -1,4 +1,4 @@
-//! The body of a patch: what leads from one file to another, where sizes and digests are known from elsewhere.
+//! Parses and applies a patch body. Sizes and digests come from the patch header or the trees.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -48,14 +48,14 @@ impl<'a> BodyApplier<'a> {
 }
 
 impl Body {
-    /// Reads a body that is all of a delta.
+    /// Parses a body that must fill `delta`.
     pub(crate) fn read_all(delta: &dyn ReadAt, old_bytes: u64, new_bytes: u64) -> Result<Self, Reason> {
         let mut section = Section::new(delta, 0..delta.size())?;
         let body = Self::read(&mut section, delta, old_bytes, new_bytes)?;
         if section.is_at_end() { Ok(body) } else { Err(Reason::Malformed("bytes follow the end of a body")) }
     }
 
-    /// Reads a body that makes so many bytes, and passes over its streams.
+    /// Parses a body's headers and skips its stream payloads.
     pub(crate) fn read(
         section: &mut Section<'_>,
         delta: &dyn ReadAt,
@@ -79,7 +79,7 @@ impl Body {
         }
     }
 
-    /// The bytes of both plain forms that following it makes, beside the two files.
+    /// Total size of the transformed old and new files; 0 for a generic body.
     pub(crate) fn plain_bytes(&self) -> u64 {
         match self {
             Self::Whole(_) | Self::Windows(_) => 0,
@@ -87,8 +87,7 @@ impl Body {
         }
     }
 
-    /// Writes the new file, of exactly the size given, and takes at most so much memory for containers; the caller compares
-    /// its digest.
+    /// Writes the new file, of exactly the declared size. The caller verifies its digest.
     pub(crate) fn follow(
         self,
         old: &dyn ReadAt,
@@ -100,7 +99,7 @@ impl Body {
         self.follow_counting(old, delta, scratch, container_memory_bytes, None, new)
     }
 
-    /// The same, adding up how predictions come out.
+    /// Like [`apply`](Self::apply), and counts predictions.
     pub(super) fn follow_counting(
         self,
         old: &dyn ReadAt,
@@ -129,7 +128,7 @@ fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<Located
             .checked_sub(u64::from(window.span.new_bytes))
             .filter(|_| window.span.new_bytes > 0)
             .ok_or(Reason::Malformed("windows are empty or longer than the new file"))?;
-        // Every window costs a look at its old stretch.
+        // Each window scans its old range, so many small ones would be costly.
         if left > 0 && u64::from(window.span.new_bytes) < WINDOW_BYTES_MIN {
             return Err(Reason::Malformed("a window before the last is too small"));
         }

@@ -1,8 +1,10 @@
-//! The regions of a window as four streams: how long each is, how much new comes before it, how it follows from those
-//! before it, and how far the alignment moves where it follows from none. Each kind packs better in its own company.
+//! Encodes a window's regions as four streams, which compress better separately.
 //!
-//! A region usually goes on where an earlier one ended in the old file (something was inserted between), or in an earlier
-//! one's alignment (something was replaced), after an excursion or two. A *turn* says which, counted back.
+//! - `lengths`: the size of each region.
+//! - `gaps`: the literal bytes before it.
+//! - `turns`: the recent region that it continues, either on the same diagonal (after a replacement) or from its end in
+//!   the old file (after an insertion).
+//! - `shifts`: the change of diagonal, if it continues none.
 
 use crate::error::Reason;
 use crate::matching::Region;
@@ -10,11 +12,10 @@ use crate::numbers;
 
 /// How many regions back a turn may point.
 const TURNS_BACK: usize = 8;
-/// The turn of a region that follows from none before it.
+/// The turn of a region whose position is in `shifts`.
 const AWAY: u8 = 16;
 const _: () = assert!(AWAY as usize == 2 * TURNS_BACK);
 
-/// The four streams, unpacked.
 #[derive(Default)]
 pub(super) struct Control {
     pub(super) lengths: Vec<u8>,
@@ -23,7 +24,7 @@ pub(super) struct Control {
     pub(super) shifts: Vec<u8>,
 }
 
-/// The latest regions, and where in the old file one after them would begin.
+/// Newest first.
 struct Recent {
     regions: [Region; TURNS_BACK],
 }
@@ -33,7 +34,7 @@ impl Recent {
         Self { regions: [Region { old: 0, new: 0, bytes: 0 }; TURNS_BACK] }
     }
 
-    /// Where a region that begins at `new` is in the old file, by each turn.
+    /// For each turn, the old offset of a region that starts at `new`.
     fn places(&self, new: i64) -> impl Iterator<Item = i64> + '_ {
         self.regions.iter().flat_map(move |region| {
             let alignment = i64::from(region.old) - i64::from(region.new);
@@ -73,12 +74,12 @@ impl Control {
         control
     }
 
-    /// Reads so many regions, each of which must lie within the windows.
+    /// Decodes `count` regions and checks that each lies within both windows.
     pub(super) fn decode(&self, count: usize, old_bytes: u32, new_bytes: u32) -> Result<Vec<Region>, Reason> {
         const OUTSIDE: Reason = Reason::Malformed("a region lies outside its window");
         let (mut lengths, mut gaps, mut shifts) = (&self.lengths[..], &self.gaps[..], &self.shifts[..]);
         let mut turns = self.turns.iter();
-        // Every region takes at least a byte of each stream: the count is no larger than what was read.
+        // Each region takes at least a byte of `lengths`, which bounds the allocation.
         let mut regions = Vec::with_capacity(count.min(lengths.len()));
         let mut recent = Recent::new();
         let mut done = 0_u64;

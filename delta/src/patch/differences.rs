@@ -1,22 +1,21 @@
-//! What predicted bytes were wrong by.
+//! Run-length encodes the corrections to predicted bytes.
 //!
-//! Most predictions are right, so what travels is: how many bytes are right, how many after them are wrong, and what to
-//! add to those. Where nearly all are wrong, what to add to every byte packs better.
+//! Most predictions are correct, so each run stores a count of correct bytes, a count of wrong ones, and the value to
+//! add to each wrong byte.
 
 use crate::codec::Unpacker;
 use crate::error::Reason;
 use crate::numbers;
 
-/// Corrects guessed bytes, in the new file's order. Making a patch and following one differ only in this.
+/// Corrects predicted bytes in new-file order. This is the only step that differs between making and applying a patch.
 pub(super) trait Correct {
-    /// Makes guessed bytes right.
     fn correct(&mut self, guess: &mut [u8]) -> Result<(), Reason>;
 
-    /// How many of the next bytes are known to be right as they are guessed, whatever the guess.
+    /// How many of the next bytes are known to need no correction.
     fn sure(&self) -> usize;
 }
 
-/// When a patch is made: knows the right bytes, and records what was wrong.
+/// Compares predictions with the new file and records the corrections.
 pub(super) struct Recorder<'a> {
     new: &'a [u8],
     at: usize,
@@ -27,7 +26,7 @@ pub(super) struct Recorder<'a> {
     pub(super) recorded: Differences,
 }
 
-/// Three streams, unpacked.
+/// The three correction streams, uncompressed.
 #[derive(Default)]
 pub(super) struct Differences {
     /// Right bytes before each run of wrong ones.
@@ -43,12 +42,12 @@ impl<'a> Recorder<'a> {
         Self { new, at: 0, right: 0, wrong: 0, recorded: Differences::default() }
     }
 
-    /// Goes on at another place of the new file.
+    /// Moves to an offset in the new file.
     pub(super) fn seek(&mut self, at: usize) {
         self.at = at;
     }
 
-    /// Ends the recording. Right bytes at the end need no mention.
+    /// Trailing correct bytes are not encoded.
     pub(super) fn finish(mut self) -> Differences {
         self.end_run();
         self.recorded
@@ -92,7 +91,7 @@ impl Correct for Recorder<'_> {
     }
 }
 
-/// When a patch is followed: knows only what was recorded.
+/// Replays recorded corrections when a patch is applied.
 pub(super) struct Corrections<'a> {
     rights: Numbers<'a>,
     runs: Numbers<'a>,
@@ -130,7 +129,7 @@ impl<'a> Corrections<'a> {
         Ok(())
     }
 
-    /// Ends it: all that was recorded must have been used.
+    /// Fails if any corrections are unused.
     pub(super) fn end(self) -> Result<(), Reason> {
         if self.wrong > 0 {
             return Err(Reason::Malformed("differences are left over"));
@@ -159,7 +158,7 @@ impl Correct for Corrections<'_> {
 }
 
 impl Corrections<'_> {
-    /// Corrects bytes that are not all right.
+    /// The slow path: at least one byte is wrong.
     #[inline(never)]
     fn change(&mut self, mut guess: &mut [u8]) -> Result<(), Reason> {
         loop {
@@ -198,7 +197,7 @@ impl Corrections<'_> {
     }
 }
 
-/// Numbers of a stream, one by one.
+/// Reads LEB128 integers from a compressed stream.
 struct Numbers<'a> {
     source: Unpacker<'a>,
     buffer: Vec<u8>,
@@ -212,7 +211,7 @@ impl<'a> Numbers<'a> {
         Self { source, buffer: Vec::new(), used: 0 }
     }
 
-    /// The next one, or none at the stream's end.
+    /// `None` at the end of the stream.
     fn next(&mut self) -> Result<Option<u64>, Reason> {
         if self.buffer.len() - self.used < numbers::NUMBER_BYTES_MAX {
             self.refill()?;

@@ -1,5 +1,4 @@
-//! Following a body: windows one after another, regions and literals in the new file's order. Every number in it is
-//! checked before it is used.
+//! Applies a body's windows, producing regions and literals in new-file order. Every number is validated before use.
 
 use std::cell::Cell;
 use std::io::{self, Read, Write};
@@ -21,10 +20,10 @@ use crate::limits::BUFFER_BYTES;
 use crate::matching::Region;
 use crate::models::Counts;
 
-/// Most literals unpacked at one time.
+/// Literal bytes decompressed per step.
 const LITERALS_BYTES: u32 = 64 << 10;
 
-/// Makes the new file's plain form, piece by piece.
+/// Streams the output of a body's windows.
 pub(crate) struct Follower<'a> {
     old: &'a dyn ReadAt,
     delta: &'a dyn ReadAt,
@@ -34,9 +33,9 @@ pub(crate) struct Follower<'a> {
     predictor: Option<&'a dyn FieldPredictor>,
     /// Where the next window begins in the new file.
     new_at: u64,
-    /// How predictions came out, for whoever wants to know.
+    /// Set only when inspecting.
     counts: Option<&'a Cell<Counts>>,
-    /// Made and not yet read.
+    /// Buffered output.
     block: Made,
     given: usize,
 }
@@ -62,12 +61,10 @@ impl<'a> Follower<'a> {
         Self { predictor: Some(predictor), ..self }
     }
 
-    /// Adds up how predictions came out.
     pub(crate) fn counted(self, counts: Option<&'a Cell<Counts>>) -> Self {
         Self { counts, ..self }
     }
 
-    /// Writes all of it.
     pub(super) fn write_all(mut self, out: &mut impl Write) -> Result<(), Reason> {
         while self.make_block()? {
             out.write_all(self.block.bytes()).map_err(Reason::Write)?;
@@ -75,10 +72,10 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Ends it: everything must have been made and read.
+    /// Fails if any output is unread.
     pub(crate) fn end(mut self) -> Result<(), Reason> {
         if self.given < self.block.bytes().len() || self.make_block()? {
-            return Err(Reason::Malformed("windows make more than is used"));
+            return Err(Reason::Malformed("the windows have unused output"));
         }
         Ok(())
     }
@@ -123,15 +120,14 @@ impl Read for Follower<'_> {
     }
 }
 
-/// A window being made.
+/// The window being applied.
 struct OpenWindow<'a> {
     old: OldWindow<'a>,
     regions: Rc<[Region]>,
-    /// Regions that are done.
     done_regions: usize,
-    /// Bytes done of the region in work.
+    /// Progress within the current region.
     done_bytes: u32,
-    /// New bytes made.
+    /// Progress within the window.
     made: u32,
     new_bytes: u32,
     rebuilder: Rebuilder<'a>,
@@ -173,7 +169,7 @@ impl<'a> OpenWindow<'a> {
         })
     }
 
-    /// Appends the next piece; false when the window is whole.
+    /// Appends the next piece; false when the window is complete.
     fn make_piece(&mut self, out: &mut Made) -> Result<bool, Reason> {
         let region = self.regions.get(self.done_regions);
         let literals_end = region.map_or(self.new_bytes, |region| region.new);
@@ -196,7 +192,7 @@ impl<'a> OpenWindow<'a> {
         Ok(true)
     }
 
-    /// Ends it: everything that was sent must have been used.
+    /// Fails if any corrections or literals are unused.
     fn end(self) -> Result<(), Reason> {
         self.corrections.end()?;
         self.literals.end()

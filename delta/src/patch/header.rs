@@ -1,5 +1,5 @@
-//! The beginning of a patch of a file alone: which file it leads from, and which to. At most [`HEADER_BYTES_MAX`] bytes,
-//! so that a patch is never much larger than the packed file.
+//! The header of a single-file patch: sizes and digests of both files. It is short, so that a patch is never much
+//! larger than the compressed file.
 
 use blake3::Hash;
 
@@ -8,8 +8,8 @@ use crate::codec::Section;
 use crate::error::Reason;
 use crate::numbers;
 
-/// Bytes of the old file's digest that a patch names it by. It only has to tell an honest mistake early: what is made
-/// is compared with the whole digest of the new file.
+/// A prefix of the old digest is enough to diagnose a wrong old file. The output is checked against the full new
+/// digest.
 pub(super) const OLD_NAME_BYTES: usize = 16;
 /// A header's size, for files below 32 GiB.
 #[cfg(test)]
@@ -50,7 +50,6 @@ impl Header {
     }
 }
 
-/// The part of a digest that names an old file.
 pub(super) fn name_of(digest: &Hash) -> [u8; OLD_NAME_BYTES] {
     let mut name = [0; OLD_NAME_BYTES];
     for (to, from) in name.iter_mut().zip(digest.as_bytes()) {

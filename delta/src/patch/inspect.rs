@@ -1,4 +1,4 @@
-//! Looking into a patch: what its streams take, and what the new file is made of.
+//! Collects a patch's stream sizes and the origin of each new byte.
 
 use std::cell::Cell;
 use std::io;
@@ -16,7 +16,7 @@ use crate::limits::APPLY_MEMORY_BYTES;
 use crate::models::Counts;
 use crate::numbers;
 
-/// Reads all of a patch but its literals and differences; with the old file follows it, to count what it predicts.
+/// Parses a patch. Given the old file, also applies it to count predictions.
 pub(crate) fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<Inspection, Reason> {
     let mut section = Section::new(delta, 0..delta.size())?;
     let header = Header::read(&mut section)?;
@@ -30,7 +30,7 @@ pub(crate) fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<In
     seen.finish(delta.size(), Subject::File, format, header.old_bytes, header.new_bytes)
 }
 
-/// How many bytes a body makes as they are mapped: in plain and wide forms, and without tensors.
+/// The body's size in the [`Map`]: that of the transformed file, without tensors.
 pub(crate) fn mapped_bytes(body: &Body, new_bytes: u64) -> u64 {
     match body {
         Body::Whole(_) | Body::Windows(_) => new_bytes,
@@ -38,20 +38,19 @@ pub(crate) fn mapped_bytes(body: &Body, new_bytes: u64) -> u64 {
     }
 }
 
-/// What was seen in bodies.
+/// Accumulates statistics over one or more bodies.
 pub(crate) struct Seen {
     map: Map,
     streams: Vec<Stream>,
     windows: Vec<Window>,
     containers: Vec<Containers>,
-    /// How predictions came out.
     counts: Counts,
-    /// The most that containers take.
+    /// The maximum over all bodies.
     container_memory_bytes: u64,
 }
 
 impl Seen {
-    /// Nothing yet, of bodies that make so many bytes as they are mapped.
+    /// Takes the sum of [`mapped_bytes`] over all bodies.
     pub(crate) fn new(mapped_bytes: u64) -> Self {
         Self {
             map: Map::new(mapped_bytes),
@@ -63,7 +62,7 @@ impl Seen {
         }
     }
 
-    /// Looks at a body, whose bytes come next in the map.
+    /// Adds a body's streams, and appends its bytes to the map.
     pub(crate) fn body(&mut self, body: &Body, delta: &dyn ReadAt, new_bytes: u64) -> Result<(), Reason> {
         let windows = match body {
             Body::Whole(stream) => {
@@ -80,7 +79,7 @@ impl Seen {
         windows.iter().try_for_each(|window| self.window(window, delta))
     }
 
-    /// Follows a body to count what it predicts. Its containers may take what they need.
+    /// Applies the body, with no limit on container memory, and discards the output.
     pub(crate) fn follow(&mut self, body: Body, old: &dyn ReadAt, delta: &dyn ReadAt) -> Result<(), Reason> {
         let counts = Cell::new(Counts::default());
         body.follow_counting(old, delta, &ScratchMemory, u64::MAX, Some(&counts), &mut io::sink())?;
@@ -88,12 +87,11 @@ impl Seen {
         Ok(())
     }
 
-    /// Says that new files have the bytes of old ones.
+    /// Records files that are copies of old ones.
     pub(crate) fn same(&mut self, bytes: u64) {
         self.map.add(Origin::Copied, bytes);
     }
 
-    /// Everything that was seen in a delta.
     pub(crate) fn finish(
         self,
         delta_bytes: u64,
@@ -123,7 +121,7 @@ impl Seen {
         .balanced()
     }
 
-    /// Counts a container that holds so many bytes.
+    /// `bytes` is the decompressed size.
     pub(crate) fn container(&mut self, kind: &str, bytes: u64) {
         match self.containers.iter_mut().find(|known| known.kind == kind) {
             Some(known) => {
@@ -148,7 +146,7 @@ impl Seen {
         self.part(name, stream.raw_bytes, stream.packed_bytes, stream.method.name());
     }
 
-    /// Adds up bytes of one name.
+    /// Adds to the totals for `name`.
     pub(crate) fn part(&mut self, name: &str, raw_bytes: u64, packed_bytes: u64, method: &str) {
         match self.streams.iter_mut().find(|known| known.name == name) {
             Some(known) => {
@@ -200,7 +198,7 @@ impl Seen {
     }
 }
 
-/// Stretches of right and of wrong bytes, in turn.
+/// Alternating runs of correct and corrected bytes.
 struct Spans<'a> {
     rights: &'a [u8],
     runs: &'a [u8],
@@ -209,7 +207,7 @@ struct Spans<'a> {
 }
 
 impl Spans<'_> {
-    /// Tells what the next bytes are.
+    /// Calls `visit(is_right, length)` for each run in the next `bytes` bytes.
     fn pass(&mut self, mut bytes: u64, mut tell: impl FnMut(bool, u64)) -> Result<(), Reason> {
         while bytes > 0 {
             if self.right == 0 && self.wrong == 0 {

@@ -1,25 +1,22 @@
-//! Bytes that are made piece by piece, in room that is used again without being cleared: clearing costs as much as copying.
+//! A reusable output buffer. It is not zeroed between uses, which would cost as much as filling it.
 
-/// What was made.
 #[derive(Default)]
 pub(super) struct Made {
-    /// Longer than what was made: the rest is room.
+    /// Only the first `filled` bytes are valid.
     bytes: Vec<u8>,
     filled: usize,
 }
 
 impl Made {
-    /// Forgets what was made, and keeps the room.
     pub(super) fn clear(&mut self) {
         self.filled = 0;
     }
 
-    /// What was made.
     pub(super) fn bytes(&self) -> &[u8] {
         self.bytes.get(..self.filled).unwrap_or_default()
     }
 
-    /// Room for so many more bytes. What is in it is whatever was there.
+    /// Space for `bytes` more bytes, with arbitrary content.
     pub(super) fn room(&mut self, bytes: usize) -> &mut [u8] {
         let end = self.filled + bytes;
         if self.bytes.len() < end {
@@ -28,7 +25,7 @@ impl Made {
         self.bytes.get_mut(self.filled..end).unwrap_or_default()
     }
 
-    /// The first so many bytes of the room given last were made.
+    /// Marks the first `bytes` bytes of the spare space as written.
     pub(super) fn fill(&mut self, bytes: usize) {
         self.filled = self.bytes.len().min(self.filled + bytes);
     }

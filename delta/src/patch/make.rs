@@ -1,4 +1,4 @@
-//! Making a body: regions, what they were wrong by, and what is in none.
+//! Makes a patch body: finds regions, then encodes their corrections and the literals.
 
 use std::io;
 use std::rc::Rc;
@@ -24,15 +24,15 @@ use crate::matching::{self, Region, Window};
 use crate::numbers;
 use crate::progress::{Meter, Progress};
 
-/// A file larger than this that is made from nothing is packed in one way only: all ways would take minutes.
+/// A larger file with no source is compressed with zstd only; trying every method would take minutes.
 const ALONE_BYTES_MAX: u64 = 16 << 20;
 
-/// About how long the parts of the work take: finding regions, up to three times; weighing, predicting and packing them.
+/// Relative durations for progress reports: finding regions (up to three passes), and encoding them.
 const WORK_FIND: u64 = 1;
 const WORK_WRITE: u64 = 3;
 const WORK_ALL: u64 = 3 * WORK_FIND + WORK_WRITE;
 
-/// The smallest body that leads from one file to another.
+/// Returns the smallest body found that turns `old` into `new`.
 pub(crate) fn make(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
@@ -55,7 +55,7 @@ pub(crate) fn make(
     })
 }
 
-/// The smallest body of all forms that suit the two files.
+/// Tries the formats, then generic windows.
 fn make_formed(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
@@ -74,17 +74,17 @@ fn make_formed(
     Ok(candidates.into_iter().fold(generic, |best, body| if body.len() < best.len() { body } else { best }))
 }
 
-/// The packed file, unless it cannot be smaller than the body that is there.
+/// A whole-file body. `None` if estimates show that it cannot beat `body_bytes`.
 fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>> {
-    /// The strongest packing leaves at least this part of what a fast one leaves.
+    /// The best level's output is at least 1/N of the fast level's.
     const ESTIMATE_DIVISOR: usize = 3;
-    /// Small files take ten times their size to be packed, which is more than all else.
+    /// Compressing a file this small takes ten times its size in memory, more than any other step.
     const SMALL_BYTES: u64 = 8 << 20;
     let estimate = codec::estimate(new)?;
     if body_bytes < estimate / ESTIMATE_DIVISOR {
         return Ok(None);
     }
-    // Of what hardly packs, such as weights, the strongest packing leaves little less than that of parts: nothing repeats.
+    // Barely compressible data, such as weights, has no distant repeats, so an estimate in parts is close.
     let hardly_packs = estimate as u64 >= new.size() - new.size() / 5;
     if hardly_packs && new.size() <= SMALL_BYTES && body_bytes < estimate {
         let in_parts = codec::estimate_in_parts(new)?;
@@ -106,13 +106,13 @@ pub(crate) struct BodyWriter<'a, 'm> {
 }
 
 impl BodyWriter<'_, '_> {
-    /// Appends a packed stream with a window of [`NUMBERS_WINDOW_LOG`].
+    /// Appends a compressed stream with a window of [`NUMBERS_WINDOW_LOG`].
     pub(crate) fn put_stream(&mut self, raw: &[u8]) -> io::Result<()> {
         codec::pack(raw, &[], NUMBERS_WINDOW_LOG, self.options.strength())?.write(&mut self.bytes);
         Ok(())
     }
 
-    /// Appends the windows that lead from one file, or its plain form, to another.
+    /// Appends the windows that turn `old` into `new`. Both may be transformed files.
     pub(crate) fn finish(
         mut self,
         old: &dyn ReadAt,
@@ -130,17 +130,17 @@ impl BodyWriter<'_, '_> {
     }
 }
 
-/// So many bytes of literals are not packed again for prices that change less than one part in [`ALIKE_PART`] of them.
+/// From this many literal bytes on, skip prices that change their count by less than 1/[`SIMILAR_DIVISOR`].
 const COSTLY_LITERALS: u64 = 128 << 10;
 const ALIKE_PART: u64 = 32;
 
-/// The smallest window at any of the prices that may suit it.
+/// Encodes the window with each candidate set of prices and keeps the smallest.
 fn make_window(pair: &Pair<'_>, options: &Options, meter: &mut Meter<'_>) -> io::Result<Vec<u8>> {
     let bytes = pair.windows.new.end - pair.windows.new.start;
     let found = resemble::find(pair, options, &mut || meter.advance(bytes * WORK_FIND))?;
     let mut best: Option<Vec<u8>> = None;
     let all = prices(&pair.new_bytes()?);
-    // All are weighed first: nothing needs the images after that.
+    // Optimise for all prices first, so that the images can be freed.
     let weighed = all.iter().map(|prices| {
         let mut regions = matching::clean(&found.old_image, &found.new_image, &found.regions, prices);
         keep_longest(&mut regions, REGIONS_MAX as usize);

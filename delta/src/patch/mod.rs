@@ -1,10 +1,10 @@
-//! One file against another.
+//! Patches between two files.
 //!
-//! A patch says which stretches of the old file resemble stretches of the new one (regions), what in them is not as
-//! predicted (differences), and what is in none (literals). Two doors for a file alone, [`diff`] and [`apply`]; for a file
-//! in a tree, where sizes and digests are known from elsewhere, there is only the body (`make`, [`Body`]).
+//! A patch holds approximate matches (regions), corrections within them (differences) and unmatched bytes (literals).
+//! [`diff`] and [`apply`] handle a single file. Tree deltas already have sizes and digests, so they use only the
+//! [`Body`].
 //!
-//! A patch of a file alone, format 6; numbers as in `numbers.rs`:
+//! A single-file patch, format 6; numbers as in `numbers.rs`:
 //!
 //! | bytes | what |
 //! |---|---|
@@ -52,17 +52,16 @@ pub(crate) use resemble::{Pair, Resemblance};
 
 use header::Header;
 
-/// How a patch of a file alone begins.
 pub const PATCH_MAGIC: [u8; 4] = *b"GSPT";
 /// The format that this crate writes and reads.
 pub const PATCH_VERSION: u8 = 6;
 
-/// How hard to look for a small delta.
+/// The trade-off between encoding time and delta size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Effort {
     /// Seconds for what takes [`Effort::Best`] a minute.
     Fast,
-    /// The smallest.
+    /// The smallest delta.
     #[default]
     Best,
 }
@@ -70,12 +69,11 @@ pub enum Effort {
 /// How a delta is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// How hard to look.
     pub effort: Effort,
     /// How many threads may work at a time. The delta does not depend on it.
     pub threads: usize,
-    /// How much memory following the delta may take beside [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES). Containers
-    /// whose compressor needs more are left closed.
+    /// Memory that applying may use on top of [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES). Containers whose
+    /// compressor needs more stay compressed.
     pub container_memory_bytes: u64,
 }
 
@@ -87,7 +85,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// How often the regions of executables are sought again with what the regions before have taught.
+    /// Extra matching passes for executables, each using the previous pass's regions.
     pub(crate) fn passes(&self) -> u32 {
         match self.effort {
             Effort::Fast => 1,
@@ -110,21 +108,16 @@ impl Options {
     }
 }
 
-/// The new file as it was written.
+/// Size and digest of the file that [`apply`] wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// Its size.
     pub bytes: u64,
-    /// BLAKE3 of it, equal to what the patch promised.
+    /// BLAKE3, verified against the patch header.
     pub digest: Hash,
 }
 
-/// Writes the patch that leads from one file to another. Returns the patch's size in bytes. The same files and options give
-/// the same patch. Takes at most some ten times the larger file's size in memory, and no more than for files of
-/// [`WINDOW_BYTES_MAX`](crate::WINDOW_BYTES_MAX).
-///
-/// # Errors
-/// When a file cannot be read, or the patch cannot be written.
+/// Writes the patch from `old` to `new` and returns its size in bytes. Deterministic. Needs up to about ten times the
+/// larger file in memory, and no more than for files of [`WINDOW_BYTES_MAX`](crate::WINDOW_BYTES_MAX).
 pub fn diff(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
@@ -146,11 +139,8 @@ pub fn diff(
     Ok((header.len() + body.len()) as u64)
 }
 
-/// Follows a patch. Holds at most [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES). What was written to `new` is right
-/// only if this succeeds: the caller makes it visible only then.
-///
-/// # Errors
-/// Says whose fault it is. Hostile bytes lead to an error, never to a wrong success.
+/// Applies an untrusted patch within [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES). The output is valid only on
+/// success, so the caller must not expose it earlier.
 pub fn apply(
     old: &dyn ReadAt,
     delta: &dyn ReadAt,
@@ -170,7 +160,7 @@ pub fn apply(
     match made {
         Ok(()) => Ok(Applied { bytes: header.new_bytes, digest: header.new_digest }),
         Err(reason @ Reason::Write(_)) => Err(reason.into()),
-        // Reading the old file once more tells whether it is to blame; nobody waits for that while all goes well.
+        // Hash the old file only after a failure, to keep the normal path fast.
         Err(reason) => {
             let here = digest(old).map_err(Reason::from_old)?;
             let is_other = header::name_of(&here) != header.old_name;
@@ -179,7 +169,6 @@ pub fn apply(
     }
 }
 
-/// Writes the new file, and compares it with what was promised.
 fn follow(
     old: &dyn ReadAt,
     delta: &dyn ReadAt,
@@ -209,7 +198,6 @@ fn check_limit(what: &'static str, found: u64, limit: u64) -> Result<(), Reason>
     if found > limit { Err(Reason::Limit { what, found, limit }) } else { Ok(()) }
 }
 
-/// The digest of all that can be read.
 fn digest(source: &dyn ReadAt) -> io::Result<Hash> {
     let mut hasher = blake3::Hasher::new();
     let mut buffer = vec![0; BUFFER_BYTES];

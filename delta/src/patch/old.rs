@@ -1,18 +1,18 @@
-//! The old file, read through a few blocks that are kept.
+//! Reads the old file through a small block cache.
 
 use std::ops::Range;
 
 use crate::access::ReadAt;
 use crate::error::Reason;
 
-/// Small, because excursions from the way through the old file are short.
+/// Small, because out-of-sequence reads are short.
 const BLOCK_BYTES: usize = 4 << 10;
-/// Blocks kept, each in the place that its number gives: as many as a stretch of 1 MiB has, which stays in a cache.
+/// Direct-mapped, and 1 MiB in total so that it fits in a CPU cache.
 const BLOCKS: usize = 1 << 8;
-/// From this size on bytes are read past the blocks: they are read once.
+/// Reads of at least this size bypass the cache: they are not repeated.
 const DIRECT_BYTES: usize = 16 << 10;
 
-/// A stretch of the old file, whose places count from its beginning.
+/// A range of the old file. Offsets are relative to its start.
 pub(crate) struct OldWindow<'a> {
     source: &'a dyn ReadAt,
     range: Range<u64>,
@@ -21,13 +21,13 @@ pub(crate) struct OldWindow<'a> {
 
 #[derive(Default)]
 struct Block {
-    /// Its number, plus one; zero while it holds nothing.
+    /// Block number plus one; 0 if empty.
     name: u64,
     bytes: Vec<u8>,
 }
 
 impl<'a> OldWindow<'a> {
-    /// The stretch must lie within the file.
+    /// Fails if the range is outside the file.
     pub(crate) fn new(source: &'a dyn ReadAt, range: Range<u64>) -> Result<Self, Reason> {
         if range.start > range.end || range.end > source.size() {
             return Err(Reason::Malformed("a window lies outside the old file"));
@@ -35,7 +35,6 @@ impl<'a> OldWindow<'a> {
         Ok(Self { source, range, blocks: (0..BLOCKS).map(|_| Block::default()).collect() })
     }
 
-    /// Fills a buffer with bytes of the old file.
     pub(crate) fn read(&mut self, at: u64, mut out: &mut [u8]) -> Result<(), Reason> {
         let at = self.range.start.checked_add(at);
         let fits = |at: &u64| at.checked_add(out.len() as u64).is_some_and(|end| end <= self.range.end);
@@ -63,7 +62,7 @@ impl<'a> OldWindow<'a> {
 
     fn block(&mut self, number: u64) -> Result<&[u8], Reason> {
         let place = usize::try_from(number % BLOCKS as u64).unwrap_or_default();
-        let block = self.blocks.get_mut(place).expect("BUG: a place beyond the blocks");
+        let block = self.blocks.get_mut(place).expect("BUG: block index out of range");
         if block.name != number + 1 {
             let start = number * BLOCK_BYTES as u64;
             let bytes = (self.source.size().saturating_sub(start)).min(BLOCK_BYTES as u64);

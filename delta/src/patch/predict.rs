@@ -1,4 +1,4 @@
-//! Which model predicts a window's fields, on both sides of a patch.
+//! Selects a window's model, identically for making and applying a patch.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use crate::formats::registry;
 use crate::matching::Region;
 use crate::models::{Both, Counts, Model, Nothing, TarModel};
 
-/// The stretches of the two files that a window compares.
+/// The ranges of the two files that a window compares.
 #[derive(Clone, Debug)]
 pub(crate) struct Windows {
     pub(crate) old: Range<u64>,
@@ -27,7 +27,7 @@ pub(crate) struct Rebuilder<'a> {
 }
 
 impl<'a> Rebuilder<'a> {
-    /// Uses the body's own predictor if it has one, else the registry's if the window has a layout (`told`).
+    /// Uses the body's own predictor if it has one, else the registry's if the window has a layout.
     pub(super) fn new(
         old: &'a dyn ReadAt,
         windows: Windows,
@@ -85,7 +85,6 @@ pub(super) trait AnyWalk {
         out: &mut Made,
     ) -> Result<u32, Reason>;
 
-    /// How predictions came out.
     fn counts(&self) -> Counts;
 }
 

@@ -1,21 +1,21 @@
-//! What a region, a wrong byte and a literal cost, which differs from kind to kind.
+//! Cost estimates for regions, mismatches and literals, by file type.
 //!
-//! Measured on consecutive releases of executables, JSON, JavaScript and archives of sources, November 2026. A
-//! literal of text leans on its surroundings and costs a bit or two; of code it costs six. Where several prices may suit, a
-//! patch is made with each, and the smallest stays.
+//! Measured in November 2026 on consecutive releases of executables, JSON, JavaScript and source archives. A literal
+//! costs one or two bits in text and six in machine code. If several sets apply, each is tried and the smallest patch
+//! wins.
 
 use crate::matching::Prices;
 
 /// Machine code and everything else that is not text.
 const CODE: [Prices; 1] = [Prices { region: 100, wrong: 10, literal: 6 }];
-/// Text: much the same again and again, sentences moved about, and hardly any change.
+/// For repetitive, rearranged and barely changed text.
 const TEXT: [Prices; 3] = [
     Prices { region: 400, wrong: 20, literal: 2 },
     Prices { region: 250, wrong: 10, literal: 2 },
     Prices { region: 40, wrong: 10, literal: 2 },
 ];
 
-/// How many places are looked at, and how much of each.
+/// Samples taken to detect text.
 const SAMPLES: usize = 32;
 const SAMPLE_BYTES: usize = 4 << 10;
 
@@ -24,7 +24,7 @@ pub(super) fn prices(new: &[u8]) -> &'static [Prices] {
     if is_text(new) { &TEXT } else { &CODE }
 }
 
-/// Whether a file has hardly any control characters but the zeros of an archive: whatever its script, it is text.
+/// Text in any script has few control characters. Zeros are ignored, since archives pad with them.
 fn is_text(file: &[u8]) -> bool {
     let step = (file.len() / SAMPLES).max(SAMPLE_BYTES);
     let samples = file.chunks(step).map(|part| part.get(..SAMPLE_BYTES).unwrap_or(part));

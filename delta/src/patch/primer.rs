@@ -1,20 +1,19 @@
-//! What literals resemble: the old bytes that stood where they were put in.
+//! Builds the primer: the preset dictionary for a window's literals.
 //!
-//! Text that is inserted resembles its surroundings, and code that was rewritten resembles what it replaces. So the
-//! stream of literals leans on the old bytes that follow each region before a gap. The regions are known before the literals
-//! are unpacked: both sides gather the same bytes.
+//! Inserted text resembles its surroundings, and rewritten code what it replaces, so the primer holds the old bytes
+//! around each gap. It depends only on the regions, which the applier decodes before the literals.
 
 use super::old::OldWindow;
 use crate::error::Reason;
 use crate::limits::PRIMER_BYTES_MAX;
 use crate::matching::Region;
 
-/// Old bytes taken for a gap, beside as many as the gap has.
+/// Context taken on each side of a gap.
 const AROUND_BYTES: u32 = 64;
 /// Most old bytes taken for one gap.
 const GAP_BYTES_MAX: u32 = 8 << 10;
 
-/// Gathers them, in the order of the gaps.
+/// Concatenates the old bytes around each gap, in order.
 pub(super) fn gather(
     regions: &[Region],
     old_bytes: u32,

@@ -1,5 +1,4 @@
-//! Finding the regions of a window: on the bytes themselves, or where a format predicts fields, on images of both stretches in
-//! which moved code looks alike.
+//! Finds a window's regions. A format may first normalise both ranges into *images* in which moved code looks the same.
 
 use std::borrow::Cow;
 use std::io;
@@ -11,25 +10,24 @@ use crate::formats::interface::FieldPredictor;
 use crate::formats::registry;
 use crate::matching::{self, Region};
 
-/// What a window's regions were found on.
+/// A window's regions and the images that they were found in.
 pub(crate) struct Resemblance<'a> {
     pub(crate) regions: Vec<Region>,
-    /// The images of both stretches that regions are weighed on; mostly the bytes themselves.
+    /// Used to price the regions. Usually the raw bytes.
     pub(crate) old_image: Cow<'a, [u8]>,
     pub(crate) new_image: Cow<'a, [u8]>,
-    /// What must be told of the new layout.
+    /// The encoded layout to store in the patch.
     pub(crate) layout: Option<Vec<u8>>,
 }
 
 impl Resemblance<'_> {
-    /// Gives up everything but what must be told.
+    /// Frees the images.
     pub(super) fn into_layout(self) -> Option<Vec<u8>> {
         self.layout
     }
 }
 
-/// Two stretches, and the files that they are of. Their bytes are in memory only while they are looked at: indices and
-/// images take enough of it.
+/// The two ranges to compare. They are loaded on demand, since indices and images already take much memory.
 pub(crate) struct Pair<'a> {
     pub(crate) old_file: &'a dyn ReadAt,
     pub(crate) new_file: &'a dyn ReadAt,
@@ -39,18 +37,16 @@ pub(crate) struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    /// The bytes of the old stretch.
     pub(crate) fn old_bytes(&self) -> io::Result<Cow<'a, [u8]>> {
         view(self.old_file, self.windows.old.clone())
     }
 
-    /// The bytes of the new stretch.
     pub(crate) fn new_bytes(&self) -> io::Result<Cow<'a, [u8]>> {
         view(self.new_file, self.windows.new.clone())
     }
 }
 
-/// Finds the regions of a pair; says so each time that it has looked.
+/// Calls `on_pass` after each matching pass.
 pub(super) fn find<'a>(
     pair: &Pair<'a>,
     options: &Options,

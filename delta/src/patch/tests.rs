@@ -1,3 +1,5 @@
+//! Tests of single-file patches: round trips, limits and malformed input.
+
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -23,7 +25,6 @@ fn applied(old: &[u8], patch: &[u8]) -> Result<Vec<u8>, ApplyError> {
     Ok(new)
 }
 
-/// What an edit of a byte string may be.
 #[derive(Clone, Debug)]
 enum Edit {
     Insert(Index, Vec<u8>),

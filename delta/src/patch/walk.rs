@@ -1,4 +1,5 @@
-//! Rebuilding a region: old bytes, fields predicted, all corrected. One walk for making a patch and for following one.
+//! Rebuilds a region: copies old bytes, predicts fields, then applies corrections. Shared by making and applying a
+//! patch.
 
 use super::differences::Correct;
 use super::made::Made;
@@ -7,16 +8,16 @@ use crate::error::Reason;
 use crate::matching::Region;
 use crate::models::{BEFORE_BYTES_MAX, Counts, Field, Model, Piece, read, write};
 
-/// Most bytes rebuilt at one time, but for a field that lies across the end.
+/// Bytes rebuilt per step. A field that crosses the end extends the piece.
 const PIECE_BYTES: u32 = 32 << 10;
 
 /// Rebuilds regions piece by piece, with one model.
 pub(super) struct Walk<M: Model> {
     model: M,
     fields: Vec<Field<M::Name>>,
-    /// Some of what is before a piece, if the model looks at it.
+    /// The old bytes before the piece, if the model needs them.
     before: Vec<u8>,
-    /// The place that it ends at.
+    /// End offset of `before`.
     before_at: u32,
     pub(super) counts: Counts,
 }
@@ -26,7 +27,7 @@ impl<M: Model> Walk<M> {
         Self { model, fields: Vec::new(), before: Vec::new(), before_at: 0, counts: Counts::default() }
     }
 
-    /// Appends the next piece of a region, of which `done` bytes were rebuilt before. Returns how many bytes it has.
+    /// Appends the piece that starts `done` bytes into the region. Returns its length.
     pub(super) fn piece(
         &mut self,
         region: &Region,
@@ -74,7 +75,7 @@ impl<M: Model> Walk<M> {
         Ok(())
     }
 
-    /// Keeps what is before the next piece of the region, now that it is at hand.
+    /// Saves the tail of this piece, so that the next need not read it again.
     fn keep_before(&mut self, end: u32, piece: &[u8]) {
         if M::LOOKS_BEFORE
             && let Some(last) = piece.last_chunk::<BEFORE_BYTES_MAX>()
@@ -97,7 +98,7 @@ impl<M: Model> Walk<M> {
         let mut fields = self.fields.as_slice();
         let mut corrected = 0_usize;
         loop {
-            // Most fields: what is predicted is right.
+            // Fast path: most fields need no correction.
             let sure = corrected.saturating_add(corrections.sure());
             let unsure = fields.iter().position(|field| ends(field) > sure);
             let (right, rest) = fields.split_at(unsure.unwrap_or(fields.len()));

@@ -1,14 +1,14 @@
-//! A window of a patch: a stretch of the new file, made from a stretch of the old one.
+//! The encoding of a patch window: a range of the new file, made from a range of the old one.
 //!
 //! | bytes | what |
 //! |---|---|
-//! | numbers | the old stretch: where it begins, its size |
-//! | number | size of the new stretch |
+//! | numbers | the old range: offset, size |
+//! | number | size of the new range |
 //! | number | number of regions |
-//! | 1 | flags: 1 the streams are joined in one, else they stand apart; 2 a layout comes first |
-//! | layout | a stream: where the new stretch lives in memory (`formats/executables/told.rs`) |
-//! | apart | eight streams: lengths, gaps, turns, shifts, rights, runs, values, literals |
-//! | joined | seven numbers, the sizes of all but the last; one stream of all eight in a row |
+//! | 1 | flags: 1 the streams are joined; 2 a layout comes first |
+//! | layout | a stream: the memory layout of the new range (`formats/executables/`) |
+//! | separate | eight streams: lengths, gaps, turns, shifts, rights, runs, values, literals |
+//! | joined | seven numbers, the sizes of all but the last; one stream of all eight concatenated |
 
 use crate::access::ReadAt;
 use crate::codec::{self, Packed, Section, Stream, Strength, Unpacker};
@@ -19,14 +19,13 @@ use crate::limits::{
 };
 use crate::numbers;
 
-/// How many streams a window has.
 pub(crate) const STREAMS: usize = 8;
-/// Their names, for people.
+/// As shown by `inspect`.
 pub(crate) const STREAM_NAMES: [&str; STREAMS] =
     ["lengths", "gaps", "turns", "shifts", "rights", "runs", "values", "literals"];
 
 const LITERALS: usize = STREAMS - 1;
-/// Streams of so many bytes together are always joined.
+/// Streams up to this total size are always joined.
 const TINY_BYTES_MAX: u64 = 1 << 10;
 
 const JOINED: u8 = 1;
@@ -87,7 +86,7 @@ pub(crate) fn write(
     Ok(())
 }
 
-/// The streams one by one; literals beside the others where there are two threads.
+/// Compresses the literals on a second thread if one is allowed.
 fn pack_apart(
     streams: &[Vec<u8>; STREAMS],
     primer: &[u8],
@@ -114,7 +113,7 @@ fn pack_apart(
     Ok(packed)
 }
 
-/// All of them in one stream, with the sizes to part them again.
+/// Returns the encoded sizes and the single compressed stream.
 fn pack_joined(streams: &[Vec<u8>; STREAMS], strength: Strength) -> std::io::Result<(Vec<u8>, Packed)> {
     let mut sizes = Vec::new();
     for stream in streams.iter().take(LITERALS) {
@@ -124,7 +123,7 @@ fn pack_joined(streams: &[Vec<u8>; STREAMS], strength: Strength) -> std::io::Res
     Ok((sizes, codec::pack(&joined, &[], LITERALS_WINDOW_LOG, strength)?))
 }
 
-/// A window's place in a delta.
+/// A window's ranges and the locations of its streams.
 #[derive(Clone, Debug)]
 pub(crate) struct Located {
     pub(crate) span: Span,
@@ -139,7 +138,7 @@ enum Form {
 }
 
 impl Located {
-    /// Reads a window's head and passes over its streams.
+    /// Parses the header and skips the stream payloads.
     pub(crate) fn read(section: &mut Section<'_>) -> Result<Self, Reason> {
         let old_at = section.number()?;
         let mut short = |limit, what| {
@@ -167,7 +166,7 @@ impl Located {
     fn locate_apart(section: &mut Section<'_>, span: Span) -> Result<[Stream; STREAMS], Reason> {
         let numbers = u64::from(span.regions) * numbers::NUMBER_BYTES_MAX as u64;
         let new = u64::from(span.new_bytes);
-        // No run is empty, and each takes at least a byte of the new stretch.
+        // No run is empty, and each takes at least a byte of the new range.
         let runs = new.saturating_mul(5).min(u64::from(WINDOW_BYTES_MAX));
         Ok([
             Stream::locate(section, numbers)?,
@@ -188,7 +187,7 @@ impl Located {
         }
         let stream = Stream::locate(section, JOINED_BYTES_MAX)?;
         if sizes.iter().sum::<u64>() > stream.raw_bytes {
-            return Err(Reason::Malformed("joined streams are longer than they are together"));
+            return Err(Reason::Malformed("stream sizes exceed the joined stream"));
         }
         Ok(Form::Joined { sizes, stream })
     }
@@ -202,12 +201,12 @@ impl Located {
         }
     }
 
-    /// Unpacks the layout of the new stretch, if it has one.
+    /// Decompresses the layout, if there is one.
     pub(crate) fn layout(&self, delta: &dyn ReadAt) -> Result<Option<Vec<u8>>, Reason> {
         self.layout.as_ref().map(|stream| stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)).transpose()
     }
 
-    /// Unpacks the four streams of the regions, and opens the four others.
+    /// Decompresses the four control streams and returns the other four.
     pub(crate) fn open<'a>(&self, delta: &'a dyn ReadAt) -> Result<([Vec<u8>; 4], Rest<'a>), Reason> {
         match &self.form {
             Form::Apart(streams) => {
@@ -235,14 +234,14 @@ impl Located {
     }
 }
 
-/// The streams that are unpacked while the window is made: rights, runs, values, literals.
+/// The streams read while a window is applied: rights, runs, values, literals.
 pub(crate) enum Rest<'a> {
     Apart { delta: &'a dyn ReadAt, streams: Box<[Stream; 4]> },
     Joined([Vec<u8>; 4]),
 }
 
 impl<'a> Rest<'a> {
-    /// Unpacks the first two: where predictions are right, and where they are wrong.
+    /// Decompresses `rights` and `runs`.
     pub(crate) fn differences(&self) -> Result<[Vec<u8>; 2], Reason> {
         match self {
             Self::Apart { delta, streams } => {
@@ -254,7 +253,7 @@ impl<'a> Rest<'a> {
         }
     }
 
-    /// Opens them, the literals with their primer.
+    /// Opens all four. The primer applies to the literals.
     pub(crate) fn unpack(self, primer: &[u8]) -> Result<[Unpacker<'a>; 4], Reason> {
         match self {
             Self::Apart { delta, streams } => {

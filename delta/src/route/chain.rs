@@ -1,8 +1,7 @@
-//! Following several deltas in one go.
+//! Applies a chain of deltas without building the intermediate versions.
 //!
-//! All deltas are opened first: they hold the trees on the way, and their plans say which files each of them reads. So
-//! of a version on the way only those files are made that the next delta needs and that are in no file on disk; they
-//! are held in memory or scratch space, never in a directory.
+//! All deltas are parsed first, and their plans show which files each reads. An intermediate file is built only if a
+//! later delta needs it and it is not on disk. It stays in memory or scratch space.
 
 use blake3::Hash;
 
@@ -14,26 +13,21 @@ use crate::tree::Tree;
 
 use super::held::{CHAIN_MEMORY_BYTES, Digests, Held, Keeper, View};
 
-/// Most deltas that are followed in one go: for each a tree is in memory.
+/// Limited because each step keeps a tree in memory.
 pub const CHAIN_STEPS_MAX: usize = 8;
 
-/// A delta on the way.
+/// One delta of a chain.
 #[derive(Clone, Copy, Debug)]
 pub struct ChainStep<'a, D: ?Sized> {
-    /// The delta.
     pub delta: &'a D,
-    /// The tree that it must lead to.
+    /// The expected digest of its new tree.
     pub to: Hash,
-    /// What it and its tree may take.
     pub limits: Limits,
 }
 
-/// Builds the tree that the last delta leads to, and returns it. As safe as [`apply_tree`](crate::apply_tree): every
-/// tree on the way is the one named, every file read or written is what its tree says. Takes
-/// [`CHAIN_MEMORY_BYTES`] and a tree for each delta beside what one delta takes.
-///
-/// # Errors
-/// Names the file in work, and says whose fault it is. Nothing is written before all deltas were opened.
+/// Builds and returns the last delta's tree, verifying trees and files as [`apply_tree`](crate::apply_tree) does.
+/// Nothing is written until all deltas are parsed. Needs [`CHAIN_MEMORY_BYTES`] and one tree per step on top of the
+/// memory for one delta.
 pub fn apply_chain<D: ReadAt + ?Sized>(
     old: &Tree,
     old_files: &impl ReadTree,
@@ -44,7 +38,7 @@ pub fn apply_chain<D: ReadAt + ?Sized>(
     apply_within(CHAIN_MEMORY_BYTES, old, old_files, steps, new_files, scratch)
 }
 
-/// The same, with another bound on the memory for files on the way.
+/// [`apply_chain`] with a custom memory limit for intermediate files.
 pub(super) fn apply_within<D: ReadAt + ?Sized>(
     memory: u64,
     old: &Tree,
@@ -74,7 +68,7 @@ pub(super) fn apply_within<D: ReadAt + ?Sized>(
     chain.into_last()
 }
 
-/// Deltas of which each begins where the one before leads.
+/// Each delta starts from the tree that the previous one produces.
 struct Chain<'a, D: ?Sized> {
     old: &'a Tree,
     opened: Vec<Opened<'a, D>>,
@@ -84,7 +78,7 @@ impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
     fn open(old: &'a Tree, steps: &[ChainStep<'a, D>]) -> Result<Self, Reason> {
         if steps.len() > CHAIN_STEPS_MAX {
             let (found, limit) = (steps.len() as u64, CHAIN_STEPS_MAX as u64);
-            return Err(Reason::Limit { what: "deltas in turn", found, limit });
+            return Err(Reason::Limit { what: "chained deltas", found, limit });
         }
         let mut opened: Vec<Opened<'a, D>> = Vec::new();
         for step in steps {
@@ -96,18 +90,17 @@ impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
 
     /// A delta, and the tree before it.
     fn step(&self, number: usize) -> Result<(&Tree, &Opened<'a, D>), Reason> {
-        let opened = self.opened.get(number).ok_or(Reason::Malformed("it leads through no delta"))?;
+        let opened = self.opened.get(number).ok_or(Reason::Malformed("the chain is empty"))?;
         let before = number.checked_sub(1).and_then(|number| self.opened.get(number));
         Ok((before.map_or(self.old, |before| &before.new), opened))
     }
 
     fn into_last(mut self) -> Result<Tree, ApplyError> {
-        let last = self.opened.pop().ok_or(Reason::Malformed("it leads through no delta"))?;
+        let last = self.opened.pop().ok_or(Reason::Malformed("the chain is empty"))?;
         Ok(last.new)
     }
 
-    /// What is needed of each tree on the way: contents that the deltas after it read and no file on disk has. Found from
-    /// the last delta backwards.
+    /// For each intermediate tree, the files that later deltas read and that are not on disk. Computed backwards.
     fn needs(&self, known: &ByContent<'_>) -> Result<Vec<Digests>, Reason> {
         let mut needs = Vec::new();
         let mut wanted: Option<Digests> = None;
@@ -122,7 +115,7 @@ impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
         Ok(needs)
     }
 
-    /// What a delta reads of the tree before it to make what is wanted; everything, if nothing is said.
+    /// The old files that a delta reads to produce `wanted`. `None` means all its files.
     fn reads(&self, number: usize, wanted: Option<&Digests>) -> Result<Digests, Reason> {
         let (before, opened) = self.step(number)?;
         let is_wanted = |digest: &Hash| wanted.is_none_or(|wanted| wanted.contains(digest.as_bytes()));

@@ -1,63 +1,61 @@
-//! The cheapest way to a tree, in bytes, within a bound on work.
+//! Finds the route to a tree that downloads the fewest bytes within a work limit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use blake3::Hash;
 
-/// Ways looked at before the search ends with the best found: far more than a fleet's few versions have.
+/// The search gives up after this many partial routes, far more than a fleet's few versions produce.
 const WAYS_MAX: usize = 1 << 16;
 
-/// A delta that could be had.
+/// An available delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offer {
-    /// The tree that it begins at.
+    /// Digest of the old tree.
     pub from: Hash,
-    /// The tree that it leads to.
+    /// Digest of the new tree.
     pub to: Hash,
-    /// Bytes to be fetched for it: none if it is here.
+    /// Bytes to download; 0 if it is stored locally.
     pub bytes: u64,
-    /// The work of following it, in any unit that can be added: say, milliseconds or bytes made.
+    /// The work of applying it, in any additive unit such as milliseconds.
     pub cost: u64,
 }
 
-/// What a route may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteLimits {
-    /// Most work, in the unit of [`Offer::cost`].
+    /// Maximum total [`Offer::cost`].
     pub cost: u64,
-    /// Most deltas in turn.
+    /// Maximum number of deltas.
     pub steps: usize,
 }
 
-/// How to come to a tree.
+/// How to obtain a tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// It is here.
+    /// It is already present.
     Here,
-    /// By deltas, one after another.
+    /// Apply a chain of deltas.
     Deltas {
-        /// The tree to begin with, which is here.
+        /// The local tree to start from.
         from: Hash,
-        /// Places in the list of offers.
+        /// Indices into the offers, in order of application.
         offers: Vec<usize>,
     },
-    /// From its chunks.
+    /// Assemble it from chunks.
     Chunks,
 }
 
-/// A way and what it takes.
+/// The result of [`cheapest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The way.
     pub way: Way,
     /// Bytes to be fetched.
     pub bytes: u64,
-    /// Work.
+    /// Total [`Offer::cost`].
     pub cost: u64,
 }
 
-/// A way under consideration, ordered by what is better: fewer bytes, less work, fewer deltas, earlier offers.
+/// Field order gives the ranking: fewer bytes, less work, fewer deltas, earlier offers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Label {
     bytes: u64,
@@ -68,9 +66,10 @@ struct Label {
     at: [u8; 32],
 }
 
-/// The way that takes fewest bytes, among equals the one with least work, then with fewest deltas, then with the offers
-/// named first. `chunks` is how many bytes of its chunks are missing, if they can be had: they serve where no
-/// way of deltas takes fewer bytes. `None` if there is no way.
+/// The route with the fewest bytes, or `None` if there is none. Ties go to less work, then fewer deltas, then earlier
+/// offers.
+///
+/// `chunks` is the size of the missing chunks, if they are available. Chunks win unless deltas are strictly smaller.
 #[must_use]
 pub fn cheapest(
     have: &[Hash],
@@ -94,8 +93,7 @@ pub fn cheapest(
     }
 }
 
-/// Looks at ways in the order of their worth. One that comes to a tree with no less work and no fewer deltas than a better
-/// one did can lead to nothing better.
+/// Best-first search. Prunes a route if a better one reached the same tree with no more work and no more deltas.
 fn by_deltas(have: &[Hash], want: &Hash, offers: &[Offer], limits: RouteLimits) -> Option<Label> {
     let mut leaving = BTreeMap::<[u8; 32], Vec<usize>>::new();
     for (place, offer) in offers.iter().enumerate() {
@@ -194,7 +192,7 @@ mod tests {
         assert_eq!(way(&[1], 3, &offers, None, LIMITS), deltas(1, &[2]));
     }
 
-    /// The best by trying all ways.
+    /// Bytes, cost and steps of the best route.
     fn all_ways(
         have: &[Hash],
         want: &Hash,

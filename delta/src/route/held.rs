@@ -1,5 +1,5 @@
-//! Files of versions on the way, held until the next delta has read them: in memory as long as there is room, else in
-//! scratch space.
+//! Caches files of intermediate versions until the next delta has read them: in memory up to a limit, then in scratch
+//! space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
@@ -9,15 +9,14 @@ use crate::blob::{ByContent, file};
 use crate::limits::BUFFER_BYTES;
 use crate::tree::{EntryKind, Private, Tree, TreePath};
 
-/// Most bytes of files on the way that are held in memory; what is beyond goes to [`Scratch`].
+/// Memory for intermediate files. The rest goes to [`Scratch`].
 pub const CHAIN_MEMORY_BYTES: u64 = 32 << 20;
 
 const EMPTY: &Vec<u8> = &Vec::new();
 
-/// Names of contents.
 pub(super) type Digests = BTreeSet<[u8; 32]>;
 
-/// Files by their content.
+/// Keyed by digest.
 pub(super) struct Held<S> {
     files: BTreeMap<[u8; 32], Kept<S>>,
     in_memory: u64,
@@ -33,12 +32,11 @@ impl<S> Held<S> {
         Self { files: BTreeMap::new(), in_memory: 0 }
     }
 
-    /// What is left of so much memory.
+    /// The unused part of the limit `memory`.
     pub(super) fn room(&self, memory: u64) -> u64 {
         memory.saturating_sub(self.in_memory)
     }
 
-    /// Takes more files in.
     pub(super) fn add(&mut self, more: Self) {
         self.files.extend(more.files);
         self.in_memory += more.in_memory;
@@ -57,7 +55,7 @@ impl<S> Held<S> {
     }
 }
 
-/// A version on the way, as files to read: of the version on disk where it has them, else held.
+/// Reads an intermediate version: from the old files where possible, otherwise from the cache.
 pub(super) struct View<'a, O, S> {
     pub(super) tree: &'a Tree,
     pub(super) old: &'a ByContent<'a>,
@@ -65,7 +63,6 @@ pub(super) struct View<'a, O, S> {
     pub(super) held: &'a Held<S>,
 }
 
-/// A file of a [`View`].
 pub(super) enum ViewFile<'a, F, S> {
     Old(F),
     Memory(&'a Vec<u8>),
@@ -116,19 +113,16 @@ impl<F: ReadAt, S: ReadAt> ReadAt for ViewFile<'_, F, S> {
     }
 }
 
-/// Takes a version on the way as it is written, and holds what is wanted of it.
+/// Receives an intermediate version and caches the wanted files.
 pub(super) struct Keeper<'a> {
     tree: &'a Tree,
     wanted: &'a Digests,
     scratch: &'a dyn Scratch,
-    /// What may be held in memory.
     room: u64,
     pub(super) held: Held<Box<dyn ScratchFile>>,
 }
 
-/// A file being written to a [`Keeper`].
 pub(super) enum Keeping<S: Write> {
-    /// Nobody needs it.
     Nothing,
     Memory([u8; 32], Vec<u8>),
     Scratch([u8; 32], BufWriter<S>),

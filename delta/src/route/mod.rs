@@ -1,6 +1,4 @@
-//! Routes: which deltas lead from what is here to what is wanted, and following several in one go.
-//!
-//! Two doors: [`cheapest`] chooses, [`apply_chain`] follows.
+//! Routes from a local tree to a wanted one: [`cheapest`] picks the deltas and [`apply_chain`] applies them.
 
 mod chain;
 mod cheapest;

@@ -1,3 +1,5 @@
+//! Tests of applying chains of deltas.
+
 use std::cell::Cell;
 use std::io;
 
@@ -12,7 +14,7 @@ use crate::{
 use super::chain::apply_within;
 use super::{CHAIN_MEMORY_BYTES, ChainStep};
 
-/// Counts the files that it gave.
+/// Counts the files created, and can simulate a full disk.
 #[derive(Default)]
 struct Room {
     files: Cell<usize>,
@@ -29,7 +31,7 @@ impl Scratch for Room {
     }
 }
 
-/// Versions that follow one another, and the deltas between neighbours.
+/// Consecutive versions and the deltas between them.
 struct History {
     versions: Vec<(Memory, Tree)>,
     deltas: Vec<Vec<u8>>,
@@ -74,7 +76,7 @@ impl History {
         apply_within(memory, tree, files, &steps, made, room)
     }
 
-    /// Follows all deltas and compares the end.
+    /// Applies all deltas and verifies the result.
     fn check(&self) -> Room {
         let (mut made, room) = (Memory::default(), Room::default());
         let tree = self.apply(&self.deltas, &mut made, &room).unwrap();
@@ -141,7 +143,7 @@ fn one_delta_is_a_chain_too_and_none_is_an_error() {
     let many = vec![history.deltas[0].clone(); 9];
     history.versions = vec![history.versions[0].clone(); 10];
     let error = history.apply(&many, &mut made, &Room::default()).unwrap_err();
-    assert!(matches!(error.reason, Reason::Limit { what: "deltas in turn", .. }));
+    assert!(matches!(error.reason, Reason::Limit { what: "chained deltas", .. }));
     assert_eq!(made.begun, 0);
 }
 
@@ -153,7 +155,7 @@ fn what_memory_has_no_room_for_goes_to_scratch_space() {
         let done = history.apply_within(memory, &history.deltas, &mut made, room);
         done.map(|_| assert_eq!(made.things, history.versions[3].0.things))
     };
-    // On the way are: in the second and third versions each a tool of 100,000 bytes, and 900 bytes that stay.
+    // Intermediate files: a 100,000-byte tool in each of versions 2 and 3, and one shared 900-byte file.
     for (memory, files) in [(0, 3), (900, 2), (100_000, 2), (100_900, 1), (200_900, 0)] {
         let room = Room::default();
         follow(memory, &room).unwrap();

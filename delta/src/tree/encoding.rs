@@ -1,5 +1,5 @@
-//! The bytes of a tree, format 1 or 2. All integers are little-endian; there is one encoding of each tree: format 2 has at
-//! least one private entry, format 1 none.
+//! The canonical encoding of a tree. It uses format 2 if any entry is private, otherwise format 1. Integers are
+//! little-endian.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | 4 | number of entries, then each: |
 //! | 1 | kind: 0 directory, 1 symbolic link, 2 file, 3 executable file, 4 private directory, 5 private file |
 //! | 2 + n | path: length, UTF-8 |
-//! | 2 | private: permission bits, by which others may not read |
+//! | 2 | private: permission bits, not world-readable |
 //! | 2 + n | link: target: length, UTF-8 |
 //! | 8 | file: size |
 //! | 32 | file: BLAKE3 |
@@ -22,11 +22,10 @@ use crate::limits::{ENTRIES_MAX, TREE_ENCODING_BYTES_MAX};
 use super::rules::bounded;
 use super::{ChunkRef, Entry, EntryKind, PathError, Private, TreeError, TreePath};
 
-/// How a tree's encoding begins.
 pub const TREE_MAGIC: [u8; 6] = *b"GSTREE";
-/// The format of trees that are all for everybody.
+/// The format of trees without private entries.
 pub const TREE_VERSION: u16 = 1;
-/// The format of all others.
+/// The format of trees with private entries.
 pub const TREE_VERSION_PRIVATE: u16 = 2;
 
 const DIRECTORY: u8 = 0;
@@ -55,7 +54,7 @@ pub(super) fn encoded_bytes(entries: &[Entry]) -> u64 {
     entries.iter().map(of_entry).fold(HEADER_BYTES as u64, u64::saturating_add)
 }
 
-/// Writes entries that obey the rules.
+/// The entries must already be validated.
 pub(super) fn encode(entries: &[Entry]) -> Vec<u8> {
     let mut out = Vec::with_capacity(usize::try_from(encoded_bytes(entries)).unwrap_or(0));
     out.extend_from_slice(&TREE_MAGIC);
@@ -105,7 +104,7 @@ fn count(items: usize) -> [u8; 4] {
     u32::try_from(items).expect("BUG: more items in a tree than its encoding may hold").to_le_bytes()
 }
 
-/// Reads entries, without the rules that need more than one of them.
+/// Parses entries. Rules that span entries are checked in `rules`.
 pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Entry>, TreeError> {
     bounded("bytes of encoding", bytes.len() as u64, TREE_ENCODING_BYTES_MAX as u64)?;
     let mut reader = Reader { bytes, entry: 0 };
@@ -154,7 +153,7 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
-    /// A number of items, of which each needs at least so many of the bytes left.
+    /// Reads an item count, and rejects one that the remaining bytes cannot hold.
     fn count(&mut self, item_bytes_min: usize) -> Result<usize, TreeError> {
         let count = u32::from_le_bytes(self.array()?) as usize;
         if count > self.bytes.len() / item_bytes_min {

@@ -1,8 +1,8 @@
-//! A version's files as one canonical index, named by its digest.
+//! [`Tree`]: the canonical index of a version's files, identified by its digest.
 //!
-//! The one door is [`Tree`]. A `Tree` that exists obeys all the rules of `rules`, whether it was made from
-//! entries or decoded from a stranger's bytes. Deliberately absent: owners, times, permission bits beyond
-//! "executable" and "not for everybody", hard links, devices: a version is what it does, not when it was unpacked.
+//! Every `Tree`, built or decoded, has passed the checks in `rules`. It deliberately omits owners, times, hard links,
+//! devices and all permissions but "executable" and [`Private`], so the digest does not depend on how the files were
+//! unpacked.
 
 mod encoding;
 mod error;
@@ -21,45 +21,39 @@ pub use private::Private;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
     entries: Vec<Entry>,
-    /// Kept, since progress asks for it with every file.
+    /// Cached, because progress reporting reads it for every file.
     bytes: u64,
 }
 
-/// One thing in a tree.
+/// A file, directory or symbolic link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it is.
     pub path: TreePath,
-    /// What it is.
     pub kind: EntryKind,
-    /// Who may use a file or directory, if not everybody.
+    /// Permissions, if not world-readable.
     pub private: Option<Private>,
 }
 
-/// What an entry is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// A directory; listed even when it holds something.
+    /// Every directory has an entry, empty or not.
     Directory,
-    /// A symbolic link.
     Symlink {
-        /// Its text: relative, leading out of no tree (`../` only at its beginning).
+        /// Relative and inside the tree, with `../` only at the start.
         target: String,
     },
-    /// A regular file.
     File {
-        /// Whether it may be executed.
         executable: bool,
         /// Its size; the sum of its chunks' sizes.
         bytes: u64,
         /// BLAKE3 of its content.
         digest: Hash,
-        /// Its content, in order. None for an empty file.
+        /// In file order; empty for an empty file.
         chunks: Vec<ChunkRef>,
     },
 }
 
-/// A chunk of a file, by name.
+/// A reference to a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkRef {
     /// BLAKE3 of its bytes.
@@ -69,10 +63,7 @@ pub struct ChunkRef {
 }
 
 impl Tree {
-    /// Makes a tree of entries in any order.
-    ///
-    /// # Errors
-    /// When the entries break a rule of trees.
+    /// Sorts and validates the entries.
     pub fn new(mut entries: Vec<Entry>) -> Result<Self, TreeError> {
         entries.sort_by(|one, other| one.path.cmp(&other.path));
         Self::checked(entries)
@@ -83,33 +74,29 @@ impl Tree {
         Ok(Self { bytes: entries.iter().map(Entry::bytes).sum(), entries })
     }
 
-    /// The tree without files.
     #[must_use]
     pub fn empty() -> Self {
         Self { entries: Vec::new(), bytes: 0 }
     }
 
-    /// The canonical bytes: equal trees have equal bytes, and only they.
+    /// Two trees have the same encoding if and only if they are equal.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encoding::encode(&self.entries)
     }
 
-    /// Reads bytes of any origin; [`encode`](Self::encode) of the result gives these very bytes.
-    ///
-    /// # Errors
-    /// When the bytes are not a canonical encoding or the entries break a rule of trees.
+    /// Parses and validates untrusted bytes. Accepts only the canonical encoding.
     pub fn decode(bytes: &[u8]) -> Result<Self, TreeError> {
         Self::checked(encoding::decode(bytes)?)
     }
 
-    /// The tree's name: BLAKE3 of its encoding.
+    /// BLAKE3 of the encoding.
     #[must_use]
     pub fn digest(&self) -> Hash {
         blake3::hash(&self.encode())
     }
 
-    /// Whether anything in it is not for everybody. Programs of version 0.1 cannot read such a tree.
+    /// Whether any entry is private. Version 0.1 cannot read such a tree.
     #[must_use]
     pub fn has_private(&self) -> bool {
         self.entries.iter().any(|entry| entry.private.is_some())
@@ -127,7 +114,6 @@ impl Tree {
         &self.entries
     }
 
-    /// The entry at a path.
     #[must_use]
     pub fn get(&self, path: &TreePath) -> Option<&Entry> {
         let at = self.entries.binary_search_by(|entry| entry.path.cmp(path)).ok()?;

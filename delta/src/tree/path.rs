@@ -1,4 +1,4 @@
-//! Paths inside a tree: relative, UTF-8, one spelling each.
+//! Paths inside a tree: relative, UTF-8 and canonical.
 
 use std::fmt;
 use std::io;
@@ -6,35 +6,29 @@ use std::str::FromStr;
 
 use crate::limits::{NAME_BYTES_MAX, PATH_BYTES_MAX};
 
-/// Where something is in a tree: parts joined by `/`, none of them empty, `.` or `..`, no NUL, at most
-/// [`PATH_BYTES_MAX`] bytes in all and [`NAME_BYTES_MAX`] in a part. Joined to a directory, it stays below it.
+/// Components joined by `/`, none empty, `.` or `..`, so the path cannot escape its root. It has no NUL, at most
+/// [`PATH_BYTES_MAX`] bytes, and at most [`NAME_BYTES_MAX`] per component.
 ///
 /// Ordered by its bytes, so that a directory comes before what is in it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TreePath(String);
 
-/// Why a text is not a path in a tree.
+/// Why a string is not a valid [`TreePath`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// Nothing there.
     #[error("it is empty")]
     Empty,
-    /// Beyond [`PATH_BYTES_MAX`].
     #[error("it is longer than {PATH_BYTES_MAX} bytes")]
     Long,
-    /// A part beyond [`NAME_BYTES_MAX`].
     #[error("a part of it is longer than {NAME_BYTES_MAX} bytes")]
     LongPart,
     /// A `/` at the beginning, at the end, or two in a row.
     #[error("it has an empty part (a \"/\" too many)")]
     EmptyPart,
-    /// `.` or `..`.
     #[error("it has a part \".\" or \"..\"")]
     Dots,
-    /// A NUL byte.
     #[error("it contains a NUL byte")]
     Nul,
-    /// Bytes that are no UTF-8.
     #[error("it is not UTF-8")]
     NotUtf8,
 }
@@ -46,10 +40,6 @@ impl From<PathError> for io::Error {
 }
 
 impl TreePath {
-    /// Checks a text.
-    ///
-    /// # Errors
-    /// Says which rule the text breaks.
     pub fn new(text: impl Into<String>) -> Result<Self, PathError> {
         let text = text.into();
         if text.is_empty() {
@@ -72,7 +62,6 @@ impl TreePath {
         Ok(Self(text))
     }
 
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -89,7 +78,7 @@ impl TreePath {
         self.0.rsplit('/').next().unwrap_or(&self.0)
     }
 
-    /// The directory that it is in; none for what is in the root.
+    /// `None` for a top-level entry.
     #[must_use]
     pub fn parent(&self) -> Option<&str> {
         self.0.rsplit_once('/').map(|(parent, _)| parent)
@@ -111,7 +100,7 @@ impl AsRef<std::path::Path> for TreePath {
 }
 
 impl fmt::Display for TreePath {
-    /// Control characters are escaped: a path from a stranger must not move the reader's cursor.
+    /// Escapes control characters, so that an untrusted path cannot control the terminal.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         for character in self.0.chars() {
             if character.is_control() {

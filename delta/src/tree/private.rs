@@ -1,27 +1,27 @@
-//! Who may use a file or directory, where that is not everybody.
+//! Permissions of files and directories that are not world-readable.
 
 use std::fmt;
 
-/// What others than the owner and the group are told apart by: whether they may read.
+/// An entry is private if this bit is clear.
 const OTHERS_MAY_READ: u16 = 0o004;
 const ALL: u16 = 0o777;
-/// What the owner must be allowed for a version to be built, read and removed.
+/// Always granted, so that the owner can build, read and remove a version.
 const OWNER_NEEDS_FOR_A_FILE: u16 = 0o400;
 const OWNER_NEEDS_FOR_A_DIRECTORY: u16 = 0o700;
 
-/// The permission bits of something that not everybody may read. All else is ordinary: a version says no more of it than
-/// whether it is executable, so that it has the same name whatever the umask of who made it.
+/// The mode of an entry that is not world-readable. Other entries record only the executable bit, so that the usual
+/// umasks give the same tree digest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Private(u16);
 
 impl Private {
-    /// Of a file with this mode; `None` for an ordinary one.
+    /// `None` if the mode is world-readable.
     #[must_use]
     pub fn of_file(mode: u32) -> Option<Self> {
         Self::of(mode, OWNER_NEEDS_FOR_A_FILE)
     }
 
-    /// Of a directory with this mode; `None` for an ordinary one.
+    /// `None` if the mode is world-readable.
     #[must_use]
     pub fn of_directory(mode: u32) -> Option<Self> {
         Self::of(mode, OWNER_NEEDS_FOR_A_DIRECTORY)
@@ -48,7 +48,7 @@ impl Private {
         self.0.to_le_bytes()
     }
 
-    /// Reads what [`to_bytes`](Self::to_bytes) wrote, and nothing else.
+    /// Accepts only what [`to_bytes`](Self::to_bytes) can produce.
     pub(super) fn from_bytes(bytes: [u8; 2], is_directory: bool) -> Option<Self> {
         let bits = u16::from_le_bytes(bytes);
         let read = if is_directory { Self::of_directory(bits.into()) } else { Self::of_file(bits.into()) };

@@ -1,4 +1,4 @@
-//! The rules that every tree obeys, checked on entries of any origin.
+//! Validates a tree's entries: limits, order, parents, link targets and chunks.
 
 use crate::chunk::CHUNK_BYTES_MAX;
 use crate::limits::{ENTRIES_MAX, PATH_BYTES_MAX, TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX};
@@ -6,7 +6,6 @@ use crate::limits::{ENTRIES_MAX, PATH_BYTES_MAX, TREE_BYTES_MAX, TREE_ENCODING_B
 use super::encoding::encoded_bytes;
 use super::{ChunkRef, Entry, EntryKind, TreeError};
 
-/// Checks all rules over entries that claim to be sorted.
 pub(super) fn check(entries: &[Entry]) -> Result<(), TreeError> {
     bounded("entries", entries.len() as u64, u64::from(ENTRIES_MAX))?;
     bounded("bytes of encoding", encoded_bytes(entries), TREE_ENCODING_BYTES_MAX as u64)?;
@@ -46,9 +45,9 @@ fn check_place(before: &[Entry], entry: &Entry) -> Result<(), TreeError> {
 fn check_kind(entry: &Entry) -> Result<(), TreeError> {
     let bad = |reason| Err(TreeError::File { path: entry.path.clone(), reason });
     match (&entry.kind, entry.private) {
-        (EntryKind::Symlink { .. }, Some(_)) => return bad("a link has no permissions"),
+        (EntryKind::Symlink { .. }, Some(_)) => return bad("a link cannot have permissions"),
         (EntryKind::File { executable, .. }, Some(private)) if private.is_executable() != *executable => {
-            return bad("its permissions say otherwise whether it is executable");
+            return bad("its permissions disagree with its executable flag");
         }
         _ => {}
     }
@@ -66,8 +65,8 @@ fn check_kind(entry: &Entry) -> Result<(), TreeError> {
     }
 }
 
-/// A link's directory is real, so a leading `..` means what it says. After a name it need not (the name may be a link
-/// to somewhere shallower), so there it is refused; what is left can only go down, or through links that obey this too.
+/// A link's parents are real directories, so leading `..` can be counted. After a name, `..` is rejected: that name may
+/// be a link to a shallower directory.
 fn stays_inside(entry: &Entry, target: &str) -> bool {
     let bounded = !target.is_empty() && target.len() <= PATH_BYTES_MAX;
     if !bounded || target.starts_with('/') || target.contains('\0') {

@@ -1,3 +1,5 @@
+//! Tests of tree encoding, validation and verification, and a generator of random trees.
+
 use proptest::prelude::*;
 
 use crate::memory::{Memory, path};
@@ -24,7 +26,7 @@ fn directory(text: &str) -> Entry {
     Entry { path: path(text), kind: EntryKind::Directory, private: None }
 }
 
-/// The golden vector: changing these bytes changes every tree's name in every fleet.
+/// The golden vector: changing these bytes changes every tree's digest in every fleet.
 #[test]
 fn the_encoding_is_that_of_format_1() {
     let mut tool = file("bin/tool", b"hello");
@@ -58,7 +60,6 @@ fn the_encoding_is_that_of_format_1() {
     assert!(tree.get(&path("bin/other")).is_none());
 }
 
-/// What others may not read is written in format 2, and nothing else changes.
 #[test]
 fn only_trees_with_private_things_are_of_format_2() {
     let ordinary = Memory::default().with("keys/server", "secret").with("tool", "x");
@@ -217,7 +218,7 @@ pub(crate) fn trees() -> impl Strategy<Value = Memory> {
     let content = prop_oneof![
         Just(Vec::new()),
         proptest::collection::vec(any::<u8>(), 0..200),
-        // A run is what the slowest packer takes longest over: no more of it than shows.
+        // Keep runs short: they are the slowest compressor's worst case.
         (any::<u8>(), 0_usize..5_000).prop_map(|(byte, length)| vec![byte; length]),
     ];
     let place = (proptest::collection::vec(name, 1..4), content, any::<bool>());

@@ -1,4 +1,4 @@
-//! Deltas that were cut, changed or made up.
+//! Truncated, corrupt and random deltas must never produce a wrong file.
 
 use groundswell_delta::Fault;
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ fn samples() -> Vec<(&'static str, Pair)> {
     kinds.map(|(kind, (name, _))| (name, pair(&[kind, 3, 1, 4, 1, 5, 9, 2, 6, 5, 3, 5, 8, 9, 7]))).collect()
 }
 
-/// Follows a delta that is not the right one: its new file is right, or there is an error that blames the delta.
+/// Applying must produce the correct file or an error that blames the delta.
 fn check(way: &Way, kind: &str, pair: &Pair, delta: &[u8], what: impl Fn() -> String) {
     let (made, result) = (way.follow)(&pair.old, delta, &pair.new);
     assert!(made.len() <= pair.new.len(), "{} of {kind}, {}: too much is written", way.name, what());
@@ -25,7 +25,7 @@ fn check(way: &Way, kind: &str, pair: &Pair, delta: &[u8], what: impl Fn() -> St
     }
 }
 
-/// Every place of a short delta; of a longer one so many, spread over it, and all of its beginning and its end.
+/// Every offset near either end, and a sample in between.
 fn places(length: usize) -> impl Iterator<Item = usize> {
     const ENDS: usize = 80;
     const BETWEEN: usize = 50;
@@ -40,7 +40,7 @@ fn every_truncation_is_refused() {
             let delta = (way.make)(&pair.old, &pair.new);
             for length in places(delta.len()) {
                 let (made, result) = (way.follow)(&pair.old, &delta[..length], &pair.new);
-                let error = result.expect_err("a part of a delta is none");
+                let error = result.expect_err("a truncated delta must fail");
                 assert_eq!(error.fault(), Fault::Delta, "{} of {kind}, at {length}: {error}", way.name);
                 assert!(made.len() <= pair.new.len());
             }

@@ -1,4 +1,4 @@
-//! The laws of deltas, on the public interface alone: whatever the format is, they hold.
+//! Properties that deltas of every format must have, tested through the public API.
 
 mod formats;
 #[cfg(feature = "all-formats")]

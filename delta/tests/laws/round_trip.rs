@@ -1,4 +1,4 @@
-//! A delta leads to its new file, and is never much larger than that file packed.
+//! A delta reproduces the new file, and is never much larger than that file compressed.
 
 use proptest::prelude::*;
 
@@ -24,7 +24,7 @@ fn leads(old: &[u8], new: &[u8]) {
     }
 }
 
-/// Incompressible against incompressible included.
+/// Holds even if both files are incompressible.
 fn is_no_larger_than_packed(old: &[u8], new: &[u8]) {
     let packed = zstd::bulk::compress(new, 19).unwrap();
     for way in WAYS.iter().filter(|way| way.name != "tree") {

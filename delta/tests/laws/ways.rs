@@ -1,4 +1,4 @@
-//! The ways from an old file to a new one: a patch, made quickly or well, or a delta between two trees.
+//! The three modes under test, behind one interface: fast patch, best patch and tree delta.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -8,14 +8,13 @@ use groundswell_delta::{
     WriteTree, apply, apply_tree, diff, diff_trees, scan,
 };
 
-/// What was written, and whether all was well.
+/// The bytes written and the result.
 type Made = (Vec<u8>, Result<(), ApplyError>);
 
-/// One way to make a delta, and to follow it.
 pub(crate) struct Way {
     pub(crate) name: &'static str,
     pub(crate) make: fn(&[u8], &[u8]) -> Vec<u8>,
-    /// Follows a delta that is to make a file as long as the last one; what was written is there even after an error.
+    /// Takes the old file, the delta and the expected file, which sets the size limit.
     pub(crate) follow: fn(&[u8], &[u8], &[u8]) -> Made,
 }
 
@@ -84,7 +83,6 @@ impl ReadTree for Only {
     }
 }
 
-/// What was written counts before it is finished: nothing may be written past the end.
 struct Writing(Vec<u8>);
 
 impl Write for Writing {

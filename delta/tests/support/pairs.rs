@@ -1,8 +1,7 @@
-//! Pairs of files as updates have them: an executable with a function more, a text with lines changed, blocks moved,
-//! archives, weights.
+//! Generates realistic old and new files: text, moved blocks, executables, archives and weights.
 //!
-//! The one door is [`pair`]. It makes a pair from choices, bytes that a property test, a fuzzer or a plain test
-//! gives: any bytes give a pair, equal bytes the same one, and none at all the smallest.
+//! [`pair`] derives them deterministically from arbitrary *choice* bytes, supplied by a test or fuzzer. Empty input
+//! gives the smallest pair.
 
 #[path = "pairs/executable.rs"]
 mod executable;
@@ -20,10 +19,9 @@ pub(crate) struct Pair {
     pub(crate) new: Vec<u8>,
 }
 
-/// Makes a pair of one kind.
 type Make = fn(&mut Choices<'_>) -> Pair;
 
-/// What a pair may be, by name. The first choice is which.
+/// The generators, by name. The first choice selects one.
 pub(crate) const KINDS: [(&str, Make); 9] = [
     ("text", text),
     ("blocks", blocks),
@@ -36,27 +34,25 @@ pub(crate) const KINDS: [(&str, Make); 9] = [
     ("weights", weights::pair),
 ];
 
-/// Makes a pair.
 pub(crate) fn pair(choices: &[u8]) -> Pair {
     let mut choices = Choices { bytes: choices };
     let (_, make) = KINDS[choices.below(KINDS.len())];
     make(&mut choices)
 }
 
-/// Decisions, taken one after another from bytes; zero when there are none left.
+/// A source of choices. Yields zeros once exhausted.
 pub(crate) struct Choices<'a> {
     bytes: &'a [u8],
 }
 
 impl Choices<'_> {
-    /// Any byte.
     pub(crate) fn byte(&mut self) -> u8 {
         let Some((byte, rest)) = self.bytes.split_first() else { return 0 };
         self.bytes = rest;
         *byte
     }
 
-    /// A number below another one.
+    /// A number in `0..limit`; 0 if `limit` is 0.
     pub(crate) fn below(&mut self, limit: usize) -> usize {
         let number = if limit <= 256 {
             usize::from(self.byte())
@@ -66,7 +62,7 @@ impl Choices<'_> {
         if limit == 0 { 0 } else { number % limit }
     }
 
-    /// Bytes without pattern; which ones is one choice.
+    /// Pseudo-random bytes, seeded by one choice.
     pub(crate) fn noise(&mut self, bytes: usize) -> Vec<u8> {
         let mut state = u32::from(self.byte()).wrapping_mul(0x9e37_79b9) | 1;
         let next = || {
@@ -79,7 +75,7 @@ impl Choices<'_> {
     }
 }
 
-/// A pair that no container holds.
+/// An uncompressed pair.
 fn any_plain(choices: &mut Choices<'_>) -> Pair {
     match choices.below(3) {
         0 => text(choices),
@@ -137,7 +133,7 @@ fn blocks(choices: &mut Choices<'_>) -> Pair {
     Pair { old, new: blocks.concat() }
 }
 
-/// Two files that have nothing to do with each other.
+/// Two unrelated files.
 fn strangers(choices: &mut Choices<'_>) -> Pair {
     let mut some = || {
         let bytes = choices.below(3000);
@@ -146,7 +142,7 @@ fn strangers(choices: &mut Choices<'_>) -> Pair {
     Pair { old: some(), new: some() }
 }
 
-/// A tar of a text, an executable and blocks, packed at another time.
+/// A tar of a text, an executable and blocks, with new timestamps.
 fn archive(choices: &mut Choices<'_>) -> Pair {
     let members = [
         ("src/lib.rs", text(choices)),

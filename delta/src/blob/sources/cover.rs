@@ -1,4 +1,4 @@
-//! The few old files that together have most of a new one.
+//! Greedy set cover: picks the few old files that hold most of a new file's content.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,21 @@ use crate::limits::SOURCES_MAX;
 
 use super::marks::Hit;
 
-/// A further source must have at least this part of the new file that the others have not,
+/// Each source must add at least 1/N of the new file.
 const GAIN_PART: u64 = 64;
-/// and at least so many bytes.
+/// Each source must also add this many bytes, or half of a tiny file.
 const GAIN_BYTES_MIN: u64 = 256;
-/// The file at the same path is taken to have this part more of what it has: samples are not exact.
+/// The file at the same path gets a bonus of 1/N, because sampling is inexact.
 const SAME_PATH_PART: u64 = 16;
 
-/// Old files, the best first, and how many bytes of the new one they are thought to have.
+/// Sources, best first, and the estimated bytes that they cover.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Cover {
     pub(super) sources: Vec<u32>,
     pub(super) bytes: u64,
 }
 
-/// Takes the file that has most, then the one that has most of what is left, and so on.
+/// Repeatedly picks the file that covers the most remaining bytes.
 pub(super) fn cover(
     mut hits: Vec<Hit>,
     bytes: u64,
@@ -41,7 +41,7 @@ pub(super) fn cover(
     cover
 }
 
-/// The file with most bytes, and their number; among equals the one at the same path, then the first.
+/// The file that covers the most bytes, and that count. Ties go to the same path, then the lowest index.
 fn best(hits: &[Hit], same_path: Option<u32>, admits: &dyn Fn(u32) -> bool) -> Option<(u32, u64)> {
     let mut sums = BTreeMap::new();
     for place in hits.iter().flat_map(|hit| &hit.places) {

@@ -1,4 +1,4 @@
-//! Old files whose names are like a new file's, for where content says little.
+//! Finds an old file with a similar name, as a fallback when little content matches.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::super::files::{file, files};
 /// A file is not worth comparing with one more than this many times larger or smaller.
 const SIZE_RATIO_MAX: u64 = 4;
 
-/// The old tree's files by what their names share with their other versions.
+/// The old tree's files, indexed by [`name_keys`].
 pub(super) struct Likeness<'a> {
     tree: &'a Tree,
     by_likeness: BTreeMap<String, Vec<u32>>,
@@ -26,7 +26,7 @@ impl<'a> Likeness<'a> {
         Self { tree, by_likeness }
     }
 
-    /// The file at the same path; else one whose name differs only in its version or place and whose size is near.
+    /// The file at the same path, or else one of similar size whose path differs only in version or directory.
     pub(super) fn find(&self, new: &Entry, same_path: Option<u32>) -> Option<u32> {
         let bytes = |at: u32| file(self.tree, at).map_or(0, |file| file.bytes);
         let same_path = same_path.filter(|at| bytes(*at) > 0);
@@ -45,8 +45,7 @@ fn near(one: u64, other: u64) -> bool {
     small > 0 && large / small < SIZE_RATIO_MAX
 }
 
-/// What a file's name shares with its other versions, the strongest first: the whole path without versions, the name,
-/// the name without versions.
+/// Lookup keys, strongest first: the path without versions, the name, the name without versions.
 fn likenesses(entry: &Entry) -> impl Iterator<Item = String> {
     let name = entry.path.name();
     [
@@ -57,7 +56,7 @@ fn likenesses(entry: &Entry) -> impl Iterator<Item = String> {
     .into_iter()
 }
 
-/// Each stretch of digits and dots that has a digit becomes one `#`: `lib.so.1.12` and `lib.so.2` both `lib.so#`.
+/// Replaces each version number with `#`: `lib.so.1.12` and `lib.so.2` both become `lib.so#`.
 fn without_versions(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;

@@ -1,9 +1,8 @@
-//! Marks of content: names of stretches, of which equal content has equal ones.
+//! Content fingerprints, for finding the old files that share bytes with a new one.
 //!
-//! A chunk is a mark, and costs nothing: trees list them. The other marks are hashes of sixteen bytes, at every place of a
-//! file, of which those are kept that begin with enough zero bits: a sample that depends on content alone. The larger
-//! the file the more zeros, its **level**, so that a file has some two thousand marks at most and the old tree some two
-//! million, whatever their sizes.
+//! Chunk digests are free fingerprints, since trees list them. For finer matches, every 16-byte window is hashed and
+//! hashes with at least **level** leading zero bits are kept, so the sample depends only on content. The level grows
+//! with size, capping a file at about 2,000 fingerprints and the old tree at about 2 million.
 
 use std::io::{self, Read};
 
@@ -16,31 +15,29 @@ use super::super::files::files;
 use super::super::make::DiffError;
 use super::open;
 
-/// Bytes that one mark is made of.
 const WINDOW_BYTES: usize = 16;
-/// About how many marks a file has at most, and all old files together.
+/// Approximate limits per file and for the whole old tree.
 const FILE_MARKS_MAX: u64 = 2048;
 const TREE_MARKS_MAX: u64 = 2 << 20;
-/// Of small files one place in eight is a mark.
+/// Small files are sampled at one position in eight.
 const LEVEL_MIN: u32 = 3;
-/// What more old files have than this says nothing about any of them.
+/// A fingerprint found in more old files than this is ignored.
 const COMMON: usize = 32;
 
-/// A mark of a new file that old files have too.
+/// A fingerprint that a new file shares with old files.
 pub(super) struct Hit {
-    /// For how many bytes it stands, where each old file has a say.
     pub(super) places: Vec<Place>,
 }
 
-/// An old file that has a mark.
+/// An old file that contains a fingerprint.
 #[derive(Clone, Copy)]
 pub(super) struct Place {
     pub(super) entry: u32,
-    /// How many bytes the mark stands for.
+    /// Estimated bytes that the fingerprint represents.
     pub(super) bytes: u64,
 }
 
-/// Names, each with the old files that have it.
+/// Sorted pairs of fingerprint and old entry index.
 struct Places(Vec<(u64, u32)>);
 
 impl Places {
@@ -50,7 +47,7 @@ impl Places {
         Self(places)
     }
 
-    /// The old files that have a mark, if they are few.
+    /// The old files with this fingerprint; empty if it is too common.
     fn of(&self, name: u64) -> impl Iterator<Item = u32> {
         let start = self.0.partition_point(|(other, _)| *other < name);
         let found = self.0.get(start..).unwrap_or_default();
@@ -60,7 +57,6 @@ impl Places {
     }
 }
 
-/// The chunks of the old tree.
 pub(super) struct ChunkMarks(Places);
 
 impl ChunkMarks {
@@ -82,7 +78,6 @@ fn name(chunk: &ChunkRef) -> u64 {
     chunk.digest.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
-/// The marks of the old tree's files.
 pub(super) struct OldMarks {
     places: Places,
     /// Each entry's level.
@@ -90,7 +85,6 @@ pub(super) struct OldMarks {
     level_min: u32,
 }
 
-/// A file's marks, and their level.
 pub(super) struct Marks {
     names: Vec<u64>,
     level: u32,
@@ -127,12 +121,11 @@ impl OldMarks {
     }
 }
 
-/// How many zero bits leave about so many marks of so many bytes.
+/// The number of leading zero bits that keeps about `count` fingerprints of `bytes` bytes.
 fn level(bytes: u64, marks: u64) -> u32 {
     (bytes / marks).checked_ilog2().map_or(0, |level| level + 1)
 }
 
-/// Reads a file's marks.
 pub(super) fn marks_of(files: &impl ReadTree, entry: &Entry, level: u32) -> Result<Marks, DiffError> {
     let mut names = Vec::new();
     read_marks(Reading::new(open(files, entry)?), level, &mut names)
@@ -162,7 +155,7 @@ fn read_marks(mut from: impl Read, level: u32, names: &mut Vec<u64>) -> io::Resu
     }
 }
 
-/// `None` for stretches that repeat the same few bytes, as padding does.
+/// `None` for windows that repeat the same few bytes, as padding does.
 fn hash(window: &[u8; WINDOW_BYTES]) -> Option<u64> {
     let (one, other) = window.split_first_chunk()?;
     let (one, other) = (u64::from_le_bytes(*one), u64::from_le_bytes(*other.first_chunk()?));

@@ -1,8 +1,7 @@
-//! Which old files each new file is made from.
+//! Chooses up to eight old files as the sources of each new file.
 //!
-//! By content: files that share chunks, or else stretches of sixteen bytes, with the new file; the one that shares most,
-//! then the one that shares most of the rest, up to eight. So files are found wherever they were moved, split or
-//! joined. Names decide where content says little. A wrong choice costs bytes, never correctness.
+//! Sources are ranked by shared chunks, or else shared 16-byte windows, which finds moved, split and joined files. File
+//! names are the fallback. A poor choice makes the delta larger, never wrong.
 
 mod cover;
 mod likeness;
@@ -18,22 +17,22 @@ use cover::cover;
 use likeness::Likeness;
 use marks::{ChunkMarks, OldMarks, marks_of};
 
-/// A source of this size may serve a new file however small that is.
+/// Sources up to this size are allowed for any new file.
 const SOURCE_BYTES_SMALL: u64 = 8 << 20;
-/// A larger source serves only new files of at least so small a part of it: it is to be worth its reading.
+/// A larger source is worth reading only if it is at most this many times the new file's size.
 const SOURCE_RATIO_MAX: u64 = 64;
-/// A new file that shares at least this part of its bytes in whole chunks needs no closer look.
+/// Skip sampling if shared chunks cover at least 1/N of the new file.
 const CHUNKS_PART: u64 = 2;
-/// Where content explains less than this part of a new file, a file of like name is a source too.
+/// Add a similarly named file if content covers less than 1/N of the new file.
 const NAMED_PART: u64 = 8;
 
-/// A new file that no old file equals, and the old files that it is made from.
+/// A new or changed file and its sources.
 pub(super) struct Choice<'a> {
     pub(super) new: File<'a>,
     pub(super) sources: Vec<File<'a>>,
 }
 
-/// Chooses for every new file that is not empty and that no old file equals, in the new tree's order.
+/// Chooses sources for every non-empty file with new content, in tree order.
 pub(super) fn choose<'a>(
     old: &'a Tree,
     old_files: &impl ReadTree,
@@ -76,7 +75,7 @@ fn may_serve(old: u64, new: u64) -> bool {
     old > 0 && worth
 }
 
-/// The best sources that fit in one window of a patch together, the best first; the best one in any case.
+/// The leading sources that fit in one patch window. The first is always included.
 fn in_one_window<'a>(old: &'a Tree, sources: &[u32]) -> Vec<File<'a>> {
     let first = sources.first().and_then(|at| file(old, *at)).map_or(0, |best| best.bytes);
     let mut room = SOURCES_BYTES_MAX.max(first);
@@ -87,7 +86,7 @@ fn in_one_window<'a>(old: &'a Tree, sources: &[u32]) -> Vec<File<'a>> {
     fitting.collect()
 }
 
-/// Opens a file to look at its content, which is verified only when it is used.
+/// Opens a file for sampling. It is verified later, if it is used.
 fn open(files: &impl ReadTree, entry: &Entry) -> Result<impl ReadAt, DiffError> {
     files.open(&entry.path).map_err(|error| DiffError::Read { file: entry.path.clone(), error })
 }

@@ -1,9 +1,9 @@
-//! Executables small enough for a test: ELF files of 64 bits whose code calls, jumps and points, with tables, relocations
-//! and symbols, linked anew after a change.
+//! Generates small 64-bit ELF files with calls, jumps, pointers, tables, relocations and symbols, relinked after a
+//! change.
 
 use super::{Choices, Pair};
 
-/// The smallest program that has all kinds of references; its functions and strings are known by number.
+/// A minimal program with every kind of reference. Functions and strings have numeric ids.
 #[derive(Clone)]
 struct Program {
     machine: Machine,
@@ -92,7 +92,7 @@ const NAMES: &[u8] = b"\0.text\0.rodata\0.data.rel.ro\0.rela.dyn\0.symtab\0.shst
 
 struct Linker<'a> {
     program: &'a Program,
-    /// Where in memory each function and string is.
+    /// Id and address of each function and string.
     functions: Vec<(usize, usize)>,
     strings: Vec<(usize, usize)>,
     out: Vec<u8>,
@@ -168,7 +168,7 @@ impl<'a> Linker<'a> {
         code
     }
 
-    /// The strings, and a jump table: how far each function is from it.
+    /// The strings, then a jump table of relative function offsets.
     fn constants(&self) -> Vec<u8> {
         let mut constants = Vec::new();
         for (_, string) in &self.program.strings {

@@ -1,4 +1,4 @@
-//! WebAssembly modules: functions that call each other and load from memory, with data, before and after a change.
+//! Generates two versions of a WebAssembly module with calls, loads and a data section.
 
 use super::{Choices, Pair};
 

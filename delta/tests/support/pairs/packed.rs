@@ -1,4 +1,4 @@
-//! Containers around other bytes: gzip, zip, tar.
+//! Wraps test data in gzip, zip and tar containers.
 
 use std::io::Write;
 
@@ -7,7 +7,7 @@ use flate2::{Compression, Crc};
 
 use super::Pair;
 
-/// The same compressor around both.
+/// Compresses both files with the same settings.
 pub(crate) fn gzip(inside: &Pair) -> Pair {
     let pack = |plain: &[u8]| {
         let mut packer = GzEncoder::new(Vec::new(), Compression::new(6));
@@ -17,7 +17,7 @@ pub(crate) fn gzip(inside: &Pair) -> Pair {
     Pair { old: pack(&inside.old), new: pack(&inside.new) }
 }
 
-/// A zip with one packed member and one that is stored.
+/// A zip with one deflated and one stored member.
 pub(crate) fn zip(packed: &Pair, stored: &Pair) -> Pair {
     Pair { old: zip_of(&packed.old, &stored.old), new: zip_of(&packed.new, &stored.new) }
 }
@@ -51,7 +51,7 @@ fn zip_of(packed: &[u8], stored: &[u8]) -> Vec<u8> {
     zip
 }
 
-/// What both headers of a zip's member say: method, time, checksum, sizes.
+/// The fields shared by the local and central headers: method, time, checksum, sizes.
 fn about(method: u16, plain: &[u8], packed_bytes: usize) -> Vec<u8> {
     let mut crc = Crc::new();
     crc.update(plain);

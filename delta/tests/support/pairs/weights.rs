@@ -1,4 +1,4 @@
-//! Weights of a model in a safetensors file, trained a little further.
+//! Generates a safetensors file before and after a little more training.
 
 use super::{Choices, Pair};
 
