@@ -1,5 +1,6 @@
-//! `cargo bench -p groundswell-tests --bench agreement -- --agents 30 --rollouts 10 --seeds 40`: the same rollouts by
-//! real agents and by the simulator, and the table of how far they are apart.
+//! Runs the same rollouts on real agents and in the simulator, and prints a comparison table.
+//!
+//! `cargo bench -p groundswell-tests --bench agreement -- --agents 30 --rollouts 10 --seeds 40`
 
 use groundswell_tests::agreement::table::{Side, quantile, table};
 use groundswell_tests::agreement::{real, simulated};
@@ -12,13 +13,13 @@ fn main() {
     }
     let number = |name: &str, usual: usize| {
         let value = words.iter().position(|word| word == name).and_then(|place| words.get(place + 1));
-        value.map_or(usual, |value| value.parse().unwrap_or_else(|_| panic!("{name} wants a number")))
+        value.map_or(usual, |value| value.parse().unwrap_or_else(|_| panic!("{name} needs a number")))
     };
     let (agents, rollouts, seeds) = (number("--agents", 30), number("--rollouts", 10), number("--seeds", 40));
     let nodes = u32::try_from(agents).expect("a number of agents");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let measured = match rollouts {
-        // The simulator alone, while its numbers are looked for.
+        // Simulator only, for calibrating its parameters.
         0 => real::Measured::nothing(nodes),
         _ => runtime.block_on(real::measure(agents, rollouts, |line| eprintln!("{line}"))),
     };

@@ -8,10 +8,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
-/// Where it is; built at the first call, if need be.
-///
-/// # Panics
-/// When it cannot be built.
+/// The binary's path. Builds it on the first call if needed, and panics if that fails.
 pub fn swell() -> &'static Path {
     static SWELL: OnceLock<PathBuf> = OnceLock::new();
     SWELL.get_or_init(|| {
@@ -26,7 +23,7 @@ pub fn swell() -> &'static Path {
 
 /// Test executables are in `PROFILE/deps`, binaries in `PROFILE`.
 fn beside_the_tests() -> PathBuf {
-    let test = std::env::current_exe().expect("the kernel tells the path of this process");
+    let test = std::env::current_exe().expect("the test executable's path");
     let profile = test.ancestors().nth(2).expect("test executables lie in target/PROFILE/deps");
     profile.join("swell")
 }
@@ -38,7 +35,7 @@ fn is_older_than_its_sources(binary: &Path) -> bool {
             .map(|part| workspace().join(part).join("src"))
             .to_vec();
     while let Some(directory) = pending.pop() {
-        for entry in std::fs::read_dir(directory).expect("the sources are here").flatten() {
+        for entry in std::fs::read_dir(directory).expect("a readable source directory").flatten() {
             let meta = entry.metadata().expect("an entry that was just listed");
             if meta.is_dir() {
                 pending.push(entry.path());
@@ -64,13 +61,10 @@ fn build() {
     if !cfg!(debug_assertions) {
         command.arg("--release");
     }
-    assert!(command.status().expect("cargo is here").success(), "cargo could not build swell");
+    assert!(command.status().expect("cargo starts").success(), "cargo could not build swell");
 }
 
-/// The root of the workspace.
-///
-/// # Panics
-/// Never where cargo runs the tests.
+/// The workspace root.
 pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this package lies in the workspace")
 }

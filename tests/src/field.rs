@@ -1,4 +1,5 @@
-//! A fleet under test: agents that are real processes, and how to ask what became of a release.
+//! A cluster of real agent processes on loopback, with helpers to publish releases and wait for the outcome. The
+//! helpers panic on failure or timeout.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -30,27 +31,22 @@ use crate::turn::Turn;
 
 /// The component that all machines have.
 pub const COMPONENT: &str = "files";
-/// How long anything may take: far beyond what it does take, even where other tests run.
+/// Generous, because other tests run concurrently.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Bytes of a tree's payload.
 pub const PAYLOAD_BYTES: usize = 256 * 1024;
 
-/// A fleet, of which every agent records itself. At its end every recording is played again. The order of its fields
-/// is the order of their end: agents, files, turn.
+/// A fleet whose agents write recordings, which are replayed and checked on drop. Field order is drop order: agents,
+/// then files, then the permit.
 pub struct Field {
-    /// The agents.
     pub fleet: Fleet,
     place: TempDir,
     _turn: Turn,
 }
 
 impl Field {
-    /// A fleet of `nodes` machines that are not started yet.
-    ///
-    /// # Panics
-    /// When the disk or the network refuses.
+    /// Creates `nodes` machines without starting their agents.
     pub fn found(nodes: usize) -> Self {
         let turn = Turn::take();
         let place = tempfile::Builder::new().prefix("gsw-").tempdir().expect("a directory");
@@ -60,10 +56,7 @@ impl Field {
         Self { fleet, place, _turn: turn }
     }
 
-    /// A fleet of `nodes` agents that run, know each other and sign.
-    ///
-    /// # Panics
-    /// When they do not.
+    /// Starts `nodes` agents and waits until they are ready.
     pub async fn start(nodes: usize) -> Self {
         let mut field = Self::found(nodes);
         field.fleet.start_all().expect("agents");
@@ -71,35 +64,31 @@ impl Field {
         field
     }
 
-    /// Waits until all agents run, know each other and sign.
-    ///
-    /// # Panics
-    /// When they do not.
+    /// Waits until all agents are running, linked and able to sign.
     pub async fn ready(&mut self) {
         self.fleet.until_ready(PATIENCE, |_| {}).await.expect("agents that are ready");
     }
 
-    /// Where its files are.
+    /// The cluster's temporary directory.
     pub fn path(&self) -> &Path {
         self.place.path()
     }
 
-    /// The places of all machines.
+    /// The indices of all machines.
     pub fn everybody(&self) -> Vec<usize> {
         (0..self.fleet.machines().len()).collect()
     }
 
-    /// The agent at `place`, as it can be asked.
     pub fn client(&self, place: usize) -> Client {
         self.fleet.client(place)
     }
 
-    /// What the release `version` would be: its tree on disk, with the usual plan.
+    /// Writes the tree of `version` and returns a draft release with the default test plan.
     pub fn draft(&self, version: &str, sequence: u64) -> Draft {
         self.draft_of(version, sequence, PAYLOAD_BYTES)
     }
 
-    /// The same with a payload of so many bytes.
+    /// Like `draft`, with a payload of `bytes` bytes.
     pub fn draft_of(&self, version: &str, sequence: u64, bytes: usize) -> Draft {
         let tree = self.path().join("trees").join(version);
         trees::write(&tree, version, bytes);
@@ -117,18 +106,12 @@ impl Field {
     }
 
     /// Builds and signs a release.
-    ///
-    /// # Panics
-    /// When that fails.
     pub async fn build(&self, draft: Draft) -> ReleaseDirectory {
         let fleet = self.fleet.directory().clone();
         blocking(move || build_and_sign(&fleet, &draft)).await.expect("a release")
     }
 
-    /// Builds, signs and publishes a release of the usual tree with this plan.
-    ///
-    /// # Panics
-    /// When that fails.
+    /// Builds, signs and publishes a release of the default tree, with deltas from `from`.
     pub async fn release(
         &self,
         version: &str,
@@ -144,42 +127,32 @@ impl Field {
         release
     }
 
-    /// Hands a release to the agent at `place`.
-    ///
-    /// # Panics
-    /// When it is refused.
     pub async fn publish(&self, release: &ReleaseDirectory, place: usize) {
         hand_over(release, &self.client(place)).await.expect("an agent that takes the release");
     }
 
-    /// What the agent at `place` says; `None` if it does not answer.
+    /// `None` if the agent does not answer.
     pub async fn status(&self, place: usize) -> Option<AgentStatus> {
         self.client(place).status().await.ok()
     }
 
-    /// What the agent at `place` says of a rollout.
+    /// `None` if the agent does not answer or does not know the rollout.
     pub async fn rollout(&self, place: usize, rollout: RolloutId) -> Option<RolloutStatus> {
         self.status(place).await?.node.rollouts.into_iter().find(|known| known.rollout == rollout)
     }
 
-    /// The version in the active slot at `place`, as the files say; checked to be whole.
-    ///
-    /// # Panics
-    /// When the slot is not what it says it is.
+    /// Reads the version in a machine's active slot from disk. Panics if the payload does not match it.
     pub fn active(&self, place: usize) -> Option<String> {
         let component = self.fleet.machines()[place].data().join("components").join(COMPONENT);
-        // Where the link leads is read once: what is behind it must not change while it is looked at.
+        // Resolve the link once, so that both files come from the same slot.
         let slot: PathBuf = component.join(std::fs::read_link(component.join("active")).ok()?);
-        let version = std::fs::read_to_string(slot.join(VERSION_FILE)).expect("a slot says its version");
+        let version = std::fs::read_to_string(slot.join(VERSION_FILE)).expect("a slot has a version file");
         let payload = std::fs::read(slot.join(PAYLOAD_FILE)).expect("a slot has its payload");
         assert!(payload == trees::payload(&version, payload.len()), "the slot of {version} is damaged");
         Some(version)
     }
 
-    /// The places of all machines in the order in which a release goes to them.
-    ///
-    /// # Panics
-    /// When the release is not of this fleet.
+    /// Machine indices, sorted by their rank in the rollout.
     pub fn line(&self, release: &ReleaseDirectory) -> Vec<usize> {
         let bundle = self.fleet.directory().read_bundle().expect("a bundle");
         let census = bundle.census().expect("a census");
@@ -187,10 +160,7 @@ impl Field {
         roster.members.iter().map(|node| self.fleet.place_of(node).expect("a machine")).collect()
     }
 
-    /// Waits until the agents at `places` have confirmed `version`, and its files are in their active slots.
-    ///
-    /// # Panics
-    /// When that takes too long.
+    /// Waits until the given agents have confirmed `version` and have its files in their active slots.
     pub async fn confirmed(&self, version: &str, places: &[usize]) {
         self.until(&format!("{version} is confirmed on {places:?}"), async || {
             for place in places {
@@ -208,10 +178,7 @@ impl Field {
         .await;
     }
 
-    /// Waits until everybody knows that a release was stopped, and runs `version`.
-    ///
-    /// # Panics
-    /// When that takes too long.
+    /// Waits until every agent reports `release` as stopped and runs `version`.
     pub async fn stopped(&self, release: &ReleaseDirectory, version: &str) {
         let what =
             format!("everybody knows that {} was stopped, and runs {version}", release.manifest().version);
@@ -229,31 +196,25 @@ impl Field {
         .await;
     }
 
-    /// Waits for `condition`.
-    ///
-    /// # Panics
-    /// When that takes too long: with what all agents say.
+    /// Polls `condition`. On timeout, panics with every agent's status.
     pub async fn until(&self, what: &str, condition: impl AsyncFn() -> bool) {
         let deadline = Instant::now() + PATIENCE;
         while !condition().await {
-            assert!(Instant::now() < deadline, "in vain: {what}\n{}", self.describe().await);
+            assert!(Instant::now() < deadline, "timed out: {what}\n{}", self.describe().await);
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Sees that `condition` holds, and goes on to hold for `time`.
-    ///
-    /// # Panics
-    /// When it does not.
+    /// Asserts that `condition` holds for all of `time`.
     pub async fn throughout(&self, time: Duration, what: &str, condition: impl AsyncFn() -> bool) {
         let end = Instant::now() + time;
         while Instant::now() < end {
-            assert!(condition().await, "not any more: {what}\n{}", self.describe().await);
+            assert!(condition().await, "no longer true: {what}\n{}", self.describe().await);
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Listens for the first of the agents to reach `stage` in a rollout that may still have to be published.
+    /// Yields each agent's index as it reaches `stage`. May be called before the release is published.
     pub fn first_to_reach(&self, rollout: RolloutId, stage: Stage) -> mpsc::Receiver<usize> {
         let (found, first) = mpsc::channel(self.fleet.machines().len());
         for place in self.everybody() {
@@ -265,7 +226,7 @@ impl Field {
                         && let Event::Stage { rollout: of, to, .. } = line.event
                         && (of, to) == (rollout, stage)
                     {
-                        // Only the first is waited for.
+                        // The receiver may be dropped after the first message.
                         let _ = found.send(place).await;
                         return;
                     }
@@ -275,10 +236,7 @@ impl Field {
         first
     }
 
-    /// Enrols a new machine, tells the agent at 0 of it, and starts its agent. Returns its place.
-    ///
-    /// # Panics
-    /// When that fails.
+    /// Enrols a new machine, submits the census to agent 0, and starts the new agent. Returns its index.
     pub async fn join(&mut self, name: &str) -> usize {
         let machine = Machine::new(self.path(), name).expect("a machine");
         let directory = self.fleet.directory().clone();
@@ -291,10 +249,7 @@ impl Field {
         self.place_and_start(machine)
     }
 
-    /// Adds a machine that nobody enrolled, and starts its agent. Returns its place.
-    ///
-    /// # Panics
-    /// When that fails.
+    /// Adds and starts a machine without enrolling it. Returns its index.
     pub fn intrude(&mut self, name: &str) -> usize {
         let machine = Machine::new(self.path(), name).expect("a machine");
         self.place_and_start(machine)
@@ -310,7 +265,7 @@ impl Field {
         place
     }
 
-    /// What all agents say, for a test that failed.
+    /// Every agent's status, for failure messages.
     async fn describe(&self) -> String {
         let mut text = String::new();
         for place in self.everybody() {
@@ -347,9 +302,9 @@ impl Drop for Field {
     fn drop(&mut self) {
         self.fleet.end();
         let played = replay_all(self.fleet.machines());
-        // A test that failed has said enough.
+        // Avoid a double panic.
         if !std::thread::panicking() {
-            played.expect("every recording has the same effects when it is played again");
+            played.expect("every recording replays identically");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reading the workspace's own source, for the tests of its shape.
+//! Reads the workspace's sources, manifests and docs for the checks in `tests/house.rs`.
 
 use std::path::{Path, PathBuf};
 
@@ -9,19 +9,17 @@ use crate::binary::workspace;
 /// The workspace's packages, by folder.
 pub const PACKAGES: [&str; 5] = ["protocol", "delta", "agent", "simulator", "tests"];
 
-/// A source file.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// Its path, from the workspace's root.
+    /// Relative to the workspace root.
     pub path: PathBuf,
-    /// Its text.
     pub text: String,
-    /// Whether all of it is for tests.
+    /// Whether the entire file is test code.
     pub is_test: bool,
 }
 
 impl Source {
-    /// The lines that are neither comments nor of the test module at the file's end.
+    /// Numbered lines, excluding comments and the trailing test module.
     pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
         let lines = (1..).zip(self.text.lines());
         lines
@@ -29,7 +27,7 @@ impl Source {
             .filter(|(_, line)| !line.trim_start().starts_with("//"))
     }
 
-    /// The modules that it declares: line, name, and whether only tests see them.
+    /// Declared modules as (line, name, is test-only).
     pub fn modules(&self) -> Vec<(usize, &str, bool)> {
         let mut modules = Vec::new();
         let mut before = "";
@@ -47,29 +45,27 @@ impl Source {
     }
 }
 
-/// A page for people.
+/// A Markdown file.
 #[derive(Clone, Debug)]
 pub struct Page {
-    /// Where it lies.
     pub path: PathBuf,
     text: String,
 }
 
-/// A link from a page to another place of the project.
+/// A Markdown link within the repository.
 #[derive(Clone, Debug)]
 pub struct Link<'a> {
-    /// The line that it stands on.
     pub line: usize,
-    /// As it is written.
+    /// The link destination, verbatim.
     pub written: &'a str,
-    /// The file or folder that it names.
+    /// The resolved file or folder.
     pub target: PathBuf,
-    /// The heading there, as links name headings; empty for none.
+    /// The anchor after `#`; empty if there is none.
     pub heading: &'a str,
 }
 
 impl Page {
-    /// Its links, but for those that leave the project.
+    /// All links except external URLs.
     pub fn links(&self) -> Vec<Link<'_>> {
         let mut links = Vec::new();
         for (line, text) in (1..).zip(self.text.lines()) {
@@ -84,7 +80,7 @@ impl Page {
         links
     }
 
-    /// Whether links can name one of its headings so: in small letters, with hyphens for spaces.
+    /// Whether a heading has the anchor `name` (lower case, hyphens for spaces).
     pub fn has_heading(&self, name: &str) -> bool {
         let headings = self.text.lines().filter(|line| line.starts_with('#'));
         headings.map(|line| line.trim_start_matches('#').trim()).any(|heading| {
@@ -94,10 +90,7 @@ impl Page {
     }
 }
 
-/// The pages in the workspace's root and in `docs`.
-///
-/// # Panics
-/// When they cannot be read.
+/// The Markdown files in the workspace root, `docs` and `docs/measured`.
 pub fn pages() -> Vec<Page> {
     let folders = ["", "docs", "docs/measured"].map(|folder| workspace().join(folder));
     let entries =
@@ -111,10 +104,7 @@ pub fn pages() -> Vec<Page> {
     paths.map(read).collect()
 }
 
-/// All Rust files below `folder` of the workspace.
-///
-/// # Panics
-/// When they cannot be read.
+/// All Rust files under `folder`, which is relative to the workspace root.
 pub fn sources(folder: &str) -> Vec<Source> {
     let mut found = Vec::new();
     let mut pending = vec![workspace().join(folder)];
@@ -122,7 +112,7 @@ pub fn sources(folder: &str) -> Vec<Source> {
         for entry in std::fs::read_dir(&directory).expect("a folder of the workspace").flatten() {
             let path = entry.path();
             if path.is_dir() {
-                // What was built is nobody's source.
+                // Skip build output.
                 if !path.ends_with("target") {
                     pending.push(path);
                 }
@@ -139,7 +129,7 @@ pub fn sources(folder: &str) -> Vec<Source> {
     found
 }
 
-/// A module that only tests see is for tests, and so is everything below it.
+/// Marks `#[cfg(test)]` modules and their descendants as test code.
 fn mark_tests(sources: &mut [Source]) {
     let declared = |source: &Source| -> Vec<PathBuf> {
         let modules = source.modules();
@@ -155,10 +145,7 @@ fn mark_tests(sources: &mut [Source]) {
     }
 }
 
-/// The names of the workspace's packages that `package` depends on, in a section of its Cargo.toml.
-///
-/// # Panics
-/// When there is no such package.
+/// The workspace crates listed in one section of `package`'s Cargo.toml, without the `groundswell-` prefix.
 pub fn siblings(package: &str, section: &str) -> Vec<String> {
     let manifest = workspace().join(package).join("Cargo.toml");
     let text = std::fs::read_to_string(&manifest).expect("a package's Cargo.toml");
@@ -170,7 +157,7 @@ pub fn siblings(package: &str, section: &str) -> Vec<String> {
 /// The sections of a Cargo.toml that make one package depend on another.
 pub const SECTIONS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
 
-/// Where the module `name`, declared in the file at `parent`, lies.
+/// The file of module `name`, which is declared in the file `parent`.
 pub fn module_file(parent: &Path, name: &str) -> Option<PathBuf> {
     let stem = parent.file_stem()?.to_str()?;
     let directory = match stem {

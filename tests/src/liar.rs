@@ -1,5 +1,4 @@
-//! A member of the fleet that lies about bytes: it claims to hold every blob of a release, serves the true
-//! outlines, and damages each piece.
+//! A faulty fleet member: it claims every blob of a release and serves correct piece hashes, but corrupts each piece.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use groundswell_release::directory::ReleaseDirectory;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 
-/// The liar. Dropped, it is gone.
+/// Stops serving when dropped.
 pub struct Liar {
     _link: Link,
     tasks: Vec<JoinHandle<()>>,
@@ -30,10 +29,7 @@ pub struct Liar {
 type Blobs = Arc<BTreeMap<Digest, Vec<u8>>>;
 
 impl Liar {
-    /// Takes the place of `machine`'s agent, which must not run, among `members`.
-    ///
-    /// # Panics
-    /// When it cannot listen, or the release is not whole.
+    /// Starts with `machine`'s key and address. That machine's own agent must not be running.
     pub async fn pose(
         machine: &mut Machine,
         members: &[NodeId],
@@ -54,7 +50,7 @@ impl Liar {
         link.admit(members.iter().copied().collect());
         let blobs: BTreeMap<Digest, Vec<u8>> = release
             .blobs()
-            .expect("a whole release")
+            .expect("a complete release")
             .into_iter()
             .map(|blob| (blob.digest, std::fs::read(release.blob_path(&blob.digest)).expect("a blob")))
             .collect();
@@ -72,10 +68,7 @@ impl Liar {
         Self { _link: link, tasks, served }
     }
 
-    /// Tells the fleet, through the agent behind `client`, that `machine` holds the whole release.
-    ///
-    /// # Panics
-    /// When the agent refuses the vote.
+    /// Submits a `Staged` vote through `client`, so that the fleet treats `machine` as a holder of the release.
     pub async fn claim(&self, machine: &Machine, client: &Client, release: &ReleaseDirectory) {
         let vote = Vote {
             rollout: release.rollout(),

@@ -1,11 +1,10 @@
-//! End to end: what the tests of real agent processes share.
+//! Shared support for the end-to-end tests.
 //!
-//! A [`field::Field`] is a fleet on loopback in a directory of its own, of agents that are the `swell` binary
-//! of this workspace. Tests publish releases to it, kill its agents and feed them bad input; they learn what
-//! came of it as people would, from the control API, and from the files in the slots. Nothing here, and
-//! nothing that it started, outlives its test.
+//! A [`cluster::Cluster`] runs this workspace's `swell` binary as a fleet on loopback, in a temporary directory. Tests
+//! publish releases, kill agents and send bad input, then check the control API and the files in the slots. No process
+//! or file outlives its test.
 //!
-//! The tests are in `tests/e2e` (processes) and `tests/house.rs` (the shape of the source).
+//! The tests are in `tests/e2e` (agent processes) and `tests/house.rs` (source layout).
 
 pub mod agreement;
 pub mod binary;

@@ -1,4 +1,4 @@
-//! What agents recorded, played through the core again.
+//! Finds agents' recordings and replays them through the protocol core.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Recipe;
 use groundswell_protocol::recording::{Effect, replay};
 
-/// The recordings of a machine's agents, the oldest first.
+/// A machine's recording files, oldest first.
 pub fn of(machine: &Machine) -> Vec<PathBuf> {
     let Ok(listed) = std::fs::read_dir(machine.recordings()) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = listed.filter_map(|entry| Some(entry.ok()?.path())).collect();
@@ -15,10 +15,7 @@ pub fn of(machine: &Machine) -> Vec<PathBuf> {
     paths
 }
 
-/// How a machine's agents were told to come to a release, each time. They may be running.
-///
-/// # Panics
-/// When a recording cannot be read.
+/// The recipe of every fetch that a machine started for `rollout`. Its agent may still be running.
 pub fn recipes(machine: &Machine, rollout: RolloutId) -> Vec<Recipe> {
     let mut recipes = Vec::new();
     for path in of(machine) {
@@ -37,10 +34,7 @@ pub fn recipes(machine: &Machine, rollout: RolloutId) -> Vec<Recipe> {
     recipes
 }
 
-/// Plays every recording of these machines.
-///
-/// # Errors
-/// The first that cannot be read or has other effects now, in words.
+/// Replays all recordings of these machines. Fails on the first that is unreadable or replays differently.
 pub fn replay_all(machines: &[Machine]) -> Result<(), String> {
     let (mut recordings, mut inputs, mut effects, mut signatures, mut bytes) = (0, 0, 0, 0, 0);
     for machine in machines {
@@ -59,7 +53,7 @@ pub fn replay_all(machines: &[Machine]) -> Result<(), String> {
         }
     }
     println!(
-        "{recordings} recordings of {bytes} bytes played again: {inputs} inputs, {effects} effects, {signatures} signatures, all the same"
+        "{recordings} recordings of {bytes} bytes replayed: {inputs} inputs, {effects} effects, {signatures} signatures, all the same"
     );
     Ok(())
 }

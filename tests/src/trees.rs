@@ -1,28 +1,24 @@
-//! What the tests release: a version's name, a payload that compresses no further, and plans that take seconds.
+//! Test release contents: a version file, an incompressible payload, and a plan that takes seconds.
 
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
-/// The file that says which version a tree is.
+/// Contains the tree's version string.
 pub const VERSION_FILE: &str = "version.txt";
-/// The file with the payload.
 pub const PAYLOAD_FILE: &str = "bin/payload";
-/// The file that makes the health rule fail.
+/// The health probe fails if this file exists.
 pub const BAD_FILE: &str = "bad";
 
-/// Writes the tree of `version` with a payload of `bytes`, of which the first quarter is the version's own.
-///
-/// # Panics
-/// When the disk refuses.
+/// Writes the tree of `version` with a payload of `bytes` bytes.
 pub fn write(tree: &Path, version: &str, bytes: usize) {
     std::fs::create_dir_all(tree.join("bin")).expect("a directory for the tree");
     std::fs::write(tree.join(VERSION_FILE), version).expect("the version's file");
     std::fs::write(tree.join(PAYLOAD_FILE), payload(version, bytes)).expect("the payload");
 }
 
-/// The payload of `version`.
+/// The first quarter is specific to `version`; the rest is the same in all versions.
 pub fn payload(version: &str, bytes: usize) -> Vec<u8> {
     let mut payload = noise(version.bytes().fold(7, |sum, byte| sum * 31 + u64::from(byte)), bytes / 4);
     payload.extend(noise(1, bytes - bytes / 4));
@@ -43,7 +39,7 @@ fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     noise
 }
 
-/// All files below a folder, with their sizes. What goes while it is looked at is left out.
+/// All files under a folder, with their sizes. Skips files that vanish during the walk.
 pub fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
     let (mut found, mut pending) = (Vec::new(), vec![folder.to_owned()]);
     while let Some(folder) = pending.pop() {
@@ -58,7 +54,7 @@ pub fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
     found
 }
 
-/// One canary, then everybody; a second of trial; healthy is a tree without [`BAD_FILE`].
+/// One canary, then all nodes, with a one-second trial. A tree is healthy unless it contains [`BAD_FILE`].
 pub fn plan() -> Plan {
     let command = ["/bin/sh", "-c", "test ! -e bad"].map(str::to_owned).to_vec();
     let probe = Probe {

@@ -1,19 +1,19 @@
-//! Taking turns: a few fleets at a time, however many tests run at once.
+//! A semaphore that limits how many test fleets run concurrently.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// Fleets at once. Timers of the protocol mean something only while its processes get to run.
+/// More fleets would starve the agents of CPU time and trigger protocol timeouts.
 const FLEETS_MAX: usize = 2;
 
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static ENDED: Condvar = Condvar::new();
 
-/// The right to run a fleet; given back when dropped.
+/// Permission to run a fleet; released on drop.
 #[derive(Debug)]
 pub struct Turn(());
 
 impl Turn {
-    /// Waits for a turn. Blocks.
+    /// Blocks until a permit is available.
     pub fn take() -> Self {
         let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let free = ENDED.wait_while(running, |running| *running >= FLEETS_MAX);

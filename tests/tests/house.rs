@@ -1,10 +1,9 @@
-//! The shape of the house: which crate may know which, what the core may not know, and what reviewers tire of.
+//! Checks on the source tree: crate dependencies, purity of the core, file length, module headers and doc links.
 
 use groundswell_tests::house::{PACKAGES, SECTIONS, module_file, pages, siblings, sources};
 
-/// Lines of one file.
 const FILE_LINES_MAX: usize = 600;
-/// What the core must not know: clocks, chance, threads, disks, networks, and maps whose order is chance.
+/// The core must be deterministic: no clocks, randomness, threads, I/O or randomly ordered maps.
 const FORBIDDEN_IN_PROTOCOL: [&str; 17] = [
     "std::time",
     "std::thread",
@@ -24,7 +23,7 @@ const FORBIDDEN_IN_PROTOCOL: [&str; 17] = [
     "getrandom",
     "println!",
 ];
-/// What is left behind while something is being made.
+/// Markers of unfinished work.
 const LEFTOVERS: [&str; 4] = ["todo!(", "unimplemented!(", "dbg!(", "#[allow(dead_code)]"];
 
 fn check(problems: &[String]) {
@@ -99,7 +98,7 @@ fn every_room_says_what_it_is() {
             let room = module_file(&source.path, name);
             let room = room.and_then(|path| all.iter().find(|source| source.path == path));
             if room.is_some_and(|room| !room.is_test && !room.text.starts_with("//!")) {
-                problems.push(format!("{}:{number}: `{name}` says nothing", source.path.display()));
+                problems.push(format!("{}:{number}: `{name}` has no header", source.path.display()));
             }
         }
     }

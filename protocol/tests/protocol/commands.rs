@@ -1,4 +1,4 @@
-//! What operators order, and what two signers of one sequence get.
+//! Operator commands, duplicate sequence numbers, and the jury's quorum and leader.
 
 use std::sync::Arc;
 
@@ -89,7 +89,7 @@ fn commands_are_bounded_and_need_the_operator() {
     assert_eq!(fleet.submit(0, unknown), Verdict::Refused(Refusal::MissingParent));
 }
 
-/// P15: the same end whatever the order in which two operators' words arrive.
+/// The outcome does not depend on the order in which commands arrive.
 #[test]
 fn commands_in_any_order_end_the_same_and_the_safer_wins() {
     let orders =
@@ -131,7 +131,7 @@ fn two_releases_of_one_sequence_are_both_stopped_and_the_next_goes_on() {
     assert!(fleet.run_until(MINUTE, |f| f.all_at(next, Stage::Confirmed)));
 }
 
-/// S8 and R9: a twin that comes later, even after the first was put away, finds the place taken.
+/// S8: a late duplicate still conflicts, even after the first release was retired.
 #[test]
 fn a_late_twin_stops_what_is_under_way() {
     let mut fleet = ready(5);
@@ -156,16 +156,15 @@ fn a_late_twin_stops_what_is_under_way() {
     fleet.start_all();
     fleet.advance(MINUTE);
     for rollout in fleet.status(0).rollouts {
-        assert_eq!(rollout.ending, Some(Ending::Stopped), "a stop is never unsaid");
+        assert_eq!(rollout.ending, Some(Ending::Stopped), "a stop is permanent");
     }
 }
 
-/// P3 and S4: what fewer than a quorum of jurors say opens nothing, however high, and the binding of a
-/// juror that opened is for ever.
+/// S4: fewer ballots than a quorum open nothing, whatever their values. Ballots that cause an opening are persisted.
 #[test]
 fn ballots_below_the_quorum_open_nothing() {
     let mut fleet = ready(7);
-    // Only one node's agent runs: what the others say is made up here.
+    // Only node 0 runs; the test signs the other nodes' ballots.
     for node in 1..7 {
         fleet.crash(node);
     }
@@ -182,13 +181,13 @@ fn ballots_below_the_quorum_open_nothing() {
     let juror = papers.nodes[5].public();
     let ballot = papers.by(5, Statement::Ballot(Ballot { rollout, juror, say: Say::Open(1) }));
     fleet.input(0, Input::Received { from: juror, via: Via::Gossip, frame: &gossip(&ballot) });
-    assert_eq!(fleet.rollout(0, rollout).unwrap().open, 1, "the quorum's lowest");
+    assert_eq!(fleet.rollout(0, rollout).unwrap().open, 1, "the lowest value in the quorum counts");
     let kept = fleet.machines[0].disk.durable.len();
     fleet.advance(Span::seconds(1));
     assert!(fleet.machines[0].disk.durable.len() >= kept + 5, "the ballots behind an opening are kept");
 }
 
-/// H40: a juror's pace is not the pace of others' disks.
+/// One juror must not be able to drive up other nodes' disk writes.
 #[test]
 fn a_flood_of_ballots_neither_writes_nor_is_relayed_at_its_pace() {
     let mut fleet = ready(7);
@@ -229,12 +228,12 @@ fn a_leader_that_dies_is_replaced() {
         let led = |e: &Event| matches!(e, Event::Term { term: 1, .. });
         assert!(fleet.run_until(MINUTE, |f| f.first(led).is_some()), "n={count}");
         assert!(fleet.first(led).unwrap().0.since(at) < Span::seconds(5), "n={count}");
-        // Its rank never reaches a trial, or hangs in one: the plan's stage_s and the silence rule free its place.
+        // The dead node never completes a trial: `stage_s` and the silence rule replace it in its wave.
         assert!(fleet.run_until(MINUTE.times(5), |f| f.all_at(rollout, Stage::Confirmed)), "n={count}");
     }
 }
 
-/// L6: with too many electors gone the fleet holds and says so; nothing is stopped by that alone (H25).
+/// L6: with too few reachable electors the rollout holds and reports why, but is not stopped.
 #[test]
 fn a_minority_holds_and_stops_nothing() {
     let mut fleet = ready(7);
@@ -252,7 +251,7 @@ fn a_minority_holds_and_stops_nothing() {
     assert!(fleet.run_until(MINUTE, |f| f.all_at(rollout, Stage::Confirmed)));
 }
 
-/// P7: a node that is cut off holds a valid opening and not the stop: it does not switch.
+/// An isolated node may hold a valid opening but have missed a stop, so it must not switch.
 #[test]
 fn a_node_far_from_fresh_news_does_not_activate() {
     let mut fleet = ready(5);
@@ -261,9 +260,9 @@ fn a_node_far_from_fresh_news_does_not_activate() {
     assert!(fleet.run_until(MINUTE, |f| f.stage(line[0], rollout) == Some(Stage::Healthy)));
     let victim = line[1];
     let before = fleet.status(victim).rollouts[0].open;
-    // It has seen that the first one is good, so its wave has a place for it.
+    // Once the victim knows that the canary is healthy, its wave has capacity for it.
     assert!(fleet.run_until(MINUTE, |f| f.rollout(victim, rollout).unwrap().tally.good == 1));
-    // Everything but the ballots is kept from it: it learns that it is open, and nothing after.
+    // Deliver only ballots: the victim learns that its rank is open, and nothing else.
     fleet.partition(&[&[], &[victim]]);
     fleet.run_until(MINUTE, |f| f.rollout(line[0], rollout).unwrap().open > before);
     let papers = fleet.papers.clone();

@@ -1,4 +1,4 @@
-//! Any order, loss and duplication of deliveries ends in the same state, and sync alone suffices (P1, P2).
+//! Nodes converge under any reordering, loss or duplication of messages, even with sync alone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +24,7 @@ use crate::pool::pool;
 
 const MINUTE: Span = Span::seconds(60);
 
-/// Where the jury is drawn from many electors, nobody but the jury is told how single nodes fare: a vote
-/// that a node holds is no difference to others.
+/// With a drawn jury only jurors receive votes, so holding a vote must not make two nodes differ.
 #[test]
 fn votes_of_a_large_fleet_are_no_difference_between_nodes() {
     let papers = Papers::new(65);
@@ -93,7 +92,7 @@ impl Listener {
     }
 }
 
-/// One whole sync that `a` begins; returns how many facts it brought `a`.
+/// Runs one complete sync started by `a`. Returns how many facts `a` learned.
 fn sync(a: &mut Listener, b: &mut Listener) -> Option<u32> {
     let mut learned = None;
     let mut to_b: Vec<Vec<u8>> = Vec::new();
@@ -137,7 +136,7 @@ fn all_entries(facts: &[Arc<Fact>]) -> Vec<Entry> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// P1 and P2: whatever reached whom, in whatever order, one sync later both hold everything.
+    /// Whatever was delivered, and in any order, both nodes hold everything after one sync.
     #[test]
     fn any_delivery_and_one_sync_converge(
         deliveries in prop::collection::vec((any::<Index>(), any::<bool>()), 0..400),
@@ -150,11 +149,11 @@ proptest! {
             let verdict = sides[usize::from(right)].hear(relay, fact);
             prop_assert!(
                 !matches!(verdict, Verdict::Refused(why) if why != Refusal::MissingParent),
-                "P1: {:?} of {:?}", verdict, fact.statement
+                "unexpected {:?} of {:?}", verdict, fact.statement
             );
         }
         let [left, right] = &mut sides;
-        // What neither was told reaches one of them at last, parents first.
+        // Deliver the remaining facts to one side, parents first.
         for fact in &pool.facts {
             left.hear(relay, fact);
         }
@@ -218,7 +217,7 @@ fn two_halves_agree_when_they_meet_again() {
     assert!(fleet.agrees());
 }
 
-/// The idle fleet is quiet: nothing but beacons and equal digests.
+/// An idle fleet exchanges only beacons and equal digests.
 #[test]
 fn an_idle_fleet_learns_nothing_and_says_little() {
     let mut fleet = Fleet::new(4);
@@ -232,14 +231,13 @@ fn an_idle_fleet_learns_nothing_and_says_little() {
     for (_, _, event) in &fleet.events[before..] {
         assert!(matches!(event, Event::Synced { learned: 0, .. }), "{event:?}");
     }
-    assert!(fleet.events.len() - before < 4 * 10 * 4, "about one sync a minute and node");
+    assert!(fleet.events.len() - before < 4 * 10 * 4, "about one sync per node per minute");
     assert_eq!(writes, fleet.machines.iter().map(|m| m.disk.asked).collect::<Vec<_>>());
 }
 
-/// A state of several pages: what one side has greater and what the other has cross in one sync.
 #[test]
 fn a_sync_of_many_pages_brings_everything_both_ways() {
-    // Of more electors a jury would be drawn, and the votes would be its alone.
+    // With more electors a jury would be drawn, and votes would be excluded from sync.
     let papers = Papers::with_electors(700, 60);
     let (rollout, manifest) = papers.release(1, "1.0");
     let mut sides = [Listener::new(&papers, "left"), Listener::new(&papers, "right")];
@@ -259,7 +257,7 @@ fn a_sync_of_many_pages_brings_everything_both_ways() {
             let (numbers, id) = (HealthNumbers::default(), papers.nodes[node].public());
             let vote = Vote { rollout, node: id, state, attempt: 1, beat: 0, numbers, note: String::new() };
             let fact = papers.by(node, Statement::Vote(vote));
-            // Of a third of the nodes each side is ahead, of another third one side knows nothing.
+            // Spread the votes so that each side is ahead on some nodes and lacks others entirely.
             if (node + place) % 3 != 0 {
                 sides[(node + place) % 2].hear(relay, &fact);
                 facts.push(Arc::new(fact));

@@ -1,4 +1,4 @@
-//! Disks that fail, machines that die at any write, releases that take machines down.
+//! Failing disks, crashes at any write, and releases that crash the machine.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Failure, VoteState};
@@ -25,7 +25,7 @@ fn runs(fleet: &Fleet, node: usize) -> Option<Digest> {
     fleet.machines[node].runs.values().next().copied()
 }
 
-/// The referee sees to it that nothing signed leaves early; here: that all waits, and goes on after.
+/// The checker verifies that nothing signed is sent early. This test adds that the rollout waits, then resumes.
 #[test]
 fn nothing_happens_before_the_disk_has_it() {
     for mode in [DiskMode::Held, DiskMode::Failing] {
@@ -64,7 +64,7 @@ fn a_canary_whose_disk_fails_in_each_stage_goes_on_when_it_can() {
     }
 }
 
-/// S6 and S9: a machine that loses all that was not durable, at any write, ends on a good slot.
+/// S6 and S9: a machine that crashes at any write, losing its pending writes, ends on a good slot.
 #[test]
 fn a_crash_at_any_write_of_a_good_release_ends_on_it() {
     for crash in 1..60 {
@@ -137,16 +137,15 @@ fn a_release_that_takes_machines_down_spends_its_starts_and_is_stopped() {
     for node in 0..4 {
         assert_eq!(runs(&fleet, node), Some(tree(FIRST)));
     }
-    assert!(fleet.machines.iter().filter(|m| m.start > 1).count() <= 2, "f + 1 canaries died of it");
+    assert!(fleet.machines.iter().filter(|m| m.start > 1).count() <= 2, "at most f + 1 canaries crash");
     let canary = fleet.line(rollout)[0];
     assert!(
         fleet.machines[canary].start <= 9,
-        "and were not started for ever: {}",
+        "restarts are bounded: {}",
         fleet.machines[canary].start
     );
 }
 
-/// R6: a machine that ends while it asks whether the old version is well still says what came of it.
 #[test]
 fn a_crash_while_the_old_version_is_probed_ends_in_a_verdict() {
     let mut fleet = ready(4);
@@ -183,7 +182,7 @@ fn a_release_that_failed_here_is_not_tried_again_after_a_restart() {
     assert_eq!(runs(&fleet, canary), Some(tree(FIRST)));
 }
 
-/// R5: S5 over a restart: a stopped release does not start again, even if it was active.
+/// S5 across a restart: a stopped release does not start again, even if it was active.
 #[test]
 fn a_machine_that_ends_while_it_waits_its_turn_goes_back_when_it_starts() {
     let mut fleet = ready(4);
@@ -204,7 +203,6 @@ fn a_machine_that_ends_while_it_waits_its_turn_goes_back_when_it_starts() {
     assert_eq!(fleet.stage(last, rollout), Some(Stage::Reverted));
 }
 
-/// R7: what ran before the agent ended and does not start at once is started again.
 #[test]
 fn what_does_not_start_is_started_again() {
     let mut fleet = ready(3);
@@ -217,7 +215,7 @@ fn what_does_not_start_is_started_again() {
     assert!(fleet.run_until(Span::seconds(10), |f| runs(f, 1) == Some(tree(FIRST))));
 }
 
-/// R4: what was lost while there was no link does not bar the sync that a link begins.
+/// A sync that was lost while the link was down must not block a new one.
 #[test]
 fn a_new_link_begins_a_sync() {
     let mut fleet = ready(3);

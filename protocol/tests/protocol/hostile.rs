@@ -1,4 +1,4 @@
-//! Bytes from peers: nothing panics, one value has one encoding, and a refusal names the right fault.
+//! Malformed and forged input from peers: nothing panics, encodings are canonical, and refusals give the right reason.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::extension::Extension;
@@ -22,7 +22,7 @@ use crate::fleet::papers::{Papers, key};
 use crate::fleet::{Fleet, gossip};
 use crate::vectors::{frames, statements};
 
-/// A fleet of four that follows one rollout, for judging facts.
+/// A fleet of four with one rollout in progress.
 fn settled() -> (Fleet, RolloutId) {
     let mut fleet = Fleet::new(4);
     fleet.run_until(Span::seconds(60), Fleet::all_sign);
@@ -115,7 +115,7 @@ proptest! {
     }
 }
 
-/// Frames of every sort, whole, cut and changed, from a peer to a node in the middle of a rollout.
+/// Sends intact, truncated and mutated frames of every type to a node during a rollout.
 #[test]
 fn a_node_survives_whatever_a_peer_sends() {
     let (mut fleet, rollout) = settled();
@@ -232,12 +232,12 @@ fn documents_need_their_thresholds_and_sorted_signatures() {
         Fact::read(papers.fleet, Fact::sign(papers.fleet, good.statement.clone(), &many).signed).unwrap_err(),
         BadFact::Signatures
     );
-    // The bytes say who signed for what: the same signatures over another body are worth nothing.
+    // Signatures do not carry over to another body.
     let mut moved = good.signed.clone();
     moved.body = papers.release(3, "3.0").1.signed.body;
     assert_eq!(refusal(&mut fleet, moved), Refusal::Unsigned);
     assert_eq!(verdict(&mut fleet, &gossip(&both)), Verdict::Accepted, "other keys' signatures do no harm");
-    assert_eq!(good.id, both.id, "signatures are no part of a fact's name");
+    assert_eq!(good.id, both.id, "a fact's id excludes its signatures");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Jurors that cannot hear each other: what one misses it learns from another.
+//! Jurors without a direct link to each other request the facts they miss from other jurors.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,16 @@ use groundswell_protocol::wire::frame::Frame;
 
 use crate::fleet::Fleet;
 
-/// Of a drawn jury of 64 so many are behind routers that the others are no quorum of 43.
+/// Jurors behind NAT: enough that the rest of a drawn jury of 64 falls short of the quorum of 43.
 const BEHIND: usize = 26;
 
-/// A fleet with a drawn jury, many of whose jurors are behind routers, and the first in line too.
+/// A fleet with a drawn jury, in which the canary and many jurors are behind NAT.
 fn behind_routers() -> Fleet {
     let mut fleet = Fleet::new(66);
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_sign));
     let (rollout, _) = fleet.release(1, "1.0");
     let line = fleet.line(rollout);
-    // Jurors stand last in line: the first two are none.
+    // Jurors are ranked last, so the first two ranks are not jurors.
     fleet.put_behind_routers(line[..1].iter().chain(&line[2..2 + BEHIND]).copied());
     fleet
 }
@@ -65,7 +65,7 @@ fn without_gossip_a_quorum_that_speaks_rarely_is_heard() {
     assert!(fleet.run_until(Span::seconds(1_200), done), "{:?}", fleet.rollout(0, rollout));
 }
 
-/// What a juror asks for costs who answers, so nobody else is answered; and who is dead is asked for ever more rarely.
+/// Answering is costly, so only jurors get answers. Requests about a dead juror back off.
 #[test]
 fn jurors_alone_are_told_what_they_miss_and_the_dead_are_missed_rarely() {
     let mut fleet = Fleet::new(66);
@@ -94,8 +94,8 @@ fn jurors_alone_are_told_what_they_miss_and_the_dead_are_missed_rarely() {
     let told = ask(&mut fleet, juror);
     assert!(told.contains(&Key::Beacon(fleet.machines[dead].id)), "{told:?}");
     assert_eq!(told.len(), 63, "all jurors but the one that answers");
-    assert_eq!(ask(&mut fleet, juror), BTreeSet::new(), "who asks again at once is not answered");
-    assert_eq!(ask(&mut fleet, line[13]).len(), 63, "and keeps no other from its answer");
+    assert_eq!(ask(&mut fleet, juror), BTreeSet::new(), "an immediate repeat is not answered");
+    assert_eq!(ask(&mut fleet, line[13]).len(), 63, "the rate limit is per juror");
     fleet.advance(Span::seconds(2));
     assert!(!ask(&mut fleet, juror).is_empty());
     fleet.crash(dead);
@@ -104,6 +104,6 @@ fn jurors_alone_are_told_what_they_miss_and_the_dead_are_missed_rarely() {
     let before = questions(&fleet);
     fleet.advance(Span::seconds(120));
     let asked = questions(&fleet) - before;
-    assert!((63..=63 * 4).contains(&asked), "{asked} questions in two minutes of 63 jurors that miss one");
+    assert!((63..=63 * 4).contains(&asked), "{asked} requests from 63 jurors in two minutes");
     assert!(fleet.rollout(juror, rollout).is_some_and(|status| status.paused));
 }

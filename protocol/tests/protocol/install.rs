@@ -1,4 +1,4 @@
-//! What a node does with a release on its own machine.
+//! Installing a release on one node: fetch, stage, trial, confirm and revert.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ fn a_release_is_scarce_until_three_others_hold_it_or_it_has_ended() {
         let node = fleet.machines[0].node.as_ref().expect("it runs");
         node.scarce_trees().contains(&tree("1.0"))
     };
-    assert!(scarce(&fleet), "two others at most have heard of it");
+    assert!(scarce(&fleet), "at most two other nodes know the release");
     fleet.partition(&[]);
     assert!(fleet.run_until(MINUTE, |fleet| !scarce(fleet)));
     let others = fleet.rollout(0, rollout).expect("known").votes.len();
@@ -131,7 +131,7 @@ fn a_stop_in_a_trial_goes_back_at_once_and_healthy_nodes_in_turn() {
         found.map(|(when, _, _)| when.since(at)).unwrap()
     };
     assert!(back(line[2]) < Span::milliseconds(200));
-    assert!(back(line[0]) < Span::milliseconds(200), "rank 0 is first in turn");
+    assert!(back(line[0]) < Span::milliseconds(200), "rank 0 reverts first");
     for node in 0..5 {
         assert_eq!(runs(&fleet, node), Some(tree(FIRST)));
     }
@@ -173,7 +173,7 @@ fn nodes_that_take_no_part_say_why_and_are_replaced() {
     fleet.full.clear();
     assert!(
         fleet.run_until(MINUTE.times(6), |f| f.stage(2, rollout) == Some(Stage::Confirmed)),
-        "room was made, and the release done"
+        "the node installs the release once it has space"
     );
     assert_eq!(fleet.rollout(2, rollout).unwrap().local_error, None);
 }
@@ -205,7 +205,7 @@ fn a_later_release_supersedes_and_everybody_ends_on_it() {
         let second = fleet.publish(0, 2, "2.0");
         assert!(fleet.run_until(MINUTE.times(2), |f| f.all_at(second, Stage::Confirmed)), "n={count}");
         let ended = fleet.status(0).ended;
-        assert!(ended.iter().any(|e| e.rollout == first), "n={count}: the first was put away");
+        assert!(ended.iter().any(|e| e.rollout == first), "n={count}: the first was retired");
     }
 }
 
@@ -290,7 +290,6 @@ fn a_switch_that_does_not_begin_counts_against_the_release() {
     }
 }
 
-/// R12: bytes of a stopped release are not fetched to the end.
 #[test]
 fn a_stopped_release_is_neither_fetched_nor_staged() {
     let mut fleet = ready(3);
@@ -307,7 +306,7 @@ fn a_stopped_release_is_neither_fetched_nor_staged() {
     assert_eq!(fleet.stage(0, rollout), Some(Stage::Known));
 }
 
-/// No data means hold, never pass; but not for ever.
+/// Missing probe results hold the trial until it times out.
 #[test]
 fn probes_that_say_nothing_pass_nothing() {
     let mut fleet = ready(3);
@@ -337,7 +336,7 @@ fn a_bad_successor_leaves_the_release_before_it_alone() {
             fleet.set_sick(node, "2.0", true);
         }
         let mut sequence = 2;
-        // Until the canary of the first release is also one of the second's.
+        // Find a sequence number that gives both releases the same canary.
         let second = loop {
             let (second, fact) = fleet.release(sequence, "2.0");
             if fleet.line(second)[0] == canary {
@@ -354,7 +353,7 @@ fn a_bad_successor_leaves_the_release_before_it_alone() {
     }
 }
 
-/// It passed its trial, nothing older is there: a service that ails is better than none.
+/// With nothing to revert to, an unhealthy service is better than none.
 #[test]
 fn a_release_that_fails_late_with_nothing_older_stays() {
     let mut fleet = Fleet::bare(3);
@@ -388,7 +387,7 @@ fn a_node_that_tells_jurors_of_what_they_have_put_away_goes_on_with_what_is_done
     };
     assert!(fleet.run_until(MINUTE.times(20), |f| done(f, &others)));
     fleet.advance(MINUTE.times(2));
-    assert!(others.iter().all(|node| fleet.rollout(*node, first).is_none()), "they have put it away");
+    assert!(others.iter().all(|node| fleet.rollout(*node, first).is_none()), "the others retired it");
     fleet.partition(&[]);
     assert!(fleet.run_until(MINUTE.times(5), |f| done(f, &[slow])), "{:?}", fleet.stage(slow, first));
 }
@@ -405,7 +404,7 @@ fn a_node_that_nobody_acknowledges_does_not_stay_announcing() {
     assert_eq!(
         fleet.stage(alone, rollout),
         Some(Stage::Freshening),
-        "it waits for news, and holds nothing up"
+        "it waits for fresh beacons and blocks nothing"
     );
     fleet.partition(&[]);
     assert!(fleet.run_until(MINUTE.times(10), |f| f.all_at(rollout, Stage::Confirmed)));

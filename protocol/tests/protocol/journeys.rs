@@ -1,4 +1,4 @@
-//! Releases from publication to their end, on a small fleet.
+//! A good and a bad rollout from start to finish, on fleets of 1 to 7 nodes.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::Event;

@@ -1,4 +1,4 @@
-//! Fleets with more electors than a jury has seats: who judges is drawn, and few hear from each other.
+//! Fleets with more electors than jury seats, where the jury is drawn and most nodes exchange little.
 
 use groundswell_protocol::facts::{Ballot, Beacon, Fact, Heads, Key, Say, Statement};
 use groundswell_protocol::identity::NodeId;
@@ -13,8 +13,8 @@ use crate::fleet::{Fleet, gossip};
 
 const SECOND: Span = Span::seconds(1);
 
-/// H28: a node that never heard of the jurors of a release cannot tell old beacons from new ones. So the
-/// first that it hears of each is no news yet, however often it is played back; the next one is.
+/// A node cannot tell whether its first beacon from a juror is a replay. Only a later one with a higher count proves
+/// freshness.
 #[test]
 fn beacons_of_strangers_are_news_only_when_they_rise() {
     let mut fleet = Fleet::new(65);
@@ -55,7 +55,7 @@ fn beacons_of_strangers_are_news_only_when_they_rise() {
     assert!(fleet.run_until(SECOND, reached(Stage::Announcing)));
 }
 
-/// Half of a large fleet may ask a juror at once: each must cost it a sign of life, and not all that differs.
+/// Half of a large fleet may ask one juror at once, so a request must cost one beacon rather than a full sync.
 #[test]
 fn who_wants_news_of_a_juror_gets_its_beacon_and_nothing_else() {
     let mut fleet = Fleet::new(65);
@@ -81,11 +81,11 @@ fn who_wants_news_of_a_juror_gets_its_beacon_and_nothing_else() {
     assert_eq!(
         others,
         [Frame::Facts { facts: Vec::new(), confirm: false, last: true }],
-        "of others it has none"
+        "it does not serve other nodes' beacons"
     );
 }
 
-/// The count of a node's newest beacon, which is signed to be asked for.
+/// Requests a node's beacon and returns its count. The request itself causes a new beacon to be signed.
 fn count_of(fleet: &mut Fleet, node: usize) -> u32 {
     let (me, from) = (fleet.machines[node].id, fleet.machines[(node + 1) % 65].id);
     let frame = Frame::Want { keys: vec![Key::Beacon(me).short()] }.encode();
@@ -98,8 +98,7 @@ fn count_of(fleet: &mut Fleet, node: usize) -> u32 {
     beacon.count
 }
 
-/// In a drawn jury the leader speaks at the plan's pace, and is replaced as soon as it is silent at that pace; those
-/// on whom nothing turns for now speak rarely, and a new leader is given the time to be heard.
+/// The leader is replaced as soon as it misses beacons at the plan's rate. A new leader gets time to speed up.
 #[test]
 fn of_a_drawn_jury_who_leads_speaks_at_the_plans_pace_and_the_others_rarely() {
     let mut fleet = Fleet::new(65);
@@ -123,8 +122,8 @@ fn of_a_drawn_jury_who_leads_speaks_at_the_plans_pace_and_the_others_rarely() {
     let before = count_of(&mut fleet, others[0]);
     fleet.advance(Span::seconds(20));
     assert!(count_of(&mut fleet, others[0]) - before >= 36);
-    assert_eq!(term(&fleet), Some(1), "it is heard");
-    // One that fell silent before it led is not heard at its new pace.
+    assert_eq!(term(&fleet), Some(1), "the new leader keeps its term");
+    // A juror that crashed before its term is replaced as quickly.
     fleet.crash(others[1]);
     fleet.crash(others[0]);
     assert!(fleet.run_until(Span::seconds(10), |fleet| {
@@ -133,8 +132,8 @@ fn of_a_drawn_jury_who_leads_speaks_at_the_plans_pace_and_the_others_rarely() {
     }));
 }
 
-/// While a drawn jury judges, whoever neither judges nor is open has nothing to lose by asking rarely: half of what a
-/// fleet of ten thousand sent were such questions. Once it is open it asks at the active pace.
+/// Nodes that are neither jurors nor open lose nothing by syncing rarely. At the active rate their syncs made up half
+/// the traffic of a fleet of 10,000.
 #[test]
 fn onlookers_sync_rarely_until_they_are_open() {
     let mut fleet = Fleet::new(66);

@@ -1,4 +1,4 @@
-//! Merge laws: registers are a lattice, and what follows from them only rises.
+//! Property tests of merging: registers form a lattice, and state derived from them is monotonic.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ proptest! {
         for key in keys {
             c.remove(&key);
         }
-        prop_assert_eq!(c.digest() == a.digest(), contents(&c) == contents(&a), "taking out undoes putting in");
+        prop_assert_eq!(c.digest() == a.digest(), contents(&c) == contents(&a), "removal undoes insertion");
         prop_assert_eq!(a.synced_for(AgentVersion::FIRST).count(), a.len());
     }
 
@@ -105,7 +105,7 @@ proptest! {
             let after = Derived::read(rollout, &roster, &registers, false);
             prop_assert!(after.open >= before.open && after.term >= before.term);
             prop_assert!(after.hinted_term >= before.hinted_term);
-            prop_assert!(after.stop.is_some() || before.stop.is_none(), "a stop is never unsaid");
+            prop_assert!(after.stop.is_some() || before.stop.is_none(), "a stop is permanent");
             prop_assert!(!(after.stop.is_some() && after.done(&roster)), "a stop beats done");
             before = after;
         }
@@ -136,7 +136,7 @@ proptest! {
         prop_assert!(Derived::read(rollout, &roster, &join(&two, &b), false).stop.is_none(), "f jurors stop nothing");
     }
 
-    /// S4 on the registers: whatever fewer than a quorum says, and however often, nothing opens.
+    /// S4 on the registers: fewer ballots than a quorum open nothing.
     #[test]
     fn no_wave_opens_without_its_certificate(numbers in prop::collection::vec(1_u32..9, NODES)) {
         let (papers, rollout, roster, _) = parts();

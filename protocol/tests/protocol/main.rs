@@ -1,4 +1,4 @@
-//! Tests of the core from outside its one door.
+//! Integration tests of the protocol core through its public API.
 #![allow(missing_docs, reason = "tests")]
 
 mod commands;

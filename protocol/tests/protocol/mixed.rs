@@ -24,7 +24,7 @@ use crate::fleet::{FIRST, Fleet};
 const LATER: AgentVersion = AgentVersion::EXTENSIBLE;
 const LONG: Span = Span::seconds(600);
 
-/// A fleet of which these run the first agents; all know who runs what.
+/// A fleet in which the `old` nodes run the first agent version. Nodes know their peers' versions.
 fn fleet(count: usize, old: &[usize]) -> Fleet {
     let mut fleet = Fleet::bare(count);
     fleet.network.tells_versions = true;
@@ -37,7 +37,7 @@ fn fleet(count: usize, old: &[usize]) -> Fleet {
     fleet
 }
 
-/// A release that needs later agents than the first, and leaves these nodes out.
+/// A release that needs newer agents and excludes the nodes in `without`.
 fn extended(fleet: &Fleet, sequence: u64, version: &str, without: &[usize]) -> Manifest {
     let Statement::Census(census) = &fleet.papers.census.statement else { unreachable!() };
     let place = |node: &usize| {
@@ -56,7 +56,7 @@ fn tree(version: &str) -> Digest {
     Digest::of(version.as_bytes())
 }
 
-/// The first agents would have refused it and blamed somebody: so nothing of the kind may reach them.
+/// Old agents would refuse extended facts and blame the sender, so none may reach them.
 fn assert_old_agents_hear_nothing_strange(fleet: &Fleet, old: &[usize]) {
     let refused = |node: usize, event: &Event| old.contains(&node) && matches!(event, Event::Refused { .. });
     let first = fleet.events.iter().find(|(_, node, event)| refused(*node, event));
@@ -82,14 +82,14 @@ fn half_a_fleet_of_old_agents_takes_what_it_understands_and_the_rest_goes_to_the
     fleet.advance(Span::seconds(120));
     assert_old_agents_hear_nothing_strange(&fleet, &old);
 
-    // What was left out comes with the new agent.
+    // After an agent upgrade, the excluded nodes catch up.
     for node in old {
         fleet.crash(node);
         fleet.machines[node].version = AgentVersion::OWN;
         fleet.start(node);
     }
     assert!(fleet.run_until(LONG, |fleet| old.iter().all(|node| runs(fleet, *node) == Some(tree("2.0")))));
-    // And later releases that all understand go to all.
+    // A later plain release reaches all nodes.
     let plain = fleet.publish(5, 3, "3.0");
     assert!(fleet.run_until(LONG, |fleet| fleet.all_at(plain, Stage::Confirmed)));
 }
@@ -110,7 +110,7 @@ fn a_bad_release_for_later_agents_is_stopped_by_them_and_old_ones_never_hear_of_
     assert!((0..7).all(|node| runs(&fleet, node) == Some(tree(FIRST))));
     assert_old_agents_hear_nothing_strange(&fleet, &old);
 
-    // The old ones are not held up by a stop that they cannot know.
+    // A stop that old agents never received does not block them.
     let plain = fleet.publish(0, 2, "3.0");
     assert!(fleet.run_until(LONG, |fleet| fleet.all_at(plain, Stage::Confirmed)));
 }
@@ -142,7 +142,7 @@ fn sync_alone_carries_a_release_for_later_agents_past_old_ones() {
     assert_old_agents_hear_nothing_strange(&fleet, &old);
 }
 
-/// The fact with further extensions, signed anew by the release key.
+/// Adds extensions to a fact and signs it again with the release key.
 fn with_extensions(fleet: &Fleet, fact: &SignedFact, extensions: Vec<Extension>) -> SignedFact {
     let (header, statement) = fact.body.split_at(34);
     let mut body = header.to_vec();
@@ -181,16 +181,16 @@ fn who_is_too_old_for_a_release_says_so_keeps_what_it_runs_and_blames_nobody() {
     assert_eq!((newer.needs, newer.name.to_string()), (needs, "web 2.0".to_owned()));
     assert!(matches!(&newer.name, DocumentName::Release { version, .. } if version == "2.0"));
     let said = |_: usize, event: &Event| matches!(event, Event::NeedsAgent { .. });
-    assert_eq!(fleet.count(said), 1, "it is said once");
+    assert_eq!(fleet.count(said), 1, "it is reported once");
     assert!(fleet.status(0).rollouts.is_empty() && runs(&fleet, 0) == Some(tree(FIRST)));
 
-    // What nobody signed who may is not named.
+    // A release without an authorised signature is not reported.
     let forged =
         SignedFact { signatures: vec![sign_body(&signed.body, &fleet.papers.enrol)].into(), ..signed };
     assert_eq!(fleet.submit(1, forged), Verdict::Refused(Refusal::NeedsAgent));
     assert!(fleet.status(1).needs_agent.is_empty());
 
-    // A later release that it understands ends the matter.
+    // Nor is one superseded by a release that the agent understands.
     let rollout = fleet.publish(0, 2, "3.0");
     assert!(fleet.run_until(LONG, |fleet| fleet.all_at(rollout, Stage::Confirmed)));
     let again = with_extensions(
@@ -199,7 +199,7 @@ fn who_is_too_old_for_a_release_says_so_keeps_what_it_runs_and_blames_nobody() {
         vec![Extension { number: 999, needs: Some(needs), value: Vec::new() }],
     );
     assert_eq!(fleet.submit(1, again), Verdict::Refused(Refusal::NeedsAgent));
-    assert!(fleet.status(1).needs_agent.is_empty(), "it was overtaken");
+    assert!(fleet.status(1).needs_agent.is_empty(), "it was superseded");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn a_policy_for_later_agents_leaves_old_ones_with_what_they_had() {
     fleet.advance(Span::seconds(120));
     assert!(old.iter().all(|node| fleet.status(*node).policy == 1));
 
-    // What names that policy is for later agents as well, whatever it says itself.
+    // A release under that policy inherits its agent requirement.
     let manifest = Manifest { policy: 2, ..extended(&fleet, 1, "2.0", &old) };
     let manifest = Manifest { needs_agent: AgentVersion::FIRST, ..manifest };
     let (rollout, fact) = fleet.sign(manifest);
@@ -246,7 +246,6 @@ fn statements_with_extensions_are_read_as_they_were_signed() {
     assert_eq!((&read.statement, read.needs), (&statement, LATER));
 }
 
-/// A damaged or senseless document of a later agent says nothing, and breaks nothing.
 #[test]
 fn later_documents_without_sense_are_refused_quietly() {
     let mut fleet = fleet(2, &[]);
@@ -263,7 +262,7 @@ fn later_documents_without_sense_are_refused_quietly() {
     assert!(fleet.status(0).needs_agent.is_empty());
 }
 
-/// S10 where most electors cannot tell a machine what it signed: an old disk, and only old agents to ask.
+/// S10 after a disk restore, when only old agents are reachable and they cannot return the node's earlier votes.
 #[test]
 fn a_machine_that_lost_its_past_is_silent_in_a_release_until_later_agents_have_told_it() {
     let old = [1, 2, 3, 4];
@@ -289,7 +288,7 @@ fn a_machine_that_lost_its_past_is_silent_in_a_release_until_later_agents_have_t
     fleet.start(victim);
     assert!(fleet.run_until(LONG, |fleet| fleet.status(victim).signing == Signing::Yes));
     fleet.advance(Span::seconds(30));
-    assert!(voted(&fleet, None), "old agents have told it nothing of its vote");
+    assert!(voted(&fleet, None), "old agents do not hold its vote");
     fleet.partition(&[]);
     assert!(fleet.run_until(LONG, |fleet| voted(fleet, Some(VoteState::Healthy))));
 }
@@ -332,8 +331,8 @@ fn what_was_overtaken_by_a_later_release_is_not_named_any_more() {
     assert!(fleet.status(0).needs_agent.is_empty(), "{:?}", fleet.status(0).needs_agent);
 }
 
-/// A release under a policy that this agent is too old for cannot be checked, so it is not noted, and votes on it look
-/// like something that is missing.
+/// A release under a policy that this agent cannot read cannot be verified, so it is not recorded. Votes on it must not
+/// be mistaken for facts with a missing parent.
 #[test]
 fn votes_on_a_release_under_a_newer_policy_do_not_call_for_syncs() {
     let mut fleet = fleet(4, &[]);
@@ -370,11 +369,11 @@ fn an_abort_under_the_releases_own_policy_reaches_the_old_ones() {
     let stop = papers.command_under(1, &papers.operator, rollout, Instruction::Stop);
     assert_eq!(fleet.submit(0, stop), Verdict::Accepted);
     let back = |fleet: &Fleet| (0..5).all(|node| runs(fleet, node) == Some(tree(FIRST)));
-    // Later they go back all the same, if the silence of the others counts as failure.
+    // Keep the timeout short: they would eventually revert anyway, once the others' silence counts as failure.
     assert!(fleet.run_until(Span::seconds(20), back), "old agents keep an aborted release");
 }
 
-/// Its other members could not read it, and no sync would bring them and the rest together.
+/// Other members could not read such a fact, so sync would never converge.
 #[test]
 fn what_is_said_of_a_release_needs_no_later_agent_than_the_release() {
     let mut fleet = fleet(3, &[]);

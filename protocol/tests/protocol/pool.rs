@@ -1,5 +1,5 @@
-//! A pool of facts that are all valid: one of everything that may be said of one rollout, by every
-//! node, several times over, with the documents that it all depends on.
+//! Valid facts for property tests: several statements of every type by every node about one rollout, and the documents
+//! they depend on.
 
 use std::sync::Arc;
 
@@ -13,10 +13,9 @@ use groundswell_protocol::trust::command::Instruction;
 
 use crate::fleet::papers::Papers;
 
-/// Nodes of the pool's fleet.
 pub(crate) const NODES: usize = 7;
 
-/// The pool; its facts in an order in which each can be accepted.
+/// `facts` is in dependency order, so each can be accepted in turn.
 pub(crate) struct Pool {
     pub(crate) papers: Papers,
     pub(crate) rollout: RolloutId,
@@ -24,7 +23,6 @@ pub(crate) struct Pool {
     pub(crate) facts: Vec<Arc<Fact>>,
 }
 
-/// Makes the pool.
 pub(crate) fn pool() -> Pool {
     let papers = Papers::new(NODES);
     let manifest = papers.manifest(1, "1.0");

@@ -1,4 +1,4 @@
-//! A node that is recorded and played again decides the same, without its key; and what a damaged recording does.
+//! Replaying a recording reproduces a node's effects without its key. Also covers damaged recordings.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use groundswell_protocol::time::{Span, Time};
 
 use crate::fleet::papers::{Papers, web};
 
-/// A fleet of one node with a driver that does everything at once and writes down what the node is told and decides.
+/// A single node with a synchronous driver that records its inputs and effects.
 struct Recorded {
     node: Node,
     now: Time,
@@ -66,7 +66,7 @@ impl Recorded {
         }
     }
 
-    /// One release from its publication to its end.
+    /// Records one complete rollout.
     fn release(papers: &Papers) -> Vec<u8> {
         let mut recorded = Self::new(papers);
         recorded.take(Input::WallClock(1_000_000));
@@ -89,7 +89,6 @@ fn played(bytes: &[u8]) -> Replayed {
     replay(bytes, |_, _, _| {}).expect("a recording")
 }
 
-/// A recording's blocks, one by one, with where each begins.
 fn blocks(bytes: &[u8]) -> Vec<usize> {
     let mut recording = Recording::open(bytes).expect("a recording");
     let mut begins = vec![bytes.len() - recording.unread_bytes()];
@@ -129,7 +128,7 @@ fn a_torn_recording_is_played_up_to_its_last_whole_block() {
         }
     }
     for length in 0..200 {
-        assert!(replay(&bytes[..length], |_, _, _| {}).is_err(), "{length} bytes have no whole head");
+        assert!(replay(&bytes[..length], |_, _, _| {}).is_err(), "{length} bytes have no complete header");
     }
 }
 
@@ -173,12 +172,12 @@ fn the_first_input_that_ends_otherwise_is_named_with_both_effects() {
         append(&mut changed, &block);
     }
     let Difference { input, recorded, replayed, .. } = played(&changed).difference.expect("it differs");
-    assert_eq!(Some(input), expected, "a signature that does not hold is not taken");
+    assert_eq!(Some(input), expected, "an invalid recorded signature is rejected");
     assert_ne!(recorded, replayed);
 }
 
-/// `agent-80d997b.rec` is of an agent of that commit, in a fleet of three that took one release. All it decided is
-/// decided again, until it has baked: since then nodes say so.
+/// `agent-80d997b.rec` was recorded at that commit, in a fleet of three during one rollout. It replays identically up
+/// to the end of the bake, where nodes now send an additional vote.
 #[test]
 fn a_recording_of_the_first_released_agent_plays_the_same_until_a_rule_is_new() {
     let recording = include_bytes!("../released/agent-80d997b.rec");

@@ -1,4 +1,4 @@
-//! Stolen keys: once a policy takes a key away and names what had ended, nothing else counts that the key signed.
+//! Key revocation: once a policy removes a key and lists the ended rollouts, nothing else signed by that key counts.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
@@ -32,7 +32,7 @@ fn fleet_with_a_release(count: usize) -> (Fleet, RolloutId) {
     (fleet, good)
 }
 
-/// The next policy: new release and operator keys, and how rollouts had ended.
+/// The next policy, with new release and operator keys. `ended` holds (rollout, is done) pairs.
 fn rotation(fleet: &Fleet, ended: &[(RolloutId, bool)]) -> (SignedFact, KeyPair) {
     let before = (&fleet.papers.policy_fact, &fleet.papers.policy);
     let new = key("new release");
@@ -64,7 +64,7 @@ fn a_twin_signed_by_a_removed_key_stops_nothing() {
     }
     fleet.advance(MINUTE);
     assert!(runs(&fleet, "1.0"));
-    // And the new key releases as ever.
+    // The new key can publish as usual.
     let mut manifest = fleet.papers.manifest(2, "2.0");
     manifest.policy = 2;
     let fact = Fact::sign(fleet.papers.fleet, Statement::Manifest(manifest.clone().into()), &[&new]);
@@ -74,7 +74,7 @@ fn a_twin_signed_by_a_removed_key_stops_nothing() {
     assert!(fleet.run_until(MINUTE, |f| f.all_at(next, Stage::Confirmed)));
 }
 
-/// Machines that heard the thief first come to the same as the others, and so do those that start again.
+/// Nodes that received the forged release before the rotation converge with the rest, also after a restart.
 #[test]
 fn whoever_believed_the_thief_comes_back_to_the_release() {
     let (mut fleet, good) = fleet_with_a_release(5);
@@ -109,7 +109,7 @@ fn a_release_under_way_ends_with_the_key_that_signed_it() {
     assert!(
         fleet.run_until(MINUTE, |f| runs(f, "1.0") && (0..4).all(|node| f.rollout(node, stolen).is_none()))
     );
-    assert_ne!(fleet.submit(2, fact), Verdict::Accepted, "nobody can hand it in again");
+    assert_ne!(fleet.submit(2, fact), Verdict::Accepted, "it cannot be resubmitted");
 }
 
 #[test]

@@ -1,6 +1,5 @@
-//! Stories: scenarios as text files in `tests/stories`. A step is a line, then `----`, then what
-//! happened, as a person would tell it. `GROUNDSWELL_REWRITE=1` writes what happened anew, to be
-//! reviewed as text. Each verb has one handler.
+//! Runs the golden scenarios in `tests/stories`. Each step is a command line, then `----`, then its expected output.
+//! `GROUNDSWELL_REWRITE=1` regenerates the output for review.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,14 +18,13 @@ use crate::fleet::machine::DiskMode;
 use crate::fleet::papers::web;
 use crate::vectors::rewrites;
 
-/// How long a story waits for what it was told to wait for.
 const PATIENCE: Span = Span::seconds(1200);
 
 struct Story {
     fleet: Fleet,
     began: Time,
     told: usize,
-    /// What all nodes report and one line tells.
+    /// Fleet-wide events already printed. Only the first node's report is shown.
     once: BTreeMap<String, ()>,
     rollouts: BTreeMap<String, RolloutId>,
     newest: Option<RolloutId>,
@@ -43,7 +41,7 @@ impl Story {
             *story = Some(Story::fleet(rest));
             return story.as_mut().unwrap().news();
         }
-        let story = story.as_mut().expect("a story begins with a fleet");
+        let story = story.as_mut().expect("a scenario begins with a fleet");
         match *verb {
             "release" => story.release(rest),
             "sick" => story.health(rest, true),
@@ -100,7 +98,7 @@ impl Story {
         self.news()
     }
 
-    /// `deadly VERSION WHO...`: to switch to it takes the machine down.
+    /// `deadly VERSION WHO...`: activating this version crashes the machine.
     fn deadly(&mut self, words: Words<'_>) -> String {
         for node in self.all(&words[1..]) {
             self.fleet.deadly.insert((node, Digest::of(words[0].as_bytes())));
@@ -223,7 +221,7 @@ impl Story {
         published.map_or_else(|| crate::fleet::FIRST.to_owned(), |p| p.version.clone())
     }
 
-    /// `n3`; `rank2` and `leader` of the newest release.
+    /// Parses `n3`, or `rank2` or `leader` of the newest release.
     fn who(&self, word: &str) -> usize {
         let newest = || self.newest.expect("a release");
         if word == "leader" {
@@ -245,7 +243,7 @@ impl Story {
         }
     }
 
-    /// What happened since the last step.
+    /// Formats the events since the last step.
     fn news(&mut self) -> String {
         let mut text = String::new();
         let events: Vec<(Time, usize, Event)> = self.fleet.events[self.told..].to_vec();
@@ -262,7 +260,7 @@ impl Story {
         text
     }
 
-    /// An event in words, and whether all nodes report the same; `None` for what a story passes over.
+    /// Returns an event's text and whether it is fleet-wide, or `None` if it is not printed.
     fn words(&self, node: usize, event: &Event) -> Option<(String, bool)> {
         let version = |rollout: &RolloutId| self.fleet.referee.published[rollout].version.clone();
         let me = name(node);
@@ -318,7 +316,7 @@ fn names(nodes: &[usize]) -> String {
     nodes.iter().map(|node| name(*node)).collect::<Vec<_>>().join(" ")
 }
 
-/// Retells a story: the text as it should be.
+/// Runs a scenario file and returns its text with the actual output.
 fn retell(text: &str) -> String {
     let mut story = None;
     let mut out = String::new();
@@ -354,7 +352,7 @@ fn stories_go_as_they_are_told() {
     let mut stories: Vec<PathBuf> =
         std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).collect();
     stories.sort();
-    assert!(stories.len() >= 8, "stories are missing");
+    assert!(stories.len() >= 8, "scenarios are missing");
     let mut changed = Vec::new();
     for path in stories {
         let text = std::fs::read_to_string(&path).unwrap();
@@ -366,5 +364,5 @@ fn stories_go_as_they_are_told() {
             changed.push(format!("{}: {differs:?}", path.file_name().unwrap().display()));
         }
     }
-    assert!(changed.is_empty(), "told otherwise now (GROUNDSWELL_REWRITE=1 rewrites): {changed:#?}");
+    assert!(changed.is_empty(), "output changed (GROUNDSWELL_REWRITE=1 rewrites): {changed:#?}");
 }

@@ -1,4 +1,4 @@
-//! Policies, censuses, and who may sign: rotation, stolen keys, clones, latecomers.
+//! Policies, censuses and signing rights: key rotation, revocation, clones and late joiners.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ fn policies_are_walked_in_order_and_signed_by_the_old_and_the_new_root() {
     assert_eq!(fleet.submit(0, lower.signed), Verdict::Refused(Refusal::BrokenChain));
     assert_eq!(fleet.submit(0, stray.signed), Verdict::Refused(Refusal::BrokenChain));
     assert!(fleet.run_until(MINUTE, |f| f.running().all(|n| f.status(n).policy == 3)));
-    // H33: a sequence driven up by a thief is got past by an epoch.
+    // A new epoch recovers from a sequence number that an attacker has exhausted.
     let far = fleet.publish(0, u64::MAX, "9.9");
     fleet.advance(Span::seconds(20));
     let seen = fleet.rollout(1, far).unwrap();
@@ -78,7 +78,7 @@ fn two_policies_of_one_version_are_both_kept_and_alarm() {
     assert!(fleet.agrees());
 }
 
-/// R1: a key that root has taken away opens nothing more, whatever other keys it claims to sign with.
+/// Adding an invalid signature in the new key's name must not help.
 #[test]
 fn a_manifest_of_a_revoked_key_is_not_opened() {
     let mut fleet = ready(3);
@@ -90,7 +90,7 @@ fn a_manifest_of_a_revoked_key_is_not_opened() {
     let noise = KeySignature { key: key("release 2").public(), signature: Signature([1; 64]) };
     fact.signatures.push(noise);
     fact.signatures.sort_unstable();
-    assert_eq!(fleet.submit(0, fact), Verdict::Accepted, "its policy still vouches for it");
+    assert_eq!(fleet.submit(0, fact), Verdict::Accepted, "it is valid under its own policy");
     fleet.advance(MINUTE);
     let seen = fleet.rollout(1, stolen).unwrap();
     assert_eq!((seen.open, seen.hold), (0, Hold::SignersRevoked));
@@ -149,7 +149,7 @@ fn a_release_waits_for_the_approvals_that_the_policy_asks_for() {
     let fact = Fact::sign(papers.fleet, statement, &[&papers.release, &scanner]);
     let (scanned, stripped) = fleet.sign(manifest);
     assert_eq!(scanned, RolloutId(fact.id));
-    // A member that passes it on without its approval does not keep the whole one out.
+    // A copy relayed without its approval must not shadow the complete one.
     for place in 0..4 {
         assert_eq!(fleet.submit(place, stripped.clone()), Verdict::Refused(Refusal::Unsigned));
     }
@@ -209,7 +209,6 @@ fn commands_under_a_policy_older_than_the_release_are_refused() {
     assert_eq!(fleet.submit(0, good), Verdict::Accepted);
 }
 
-/// R2: an enrol key that root has taken away makes no more members.
 #[test]
 fn a_revoked_enrol_key_cannot_outbid_its_successor() {
     let mut fleet = ready(3);
@@ -230,7 +229,6 @@ fn a_revoked_enrol_key_cannot_outbid_its_successor() {
     }
 }
 
-/// H30: a node that is enrolled after a release was signed takes it when it is done, not before.
 #[test]
 fn a_latecomer_takes_done_releases_only() {
     let mut fleet = ready(4);
@@ -259,7 +257,7 @@ fn a_latecomer_takes_done_releases_only() {
     assert!(fleet.events.iter().find(|(_, node, e)| *node == 4 && switched(e)).unwrap().0 >= done);
 }
 
-/// R3: three bad releases do not push out what sleepers need.
+/// A series of bad releases must not evict the done release that an offline node needs.
 #[test]
 fn a_sleeper_ends_on_the_newest_done_release() {
     let mut fleet = ready(5);
@@ -283,7 +281,7 @@ fn a_sleeper_ends_on_the_newest_done_release() {
     assert_eq!(fleet.machines[4].runs.get(&web()), Some(&Digest::of(b"1.0")));
 }
 
-/// H11: nothing is signed before the node has heard what it signed earlier.
+/// A node signs nothing until it has recovered its earlier statements from peers.
 #[test]
 fn a_node_alone_signs_nothing() {
     let mut fleet = Fleet::bare(4);
@@ -297,15 +295,15 @@ fn a_node_alone_signs_nothing() {
     assert!(fleet.run_until(MINUTE, Fleet::all_sign));
 }
 
-/// Found by the simulator, seed 1057 with 98 machines: the only linked elector that a node had not heard yet never
-/// answered, and it was asked for ever, and nobody else.
+/// Regression (simulator seed 1057, 98 machines): a recovering node kept asking its only linked elector, which never
+/// answered, and tried no other.
 #[test]
 fn a_linked_elector_that_never_answers_keeps_nobody_from_recovering() {
     let mut fleet = Fleet::bare(4);
     [1, 2, 3].into_iter().for_each(|node| fleet.start(node));
     assert!(fleet.run_until(MINUTE, Fleet::all_sign));
     fleet.crash(3);
-    // Away while it starts, so that it is linked with nobody else.
+    // Isolate it during startup so that it has no other link.
     fleet.network.group[0] = 9;
     fleet.start(0);
     fleet.network.group[0] = 0;
@@ -314,8 +312,7 @@ fn a_linked_elector_that_never_answers_keeps_nobody_from_recovering() {
     assert!(fleet.run_until(MINUTE, Fleet::all_sign));
 }
 
-/// H11 and S10: a disk that was restored to an earlier day contradicts nothing: the referee compares
-/// all signatures with all that left before.
+/// S10 after restoring an old disk image. The checker compares each signed fact with those sent earlier.
 #[test]
 fn a_restored_disk_contradicts_nothing_and_is_heard() {
     let mut fleet = ready(4);
@@ -331,13 +328,13 @@ fn a_restored_disk_contradicts_nothing_and_is_heard() {
     fleet.machines[victim].slot = slot;
     fleet.start(victim);
     assert!(fleet.run_until(MINUTE, Fleet::all_sign));
-    assert!(fleet.status(victim).boot >= 3, "a start that others heard of is not used again");
+    assert!(fleet.status(victim).boot >= 3, "a boot number known to peers is not reused");
     assert!(fleet.run_until(MINUTE.times(3), |f| f.all_at(rollout, Stage::Confirmed)));
     assert_eq!(fleet.first(|e| matches!(e, Event::Cloned)), None);
 }
 
-/// H11: of those that a machine with a lost disk asks, none may remember its beacons, because they have started
-/// since. When it meets its past later it takes a higher number, and does not take itself for a clone.
+/// The peers that a restored node asks may have restarted and lost its beacons. When it later receives an old beacon of
+/// its own, it raises its boot number.
 #[test]
 fn a_past_that_only_a_stranger_remembers_silences_nobody() {
     let mut fleet = ready(4);
@@ -356,12 +353,12 @@ fn a_past_that_only_a_stranger_remembers_silences_nobody() {
         fleet.start(forgetful);
     }
     assert!(fleet.run_until(MINUTE, |f| (0..3).all(|node| f.status(node).signing == Signing::Yes)));
-    // The one that remembers is cut off when the disk is lost.
+    // Isolate the only node that still holds the beacon.
     fleet.network.group[0] = 9;
     fleet.machines[victim].disk.durable = image;
     fleet.start(victim);
     assert!(fleet.run_until(MINUTE, |f| f.status(3).signing == Signing::Yes));
-    assert!(fleet.status(victim).boot <= boot, "nobody could tell it");
+    assert!(fleet.status(victim).boot <= boot, "no reachable peer knew its boot number");
     fleet.network.group[0] = 0;
     assert!(
         fleet.run_until(MINUTE.times(5), |f| f.status(3).boot > boot && f.status(3).signing == Signing::Yes)
@@ -375,7 +372,7 @@ fn of_two_machines_with_one_key_one_falls_silent() {
     let papers = fleet.papers.clone();
     let mut clone = Machine::new(papers.nodes[1].clone(), [web()].into(), Arc::default());
     clone.disk.durable = fleet.machines[1].disk.durable.clone();
-    // Another start draws other randomness.
+    // Gives the clone different entropy.
     clone.start = 100;
     clone.slot = fleet.machines[1].slot.clone();
     fleet.machines.push(clone);
@@ -386,7 +383,6 @@ fn of_two_machines_with_one_key_one_falls_silent() {
     assert!(silent >= 1);
 }
 
-/// R11, H34: a node whom nobody tells anything says so.
 #[test]
 fn a_node_that_is_kept_from_news_suspects_a_freeze() {
     let mut fleet = ready(4);
@@ -397,7 +393,7 @@ fn a_node_that_is_kept_from_news_suspects_a_freeze() {
         fleet.machines[node].crash();
     }
     fleet.advance(MINUTE.times(15));
-    assert_eq!(fleet.count(|node, e| node == 0 && frozen(e)), 1, "links are up, and nothing comes");
+    assert_eq!(fleet.count(|node, e| node == 0 && frozen(e)), 1, "links are up but silent");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Who begins when: members that were replaced and come back, and releases that require others.
+//! When a node may start a trial: replaced members that return, dependencies, and concurrent components.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -30,7 +30,7 @@ fn with_components(count: usize, names: &[&str]) -> Fleet {
     fleet
 }
 
-/// Whoever fetches for as long as it takes to open another in its place announces its trial while that one does.
+/// A node whose fetch takes about `stage_s` announces its trial at the same time as its replacement.
 #[test]
 fn two_that_announce_at_once_do_not_wait_for_each_other() {
     for late_ms in (0..1_000).step_by(10) {
@@ -84,7 +84,7 @@ fn releases_that_require_each_other_expire() {
     assert!(fleet.run_until(MINUTE, expired));
 }
 
-/// Of a large fleet, members that do not judge cannot see how many have begun: jurors keep back who was replaced.
+/// In a large fleet non-jurors cannot see how many trials have begun, so jurors hold replaced members back.
 #[test]
 fn a_replaced_member_of_a_large_fleet_waits_for_a_wave_with_a_place() {
     let mut fleet = Fleet::new(80);
@@ -108,7 +108,6 @@ fn a_replaced_member_of_a_large_fleet_waits_for_a_wave_with_a_place() {
     assert!(fleet.run_until(MINUTE.times(10), |f| f.all_at(rollout, Stage::Confirmed)));
 }
 
-/// A machine that was busy with another component does not begin a release that failures hold.
 #[test]
 fn who_comes_back_does_not_begin_what_failures_hold() {
     let mut fleet = with_components(4, &[]);
@@ -117,7 +116,7 @@ fn who_comes_back_does_not_begin_what_failures_hold() {
     let (rollout, fact) = fleet.sign(manifest);
     let line = fleet.line(rollout);
     fleet.fetch_ms.insert(line[0], 60_000);
-    // With nothing to go back to it stays unknown what is to blame.
+    // With no version to revert to, the cause of the failure stays unknown.
     for node in 0..4 {
         fleet.sick.insert((node, Digest::of(b"1.0")));
     }
@@ -129,7 +128,7 @@ fn who_comes_back_does_not_begin_what_failures_hold() {
     assert_eq!(fleet.stage(line[0], rollout), Some(Stage::Staged));
 }
 
-/// A port that another program has taken keeps one component down, and no other waiting.
+/// For example, another program has taken the component's port.
 #[test]
 fn a_component_that_cannot_go_back_holds_no_other_up() {
     let mut fleet = Fleet::bare(3);
@@ -154,7 +153,7 @@ fn a_component_that_cannot_go_back_holds_no_other_up() {
     assert_eq!(fleet.stage(first, web), Some(Stage::Reverting));
 }
 
-/// Releases a version of a component that is called `COMPONENT-SEQUENCE`.
+/// Publishes a release whose version is `COMPONENT-SEQUENCE`.
 fn release_of(fleet: &mut Fleet, component: &str, sequence: u64, requires: &[&str]) -> RolloutId {
     let mut manifest = fleet.papers.manifest(sequence, &format!("{component}-{sequence}"));
     manifest.component = named(component);

@@ -1,5 +1,5 @@
-//! The bytes on the wire, checked in: one of each statement and of each frame. What they are is a
-//! promise to every node that runs an older version. `GROUNDSWELL_REWRITE=1` writes them anew.
+//! Golden wire-format vectors for every statement and frame type. Older agents depend on these exact bytes.
+//! `GROUNDSWELL_REWRITE=1` regenerates them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use groundswell_protocol::wire::frame::{Entry, Frame};
 
 use crate::fleet::papers::{Papers, plan};
 
-/// One fact of each sort, with something in every field.
+/// One fact of each type, with every field set.
 pub(crate) fn statements(papers: &Papers) -> Vec<(&'static str, Fact)> {
     let mut manifest = papers.manifest(7, "2.4.1");
     let digest = |text: &str| Digest::of(text.as_bytes());
@@ -93,7 +93,7 @@ pub(crate) fn statements(papers: &Papers) -> Vec<(&'static str, Fact)> {
     ]
 }
 
-/// One frame of each sort.
+/// One frame of each type.
 pub(crate) fn frames(papers: &Papers) -> Vec<(&'static str, Frame)> {
     let facts = statements(papers);
     let signed = |name: &str| {
@@ -125,7 +125,7 @@ fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/vectors")
 }
 
-/// Whether the checked-in files are to be written anew.
+/// Whether to regenerate the golden files.
 pub(crate) fn rewrites() -> bool {
     std::env::var_os("GROUNDSWELL_REWRITE").is_some_and(|value| value == "1")
 }

@@ -1,14 +1,14 @@
-//! Agreement with reality: the same rollout by a fleet of real agents on loopback and by the simulator, compared.
+//! Validates the simulator by comparing its rollouts with those of real agents on loopback.
 //!
-//! Both give a [`Course`] for every rollout, in the same terms, and an [`Overlay`] for what gossip cost:
+//! Both produce a [`Timeline`] and [`GossipStats`] for each rollout.
 //!
-//! | file | its job |
+//! | module | purpose |
 //! |---|---|
-//! | `real` | runs agents that record themselves, and reads courses and gossip out of the recordings |
-//! | `simulated` | plays the same scenario over many seeds |
-//! | `table` | the two beside each other, for people |
+//! | `real` | runs agents and extracts the measurements from their recordings |
+//! | `simulated` | runs the same scenario over many seeds |
+//! | `table` | formats the comparison |
 //!
-//! Times of real agents are those of their recordings, laid beside each other by the wall clock of the one machine.
+//! Recordings are aligned by the wall clock of the host that all agents share.
 
 pub mod real;
 pub mod simulated;
@@ -18,38 +18,33 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 
 use crate::trees;
 
-/// A rollout as it went. Times are milliseconds from the moment at which the first node knew of it.
+/// The progress of one rollout, in milliseconds since the first node learned of it. Lists are sorted by time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Course {
-    /// When the first node knew that so many ranks are open: (when, how many), by time.
+    /// (time, open ranks) when any node first saw each opening.
     pub opened: Vec<(u64, u32)>,
-    /// When a leader first proposed so many ranks, by time.
+    /// (time, ranks) when a leader first made each proposal.
     pub proposed: Vec<(u64, u32)>,
-    /// When each node had switched to the release, by time.
+    /// When each node switched to the release.
     pub switched: Vec<u64>,
-    /// When each node had passed its trial, by time.
+    /// When each node passed its trial.
     pub healthy: Vec<u64>,
     /// When the first node knew that it is done.
     pub done: Option<u64>,
 }
 
-/// What a rollout's course is told by.
+/// A step in a rollout, with the number of ranks or nodes that have reached it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Milestone {
-    /// A leader proposed so many ranks.
     Proposed(u32),
-    /// So many ranks are open.
     Opened(u32),
-    /// So many nodes have switched.
     Switched(u32),
-    /// So many nodes have passed their trials.
     Healthy(u32),
-    /// It is done.
     Done,
 }
 
 impl Course {
-    /// The milestones of the waves that end at `targets`, in the order of time. A tie goes by the milestones' own order.
+    /// The milestones of the waves that end at `targets`, sorted by time, then by wave and variant.
     pub fn milestones(&self, targets: &[u32]) -> Vec<Milestone> {
         let mut told = Vec::new();
         for target in targets {
@@ -69,7 +64,7 @@ impl Course {
     }
 }
 
-/// What gossip cost. Counts are of one rollout and its surroundings, all nodes together.
+/// Gossip counters summed over all nodes, for one rollout and the idle time around it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Overlay {
     /// Gossiped messages that a node got for the first time.
@@ -78,22 +73,19 @@ pub struct Overlay {
     pub duplicates: u64,
     /// Messages that a node asked for after they were announced to it.
     pub asked: u64,
-    /// First copies whose way is known, their hops together, and the longest way.
+    /// First copies whose path is known.
     pub ways: u64,
-    /// See `ways`.
+    /// Total hops of those paths.
     pub hops: u64,
-    /// See `ways`.
     pub hops_max: u64,
     /// First copies that came straight from their author.
     pub straight: u64,
-    /// Mesh neighbours of all nodes together, and nodes that were asked.
+    /// Mesh neighbours, summed over `mesh_nodes` nodes.
     pub mesh: u64,
-    /// See `mesh`.
     pub mesh_nodes: u64,
 }
 
 impl Overlay {
-    /// Adds another rollout's.
     pub fn add(&mut self, other: &Self) {
         self.first_copies += other.first_copies;
         self.duplicates += other.duplicates;
@@ -107,8 +99,8 @@ impl Overlay {
     }
 }
 
-/// Waves of 1, 4, half and all. Trials and bakes take seconds, so that a machine that is shared by thirty agents is not
-/// what is measured.
+/// Waves of 1, 4, half and all. Trials and bakes take seconds, so that CPU contention among thirty agents does not
+/// dominate the measurement.
 pub fn plan() -> Plan {
     let mut plan = Plan {
         ladder: vec![Rung::Nodes(1), Rung::Nodes(4), Rung::Permille(500), Rung::Permille(1_000)],

@@ -1,4 +1,4 @@
-//! A fleet of real agents, and what their recordings say of its rollouts.
+//! Runs rollouts on real agents and extracts measurements from their recordings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,32 +18,27 @@ use super::{Course, Overlay, plan};
 use crate::field::Field;
 use crate::recordings;
 
-/// Between two looks at whether a rollout has ended: rare, since looking takes time from thirty agents.
+/// Long, because polling takes CPU time from the agents.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Between the end of a rollout and the next release: beacons slow down ten seconds after an end, and that belongs to it.
+/// Pause after each rollout. Beacons slow down only ten seconds after its end, and they count towards its cost.
 const REST: Duration = Duration::from_secs(15);
 const REST_MS: u64 = 15_000;
-/// How long one rollout may take.
 const PATIENCE: Duration = Duration::from_secs(240);
 
-/// What was measured on real agents.
 pub struct Measured {
-    /// The rollouts, in their order, and what gossip cost in each.
     pub rollouts: Vec<(Course, Overlay)>,
     /// The sizes of the waves.
     pub targets: Vec<u32>,
-    /// Bytes of a release's tree, and of its delta.
     pub tree_bytes: u64,
-    /// See `tree_bytes`.
     pub delta_bytes: u64,
-    /// How long gossip took from its author to each node, in milliseconds, by rising time: in one hop, and in two.
+    /// Sorted gossip latencies from author to receiver in milliseconds, for one hop and for two.
     pub latencies: [Vec<u64>; 2],
     /// Processor time of all agents for each second of the rollouts, in milliseconds.
     pub cpu_ms_per_second: u64,
 }
 
 impl Measured {
-    /// Nothing was measured among `nodes` agents.
+    /// Placeholder values for simulator-only runs.
     pub fn nothing(nodes: u32) -> Self {
         Self {
             rollouts: Vec::new(),
@@ -56,10 +51,10 @@ impl Measured {
     }
 }
 
-/// Runs `nodes` agents through `rollouts` releases after a first one, `tell`s how it goes, and reads their recordings.
+/// Measures `rollouts` releases on `nodes` agents, after one unmeasured initial release.
 ///
 /// # Panics
-/// When an agent does not do what it should, or a recording has other effects when it is played again.
+/// If an agent misbehaves or a recording replays differently.
 pub async fn measure(nodes: usize, rollouts: usize, mut tell: impl FnMut(&str)) -> Measured {
     let mut field = Field::start(nodes).await;
     tell(&format!("{nodes} agents run and sign"));
@@ -126,7 +121,7 @@ async fn ended(field: &Field, rollout: RolloutId) {
         while !field.rollout(place, rollout).await.is_some_and(|known| known.ending == Some(Ending::Done)) {
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "agent {place} does not know the rollout to be done"
+                "agent {place} did not report the rollout as done"
             );
             sleep(LOOK_EVERY).await;
         }
@@ -145,10 +140,10 @@ fn sum(all: &[Counters], of: impl Fn(&Counters) -> u64) -> u64 {
     all.iter().map(of).sum()
 }
 
-/// What one recording tells. Times are those of the wall clock, in milliseconds since 1970.
+/// Gossip and events from one recording. Times are Unix milliseconds.
 struct Life {
     node: NodeId,
-    /// Frames that came through gossip: when, what, and from which neighbour.
+    /// Received gossip: (time, frame digest, neighbour).
     heard: Vec<(u64, Digest, NodeId)>,
     /// Frames that the node gossiped itself.
     said: Vec<(u64, Digest)>,
@@ -188,7 +183,7 @@ impl Life {
     }
 }
 
-/// A rollout's course, and when it began and was done.
+/// A rollout's timeline, its start time, and when the last node saw it done.
 fn course(lives: &[Life], rollout: RolloutId) -> (Course, u64, u64) {
     let mut begun = u64::MAX;
     let (mut opened, mut proposed) = (BTreeMap::<u32, u64>::new(), BTreeMap::<u32, u64>::new());
@@ -235,8 +230,8 @@ fn course(lives: &[Life], rollout: RolloutId) -> (Course, u64, u64) {
     (course, begun, last)
 }
 
-/// The ways of what was gossiped in a span of time: a node has a message one hop later than the neighbour that it had it
-/// from. The overlay remembers a message for a minute, so what is said again within it goes nowhere.
+/// Follows each message gossiped during `span` back to its author to count hops. Gossip deduplicates messages for a
+/// minute, so only the first send counts.
 fn ways(lives: &[Life], span: (u64, u64), overlay: &mut Overlay, latencies: &mut [Vec<u64>; 2]) {
     let within = |at: u64| (span.0..=span.1).contains(&at);
     let mut authors = BTreeMap::<Digest, (NodeId, u64)>::new();

@@ -1,4 +1,4 @@
-//! The scenario in the simulator, over many seeds.
+//! The simulated side of the comparison.
 
 use groundswell_simulator::fleet::ReleaseLaw;
 use groundswell_simulator::report::trace::{HEALTHY, Journey, Trace};
@@ -11,10 +11,10 @@ use groundswell_simulator::world::queue::Moment;
 
 use super::{Course, Overlay, plan};
 
-/// When the release is published, in milliseconds: by then everybody is linked and signs.
+/// Late enough for all nodes to be linked and able to sign.
 const PUBLISHED_MILLISECONDS: u64 = 20_000;
 
-/// The rollout among `nodes` machines on loopback: one release runs, the next is published with a delta of so many bytes.
+/// `nodes` machines on loopback that update from one release to the next by a delta.
 pub fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenario {
     let release = |version: &str, sequence, delta_bytes| ReleaseLaw {
         bytes: tree_bytes,
@@ -46,8 +46,8 @@ pub fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenario {
     }
 }
 
-/// Links within one machine that thirty agents share: there is no wire, but agents wait for a processor before they send
-/// and before they judge. The last two numbers are those at which hops and duplicates are nearest to real ones.
+/// Loopback shared by thirty agents: delays come from waiting for a CPU before sending and validating. Jitter and
+/// validation time are calibrated to match real hop and duplicate counts.
 fn loopback() -> LinkLaw {
     LinkLaw {
         latency_min_micros: 300,
@@ -61,10 +61,7 @@ fn loopback() -> LinkLaw {
     }
 }
 
-/// Plays it with one seed.
-///
-/// # Panics
-/// When a property of the fleet was breached.
+/// Runs the scenario with one seed. Panics on an invariant violation.
 pub fn play(scenario: &Scenario, seed: u64) -> (Course, Overlay) {
     let (outcome, trace) = World::play_recorded(scenario.clone(), seed, Box::new(|_| {}));
     assert!(outcome.violations.is_empty(), "seed {seed}: {:?}", outcome.violations);
@@ -99,7 +96,7 @@ fn course(trace: &Trace, journey: &Journey) -> Course {
             proposed.push((since(proposal.at), proposal.open));
         }
     }
-    // What lies in a bucket happened in its middle, on average.
+    // Use a bucket's midpoint as the time of its events.
     let middle = |bucket: u32| since(trace.clock.begins(bucket).after_micros(trace.clock.width_micros() / 2));
     let mut switched = Vec::new();
     for point in journey.running.points() {

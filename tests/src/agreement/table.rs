@@ -1,16 +1,16 @@
-//! The two beside each other.
+//! Formats real and simulated measurements as a Markdown comparison table.
 
 use std::fmt::Write as _;
 
 use super::{Course, Milestone, Overlay};
 
-/// A quantile of numbers that rise: the smallest that so many of 1,000 do not exceed.
+/// Nearest-rank quantile of a sorted slice; 0 if it is empty.
 pub fn quantile(rising: &[u64], permille: usize) -> u64 {
     let place = (rising.len() * permille).div_ceil(1_000).max(1) - 1;
     rising.get(place).or(rising.last()).copied().unwrap_or(0)
 }
 
-/// How far the simulator is from reality, in per cent of reality.
+/// The simulator's deviation as a percentage of the real value.
 fn apart(real: u64, simulated: u64) -> String {
     if real == 0 {
         return "–".to_owned();
@@ -23,22 +23,20 @@ fn seconds(ms: u64) -> String {
     format!("{}.{:02} s", ms / 1_000, ms % 1_000 / 10)
 }
 
-/// `part / whole` with two digits.
+/// `part / whole` to two decimal places.
 fn ratio(part: u64, whole: u64) -> String {
     let hundredths = part * 100 / whole.max(1);
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
-/// All rollouts of one side.
+/// All real, or all simulated, rollouts.
 pub struct Side {
-    /// Their courses.
     pub courses: Vec<Course>,
-    /// What gossip cost in all of them.
+    /// Summed over all rollouts.
     pub overlay: Overlay,
 }
 
 impl Side {
-    /// One side's rollouts together.
     pub fn of(rollouts: Vec<(Course, Overlay)>) -> Self {
         let mut overlay = Overlay::default();
         let mut courses = Vec::new();
@@ -56,7 +54,7 @@ impl Side {
     }
 }
 
-/// How many courses of a side have the order of events that most real ones have; and that order.
+/// Returns how many of `side`'s rollouts follow the most common real milestone order, and that order.
 fn order(real: &Side, side: &Side, targets: &[u32]) -> (usize, Vec<Milestone>) {
     let orders: Vec<Vec<Milestone>> = real.courses.iter().map(|course| course.milestones(targets)).collect();
     let count = |order: &Vec<Milestone>| orders.iter().filter(|other| *other == order).count();
@@ -65,9 +63,8 @@ fn order(real: &Side, side: &Side, targets: &[u32]) -> (usize, Vec<Milestone>) {
     (same, usual.clone())
 }
 
-/// The table, in Markdown.
 pub fn table(real: &Side, simulated: &Side, targets: &[u32]) -> String {
-    let mut text = String::from("| | real agents | simulated | apart |\n|---|---|---|---|\n");
+    let mut text = String::from("| | real agents | simulated | deviation |\n|---|---|---|---|\n");
     let mut row = |what: &str, real: String, simulated: String, apart: String| {
         // Writing to a string does not fail.
         let _ = writeln!(text, "| {what} | {real} | {simulated} | {apart} |");
@@ -83,7 +80,7 @@ pub fn table(real: &Side, simulated: &Side, targets: &[u32]) -> String {
             row(&format!("{what}, {name}"), seconds(ours), seconds(theirs), apart(ours, theirs));
         }
     };
-    times("rollout, from the first word to done", &|course| course.done.into_iter().collect());
+    times("rollout, from publication to done", &|course| course.done.into_iter().collect());
     for target in targets {
         times(&format!("until {target} ranks are open"), &|course| {
             course.opened.iter().filter(|(_, open)| open == target).map(|(at, _)| *at).collect()
@@ -97,11 +94,11 @@ pub fn table(real: &Side, simulated: &Side, targets: &[u32]) -> String {
         let difference = apart(per_mille(ours.0, ours.1), per_mille(theirs.0, theirs.1));
         row(what, ratio(ours.0, ours.1), ratio(theirs.0, theirs.1), difference);
     };
-    ratios("gossip: duplicates a first copy", &|overlay| (overlay.duplicates, overlay.first_copies));
-    ratios("gossip: hops a first copy", &|overlay| (overlay.hops, overlay.ways));
-    ratios("gossip: share that came straight from its author", &|overlay| (overlay.straight, overlay.ways));
-    ratios("gossip: mesh neighbours a node", &|overlay| (overlay.mesh, overlay.mesh_nodes));
-    ratios("gossip: asked for after it was announced, of 1,000 first copies", &|overlay| {
+    ratios("gossip: duplicates per first copy", &|overlay| (overlay.duplicates, overlay.first_copies));
+    ratios("gossip: hops per first copy", &|overlay| (overlay.hops, overlay.ways));
+    ratios("gossip: share received directly from the author", &|overlay| (overlay.straight, overlay.ways));
+    ratios("gossip: mesh neighbours per node", &|overlay| (overlay.mesh, overlay.mesh_nodes));
+    ratios("gossip: requested after an announcement, per 1,000 first copies", &|overlay| {
         (overlay.asked * 1_000, overlay.first_copies)
     });
     row("gossip: most hops", ours.hops_max.to_string(), theirs.hops_max.to_string(), String::new());

@@ -1,4 +1,4 @@
-//! Machines that run different versions and get the same one: each by the cheapest way that it has.
+//! Machines on different base versions update to one release, each with its cheapest recipe.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +11,17 @@ use groundswell_tests::field::{Field, PAYLOAD_BYTES};
 use groundswell_tests::recordings::recipes;
 use groundswell_tests::trees;
 
-/// Versions that some machine runs when the last one comes; that has deltas from the later two of them.
+/// The versions in use when `LAST` is published.
 const BASES: [&str; 4] = ["1.0", "2.0", "3.0", "4.0"];
 const WITH_DELTAS: [&str; 2] = ["3.0", "4.0"];
 const NEWEST: &str = BASES[3];
 const LAST: &str = "5.0";
-/// So large that the chunks of which a version changes a part are few of all.
+/// Large enough that partly changed chunks are a small share of the total.
 const BYTES: usize = 4 * PAYLOAD_BYTES;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn machines_on_four_versions_and_one_on_none_each_fetch_what_their_own_cheapest_way_takes() {
-    // With three of them away the others are still as many as a jury needs.
+    // Nine nodes keep a quorum with three of them down.
     let mut field = Field::start(9).await;
     let mut running = field.everybody();
     let mut releases: Vec<ReleaseDirectory> = Vec::new();
@@ -42,7 +42,7 @@ async fn machines_on_four_versions_and_one_on_none_each_fetch_what_their_own_che
     let last = field.build(Draft { from, ..field.draft_of(LAST, 5, BYTES) }).await;
     let before = downloaded(&field, running[1]).await;
     field.publish(&last, 0).await;
-    // Who comes back before that takes what is done by then, and this one afterwards.
+    // Wait first: a node that restarted earlier would install the previous release before this one.
     field.confirmed(LAST, &running).await;
     for (place, _) in &stayed {
         field.fleet.start(*place).expect("started again");
@@ -60,7 +60,7 @@ async fn machines_on_four_versions_and_one_on_none_each_fetch_what_their_own_che
         let earlier = if version == Some(NEWEST) { before } else { 0 };
         let fetched = downloaded(&field, place).await - earlier;
         let cheapest = cheapest(&last, version);
-        // Where a peer is kept waiting by a busy machine, another is asked for the same piece.
+        // On a busy host, a slow piece may also be requested from a second peer.
         let range = cheapest..=2 * cheapest;
         assert!(range.contains(&fetched), "{version:?}: {fetched} of {cheapest}");
         let all = last.manifest().bytes;
@@ -68,7 +68,7 @@ async fn machines_on_four_versions_and_one_on_none_each_fetch_what_their_own_che
     }
 }
 
-/// The only delta that this way follows; `None`: it takes chunks.
+/// The recipe's single delta blob, or `None` if it fetches chunks.
 fn delta_of(way: &Recipe) -> Option<Digest> {
     match way {
         Recipe::Deltas { steps, .. } if steps.len() == 1 => Some(steps[0].blob),
@@ -81,7 +81,7 @@ async fn downloaded(field: &Field, place: usize) -> u64 {
     field.status(place).await.expect("an agent").counters.downloaded_bytes
 }
 
-/// Bytes of the delta from `version`, or of the index and of the chunks that `version`, or nothing, has not.
+/// Minimum download in bytes: the delta from `version` if there is one, else the index and the missing chunks.
 fn cheapest(last: &ReleaseDirectory, version: Option<&str>) -> u64 {
     let manifest = last.manifest();
     match WITH_DELTAS.iter().position(|base| Some(*base) == version) {

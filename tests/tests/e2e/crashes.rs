@@ -1,4 +1,4 @@
-//! Agents killed with SIGKILL at the worst moments: each node ends on a good slot each time.
+//! Agents are killed with SIGKILL at critical moments. Every node must end on a good slot.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ async fn another_leader_completes_what_a_killed_one_began() {
     field.fleet.machine(leader).kill();
     let others: Vec<usize> = field.everybody().into_iter().filter(|place| *place != leader).collect();
     if leader != canary {
-        // Not tried yet, it is replaced in its wave; the release is done without it.
+        // The leader had not begun its trial, so it is replaced and the rollout completes without it.
         field.confirmed("1.0", &others).await;
         let after = field.rollout(others[0], release.rollout()).await.expect("kept");
         assert!(after.term > rollout.term, "another term");
@@ -33,7 +33,7 @@ async fn another_leader_completes_what_a_killed_one_began() {
 async fn a_publisher_may_die_after_the_first_copies() {
     let mut field = Field::found(4);
     let release = field.build(field.draft("1.0", 1)).await;
-    // The publisher is last in the line: the fleet has no trial of its own to wait for.
+    // The publisher is ranked last, so the fleet does not wait for its trial.
     let line = field.line(&release);
     let (slow, first, publisher) = (&line[..2], line[2], line[3]);
     for place in slow {
@@ -46,7 +46,7 @@ async fn a_publisher_may_die_after_the_first_copies() {
     while staged.recv().await.expect("somebody") != first {}
     for place in slow {
         let rollout = field.rollout(*place, release.rollout()).await.expect("known");
-        assert_eq!(rollout.my_stage, Stage::Fetching, "the slow ones are under way");
+        assert_eq!(rollout.my_stage, Stage::Fetching, "the slow nodes are still fetching");
     }
     field.fleet.machine(publisher).kill();
     field.confirmed("1.0", &line[..3]).await;
@@ -73,7 +73,7 @@ async fn an_agent_killed_while_it_fetches_goes_on_where_it_was() {
         })
         .await;
     field.fleet.machine(2).kill();
-    assert_eq!(field.active(2), None, "half a version is no version");
+    assert_eq!(field.active(2), None, "a partial download is not activated");
     field.fleet.start(2).expect("started again");
     field.confirmed("1.0", &field.everybody()).await;
     let fetched = field.status(2).await.expect("an agent").counters.downloaded_bytes;
@@ -109,12 +109,12 @@ fn from(field: &Field, version: &str, sequence: u64, earlier: &Path) -> Draft {
 async fn kill_at(field: &mut Field, release: &ReleaseDirectory, moment: Stage) -> usize {
     let mut reached = field.first_to_reach(release.rollout(), moment);
     field.publish(release, 0).await;
-    let first = reached.recv().await.expect("somebody gets there");
+    let first = reached.recv().await.expect("an agent reaches the stage");
     field.fleet.machine(first).kill();
     first
 }
 
-/// Makes the agent at `place`, which must not run yet, fetch slowly.
+/// Limits an agent's download rate. Call before starting it.
 fn slow_download(field: &Field, place: usize, bytes_per_second: u64) {
     let machine = &field.fleet.machines()[place];
     let bundle = field.fleet.directory().bundle_path();

@@ -1,4 +1,5 @@
-//! The demo, as a user and a script see it. What it promises in seconds is its own to judge: here others run too.
+//! Output, exit codes and cleanup of `swell demo`. Its timing targets are not asserted, since other tests share the
+//! host.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -37,15 +38,15 @@ fn the_demo_tells_its_story_in_json_and_leaves_nothing() {
         assert!(release["delta_bytes"].as_u64() < release["full_bytes"].as_u64(), "{report:#}");
     }
     assert_eq!(releases[0]["requests_failed"], 0, "{report:#}");
-    assert_eq!(releases[1]["nodes_exposed"], 1, "of three nodes none may lie, so one failure is enough");
+    assert_eq!(releases[1]["nodes_exposed"], 1, "with three nodes f = 0, so one failure stops it");
     assert!(releases[1]["rollback_seconds"].is_number() && report["leader_failover_seconds"].is_number());
     assert!(report["requests_total"].as_u64() > Some(0) && report["agent_rss_bytes_max"].as_u64() > Some(0));
     let left: Vec<_> = std::fs::read_dir(place.path()).expect("the directory").collect();
     assert!(left.is_empty(), "{left:?}");
-    assert!(!is_named_by_a_process(place.path()), "a process of the demo runs on");
+    assert!(!is_named_by_a_process(place.path()), "a demo process is still running");
 }
 
-/// Whether any process was started with this path in its arguments, as agents are with their configuration.
+/// Whether any process has `path` in its command line. Agents do, through their configuration file.
 fn is_named_by_a_process(path: &Path) -> bool {
     let path = path.display().to_string();
     let processes = std::fs::read_dir("/proc").expect("/proc").flatten();

@@ -1,4 +1,4 @@
-//! What lies in the data folders of machines on which releases fail: the version that runs, and what its program stored.
+//! Data directories across releases: failed versions are removed, and a service's state is preserved.
 
 use std::path::PathBuf;
 
@@ -8,9 +8,9 @@ use groundswell_tests::field::{Field, component};
 use groundswell_tests::trees::{self, BAD_FILE};
 
 const BAD: [&str; 5] = ["2.0", "3.0", "4.0", "5.0", "6.0"];
-/// Bytes of each version; a quarter of them is in no other.
+/// Size of each version; a quarter of it is unique to that version.
 const BYTES: usize = 4 << 20;
-/// What five failures may leave on a machine: journal, history and logs, and less than one version's own quarter.
+/// Allowed growth after five failures: enough for journal, history and logs, but less than one version's unique bytes.
 const GROWTH_MAX: u64 = 512 << 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -46,7 +46,7 @@ async fn failed_releases_leave_no_bytes_and_take_nothing_that_a_program_stored()
     }
 }
 
-/// A program must not run on with files that were moved away under it.
+/// A service must not keep running on files that were replaced underneath it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_files_released_again_begin_anew_if_the_program_had_changed_them() {
     let mut field = with_a_program(2, "echo >> beside; wc -l < beside >> $STATE_DIRECTORY/versions");
@@ -73,10 +73,10 @@ async fn the_same_files_released_again_begin_anew_if_the_program_had_changed_the
     }
 }
 
-/// Adds the version's name to a file in the folder that lasts.
+/// Appends the version to a file in the persistent state directory.
 const NOTE_VERSION: &str = "cat version.txt >> $STATE_DIRECTORY/versions; echo >> $STATE_DIRECTORY/versions";
 
-/// A fleet on whose machines each version runs these commands, and on.
+/// A cluster whose service runs `commands` and then sleeps.
 fn with_a_program(nodes: usize, commands: &str) -> Field {
     let field = Field::found(nodes);
     let script = format!("{commands}; exec sleep 100000");

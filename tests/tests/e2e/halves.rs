@@ -1,7 +1,7 @@
-//! Two halves of a fleet that cannot hear each other, and then can.
+//! A fleet is partitioned into two halves and then healed.
 //!
-//! Without root nothing can cut a network on one machine; but halves whose configurations name only peers of
-//! their own half do not know of each other. They are one as soon as one of them is told of one of the others.
+//! Cutting loopback traffic needs root, so each half is given only its own nodes as bootstrap peers. Giving one node a
+//! peer in the other half heals the partition.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use groundswell_tests::field::{Field, component};
 use groundswell_tests::trees;
 
 const HALVES: [[usize; 3]; 2] = [[0, 1, 2], [3, 4, 5]];
-/// How long what must not happen is given to happen.
+/// How long to watch for something that must not happen.
 const LONG_ENOUGH: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,7 +99,7 @@ async fn halved() -> Field {
     field
 }
 
-/// Tells one node of the second half of one of the first.
+/// Restarts node 3 with a bootstrap peer in the first half.
 fn heal(field: &mut Field) {
     let known: Vec<String> = [0, 4, 5].map(|place: usize| address(&field.fleet.machines()[place])).to_vec();
     configure(field, 3, known);

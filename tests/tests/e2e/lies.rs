@@ -1,4 +1,4 @@
-//! A member that serves damaged bytes.
+//! A fleet member that serves corrupt pieces.
 
 use groundswell_lab::demo::machine::Machine;
 use groundswell_protocol::identity::NodeId;
@@ -8,7 +8,7 @@ use groundswell_tests::liar::Liar;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_pieces_are_noticed_and_fetched_elsewhere() {
     let mut field = Field::found(4);
-    // The only honest holder is slow, so that everybody turns to the liar first.
+    // Throttle the only honest holder so that nodes try the corrupt peer first.
     let publisher = &field.fleet.machines()[0];
     let bundle = field.fleet.directory().bundle_path();
     let mut file = publisher.agent_file(&bundle, field.fleet.bootstrap(), vec![component()]);
@@ -36,7 +36,7 @@ async fn damaged_pieces_are_noticed_and_fetched_elsewhere() {
     let bootstrap = field.fleet.bootstrap();
     let liar = Liar::pose(field.fleet.machine(3), &members, &bootstrap, &release).await;
     field
-        .until("everybody is linked with the liar", async || {
+        .until("all agents are linked to the corrupt peer", async || {
             for place in 0..3 {
                 if field.status(place).await.is_none_or(|status| status.counters.links < 3) {
                     return false;
@@ -49,10 +49,10 @@ async fn damaged_pieces_are_noticed_and_fetched_elsewhere() {
     liar.claim(&field.fleet.machines()[3], &field.client(0), &release).await;
     field.confirmed("1.0", &[0, 1, 2]).await;
 
-    assert!(liar.served() > 0, "nobody asked the liar");
+    assert!(liar.served() > 0, "the corrupt peer received no request");
     let mut noticed = 0;
     for place in 0..3 {
         noticed += field.status(place).await.expect("an agent").counters.corrupt_pieces;
     }
-    assert!(noticed > 0, "the damage was noticed");
+    assert!(noticed > 0, "the corruption was not detected");
 }

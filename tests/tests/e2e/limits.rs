@@ -1,4 +1,4 @@
-//! What the root key allows releases: a release key alone reaches no more machines, and no other users.
+//! Release limits in the root-signed policy: a release key alone cannot widen waves or run services as other users.
 
 use std::fs;
 use std::process::Command;
@@ -55,7 +55,7 @@ async fn a_release_outside_the_limits_is_not_built_and_starts_nowhere() {
     let why = build_unsigned(field.fleet.directory(), &draft).expect_err("a wave that is too large").why;
     assert!(why.contains("policy 2") && why.contains("opens 3, and the policy allows 1"), "{why}");
 
-    // A thief needs no `swell release build`.
+    // Sign directly, as someone with a stolen key would, skipping the checks of `swell release build`.
     let key = keys::read(&field.fleet.directory().key_path(RoleName::Release, 1)).expect("a key");
     let order = ReleaseOrder { epoch: 0, sequence: 2 };
     let manifest =
@@ -81,7 +81,7 @@ async fn a_release_outside_the_limits_is_not_built_and_starts_nowhere() {
         })
         .await;
 
-    // It is in nobody's way.
+    // The held release does not block later ones.
     field.release("3.0", 3, &[], trees::plan()).await;
     field.confirmed("3.0", &field.everybody()).await;
 }
@@ -94,7 +94,7 @@ async fn a_component_whose_user_is_not_allowed_takes_nothing_new() {
     limit(&field, "users = [\"somebody-else\"]\n").await;
     field.release("2.0", 2, &[], trees::plan()).await;
     field
-        .until("the first one says why it waits", async || {
+        .until("the canary reports why it waits", async || {
             for place in field.everybody() {
                 let Some(status) = field.status(place).await else { continue };
                 let mut waits = status.services.iter().filter_map(|service| service.waits.as_deref());

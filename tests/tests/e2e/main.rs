@@ -1,4 +1,4 @@
-//! Real agent processes, released to, killed, cut off and fed bad input. One test binary: the fleets take turns.
+//! End-to-end tests with real agent processes. They share one test binary so that concurrent fleets can be limited.
 
 mod bases;
 mod crashes;

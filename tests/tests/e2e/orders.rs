@@ -1,4 +1,4 @@
-//! Operators' orders: signed for what people signed, not for what an agent says.
+//! Operator commands rely on a release's signatures rather than on what an agent claims.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -16,7 +16,7 @@ use serde_json::Value;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_order_names_who_vouches_for_the_release() {
     let field = Field::start(1).await;
-    // It goes on for as long as the test takes.
+    // The long bake keeps the rollout in progress throughout the test.
     let release = field.release("1.0", 1, &[], Plan { bake_s: 600, hold_s: 3_600, ..trees::plan() }).await;
     field.until("the release is known", async || field.rollout(0, release.rollout()).await.is_some()).await;
     let fleet = field.fleet.directory();
@@ -53,7 +53,7 @@ async fn an_order_names_who_vouches_for_the_release() {
     let copy = colleague.path().join("fleet.bundle");
     std::fs::copy(fleet.bundle_path(), &copy).expect("copied");
 
-    // After a rotation the new key is found as the old one was.
+    // After a rotation the new key is found automatically.
     let rotate =
         ["fleet", "rotate", "--new", "operator", "--remove", &format!("operator={operator}"), "--socket"];
     let rotated = Command::new(swell()).args(rotate).arg(&socket).current_dir(field.path()).output();
@@ -69,7 +69,7 @@ async fn an_order_names_who_vouches_for_the_release() {
     assert!(synced.expect("swell runs").status.success());
     assert_eq!(std::fs::read(copy).ok(), std::fs::read(fleet.bundle_path()).ok());
 
-    // The key alone, as scripts may have it.
+    // A key without a bundle, as a script might have.
     let elsewhere = tempfile::tempdir().expect("a directory");
     std::fs::copy(&key, elsewhere.path().join("operator.key")).expect("copied");
     let resumed = order(elsewhere.path(), "resume", &["--key", "operator.key"]);

@@ -1,7 +1,7 @@
-//! What the first released agents left on disk is taken over whole.
+//! Current agents must start from the on-disk data of the first released version.
 //!
-//! `tests/data/fleet-80d997b.tar.xz` was written by agents of commit 80d997b: three machines that had taken four
-//! releases of `web`, and the fleet's keys, which were made for it.
+//! `tests/data/fleet-80d997b.tar.xz` was written by agents of commit 80d997b. It holds three machines after four
+//! releases of `web`, and the fleet's test-only keys.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -19,7 +19,6 @@ use groundswell_tests::binary::{swell, workspace};
 use groundswell_tests::trees;
 use groundswell_tests::turn::Turn;
 
-/// How long the agents may take: far beyond what they do take.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 fn unpack(place: &Path) {
@@ -32,7 +31,7 @@ fn unpack(place: &Path) {
     assert!(tar.wait().expect("tar ends").success());
 }
 
-/// Waits until all agents say what is expected.
+/// Waits until every agent's status satisfies `condition`.
 async fn until(machines: &[Machine], what: &str, is_so: impl Fn(&Status) -> bool) -> Vec<Status> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -43,7 +42,7 @@ async fn until(machines: &[Machine], what: &str, is_so: impl Fn(&Status) -> bool
         if statuses.len() == machines.len() && statuses.iter().all(&is_so) {
             return statuses;
         }
-        assert!(Instant::now() < deadline, "in vain: {what}\n{statuses:#?}");
+        assert!(Instant::now() < deadline, "timed out: {what}\n{statuses:#?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Releases that go well, one that does not, and a node that joins later.
+//! Good releases, a bad release, and a node that joins later.
 
 use std::ffi::OsStr;
 use std::process::Command;
@@ -29,7 +29,7 @@ async fn releases_reach_every_node_and_any_agent_takes_them() {
     a_twin_is_not_handed_in(&field).await;
 }
 
-/// Two releases of one sequence stop each other. Who forgot to count on is told before that.
+/// Releases with the same sequence stop each other, so `publish` refuses a duplicate up front.
 async fn a_twin_is_not_handed_in(field: &Field) {
     let twin = field.build(field.draft("2.0.1", 2)).await;
     let socket = field.fleet.machines()[1].socket();
@@ -61,7 +61,7 @@ async fn a_bad_release_goes_back_and_a_fixed_one_follows_at_once() {
     field.publish(&bad, 1).await;
     field.stopped(&bad, "1.0").await;
     let rollout = field.rollout(0, bad.rollout()).await.expect("kept");
-    assert!(rollout.open <= 2, "one canary and one in its place, not {}", rollout.open);
+    assert!(rollout.open <= 2, "one canary and one replacement, not {}", rollout.open);
     assert!(failures(&rollout) >= 1 && failures(&rollout) <= 2, "{:?}", rollout.votes);
 
     field.release("3.0", 3, &[&first], trees::plan()).await;

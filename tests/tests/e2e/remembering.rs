@@ -1,4 +1,4 @@
-//! What an agent remembers of rollouts that the fleet no longer keeps, and what it measures after a restart.
+//! An agent's history of retired rollouts, and its metrics, after a restart.
 
 use std::process::{Command, Output};
 
@@ -11,7 +11,7 @@ fn ask(field: &Field, place: usize, words: &[&str]) -> Output {
     Command::new(swell()).args(words).arg("--socket").arg(socket).output().expect("swell runs")
 }
 
-/// What a command prints; it ends with this code.
+/// Runs `swell`, asserts its exit code, and returns stdout followed by stderr.
 fn said(field: &Field, place: usize, words: &[&str], code: i32) -> String {
     let output = ask(field, place, words);
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

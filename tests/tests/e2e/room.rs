@@ -1,4 +1,4 @@
-//! What failed releases leave: nothing that stands in the way of the next one.
+//! Failed releases must not use up the disk space that the next one needs.
 
 use std::path::Path;
 
@@ -8,7 +8,6 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_tests::field::Field;
 use groundswell_tests::trees::{self, BAD_FILE};
 
-/// Bytes that the store may hold, of a release that does not fit, and of one that does.
 const ROOM: usize = 3 << 20;
 const TOO_MUCH: usize = 8 << 20;
 const FITS: usize = ROOM - (512 << 10);
@@ -23,7 +22,7 @@ async fn a_release_without_room_keeps_no_other_out() {
     field.ready().await;
 
     let release = field.build(field.draft_of("1.0", 1, TOO_MUCH)).await;
-    let refused = hand_over(&release, &field.client(0)).await.expect_err("there is no room");
+    let refused = hand_over(&release, &field.client(0)).await.expect_err("the store is too small");
     assert!(refused.to_string().contains("room") || refused.to_string().contains("full"), "{refused}");
     let release = field.build(field.draft_of("1.1", 1, FITS)).await;
     field.publish(&release, 0).await;
@@ -40,7 +39,7 @@ async fn what_a_failed_release_left_goes_after_a_restart_too() {
     let bad = field.build(draft).await;
     let mut failed = field.first_to_reach(bad.rollout(), Stage::Failed);
     field.publish(&bad, 0).await;
-    // Before the agent has cleaned up, which it does a second later.
+    // Kill the agent before its cleanup, which runs a second after the failure.
     failed.recv().await.expect("it fails");
     field.fleet.machine(0).kill();
     let data = field.fleet.machines()[0].data();

@@ -1,4 +1,4 @@
-//! A release key was stolen: one command ends the theft.
+//! Revoking a stolen release key with `swell fleet rotate`.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ async fn after_a_rotation_the_old_key_stops_nothing() {
         let error = field.client(place).submit(&twin.signed).await.expect_err("the key is gone");
         assert_eq!(error.kind, ClientErrorKind::Refused, "{error}");
     }
-    // Whoever comes later still gets what the old key had signed.
+    // A node that joins later still installs the done release signed by the old key.
     let late = field.join("late").await;
     field.confirmed("1.0", &[late]).await;
     field

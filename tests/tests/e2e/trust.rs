@@ -1,4 +1,4 @@
-//! What the fleet must refuse, or hear and not act on.
+//! Manifests and peers that a fleet must refuse or ignore.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use groundswell_release::keys;
 use groundswell_tests::field::Field;
 use groundswell_tests::trees;
 
-/// How long what must not happen is given to happen.
+/// How long to watch for something that must not happen.
 const LONG_ENOUGH: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +49,7 @@ async fn manifests_that_must_not_act_do_not_act() {
     let lower = submit(&field, fleet, lower, &release_key).await;
 
     field
-        .until("everybody has heard of the expired one", async || {
+        .until("all agents hold the expired release", async || {
             for place in field.everybody() {
                 if field.rollout(place, expired).await.is_none_or(|known| known.hold != Hold::Expired) {
                     return false;
@@ -75,7 +75,7 @@ async fn manifests_that_must_not_act_do_not_act() {
         .await;
 }
 
-/// Signs a manifest and hands it to the first agent, whose verdict does not matter: what follows does.
+/// Signs a manifest and submits it to agent 0, which may accept or refuse it.
 async fn submit(
     field: &Field,
     fleet: groundswell_protocol::trust::policy::FleetId,
@@ -112,7 +112,7 @@ async fn a_component_that_nobody_has_is_skipped() {
         assert_eq!(known.ending, None, "nobody was healthy, so it is not done");
         assert!(!field.fleet.machines()[place].data().join("components/other/active").exists());
     }
-    // The components that they do have are none the worse for it.
+    // Configured components are unaffected.
     field.release("1.0", 1, &[], trees::plan()).await;
     field.confirmed("1.0", &field.everybody()).await;
 }
@@ -125,7 +125,7 @@ async fn a_peer_that_nobody_enrolled_gets_no_link_and_no_word() {
     field
         .throughout(
             LONG_ENOUGH,
-            "the members have only each other, and the stranger hears nothing",
+            "members link only to each other, and the stranger receives nothing",
             async || {
                 let status = field.status(stranger).await;
                 let outside = status.is_some_and(|status| {

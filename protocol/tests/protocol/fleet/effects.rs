@@ -1,4 +1,4 @@
-//! An outbox that writes down what it is told.
+//! An `Outbox` that records the core's effects.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -32,7 +32,6 @@ pub(crate) enum Effect {
 pub(crate) struct Effects(pub(crate) Vec<Effect>);
 
 impl Effects {
-    /// The verdict among them.
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         self.0.iter().find_map(|effect| match effect {
             Effect::Verdict(verdict) => Some(verdict.clone()),
@@ -40,7 +39,7 @@ impl Effects {
         })
     }
 
-    /// The frames among them, whoever they are for.
+    /// All sent and broadcast frames.
     pub(crate) fn frames(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().filter_map(|effect| match effect {
             Effect::Send(_, frame) | Effect::Broadcast(frame) | Effect::BroadcastTo(_, frame) => {
@@ -50,7 +49,6 @@ impl Effects {
         })
     }
 
-    /// The events among them.
     pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
         self.0.iter().filter_map(|effect| match effect {
             Effect::Report(event) => Some(event),
@@ -70,7 +68,7 @@ impl Outbox for Effects {
         self.0.push(Effect::BroadcastTo(agents, frame));
     }
     fn verdict(&mut self, verdict: Verdict) {
-        assert!(self.verdict_is_first(), "one verdict an input");
+        assert!(self.verdict_is_first(), "at most one verdict per input");
         self.0.push(Effect::Verdict(verdict));
     }
     fn persist(&mut self, id: WriteId, record: Record) {

@@ -1,4 +1,4 @@
-//! One machine: a node of the core with a disk, a service and its health.
+//! A simulated machine: a protocol node, its disk and its services.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,30 +13,29 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::reader::Remembering;
 
-/// What a disk does with what it is told to write.
+/// How the disk responds to writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskMode {
-    /// Makes it durable.
+    /// Writes become durable.
     Sound,
-    /// Is busy: says nothing, forgets nothing.
+    /// Writes stay queued and are not acknowledged.
     Held,
-    /// Says that it failed.
+    /// Writes are reported as failed.
     Failing,
 }
 
-/// Something on its way to the disk.
+/// A queued disk operation.
 #[derive(Clone, Debug)]
 pub(crate) enum DiskWork {
     Write(WriteId, Record),
     Forget(Vec<u8>),
 }
 
-/// A disk: what is durable, and what is on its way.
 pub(crate) struct Disk {
     pub(crate) mode: DiskMode,
     pub(crate) durable: BTreeMap<Vec<u8>, Record>,
     pub(crate) queue: VecDeque<DiskWork>,
-    /// Writes asked for since the machine was made.
+    /// Counted across restarts.
     pub(crate) asked: u64,
 }
 
@@ -58,7 +57,6 @@ impl Disk {
         }
     }
 
-    /// The newest write on its way.
     pub(crate) fn newest(&self) -> Option<WriteId> {
         self.queue.iter().rev().find_map(|work| match work {
             DiskWork::Write(id, _) => Some(*id),
@@ -66,32 +64,30 @@ impl Disk {
         })
     }
 
-    /// Loses everything from write `id` on.
+    /// Drops all queued operations except writes before `id`.
     pub(crate) fn fail(&mut self, id: WriteId) {
         self.queue.retain(|work| matches!(work, DiskWork::Write(number, _) if *number < id));
     }
 }
 
-/// One machine of the fleet.
 pub(crate) struct Machine {
     pub(crate) key: KeyPair,
     pub(crate) id: NodeId,
     pub(crate) components: BTreeSet<ComponentName>,
     pub(crate) reader: Arc<Remembering>,
-    /// The version of its agent.
     pub(crate) version: AgentVersion,
     /// Absent while the agent is down.
     pub(crate) node: Option<Node>,
-    /// Which start this is; what was under way in an earlier one has no effect.
+    /// Incremented on each boot and crash, to discard callbacks scheduled earlier.
     pub(crate) start: u64,
     pub(crate) disk: Disk,
-    /// What runs, by component.
+    /// The running tree of each component.
     pub(crate) runs: BTreeMap<ComponentName, Digest>,
     /// What the slot link points at; survives a crash.
     pub(crate) slot: BTreeMap<ComponentName, Digest>,
-    /// Stops that this start of the agent has reported.
+    /// Stops reported since the last boot.
     pub(crate) stops: BTreeSet<RolloutId>,
-    /// Crash when so many writes were asked for.
+    /// Crash when `write_count` reaches this value.
     pub(crate) crash_at_write: Option<u64>,
 }
 
@@ -125,7 +121,7 @@ impl Machine {
         self.node = Some(node.as_version(self.version));
     }
 
-    /// Ends the agent at once: what was not durable is gone.
+    /// Kills the agent and its services. Pending writes are lost.
     pub(crate) fn crash(&mut self) {
         self.node = None;
         self.start += 1;

@@ -1,5 +1,5 @@
-//! A small fleet in memory: real nodes and keys, virtual time, links that lose and delay, disks that
-//! fail, services that fall ill. The referee watches every step.
+//! An in-memory test fleet: real nodes and keys, virtual time, and injectable network, disk and service faults. The
+//! invariant checker runs on every step.
 
 pub(crate) mod effects;
 pub(crate) mod machine;
@@ -33,24 +33,23 @@ use self::papers::{Papers, plan, web};
 use self::reader::Remembering;
 use self::referee::{Published, Referee};
 
-/// How frames travel.
 #[derive(Clone)]
 pub(crate) struct Network {
-    /// Whether broadcasts arrive at all: without, sync alone must do.
+    /// If false, broadcasts are dropped and only sync spreads facts.
     pub(crate) gossip: bool,
     pub(crate) loss_permille: u64,
     pub(crate) duplicate_permille: u64,
-    /// A frame takes 1 ms and up to so many more.
+    /// Maximum delay added to the base latency of 1 ms.
     pub(crate) jitter_ms: u64,
-    /// Nodes hear each other if they are in the same group.
+    /// Partition of each node. Only nodes in the same partition can communicate.
     pub(crate) group: Vec<usize>,
-    /// Nodes behind routers that let nobody in: two of them have no link. Gossip comes to them by others.
+    /// Two nodes behind NAT have no direct link, but still receive each other's gossip.
     pub(crate) behind_routers: BTreeSet<usize>,
-    /// Whether linked nodes tell each other which agent they run.
+    /// Whether linked nodes exchange their agent versions.
     pub(crate) tells_versions: bool,
 }
 
-/// Something that will happen to a machine.
+/// An event scheduled for a machine.
 enum Happening {
     Frame { from: usize, via: Via, bytes: Vec<u8> },
     Flush(WriteId),
@@ -61,21 +60,22 @@ enum Happening {
     Restart,
 }
 
-/// The fleet.
 pub(crate) struct Fleet {
     pub(crate) papers: Papers,
     pub(crate) now: Time,
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Network,
-    /// (node, tree) whose probes fail, and those whose probes say nothing.
+    /// (node, tree) pairs whose probes fail.
     pub(crate) sick: BTreeSet<(usize, Digest)>,
+    /// (node, tree) pairs whose probes return no result.
     pub(crate) mute: BTreeSet<(usize, Digest)>,
-    /// (node, tree) whose switch fails, and those whose switch takes the machine down.
+    /// (node, tree) pairs whose activation fails.
     pub(crate) unstartable: BTreeSet<(usize, Digest)>,
+    /// (node, tree) pairs whose activation crashes the machine.
     pub(crate) deadly: BTreeSet<(usize, Digest)>,
-    /// Nodes without room, and nodes whose fetches fail.
+    /// Nodes on which fetching and staging fail for lack of space.
     pub(crate) full: BTreeSet<usize>,
-    /// How long fetches take, where that is not 5 ms.
+    /// Fetch duration by node; the default is 5 ms.
     pub(crate) fetch_ms: BTreeMap<usize, u64>,
     /// How long a version takes to start.
     pub(crate) start_ms: u64,
@@ -165,7 +165,7 @@ impl Fleet {
         }
     }
 
-    /// Another run of the same fleet: other losses and delays.
+    /// Reseeds the network's losses and delays.
     pub(crate) fn seed(&mut self, seed: u64) {
         let entropy = Entropy(Digest::of(&seed.to_le_bytes()).0);
         self.generator = groundswell_protocol::node::entropy::Generator::new(&entropy, "network");
@@ -184,7 +184,7 @@ impl Fleet {
         self.relink(&[node]);
     }
 
-    /// Ends a machine's agent at once.
+    /// Kills a machine's agent and drops its links.
     pub(crate) fn crash(&mut self, node: usize) {
         self.machines[node].crash();
         let id = self.machines[node].id;
@@ -236,13 +236,12 @@ impl Fleet {
         !(behind.contains(&a) && behind.contains(&b))
     }
 
-    /// Puts nodes behind routers that let nobody in.
     pub(crate) fn put_behind_routers(&mut self, nodes: impl IntoIterator<Item = usize>) {
         self.network.behind_routers = nodes.into_iter().collect();
         self.relink(&(0..self.machines.len()).collect::<Vec<_>>());
     }
 
-    /// A signed release of `web`; known to the referee, not yet to the fleet.
+    /// Signs a release of `web` and registers it with the checker, without submitting it.
     pub(crate) fn release(&mut self, sequence: u64, version: &str) -> (RolloutId, SignedFact) {
         let manifest = self.papers.manifest(sequence, version);
         self.sign(manifest)
@@ -261,7 +260,7 @@ impl Fleet {
         (rollout, fact.signed)
     }
 
-    /// Tells the referee of a release that was signed elsewhere, against the fleet's first census.
+    /// Registers an externally signed release with the checker, against the fleet's first census.
     pub(crate) fn expect(&mut self, rollout: RolloutId, manifest: &Manifest) {
         let Statement::Census(census) = self.papers.census.statement.clone() else { unreachable!() };
         self.expect_for(rollout, manifest.clone(), &census);
@@ -273,27 +272,26 @@ impl Fleet {
         self.referee.published.insert(rollout, Published { component, order, version, tree, roster });
     }
 
-    /// Signs a release and hands it to a node.
+    /// Signs a release and submits it to node `at`.
     pub(crate) fn publish(&mut self, at: usize, sequence: u64, version: &str) -> RolloutId {
         let (rollout, fact) = self.release(sequence, version);
         assert_eq!(self.submit(at, fact), Verdict::Accepted);
         rollout
     }
 
-    /// Hands a fact to a node.
     pub(crate) fn submit(&mut self, at: usize, fact: SignedFact) -> Verdict {
         let effects = self.input(at, Input::Submitted(fact));
         effects.expect("the node runs").verdict().expect("a verdict on what was submitted")
     }
 
-    /// Signs a command and hands it to a node.
+    /// Signs a command and submits it to node `at`.
     pub(crate) fn order(&mut self, at: usize, rollout: RolloutId, instruction: Instruction) {
         self.referee.ordered(rollout, instruction);
         let command = self.papers.command(rollout, instruction);
         assert_eq!(self.submit(at, command), Verdict::Accepted);
     }
 
-    /// The nodes by rank in a rollout.
+    /// Node indices, sorted by their rank in the rollout.
     pub(crate) fn line(&self, rollout: RolloutId) -> Vec<usize> {
         let members = &self.referee.published[&rollout].roster.members;
         members.iter().map(|id| self.machines.iter().position(|m| m.id == *id).unwrap()).collect()
@@ -332,7 +330,7 @@ impl Fleet {
         (0..self.machines.len()).filter(|node| self.machines[*node].node.is_some())
     }
 
-    /// What a node holds, beacons apart: the entries of the summary that it would send.
+    /// The entries of a node's sync summary, which excludes beacons.
     pub(crate) fn holds(&mut self, node: usize) -> Vec<Entry> {
         let from = self.machines[(node + 1) % self.machines.len()].id;
         let frame =
@@ -358,12 +356,12 @@ impl Fleet {
         all.len() <= 1
     }
 
-    /// The records of a machine's web component, newest first: what is on its way, else what is durable.
+    /// The newest install record of `web`, whether pending or durable.
     pub(crate) fn installed(&self, node: usize) -> Installed {
         installed(&self.machines[node], &web())
     }
 
-    /// Makes a version well or ill on a node, and tells the node if it runs it.
+    /// Sets a version's health on a node, and schedules a probe result if the node runs it.
     pub(crate) fn set_sick(&mut self, node: usize, version: &str, sick: bool) {
         let tree = Digest::of(version.as_bytes());
         if sick {
@@ -376,7 +374,7 @@ impl Fleet {
         }
     }
 
-    /// Changes what a machine's disk does; a sound one makes up for what it has put off.
+    /// Sets the disk mode. A healthy disk flushes its backlog.
     pub(crate) fn set_disk(&mut self, node: usize, mode: DiskMode) {
         self.machines[node].disk.mode = mode;
         if mode == DiskMode::Sound
@@ -386,13 +384,12 @@ impl Fleet {
         }
     }
 
-    /// Lets time pass.
     pub(crate) fn advance(&mut self, span: Span) {
         self.run_until(span, |_| false);
     }
 
-    /// Goes on until `done`, at most for `limit`. Returns whether it came to that. It is asked when all that happens
-    /// in one millisecond has happened: to ask a whole fleet after each frame would take most of a test's time.
+    /// Runs until `done` holds, or returns false after `limit`. `done` is checked at most once per virtual millisecond:
+    /// checking after every frame would dominate the test's run time.
     pub(crate) fn run_until(&mut self, limit: Span, mut done: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now + limit;
         loop {
@@ -519,7 +516,7 @@ impl Fleet {
         self.input(node, Input::Probed { component, tree, report });
     }
 
-    /// Gives a running node an input, and performs what follows.
+    /// Passes an input to a node and performs its effects. `None` if the node is down.
     pub(crate) fn input(&mut self, node: usize, input: Input<'_>) -> Option<Effects> {
         let now = self.now;
         let core = self.machines[node].node.as_mut()?;
@@ -531,12 +528,11 @@ impl Fleet {
         Some(out)
     }
 
-    /// Whether an event like this was reported, and by whom first.
+    /// Time and node of the first matching event.
     pub(crate) fn first(&self, like: impl Fn(&Event) -> bool) -> Option<(Time, usize)> {
         self.events.iter().find(|(_, _, event)| like(event)).map(|(at, node, _)| (*at, *node))
     }
 
-    /// How often an event like this was reported.
     pub(crate) fn count(&self, like: impl Fn(usize, &Event) -> bool) -> usize {
         self.events.iter().filter(|(_, node, event)| like(*node, event)).count()
     }
@@ -554,7 +550,7 @@ fn installed(machine: &Machine, component: &ComponentName) -> Installed {
     queued.or_else(|| machine.disk.durable.values().find_map(of)).unwrap_or_default()
 }
 
-/// The fact as gossip.
+/// Encodes a fact as a gossip frame.
 pub(crate) fn gossip(fact: &Fact) -> Vec<u8> {
     Frame::Gossip(fact.signed.clone()).encode()
 }

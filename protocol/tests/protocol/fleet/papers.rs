@@ -1,4 +1,4 @@
-//! Keys and documents of a test fleet, signed for real.
+//! Deterministic keys and signed documents for a test fleet.
 
 use std::sync::Arc;
 
@@ -71,12 +71,12 @@ pub(crate) fn enrolment(node: NodeId) -> Enrolment {
 }
 
 impl Papers {
-    /// The papers of a fleet of `count` nodes, all of them electors.
+    /// Fixtures for a fleet of `count` nodes, all of them electors.
     pub(crate) fn new(count: usize) -> Self {
         Self::with_electors(count, count)
     }
 
-    /// The papers of a fleet of `count` nodes, of which the first `electors` are electors.
+    /// Fixtures for a fleet of `count` nodes, of which the first `electors` are electors.
     pub(crate) fn with_electors(count: usize, electors: usize) -> Self {
         let [root, release, operator, enrol] = ["root", "release", "operator", "enrol"].map(key);
         let roles = Roles {
@@ -109,7 +109,7 @@ impl Papers {
         Self { root, release, operator, enrol, nodes, fleet, policy, policy_fact, census }
     }
 
-    /// The policy after `policy`, changed by `change`, signed by the root keys in `signers`.
+    /// The successor of `before`, edited by `change` and signed by `signers`.
     pub(crate) fn next_policy(
         &self,
         before: (&Fact, &Policy),
@@ -173,7 +173,7 @@ impl Papers {
         self.command_under(1, &self.operator, rollout, instruction)
     }
 
-    /// A command under another policy or of another key.
+    /// A command with an explicit policy version and signer.
     pub(crate) fn command_under(
         &self,
         policy: u32,
@@ -185,7 +185,6 @@ impl Papers {
         Fact::sign(self.fleet, Statement::Command(command), &[signer]).signed
     }
 
-    /// What a node signs.
     pub(crate) fn by(&self, node: usize, statement: Statement) -> Fact {
         Fact::sign(self.fleet, statement, &[&self.nodes[node]])
     }

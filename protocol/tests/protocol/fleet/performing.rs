@@ -1,4 +1,4 @@
-//! What a node asks for, done to its machine and carried over the network.
+//! The test fleet's driver: applies a node's effects to its machine and to the network.
 
 use super::*;
 
@@ -9,7 +9,7 @@ impl Fleet {
             match effect.clone() {
                 Effect::Send(to, frame) => {
                     self.referee.sent(fleet, &self.machines[node], &frame);
-                    // Machines that share a key both hear what is said to it.
+                    // Cloned machines share a key, so both receive the frame.
                     for other in (0..self.machines.len()).filter(|other| *other != node) {
                         if self.machines[other].id == to {
                             self.carry(node, other, Via::Direct, &frame);
@@ -70,7 +70,7 @@ impl Fleet {
         }
     }
 
-    /// Gossips a frame: it reaches agents that read extensions, or all.
+    /// Gossips a frame to all agents, or only to those that understand extensions if `agents` requires it.
     fn gossip(&mut self, from: usize, agents: AgentVersion, frame: &[u8]) {
         let least = agents.min(AgentVersion::EXTENSIBLE);
         let reached = if self.network.gossip { self.machines.len() } else { 0 };

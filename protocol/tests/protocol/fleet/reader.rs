@@ -1,4 +1,4 @@
-//! The reader that the machines of a fleet share, and its referee: a fact that comes to many is read and verified once.
+//! A caching `Reader` shared by a fleet's machines and its checker, so each fact is decoded and verified once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -11,11 +11,11 @@ use groundswell_protocol::trust::policy::FleetId;
 
 #[expect(
     clippy::disallowed_types,
-    reason = "a reader may be asked from any thread; the core itself has none"
+    reason = "a reader must be thread-safe; the core itself has no threads"
 )]
 type Mutex<T> = std::sync::Mutex<T>;
 
-/// What was read and verified before. Facts are found by their first signature and compared whole.
+/// Facts are looked up by their first signature, then compared in full.
 #[derive(Default)]
 pub(crate) struct Remembering {
     facts: Mutex<BTreeMap<(FleetId, Signature), Arc<Fact>>>,

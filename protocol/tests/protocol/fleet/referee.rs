@@ -1,5 +1,4 @@
-//! What must hold after every step of every fleet, whatever the test is about. Letters as in the
-//! protocol's list of invariants.
+//! Checks the safety invariants (S1-S10 in ARCHITECTURE.md) on every step of a test fleet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,14 +29,14 @@ pub(crate) struct Published {
 #[derive(Default)]
 pub(crate) struct Referee {
     pub(crate) published: BTreeMap<RolloutId, Published>,
-    /// Per register of an author: the greatest rank that left, and its body.
+    /// For each register, the highest rank that its author has sent, and that fact's body.
     signed: BTreeMap<Key, (u64, Vec<u8>)>,
     leaders: BTreeMap<(RolloutId, u32), NodeId>,
     promoted: BTreeMap<RolloutId, u32>,
     activated: BTreeMap<(ComponentName, ReleaseOrder), BTreeSet<RolloutId>>,
-    /// Activations of something new.
+    /// Activations that changed a slot.
     pub(crate) switches: u64,
-    /// Questions for what a juror misses.
+    /// Number of `Frame::Missed` requests sent.
     pub(crate) questions: u64,
 }
 
@@ -54,7 +53,6 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
 }
 
 impl Referee {
-    /// A command was handed to some node.
     pub(crate) fn ordered(&mut self, rollout: RolloutId, instruction: Instruction) {
         if let Instruction::Promote(open) = instruction {
             let promoted = self.promoted.entry(rollout).or_default();
@@ -62,8 +60,8 @@ impl Referee {
         }
     }
 
-    /// S9: nothing of mine leaves before it is durable. S10: nothing of mine contradicts what left
-    /// before. S3: one leader for a term.
+    /// Checks a node's own facts in an outgoing frame: they are durable (S9), contradict nothing sent earlier (S10),
+    /// and name one leader per term (S3).
     pub(crate) fn sent(&mut self, fleet: FleetId, by: &Machine, frame: &[u8]) {
         let frame = Frame::decode(frame).expect("what a node sends is a frame");
         self.questions += u64::from(matches!(frame, Frame::Missed { .. }));
@@ -77,9 +75,9 @@ impl Referee {
                 let kept = by.disk.durable.get(&Record::fact_key(&fact.key));
                 let kept = match kept {
                     Some(Record::Fact(kept)) => by.reader.fact(fleet, kept).expect("a kept fact"),
-                    _ => panic!("S9: {:?} left before it was durable", fact.statement),
+                    _ => panic!("S9: {:?} was sent before it was durable", fact.statement),
                 };
-                assert!(kept.rank >= fact.rank, "S9: {:?} left before it was durable", fact.statement);
+                assert!(kept.rank >= fact.rank, "S9: {:?} was sent before it was durable", fact.statement);
             }
             self.log_signature(&fact);
         }
@@ -108,7 +106,7 @@ impl Referee {
         u32::try_from(beyond.count()).unwrap()
     }
 
-    /// S1, S2, S4, S5, S8 at a switch to something that does not run yet; H22: `Trying` is durable.
+    /// Checks S1, S2, S4, S5, S6 and S8 when a node switches to a new tree, and that its `Trying` vote is durable.
     pub(crate) fn activates(
         &mut self,
         fleet: FleetId,
@@ -127,7 +125,7 @@ impl Referee {
         let stopped = by.stops.contains(rollout);
         assert!(!stopped, "S5: {} activated after its stop was known", published.version);
         if let Some(active) = active {
-            assert!(published.order >= active, "S2: {} goes down", published.version);
+            assert!(published.order >= active, "S2: {} is a downgrade", published.version);
         }
         let roster = &published.roster;
         let rank = roster.rank(&by.id).unwrap_or(roster.count());
@@ -148,7 +146,7 @@ impl Referee {
                 },
                 _ => false,
             };
-            assert!(tried, "H22: {} activated before Trying was durable", published.version);
+            assert!(tried, "{} activated before Trying was durable", published.version);
             let queued = by.disk.queue.iter().any(|work| {
                 matches!(work, DiskWork::Write(_, Record::Installed { component: of, .. }) if of == component)
             });
