@@ -1,6 +1,6 @@
 //! The signed documents of a simulated fleet: keys, policy, census, manifests, commands.
 //!
-//! Everything is made with the protocol's own types and signed for real: nodes verify it as in production.
+//! Documents use the protocol's types and real signatures, so nodes verify them as in production.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,13 +30,11 @@ use crate::scenario::words::{Bytes, Maybe, Seconds, Written};
 pub const WALL_START: u64 = 1_796_083_200;
 const WALL_FAR: u64 = WALL_START + 10 * 365 * 24 * 3600;
 
-/// What a scenario says of a release.
+/// A release as specified in a scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ReleaseLaw {
-    /// Its name for people.
     pub version: String,
-    /// Its place in the order.
     pub sequence: u64,
     /// Size of the tree.
     #[serde(default = "usual_bytes", with = "Written::<Bytes>")]
@@ -44,46 +42,44 @@ pub struct ReleaseLaw {
     /// Size of the delta from the first release; `None`: no delta is offered.
     #[serde(rename = "delta", default, with = "Maybe::<Bytes>", skip_serializing_if = "Option::is_none")]
     pub delta_bytes: Option<u64>,
-    /// What it does to machines.
     #[serde(default)]
     pub health: HealthLaw,
     /// Whether enough keys sign it.
     #[serde(default = "usually_signed", skip_serializing_if = "Clone::clone")]
     pub signed: bool,
-    /// Who signs it if not enough keys do: a thief with what was stolen.
+    /// Which keys sign it when `signed` is false.
     #[serde(default, skip_serializing_if = "Thief::is_usual")]
     pub thief: Thief,
-    /// What it is a version of.
     #[serde(default = "usual_component", skip_serializing_if = "is_usual_component")]
     pub component: ComponentName,
     /// Another component's release that must be done first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requires: Option<Required>,
-    /// How long its trial lasts, instead of what the plan says.
+    /// Overrides the plan's trial duration.
     #[serde(rename = "trial", default, with = "Maybe::<Seconds>", skip_serializing_if = "Option::is_none")]
     pub trial_s: Option<u32>,
-    /// The least agent that takes part; all machines run a later one.
+    /// Minimum agent version. All simulated machines satisfy it.
     #[serde(default, skip_serializing_if = "AgentVersion::is_first")]
     pub needs_agent: AgentVersion,
 }
 
-/// What somebody has who hands in a release without enough keys.
+/// The keys available to an attacker who publishes a release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Thief {
-    /// One release key, and two are needed.
+    /// One of the two required release keys.
     #[default]
     OneKey,
-    /// One release key, whose signature is there twice.
+    /// One release key, with its signature included twice.
     OneKeyTwice,
-    /// One release key, and those of all other roles.
+    /// One release key plus the keys of all other roles.
     OtherRoles,
-    /// No release key, but those of machines.
+    /// Only node keys.
     Machines,
 }
 
 impl Thief {
-    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands references")]
+    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
     fn is_usual(&self) -> bool {
         *self == Self::default()
     }
@@ -93,17 +89,16 @@ fn usual_bytes() -> u64 {
     20_000_000
 }
 
-/// A component, and the least sequence of it.
+/// A dependency on another component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Required {
-    /// The component.
     pub component: ComponentName,
-    /// The least sequence.
+    /// Minimum sequence.
     pub sequence: u64,
 }
 
-/// The component that the story's goal is about.
+/// The component that a scenario's goal refers to.
 pub fn usual_component() -> ComponentName {
     ComponentName::new("web").expect("BUG: a constant name is valid")
 }
@@ -116,43 +111,35 @@ fn usually_signed() -> bool {
     true
 }
 
-/// A release as it is published.
+/// A release with its signed manifest.
 pub struct Release {
     /// The manifest.
     pub fact: SignedFact,
-    /// Its rollout.
     pub rollout: RolloutId,
-    /// Its place in the order.
     pub order: ReleaseOrder,
-    /// Its tree.
     pub tree: Digest,
-    /// Its plan.
     pub plan: Plan,
-    /// Line and jury.
+    /// Rank order and jury.
     pub roster: Roster,
-    /// What was said of it.
     pub law: ReleaseLaw,
 }
 
 /// A fleet's secrets and documents.
 pub struct Fleet {
-    /// The fleet's name for machines.
     pub id: FleetId,
-    /// The component that the story's goal is about.
+    /// The component that the scenario's goal refers to.
     pub component: ComponentName,
     /// All components; every machine has them.
     pub components: BTreeSet<ComponentName>,
-    /// The machines' keys, by place.
+    /// Indexed by machine, like `nodes` and `labels`.
     pub keys: Vec<KeyPair>,
-    /// The machines' names, by place.
+    /// Sorted.
     pub nodes: Vec<NodeId>,
-    /// The machines' labels, by place.
     pub labels: Vec<Group>,
-    /// Machines that are enrolled, by place.
     enrolled: BTreeSet<u32>,
     enrol_key: KeyPair,
     policy: SignedFact,
-    /// The newest policy, and its id.
+    /// The newest policy.
     policy_document: Policy,
     policy_id: Digest,
     census: SignedFact,
@@ -164,13 +151,13 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Founds a fleet of `nodes` machines with the usual labels. Releases need two signatures.
+    /// Creates a fleet of `nodes` machines with default labels. Releases need two signatures.
     pub fn found(nodes: u32, root: &Generator) -> Self {
         let labels: Vec<Group> = (0..nodes).map(Group::usual).collect();
         Self::labelled(labels, &BTreeSet::new(), root)
     }
 
-    /// Founds a fleet with a machine for each of `labels`, of which `latecomers` are enrolled later.
+    /// Creates one machine per entry of `labels`. `latecomers` are left out of the first census.
     pub fn labelled(labels: Vec<Group>, latecomers: &BTreeSet<u32>, root: &Generator) -> Self {
         let nodes = u32::try_from(labels.len()).unwrap_or(u32::MAX);
         let pair = |subject: &str, number: u32| {
@@ -224,8 +211,8 @@ impl Fleet {
         }
     }
 
-    /// Takes the keys of releases and operators away: the next policy, for somebody to hand in. `ended`: whether each
-    /// rollout that had ended was done.
+    /// Replaces the release and operator keys and returns the new policy. `ended` maps each ended rollout to whether it
+    /// completed.
     pub fn rotate(&mut self, ended: &BTreeMap<RolloutId, bool>) -> SignedFact {
         let renewed = |key: &KeyPair| KeyPair::from_seed(&Digest::of(&key.public().0).0);
         self.release_keys = [renewed(&self.release_keys[0]), renewed(&self.release_keys[1])];
@@ -253,7 +240,7 @@ impl Fleet {
         fact.signed
     }
 
-    /// Enrols a machine: the next census, for somebody to hand in. Releases made before keep theirs.
+    /// Enrols a machine and returns the new census. Existing releases keep theirs.
     pub fn enrol(&mut self, place: u32) -> SignedFact {
         self.enrolled.insert(place);
         let next = census(
@@ -269,18 +256,16 @@ impl Fleet {
         fact.signed
     }
 
-    /// What a machine's core is told.
     pub fn config(&self, place: u32) -> Config {
         Config { fleet: self.id, key: self.keys[place as usize].clone(), components: self.components.clone() }
     }
 
-    /// A machine's place.
     pub fn place(&self, node: NodeId) -> Option<u32> {
         let place = place_of(self.nodes.len(), &node, |place| &self.nodes[place]);
         place.and_then(|place| u32::try_from(place).ok())
     }
 
-    /// Makes and signs a release. Its delta starts from the first of the `earlier` ones that is of its component.
+    /// Builds and signs a release. Its delta starts from the first release of the same component in `earlier`.
     pub fn release(&self, law: &ReleaseLaw, plan: &Plan, earlier: &[Release]) -> Release {
         let older = earlier.iter().find(|release| release.law.component == law.component);
         let plan = &Plan { trial_s: law.trial_s.unwrap_or(plan.trial_s), ..plan.clone() };
@@ -327,7 +312,6 @@ impl Fleet {
         }
     }
 
-    /// Signs a manifest as its law says.
     fn signed(&self, statement: &Statement, law: &ReleaseLaw) -> Fact {
         let [first, second] = &self.release_keys;
         let signers: Vec<&KeyPair> = match law.thief {
@@ -344,7 +328,7 @@ impl Fleet {
         fact
     }
 
-    /// An operator's signed word.
+    /// Signs a command with the operator key.
     pub fn command(&self, rollout: RolloutId, instruction: Instruction) -> SignedFact {
         let command = Command {
             rollout,
@@ -355,8 +339,7 @@ impl Fleet {
         Fact::sign(self.id, Statement::Command(command), &[&self.operator_key]).signed
     }
 
-    /// What a machine has on disk when the run begins: trust, and `running`, a release that was
-    /// completed before, if there is one.
+    /// A machine's records at the start of a run: policy, census and, optionally, the completed release it runs.
     pub fn first_records(&self, running: Option<(&Release, &Plan)>) -> Vec<Record> {
         let mut records = vec![Record::Fact(self.policy.clone()), Record::Fact(self.census.clone())];
         if let Some((release, plan)) = running {
@@ -388,7 +371,7 @@ fn required(law: &Required) -> Requirement {
     Requirement { component: law.component.clone(), min_sequence: law.sequence }
 }
 
-/// Nothing for the usual component.
+/// Empty for the default component.
 fn of_component(law: &ReleaseLaw) -> String {
     if is_usual_component(&law.component) { String::new() } else { format!("{} ", law.component) }
 }

@@ -1,8 +1,7 @@
-//! Randomness of a run: one seed, split per subject.
+//! Deterministic random numbers and fast non-cryptographic hashes.
 //!
-//! A subject's stream depends on the seed and the subject's name alone, never on how many numbers
-//! other subjects drew: adding a fault or a checker does not reshuffle the rest of the story.
-//! Integers only, so that every machine draws the same.
+//! One seed is split into a stream per subject. A stream depends only on the seed and the subject's name, so adding a
+//! fault or checker leaves all other draws unchanged. Integer arithmetic keeps results equal across platforms.
 
 /// A stream of numbers (SplitMix64: Steele, Lea, Flood, OOPSLA 2014), and the root of other streams.
 #[derive(Clone, Debug)]
@@ -11,14 +10,14 @@ pub struct Generator {
     state: u64,
 }
 
-/// Numbers that were drawn together, of which mostly some are never looked at.
+/// A block of reserved random numbers, computed on demand because most are never used.
 #[derive(Clone, Copy, Debug)]
 pub struct Dice {
     before: u64,
 }
 
 impl Dice {
-    /// The number that this is, counted from 0.
+    /// The draw at this zero-based index.
     pub fn die(self, place: u64) -> u64 {
         mix(self.before.wrapping_add(GOLDEN_GAMMA.wrapping_mul(place + 1)))
     }
@@ -34,8 +33,7 @@ pub(crate) fn mix(number: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A quick 64-bit digest of bytes, continuing from `state`: for fingerprints and message ids, not for
-/// anything that an adversary may attack.
+/// A fast 64-bit hash continuing from `state`, for fingerprints and message ids. Not cryptographic.
 pub(crate) fn fold(state: u64, bytes: &[u8]) -> u64 {
     let mut digest = state ^ (bytes.len() as u64).wrapping_mul(GOLDEN_GAMMA);
     for chunk in bytes.chunks(8) {
@@ -46,7 +44,7 @@ pub(crate) fn fold(state: u64, bytes: &[u8]) -> u64 {
     digest
 }
 
-/// A quick 64-bit digest of a frame: one multiplication for 16 bytes. As little use against an adversary.
+/// A fast 64-bit hash for frames: one multiplication per 16 bytes. Not cryptographic.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     let blend = |one: u64, other: u64| {
         let wide = u128::from(one) * u128::from(other);
@@ -74,7 +72,7 @@ fn halves(wide: u128) -> (u64, u64) {
     (u64::from_be_bytes([a, b, c, d, e, f, g, h]), u64::from_be_bytes(low))
 }
 
-/// Hashes the fields of plain data into 64 bits, the same on every machine.
+/// A hasher that gives the same result on every platform.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Folding(pub(crate) u64);
 
@@ -97,7 +95,7 @@ impl std::hash::Hasher for Folding {
     fn write_usize(&mut self, number: usize) {
         self.write_u64(number as u64);
     }
-    // Which variant an enum is.
+    // Used for enum discriminants.
     fn write_isize(&mut self, number: isize) {
         self.write_u64(number as u64);
     }
@@ -110,7 +108,7 @@ impl Generator {
         Self { origin, state: origin }
     }
 
-    /// The stream of a subject. Splitting twice by one name gives one stream twice.
+    /// Derives a subject's stream. Equal arguments give equal streams.
     pub fn split(&self, subject: &str, number: u64) -> Self {
         let origin = mix(fold(self.origin, subject.as_bytes()) ^ mix(number.wrapping_add(GOLDEN_GAMMA)));
         Self { origin, state: origin }
@@ -122,7 +120,7 @@ impl Generator {
         mix(self.state)
     }
 
-    /// The next so many numbers, each worked out when it is looked at.
+    /// Reserves the next `count` numbers.
     pub fn dice(&mut self, count: u64) -> Dice {
         let before = self.state;
         self.state = before.wrapping_add(GOLDEN_GAMMA.wrapping_mul(count));
@@ -145,12 +143,11 @@ impl Generator {
         self.below(1000) < u64::from(permille)
     }
 
-    /// A place in a list of `length`; 0 for an empty one.
+    /// A random index below `length`; 0 if `length` is 0.
     pub fn place(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or(0)
     }
 
-    /// Puts a list into a random order.
     pub fn shuffle<T>(&mut self, list: &mut [T]) {
         for last in (1..list.len()).rev() {
             let other = self.place(last + 1);
@@ -158,7 +155,6 @@ impl Generator {
         }
     }
 
-    /// 32 bytes: for keys and entropy.
     pub fn bytes32(&mut self) -> [u8; 32] {
         let mut bytes = [0; 32];
         for chunk in bytes.chunks_mut(8) {

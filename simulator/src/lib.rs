@@ -1,16 +1,17 @@
-//! Fleets in virtual time, on the very code that runs in production.
+//! A deterministic simulator that runs fleets in virtual time on the production protocol code.
 //!
-//! [`world::World::play`] is the one door: a [`scenario::Scenario`] and a seed in, a
-//! [`report::Outcome`] out. The same seed gives the same run, to the last event.
+//! The entry point is [`world::World::play`]: it takes a [`scenario::Scenario`] and a seed and returns a
+//! [`report::Outcome`]. The same seed always gives the same events.
 //!
-//! Rooms: `fleet` makes keys and signed documents; `machine` is one node with disk, slots and service
-//! around the protocol's own core; `world` has the queue, the links and the gossip overlay; `scenario`
-//! says what happens; `checkers` judge; `report` tells, and draws a page; `swarm` plays many; `twice` plays
-//! one again and finds where two runs part; `shrink` makes failing ones small; `whatif` tries a plan on a
-//! fleet; `spread` lets a blob spread through one, with the transfer of production; `bench` measures all of it.
+//! - `scenario` describes a run; `fleet` creates its keys and signed documents.
+//! - `machine` wraps one protocol node with a disk, slots and a service.
+//! - `world` holds the event queue, links and gossip overlay.
+//! - `checkers` detects property violations; `report` produces logs and HTML pages.
+//! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.
+//! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
 //!
-//! Deliberately absent inside a run: threads, clocks, sockets, files, hashed maps, and any copy of a rule of the
-//! protocol other than the referees' own arithmetic. `report::page` alone writes a file, when a run is over.
+//! A run uses no threads, real clocks, sockets, files or hash maps. Only the checkers reimplement protocol rules. Only
+//! `report::page` writes a file, after the run.
 
 pub mod bench;
 pub mod checkers;

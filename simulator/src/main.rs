@@ -1,4 +1,4 @@
-//! `swell-sim`: plays fleets in virtual time.
+//! `swell-sim`: the simulator's command line.
 
 mod cli;
 
@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
 use cli::Failure;
 use mimalloc::MiMalloc;
 
-/// A run asks for memory several times an event; the system's own allocator takes a tenth of its time.
+/// A run allocates several times per event; the system allocator would take a tenth of its time.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
@@ -16,7 +16,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 #[command(
     name = "swell-sim",
     version,
-    about = "Plays Groundswell fleets in virtual time, on the code that runs in production",
+    about = "Simulates Groundswell fleets in virtual time, on the code that runs in production",
     after_help = cli::AFTER_HELP
 )]
 struct Cli {
@@ -28,21 +28,21 @@ struct Cli {
 enum Verb {
     /// Lists the shipped scenarios.
     List(cli::list::List),
-    /// Plays a scenario: a shipped one, or a file.
+    /// Runs a shipped scenario or a scenario file.
     Run(cli::run::Run),
-    /// Plays stories that are drawn from seeds, many of them.
+    /// Runs many random scenarios generated from seeds.
     Swarm(cli::swarm::Swarm),
-    /// Plays the story of one seed, of a file, or of an agent's recording, and tells it.
+    /// Replays a seed, a scenario file or an agent's recording and prints its log.
     Replay(cli::replay::Replay),
-    /// Plays a story and writes a page about it, for a browser.
+    /// Runs a scenario and writes an HTML report.
     Report(cli::report::Report),
-    /// Finds the smallest story that still breaks the same rule.
+    /// Finds the smallest scenario that still violates the same property.
     Shrink(cli::shrink::Shrink),
-    /// Lets a release's bytes spread through a fleet, and says how near that is to the physical limit.
+    /// Simulates distributing a release and compares the time with the physical limit.
     Spread(cli::spread::Spread),
-    /// Measures how fast runs are, and prints the figures beside what was aimed at.
+    /// Measures the simulator's speed against its targets.
     Bench(cli::bench::Bench),
-    /// Says what a plan would do to a fleet: how long, how many exposed, how many bytes.
+    /// Predicts a plan's duration, exposure and traffic on a fleet.
     WhatIf(cli::whatif::WhatIf),
 }
 

@@ -1,8 +1,7 @@
-//! One story played twice: the same, or the first event in which the two runs part.
+//! Checks determinism: runs a scenario twice and finds the first event that differs.
 //!
-//! Runs are compared by checkpoints of their rolling fingerprints. A fingerprint that has parted never
-//! meets again, so the first checkpoint that differs is found by bisection; then both are played once more
-//! and the events between the two checkpoints are described, one by one.
+//! Rolling fingerprints never converge after diverging, so bisection finds the first differing checkpoint. Two more
+//! runs then describe each event since the checkpoint before it.
 
 use std::fmt;
 
@@ -11,22 +10,22 @@ use crate::scenario::Scenario;
 use crate::world::World;
 use crate::world::fingerprint::{Checkpoint, Described, Fingerprint, Keep};
 
-/// A checkpoint is kept after every so many events.
+/// Events between checkpoints.
 const CHECKPOINT_EVENTS: u64 = 4_096;
 
-/// Where two runs of one story part.
+/// Where two runs of one seed diverge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parting {
-    /// How the two ended.
+    /// The final fingerprints.
     pub fingerprints: (u64, u64),
-    /// The last checkpoint at which they were the same; `None`: the beginning.
+    /// The last matching checkpoint, if any.
     pub agreed: Option<Checkpoint>,
-    /// The first event that differs, as each run had it; `None`: the run had ended before.
+    /// The first differing event in each run; `None` if that run had already ended.
     pub events: (Option<Described>, Option<Described>),
 }
 
 impl Parting {
-    /// The number of the first event that differs; `None` if two more runs did not differ there.
+    /// The number of the first differing event; `None` if the difference did not reproduce.
     pub fn event(&self) -> Option<u64> {
         self.events.0.as_ref().or(self.events.1.as_ref()).map(|event| event.after.event)
     }
@@ -42,7 +41,7 @@ impl fmt::Display for Parting {
         let agreed = self.agreed.map_or(0, |checkpoint| checkpoint.event + 1);
         writeln!(f, "  the first {agreed} events were the same")?;
         if self.event().is_none() {
-            return writeln!(f, "  played again, they did not differ where they did before");
+            return writeln!(f, "  the difference did not reproduce");
         }
         for (name, event) in [("one run", &self.events.0), ("the other", &self.events.1)] {
             match event {
@@ -58,10 +57,7 @@ impl fmt::Display for Parting {
     }
 }
 
-/// Plays a story twice and compares.
-///
-/// # Errors
-/// Where the runs part.
+/// Runs a scenario twice and fails if the runs diverge.
 pub fn twice(scenario: &Scenario, seed: u64) -> Result<Outcome, Box<Parting>> {
     compare(|keep| World::play_keeping(scenario.clone(), seed, Box::new(|_| {}), keep))
 }
@@ -84,7 +80,7 @@ fn compare(mut play: impl FnMut(Keep) -> (Outcome, Fingerprint)) -> Result<Outco
     Err(Box::new(Parting { fingerprints: (one.value(), other.value()), agreed, events }))
 }
 
-/// How many checkpoints are the same in both, by bisection.
+/// The number of leading checkpoints that match.
 fn agreed(one: &[Checkpoint], other: &[Checkpoint]) -> usize {
     let pairs: Vec<bool> = one.iter().zip(other).map(|(a, b)| a == b).collect();
     pairs.partition_point(|same| *same)
@@ -96,7 +92,7 @@ mod tests {
     use crate::scenario::catalogue;
 
     fn story() -> Scenario {
-        catalogue::named("calm-day", 4).expect("BUG: the story ships")
+        catalogue::named("calm-day", 4).expect("BUG: the catalogue has this scenario")
     }
 
     #[test]

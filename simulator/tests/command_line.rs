@@ -1,4 +1,4 @@
-//! The program as a person meets it: what it prints, and its exit codes.
+//! End-to-end tests of `swell-sim`: output and exit codes.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
@@ -62,7 +62,7 @@ fn wrong_usage_is_said_before_anything_is_played() {
         (vec!["run", "no-such-file.toml"], "cannot be read"),
         (vec!["run", "calm-day", "--report", "no such folder/page.html"], "folder that exists"),
         (vec!["swarm", "--seeds", "1", "--nodes", "9..4"], "the smaller first"),
-        (vec!["swarm", "--seeds", "1", "--from", "not a commit"], "is no commit"),
+        (vec!["swarm", "--seeds", "1", "--from", "not a commit"], "is not a commit"),
         (vec!["spread", "--bytes", "20"], "did you mean 20B?"),
         (vec!["spread", "--nodes", "3", "--sites", "4"], "each of a machine at least"),
         (vec!["replay", "no-such-story"], "swell-sim list"),
@@ -108,7 +108,7 @@ fn a_failing_story_is_shrunk_into_a_file_that_fails_alike() {
     assert!(
         std::fs::read_to_string(small.with_extension("log"))
             .expect("it is there")
-            .contains("The smallest story")
+            .contains("The smallest scenario")
     );
     assert_eq!(swell_sim(&["shrink", "1", "--out", &out]).status.code(), Some(2), "nothing to shrink");
     let _ = std::fs::remove_dir_all(&folder);
@@ -139,7 +139,7 @@ fn a_plan_is_tried_on_a_fleet() {
     let _ = std::fs::remove_dir_all(&folder);
 }
 
-/// What an agent would have recorded that heard rubbish twice, where its second answer is left out on demand.
+/// A recording of an agent that receives two invalid frames. `omit_effects` drops the effects of the second.
 fn recording(forgets: bool) -> Vec<u8> {
     let (key, fleet) = (KeyPair::from_seed(&[3; 32]), FleetId(Digest([1; 32])));
     let head = Head {

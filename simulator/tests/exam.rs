@@ -1,4 +1,4 @@
-//! The simulator's own exam: every rule that is broken on purpose must be seen, and every rare branch reached.
+//! Runs the exam: every mutation must be caught and every coverage mark reached.
 
 use std::path::Path;
 
@@ -39,7 +39,7 @@ fn is_caught(mutation: Mutation, seed: u64) -> bool {
     properties.iter().any(|breach| mutation.caught_by().contains(&format!("{:?}", breach.property).as_str()))
 }
 
-/// Where a mutation was caught before, it mostly still is. For the others all seeds are played, from the first.
+/// Tries the stored seed first, and searches from seed 1 only if that no longer catches the mutation.
 #[test]
 fn every_planted_bug_is_caught_by_a_property_that_must_catch_it() {
     let caught =
@@ -88,9 +88,9 @@ fn the_honest_core_passes(seeds: impl IntoIterator<Item = u64>) {
 #[test]
 fn the_honest_core_passes_the_stories_of_the_exam() {
     the_honest_core_passes(1..=15);
-    // An older release comes when one that needs a later agent is done.
+    // An older release is published after one that needs a later agent has completed.
     the_honest_core_passes([51]);
-    // A canary dies, then all others lose their power, one of them for good.
+    // A canary dies, then all other machines lose power, one permanently.
     the_honest_core_passes([297]);
 }
 
@@ -100,8 +100,8 @@ fn the_honest_core_passes_many_stories_of_the_exam() {
     the_honest_core_passes(16..=SEEDS_MAX);
 }
 
-/// Seeds whose stories broke a property once, each with the sizes it was drawn from: of machines behind routers in a
-/// drawn jury, without gossip, back on an old image.
+/// Regression seeds with their fleet size ranges. They cover machines behind routers in a drawn jury, fleets without
+/// gossip and restored snapshots.
 const FOUND_IN_LARGE_FLEETS: [(u64, (u32, u32)); 9] = [
     (11, (100, 100)),
     (1013, (65, 100)),
@@ -114,7 +114,7 @@ const FOUND_IN_LARGE_FLEETS: [(u64, (u32, u32)); 9] = [
     (2070, (13, 64)),
 ];
 
-/// Plays so many stories on fleets of these sizes, each twice.
+/// Runs `seeds` seeds from `first` on, each twice.
 fn every_property_holds(first: u64, seeds: u64, (from, to): (u32, u32)) {
     let flock = Flock { first, seeds, sizes: from..=to, twice: true, keep_going: true, threads: 2 };
     let mut flights = flock.fly(&mut |_| {});

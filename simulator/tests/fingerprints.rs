@@ -1,12 +1,11 @@
-//! The fingerprints of a few seeds are stored: every build must come to the same, with optimisations or
-//! without, today and on another machine. Both are checked by
+//! Every build must reproduce the stored fingerprints, on any machine and with or without optimisation:
 //!
 //! ```text
 //! cargo test -p groundswell-simulator --test fingerprints
 //! cargo test -p groundswell-simulator --test fingerprints --release
 //! ```
 //!
-//! A change of what happens in runs changes them: `GROUNDSWELL_REWRITE=1` stores the new ones.
+//! After an intended change in behaviour, `GROUNDSWELL_REWRITE=1` stores the new ones.
 
 use std::fmt::Write as _;
 use std::path::Path;

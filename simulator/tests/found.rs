@@ -1,4 +1,5 @@
-//! What the swarm has found so far, each as the smallest story that showed it, with what was wrong in its first lines.
+//! Regression tests: shrunk scenarios in `found/` for bugs that the swarm found. Each file starts by describing its
+//! bug.
 
 use std::path::Path;
 
@@ -8,9 +9,9 @@ use groundswell_simulator::world::World;
 
 fn play(name: &str) -> Outcome {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found").join(format!("{name}.toml"));
-    let text = std::fs::read_to_string(&path).expect("a story");
+    let text = std::fs::read_to_string(&path).expect("a scenario file");
     let story = file::parse(&text, name, None).unwrap_or_else(|error| panic!("{error}"));
-    let seed = story.seed.expect("a story that was found has its seed");
+    let seed = story.seed.expect("a regression scenario has a seed");
     World::play(story, seed, Box::new(|_| {}))
 }
 
@@ -18,7 +19,7 @@ fn play(name: &str) -> Outcome {
 fn what_was_found_once_holds_now() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found");
     let mut played = 0;
-    for entry in std::fs::read_dir(folder).expect("the folder of stories") {
+    for entry in std::fs::read_dir(folder).expect("the folder of scenarios") {
         let path = entry.expect("an entry of the folder").path();
         let name = path.file_stem().and_then(|name| name.to_str()).expect("a name");
         let outcome = play(name);

@@ -1,4 +1,4 @@
-//! What is shipped is the honest core: bugs are planted and marks are made by name only, for the exam.
+//! Checks that mutations and coverage marks are compiled in only on explicit request, never in a shipped build.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use toml::{Table, Value};
 
 /// Features that change the core for the simulator's exam.
 const EXAM_FEATURES: [&str; 3] = ["mutations", "marks", "exam"];
-/// Where dependencies stand in a manifest.
+/// The dependency sections of a `Cargo.toml`.
 const SECTIONS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
 
 fn workspace() -> PathBuf {

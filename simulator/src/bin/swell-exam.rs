@@ -1,4 +1,4 @@
-//! `swell-exam`: breaks the core on purpose and sees whether the simulator notices.
+//! `swell-exam`: plants bugs in the protocol core and checks that the simulator catches them.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,28 +9,27 @@ use groundswell_simulator::exam::survey::{survey, unreached};
 use groundswell_simulator::exam::{Finding, SEEDS_MAX, Thoroughness, faults, sit, stories, table};
 use groundswell_simulator::world::World;
 
-/// Where the table is kept.
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/EXAM.md");
 
 #[derive(Parser)]
-#[command(name = "swell-exam", about = "Breaks the core on purpose and sees whether the simulator notices")]
+#[command(name = "swell-exam", about = "Plants bugs in the core and checks that the simulator catches them")]
 struct Cli {
     /// Only these mutations.
     #[arg(long)]
     only: Vec<String>,
-    /// Seeds until a mutation counts as not found.
+    /// Seeds to try before a mutation counts as missed.
     #[arg(long, default_value_t = SEEDS_MAX)]
     seeds: u64,
-    /// Plays the stories of these seeds on the honest core instead, and tells each.
+    /// Instead, runs these seeds on the unmodified core and prints their logs.
     #[arg(long, num_args = 1..)]
     honest: Vec<u64>,
-    /// Says instead which marks the stories of so many seeds reach, and where first.
+    /// Instead, runs this many seeds and prints where each coverage mark is first reached.
     #[arg(long)]
     marks: Option<u64>,
-    /// Shrinks each story that shows a mutation, for so many seconds.
+    /// Seconds to spend shrinking each scenario that catches a mutation.
     #[arg(long)]
     shrink: Option<u64>,
-    /// Machines of each story, from so many to so many.
+    /// Minimum and maximum machines per scenario.
     #[arg(long, num_args = 2, default_values_t = [stories::SIZES.0, stories::SIZES.1])]
     nodes: Vec<u32>,
     /// Writes the table to the simulator's `EXAM.md`.

@@ -1,4 +1,4 @@
-//! What the referees excuse, because nobody who could be asked remembers it.
+//! The exception to S10: a node may sign a lower beacon if no peer could have reminded it of the earlier one.
 
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::{Fact, Statement};
@@ -6,14 +6,14 @@ use groundswell_protocol::facts::{Fact, Statement};
 use super::Referees;
 
 impl Referees {
-    /// Whether a beacon is lower than an earlier one because those who may have been asked never had that, or
-    /// forgot it: beacons are kept in memory alone, and as many machines have started since as a node must hear.
+    /// Whether the peers asked during recovery may all have missed or lost the earlier beacon. Beacons are held only in
+    /// memory, so a restart loses them.
     pub(super) fn is_forgotten_beacon(&self, place: u32, fact: &Fact) -> bool {
         let Some(last) = self.beacons.get(&(place, fact.needs)) else { return false };
         if !matches!(fact.statement, Statement::Beacon(_)) {
             return false;
         }
-        // A sync shows a beacon to one machine: whoever is asked after a loss may never have seen it.
+        // A sync delivers a beacon to a single peer, so the others may never have seen it.
         if !self.gossip || self.links_bad > *last {
             return true;
         }

@@ -1,44 +1,37 @@
-//! Why progress may be impossible by construction. That is no fault of the core, and no breach.
+//! Reasons why a scenario cannot finish, whatever the protocol does. They are not violations.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// Why the machines that are left cannot end the story.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "reason")]
 pub enum Impossible {
-    /// Fewer jurors are left than must agree.
+    /// Fewer jurors are left than the quorum.
     TooFewElectors {
-        /// Jurors that are on, honest and in one piece.
+        /// Jurors that are running, honest and connected to each other.
         there: usize,
-        /// Jurors of the release.
+        /// Jury size.
         of: usize,
-        /// How many must agree.
         quorum: usize,
     },
-    /// No machine that is left holds the bytes, or one and the same piece of them.
+    /// The release, or one of its pieces, is on none of the remaining machines.
     NobodyHolds {
-        /// The release.
         version: String,
-        /// The first piece that nobody holds, if they hold others.
+        /// The first missing piece; `None` if no machine has a partial download.
         piece: Option<u32>,
     },
-    /// An operator has paused it and not let it go on.
+    /// An operator paused the rollout and never resumed it.
     Paused {
-        /// The release.
         version: String,
     },
-    /// It was never handed in: the condition of its step did not come true.
+    /// The condition of the publish step was never met.
     NeverPublished {
-        /// The release.
         version: String,
     },
-    /// A machine cannot hear from enough electors to recover what it signed.
+    /// A machine cannot reach enough electors to recover its signed facts.
     CannotRecover {
-        /// The machine.
         machine: u32,
-        /// How many it needs.
         needed: usize,
     },
 }
@@ -47,18 +40,18 @@ impl fmt::Display for Impossible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooFewElectors { there, of, quorum } => {
-                write!(f, "electors too few: {there} of {of}, quorum {quorum}")
+                write!(f, "too few electors: {there} of {of}, quorum {quorum}")
             }
             Self::NobodyHolds { version, piece: None } => {
-                write!(f, "{version} is held by no node of the core")
+                write!(f, "{version} is on none of the remaining nodes")
             }
             Self::NobodyHolds { version, piece: Some(piece) } => {
-                write!(f, "piece {piece} of {version} is held by no node of the core")
+                write!(f, "piece {piece} of {version} is on none of the remaining nodes")
             }
             Self::Paused { version } => write!(f, "{version} is paused by an operator"),
             Self::NeverPublished { version } => write!(f, "{version} was never published"),
             Self::CannotRecover { machine, needed } => {
-                write!(f, "node {machine} cannot hear from the {needed} electors that it must hear from")
+                write!(f, "node {machine} cannot reach the {needed} electors it needs to recover")
             }
         }
     }

@@ -1,18 +1,19 @@
-//! The referees: they see everything, and judge every effect before the world performs it.
+//! Checks the safety (S1-S10) and liveness (L1-L6) properties defined in ARCHITECTURE.md.
 //!
-//! They keep their own books and trust no node's word on itself. The numbers of the properties are
-//! those of the design: S for what must never happen, L for what must happen in the end.
+//! The world shows each effect to the checkers before performing it. They keep their own state, independent of the
+//! nodes', and only record violations.
 //!
-//! | file | what it knows |
+//! | module | covers |
 //! |---|---|
-//! | `property` | the properties, and what a breach says |
-//! | `records` | what a disk holds, and what a restart forgets |
-//! | `release` | who counts, how far votes and ballots let a juror go |
-//! | `shadow` | every statement that a node ever signed |
-//! | `slots` | switches: forward, back, and what is let go of |
-//! | `news` | what a machine heard before it switched |
-//! | `progress` | what must go on while nothing around it changes |
-//! | `impossible` | why it cannot |
+//! | `property` | property ids and violations |
+//! | `records` | durable records and restarts |
+//! | `release` | an independent model of the rollout gate |
+//! | `shadow`, `forgotten` | contradictions between a node's signed statements |
+//! | `slots` | activation, revert and confirmation |
+//! | `freshness` | contact with jurors before an activation |
+//! | `rotation` | key rotation |
+//! | `progress` | liveness deadlines |
+//! | `impossible` | reasons why a scenario cannot finish |
 
 mod forgotten;
 pub mod impossible;
@@ -54,29 +55,28 @@ use release::Known;
 use rotation::Rotated;
 use shadow::Shadow;
 
-/// Breaches that are kept; what follows the first ones says little.
+/// Later violations are dropped: they mostly follow from the first ones.
 const VIOLATIONS_MAX: usize = 32;
 
-/// What one machine knows of one release, and how far it has come: by what it reported and kept.
+/// One machine's state in one rollout, derived from its events and records.
 #[derive(Clone)]
 struct Part {
-    /// It knows the manifest.
     met: bool,
-    /// Since when, in this life.
+    /// When tracking began in this boot.
     since: Moment,
-    /// It said so in this life: it is not to say so again.
+    /// It reported the rollout in this boot. A second report violates S9.
     reported: bool,
-    /// It has put it away, or given up its bytes: nothing more of it is looked at.
+    /// It retired the rollout or cancelled the download, so progress is no longer checked.
     gone: bool,
     stopped: bool,
-    /// It knows a stop that its disk must show as soon as the disk is at rest.
+    /// It knows of a stop, which must be durable by the time its disk is idle.
     unsaved: bool,
     done: bool,
-    /// The last pause or resume that it knows.
+    /// The latest pause or resume it knows of, as (counter, paused).
     flow: (u32, bool),
     hold: (Hold, Moment),
     news: Option<News>,
-    /// It has switched to it before: another start inside the trial asks nobody again.
+    /// It has activated the release before. A restart during the trial needs no new contact with jurors.
     tried: bool,
 }
 
@@ -98,52 +98,52 @@ impl Part {
     }
 }
 
-/// The referees.
+/// The state of all property checks in a run.
 pub struct Referees {
     releases: BTreeMap<RolloutId, Known>,
     nodes: Vec<NodeId>,
     liars: BTreeSet<u32>,
-    /// Machines whose clocks count otherwise.
+    /// Machines whose monotonic clock has drifted or jumped.
     bent: BTreeSet<u32>,
     /// Machines without power.
     off: BTreeSet<u32>,
-    /// When each machine last started, and when it last sent a beacon that rose.
+    /// When each machine last started.
     started: BTreeMap<u32, Moment>,
+    /// When each machine last sent a new beacon.
     beacons: BTreeMap<(u32, AgentVersion), Moment>,
-    /// Beacons that are lower than forgotten ones; they may be sent again.
+    /// Beacons excused by `is_forgotten_beacon`; they may be sent again.
     forgiven: BTreeSet<Digest>,
-    /// Until when links were bad.
     links_bad: Moment,
-    /// Whether gossip tells all of every beacon.
+    /// Whether gossip is enabled, so that beacons reach every node.
     gossip: bool,
     fleet: FleetId,
     reader: Arc<Remembering>,
     shadow: Shadow,
-    /// What was last let go of, and by whom: a frame that goes to many is judged once.
+    /// The last frame and its sender, so that a frame with many recipients is checked once.
     last_sent: Option<(Moment, u32, Payload)>,
     parts: BTreeMap<(u32, RolloutId), Part>,
-    /// Stages that must end, and since when.
+    /// Current stages that have a deadline, and when they were entered.
     moving: BTreeMap<(u32, RolloutId), (Stage, Moment)>,
-    /// Machines whose frames are looked at, because they are about to switch.
+    /// Per machine: whether it is about to activate, so that its incoming frames are inspected.
     listening: Vec<bool>,
     /// Machines that know of a stop which their disk does not show yet.
     unsaved: BTreeSet<u32>,
     began_from: BTreeMap<(u32, Digest), Option<Digest>>,
     anchors: BTreeMap<(u32, ComponentName), Digest>,
-    /// The trial that a machine's disk shows: its tree and the starts inside it.
+    /// The trial recorded on each machine's disk, as (tree, boots).
     trials: BTreeMap<(u32, ComponentName), (Digest, u8)>,
-    /// Machines that lost their power so often inside a trial that they gave it up.
+    /// Machines that abandoned a trial after too many power failures.
     given_up: BTreeSet<u32>,
     activated: BTreeMap<(ComponentName, ReleaseOrder), RolloutId>,
     bound: BTreeMap<(u32, (ComponentName, ReleaseOrder)), RolloutId>,
-    /// What was said once and is not said again for the machine.
+    /// Deduplicates `record_violation_once`.
     said_once: BTreeSet<(Property, Option<u32>)>,
     rotated: Rotated,
     violations: Vec<Violation>,
 }
 
 impl Referees {
-    /// Referees of a fleet; `liars` are excused from everything that they say.
+    /// Statements by `liars` never count as violations.
     pub fn new(fleet: &Fleet, releases: &[Release], liars: BTreeSet<u32>, reader: Arc<Remembering>) -> Self {
         Self {
             releases: releases.iter().map(|r| (r.rollout, Known::new(r))).collect(),
@@ -176,31 +176,27 @@ impl Referees {
         }
     }
 
-    /// The same of a fleet in which gossip carries nothing, unless `gossip`.
     pub fn gossiping(self, gossip: bool) -> Self {
         Self { gossip, ..self }
     }
 
-    /// Whether so many machines gave up a trial, because their power failed again and again, that this may end a
-    /// release.
+    /// Whether enough machines abandoned a trial after power failures to stop even a good release.
     pub fn power_may_stop(&self) -> bool {
         let faulty = self.nodes.len().saturating_sub(1) / 3;
         self.given_up.len() > usize::from(faulty > 0)
     }
 
-    /// The breaches so far.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// Notes a breach.
     pub fn breach(&mut self, now: Moment, property: Property, machine: Option<u32>, what: String) {
         if self.violations.len() < VIOLATIONS_MAX {
             self.violations.push(Violation { property, at_ms: now.as_milliseconds(), machine, what });
         }
     }
 
-    /// Notes a breach that is seen again at every look, once.
+    /// Records a persistent violation once per property and machine.
     fn breach_once(&mut self, now: Moment, property: Property, machine: Option<u32>, what: String) {
         if self.said_once.insert((property, machine)) {
             self.breach(now, property, machine, what);
@@ -211,7 +207,6 @@ impl Referees {
         self.parts.entry((place, rollout)).or_insert_with(|| Part::new(now))
     }
 
-    /// A machine lets a frame go.
     pub fn sent(&mut self, now: Moment, place: u32, frame: &Payload) {
         let is_again =
             |(at, by, last): &(Moment, u32, Payload)| *at == now && *by == place && Arc::ptr_eq(last, frame);
@@ -223,7 +218,7 @@ impl Referees {
         match self.reader.glance(self.fleet, frame) {
             Ok(Heard::Gossip(Ok(fact))) => self.sent_fact(now, place, &fact),
             Ok(Heard::Gossip(Err(error))) => {
-                let what = format!("gossips what is no fact: {error}");
+                let what = format!("gossips an invalid fact: {error}");
                 self.breach(now, Property::S7, Some(place), what);
             }
             Ok(Heard::Direct(frame)) => match &*frame {
@@ -236,7 +231,7 @@ impl Referees {
                 _ => {}
             },
             Err(error) => {
-                let what = format!("sends what nobody can read: {error}");
+                let what = format!("sends an undecodable frame: {error}");
                 self.breach(now, Property::S7, Some(place), what);
             }
         }
@@ -253,7 +248,7 @@ impl Referees {
         match self.reader.fact(self.fleet, signed) {
             Ok(fact) => self.sent_fact(now, place, &fact),
             Err(error) => {
-                self.breach(now, Property::S7, Some(place), format!("signs what nobody accepts: {error}"));
+                self.breach(now, Property::S7, Some(place), format!("signs an invalid fact: {error}"));
             }
         }
     }
@@ -279,12 +274,12 @@ impl Referees {
         }
     }
 
-    /// Until now links lost or held what was sent.
+    /// Notes that links may have dropped or delayed frames until now.
     pub fn links_were_bad(&mut self, now: Moment) {
         self.links_bad = now;
     }
 
-    /// A liar lets go of a fact. Its ballots count like anybody's; what they break is not held against it.
+    /// Records a liar's fact. Its ballots count towards quorums but cause no violations.
     pub fn lied(&mut self, now: Moment, place: u32, signed: &SignedFact) {
         if let Ok(fact) = self.reader.fact(self.fleet, signed)
             && self.is_own(place, signed)
@@ -294,7 +289,7 @@ impl Referees {
         }
     }
 
-    /// A frame is about to reach a machine.
+    /// Called before a frame is delivered.
     pub fn received(&mut self, place: u32, from: NodeId, frame: &Payload) {
         if !self.listening[place as usize] {
             return;
@@ -307,13 +302,12 @@ impl Referees {
         }
     }
 
-    /// A machine's monotonic clock counts otherwise than the referees' from now on: when it opens is judged
-    /// by the others' votes alone.
+    /// Exempts a machine's ballots from the gate check, which depends on elapsed time.
     pub fn clock_bent(&mut self, place: u32) {
         self.bent.insert(place);
     }
 
-    /// A node has bound itself to a statement, by sending it or by making it durable.
+    /// Checks a statement that a node has committed to by sending or persisting it.
     fn said(&mut self, now: Moment, place: u32, fact: &Fact) {
         let mut breaches = Vec::new();
         match &fact.statement {
@@ -330,7 +324,7 @@ impl Referees {
                     if other != ballot.rollout {
                         breaches.push((
                             Property::S8,
-                            format!("opens {:?}, but is bound to {other:?} of one order", ballot.rollout),
+                            format!("opens {:?}, but is bound to {other:?} of the same order", ballot.rollout),
                         ));
                     }
                 }
@@ -351,7 +345,7 @@ impl Referees {
             }
             _ => {}
         }
-        // A liar's ballots count like anybody's; what they break is not held against the core.
+        // A liar's ballots count towards quorums, but its violations are not the protocol's.
         if !self.liars.contains(&place) {
             for (property, what) in breaches {
                 self.breach(now, property, Some(place), what);
@@ -359,14 +353,12 @@ impl Referees {
         }
     }
 
-    /// An operator signed.
     pub fn commanded(&mut self, now: Moment, rollout: RolloutId, instruction: Instruction) {
         if let (Instruction::Promote(open), Some(known)) = (instruction, self.releases.get_mut(&rollout)) {
             known.promotes(now, open);
         }
     }
 
-    /// A node reports.
     pub fn reported(&mut self, now: Moment, place: u32, event: &Event) {
         let me = self.nodes[place as usize];
         match event {
@@ -374,7 +366,7 @@ impl Referees {
                 let part = self.part(now, place, *rollout);
                 part.met = true;
                 if std::mem::replace(&mut part.reported, true) && !self.liars.contains(&place) {
-                    let what = format!("takes up {rollout:?} again, which it had put away");
+                    let what = format!("revives the retired rollout {rollout:?}");
                     self.breach(now, Property::S9, Some(place), what);
                 }
             }
@@ -390,7 +382,7 @@ impl Referees {
                 self.judge_stop(now, place, *rollout);
                 let part = self.part(now, place, *rollout);
                 part.stopped = true;
-                // What rests on a policy follows from it again.
+                // A stop caused by a policy is derived again after a restart.
                 if why != Stop::Policy.words() {
                     part.unsaved = true;
                     self.unsaved.insert(place);
@@ -423,7 +415,7 @@ impl Referees {
         }
     }
 
-    /// A node gives up a release's bytes: it puts it away, or it was stopped.
+    /// A node cancels a download because the rollout was retired or stopped.
     pub fn cancelled(&mut self, place: u32, rollout: RolloutId) {
         self.moving.remove(&(place, rollout));
         if let Some(part) = self.parts.get_mut(&(place, rollout)) {
@@ -431,7 +423,7 @@ impl Referees {
         }
     }
 
-    /// From now on what the machine hears counts as news for its switch to this release.
+    /// Starts recording the machine's contact with jurors ahead of its activation.
     fn listen(&mut self, now: Moment, place: u32, rollout: RolloutId) {
         let part = self.part(now, place, rollout);
         if !part.tried && part.news.is_none() {
@@ -440,20 +432,20 @@ impl Referees {
         }
     }
 
-    /// How large a machine's tables are, and how many writes its disk still owes.
+    /// S7: tables stay within their bounds, and the core awaits no more writes than the disk has pending.
     pub fn measured(&mut self, now: Moment, place: u32, sizes: &[Size], waits_for: usize, owed: usize) {
         for size in sizes.iter().filter(|size| size.count > size.most) {
             let what = format!("{}: {}, bound {}", size.name, size.count, size.most);
             self.breach_once(now, Property::S7, Some(place), what);
         }
         if waits_for > owed {
-            let what = format!("waits for {waits_for} writes, and its disk owes {owed}");
+            let what = format!("waits for {waits_for} writes, but its disk has {owed} pending");
             self.breach_once(now, Property::S7, Some(place), what);
         }
     }
 }
 
-/// The keys of one machine's parts.
+/// The key range that covers one machine's rollouts.
 fn of_machine(place: u32) -> std::ops::RangeInclusive<(u32, RolloutId)> {
     (place, RolloutId(Digest([0; 32])))..=(place, RolloutId(Digest([255; 32])))
 }

@@ -1,5 +1,5 @@
-//! What a machine heard between learning that it may switch and switching: fresh news from enough other
-//! jurors, and their word that they know it is about to.
+//! Tracks a machine's contact with jurors between the opening of its rank and its activation. It needs fresh beacons
+//! and acknowledgements of its announcement from enough of them.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use groundswell_protocol::wire::frame::Frame;
 /// The tag of a beacon's body: see the table of `facts::fact`.
 const BEACON_TAG: u8 = 8;
 
-/// Jurors by seat, a bit each: half of a fleet may listen at once, and no jury has more seats.
+/// A bit set of jury seats. Kept small because half a fleet may be tracked at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seats(u64);
 
@@ -20,7 +20,6 @@ impl Seats {
         self.0 |= seat.and_then(|seat| u32::try_from(seat).ok()).map_or(0, bit);
     }
 
-    /// How many they are, without the one of this seat.
     pub(super) fn others(self, seat: Option<usize>) -> usize {
         let mut mine = Self::default();
         mine.put(seat);
@@ -32,22 +31,22 @@ fn bit(seat: u32) -> u64 {
     1_u64.checked_shl(seat).expect("BUG: no jury has more seats than there are bits")
 }
 
-/// What a machine heard since it learnt that its rank is open.
+/// Jurors that a machine has heard from since it learnt that its rank is open.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct News {
-    /// Jurors whose beacons came.
+    /// Jurors whose beacons arrived.
     pub(super) beacons: Seats,
-    /// Jurors that said that they have seen this machine's word.
+    /// Jurors that acknowledged the machine's announcement.
     pub(super) seen: Seats,
 }
 
 impl News {
-    /// A frame came. `seat` is where in the release's jury a node sits.
+    /// `seat` maps a node to its seat in the release's jury.
     pub(super) fn heard(&mut self, from: NodeId, heard: &Heard, seat: impl Fn(&NodeId) -> Option<usize>) {
         if let Heard::Direct(frame) = heard
             && let Frame::ForAgents { frame, .. } = &**frame
         {
-            // Cores refuse one that holds another of its sort.
+            // The core rejects nested `ForAgents` frames.
             if let Ok(frame) = Frame::decode(frame) {
                 self.heard(from, &Heard::Direct(Arc::new(frame)), seat);
             }
@@ -69,7 +68,7 @@ impl News {
                 beacon.iter().chain(yours).for_each(take);
             }
             Frame::Seen { .. } => self.seen.put(seat(&from)),
-            // Where the jury was drawn from many, jurors send each other their beacons so.
+            // Members of a drawn jury exchange beacons in these frames.
             Frame::Facts { facts, .. } => facts.iter().for_each(take),
             Frame::Want { .. } | Frame::Missed { .. } | Frame::ForAgents { .. } => {}
         }

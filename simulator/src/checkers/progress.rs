@@ -1,7 +1,7 @@
-//! What must go on: leaders are replaced, evidence stops, every state ends, and a fleet that must hold says why.
+//! Liveness checks, run once a second: L2, L3, L4 and L6.
 //!
-//! Looked at once a second. Time counts from when machines and links last changed: while faults come
-//! and go nothing is promised.
+//! Deadlines count from the last change to a machine or link, because progress is not guaranteed while faults come and
+//! go.
 
 use groundswell_protocol::bounds::{
     ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESH_PERIODS, FRESHEN_EVERY, PATIENCE, PATIENCE_MAX, REPROBE,
@@ -16,24 +16,23 @@ use super::release::{Known, places};
 use super::{Property, Referees};
 use crate::world::queue::Moment;
 
-/// Slack for frames and commits on the way.
+/// Allowance for frames and commits in flight.
 const SLACK: Span = Span::seconds(10);
 
-/// What the referees see of the world when they look around.
+/// The state of the world that the liveness checks need.
 pub struct Sight<'a> {
-    /// The present moment.
     pub now: Moment,
     /// When a machine or a link last changed.
     pub calm_since: Moment,
-    /// Which machines are on, by place.
+    /// Whether each machine is running.
     pub on: &'a [bool],
-    /// Whether news of one machine can come to another, over others too.
+    /// Whether facts can travel from one machine to another, directly or relayed.
     pub linked: &'a dyn Fn(u32, u32) -> bool,
-    /// Whether it may come although their frames differ in version: who replays the wire speaks both.
+    /// Whether facts may travel despite different frame versions: a replaying liar bridges the two.
     pub overheard: &'a dyn Fn(u32, u32) -> bool,
-    /// Whether what a machine asks of another, and of it alone, is answered.
+    /// Whether a request from one machine to the other is answered.
     pub meet: &'a dyn Fn(u32, u32) -> bool,
-    /// How much slower than with gossip news may travel.
+    /// Multiplies deadlines, because facts spread more slowly without gossip.
     pub patience: u64,
 }
 
@@ -55,7 +54,7 @@ impl Sight<'_> {
     }
 }
 
-/// The longest that a node may stay in a stage while nothing around it changes; `None`: it may rest there.
+/// The longest a node may stay in a stage while nothing around it changes; `None` means no limit.
 pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
     let seconds = |s: u32| Span::seconds(u64::from(s));
     let bound = match stage {
@@ -80,23 +79,22 @@ pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
     Some(Span(bound.0 + SLACK.0))
 }
 
-/// How long a leader that does nothing may stay: the patience of as many fruitless terms as may follow.
+/// How long a juror may wait for a proposal, allowing `fruitless` further terms to time out.
 fn leader_bound(known: &Known, fruitless: usize) -> Span {
     let plan = &known.plan;
     let patience = (0..=fruitless.min(8)).map(|term| (PATIENCE.0 << term).min(PATIENCE_MAX.0));
-    // A leader that has just started counts again what it had seen: silence, and the bake.
+    // A restarted leader starts its silence and bake timers again.
     let counts_again = SILENCE.0 + Span::seconds(u64::from(plan.trial_s) + u64::from(plan.bake_s)).0;
     let silent = known.juror_period.times(FRESH_PERIODS + 1).0;
     Span(patience.sum::<u64>() + counts_again + silent + SLACK.0)
 }
 
 impl Referees {
-    /// Whether a machine was last heard to try this release.
+    /// Whether the machine's last reported stage is `Trial`.
     pub fn is_on_trial(&self, place: u32, rollout: RolloutId) -> bool {
         matches!(self.moving.get(&(place, rollout)), Some((Stage::Trial, _)))
     }
 
-    /// Looks around, once a second.
     pub fn look(&mut self, sight: &Sight<'_>) {
         self.look_at_stages(sight);
         let mut breaches = Vec::new();
@@ -108,10 +106,10 @@ impl Referees {
                 if !part.met || part.gone || part.stopped || part.done {
                     continue;
                 }
-                // That a quorum is there is enough to know.
+                // No need to count beyond the quorum.
                 let there = jurors.iter().filter(|other| sight.reaches(*juror, **other));
                 let there = there.take(known.quorum).count();
-                // Some may count failures where others count losses: without a quorum of the latter nothing opens.
+                // Jurors may disagree on whether a node failed or was lost. Opening needs a quorum that does not hold.
                 let holds = |o: &u32| {
                     self.parts.get(&(*o, known.rollout)).is_some_and(|part| part.hold.0 == Hold::Failures)
                 };
@@ -143,14 +141,14 @@ impl Referees {
             let able: Vec<u32> = jurors.iter().copied().filter(|p| sight.is_on(*p) && honest(p)).collect();
             let counts = |node: &groundswell_protocol::identity::NodeId| {
                 let place = self.nodes.binary_search(node).ok().and_then(|p| u32::try_from(p).ok());
-                // A liar takes back what it found, or says it to some.
+                // A liar may retract its vote or send it to only some jurors.
                 place.is_some_and(|place| {
                     honest(&place)
                         && sight.is_on(place)
                         && able.iter().all(|juror| sight.reaches(*juror, place))
                 })
             };
-            // What too few keys signed is followed by nobody: what liars say of it stops nothing.
+            // Nodes ignore a release with too few signatures, so votes on it stop nothing.
             let can = known.signed && able.len() >= known.stoppers;
             if !can || !known.must_stop(counts) || ended() {
                 known.evidence_since = None;
@@ -158,7 +156,7 @@ impl Referees {
                 let since = *known.evidence_since.get_or_insert(sight.now);
                 let bound = Span::seconds(60).times(sight.patience);
                 if sight.waits(since) > bound {
-                    let what = "enough nodes have found it bad, and it goes on".to_owned();
+                    let what = "the rollout continues despite enough failures to stop it".to_owned();
                     breaches.push((Property::L3, None, what));
                 }
             }
@@ -179,7 +177,7 @@ impl Referees {
         }
         for (place, rollout, stage, waits) in late {
             self.moving.remove(&(place, rollout));
-            // A node that reaches too few jurors waits for news of them: that is a hold, and L6's.
+            // Waiting for unreachable jurors is a hold, which L6 covers.
             let waits_for_jurors = stage == Stage::Freshening;
             let known = &self.releases[&rollout];
             let jurors = places(&self.nodes, &known.jury);
@@ -192,7 +190,7 @@ impl Referees {
     }
 }
 
-/// L6: with too few jurors in reach for long, a node says so, or names another reason of the closed list.
+/// L6: a juror that has long been without a quorum must report that, or another specific hold reason.
 fn unsaid(
     known: &Known,
     sight: &Sight<'_>,
@@ -205,7 +203,7 @@ fn unsaid(
     let unsaid = matches!(hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader);
     (unsaid && sight.waits(since) > bound).then(|| {
         let what = format!(
-            "reaches {there} of {} jurors, needs {}, and says {hold:?}",
+            "reaches {there} of {} jurors, needs {}, but reports {hold:?}",
             known.jury.len(),
             known.quorum
         );

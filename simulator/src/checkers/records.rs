@@ -1,4 +1,4 @@
-//! What a machine has on its disk, and so still knows after a restart.
+//! Tracks durable records, to check that stops are persisted and to work out what a node knows after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use super::{Part, Property, Referees, of_machine};
 use crate::world::queue::Moment;
 
-/// What a disk's records show of a release.
+/// A rollout's state according to one disk.
 #[derive(Clone, Copy, Default)]
 struct Shown {
     manifest: bool,
@@ -23,7 +23,6 @@ struct Shown {
 }
 
 impl Referees {
-    /// A record became durable.
     pub fn durable(&mut self, now: Moment, place: u32, record: &Record) {
         match record {
             Record::Fact(signed) => {
@@ -47,7 +46,7 @@ impl Referees {
         };
     }
 
-    /// A machine's disk has done all that it was asked for. `records` is asked for only if it matters.
+    /// S5: once the disk is idle, every known stop must be on it. `records` is called only when needed.
     pub fn at_rest(&mut self, now: Moment, place: u32, records: impl FnOnce() -> Vec<Record>) {
         if !self.unsaved.remove(&place) {
             return;
@@ -68,7 +67,6 @@ impl Referees {
         }
     }
 
-    /// What records show of the releases.
     fn read(&self, records: &[Record]) -> BTreeMap<RolloutId, Shown> {
         let mut shown: BTreeMap<RolloutId, Shown> = BTreeMap::new();
         let mut places: BTreeMap<(ComponentName, ReleaseOrder), BTreeSet<RolloutId>> = BTreeMap::new();
@@ -118,12 +116,11 @@ impl Referees {
         shown
     }
 
-    /// A machine loses its power, and what it held in memory.
     pub fn crashed(&mut self, place: u32) {
         self.off.insert(place);
     }
 
-    /// A machine starts on these records: what it knew and did not keep, it knows no more.
+    /// Resets a machine's tracked state to what its records contain.
     pub fn restarted(&mut self, now: Moment, place: u32, records: &[Record]) {
         self.off.remove(&place);
         self.started.insert(place, now);
@@ -138,7 +135,7 @@ impl Referees {
             *part = Part { tried: part.tried, ..Part::new(now) };
         }
         for record in records {
-            // What is on trial when it starts goes on trial again: it need not ask anew.
+            // An interrupted trial resumes without contacting jurors again.
             if let Record::Installed { installed, .. } = record
                 && let Some(trial) = &installed.trial
             {

@@ -1,5 +1,5 @@
-//! What the referees know of a release: who counts, who has opened how far, and how far the votes let a
-//! juror go. The arithmetic of the gate is theirs, written a second time from the rules.
+//! The checkers' model of a release: members, votes, openings and the limit that the gate sets. The gate's arithmetic
+//! is deliberately implemented a second time here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,10 @@ use groundswell_protocol::trust::plan::Plan;
 use crate::fleet::Release;
 use crate::world::queue::Moment;
 
-/// Of a juror's time so much is forgiven, of 1,000: clocks may run a little fast.
+/// Tolerance for jurors whose clocks run slightly fast.
 const CLOCK_FAST_PERMILLE: u64 = 20;
 
-/// What a node has said of a release on itself, ever.
+/// A summary of all votes by one node on one release.
 #[derive(Clone, Copy, Debug, Default)]
 struct Word {
     tried: Option<Moment>,
@@ -28,7 +28,6 @@ struct Word {
     skipped: bool,
 }
 
-/// What the referees know of a release.
 pub(super) struct Known {
     pub(super) rollout: RolloutId,
     pub(super) component: ComponentName,
@@ -36,7 +35,7 @@ pub(super) struct Known {
     pub(super) tree: Digest,
     pub(super) signed: bool,
     pub(super) plan: Plan,
-    /// How often its jurors speak.
+    /// Interval between a juror's beacons.
     pub(super) juror_period: Span,
     pub(super) jury: Vec<NodeId>,
     seats: Places,
@@ -44,21 +43,21 @@ pub(super) struct Known {
     pub(super) stoppers: usize,
     pub(super) faulty: usize,
     pub(super) promoted: u32,
-    /// Members that have switched to it.
+    /// Members that have activated the release.
     begun: BTreeSet<NodeId>,
     line: Vec<NodeId>,
     ranks: BTreeMap<NodeId, u32>,
     targets: Vec<u32>,
     everybody_judges: bool,
     opens: BTreeMap<NodeId, u32>,
-    /// When the quorum had opened so much.
+    /// Each increase in open ranks, with its time.
     opened: Vec<(u32, Moment)>,
     words: BTreeMap<NodeId, Word>,
-    /// Those that found it bad while the version before is healthy.
+    /// Nodes where the release failed and the previous version is healthy.
     recovered: BTreeSet<NodeId>,
-    /// Jurors that said stop, by place: they open nothing any more.
+    /// Indices of jurors that voted to stop. They open no further ranks.
     pub(super) stop_sayers: BTreeSet<u32>,
-    /// Since when enough nodes have failed to end it.
+    /// Since when there have been enough failures to require a stop.
     pub(super) evidence_since: Option<Moment>,
 }
 
@@ -95,7 +94,7 @@ impl Known {
         }
     }
 
-    /// What it is a version of, and which one.
+    /// Two releases with the same key conflict (S8).
     pub(super) fn place(&self) -> (ComponentName, ReleaseOrder) {
         (self.component.clone(), self.order)
     }
@@ -104,17 +103,16 @@ impl Known {
         u32::try_from(self.line.len()).unwrap_or(u32::MAX)
     }
 
-    /// What `open` must be for this node to activate: its rank and one; for others, done.
+    /// The `open` value at which this node may activate: its rank plus one, or "done" for a non-member.
     pub(super) fn needed(&self, node: &NodeId) -> u32 {
         self.ranks.get(node).map_or(self.members() + 1, |rank| rank + 1)
     }
 
-    /// Where in its jury a node sits.
     pub(super) fn seat(&self, node: &NodeId) -> Option<usize> {
         self.seats.find(&self.jury, node).and_then(|seat| usize::try_from(seat).ok())
     }
 
-    /// Jurors whom a node asks for news and tells first: f + 1, or all others that there are.
+    /// How many jurors a node must contact before activating: f + 1, or all others if there are fewer.
     pub(super) fn confirmers(&self) -> usize {
         self.stoppers.min(self.jury.len().saturating_sub(1))
     }
@@ -124,7 +122,6 @@ impl Known {
         self.jury.get(seat).copied()
     }
 
-    /// A node has bound itself to a vote.
     pub(super) fn voted(&mut self, now: Moment, node: NodeId, state: VoteState) {
         let word = self.words.entry(node).or_default();
         match state {
@@ -141,14 +138,12 @@ impl Known {
         }
     }
 
-    /// A juror has bound itself to an opening.
     pub(super) fn opens(&mut self, now: Moment, juror: NodeId, open: u32) {
         let opened = self.opens.entry(juror).or_default();
         *opened = open.max(*opened);
         self.note_opening(now);
     }
 
-    /// An operator has promoted.
     pub(super) fn promotes(&mut self, now: Moment, open: u32) {
         self.promoted = self.promoted.max(open);
         self.note_opening(now);
@@ -168,7 +163,7 @@ impl Known {
         opens.get(self.quorum - 1).copied().unwrap_or(0).max(self.promoted)
     }
 
-    /// How many jurors have opened at least so much.
+    /// How many jurors have opened at least `needed` ranks.
     pub(super) fn openers(&self, needed: u32) -> usize {
         self.jury.iter().filter(|juror| self.opens.get(*juror).is_some_and(|open| *open >= needed)).count()
     }
@@ -181,14 +176,14 @@ impl Known {
         usize::try_from(share).unwrap_or(usize::MAX).max(2)
     }
 
-    /// Whether so many nodes that `counts` have found it bad as must end it.
+    /// Whether the failures of nodes selected by `counts` reach the stop threshold.
     pub(super) fn must_stop(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         let bad = self.recovered.iter().filter(|node| counts(node)).count();
         bad >= self.band(self.open().min(self.members()), self.plan.stop_permille)
     }
 
-    /// How far any honest juror may have been let go by now, at most: the gate's rule, with every doubt
-    /// about what the juror saw decided in its favour.
+    /// An upper bound on the ranks an honest juror may have opened by now. Any doubt about what it saw is resolved in
+    /// its favour.
     pub(super) fn most_allowed(&self, now: Moment, lies: impl Fn(&NodeId) -> bool) -> u32 {
         let count = self.members();
         let open = self.open().min(count);
@@ -203,8 +198,8 @@ impl Known {
         u32::try_from(most).unwrap_or(u32::MAX).min(count)
     }
 
-    /// A member switches to it for the first time. Returns how many have, if that is more than waves allow: as many as
-    /// the wave under way has, beside those that failed or are gone.
+    /// Records a member's first activation. Returns the number of activated members if it exceeds the current wave plus
+    /// replacements for failed or lost nodes.
     pub(super) fn begins(
         &mut self,
         now: Moment,
@@ -230,7 +225,7 @@ impl Known {
         (self.begun.len() as u64 > most).then_some(self.begun.len())
     }
 
-    /// Where members judge themselves a quorum of them stays off trial.
+    /// When all members are jurors, a quorum of them must stay off trial.
     fn most_on_trial(&self) -> u64 {
         self.jury.len().saturating_sub(self.quorum).max(1) as u64
     }
@@ -239,7 +234,7 @@ impl Known {
         let good = counted.good_alone + counted.both;
         let mut most = 0;
         for reached in 0..=self.targets.iter().filter(|target| u64::from(**target) <= good).count() {
-            // To have reached this target some of those who may be either must be good.
+            // Reaching this target means counting some of the ambiguous nodes as good.
             let needed = reached.checked_sub(1).map_or(0, |before| u64::from(self.targets[before]));
             let spent = needed.saturating_sub(counted.good_alone);
             let lost = counted.lost_alone + counted.both.saturating_sub(spent);
@@ -249,7 +244,7 @@ impl Known {
         most
     }
 
-    /// Counts open nodes, or only those that have switched to it.
+    /// Classifies the open members; with `begun`, only those that have activated.
     fn count(&self, now: Moment, open: u32, begun: bool, lies: impl Fn(&NodeId) -> bool) -> Counted {
         let passed = |since: Moment, seconds: u64| {
             now.milliseconds_since(since) + 10 >= seconds * (1000 - CLOCK_FAST_PERMILLE)
@@ -275,7 +270,7 @@ impl Known {
                 (false, false, false) => {}
             }
         }
-        // At the hold band nothing opens: so many failures at most have been replaced.
+        // Nothing opens at the hold threshold, which limits how many failed nodes can have been replaced.
         let mut room = (self.band(open, self.plan.hold_permille) - 1) as u64;
         let replaced = room.min(failed_alone);
         counted.lost_alone += replaced;
@@ -287,7 +282,7 @@ impl Known {
     }
 }
 
-/// Open nodes as jurors may have counted them.
+/// Open members, by how a juror may have classified them.
 #[derive(Default)]
 struct Counted {
     good_alone: u64,
@@ -295,7 +290,6 @@ struct Counted {
     lost_alone: u64,
 }
 
-/// The jurors as machines' places.
 pub(super) fn places(nodes: &[NodeId], jury: &[NodeId]) -> BTreeSet<u32> {
     let place = |node: &NodeId| nodes.binary_search(node).ok().and_then(|place| u32::try_from(place).ok());
     jury.iter().filter_map(place).collect()

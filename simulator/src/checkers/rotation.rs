@@ -1,4 +1,4 @@
-//! After the keys that signed the releases were taken away.
+//! Checks that rollouts completed before a key rotation cannot be stopped after it.
 
 use std::collections::BTreeSet;
 
@@ -7,21 +7,21 @@ use groundswell_protocol::facts::RolloutId;
 use super::{Property, Referees};
 use crate::world::queue::Moment;
 
-/// What a rotation of keys settled, and who has heard of it.
 #[derive(Default)]
 pub(super) struct Rotated {
+    /// Rollouts that the new policy lists as done.
     pub(super) done: BTreeSet<RolloutId>,
     /// Machines that learnt of the policy since they last started.
     pub(super) knowing: BTreeSet<u32>,
 }
 
 impl Referees {
-    /// The keys that signed the releases are taken away, when these were done.
+    /// `done` lists the rollouts completed before the rotation.
     pub fn rotated(&mut self, done: impl Iterator<Item = RolloutId>) {
         self.rotated.done.extend(done);
     }
 
-    /// A stop is learnt. Nothing stops what the newest policy names as done.
+    /// S1: a rollout that the newest policy lists as done must not be stopped.
     pub(super) fn judge_stop(&mut self, now: Moment, place: u32, rollout: RolloutId) {
         if self.rotated.done.contains(&rollout) && self.rotated.knowing.contains(&place) {
             let what = format!("stops {rollout:?}, which the newest policy names as done");

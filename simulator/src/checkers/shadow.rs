@@ -1,4 +1,4 @@
-//! The shadow log: every statement that a node ever signed and let go, by register, over all crashes.
+//! The shadow log: every statement each node has signed and sent, kept across crashes to check S9 and S10.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, Key};
@@ -10,19 +10,17 @@ struct Register {
     key: Key,
     rank: u64,
     top: Digest,
-    /// All that was ever said here; a beacon's past is not kept, it never rests.
+    /// All facts sent for this register. Empty for beacons, whose history would grow without bound.
     said: FewOf<Digest>,
 }
 
-/// What one node has said.
 #[derive(Default)]
 struct Said {
-    /// Few: a node's own registers of each rollout, and its beacon's.
+    /// A short list: the node's own registers for each rollout, plus its beacon.
     registers: Vec<Register>,
     durable: FewOf<Digest>,
 }
 
-/// The log.
 #[derive(Default)]
 pub struct Shadow {
     nodes: Vec<Said>,
@@ -37,10 +35,7 @@ impl Shadow {
         &mut self.nodes[place]
     }
 
-    /// A node sends a statement of its own. Returns whether it is new.
-    ///
-    /// # Errors
-    /// The property that this breaks, and how.
+    /// Records that a node sent its own statement. Returns whether it is new, or the violated property.
     pub fn sent(&mut self, place: u32, fact: &Fact) -> Result<bool, (Property, String)> {
         let node = self.node(place);
         let beacon = fact.key.is_beacon();
@@ -72,7 +67,7 @@ impl Shadow {
         Ok(true)
     }
 
-    /// A statement of a node's own became durable. Returns whether that is new.
+    /// Records that a node persisted its own statement. Returns whether it is new.
     pub fn durable(&mut self, place: u32, fact: &Fact) -> bool {
         let durable = &mut self.node(place).durable;
         let new = !durable.contains(&fact.id);

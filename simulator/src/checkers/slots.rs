@@ -1,4 +1,4 @@
-//! Switches, judged before the world performs them: forward, back, and what is let go of.
+//! Checks slot operations: activation, revert, confirmation and boot.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::{Property, Referees};
 use crate::world::queue::Moment;
 
 impl Referees {
-    /// A machine is about to switch forward from `current` to `tree`.
+    /// Called before a machine switches from `current` to `tree`.
     pub fn activating(&mut self, now: Moment, place: u32, current: Option<Digest>, tree: Digest) {
         if self.liars.contains(&place) || current == Some(tree) {
             return;
@@ -40,7 +40,7 @@ impl Referees {
         }
     }
 
-    /// What no switch to a release may be, in a first trial or in one that goes on.
+    /// Checks that apply to every activation, including a resumed trial.
     fn unlawful(&mut self, place: u32, current: Option<Digest>, id: RolloutId) -> Vec<(Property, String)> {
         let mut breaches = Vec::new();
         let Some(known) = self.releases.get(&id) else { return breaches };
@@ -49,7 +49,7 @@ impl Referees {
         }
         let running = current.and_then(|tree| self.releases.values().find(|known| known.tree == tree));
         if running.is_some_and(|running| running.order > known.order) {
-            breaches.push((Property::S2, format!("goes down to sequence {}", known.order.sequence)));
+            breaches.push((Property::S2, format!("downgrades to sequence {}", known.order.sequence)));
         }
         let needed = known.needed(&self.nodes[place as usize]);
         let opened = known.openers(needed);
@@ -69,10 +69,10 @@ impl Referees {
             .map(|twin| twin.rollout)
             .filter(|twin| self.parts.get(&(place, *twin)).is_some_and(|part| part.met))
             .collect();
-        // What the newest policy names as done has no twin any more.
+        // A release that the newest policy lists as done no longer conflicts with a duplicate sequence.
         let is_settled = self.rotated.done.contains(&id) && self.rotated.knowing.contains(&place);
         if met.len() > 1 && !is_settled {
-            breaches.push((Property::S8, "activates one of two releases of one order".to_owned()));
+            breaches.push((Property::S8, "activates one of two releases with the same order".to_owned()));
         }
         let first = *self.activated.entry(known.place()).or_insert(id);
         if first != id {
@@ -82,11 +82,11 @@ impl Referees {
         breaches
     }
 
-    /// A machine that was away, and in whose place another was opened, must ask before it begins.
+    /// S4: a machine that was replaced while it was away must not activate and overfill the wave.
     fn too_many(&mut self, now: Moment, place: u32, id: RolloutId) -> Option<(Property, String)> {
         let (nodes, liars, started) = (&self.nodes, &self.liars, &self.started);
         let lies = |node: &NodeId| !liars.is_empty() && super::lies(nodes, liars, node);
-        // Who tried it and was gone before all others lost their power is remembered by nobody.
+        // A node that vanished during its trial is forgotten once all other machines have restarted.
         let last_off = |node: &NodeId| {
             let running = started.iter().filter(|(other, _)| !self.off.contains(other));
             let others = running.filter(|(other, _)| nodes.get(**other as usize) != Some(node));
@@ -99,7 +99,7 @@ impl Referees {
         ))
     }
 
-    /// What a machine must have heard and kept before it switches to a release for the first time.
+    /// A first activation also requires no known pause, contact with jurors and a durable trial record.
     fn unprepared(&self, place: u32, id: RolloutId) -> Vec<(Property, String)> {
         let mut breaches = Vec::new();
         let (Some(known), Some(part)) = (self.releases.get(&id), self.parts.get(&(place, id))) else {
@@ -112,11 +112,11 @@ impl Referees {
         let (news, seat) = (part.news.unwrap_or_default(), known.seat(&me));
         let (fresh, told, needed) = (news.beacons.others(seat), news.seen.others(seat), known.confirmers());
         if fresh < needed {
-            let what = format!("activates on fresh news of {fresh} jurors; it needs {needed}");
+            let what = format!("activates with fresh beacons from {fresh} jurors; it needs {needed}");
             breaches.push((Property::S5, what));
         }
         if told < needed && known.needed(&me) <= known.members() {
-            let what = format!("activates when {told} jurors know that it tries; it needs {needed}");
+            let what = format!("activates when {told} jurors have acknowledged its trial; it needs {needed}");
             breaches.push((Property::L3, what));
         }
         if self
@@ -124,12 +124,12 @@ impl Referees {
             .get(&(place, known.component.clone()))
             .is_none_or(|(tree, boots)| *tree != known.tree || *boots == 0)
         {
-            breaches.push((Property::S9, "activates before the trial is on record".to_owned()));
+            breaches.push((Property::S9, "activates before the trial is durable".to_owned()));
         }
         breaches
     }
 
-    /// A start inside a trial that should have been given up.
+    /// L4: a trial must be abandoned after too many boots.
     pub(super) fn count_starts(&mut self, now: Moment, place: u32) {
         let of_machine = self.trials.iter().filter(|((of, _), _)| *of == place);
         let boots = of_machine.map(|(_, (_, boots))| *boots).max().unwrap_or(0);
@@ -142,7 +142,7 @@ impl Referees {
         }
     }
 
-    /// A machine gets power: some slot must start.
+    /// S6: a booting machine must find a slot to run.
     pub fn starting(&mut self, now: Moment, place: u32, active: Option<Digest>, here: &FewOf<Digest>) {
         let ran = self.began_from.keys().any(|(other, tree)| *other == place && here.contains(tree));
         if active.is_some_and(|active| !here.contains(&active))
@@ -152,7 +152,7 @@ impl Referees {
         }
     }
 
-    /// A machine is about to go back from `current` to `tree`; `here`: whether that is in a slot.
+    /// Called before a machine reverts from `current` to `tree`. `is_present` is whether `tree` is in a slot.
     pub fn reverting(
         &mut self,
         now: Moment,
@@ -165,20 +165,20 @@ impl Referees {
             return;
         }
         if !here {
-            let what = format!("goes back to {tree:?}, which is not here any more");
+            let what = format!("reverts to {tree:?}, which is no longer stored");
             self.breach(now, Property::S6, Some(place), what);
         }
         let began_from = current.and_then(|current| self.began_from.get(&(place, current)).copied());
         let anchor = self.anchors.get(&(place, component.clone())).copied();
         if began_from != Some(tree) && (tree.is_none() || anchor != tree) {
             let what = format!(
-                "goes back to {tree:?}; the trial began from {began_from:?}, the anchor is {anchor:?}"
+                "reverts to {tree:?}; the trial began from {began_from:?}, the anchor is {anchor:?}"
             );
             self.breach(now, Property::S2, Some(place), what);
         }
     }
 
-    /// A machine confirms a tree: it may be gone back to from now on.
+    /// Records the new anchor and checks that the active tree is kept.
     pub fn confirming(
         &mut self,
         now: Moment,
@@ -189,7 +189,7 @@ impl Referees {
     ) {
         self.anchors.insert((place, component.clone()), tree);
         if active.is_some_and(|active| !keep.contains(&active)) {
-            self.breach(now, Property::S6, Some(place), "lets go of the tree that runs".to_owned());
+            self.breach(now, Property::S6, Some(place), "drops the active tree".to_owned());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The referees see: each breach is committed here once, on purpose, and once avoided.
+//! Feeds the checkers hand-built histories, with and without each violation.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthNumbers;
@@ -60,7 +60,7 @@ impl Bench {
         self.referees.sent(NOW, place, &Message::new(Frame::Gossip(fact.clone()).encode()));
     }
 
-    /// Three of four jurors open everything of a release, when all machines are long healthy with it.
+    /// All machines vote healthy; after the bake, three of four jurors open every rank.
     fn open(&mut self, release: usize) {
         for place in 0..4 {
             let fact = self.vote(place, release, VoteState::Healthy, 1);
@@ -81,12 +81,11 @@ impl Bench {
         self.sign(place, Statement::Vote(vote))
     }
 
-    /// The machine at a rank of a release.
     fn place_of_rank(&self, release: usize, rank: usize) -> u32 {
         self.fleet.place(self.releases[release].roster.members[rank]).expect("BUG: a member has a place")
     }
 
-    /// A machine has heard and kept all that it must before it switches.
+    /// Satisfies a machine's preconditions for activating.
     fn prepare(&mut self, place: u32, release: usize) {
         let rollout = self.releases[release].rollout;
         self.referees.reported(NOW, place, &Event::Opened { rollout, from: 0, to: 4 });
@@ -128,7 +127,7 @@ impl Bench {
         Record::Installed { component: self.fleet.component.clone(), installed: Box::new(installed) }
     }
 
-    /// All machines are on and reach each other, and nothing has changed since the beginning.
+    /// Runs the liveness checks with all machines running and connected since time zero.
     fn look(&mut self, seconds: u64) {
         self.look_at(seconds, &[true; 4]);
     }
@@ -253,7 +252,7 @@ fn beginning_after_another_was_opened_instead_breaches_s4() {
             bench.referees.durable(at, place, &Record::Fact(fact));
         }
     }
-    assert_eq!(bench.breached(), [], "the first one was silent for longer than the plan bears");
+    assert_eq!(bench.breached(), [], "the first one was silent for longer than the plan allows");
     let (first, instead) = (bench.place_of_rank(1, 0), bench.place_of_rank(1, 1));
     bench.prepare(instead, 1);
     bench.activate(instead, Some(0), 1);
@@ -303,7 +302,7 @@ fn a_failed_node_is_replaced_until_the_hold_band_and_not_beyond() {
         bench.keep(place, &vote);
         opens(&mut bench, next);
     }
-    assert_eq!(bench.breached(), [Property::S4; 3], "two failures of two hold");
+    assert_eq!(bench.breached(), [Property::S4; 3], "two failures reach the hold threshold");
 }
 
 #[test]
@@ -345,9 +344,9 @@ fn activating_without_fresh_news_or_while_paused_breaches_s5() {
     bench.keep_trial(0, 1, 1);
     bench.referees.reported(NOW, 0, &Event::Opened { rollout, from: 0, to: 4 });
     bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached(), [Property::S5, Property::L3], "neither news nor word to jurors");
+    assert_eq!(bench.breached(), [Property::S5, Property::L3], "no beacons and no acknowledgements");
     bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached().len(), 2, "a trial that goes on asks nobody again");
+    assert_eq!(bench.breached().len(), 2, "a resumed trial needs no new contact");
     let flow = |counter, pause| Event::Commanded {
         rollout,
         instruction: Instruction::Flow { counter, pause },
@@ -467,7 +466,7 @@ fn a_leader_that_stays_without_proposing_breaches_l2() {
     (0..4).for_each(|place| bench.meet(place, 1));
     bench.hold(0, Hold::WaitingForLeader);
     bench.look(60);
-    assert_eq!(bench.breached(), [], "patience comes first");
+    assert_eq!(bench.breached(), [], "the timeout has not expired");
     bench.look(300);
     assert_eq!(bench.breached(), [Property::L2]);
 }

@@ -1,10 +1,9 @@
-//! The simulator's own exam: does it see?
+//! The exam: mutation testing of the simulator.
 //!
-//! One rule of the core after the other is broken on purpose (`groundswell_protocol::mutations`), and
-//! stories drawn from the seeds 1, 2, 3 and so on are played until the referee of a property speaks that
-//! must catch it. A mutation that none of [`SEEDS_MAX`] seeds finds fails the exam.
+//! Each mutation (`groundswell_protocol::mutations`) breaks one rule of the core. Seeds run from 1 upwards until an
+//! expected property is violated; the exam fails if [`SEEDS_MAX`] seeds are not enough.
 //!
-//! Built with the feature `exam` alone, which no shipped build enables.
+//! Built only with the `exam` feature, which no shipped build enables.
 
 pub mod stories;
 pub mod survey;
@@ -22,65 +21,60 @@ use crate::swarm::{self, End, crew};
 
 pub use table::table;
 
-/// Every mutation must be found within so many seeds.
+/// Every mutation must be caught within this many seeds.
 pub const SEEDS_MAX: u64 = 400;
 
-/// What became of one mutation.
+/// The result for one mutation.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// The mutation.
     pub mutation: Mutation,
-    /// The first seed at which any referee spoke, or the core panicked.
+    /// The first seed with any violation or panic.
     pub first_sign: Option<u64>,
-    /// The first seed at which a property spoke that must; `None`: none of those that were played.
+    /// The first violation of an expected property; `None` if the mutation was missed.
     pub found: Option<Found>,
-    /// The smallest story that shows it, if it was looked for.
+    /// Present if shrinking was requested.
     pub smallest: Option<Smallest>,
 }
 
-/// The smallest story that shows a mutation.
+/// The smallest scenario found that still catches a mutation.
 #[derive(Clone, Debug)]
 pub struct Smallest {
-    /// The story.
     pub story: Scenario,
-    /// How long it took to come to it.
+    /// Time taken to find it.
     pub after: Duration,
 }
 
-/// Where a mutation showed.
+/// The run that caught a mutation.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Seeds played until then, this one included.
+    /// Also the number of seeds tried.
     pub seed: u64,
-    /// Its story.
     pub story: Scenario,
-    /// What was said.
     pub breach: Violation,
 }
 
-/// How thorough an exam is.
 #[derive(Clone, Copy, Debug)]
 pub struct Thoroughness {
-    /// Seeds until a mutation counts as not found.
+    /// Seeds to try before a mutation counts as missed.
     pub seeds: u64,
-    /// For how long each story that shows one is shrunk, if at all.
+    /// Time budget for shrinking each scenario; `None` disables shrinking.
     pub shrink: Option<Duration>,
-    /// Machines of a story: from so many to so many.
+    /// Minimum and maximum machines per scenario.
     pub nodes: (u32, u32),
 }
 
-/// Plays a story on a core in which `mutation` is planted.
+/// Runs a scenario with `mutation` applied to the core.
 pub fn play(mutation: Option<Mutation>, story: &Scenario, seed: u64) -> (End, Option<Outcome>) {
     mutations::with(mutation, || swarm::play(story, seed, false))
 }
 
-/// What goes wrong in a story: its steps but for what is handed in, and its liars.
+/// Counts liars and all steps other than publishing.
 pub fn faults(story: &Scenario) -> usize {
     let handed_in = |act: &Act| matches!(act, Act::Publish { .. });
     story.steps.iter().filter(|step| !handed_in(&step.act)).count() + story.liars.len()
 }
 
-/// Plays seeds upwards until a referee speaks that must.
+/// Tries seeds in order until an expected property is violated.
 fn examine(mutation: Mutation, how: Thoroughness, threads: usize) -> Finding {
     let must =
         |breach: &&Violation| mutation.caught_by().contains(&format!("{:?}", breach.property).as_str());
@@ -110,7 +104,7 @@ fn smallest(mutation: Mutation, found: &Found, settings: Settings) -> Smallest {
     Smallest { story, after }
 }
 
-/// Examines every mutation, on as many threads as the machine has cores. `tell` hears of each as it ends.
+/// Examines the mutations on all CPU cores, calling `on_finding` as each finishes.
 pub fn sit(mutations: &[Mutation], how: Thoroughness, tell: &mut dyn FnMut(&Finding)) -> Vec<Finding> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut findings = Vec::new();

@@ -1,4 +1,4 @@
-//! The stories of the exam: those that any seed brings, and now and then what these lack.
+//! The exam's scenarios: random ones, extended with rare situations that the generator does not produce.
 
 use std::ops::RangeInclusive;
 
@@ -11,17 +11,15 @@ use crate::scenario::catalogue::release;
 use crate::scenario::{Act, Count, Goal, Group, Liar, Lie, Order, Scenario, Step, When, Who, plan, random};
 use crate::world::links::LinkLaw;
 
-/// By then the faults of a random story have ended.
+/// All faults of a random scenario have ended by this time.
 const FAULTS_END_MILLISECONDS: u64 = 125_000;
-/// Machines of a story: from so many to so many.
+/// Default minimum and maximum machines per scenario.
 pub const SIZES: (u32, u32) = (4, 12);
 
-/// The story of a seed.
 pub fn story(seed: u64) -> Scenario {
     sized(seed, &(SIZES.0..=SIZES.1))
 }
 
-/// The story of a seed, with a number of machines from these.
 pub fn sized(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     let mut story = random::story(seed, sizes);
     let mut luck = Generator::new(seed).split("exam", 0);
@@ -55,7 +53,7 @@ pub fn sized(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     story
 }
 
-/// Whether a step hands in a release of the component. Some stories keep no step but their own.
+/// Whether any step publishes the required component. Some variations replace all generated steps.
 fn is_released(story: &Scenario, required: &Required) -> bool {
     story.steps.iter().any(|step| match step.act {
         Act::Publish { release, .. } => story.releases[release].component == required.component,
@@ -63,10 +61,10 @@ fn is_released(story: &Scenario, required: &Required) -> bool {
     })
 }
 
-/// Of 64 seeds this one brings a theft, whatever else it brings.
+/// Seeds with this remainder modulo 64 also get a key theft.
 const STOLEN: u64 = 9;
 
-/// The release keys are stolen, and taken away. Then the thief hands in another release in the place of the one that runs.
+/// The release keys are stolen and rotated. The thief then publishes a duplicate of the running sequence.
 fn stolen(story: &mut Scenario, luck: &mut Generator) {
     let twin = story.releases.len();
     story.releases.push(release("2.0.0-stolen", 2));
@@ -90,7 +88,7 @@ fn forger(story: &mut Scenario, luck: &mut Generator) {
     story.liars = vec![Liar { who: Who::Node(some(story.nodes, luck)), lie: Lie::Forges }];
 }
 
-/// A second release claims the place of the first.
+/// A second release has the same sequence as the first.
 fn twins(story: &mut Scenario, luck: &mut Generator) {
     let twin = story.releases.len();
     story.releases.push(release("2.0.0-twin", 2));
@@ -107,7 +105,7 @@ fn twins(story: &mut Scenario, luck: &mut Generator) {
     story.goal = Goal::Ends(story.goal.release());
 }
 
-/// A release that too few keys signed is handed in.
+/// Publishes a release with too few signatures.
 fn unsigned(story: &mut Scenario, luck: &mut Generator) {
     let mut forged = release("9.9.9-forged", 9);
     forged.signed = false;
@@ -119,7 +117,7 @@ fn unsigned(story: &mut Scenario, luck: &mut Generator) {
     ));
 }
 
-/// Machines go for good, on trial or not: sometimes more than a quorum can bear.
+/// Machines fail permanently, on trial or not, sometimes leaving less than a quorum.
 fn attrition(story: &mut Scenario, luck: &mut Generator) {
     let most = u64::from(story.nodes / 2);
     for _ in 0..luck.between(1, most) {
@@ -137,27 +135,27 @@ fn attrition(story: &mut Scenario, luck: &mut Generator) {
     story.goal = Goal::Ends(story.goal.release());
 }
 
-/// The leader goes for good as soon as something opened.
+/// The leader fails permanently as soon as a rank opens.
 fn leader_lost(story: &mut Scenario) {
     let act = Act::Crash { who: Who::Leader, back_after: None };
     story.steps.push(Step { when: When::Opened { release: 1, ranks: Count::Number(1) }, act });
     story.goal = Goal::Ends(story.goal.release());
 }
 
-/// A core of honest machines is left alone.
+/// A subset of honest machines must finish on its own.
 fn core(story: &mut Scenario) {
     story.steps.push(at(FAULTS_END_MILLISECONDS, Act::Core));
     story.goal = Goal::Ends(story.goal.release());
 }
 
-/// A machine is enrolled while the rollout goes on.
+/// A machine is enrolled during the rollout.
 fn latecomer(story: &mut Scenario, luck: &mut Generator) {
     let node = 1 + some(story.nodes - 1, luck);
     story.liars.retain(|liar| liar.who != Who::Node(node));
     story.steps.push(at(luck.between(5_000, 30_000), Act::Enrol { who: Who::Node(node) }));
 }
 
-/// Releases follow each other faster than any of them can go out.
+/// Releases are published faster than they can roll out.
 fn flurry(story: &mut Scenario, luck: &mut Generator) {
     story.releases.truncate(2);
     story.releases[1].health = HealthLaw::Good;
@@ -170,14 +168,14 @@ fn flurry(story: &mut Scenario, luck: &mut Generator) {
         let act = Act::Publish { release: number, on: Who::Node(some(story.nodes, luck)) };
         story.steps.push(at(begin + release_number * luck.between(500, 2_000), act));
     }
-    // Who sleeps through it brings back what the others have put away.
+    // A machine that is down meanwhile reintroduces rollouts that the others have retired.
     let node = some(story.nodes, luck);
     let act = Act::Crash { who: Who::Node(node), back_after: Some(luck.between(50_000, 80_000)) };
     story.steps.push(at(begin + 10_000, act));
     story.goal = Goal::Completes(5);
 }
 
-/// After the second release, which goes out without a fault, an older one is handed in.
+/// An older release is published after a newer one has rolled out without faults.
 fn older(story: &mut Scenario) {
     story.releases.truncate(2);
     story.releases[1].sequence = 4;
@@ -195,7 +193,7 @@ fn says(release: usize, order: Order) -> Act {
     Act::Command { release, order }
 }
 
-/// An operator pauses while a wave begins, and lets it go on much later.
+/// An operator pauses as a wave begins and resumes much later.
 fn pause(story: &mut Scenario, luck: &mut Generator) {
     let opened = When::Opened { release: 1, ranks: Count::Number(1 + some(4, luck)) };
     let (soon, later) = (luck.between(0, 600), luck.between(10_000, 60_000));
@@ -205,9 +203,9 @@ fn pause(story: &mut Scenario, luck: &mut Generator) {
     story.goal = Goal::Ends(story.goal.release());
 }
 
-/// An operator ends it in the middle of a wave.
+/// An operator stops the rollout during a wave.
 fn abort(story: &mut Scenario, luck: &mut Generator) {
-    // Where a wave opens, or in the middle of a trial.
+    // Either as a wave opens or during a trial.
     let when = if luck.chance(400) {
         When::Opened { release: 1, ranks: Count::Number(1 + some(6, luck)) }
     } else {
@@ -219,7 +217,7 @@ fn abort(story: &mut Scenario, luck: &mut Generator) {
     }
     story.steps.push(Step { when, act: says(1, Order::Stop) });
     if luck.chance(500) {
-        // The power goes where the way back has just begun.
+        // Power fails just after the revert has begun.
         story.links = LinkLaw::default();
         let when = When::After(luck.between(20, 120));
         story.steps.push(Step { when, act: Act::Crash { who: Who::OnTrial, back_after: Some(5_000) } });
@@ -227,7 +225,7 @@ fn abort(story: &mut Scenario, luck: &mut Generator) {
     story.goal = Goal::Ends(story.goal.release());
 }
 
-/// An operator opens everything, also what failures hold.
+/// An operator opens every rank, overriding a hold for failures.
 fn promote(story: &mut Scenario, luck: &mut Generator) {
     story.releases.truncate(2);
     story.steps.retain(|step| !matches!(step.act, Act::Publish { release, .. } if release > 1));
@@ -240,7 +238,7 @@ fn promote(story: &mut Scenario, luck: &mut Generator) {
     story.goal = Goal::Ends(1);
 }
 
-/// Somebody signs another release of the order that is done and put away.
+/// Publishes a release with the sequence of one that is done and retired.
 fn buried_twin(story: &mut Scenario, luck: &mut Generator) {
     let twin = story.releases.len();
     story.releases.push(release("1.0.0-twin", 1));
@@ -248,7 +246,7 @@ fn buried_twin(story: &mut Scenario, luck: &mut Generator) {
     story.steps.push(at(luck.between(2_000, 20_000), act));
 }
 
-/// The first release of all, ended by an operator on some way: nothing older is there to go back to.
+/// An operator stops the very first release, so there is nothing to revert to.
 fn first_of_all(story: &mut Scenario, luck: &mut Generator) {
     story.installed = false;
     story.releases.truncate(1);

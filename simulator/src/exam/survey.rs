@@ -1,4 +1,4 @@
-//! Which rare branches of the core the stories of CI reach.
+//! Coverage: which marked branches of the core the CI scenarios reach.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use groundswell_protocol::marks::{self, Mark};
 use super::{play, stories};
 use crate::scenario::{Scenario, catalogue};
 
-/// Machines of the stories with names.
+/// Fleet size for the catalogue's scenarios.
 const NODES: u32 = 7;
 
-/// Where each mark was reached first: the story's name, and the seed.
+/// The scenario name and seed that first reached each mark.
 pub type Reached = BTreeMap<Mark, (String, u64)>;
 
-/// The seeds of CI, beside the stories with names: `swell-exam --marks 300` says which are worth a place.
+/// Seeds that CI runs in addition to the catalogue. `swell-exam --marks 300` shows which add coverage.
 pub const SEEDS: [u64; 20] = [1, 3, 4, 6, 7, 17, 18, 19, 20, 21, 26, 35, 40, 45, 55, 60, 64, 119, 161, 458];
 
-/// Plays every story with a name and the stories of these seeds, until every mark is reached.
+/// Runs the catalogue and then these seeds, stopping once every mark is reached.
 pub fn survey(seeds: impl IntoIterator<Item = u64>) -> Reached {
     let mut reached = Reached::new();
     let named = catalogue::names()
@@ -40,7 +40,7 @@ fn note(reached: &mut Reached, story: &Scenario, seed: u64) {
     }
 }
 
-/// The marks that were not reached, each with its file and what it means.
+/// Describes each mark that was not reached.
 pub fn unreached(reached: &Reached) -> Vec<String> {
     let missing = Mark::ALL.iter().filter(|mark| !reached.contains_key(mark));
     missing.map(|mark| format!("{} (protocol/src/{}): {}", mark.name(), mark.file(), mark.means())).collect()

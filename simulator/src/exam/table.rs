@@ -1,19 +1,18 @@
-//! What the exam found, as a page for people.
+//! Renders the exam's results as the text of `EXAM.md`.
 
 use std::fmt::Write as _;
 
 use super::{Finding, SEEDS_MAX, faults};
 use crate::scenario::Scenario;
 
-/// The page: what it is, and one line a mutation.
 pub fn table(findings: &[Finding]) -> String {
     let mut text = format!(
-        "# The simulator's own exam\n\n\
+        "# The exam: mutation tests of the simulator\n\n\
          Written by `cargo run --release -p groundswell-simulator --features exam --bin swell-exam -- --write --shrink 60`.\n\n\
-         Each line is one rule of the core, broken on purpose. Seeds are played from 1 upwards until a property\n\
-         speaks that must catch it; {SEEDS_MAX} seeds that do not find it fail the exam. The first sign is the first\n\
-         seed at which any property spoke.\n\n\
-         Nodes and faults are those of the story, and of the smallest story that `swell-sim shrink` makes of it.\n\n\
+         Each row is a mutation that breaks one rule of the core. Seeds run from 1 upwards until an expected\n\
+         property is violated; the exam fails if {SEEDS_MAX} seeds are not enough. The first sign is the first\n\
+         seed with any violation or panic. ARCHITECTURE.md defines the properties.\n\n\
+         Nodes and faults give the size of the failing scenario before and after `swell-sim shrink`.\n\n\
          | mutation | what breaks | must be caught by | caught by | seeds | first sign | nodes | faults |\n\
          |---|---|---|---|---|---|---|---|\n"
     );

@@ -1,23 +1,21 @@
-//! A machine's two clocks: the monotonic one, which the core is driven by, and the one on the wall.
+//! A machine's monotonic clock, which drives the core, and its wall clock.
 //!
-//! The monotonic clock begins anywhere, may gain or lose time and may leap forward (a machine that was
-//! suspended); it never goes back, as the kernel promises. The one on the wall may show anything.
+//! The monotonic clock has an arbitrary origin and may drift or jump forward (as after a suspend), but never goes back.
+//! The wall clock may show any time.
 
 use crate::fleet::WALL_START;
 use crate::world::queue::Moment;
 
-/// Parts in a million.
 const MILLION: u64 = 1_000_000;
 
-/// A machine's clocks.
 #[derive(Clone, Debug)]
 pub struct Clock {
-    /// The monotonic clock showed `shown` milliseconds at this moment.
+    /// The moment at which the monotonic clock read `anchor_ms`.
     anchor: Moment,
     shown: u64,
     /// Microseconds that it counts in a second of virtual time.
     rate: u64,
-    /// How far the clock on the wall is ahead, in milliseconds.
+    /// Wall clock offset in milliseconds.
     wall_ahead: i64,
 }
 
@@ -28,27 +26,26 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// The machine starts: the monotonic clock begins so many milliseconds from nought.
+    /// Gives the monotonic clock a new origin, in milliseconds.
     pub fn restart(&mut self, origin: u64) {
         self.anchor = Moment::default();
         self.shown = origin;
     }
 
-    /// What the monotonic clock shows, in milliseconds.
     pub fn shows(&self, now: Moment) -> u64 {
         let micros = u128::from(now.0.saturating_sub(self.anchor.0)) * u128::from(self.rate);
         let milliseconds = u64::try_from(micros / u128::from(MILLION * 1000)).unwrap_or(u64::MAX);
         self.shown.saturating_add(milliseconds)
     }
 
-    /// The first moment at which the monotonic clock shows so many milliseconds.
+    /// The first moment at which the monotonic clock reads `milliseconds`.
     pub fn reaches(&self, milliseconds: u64) -> Moment {
         let missing = u128::from(milliseconds.saturating_sub(self.shown)) * u128::from(MILLION * 1000);
         let micros = u64::try_from(missing.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX);
         self.anchor.after_micros(micros)
     }
 
-    /// The monotonic clock gains so many microseconds a second from now on, or loses them.
+    /// Sets the monotonic clock's drift in microseconds per second; negative is slow.
     pub fn drift(&mut self, now: Moment, gained: i32) {
         self.shown = self.shows(now);
         self.anchor = now;
@@ -60,12 +57,12 @@ impl Clock {
         self.shown = self.shown.saturating_add(milliseconds);
     }
 
-    /// Sets the clock on the wall so many milliseconds ahead of what is right, or behind.
+    /// Sets the wall clock's offset in milliseconds; negative is behind.
     pub fn set_wall(&mut self, ahead: i64) {
         self.wall_ahead = ahead;
     }
 
-    /// What the clock on the wall shows, in seconds since 1970.
+    /// Wall clock time in Unix seconds.
     pub fn wall(&self, now: Moment) -> u64 {
         let right = (WALL_START * 1000).saturating_add(now.as_milliseconds());
         right.saturating_add_signed(self.wall_ahead) / 1000

@@ -1,9 +1,8 @@
-//! A machine's disk of records: writes are durable only after a while, together, in order.
+//! A simulated record store with ordered group commits.
 //!
-//! One commit at a time: what is asked for meanwhile goes into the next one. Until a commit ends its
-//! writes are in the page cache alone: a crash forgets what waits, and of what is being committed it keeps
-//! any first part, often nothing or all. A disk may also refuse, be full, be slow, or say that something is
-//! durable when it is not ([`DiskFault`]).
+//! One commit runs at a time, and writes submitted meanwhile join the next. A crash loses queued writes and keeps an
+//! arbitrary prefix of the running commit, often none or all of it. A [`DiskFault`] makes the disk fail, fill up, slow
+//! down or lose acknowledged writes.
 
 use groundswell_protocol::node::Record;
 use groundswell_protocol::node::input::WriteId;
@@ -12,19 +11,13 @@ use super::records::{Kept, Name, Records};
 use crate::generator::Generator;
 use crate::scenario::DiskFault;
 
-/// What the disk is asked to do.
 #[derive(Clone, Debug)]
 pub enum Write {
-    /// Keep a record.
     Keep {
-        /// The core's number for it.
         id: WriteId,
-        /// Its key.
         key: Name,
-        /// The record.
         record: Record,
     },
-    /// Forget the record with this key.
     Forget(Name),
 }
 
@@ -37,16 +30,14 @@ impl Write {
     }
 }
 
-/// The disk.
 #[derive(Default)]
 pub struct Disk {
     kept: Records,
     committing: Option<Vec<Write>>,
     waiting: Vec<Write>,
     broken: bool,
-    /// What is wrong, for a time.
     faults: Vec<DiskFault>,
-    /// What stood where it wrote since it began to forget, the oldest first.
+    /// Values overwritten during a `Forgets` fault, oldest first. A crash restores them.
     undo: Vec<(Name, Option<Kept>)>,
 }
 
@@ -54,23 +45,23 @@ pub struct Disk {
 pub enum Commit {
     /// All writes up to this one are durable; these records are new.
     Done(Option<WriteId>, Vec<Record>),
-    /// Everything from this write on failed, also what waited.
+    /// This write and all later ones failed, including queued ones.
     Failed(WriteId),
 }
 
 impl Disk {
-    /// Keeps a record at once: for what a machine has before the run.
+    /// Stores a record immediately, to set up a machine before the run.
     pub fn install(&mut self, key: Name, record: Record) {
         self.kept.keep(key, record.into());
     }
 
-    /// Takes a write. True: the caller starts a commit.
+    /// Queues a write. Returns true if this began a commit, which the caller must schedule.
     pub fn write(&mut self, write: Write) -> bool {
         self.waiting.push(write);
         self.begin()
     }
 
-    /// Moves what waits into a commit, unless one is under way. True: one was begun.
+    /// Begins a commit of the queued writes unless one is in progress. Returns whether it did.
     pub fn begin(&mut self) -> bool {
         if self.committing.is_some() || self.waiting.is_empty() {
             return false;
@@ -79,7 +70,7 @@ impl Disk {
         true
     }
 
-    /// The commit under way ends.
+    /// Finishes the commit in progress.
     pub fn commit(&mut self) -> Option<Commit> {
         let writes = self.committing.take()?;
         if self.refuses()
@@ -114,7 +105,7 @@ impl Disk {
         durable
     }
 
-    /// The power goes. Returns the records that became durable without anybody being told.
+    /// Simulates a power failure. Returns the records that became durable without being acknowledged.
     pub fn crash(&mut self, generator: &mut Generator) -> Vec<Record> {
         self.waiting.clear();
         let (die, place) = (generator.below(3), generator.draw());
@@ -137,28 +128,26 @@ impl Disk {
         Vec::new()
     }
 
-    /// Whether nothing waits and nothing is being committed.
     pub fn is_at_rest(&self) -> bool {
         self.committing.is_none() && self.waiting.is_empty()
     }
 
-    /// Records that were handed in and not yet answered.
+    /// The number of records submitted but not yet acknowledged.
     pub fn owes(&self) -> usize {
         let writes = self.committing.iter().flatten().chain(&self.waiting);
         writes.filter(|write| write.id().is_some()).count()
     }
 
-    /// Whether writes fail from now on.
+    /// A broken disk fails every write.
     pub fn set_broken(&mut self, broken: bool) {
         self.broken = broken;
     }
 
-    /// Something goes wrong, until [`Disk::mend`].
     pub fn ail(&mut self, fault: DiskFault) {
         self.faults.push(fault);
     }
 
-    /// A fault ends. What was written while the disk forgot is durable from now on.
+    /// Ending the last `Forgets` fault makes the writes since its start durable.
     pub fn mend(&mut self, fault: DiskFault) {
         if let Some(place) = self.faults.iter().position(|one| *one == fault) {
             self.faults.remove(place);
@@ -168,28 +157,25 @@ impl Disk {
         }
     }
 
-    /// All faults end.
     pub fn mend_all(&mut self) {
         self.faults.clear();
         self.undo.clear();
     }
 
-    /// Whether it calls durable what is not.
+    /// Whether a crash would lose acknowledged writes.
     pub fn forgets(&self) -> bool {
         self.faults.contains(&DiskFault::Forgets)
     }
 
-    /// Whether every write fails.
     pub fn refuses(&self) -> bool {
         self.broken || self.is_full() || self.faults.contains(&DiskFault::Refuses)
     }
 
-    /// Whether there is no room.
     pub fn is_full(&self) -> bool {
         self.faults.contains(&DiskFault::Full)
     }
 
-    /// How many times as long everything takes.
+    /// The factor by which every operation is slowed.
     pub fn slowness(&self) -> u64 {
         let slow = |fault: &DiskFault| match fault {
             DiskFault::Slow(times) => u64::from(*times),
@@ -198,12 +184,12 @@ impl Disk {
         self.faults.iter().map(slow).max().unwrap_or(1).max(1)
     }
 
-    /// What survived.
+    /// All committed records.
     pub fn records(&self) -> Vec<Record> {
         self.kept.all()
     }
 
-    /// The disk is replaced by one that holds these records. What is wrong with the machine stays.
+    /// Replaces the disk's contents. Injected faults stay.
     pub fn replace(&mut self, records: impl IntoIterator<Item = (Name, Record)>) {
         (self.committing, self.undo) = (None, Vec::new());
         self.waiting.clear();
@@ -228,7 +214,7 @@ mod tests {
         for _ in 0..32 {
             let mut disk = Disk::default();
             assert!(disk.write(boot(1, 1)));
-            assert!(!disk.write(boot(2, 2)), "a commit is under way");
+            assert!(!disk.write(boot(2, 2)), "a commit is in progress");
             assert!(matches!(disk.commit(), Some(Commit::Done(Some(1), _))));
             assert!(disk.begin());
             disk.write(boot(3, 3));

@@ -1,4 +1,4 @@
-//! The simulator's outbox: the core's decisions as data, in the order in which it made them.
+//! The simulator's outbox: collects the core's effects in order.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -13,22 +13,20 @@ use super::message::{Message, Payload};
 /// The core's effect, with frames shared among machines.
 pub type Effect = groundswell_protocol::node::Effect<Payload>;
 
-/// The effects of `handle` calls; emptied and used again.
+/// A reusable buffer for the effects of a `handle` call.
 pub struct Effects {
-    /// In the order in which they were decided.
     pub all: Vec<Effect>,
     /// The verdict on the input, and how many effects preceded it.
     pub verdict: Option<(Verdict, usize)>,
-    /// Frames that were sent lately, by their names: the name alone until it comes a second time, so that those of which
-    /// there is but one are let go of when they have come.
+    /// Recently sent frames by id. The payload is cached only when an id repeats, so unique frames are freed on
+    /// delivery.
     sent: Vec<(u64, Option<Payload>)>,
 }
 
-/// Frames that are remembered, a power of two. Those of a fleet that starts or rests are nearly all the same; when half
-/// a fleet is opened at once each juror tells thousands of machines the same news of itself, and has a second's worth
-/// of them on its line.
+/// A power of two. A starting or idle fleet sends few distinct frames. When half a fleet opens at once, each juror
+/// queues a second's worth of identical frames for thousands of machines.
 const SENT_REMEMBERED: usize = 1024;
-/// Of so many bytes at most.
+/// Larger frames are not cached.
 const SENT_BYTES_MAX: usize = 1024;
 
 impl Default for Effects {
@@ -38,7 +36,7 @@ impl Default for Effects {
 }
 
 impl Effects {
-    /// A frame to one machine. Of small ones that many machines send the bytes are held, and read, once.
+    /// Shares identical small frames, so that they are stored and decoded once.
     fn direct(&mut self, frame: Vec<u8>) -> Payload {
         let message = Message::new(frame);
         if message.bytes().len() > SENT_BYTES_MAX {
@@ -62,7 +60,7 @@ impl Effects {
 
 impl Outbox for Effects {
     fn send(&mut self, to: NodeId, frame: Vec<u8>) {
-        // One frame to many: it is held once.
+        // Share a frame that goes to several peers in a row.
         let frame = match self.all.last() {
             Some(Effect::Send { frame: last, .. }) if last.bytes() == frame => Payload::clone(last),
             _ => self.direct(frame),
@@ -119,8 +117,7 @@ impl Outbox for Effects {
         self.all.push(Effect::Probe { component: component.clone(), tree, probes: probes.to_vec() });
     }
 
-    // Links need no addresses here, and every machine of a run is a member or an adversary that the
-    // core must cope with: neither call has anything to do.
+    // Simulated links need no addresses and admit every machine, so that the core has to cope with adversaries.
     fn admit(&mut self, _members: &[NodeId]) {}
     fn learn(&mut self, _node: NodeId, _addresses: &[String]) {}
 

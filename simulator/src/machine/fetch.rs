@@ -1,4 +1,4 @@
-//! A fetch under way on one machine; dies with the agent.
+//! The state of a download in progress on one machine. Lost in a crash.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +9,24 @@ use groundswell_protocol::transfer::locality::Locality;
 use crate::world::flows::FlowId;
 use crate::world::queue::Moment;
 
-/// A fetch under way.
 pub struct Fetch {
-    /// What is fetched.
     pub work: Box<Work>,
-    /// Members that say they hold the bytes.
+    /// Members that advertise the release.
     pub holders: Vec<NodeId>,
-    /// With whom it shares a site, and whose turn each part is.
+    /// Decides which member of the site downloads each part from outside.
     pub locality: Locality,
-    /// Flows to this machine, with the part that each brings.
+    /// Incoming flows and the part each carries.
     pub flows: BTreeMap<FlowId, u32>,
-    /// When it looks again, if it waits.
     pub next: Option<Moment>,
-    /// Looks in a row that found nobody.
+    /// Consecutive attempts that found no holder.
     pub tries: u32,
-    /// When the core was last told that bytes come.
+    /// When progress was last reported to the core.
     pub said: Moment,
-    /// Looks in a row that found all holders busy.
+    /// Consecutive attempts that found all holders busy.
     pub busy: u32,
 }
 
 impl Fetch {
-    /// A fetch that has not begun.
     pub fn new(work: Box<Work>, holders: Vec<NodeId>, locality: Locality) -> Self {
         Self {
             work,

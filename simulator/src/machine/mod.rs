@@ -1,8 +1,7 @@
-//! One simulated machine: the core's node with a disk, slots and a service around it.
+//! One simulated machine: a protocol node with a disk, slots and a service.
 //!
-//! Durable: [`disk::Disk`] and [`slots::Slots`]. Everything else dies in [`Machine::crash`]. A machine
-//! knows nothing of other machines: what it decides comes out of [`Machine::handle`] as effects, and
-//! the world performs them.
+//! Only [`disk::Disk`] and [`slots::Slots`] survive [`Machine::crash`]. A machine never touches another:
+//! [`Machine::handle`] produces effects, and the world performs them.
 
 pub mod clock;
 pub mod disk;
@@ -40,44 +39,35 @@ use reader::Remembering;
 use service::Probing;
 use slots::Slots;
 
-/// A machine's own monotonic clock begins anywhere up to here: the core must not compare clocks.
+/// Upper bound of the random clock origin, which exposes any comparison of clocks across machines.
 const CLOCK_ORIGIN_MILLISECONDS: u64 = 1_000_000_000;
 
-/// A simulated machine.
 pub struct Machine {
-    /// Its place among the machines of the run.
     pub place: u32,
-    /// Its key's public half.
     pub id: NodeId,
-    /// Records: durable.
     pub disk: Disk,
-    /// Its clocks.
     pub clock: Clock,
-    /// Slots: durable.
     pub slots: Few<ComponentName, Slots>,
-    /// Probing, by component.
     pub probing: Few<ComponentName, Probing>,
-    /// When what is in the active slot was started.
+    /// When each component's service was started.
     pub running_since: Few<ComponentName, Moment>,
-    /// When the last switch that was asked for ends: the agent switches in the order in which it is told to.
+    /// When the last requested switch finishes. Switches run in request order.
     pub switches_end: Moment,
-    /// Fetches under way.
     pub fetching: Few<RolloutId, Fetch>,
-    /// Stagings under way.
     pub staging: BTreeSet<RolloutId>,
-    /// Counts lives: what was asked for in an earlier life is void.
+    /// Boot generation, incremented on every start and crash. Events from an earlier one are ignored.
     pub life: u32,
-    /// The one wake in the queue that counts: when it comes, and its number.
+    /// Time and serial number of the one valid wake-up in the queue.
     pub armed: Option<(Moment, u64)>,
-    /// The moment at which the core was last woken, and how often at it.
+    /// When the core was last woken, and how many times at that moment.
     pub woken: (Moment, u32),
-    /// Whether an operator's power-on is still to come (a machine that is off comes back only by script).
+    /// The machine is off with no restart scheduled; only a scenario step can bring it back.
     pub buried: bool,
     /// Whether it has lost state that older versions need.
     pub spoiled: bool,
-    /// Slots as they were when the disk began to forget.
+    /// The slots at the start of a `Forgets` fault. A crash restores them.
     forgotten: Option<Few<ComponentName, Slots>>,
-    /// Records and slots as they were remembered.
+    /// Records and slots saved by `take_snapshot`.
     image: Option<(Vec<Record>, Few<ComponentName, Slots>)>,
     config: Config,
     reader: Arc<Remembering>,
@@ -86,7 +76,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine that is off.
+    /// Creates a machine that is powered off.
     pub fn new(place: u32, config: Config, reader: Arc<Remembering>, root: &Generator) -> Self {
         let generator = root.split("machine", u64::from(place));
         let slots = config.components.iter().map(|c| (c.clone(), Slots::default())).collect();
@@ -120,7 +110,7 @@ impl Machine {
         self.node.is_some()
     }
 
-    /// Starts the agent on what the disk holds.
+    /// Starts the agent from the records on disk.
     pub fn start(&mut self) {
         self.life += 1;
         self.clock.restart(self.generator.below(CLOCK_ORIGIN_MILLISECONDS));
@@ -130,7 +120,7 @@ impl Machine {
         self.armed = None;
     }
 
-    /// The power goes. Returns the records that became durable in that moment.
+    /// Simulates a power failure. Returns the records that became durable without being acknowledged.
     pub fn crash(&mut self) -> Vec<Record> {
         self.life += 1;
         self.node = None;
@@ -145,7 +135,6 @@ impl Machine {
         self.disk.crash(&mut self.generator)
     }
 
-    /// Something goes wrong with its disk, until [`Machine::mend_disk`].
     pub fn ail(&mut self, fault: DiskFault) {
         self.disk.ail(fault);
         if self.disk.forgets() && self.forgotten.is_none() {
@@ -153,7 +142,6 @@ impl Machine {
         }
     }
 
-    /// A fault of its disk ends.
     pub fn mend_disk(&mut self, fault: DiskFault) {
         self.disk.mend(fault);
         if !self.disk.forgets() {
@@ -161,12 +149,11 @@ impl Machine {
         }
     }
 
-    /// Remembers disk and slots as they are.
     pub fn take_image(&mut self) {
         self.image = Some((self.disk.records(), self.slots.clone()));
     }
 
-    /// Puts back what was remembered. The machine must be off.
+    /// The machine must be off.
     pub fn put_image_back(&mut self, fleet: FleetId) {
         if let Some((records, slots)) = self.image.clone() {
             self.disk.replace(records.into_iter().map(|record| (record.key(fleet).into(), record)));
@@ -175,8 +162,7 @@ impl Machine {
         }
     }
 
-    /// Puts in a new disk, with what a machine has when it is set up: these records, and one tree that runs.
-    /// The machine must be off.
+    /// Reinstalls the machine with these records and one active tree. The machine must be off.
     pub fn wipe(
         &mut self,
         fleet: FleetId,
@@ -191,7 +177,7 @@ impl Machine {
         self.forgotten = None;
     }
 
-    /// Hands an input to the core. Nothing comes of it while the machine is off.
+    /// Passes an input to the core. Does nothing while the machine is off.
     pub fn handle(&mut self, now: Moment, input: Input<'_>, effects: &mut Effects) {
         let time = self.core_time(now);
         if let Some(node) = &mut self.node {
@@ -205,32 +191,31 @@ impl Machine {
         Some(self.clock.reaches(time.0))
     }
 
-    /// What the node knows; `None` while it is off.
+    /// `None` while the machine is off.
     pub fn status(&self, now: Moment) -> Option<Status> {
         Some(self.node.as_ref()?.status(self.core_time(now)))
     }
 
-    /// Where the node stands with one rollout; `None` while it is off, and where it does not follow it.
+    /// `None` if the machine is off or does not track the rollout.
     pub fn standing(&self, rollout: RolloutId) -> Option<Standing> {
         self.node.as_ref()?.standing(rollout)
     }
 
-    /// How large the core's tables are, and how many writes it waits for; nothing while it is off.
+    /// The core's table sizes and number of pending writes; empty while the machine is off.
     pub fn sizes(&self) -> (Vec<Size>, usize) {
         self.node.as_ref().map_or((Vec::new(), 0), |node| (node.sizes(), node.writes_under_way()))
     }
 
-    /// The members of its site that are there, as its core knows them; none while it is off.
+    /// The live members of its site according to the core; empty while the machine is off.
     pub fn site(&self, now: Moment) -> Vec<NodeId> {
         self.node.as_ref().map_or_else(Vec::new, |node| node.site(self.core_time(now)).1)
     }
 
-    /// This machine's luck.
     pub fn luck(&mut self) -> &mut Generator {
         &mut self.generator
     }
 
-    /// A component's slots; a component that the machine does not have gets empty ones.
+    /// A component's slots, created empty if missing.
     pub fn slots_of(&mut self, component: &ComponentName) -> &mut Slots {
         self.slots.get_or_insert_with(component, Slots::default)
     }

@@ -1,7 +1,7 @@
-//! What two runs of one story need not work out twice: signatures that were made, and whether others hold.
+//! A bounded cache of signatures and verification results, shared between runs of one seed.
 //!
-//! Both are functions of bytes alone, and the second run of a seed asks for the very same ones. They are remembered
-//! by a digest of all that they depend on, counted, and some are worked out all the same. Only so many are remembered.
+//! Both are pure functions, and a repeated run needs the same ones. Keys cover all inputs, and a sample of hits is
+//! recomputed as a check.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,35 +10,30 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::KeySignature;
 use groundswell_protocol::identity::{KeyPair, PublicKey, Signature};
 
-/// Signatures of each sort that are remembered at most.
+/// Per table.
 const REMEMBERED_MAX: usize = 1 << 18;
-/// Of those that are remembered one of so many is worked out all the same.
 const WORKED_OUT: u8 = 64;
 
-/// How often something was asked for, and how often it was worked out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asked {
-    /// Asked for.
     pub times: u64,
-    /// Worked out.
     pub worked_out: u64,
 }
 
 #[derive(Debug, Default)]
 struct Books {
-    /// By the message's digest, and whose key signs it.
+    /// By message digest and signing key.
     made: BTreeMap<(Digest, PublicKey), Signature>,
-    /// By the digest of what it is said to sign.
+    /// By body digest and claimed signature.
     checked: BTreeMap<(Digest, KeySignature), bool>,
     signing: Asked,
     checking: Asked,
 }
 
-/// The memory that runs of one story share.
 #[derive(Debug, Default)]
 pub struct Notary(Mutex<Books>);
 
-/// What is remembered under `name`, whose first byte is this; else what `work_out` says.
+/// Returns the cached value or computes it. `first` is a pseudo-random byte that selects hits to recompute.
 fn recall<K: Ord, V: Copy + PartialEq>(
     known: &mut BTreeMap<K, V>,
     (name, first): (K, u8),
@@ -52,7 +47,7 @@ fn recall<K: Ord, V: Copy + PartialEq>(
     }
     asked.worked_out += 1;
     let now = work_out();
-    assert!(before.is_none_or(|before| before == now), "BUG: what was remembered of a signature is wrong");
+    assert!(before.is_none_or(|before| before == now), "BUG: a cached signature result is wrong");
     if known.len() < REMEMBERED_MAX {
         known.insert(name, now);
     }
@@ -64,20 +59,19 @@ impl Notary {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What `key` signs.
     pub fn sign(&self, key: &KeyPair, message: &[u8]) -> Signature {
         let Books { made, signing, .. } = &mut *self.books();
         let digest = Digest::of(message);
         recall(made, ((digest, key.public()), digest.0[0]), signing, || key.sign(message))
     }
 
-    /// Whether a signature over the body of this digest holds, as `verify` says of it.
+    /// Caches the result of `verify` for this body and signature.
     pub fn holds(&self, body: Digest, one: &KeySignature, verify: impl FnOnce() -> bool) -> bool {
         let Books { checked, checking, .. } = &mut *self.books();
         recall(checked, ((body, *one), one.signature.0[0]), checking, verify)
     }
 
-    /// How often signatures were made, and how often they were checked.
+    /// Statistics for signing and for verification, in that order.
     pub fn asked(&self) -> [Asked; 2] {
         let books = self.books();
         [books.signing, books.checking]

@@ -1,75 +1,65 @@
-//! The parts in which a release's bytes come to a machine, and which of them are here. Durable: what was
-//! fetched before a crash or a cut is not fetched again.
+//! Tracks which parts of a blob a machine has downloaded. Complete parts survive crashes and cuts.
 
 use std::collections::BTreeMap;
 
-/// Parts of one blob at most.
 const PARTS_MAX: u64 = 16;
-/// Bytes of a part at least.
 const PART_BYTES_MIN: u64 = 256 * 1024;
 
-/// The parts of one blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parts {
     bytes: u64,
     size: u64,
     have: u32,
-    /// Bytes of parts that have begun to come.
+    /// Bytes received of each incomplete part.
     begun: BTreeMap<u32, u64>,
 }
 
 impl Parts {
-    /// No part of a blob of so many bytes.
+    /// An empty download of a blob of `bytes` bytes.
     pub fn new(bytes: u64) -> Self {
         let size = bytes.div_ceil(PARTS_MAX).max(PART_BYTES_MIN);
         Self { bytes, size, have: 0, begun: BTreeMap::new() }
     }
 
-    /// Bytes of the whole.
+    /// The size of the complete blob.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// How many parts there are.
+    /// The total number of parts.
     pub fn count(&self) -> u32 {
         u32::try_from(self.bytes.div_ceil(self.size)).unwrap_or(u32::MAX)
     }
 
-    /// Whether a part is here.
     pub fn has(&self, part: u32) -> bool {
         self.have >> part & 1 == 1
     }
 
-    /// Whether all are.
     pub fn is_whole(&self) -> bool {
         self.have.count_ones() == self.count()
     }
 
-    /// Parts that are not here.
     pub fn missing(&self) -> impl Iterator<Item = u32> {
         let have = self.have;
         (0..self.count()).filter(move |part| have >> part & 1 == 0)
     }
 
-    /// Bytes of a part that are still to come.
     pub fn left_of(&self, part: u32) -> u64 {
         let begins = u64::from(part) * self.size;
         let whole = self.bytes.saturating_sub(begins).min(self.size);
         whole.saturating_sub(self.begun.get(&part).copied().unwrap_or(0))
     }
 
-    /// So many bytes of a part came, and no more so far.
     pub fn came(&mut self, part: u32, bytes: u64) {
         *self.begun.entry(part).or_default() += bytes;
     }
 
-    /// A part is here.
     pub fn put(&mut self, part: u32) {
         self.begun.remove(&part);
         self.have |= 1 << part;
     }
 
-    /// The power goes: what was not yet a whole part was in the page cache alone.
+    /// Drops incomplete parts, which were only in the page cache.
     pub fn crash(&mut self) {
         self.begun.clear();
     }

@@ -1,8 +1,7 @@
-//! The reader that all machines of a run share: what one of them has read or verified, the others are told.
+//! A caching `Reader` shared by all machines of a run, so that facts are parsed and verified once.
 //!
-//! It answers as the reader of production does (a test compares them): a fact is remembered with all its
-//! bytes and a signature with its key and the digest of what it signs, and both are compared in full. Only
-//! so much is remembered; what fell out is read or verified again.
+//! It gives the same results as the production reader: a hit compares all bytes of a fact, or the signature, key and
+//! body digest. The caches are bounded, and evicted entries are recomputed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,23 +21,21 @@ use super::message::Payload;
 use super::notary::Notary;
 use super::records::Name;
 
-/// Facts and signatures that are remembered for each machine of the run, and at most in all. A fact takes a kilobyte,
-/// and is mostly asked for while it is on its way.
+/// Cache entries per machine, clamped to the bounds below. A fact takes about 1 KB and is mostly needed while in
+/// flight.
 const REMEMBERED_PER_MACHINE: usize = 64;
 const REMEMBERED_MIN: usize = 1 << 10;
 const FACTS_MAX: usize = 1 << 16;
 const SIGNATURES_MAX: usize = 1 << 18;
-/// What is read in a longer frame is not kept while it is on its way to one machine.
+/// Larger direct frames do not keep their decoded form while in flight.
 const KEPT_BYTES_MAX: u64 = 1 << 10;
-/// Of the signatures that nodes of the run have made themselves, one of so many is verified all the same.
+/// Sampling rate for verifying signatures that the run's own nodes made.
 const MADE_VERIFIED: u64 = 64;
 
-/// How often signatures were asked for, and how often one was really verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checks {
-    /// Asked for.
     pub asked: u64,
-    /// Verified, in this run or in the one of the same story before it.
+    /// Cache misses: verified in this run or in an earlier run of the same seed.
     pub verified: u64,
 }
 
@@ -52,7 +49,7 @@ struct Memory {
     /// The frame that is being delivered.
     at_hand: Option<Payload>,
     facts: Vec<Option<Arc<Fact>>>,
-    /// What people sign: few, large, and kept.
+    /// Facts signed by people. They are few and large, and never evicted.
     documents: BTreeMap<u64, Arc<Fact>>,
     checked: Vec<Option<Checked>>,
     rosters: BTreeMap<RolloutId, Arc<Roster>>,
@@ -60,14 +57,13 @@ struct Memory {
     checks: Checks,
 }
 
-/// The shared reader.
 pub struct Remembering {
     memory: Mutex<Memory>,
-    /// What an earlier run of the same story has worked out, where there was one.
+    /// Shared with other runs of the same seed.
     notary: Option<Arc<Notary>>,
 }
 
-/// A signature's first bytes: as good as random, and the same for equal facts.
+/// The first bytes of the signature: uniformly distributed, and equal for equal facts.
 fn mark(signed: &SignedFact) -> Option<u64> {
     signed.signatures.first().map(first_bytes)
 }
@@ -84,7 +80,7 @@ fn first_bytes(one: &KeySignature) -> u64 {
 }
 
 impl Remembering {
-    /// A reader for so many machines, of which runs of one story may share a memory of signatures.
+    /// Sizes the caches for `machines` machines.
     pub fn new(machines: usize, notary: Option<Arc<Notary>>) -> Arc<Self> {
         let size = machines.saturating_mul(REMEMBERED_PER_MACHINE).next_power_of_two();
         let size = |most: usize| size.clamp(REMEMBERED_MIN, most);
@@ -104,18 +100,17 @@ impl Remembering {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This frame is being delivered: whoever reads its bytes now reads what others have read.
+    /// Sets the frame being delivered, so that decoding its bytes reuses the shared result.
     pub fn hand(&self, message: &Payload) {
         self.memory().at_hand = Some(Arc::clone(message));
     }
 
-    /// What is in a frame.
     pub fn heard(&self, fleet: FleetId, message: &Payload) -> Result<Heard, BadFrame> {
         message.heard(|bytes| self.read(fleet, bytes)).clone()
     }
 
-    /// What is in a frame that has yet to come. What is read in a large one takes more room than the frame: if that goes
-    /// to one machine it is read again when it comes.
+    /// Decodes a frame that is still in flight. Large direct frames are not cached, because the decoded form is larger
+    /// still.
     pub fn glance(&self, fleet: FleetId, message: &Payload) -> Result<Heard, BadFrame> {
         if message.length() <= KEPT_BYTES_MAX || message.read().is_some() {
             return self.heard(fleet, message);
@@ -137,12 +132,11 @@ impl Remembering {
         }
     }
 
-    /// How often signatures were checked.
     pub fn checks(&self) -> Checks {
         self.memory().checks
     }
 
-    /// As `Reader::fact`, remembered by the fact's own bytes.
+    /// `Reader::fact`, cached by the fact's bytes.
     fn remember(&self, fleet: FleetId, signed: &SignedFact) -> Result<Arc<Fact>, BadFact> {
         let Some(mark) = mark(signed) else { return Strict.fact(fleet, signed) };
         let mut memory = self.memory();
@@ -171,7 +165,7 @@ impl Remembering {
 }
 
 fn slot<T>(table: &[T], mark: u64) -> usize {
-    usize::try_from(mark & (table.len() as u64 - 1)).expect("BUG: a mark within a table fits into usize")
+    usize::try_from(mark & (table.len() as u64 - 1)).expect("BUG: a table index fits into usize")
 }
 
 impl Reader for Remembering {
@@ -235,12 +229,12 @@ impl Reader for Remembering {
         }
     }
 
-    /// What a key has just signed holds under it, strictly: that need not be worked out.
+    /// Caches a fresh signature as valid, verifying only a sample.
     fn made(&self, fact: &Arc<Fact>) {
         let [one] = fact.signed.signatures.as_slice() else { return };
         let first = first_bytes(one);
         if first.is_multiple_of(MADE_VERIFIED) {
-            assert!(Strict.is_signed(fact, one), "BUG: a key's own signature does not hold");
+            assert!(Strict.is_signed(fact, one), "BUG: a key's own signature is invalid");
         }
         let mut memory = self.memory();
         let place = slot(&memory.facts, first);
@@ -260,7 +254,7 @@ impl Reader for Remembering {
 
     fn roster(&self, rollout: RolloutId, manifest: &Manifest, census: &Census) -> Arc<Roster> {
         let mut memory = self.memory();
-        // The rollout's name is the manifest's digest, and that names the census.
+        // The rollout id is a sufficient key: it is the digest of the manifest, which names the census.
         let roster = memory.rosters.entry(rollout);
         Arc::clone(roster.or_insert_with(|| Strict.roster(rollout, manifest, census)))
     }
@@ -290,7 +284,7 @@ mod tests {
             let made = Arc::new(Fact::sign(fleet.id, Statement::Ballot(ballot), &[&fleet.keys[0]]));
             reader.made(&made);
             let one = &made.signed.signatures[0];
-            assert!(Strict.is_signed(&made, one), "what is made holds");
+            assert!(Strict.is_signed(&made, one), "a fresh signature is valid");
             assert!(reader.is_signed(&made, one));
             let read = reader.fact(fleet.id, &made.signed).expect("BUG: the test states well-formed facts");
             let strict = Strict.fact(fleet.id, &made.signed).expect("BUG: the test states well-formed facts");

@@ -1,20 +1,18 @@
-//! Records as a disk holds them, close together: a hundred thousand disks have a hundred records each.
+//! A compact sorted map of records. Size matters: a run may have 100,000 disks with 100 records each.
 
 use std::cmp::Ordering;
 
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::node::Record;
 
-/// Room for so many more records is made at once.
 const ROOM: usize = 8;
 const FACT: &str = "fact/";
 
-/// A record's key, in the order of its bytes.
+/// A compact record key that sorts like its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Name {
-    /// A fact's, by its short key: see `Record::fact_key`.
+    /// A fact's short key: see `Record::fact_key`.
     Fact(u64),
-    /// Any other.
     Other(Box<Vec<u8>>),
 }
 
@@ -45,12 +43,10 @@ impl PartialOrd for Name {
     }
 }
 
-/// A record, small where it is of the sort of which there are many.
+/// A record with the rare, large variants boxed.
 #[derive(Clone, Debug)]
 pub enum Kept {
-    /// A fact.
     Fact(SignedFact),
-    /// Anything else.
     Other(Box<Record>),
 }
 
@@ -72,7 +68,6 @@ impl Kept {
     }
 }
 
-/// Records by key.
 #[derive(Clone, Debug, Default)]
 pub struct Records(Vec<(Name, Kept)>);
 
@@ -81,7 +76,7 @@ impl Records {
         self.0.binary_search_by(|(held, _)| held.cmp(name))
     }
 
-    /// Keeps a record in the place of the one of this key; returns that.
+    /// Returns the record that was replaced.
     pub fn keep(&mut self, name: Name, record: Kept) -> Option<Kept> {
         match self.place(&name) {
             Ok(place) => Some(std::mem::replace(&mut self.0[place].1, record)),
@@ -95,17 +90,15 @@ impl Records {
         }
     }
 
-    /// Forgets the record of this key, and returns it.
     pub fn forget(&mut self, name: &Name) -> Option<Kept> {
         self.place(name).ok().map(|place| self.0.remove(place).1)
     }
 
-    /// Whether there is a record of this key.
     pub fn has(&self, name: &Name) -> bool {
         self.place(name).is_ok()
     }
 
-    /// All, by rising key.
+    /// All records in key order.
     pub fn all(&self) -> Vec<Record> {
         self.0.iter().map(|(_, record)| record.record()).collect()
     }

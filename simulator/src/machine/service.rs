@@ -1,4 +1,4 @@
-//! What runs in a slot, and what its probes find: the ground truth of health.
+//! Models a service's real health and the probes that observe it.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
@@ -10,44 +10,38 @@ use crate::scenario::words::{Milliseconds, Permille, Written};
 use crate::world::links::ClassName;
 use crate::world::queue::Moment;
 
-/// What a release does to machines that run it.
+/// How a release behaves on the machines that run it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthLaw {
-    /// It works.
     #[default]
     Good,
-    /// It fails so many milliseconds after each activation.
+    /// Fails this many milliseconds after each activation.
     FailsAfter(#[serde(with = "Written::<Milliseconds>")] u64),
-    /// It fails at once on so many of 1,000 machines, always the same ones.
+    /// Fails immediately on a fixed subset of machines, given in permille.
     FailsOn(#[serde(with = "Written::<Permille>")] u32),
-    /// It takes the machine down so many milliseconds after each activation or start; the machine
-    /// comes back by itself.
+    /// Crashes the machine this many milliseconds after each activation or start. The machine reboots.
     CrashesHost(#[serde(with = "Written::<Milliseconds>")] u64),
-    /// It fails at once and spoils what older versions need: after it nothing is healthy on the machine.
+    /// Fails immediately and corrupts state, so that older versions fail too.
     SpoilsState,
-    /// It does not start at all: the switch fails, and what ran before runs again.
+    /// Does not start: the switch fails and the previous version runs again.
     FailsAtBoot,
-    /// It uses up what it needs, on each machine at its own pace: it fails between so many milliseconds and
-    /// twice as many after each start. A restart helps for as long.
+    /// Exhausts a resource between one and two times this many milliseconds after each start, depending on the machine.
     Leaks(#[serde(with = "Written::<Milliseconds>")] u64),
-    /// It fails at once on every machine of a class, and on no other.
+    /// Fails immediately on machines of this class only.
     FailsOnClass(ClassName),
-    /// It fails at once, and says that it is healthy: no probe sees it.
+    /// Fails immediately but passes its probes.
     Lies,
 }
 
-/// What a release is like on one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// Whether it does its work.
     pub works: bool,
-    /// Whether its probes pass.
     pub shows_healthy: bool,
 }
 
 impl HealthLaw {
-    /// What a service of this law is like on a machine of a class, so many milliseconds after it started.
+    /// The service's condition on a machine, `milliseconds` after it started.
     pub fn condition(self, machine: u32, class: &str, milliseconds: u64) -> Condition {
         let works = match self {
             Self::Good | Self::CrashesHost(_) => true,
@@ -61,14 +55,14 @@ impl HealthLaw {
     }
 }
 
-/// The probing of one component; dies with the agent.
+/// The probe state of one component. Lost in a crash.
 #[derive(Debug)]
 pub struct Probing {
-    /// Tells ticks of this probing from those of earlier ones.
+    /// Distinguishes this prober's events from those of earlier ones.
     pub serial: u64,
     /// The slot's tree when the probing began.
     pub tree: Digest,
-    /// Milliseconds from one try to the next.
+    /// Milliseconds between probes.
     pub period: u64,
     probes: Vec<Probe>,
     since: Moment,
@@ -80,13 +74,12 @@ pub struct Probing {
     reported: Option<(Moment, Health)>,
 }
 
-/// Fresh numbers of an unchanged verdict are reported this often.
+/// Interval between reports while health is unchanged.
 const REPORT_AGAIN_MILLISECONDS: u64 = 10_000;
 /// Period for a component without probes: it is healthy when it runs.
 const NO_PROBE_PERIOD: u64 = 1_000;
 
 impl Probing {
-    /// Probing of `tree`, from `now` on.
     pub fn new(serial: u64, now: Moment, tree: Digest, probes: Vec<Probe>) -> Self {
         let period = probes.iter().map(|p| u64::from(p.period_ms)).min().unwrap_or(NO_PROBE_PERIOD);
         Self {
@@ -104,13 +97,12 @@ impl Probing {
         }
     }
 
-    /// When the first try is due.
     pub fn first_try(&self) -> Moment {
         let delay = self.probes.iter().map(|p| u64::from(p.initial_delay_ms)).max().unwrap_or(0);
         self.since.after_milliseconds(delay.max(50))
     }
 
-    /// One try. Returns a report if there is something to say.
+    /// Records one probe result. Returns a report if one is due.
     pub fn try_once(&mut self, now: Moment, works: bool) -> Option<HealthReport> {
         if works {
             self.passed += 1;

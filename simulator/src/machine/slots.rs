@@ -1,4 +1,4 @@
-//! A component's slots on one machine: which trees are here, and which one runs. Durable.
+//! A component's slots on one machine: the stored trees and the active one. They survive crashes.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -6,16 +6,14 @@ use groundswell_protocol::few::{Few, FewOf};
 
 use super::parts::Parts;
 
-/// The slots of one component.
 #[derive(Clone, Debug, Default)]
 pub struct Slots {
-    /// The tree that runs.
     pub active: Option<Digest>,
     /// Complete and verified trees.
     pub trees: FewOf<Digest>,
-    /// Releases whose bytes are here, staged or not.
+    /// Completely downloaded releases, staged or not.
     pub blobs: FewOf<RolloutId>,
-    /// Releases whose bytes are here in part.
+    /// Partly downloaded releases.
     pub parts: Few<RolloutId, Parts>,
 }
 
@@ -25,7 +23,7 @@ impl Slots {
         self.blobs.contains(&rollout) || self.trees.contains(&tree)
     }
 
-    /// Switches to a tree that is here. False: it is not, and nothing changed.
+    /// Returns false and changes nothing if the tree is missing.
     pub fn switch(&mut self, tree: Option<Digest>) -> bool {
         let here = tree.is_none_or(|tree| self.trees.contains(&tree));
         if here {
@@ -34,7 +32,7 @@ impl Slots {
         here
     }
 
-    /// Lets go of every tree that is not to be kept and does not run.
+    /// Drops every tree except the active one and those in `keep`.
     pub fn collect(&mut self, keep: &[Digest]) {
         let active = self.active;
         self.trees.retain(|tree| keep.contains(tree) || Some(*tree) == active);

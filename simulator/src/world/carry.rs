@@ -1,4 +1,4 @@
-//! Puts frames on the way, and hands in what the way damaged.
+//! Schedules the arrival of frames, and delivers corrupted ones.
 
 use groundswell_protocol::facts::Fact;
 use groundswell_protocol::node::{Input, Verdict, Via};
@@ -10,8 +10,7 @@ use crate::checkers::Property;
 use crate::machine::message::{Message, Payload};
 
 impl World {
-    /// Puts a frame on the way from one machine to another, so many microseconds from now. Gossip says
-    /// after how many hops it arrives, and as which message.
+    /// Transmits a frame with an extra delay of `delay_micros`. For gossip, `gossip` gives the hop count and message.
     pub(super) fn carry(
         &mut self,
         from: u32,
@@ -31,7 +30,7 @@ impl World {
                     Happening::Damaged { to, from, frame: Message::new(bytes), gossip: gossip.is_some() }
                 }
                 (None, Some((_, flight))) if flight.has(to) => {
-                    // It would change nothing when it comes: it need not wait in the queue for that.
+                    // The recipient would discard it, so skip the queue.
                     self.counters.duplicates += 1;
                     continue;
                 }
@@ -42,14 +41,14 @@ impl World {
         }
     }
 
-    /// Whether every signature in a gossiped frame holds: a forger spoils one bit of its own, and damage may put that right.
+    /// Whether all signatures in a gossip frame are valid. Corruption can undo a forger's flipped bit.
     fn is_signed(&self, frame: &Payload) -> bool {
         let Ok(Frame::Gossip(signed)) = Frame::decode(frame.bytes()) else { return false };
         let fact = Fact::read(self.fleet.id, signed);
         fact.is_ok_and(|fact| fact.signed.signatures.iter().all(|one| fact.is_signed(one)))
     }
 
-    /// A damaged frame arrives. The core must not take anything from it that is signed.
+    /// Delivers a corrupted frame and checks that the core accepts no invalid fact from it.
     pub(super) fn arrive_damaged(&mut self, to: u32, from: u32, frame: &Payload, gossip: bool) {
         if !self.links.passes(from, to) || !self.machines[to as usize].is_on() {
             return;

@@ -1,4 +1,5 @@
-//! The core of honest machines that must come to its end alone, and why it may be unable to.
+//! The world's side of the liveness checks: isolates a healthy subset of machines that must finish alone (`Act::Core`),
+//! runs the periodic checks, and detects when a scenario cannot finish.
 
 use std::collections::BTreeSet;
 
@@ -14,24 +15,22 @@ use crate::scenario::Lie;
 use crate::scenario::Scenario;
 use groundswell_protocol::facts::RolloutId;
 
-/// The side of machines that are cut off for good.
+/// The partition side of permanently isolated machines.
 const OUTSIDE: u8 = 255;
-/// Of 1,000 cores so many may be too small to end anything.
+/// How often the subset is allowed to be smaller than a quorum.
 const SMALL_CORES_PERMILLE: u32 = 150;
-/// What cannot end is watched for so long: time enough for every machine to say why.
+/// How long a scenario that cannot finish keeps running, so that every machine can report why.
 const HOPELESS_MILLISECONDS: u64 = 300_000;
-/// Machines that are measured at one look.
+/// Machines whose table sizes are checked per tick.
 const MEASURED_AT_ONCE: u32 = 64;
-/// How much longer things may take when sync alone carries them.
 const PATIENCE_WITHOUT_GOSSIP: u64 = 5;
 
 impl World {
-    /// Whether a machine is one of those that must come to an end.
     pub(super) fn counts(&self, node: u32) -> bool {
         !self.is_liar(node) && self.core.as_ref().is_none_or(|core| core.contains(&node))
     }
 
-    /// Draws a core, heals it and cuts off everybody else.
+    /// Picks a random subset of honest machines, clears its faults and cuts off all others.
     pub(super) fn heal_core(&mut self, step: usize) {
         let mut lot = self.lot(step);
         let mut honest: Vec<u32> = (0..self.scenario.nodes).filter(|node| !self.is_liar(*node)).collect();
@@ -63,7 +62,7 @@ impl World {
         self.links_changed();
     }
 
-    /// Lets the referees look around, and measure some machines in turn.
+    /// Runs the liveness checks, and the size checks on a rotating sample of machines.
     pub(super) fn look_around(&mut self) {
         let awake = |machine: &Machine| machine.is_on() && !self.faults.is_frozen(machine.place);
         let on: Vec<bool> = self.machines.iter().map(awake).collect();
@@ -94,7 +93,7 @@ impl World {
         }
     }
 
-    /// Whether the story cannot end, and has been watched for long enough.
+    /// Whether the scenario cannot finish and has been observed for long enough.
     pub(super) fn cannot_end(&self) -> bool {
         self.steps_over()
             && self.now.milliseconds_since(self.calm_since.max(self.last_step())) >= HOPELESS_MILLISECONDS
@@ -110,7 +109,7 @@ impl World {
         timed.max().unwrap_or_default()
     }
 
-    /// Why those that count cannot come to an end, if there is a reason that is nobody's fault.
+    /// A reason outside the protocol's control why the machines cannot settle, if there is one.
     pub(super) fn why_impossible(&self) -> Option<Impossible> {
         let goal = &self.releases[self.scenario.goal.release()];
         let version = goal.law.version.to_owned();
@@ -131,14 +130,14 @@ impl World {
         let reached = |node: u32| jurors.iter().filter(|juror| reaches(node, **juror)).count();
         let quorum = goal.roster.quorum;
         let needed = quorum.confirmers() as usize;
-        // What a node signed each elector must tell it itself.
+        // Recovering signed facts needs an answer from each elector itself.
         let others = |node: u32| {
             let meets = |juror: u32| {
                 juror != node && reaches(node, juror) && may_hear(&self.scenario, &self.links, juror, node)
             };
             jurors.iter().filter(|juror| meets(**juror)).count()
         };
-        // To open more, as many must each hear from as many.
+        // Opening needs a quorum of jurors that each reach a quorum.
         let mut heard: Vec<usize> =
             there.iter().filter(|node| jurors.contains(node)).map(|node| reached(*node)).collect();
         heard.sort_unstable_by(|one, other| other.cmp(one));
@@ -167,7 +166,7 @@ impl World {
         self.nobody_holds(goal, &reachable)
     }
 
-    /// Whether these machines together lack bytes of a release: all of them, or some piece.
+    /// Reports a release, or a piece of it, that none of these machines has.
     fn nobody_holds(&self, release: &Release, nodes: &[u32]) -> Option<Impossible> {
         let (rollout, version) = (release.rollout, release.law.version.clone());
         let slots = |node: &u32| self.machines[*node as usize].slots.get(&release.law.component);
@@ -176,7 +175,7 @@ impl World {
         }
         let parts: Vec<&Parts> =
             nodes.iter().filter_map(slots).filter_map(|slots| slots.parts.get(&rollout)).collect();
-        // A delta and the whole are two blobs with pieces of their own: one of them suffices.
+        // The delta and the full release are separate blobs; either is enough.
         let lacking = |blob: &&Parts| {
             let held = |piece: u32| parts.iter().any(|p| p.bytes() == blob.bytes() && p.has(piece));
             (0..blob.count()).filter(|piece| !held(*piece)).collect::<Vec<u32>>()
@@ -193,8 +192,7 @@ impl World {
     }
 }
 
-/// Whether one machine's answers come to another on the same island: gossip carries them over others, a sync needs the
-/// two that hold it.
+/// Whether answers pass between two machines on one island. Gossip relays them; sync needs a direct link.
 fn may_hear(scenario: &Scenario, links: &Links, one: u32, other: u32) -> bool {
     scenario.gossip || one == other || links.connected(one, other)
 }

@@ -1,9 +1,8 @@
-//! Fetches of releases' bytes: part by part, from whoever has a part and a free place, rarest part first.
+//! A simplified model of the agent's transfer: parts are downloaded rarest first from peers with spare capacity.
 //!
-//! A model of the agent's transfer. Who has a whole part hands it on, so the publisher sends each part a
-//! few times and the fleet does the rest. Whom to ask a machine learns from the holders that its core names,
-//! and from holders of parts, as they name each other in their outlines. What came before a cut or a crash
-//! is not fetched again. A part enters a site once, by the protocol's own rule: whose turn it is fetches it outside.
+//! Machines serve every complete part, so the publisher sends each only a few times. Sources are the holders that the
+//! core names, plus peers with partial downloads. Downloads resume after a cut or crash. The protocol's `Locality` rule
+//! picks one member per site to fetch each part from outside.
 
 #[cfg(test)]
 mod tests;
@@ -24,31 +23,30 @@ use super::{Happening, World};
 use crate::machine::fetch::Fetch;
 use crate::machine::parts::Parts;
 
-/// Parts that a fetch takes in at once, each from one machine.
+/// Concurrent parts per download, each from one machine.
 const FLOWS_MAX: usize = 4;
-/// Parts that a machine sends at once; who asks for more is told to ask others.
+/// Concurrent uploads per machine. Further requests find it busy.
 const SENDS_MAX: usize = 8;
-/// A machine asks for what its holder can send in so many seconds, and then anew: who is slow sends little.
+/// A request covers what the holder can send in this time, so slow holders are given little.
 const SLICE_SECONDS: u64 = 2;
-/// And for at least this, a piece of the agent's transfer.
+/// Minimum request size: one piece of the agent's transfer.
 const PIECE_BYTES: u64 = 64 * 1024;
-/// Holders that a fetch asks before it waits.
+/// Holders sampled from each list of candidates.
 const ASKED_MAX: usize = 4;
-/// A fetch that nobody can serve looks again after this.
+/// Retry delay when no holder is found.
 const SEEK_AGAIN_MILLISECONDS: u64 = 500;
-/// A fetch whose holders are all busy looks again after this, doubling up to eight times as long.
+/// Base retry delay when all holders are busy. Doubles up to eight times this value.
 const BUSY_MILLISECONDS: u64 = 200;
-/// A fetch gives up after so many looks that found nobody.
+/// A download fails after this many attempts without a holder.
 const SEEK_TRIES: u32 = 40;
 
-/// What a flow carries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
     rollout: RolloutId,
     part: u32,
 }
 
-/// Bytes that a flow has brought.
+/// Bytes delivered by a finished flow.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Coming {
     rollout: RolloutId,
@@ -57,12 +55,12 @@ pub(super) struct Coming {
     flow: FlowId,
 }
 
-/// Bytes by who sent and who received them.
+/// Release bytes by sender and receiver.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Traffic {
-    /// Bytes that each machine sent, by place.
+    /// Indexed by machine.
     pub sent: Vec<u64>,
-    /// Bytes that each machine received, by place.
+    /// Indexed by machine.
     pub received: Vec<u64>,
     /// Bytes from one zone (row) to another (column).
     pub zones: Vec<Vec<u64>>,
@@ -80,7 +78,6 @@ impl Traffic {
         self.zones[usize::from(from_zone)][usize::from(to_zone)] += bytes;
     }
 
-    /// Bytes that left their zone.
     pub fn crossed(&self) -> u64 {
         let rows = self.zones.iter().enumerate();
         rows.flat_map(|(zone, row)| row.iter().enumerate().filter(move |(to, _)| *to != zone))
@@ -94,7 +91,7 @@ impl Traffic {
 struct Having {
     /// In the order in which they got it.
     order: Vec<u32>,
-    /// Machines, and where they stand in that order.
+    /// Pairs of machine and position in `order`.
     places: BTreeSet<(u32, u32)>,
 }
 
@@ -114,10 +111,10 @@ impl Having {
     }
 }
 
-/// Everything that is on its way, and who has which part.
+/// All transfers in progress, and the holders of each part.
 pub(super) struct Bulk {
     flows: Flows<Load>,
-    /// Machines that had a part at some time, by blob and part; whether they still have it is looked at.
+    /// Past holders by blob and part. Callers check that they still have it.
     having: BTreeMap<(RolloutId, u64), Vec<Having>>,
     traffic: Traffic,
 }
@@ -142,14 +139,13 @@ fn payload_bytes(work: &Work) -> u64 {
     }
 }
 
-/// The clock by which a site's turns are kept.
+/// Virtual time in the form that `Locality` takes.
 fn time(now: Moment) -> Time {
     Time(now.as_milliseconds())
 }
 
-/// What asking for a part brings.
 enum Asked {
-    /// From this machine, at so many bytes a second.
+    /// The holder and its available bytes per second.
     From(u32, u64),
     Busy,
     Nobody,
@@ -178,7 +174,7 @@ impl World {
         }
     }
 
-    /// A fetch waited, and looks again. Of several such moments the last that was set counts.
+    /// Retries a waiting download. Events for a superseded retry time are ignored.
     pub(super) fn seek(&mut self, node: u32, life: u32, rollout: RolloutId) {
         let now = self.now;
         let due = |fetch: &mut Fetch| fetch.next.take_if(|next| *next <= now).is_some();
@@ -199,7 +195,7 @@ impl World {
         }
     }
 
-    /// Looks for somebody to send what is missing.
+    /// Starts flows for missing parts, or finishes the download if there are none.
     fn look_for_parts(&mut self, node: u32, life: u32, rollout: RolloutId) {
         let machine = &mut self.machines[node as usize];
         let Some(fetch) = machine.fetching.get_mut(&rollout) else { return };
@@ -247,7 +243,7 @@ impl World {
         }
     }
 
-    /// Parts that are missing and not under way: those that the fewest have come first, equals by lot.
+    /// Missing parts that are not in flight, rarest first, with ties broken at random.
     fn rarest_first(&mut self, node: u32, work: &Work, parts: &Parts, under_way: &[u32]) -> Vec<u32> {
         let having = self.bulk.having.get(&(work.rollout, parts.bytes()));
         let luck = self.machines[node as usize].luck();
@@ -260,7 +256,7 @@ impl World {
         wanted.into_iter().map(|(.., part)| part).collect()
     }
 
-    /// A part comes from outside: those of the site whose turn it was and who are off are waited for no more.
+    /// When a part is fetched from outside, stops waiting for offline site members that were assigned to it.
     fn note_stepping_in(&mut self, node: u32, holder: u32, rollout: RolloutId, part: u32) {
         let giver = self.machines[holder as usize].id;
         let Some(fetch) = self.machines[node as usize].fetching.get_mut(&rollout) else { return };
@@ -283,7 +279,7 @@ impl World {
         having.and_then(|parts| parts.get(part as usize)).map_or_else(Vec::new, |having| having.among(near))
     }
 
-    /// Asks a few holders of a part, those of parts and those of the whole.
+    /// Samples partial and complete holders of a part and picks the fastest available one.
     fn ask(&mut self, node: u32, work: &Work, part: u32) -> Asked {
         let mut luck = self.machines[node as usize].luck().split("ask", u64::from(part) ^ self.now.0);
         let mut asked = Vec::with_capacity(2 * ASKED_MAX);
@@ -319,7 +315,7 @@ impl World {
                 continue;
             }
             let sends = self.bulk.flows.sends(holder);
-            // The agent rates its peers by how fast they were: so the best share of a line is taken.
+            // The agent ranks peers by observed speed, so pick the largest share of an uplink.
             let share = self.links.rates(holder).0 / (sends as u64 + 1);
             if sends < SENDS_MAX && share >= fastest {
                 (answer, fastest) = (Asked::From(holder, share), share);
@@ -364,7 +360,7 @@ impl World {
         self.seek_at(self.now.after_milliseconds(pause), node, rollout);
     }
 
-    /// Puts into the queue when flows that now run faster are to be looked at.
+    /// Queues a poll for each flow that now finishes earlier.
     fn look_sooner(&mut self) {
         for (flow, at) in self.bulk.flows.sooner() {
             if let Some(to) = self.bulk.flows.get(flow).map(|flow| flow.to) {
@@ -373,7 +369,6 @@ impl World {
         }
     }
 
-    /// A flow may be at its end.
     pub(super) fn look_at_flow(&mut self, id: FlowId) {
         match self.bulk.flows.look(self.now, id) {
             Look::Gone => {}
@@ -406,7 +401,7 @@ impl World {
         self.bulk.traffic.count((from, zones.0), (to, zones.1), bytes);
     }
 
-    /// A part has come, or some of it.
+    /// Handles the arrival of all or some of a part.
     pub(super) fn part_came(&mut self, node: u32, life: u32, coming: Coming) {
         if !self.lives(node, life) {
             return;
@@ -438,7 +433,7 @@ impl World {
         self.look_for_parts(node, life, rollout);
     }
 
-    /// The disk takes no bytes of a release: the fetch ends, and what is here stays.
+    /// Fails a download because the disk rejects writes. Received parts are kept.
     fn no_room(&mut self, node: u32, rollout: RolloutId) {
         let full = self.machines[node as usize].disk.is_full();
         let Some(fetch) = self.machines[node as usize].fetching.remove(&rollout) else { return };
@@ -451,7 +446,7 @@ impl World {
         self.deliver(node, Input::Stored { rollout, outcome });
     }
 
-    /// A flow breaks off. What it brought stays, and the rest is sought elsewhere.
+    /// Aborts a flow, keeping the bytes received and scheduling a retry for the rest.
     fn tear(&mut self, id: FlowId) {
         let Some(flow) = self.bulk.flows.end(self.now, id) else { return };
         self.look_sooner();
@@ -469,7 +464,7 @@ impl World {
         }
     }
 
-    /// A machine lost its power: what it sent and received breaks off.
+    /// Aborts a crashed machine's uploads and downloads.
     pub(super) fn tear_flows_of(&mut self, node: u32) {
         for id in self.bulk.flows.of(node) {
             self.tear(id);
@@ -479,7 +474,7 @@ impl World {
         }
     }
 
-    /// Who can reach whom changed: flows between those that cannot any more break off.
+    /// Aborts flows between machines that can no longer reach each other.
     pub(super) fn tear_cut_flows(&mut self) {
         let cut = self.bulk.flows.all().filter(|(_, flow)| !self.links.flows(flow.from, flow.to));
         let cut: Vec<FlowId> = cut.map(|(id, _)| id).collect();

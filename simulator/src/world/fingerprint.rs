@@ -1,7 +1,7 @@
-//! The rolling fingerprint of a run: what tells two runs apart, and where they part.
+//! A rolling hash of a run's events, used to detect and locate differences between runs.
 //!
-//! Everything that happens is mixed in, as numbers and never as text. Now and then a checkpoint is kept;
-//! within a window that was asked for, each event is described.
+//! Events are mixed in as numbers, never as text. Optionally it keeps periodic checkpoints and describes each event in
+//! a given range.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,88 +14,78 @@ use crate::machine::notary::Notary;
 
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// What a run remembers for those who compare it with another.
+/// Options for runs that are compared or measured.
 #[derive(Clone, Debug, Default)]
 pub struct Keep {
-    /// A checkpoint after every so many events; 0: none.
+    /// Events between checkpoints; 0 disables them.
     pub every: u64,
-    /// The events that are described one by one, by number.
+    /// The numbers of the events to describe.
     pub describe: Range<u64>,
-    /// The run goes on to this virtual second, also if all is settled before.
+    /// Minimum virtual duration, even if the fleet settles earlier.
     pub until_seconds: u64,
-    /// Where it finds signatures that another run of the same story made, and leaves its own.
+    /// Shared with other runs of the same seed.
     pub notary: Option<Arc<Notary>>,
-    /// A difference that tests plant in this event.
+    /// The event at which a test injects a difference.
     #[cfg(test)]
     pub planted: Option<u64>,
 }
 
-/// Where a run stood after so many events.
+/// The fingerprint after a given event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Checkpoint {
-    /// So many.
+    /// Zero-based event number.
     pub event: u64,
     /// Virtual time, in microseconds.
     pub micros: u64,
-    /// The fingerprint.
     pub fingerprint: u64,
 }
 
-/// One event of a window that was asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// Where the run stood after it.
     pub after: Checkpoint,
-    /// What happened.
     pub what: String,
 }
 
-/// The fingerprint, and what is kept of its way.
 #[derive(Clone, Debug, Default)]
 pub struct Fingerprint {
     value: u64,
     events: u64,
     keep: Keep,
     what: String,
-    /// Where it stood, every so many events.
     pub checkpoints: Vec<Checkpoint>,
-    /// The events of the window.
+    /// The events in `RunOptions::describe`.
     pub described: Vec<Described>,
 }
 
 impl Fingerprint {
-    /// A fingerprint of nothing.
     pub fn new(keep: Keep) -> Self {
         Self { keep, ..Self::default() }
     }
 
-    /// The fingerprint so far.
     pub fn value(&self) -> u64 {
         self.value
     }
 
-    /// How many events there were.
+    /// The number of events so far.
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// Mixes a number in.
     pub(super) fn mix(&mut self, number: u64) {
         self.value = mix(self.value ^ number).wrapping_add(GAMMA);
     }
 
-    /// The virtual second to which the run goes on at least.
     pub(super) fn until_seconds(&self) -> u64 {
         self.keep.until_seconds
     }
 
-    /// Whether a test has planted a difference in the present event.
+    /// Whether a test injects a difference at the current event.
     #[cfg(test)]
     pub(super) fn is_planted(&self) -> bool {
         self.keep.planted == Some(self.events)
     }
 
-    /// An event begins. `describe` is asked only within the window.
+    /// Starts an event. `describe` is called only within the requested range.
     pub(super) fn begin(&mut self, now: Moment, tag: u64, describe: impl FnOnce() -> String) {
         self.mix(now.0);
         self.mix(tag);
@@ -104,7 +94,7 @@ impl Fingerprint {
         }
     }
 
-    /// The event ended: all that followed at once is mixed in.
+    /// Finishes an event, after its immediate effects have been mixed in.
     pub(super) fn end(&mut self, now: Moment) {
         let after = Checkpoint { event: self.events, micros: now.0, fingerprint: self.value };
         if self.keep.describe.contains(&self.events) {

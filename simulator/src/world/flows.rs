@@ -1,44 +1,39 @@
-//! Bytes of releases on their way: flows that share the lines of both ends.
+//! A bandwidth model for bulk transfers.
 //!
-//! A flow gets an equal share of its sender's line and of its receiver's, whichever is less; what one of
-//! them leaves over is nobody's. So a flow that begins or ends changes those of its own two machines alone,
-//! and a fleet of 100,000 costs what its busiest machines cost. All is counted in whole bytes, and in
-//! millionths of them while a flow is under way.
+//! A flow's rate is the smaller of its equal shares of the sender's uplink and the receiver's downlink. Unused
+//! bandwidth is not redistributed, so starting or ending a flow affects only its two machines, even in a fleet of
+//! 100,000. Progress is tracked in millionths of a byte.
 
 use super::queue::Moment;
 
 /// Millionths of a byte.
 const MILLION: u64 = 1_000_000;
 
-/// Names a flow: its slot, and how often the slot was used before.
+/// The slot index in the low 32 bits, the slot's generation in the high 32.
 pub type FlowId = u64;
 
-/// A flow.
 #[derive(Debug)]
 pub struct Flow<T> {
-    /// Who sends.
     pub from: u32,
-    /// Who receives.
     pub to: u32,
-    /// What.
     pub what: T,
     bytes: u64,
-    /// Millionths of bytes that are still to come.
+    /// In millionths of a byte.
     left: u64,
-    /// Bytes a second.
+    /// Bytes per second.
     rate: u64,
     since: Moment,
-    /// When the owner looks at it next.
+    /// When the caller will next poll it.
     looked_at: Moment,
 }
 
 impl<T> Flow<T> {
-    /// Whole bytes that have come so far.
+    /// Rounded down.
     pub fn moved(&self) -> u64 {
         (self.bytes * MILLION - self.left) / MILLION
     }
 
-    /// Counts what came since the last change.
+    /// Accounts for progress since the last rate change.
     fn settle(&mut self, now: Moment) {
         let micros = now.0.saturating_sub(self.since.0);
         self.left = self.left.saturating_sub(self.rate.saturating_mul(micros));
@@ -51,13 +46,11 @@ impl<T> Flow<T> {
     }
 }
 
-/// What a look at a flow finds.
 pub enum Look<T> {
-    /// It ended before.
+    /// The flow has already ended, or this poll was superseded.
     Gone,
-    /// It takes until then.
+    /// Poll again at this time.
     Until(Moment),
-    /// All has come.
     Done(Flow<T>),
 }
 
@@ -72,14 +65,13 @@ struct Slot<T> {
     flow: Option<Flow<T>>,
 }
 
-/// All flows.
 pub struct Flows<T> {
     rates: Vec<(u64, u64)>,
     ends: Vec<Ends>,
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
     count: usize,
-    /// Flows that end sooner than they were to be looked at.
+    /// Flows that now finish before their scheduled poll.
     sooner: Vec<(FlowId, Moment)>,
 }
 
@@ -88,47 +80,42 @@ fn slot_of(id: FlowId) -> usize {
 }
 
 impl<T> Flows<T> {
-    /// No flows, between machines that send and take in so many bytes a second.
+    /// `rates` holds each machine's (upload, download) bytes per second.
     pub fn new(rates: Vec<(u64, u64)>) -> Self {
         let ends = rates.iter().map(|_| Ends::default()).collect();
         Self { rates, ends, slots: Vec::new(), free: Vec::new(), count: 0, sooner: Vec::new() }
     }
 
-    /// Flows under way.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether nothing flows.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// How many flows a machine sends.
     pub fn sends(&self, node: u32) -> usize {
         self.ends[node as usize].up.len()
     }
 
-    /// The flows from and to a machine, as (who sends, who receives, what).
+    /// The flows from and to a machine.
     pub fn of(&self, node: u32) -> Vec<FlowId> {
         let ends = &self.ends[node as usize];
         ends.up.iter().chain(&ends.down).copied().collect()
     }
 
-    /// All flows.
     pub fn all(&self) -> impl Iterator<Item = (FlowId, &Flow<T>)> {
         (0..).zip(&self.slots).filter_map(|(place, slot): (u64, _)| {
             Some((u64::from(slot.used) << 32 | place, slot.flow.as_ref()?))
         })
     }
 
-    /// A flow.
     pub fn get(&self, id: FlowId) -> Option<&Flow<T>> {
         let slot = self.slots.get(slot_of(id))?;
         if u64::from(slot.used) == id >> 32 { slot.flow.as_ref() } else { None }
     }
 
-    /// Begins a flow of so many bytes. The owner looks at it when [`Flows::sooner`] says so.
+    /// Starts a flow. [`Flows::take_rescheduled`] gives the time to poll it.
     pub fn begin(&mut self, now: Moment, from: u32, to: u32, bytes: u64, what: T) -> FlowId {
         let place = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { used: 0, flow: None });
@@ -146,13 +133,13 @@ impl<T> Flows<T> {
         id
     }
 
-    /// Ends a flow, wherever it is; what is left of it never comes.
+    /// Removes a flow, complete or not.
     pub fn end(&mut self, now: Moment, id: FlowId) -> Option<Flow<T>> {
         self.get(id)?;
         let slot = &mut self.slots[slot_of(id)];
         let mut flow = slot.flow.take()?;
         slot.used = slot.used.wrapping_add(1);
-        self.free.push(u32::try_from(slot_of(id)).expect("BUG: a slot was numbered so"));
+        self.free.push(u32::try_from(slot_of(id)).expect("BUG: slot indices fit into u32"));
         flow.settle(now);
         self.ends[flow.from as usize].up.retain(|one| *one != id);
         self.ends[flow.to as usize].down.retain(|one| *one != id);
@@ -161,7 +148,7 @@ impl<T> Flows<T> {
         Some(flow)
     }
 
-    /// Looks at a flow that may be at its end.
+    /// Removes and returns the flow if it is complete.
     pub fn look(&mut self, now: Moment, id: FlowId) -> Look<T> {
         let Some(flow) = self.get(id) else { return Look::Gone };
         if flow.looked_at > now {
@@ -177,12 +164,12 @@ impl<T> Flows<T> {
         self.end(now, id).map_or(Look::Gone, Look::Done)
     }
 
-    /// Takes the flows that must be looked at sooner than their owner knows.
+    /// Takes the new poll times that the caller must schedule.
     pub fn sooner(&mut self) -> Vec<(FlowId, Moment)> {
         std::mem::take(&mut self.sooner)
     }
 
-    /// Shares the lines of two machines anew.
+    /// Recomputes the rates on `from`'s uplink and `to`'s downlink.
     fn share(&mut self, now: Moment, from: u32, to: u32) {
         let (ups, downs) = (&self.ends[from as usize].up, &self.ends[to as usize].down);
         for id in ups.iter().chain(downs) {
@@ -207,7 +194,7 @@ mod tests {
     use super::*;
     use crate::generator::Generator;
 
-    /// Plays all flows to their end; returns when each ended.
+    /// Returns when each flow ended.
     fn ends(
         flows: &mut Flows<u32>,
         mut now: Moment,
@@ -253,11 +240,11 @@ mod tests {
     fn a_torn_flow_has_moved_what_it_had_time_for() {
         let mut flows = Flows::new(vec![(1_000, 1_000); 2]);
         let id = flows.begin(Moment(0), 0, 1, 5_000, 1);
-        let flow = flows.end(Moment(2_500_999), id).expect("it is under way");
+        let flow = flows.end(Moment(2_500_999), id).expect("it is in progress");
         assert_eq!(flow.moved(), 2_500);
         assert!(flows.get(id).is_none() && flows.end(Moment::seconds(9), id).is_none());
         let next = flows.begin(Moment::seconds(3), 1, 0, 10, 2);
-        assert_ne!(next, id, "a slot that is used again has another name");
+        assert_ne!(next, id, "a reused slot gets a new id");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Cores learn which agent a peer runs when they first meet it, as over a real link.
+//! Reports a peer's agent version to the core on first contact, as a real link does.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,17 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::World;
 
-/// Who has met whom since it was started. Stays empty where no release needs a later agent than the first: cores behave
-/// the same without.
+/// Pairs of (node, peer) identified since the node started. `None` if the scenario needs only the first agent version,
+/// in which case identification changes nothing.
 #[derive(Default)]
 pub(super) struct Met(Option<BTreeSet<(u32, u32)>>);
 
 impl Met {
-    /// For a story in which versions matter, or not.
     pub(super) fn new(matters: bool) -> Self {
         Self(matters.then(BTreeSet::new))
     }
 
-    /// A machine was started, and has met nobody yet.
+    /// Called when a machine starts.
     pub(super) fn forget(&mut self, node: u32) {
         if let Some(met) = &mut self.0 {
             met.retain(|(of, _)| *of != node);
@@ -31,7 +30,7 @@ impl Met {
 }
 
 impl World {
-    /// A machine has a link with another, or hears from it directly.
+    /// Called when a link comes up or a direct frame arrives.
     pub(super) fn meet(&mut self, node: u32, peer: u32) {
         if self.met.first_time(node, peer) {
             let peer = self.fleet.nodes[peer as usize];

@@ -1,10 +1,11 @@
-//! The world: machines, links and one queue of what will happen.
+//! The simulation's event loop, which owns the machines and the network.
 //!
-//! The one door is [`World::play`]: it plays a scenario to its end and returns what is to be said of
-//! it. Rooms: [`queue`] orders, [`links`] and [`overlay`] carry, `power` starts and ends machines, `perform` does
-//! what the cores decide, `transfer` moves bytes and slots, `script` performs the scenario's steps and sees when it
-//! is over, `operator` hands over what people sign, `whom` finds the machines that a step means, `faults` begins what
-//! goes wrong and ends it, `lies` speaks for liars. Nothing here judges: that is the referees'.
+//! [`World::play`] runs a scenario to its end and returns the outcome. Violations are collected by the checkers.
+//!
+//! - [`queue`] orders events; [`links`] and [`overlay`] carry frames; [`fetch`] and [`flows`] carry releases.
+//! - `perform` and `install` carry out the cores' effects; `power` starts and crashes machines.
+//! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
+//! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
 
 mod carry;
 mod core;
@@ -59,64 +60,62 @@ use overlay::flight::Flight;
 use overlay::{HEARTBEAT_MILLISECONDS, Overlay};
 use queue::{Moment, Queue, Source, WORLD};
 
-/// Inputs that a core may ask for at one moment before it counts as spinning.
+/// Wake-ups at one moment before a core counts as spinning.
 const WAKES_AT_ONCE_MAX: u32 = 1_000;
-/// How often a machine reads the clock on the wall.
+/// How often a machine reads its wall clock.
 const WALL_CLOCK_MILLISECONDS: u64 = 60_000;
 
-/// Everything that can be in the queue. Millions wait there: what is large lies elsewhere.
+/// A queued event. Millions may be pending, so large fields are boxed.
 #[derive(Debug)]
 enum Happening {
-    /// A machine gets power.
     PowerOn { node: u32 },
     /// The core asked to be woken.
     Wake { node: u32, life: u32, serial: u64 },
     /// A frame arrives.
     Direct { to: u32, from: u32, frame: Payload },
-    /// A gossiped frame arrives, after so many hops.
+    /// A gossip frame arrives.
     Gossip { to: u32, from: u32, hops: u8, flight: Flight },
-    /// A frame arrives that the way damaged.
+    /// A corrupted frame arrives.
     Damaged { to: u32, from: u32, frame: Payload, gossip: bool },
     /// A link of a machine came up or went down.
     Link { node: u32, peer: u32, up: bool },
-    /// Several of one machine did, one after the other: when a fleet starts all have all their links to come.
+    /// Several `Link` events for one machine, batched because all links come up together when a fleet starts.
     Links { node: u32, changes: Box<[(u32, bool)]> },
     /// A commit ends.
     Commit { node: u32, life: u32 },
-    /// A fetch looks for somebody who has the bytes.
+    /// A download searches for holders.
     Seek { node: u32, life: u32, rollout: Box<RolloutId> },
-    /// A flow may be at its end.
+    /// A flow may have finished.
     Flow { flow: FlowId },
-    /// A part of a release has come.
+    /// Release data arrives.
     Part { node: u32, life: u32, part: Box<Coming> },
-    /// A fetch has brought the bytes.
+    /// A download is complete.
     Fetched { node: u32, life: u32, rollout: Box<RolloutId> },
-    /// A tree is built.
+    /// Staging ends.
     Built { node: u32, life: u32, work: Box<Work> },
     /// A switch ends.
     Switched { node: u32, life: u32, switch: Box<(ComponentName, Option<Digest>)> },
-    /// A probe is due, of the probing of this number.
+    /// A probe is due for the prober with this serial number.
     Probe { node: u32, life: u32, probing: Box<(u64, ComponentName)> },
-    /// What runs takes the machine down.
+    /// The running service crashes the machine.
     HostDies { node: u32, life: u32 },
     /// The wall clock is read.
     WallClock { node: u32, life: u32 },
-    /// The overlay is mended, and announces.
+    /// The overlay repairs its meshes and announces messages.
     Heartbeat,
     /// A step of the scenario is due.
     Step { step: usize },
-    /// A fault strikes again.
+    /// A recurring fault fires.
     FaultTurn { step: usize },
-    /// A fault ends.
     FaultEnds { step: usize },
-    /// Is it over?
+    /// Once a second: runs the periodic checks and decides whether the run is over.
     Look,
-    /// A liar speaks.
+    /// A liar's next round.
     Lie { node: u32 },
 }
 
 impl Happening {
-    /// What sort of thing happens, and to whom: for the fingerprint.
+    /// Encodes the variant and machine for the fingerprint.
     fn tag(&self) -> u64 {
         let (sort, node) = match self {
             Self::PowerOn { node } => (1, *node),
@@ -145,7 +144,7 @@ impl Happening {
         sort << 32 | u64::from(node)
     }
 
-    /// What it counts as; of wakes and frames that is known only once they are here.
+    /// The category for statistics. `None` for wake-ups and frames, which are classified on delivery.
     fn kind(&self) -> Option<Kind> {
         Some(match self {
             Self::Wake { .. } | Self::Direct { .. } | Self::Gossip { .. } => return None,
@@ -172,7 +171,7 @@ impl Happening {
     }
 }
 
-/// A world in the middle of a story.
+/// The complete state of a run.
 pub struct World {
     now: Moment,
     queue: Queue<Happening>,
@@ -190,18 +189,17 @@ pub struct World {
     counters: Counters,
     fingerprint: Fingerprint,
     reader: Arc<Remembering>,
-    /// Emptied and used again with every input.
+    /// Reused for every input.
     effects: Effects,
-    /// Lots by which steps choose machines: a step's own, whatever other steps there are.
+    /// Root of the per-step random streams that select machines.
     lots: Generator,
-    /// Who lies, and how.
     liars: Vec<(u32, Lie)>,
-    /// Pauses and resumes that operators signed.
+    /// The number of pause and resume commands signed so far.
     flows: u32,
-    /// Rollouts whose last such word is a pause.
+    /// Rollouts that an operator has paused and not resumed.
     paused: BTreeSet<RolloutId>,
     met: Met,
-    /// What people handed over and have no answer to.
+    /// Operator submissions that are not yet acknowledged.
     handed: Vec<Handed>,
     serial: u64,
     lying: Lying,
@@ -217,14 +215,14 @@ pub struct World {
     last_motion: Moment,
     /// When a machine, a disk or a link last changed.
     calm_since: Moment,
-    /// The machines that must come to an end alone; `None`: all.
+    /// The isolated machines that must finish on their own; `None` means all.
     core: Option<BTreeSet<u32>>,
     impossible: Option<Impossible>,
     bytes_when_idle: Option<(Moment, u64)>,
     over: bool,
 }
 
-/// Whether anything is signed in the story that the first agents do not understand.
+/// Whether the scenario signs anything that the first agent version does not understand.
 fn needs_later_agents(scenario: &Scenario) -> bool {
     let rotates = |step: &Step| step.act == Act::Rotate;
     scenario.steps.iter().any(rotates)
@@ -232,12 +230,12 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
 }
 
 impl World {
-    /// Plays `scenario` under `seed` to its end. `tell` gets each line of the story as it happens.
+    /// Runs `scenario` with `seed` to its end, passing each log line to `on_line`.
     pub fn play(scenario: Scenario, seed: u64, tell: Box<dyn FnMut(&str)>) -> Outcome {
         Self::new(scenario, seed, tell, Keep::default()).run(seed).0
     }
 
-    /// As [`World::play`], and keeps of the fingerprint's way what is asked for.
+    /// Like [`World::play`], with options; also returns the fingerprint.
     pub fn play_keeping(
         scenario: Scenario,
         seed: u64,
@@ -248,7 +246,7 @@ impl World {
         (outcome, fingerprint)
     }
 
-    /// Plays it and records what a page needs. The run is the same, to the last event.
+    /// Like [`World::play`], and records a trace for the HTML report. Recording does not affect the run.
     pub fn play_recorded(
         scenario: Scenario,
         seed: u64,
@@ -280,7 +278,6 @@ impl World {
         (world.outcome(seed, &fingerprint), trace, fingerprint)
     }
 
-    /// One event.
     fn take_turn(&mut self, what: Happening) {
         let now = self.now;
         self.counters.happenings += 1;
@@ -374,7 +371,7 @@ impl World {
         links
     }
 
-    /// Puts the first things into the queue.
+    /// Sets up the disks and queues the initial events.
     fn begin(&mut self) {
         let running = self.scenario.installed.then(|| (&self.releases[0], &self.scenario.plan));
         let records = self.fleet.first_records(running);
@@ -443,13 +440,13 @@ impl World {
         }
     }
 
-    /// Whether a machine still lives the life in which something was asked for.
+    /// Whether the machine has kept running since an event was scheduled.
     fn lives(&self, node: u32, life: u32) -> bool {
         let machine = &self.machines[node as usize];
         machine.is_on() && machine.life == life
     }
 
-    /// Hands an input to a machine's core and performs what it decides.
+    /// Passes an input to a machine's core and performs the effects.
     fn deliver(&mut self, node: u32, input: Input<'_>) -> Option<Verdict> {
         self.counters.inputs += 1;
         self.recorder.input(self.now, node, &input);
@@ -481,7 +478,7 @@ impl World {
         let machine = &mut self.machines[node as usize];
         let Some(deadline) = machine.deadline() else { return };
         let deadline = deadline.max(self.now);
-        // A wake that comes too early looks again when it comes: one that is moved back costs nothing.
+        // An early wake-up re-arms itself, so a postponed deadline needs no new event.
         if machine.armed.is_some_and(|(armed, _)| armed <= deadline) {
             return;
         }
@@ -507,7 +504,7 @@ impl World {
         let times = if machine.woken.0 == self.now { machine.woken.1 + 1 } else { 1 };
         machine.woken = (self.now, times);
         if times > WAKES_AT_ONCE_MAX {
-            let what = "asks to be woken again and again at one moment".to_owned();
+            let what = "keeps requesting wake-ups at the same moment".to_owned();
             self.referees.breach(self.now, Property::S7, Some(node), what);
             self.over = true;
             return;
@@ -515,13 +512,13 @@ impl World {
         self.deliver(node, Input::Wake);
     }
 
-    /// Who can reach whom changed.
+    /// Call after any change in connectivity.
     fn links_changed(&mut self) {
         self.tear_cut_flows();
         self.disturb();
     }
 
-    /// Links changed: the overlay is mended at its next heartbeat.
+    /// Restarts the liveness deadlines and has the overlay repaired at the next heartbeat.
     fn disturb(&mut self) {
         self.calm_since = self.now;
         self.overlay.touch_all();

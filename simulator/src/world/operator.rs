@@ -1,7 +1,6 @@
-//! What people hand to the fleet: releases, words about them, machines that join.
+//! Simulates the operator, who submits releases, commands, censuses and policies.
 //!
-//! A person gives it to one machine and waits for its answer. If that machine loses its power first, the person hands
-//! the same to another: what one machine forgot is not what the operator never said.
+//! Each goes to one machine. If that machine crashes before it can answer, the operator submits it again.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +15,17 @@ use super::queue::Moment;
 use crate::report::trace::PEOPLE;
 use crate::scenario::{Count, Order};
 
-/// So long a machine may take to answer whoever handed it something.
+/// A submission counts as acknowledged after this time.
 const ANSWER_MILLISECONDS: u64 = 1_000;
 
-/// What was handed to a machine that has not answered yet.
+/// A submitted fact that is not yet acknowledged.
 pub(super) struct Handed {
     at: Moment,
     node: u32,
-    /// The life of the machine at that time: one that began another has forgotten. `None`: nobody was on.
+    /// The machine's boot generation at submission; `None` if no machine was running.
     life: Option<u32>,
     fact: SignedFact,
-    /// The release whose bytes go with it.
+    /// The release whose data is uploaded with it.
     bytes_of: Option<RolloutId>,
 }
 
@@ -44,7 +43,7 @@ impl World {
                 Instruction::Flow { counter: self.flows, pause: order == Order::Pause }
             }
             Order::Stop => Instruction::Stop,
-            // One more than there are members is done.
+            // Opening one rank more than there are members means done.
             Order::Promote(Count::Number(ranks)) => Instruction::Promote(ranks.min(self.scenario.nodes + 1)),
             Order::Promote(ranks) => Instruction::Promote(ranks.of(self.scenario.nodes)),
         };
@@ -54,7 +53,7 @@ impl World {
         self.hand_over(0, fact, None);
     }
 
-    /// Takes the releases' keys away. Somebody's machine says how rollouts had ended, as `swell fleet rotate` asks one.
+    /// Rotates the keys. Like `swell fleet rotate`, asks one machine how past rollouts ended.
     pub(super) fn rotate(&mut self) {
         let status = self.somebody_on(0).and_then(|node| self.machines[node as usize].status(self.now));
         let known = status.map_or_else(Vec::new, |status| {
@@ -67,7 +66,7 @@ impl World {
             .map(|(rollout, ending)| (rollout, ending == Ending::Done))
             .collect();
         self.referees.rotated(ended.iter().filter(|(_, done)| **done).map(|(rollout, _)| *rollout));
-        self.story.tell(self.now, "the keys that signed the releases are taken away");
+        self.story.tell(self.now, "the release keys are rotated");
         let policy = self.fleet.rotate(&ended);
         self.hand_over(0, policy, None);
     }
@@ -83,7 +82,7 @@ impl World {
         self.hand_over(node, fact, Some(rollout));
     }
 
-    /// Hands a fact to the first machine that is on, beginning with `first`, or as soon as one is.
+    /// Submits a fact to the first running machine from `first` on, or queues it until there is one.
     pub(super) fn hand_over(&mut self, first: u32, fact: SignedFact, bytes_of: Option<RolloutId>) {
         let Some(node) = self.who_takes_command(first, &fact).or_else(|| self.somebody_on(first)) else {
             self.handed.push(Handed { at: self.now, node: first, life: None, fact, bytes_of });
@@ -97,9 +96,9 @@ impl World {
         self.deliver(node, Input::Submitted(fact));
     }
 
-    /// Hands over again what machines lost with their power before they can have answered.
+    /// Repeats submissions whose machine crashed before acknowledging them.
     pub(super) fn hand_over_again(&mut self) {
-        // Whoever is alone can tell nobody.
+        // A lone machine cannot pass the fact on, so it stays unacknowledged.
         let somebody_hears = self.machines.iter().filter(|machine| machine.is_on()).nth(1).is_some();
         for mut handed in std::mem::take(&mut self.handed) {
             if !somebody_hears {
@@ -117,7 +116,7 @@ impl World {
         }
     }
 
-    /// A machine refuses a command for a rollout that it does not know, and the operator goes to another.
+    /// Finds a machine that knows the command's rollout; any other would reject it.
     fn who_takes_command(&self, first: u32, fact: &SignedFact) -> Option<u32> {
         let Ok((_, Statement::Command(command))) = Fact::read_body(&fact.body, None) else { return None };
         let count = self.scenario.nodes;

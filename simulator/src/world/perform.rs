@@ -1,4 +1,4 @@
-//! Performs what the cores decide: frames, records, reports.
+//! Performs the cores' effects: sends and delivers frames, commits records and handles reported events.
 
 use std::hash::{Hash as _, Hasher as _};
 
@@ -95,7 +95,7 @@ impl World {
                 if let Some(last) = last {
                     self.deliver(node, Input::Persisted(last));
                 }
-                // What it did then may have cost it its power.
+                // Handling that input may have hit a crash point.
                 let disk = &self.machines[node as usize].disk;
                 if self.lives(node, life) && disk.is_at_rest() {
                     self.referees.at_rest(self.now, node, || disk.records());
@@ -108,7 +108,6 @@ impl World {
         }
     }
 
-    /// Puts a frame on the way to one machine.
     fn send(&mut self, from: u32, to: u32, frame: &Payload) {
         self.count_frame(frame);
         if from != to {
@@ -116,13 +115,13 @@ impl World {
         }
     }
 
-    /// Gossips a frame of a machine's own.
+    /// Publishes a machine's own frame by gossip.
     pub(super) fn broadcast(&mut self, node: u32, frame: &Payload) {
         if !self.overlay.is_on() {
             return;
         }
         let flight = self.overlay.publish(self.now, node, frame);
-        // Flood publishing: whoever begins tells all that it is linked with.
+        // Flood publishing: the author sends to all its links.
         for place in 0..self.overlay.linked(node).len() {
             let to = self.overlay.linked(node)[place];
             self.pass_on(node, to, 1, &flight, 0);
@@ -147,9 +146,9 @@ impl World {
         }
     }
 
-    /// Sends a message on, `wait` microseconds from now.
+    /// Forwards a message after `wait` microseconds.
     fn pass_on(&mut self, node: u32, to: u32, hops: u8, flight: &Flight, wait: u64) {
-        // Its word that it has got this is here in time. Of a small message that word is its copy, which has waited there.
+        // Skip a peer whose IDONTWANT arrives in time or, for a small message, whose own relayed copy does.
         let since = || {
             let waited = if flight.is_large() { 0 } else { self.overlay.wait_micros(to, flight) };
             self.links.latency_micros(node, to) + waited
@@ -162,7 +161,7 @@ impl World {
         self.carry(node, to, flight.message(), Some((hops, flight)), wait);
     }
 
-    /// Whoever lacks a message and hears of it asks for it: there and back and there again.
+    /// Simulates IHAVE, IWANT and the reply: three one-way trips.
     pub(super) fn announce(&mut self) {
         let machines = &self.machines;
         let announced = self.overlay.announce(self.now, |node| machines[node as usize].is_on());
@@ -244,7 +243,7 @@ impl World {
         }
     }
 
-    /// Reads one event of the one stream.
+    /// Passes a core's event to the fingerprint, the checkers and the log, and triggers steps that wait for it.
     fn report(&mut self, node: u32, event: &Event) {
         let mut fields = Folding(u64::from(node));
         event.hash(&mut fields);
@@ -275,7 +274,7 @@ impl World {
         self.due_steps();
     }
 
-    /// Whether a node hears late what was said in a rollout that has ended: syncs of fleets at rest take their time.
+    /// Whether the event concerns a rollout that has already ended on this node. Idle fleets sync slowly.
     fn is_old_news(&self, node: u32, event: &Event) -> bool {
         let (Event::Vote { rollout, .. } | Event::Term { rollout, .. } | Event::Opened { rollout, .. }) =
             event
@@ -285,13 +284,12 @@ impl World {
         self.endings.contains_key(&(node, *rollout))
     }
 
-    /// When something last moved.
     pub(super) fn last_motion(&self) -> Moment {
         self.last_motion
     }
 }
 
-/// Whether an event means that the fleet is still at it.
+/// Whether an event shows that a rollout is still active.
 fn moves(event: &Event) -> bool {
     matches!(
         event,

@@ -1,4 +1,4 @@
-//! Machines get power and lose it.
+//! Boots and crashes machines.
 
 use groundswell_protocol::node::Input;
 
@@ -35,7 +35,7 @@ impl World {
         self.calm_since = self.now;
     }
 
-    /// Power fails; what was not yet durable is lost.
+    /// Cuts a machine's power. It reboots after `back_after` milliseconds, or stays off if that is `None`.
     pub(super) fn crash(&mut self, node: u32, back_after: Option<u64>) {
         let machine = &mut self.machines[node as usize];
         if !machine.is_on() {

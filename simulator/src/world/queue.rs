@@ -1,8 +1,7 @@
-//! The one queue of everything that will happen, in an order that depends on nothing but the run.
+//! Virtual time and the deterministic event queue: a two-level timing wheel with an overflow heap.
 //!
-//! Entries are ordered by time, then by the machine that caused them, then by that machine's own
-//! counter. No two entries compare equal, and the order of two causes at one moment does not depend on
-//! who was served first: the queue can later be cut into shards by machine.
+//! Entries are ordered by time, then source machine, then that source's counter. This total order does not depend on
+//! which source pushed first, so the queue could be sharded by machine.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -12,27 +11,22 @@ use std::collections::BinaryHeap;
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// So many milliseconds after the beginning.
     pub const fn milliseconds(milliseconds: u64) -> Self {
         Self(milliseconds.saturating_mul(1000))
     }
 
-    /// So many seconds after the beginning.
     pub const fn seconds(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1_000_000))
     }
 
-    /// This moment in whole milliseconds.
     pub const fn as_milliseconds(self) -> u64 {
         self.0 / 1000
     }
 
-    /// A later moment.
     pub const fn after_milliseconds(self, milliseconds: u64) -> Self {
         Self(self.0.saturating_add(milliseconds.saturating_mul(1000)))
     }
 
-    /// A later moment.
     pub const fn after_micros(self, micros: u64) -> Self {
         Self(self.0.saturating_add(micros))
     }
@@ -49,13 +43,13 @@ impl std::fmt::Display for Moment {
     }
 }
 
-/// Who causes an entry: a machine's place, or the world itself.
+/// The origin of an entry: a machine index, or [`WORLD`].
 pub type Source = u32;
 
-/// The world as a source: the script, the overlay, the clock on the wall.
+/// The source of events that no machine causes, such as scenario steps and heartbeats.
 pub const WORLD: Source = u32::MAX;
 
-/// An entry's place in the order of a run: no two are equal.
+/// Unique within a run.
 type Place = (Moment, Source, u64);
 
 struct Entry<T> {
@@ -88,33 +82,31 @@ impl<T> Ord for Entry<T> {
     }
 }
 
-/// A short day is 2^8 µs long: at two million events a second of real time it holds some dozens.
+/// A fine bucket spans 2^8 µs. At two million events per second of real time it holds a few dozen.
 const DAY_BITS: u32 = 8;
-/// A short day in microseconds.
 pub const DAY_MICROS: u64 = 1 << DAY_BITS;
-/// A leaf of the calendar has 2^12 days: the short ones make about one second, which is a long day, and
-/// the long ones make about 71 minutes.
+/// A wheel has 2^12 buckets. The fine wheel spans one coarse bucket (about a second), and the coarse wheel one epoch
+/// (about 71 minutes).
 const LEAF_BITS: u32 = 12;
 const DAYS: usize = 1 << LEAF_BITS;
 
-/// Room for so many entries of a day stays when the day is over.
+/// A larger buffer for the current bucket is freed instead of reused.
 const TODAY_KEPT: usize = 1 << 14;
 
-/// No cell.
+/// Ends a list of cells.
 const NONE: u32 = u32::MAX;
 
-/// Where entries lie until their days begin: as many places as entries ever waited at once, whichever days they waited for.
+/// A slab shared by all buckets. It grows to the peak number of pending entries.
 struct Cells<T> {
-    /// In pieces, so that nothing moves when there are more, and there is no room for twice as many.
+    /// Allocated in blocks, so that growth neither moves entries nor doubles capacity.
     entries: Vec<Vec<Option<Entry<T>>>>,
-    /// The cell of another entry of the same day, by cell. Apart from the entries, so that a day's cells are found in
-    /// little memory, and what lies in them is fetched side by side and not one after the other.
+    /// Links the cells of a bucket. Kept apart from the entries, so that walking a list touches little memory and the
+    /// entries load in parallel.
     next: Vec<u32>,
-    /// The first of those that hold nothing.
+    /// Head of the free list.
     free: u32,
 }
 
-/// Cells of a piece.
 const PIECE: usize = 1 << 12;
 
 impl<T> Cells<T> {
@@ -122,7 +114,7 @@ impl<T> Cells<T> {
         &mut self.entries[cell as usize / PIECE][cell as usize % PIECE]
     }
 
-    /// Puts an entry into a cell.
+    /// Stores an entry and returns its cell.
     fn put(&mut self, entry: Entry<T>) -> u32 {
         if self.free == NONE {
             let cell = self.next.len();
@@ -131,7 +123,7 @@ impl<T> Cells<T> {
             }
             self.entries[cell / PIECE].push(Some(entry));
             self.next.push(NONE);
-            return u32::try_from(cell).expect("BUG: four thousand million entries wait");
+            return u32::try_from(cell).expect("BUG: the queue exceeds 2^32 entries");
         }
         let cell = self.free;
         self.free = self.next[cell as usize];
@@ -139,7 +131,7 @@ impl<T> Cells<T> {
         cell
     }
 
-    /// Empties the cells from `first` on into a list.
+    /// Moves the entries linked from `first` into `list` and frees their cells.
     fn take_all(&mut self, first: u32, list: &mut Vec<Entry<T>>) {
         let mut cell = first;
         while cell != NONE {
@@ -151,9 +143,9 @@ impl<T> Cells<T> {
     }
 }
 
-/// One leaf: `DAYS` days, of which those that hold something are marked.
+/// `BUCKETS` linked lists, with a bitmap of the non-empty ones.
 struct Leaf {
-    /// The first cell of each day.
+    /// The first cell of each bucket.
     days: Vec<u32>,
     marks: Vec<u64>,
 }
@@ -163,13 +155,13 @@ impl Leaf {
         Self { days: vec![NONE; DAYS], marks: vec![0; DAYS / 64] }
     }
 
-    /// Lets a day begin with this cell; returns the one that it led on to.
+    /// Makes `cell` the head of a bucket and returns the previous head.
     fn put(&mut self, day: usize, cell: u32) -> u32 {
         self.marks[day / 64] |= 1 << (day % 64);
         std::mem::replace(&mut self.days[day], cell)
     }
 
-    /// The first marked day from `from` on, without turning the leaf.
+    /// The first non-empty bucket at or after `from`, without wrapping around.
     fn next_marked(&self, from: usize) -> Option<usize> {
         let mut word = from / 64;
         let mut bits = self.marks.get(word)? & (u64::MAX << (from % 64));
@@ -180,28 +172,27 @@ impl Leaf {
         Some(word * 64 + bits.trailing_zeros() as usize)
     }
 
-    /// Takes a day's cells.
+    /// Empties a bucket and returns its head.
     fn take(&mut self, day: usize) -> u32 {
         self.marks[day / 64] &= !(1 << (day % 64));
         std::mem::replace(&mut self.days[day], NONE)
     }
 }
 
-/// The queue.
 pub struct Queue<T> {
-    /// Today's entries, the next one last.
+    /// The current bucket's entries, in reverse order.
     today: Vec<Entry<T>>,
-    /// What was put in for today, or for the past, after the day had begun.
+    /// Entries pushed for the current bucket, or the past, after it was sorted.
     late: BinaryHeap<Reverse<Entry<T>>>,
-    /// The short days of the present long day.
+    /// Subdivides the current coarse bucket.
     short: Leaf,
-    /// The long days of the present age.
+    /// Subdivides the current epoch.
     long: Leaf,
-    /// What lies on these leaves.
+    /// Storage for both wheels.
     cells: Cells<T>,
-    /// Everything after the present age.
+    /// Entries beyond the current epoch.
     far: BinaryHeap<Reverse<Entry<T>>>,
-    /// Today's number, counted from the beginning of the run.
+    /// The current fine bucket, counted from the start of the run.
     day: u64,
     length: usize,
     counters: Vec<u64>,
@@ -225,26 +216,22 @@ impl<T> Default for Queue<T> {
     }
 }
 
-/// Files an entry under a day of a leaf.
 fn put<T>(cells: &mut Cells<T>, leaf: &mut Leaf, day: usize, entry: Entry<T>) {
     let cell = cells.put(entry);
     cells.next[cell as usize] = leaf.put(day, cell);
 }
 
-/// The place of a day on its leaf.
 fn on_leaf(day: u64) -> usize {
-    usize::try_from(day % DAYS as u64).expect("BUG: a leaf's days fit into usize")
+    usize::try_from(day % DAYS as u64).expect("BUG: a wheel index fits into usize")
 }
 
 impl<T> Queue<T> {
-    /// Lets `what` happen at `at`, caused by `source`.
     pub fn push(&mut self, at: Moment, source: Source, what: T) {
         let counter = self.count(source);
         self.length += 1;
         self.file(Entry { at, counter, source, what });
     }
 
-    /// What happens next, and when.
     pub fn pop(&mut self) -> Option<(Moment, T)> {
         if self.today.is_empty() && self.late.is_empty() {
             self.next_day()?;
@@ -258,12 +245,10 @@ impl<T> Queue<T> {
         Some((entry.at, entry.what))
     }
 
-    /// How many entries wait.
     pub fn len(&self) -> usize {
         self.length
     }
 
-    /// Whether none waits.
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }
@@ -296,7 +281,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Goes on to the next day that holds something. `None`: there is none.
+    /// Advances to the next non-empty bucket; `None` if the queue is empty.
     fn next_day(&mut self) -> Option<()> {
         loop {
             if let Some(place) = self.short.next_marked(on_leaf(self.day)) {
@@ -319,7 +304,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Deals a long day's entries out to its short days.
+    /// Distributes a coarse bucket's entries over the fine wheel.
     fn begin_long_day(&mut self, long: u64, place: usize) {
         self.day = long << LEAF_BITS;
         let mut cell = self.long.take(place);
@@ -331,7 +316,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Goes on to the age of the first entry that lies further off.
+    /// Advances to the epoch of the earliest overflow entry.
     fn begin_age(&mut self) -> Option<()> {
         let age = |entry: &Entry<T>| entry.at.0 >> (DAY_BITS + 2 * LEAF_BITS);
         let next = age(&self.far.peek()?.0);
@@ -364,7 +349,7 @@ mod tests {
         assert_eq!(order, ["first", "a", "b", "c"]);
     }
 
-    /// The law: a queue is a list that is kept in order.
+    /// The reference model: a sorted map.
     struct Plain {
         list: BTreeMap<Place, u32>,
         counters: BTreeMap<Source, u64>,
@@ -387,7 +372,7 @@ mod tests {
             let mut now = Moment::default();
             for what in 0..3_000 {
                 if luck.chance(550) {
-                    // From the same moment over days, long days and ages to the end of time; the past too.
+                    // Cover the present, both wheels, the overflow heap and the past.
                     let ahead = match luck.below(40) {
                         0 => u64::MAX - now.0,
                         1 => luck.below(1 << 45),

@@ -1,4 +1,4 @@
-//! Performs the scenario's steps, and sees when the story is over.
+//! Runs the scenario's steps, decides when the run is over, and checks the final state (L1, L3, L5).
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::Stage;
@@ -16,12 +16,11 @@ use crate::report::trace::PARTITION;
 use crate::report::{Counters, Outcome};
 use crate::scenario::{Act, Goal, Step, When};
 
-/// After everybody has settled the fleet is watched for so long.
+/// How long the run continues after the fleet has settled.
 const QUIET_MILLISECONDS: u64 = 75_000;
-/// And nothing may move in the last part of it.
+/// The final part of the quiet period, in which no rollout activity is allowed.
 const STILL_MILLISECONDS: u64 = 45_000;
-/// What an idle machine of a fleet of 12 may send each second; it grows with the fleet, because every
-/// beacon reaches everybody.
+/// Send budget of an idle machine in a fleet of 12. It scales with the fleet, as every beacon reaches every node.
 const IDLE_BYTES_PER_SECOND_OF_12: u64 = 2_048;
 
 impl World {
@@ -33,7 +32,7 @@ impl World {
         }
     }
 
-    /// Queues the steps whose condition holds now. They happen after the present call, never inside it.
+    /// Queues the steps whose condition now holds. They run as separate events, never inside the current one.
     pub(super) fn due_steps(&mut self) {
         for step in 0..self.scenario.steps.len() {
             if self.steps_done[step] {
@@ -151,7 +150,7 @@ impl World {
         Some(if known.any(|e| *e == Ending::Stopped) { Ending::Stopped } else { first })
     }
 
-    /// The tree that everybody should run, given how the release ended.
+    /// The tree that every machine should run after this ending.
     fn wanted(&self, ending: Ending) -> Option<Digest> {
         match ending {
             Ending::Done => Some(self.releases[self.scenario.goal.release()].tree),
@@ -161,8 +160,8 @@ impl World {
         }
     }
 
-    /// What machines go back to: the release of this order, or a later one that was done. One that the goal's had
-    /// taken the place of goes on when that is stopped.
+    /// The release with this order, or a later completed one: a release superseded by the goal's resumes when that is
+    /// stopped.
     fn back_to(&self, order: ReleaseOrder) -> &Release {
         let goal = self.scenario.goal.release();
         let done = |release: &&Release| {
@@ -174,7 +173,7 @@ impl World {
         later.unwrap_or(&self.releases[self.scenario.back_to])
     }
 
-    /// Honest machines that are on and do not run what they should, or do not know the end.
+    /// Machines that must settle but are off, run the wrong tree or do not know the ending.
     pub(super) fn unsettled(&self) -> Vec<u32> {
         match self.ending() {
             Some(ending) => self.not_at(ending).collect(),
@@ -186,7 +185,7 @@ impl World {
         self.ending().is_some_and(|ending| self.not_at(ending).next().is_none())
     }
 
-    /// Whether releases of other components than the goal's have ended wherever they are known.
+    /// Whether the releases of all other components have ended on every machine that knows them.
     fn others_ended(&self) -> bool {
         let others = || self.releases.iter().filter(|release| release.law.component != self.fleet.component);
         let goes_on = |machine: &Machine, release: &Release| {
@@ -201,7 +200,7 @@ impl World {
             .all(|machine| others().all(|other| !goes_on(machine, other)))
     }
 
-    /// Whether a release that the goal's had taken the place of goes on, now that that is stopped.
+    /// Whether the goal's release was stopped and one that it superseded is still in progress.
     fn superseded_goes_on(&self) -> bool {
         let goal = &self.releases[self.scenario.goal.release()];
         let older = |one: &&Release| one.law.component == goal.law.component && one.order < goal.order;
@@ -214,7 +213,7 @@ impl World {
         self.ending() == Some(Ending::Stopped) && self.releases.iter().skip(1).filter(older).any(goes_on)
     }
 
-    /// Those that are not where this ending should have led them.
+    /// Machines whose state does not match this ending.
     fn not_at(&self, ending: Ending) -> impl Iterator<Item = u32> {
         let wanted = self.wanted(ending);
         let rollout = self.releases[self.scenario.goal.release()].rollout;
@@ -233,8 +232,7 @@ impl World {
             .map(|machine| machine.place)
     }
 
-    /// Whether a machine has found a release bad on itself that the fleet found good: it is back on what it ran
-    /// before, and that is where it belongs.
+    /// Whether the release completed but failed on this machine, which correctly reverted.
     fn failed_by_itself(&self, machine: &Machine, ending: Ending) -> bool {
         let active = machine.slots.get(&self.fleet.component).and_then(|slots| slots.active);
         let rollout = self.releases[self.scenario.goal.release()].rollout;
@@ -244,8 +242,8 @@ impl World {
             && machine.standing(rollout).is_some_and(|standing| standing.stage == Stage::Failed)
     }
 
-    /// Whether a tree is of an older release that this machine does not know to be stopped: it goes back to that one,
-    /// also if the goal's took its place before it was done.
+    /// Whether `tree` belongs to an older release that the machine does not know to be stopped, even one that was
+    /// superseded before it completed.
     fn gave_way(&self, node: u32, tree: Digest) -> bool {
         let stopped =
             |release: &Release| self.endings.get(&(node, release.rollout)) == Some(&Ending::Stopped);
@@ -254,7 +252,7 @@ impl World {
         older.any(|release| release.tree == tree && !stopped(release))
     }
 
-    /// Whether a machine stays on a release that was stopped, because nothing older was ever here.
+    /// Whether a machine stays on a stopped release because it has nothing to revert to.
     fn has_nothing_older(&self, machine: &Machine, ending: Ending) -> bool {
         let rollout = self.releases[self.scenario.goal.release()].rollout;
         ending == Ending::Stopped
@@ -262,13 +260,13 @@ impl World {
             && machine.standing(rollout).is_some_and(|standing| standing.stage == Stage::Stuck)
     }
 
-    /// Machines that are on, honest, and not on the release although it is done.
+    /// The number of machines that reverted from a completed release.
     fn left_behind(&self) -> usize {
         let Some(ending) = self.ending() else { return 0 };
         self.machines.iter().filter(|machine| self.failed_by_itself(machine, ending)).count()
     }
 
-    /// Machines that run what does not work, and say that they are healthy.
+    /// The number of machines whose service is broken but passes its probes.
     fn unnoticed(&self) -> u32 {
         let lies = |machine: &&Machine| {
             let slots = machine.slots.get(&self.fleet.component);
@@ -312,9 +310,9 @@ impl World {
         self.push(self.now.after_milliseconds(1_000), WORLD, Happening::Look);
     }
 
-    /// Whether no step is still to come. A step whose condition has not come true may never happen.
+    /// Whether no step is pending. Steps with an unmet condition do not count, since they may never run.
     pub(super) fn steps_over(&self) -> bool {
-        // What follows a step that never happens never happens either.
+        // Nor does a step that waits for such a step.
         let mut before = true;
         self.scenario.steps.iter().zip(&self.steps_done).all(|(step, done)| {
             let to_come = match step.when {
@@ -352,17 +350,17 @@ impl World {
             Goal::Ends(_) => true,
         };
         if !matches {
-            let what = format!("the release ended {ending:?}; the story wants {:?}", self.scenario.goal);
+            let what = format!("the release ended {ending:?}; the scenario expects {:?}", self.scenario.goal);
             self.referees.breach(self.now, Property::L3, None, what);
         }
     }
 
     fn judge_quiet(&mut self) {
         let moved = self.last_motion();
-        // Liars never rest: what they stir up is theirs. And syncs alone take minutes to tell all to all.
+        // L5 does not apply with liars, which cause activity, or without gossip, where syncs take minutes to converge.
         let honest = self.liars.is_empty() && self.scenario.gossip;
         if self.now.milliseconds_since(moved) < STILL_MILLISECONDS && honest {
-            let what = format!("something still moved at {moved}");
+            let what = format!("a rollout was still active at {moved}");
             self.referees.breach(self.now, Property::L5, None, what);
         }
         let Some((since, bytes)) = self.bytes_when_idle else { return };

@@ -1,4 +1,4 @@
-//! Moves slots: staging, switching, probing.
+//! Performs the effects that install a release: stage, activate, revert, confirm and probe.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::{Input, Trouble, Work};
@@ -11,7 +11,7 @@ use crate::scenario::CrashPoint;
 
 /// A slot is filled from local bytes at this speed.
 const BUILD_BYTES_PER_SECOND: u64 = 200_000_000;
-/// What a slot costs besides its bytes: directories and their fsync.
+/// Fixed cost of staging: creating directories and syncing them.
 const BUILD_MILLISECONDS: u64 = 30;
 /// Shortest and longest time of a switch, forward or back.
 const SWITCH_MILLISECONDS: (u64, u64) = (20, 80);
@@ -98,7 +98,7 @@ impl World {
         self.due_steps();
     }
 
-    /// What is in the active slot starts to run.
+    /// Starts the service in the active slot.
     pub(super) fn service_starts(&mut self, node: u32, component: &ComponentName) {
         let active = self.machines[node as usize].slots_of(component).active;
         let of_goal = *component == self.fleet.component;

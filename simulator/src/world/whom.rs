@@ -1,4 +1,4 @@
-//! Finds the machines that a step or a lie means, at the moment when it matters.
+//! Resolves a scenario's selectors to machine indices.
 
 use std::collections::BTreeSet;
 
@@ -7,14 +7,14 @@ use crate::fleet::{Fleet, Release};
 use crate::generator::{Generator, fold};
 use crate::scenario::{Lie, Scenario, Who};
 
-/// The first of `order`, after it was shuffled by `lot`.
+/// Picks `count` machines at random.
 fn by_lot(mut order: Vec<u32>, count: u32, mut lot: Generator) -> Vec<u32> {
     lot.shuffle(&mut order);
     order.truncate(usize::try_from(count).unwrap_or(usize::MAX));
     order
 }
 
-/// The places of a release's jurors, by seat.
+/// The machine indices of a release's jurors, by seat.
 fn jury(fleet: &Fleet, release: &Release) -> Vec<u32> {
     release.roster.jury.iter().filter_map(|juror| fleet.place(*juror)).collect()
 }
@@ -29,12 +29,13 @@ fn zone(scenario: &Scenario, zone: u32) -> Vec<u32> {
     (0..).zip(scenario.labels()).filter(|(_, labels)| labels.zone == name).map(|(place, _)| place).collect()
 }
 
-/// The lot of something that a scenario says: it depends on the words alone, not on what stands beside.
+/// A random stream seeded by the `Debug` text of a step or liar, so it is independent of the rest of the scenario.
+/// Renaming anything in that text changes the runs.
 fn lot(lots: &Generator, words: &impl std::fmt::Debug) -> Generator {
     lots.split("words", fold(0, format!("{words:?}").as_bytes()))
 }
 
-/// Who lies, and how. Parts that machines come to play later are nobody's yet.
+/// Resolves the liars before the run. Roles that arise only later, such as the publisher, select no machine.
 pub(super) fn liars(
     scenario: &Scenario,
     fleet: &Fleet,
@@ -62,12 +63,11 @@ pub(super) fn liars(
 }
 
 impl World {
-    /// A step's own lot.
     pub(super) fn lot(&self, step: usize) -> Generator {
         lot(&self.lots, &self.scenario.steps[step])
     }
 
-    /// The machines that a step means, now.
+    /// The machines that `who` selects at this moment.
     pub(super) fn whom(&self, step: usize, who: Who) -> Vec<u32> {
         let nodes = self.scenario.nodes;
         let goal = &self.releases[self.scenario.goal.release()];

@@ -1,13 +1,12 @@
-//! Machines that stand still: what comes to them waits, and they take it in at once when they go on.
+//! Frozen machines: their events are buffered and delivered together when they resume.
 
 use std::collections::BTreeMap;
 
 use super::super::{Happening, World};
 
-/// What waits for one machine at most, as in the buffers of its kernel; more is lost.
+/// Events buffered per machine. More are dropped, as by full kernel buffers.
 const HELD_MAX: usize = 65_536;
 
-/// The machines that stand still.
 #[derive(Default)]
 pub(super) struct Frozen {
     held: BTreeMap<u32, Held>,
@@ -15,7 +14,7 @@ pub(super) struct Frozen {
 
 #[derive(Default)]
 struct Held {
-    /// Faults that keep it still: it goes on when the last one ends.
+    /// Active freeze faults. The machine resumes when the last one ends.
     faults: u32,
     waiting: Vec<Happening>,
 }
@@ -30,7 +29,6 @@ impl Frozen {
     }
 }
 
-/// The machine that something happens to.
 fn addressee(what: &Happening) -> Option<u32> {
     match what {
         Happening::PowerOn { node }
@@ -60,7 +58,7 @@ fn addressee(what: &Happening) -> Option<u32> {
 }
 
 impl World {
-    /// Takes what happens to a machine that stands still; gives back everything else.
+    /// Buffers the event if its machine is frozen; otherwise returns it.
     pub(in crate::world) fn unless_frozen(&mut self, what: Happening) -> Option<Happening> {
         let frozen = &mut self.faults.frozen.held;
         if frozen.is_empty() {
@@ -73,7 +71,7 @@ impl World {
         None
     }
 
-    /// A machine goes on, if nothing else keeps it still.
+    /// Ends one freeze fault, and resumes the machine if it was the last.
     pub(super) fn thaw(&mut self, node: u32) {
         let frozen = &mut self.faults.frozen.held;
         let Some(held) = frozen.get_mut(&node) else { return };
@@ -86,7 +84,7 @@ impl World {
         }
     }
 
-    /// A machine that stands still loses its power: what waited for it is gone, but for its power's return.
+    /// Drops a crashed machine's buffered events, except for power-on.
     pub(in crate::world) fn forget_what_waits(&mut self, node: u32) {
         if let Some(held) = self.faults.frozen.held.get_mut(&node) {
             held.waiting.retain(|what| matches!(what, Happening::PowerOn { .. }));

@@ -1,8 +1,7 @@
-//! Begins the faults of a story and ends them: every fault has its end.
+//! Starts and ends a scenario's faults. Every fault has a finite duration.
 //!
-//! Faults of links live in [`super::links`], those of disks and clocks in the machines; here is who they
-//! befall, when they end, and what lasts beside: machines that stand still, that come and go, and that lose
-//! their power at one exact point.
+//! Link faults are modelled in [`super::links`], disk and clock faults in the machines. This module selects their
+//! targets and schedules them, and implements freezes, churn and crash points.
 
 mod frozen;
 #[cfg(test)]
@@ -21,7 +20,7 @@ use frozen::Frozen;
 use traps::Trap;
 use versions::Versions;
 
-/// The faults that are under way.
+/// The active faults.
 #[derive(Default)]
 pub(super) struct Faults {
     /// By the step that began them.
@@ -32,40 +31,36 @@ pub(super) struct Faults {
     versions: Versions,
 }
 
-/// A fault under way.
 struct Ongoing {
     fault: Fault,
     who: Vec<u32>,
-    /// How often it has struck so far, for those that strike again and again.
+    /// How often a recurring fault has fired.
     turns: u64,
 }
 
 impl Faults {
-    /// Whether a machine stands still.
     pub(super) fn is_frozen(&self, node: u32) -> bool {
         self.frozen.holds(node)
     }
 
-    /// Whether two machines' frames have one version.
     pub(super) fn speak_alike(&self, one: u32, other: u32) -> bool {
         self.versions.differs(one) == self.versions.differs(other)
     }
 
-    /// Whether none is under way.
     pub(super) fn are_over(&self) -> bool {
         self.ongoing.is_empty()
     }
 }
 
 impl World {
-    /// Whether a machine is surrounded by liars now.
+    /// Whether a machine can currently reach only liars.
     pub(super) fn is_eclipsed(&self, node: u32) -> bool {
         let surrounds =
             |ongoing: &Ongoing| matches!(ongoing.fault, Fault::Eclipse { .. }) && ongoing.who.contains(&node);
         self.faults.ongoing.values().any(surrounds)
     }
 
-    /// The machines that a step's words mean, each once, by place.
+    /// The selected machines' indices, sorted and deduplicated.
     fn group(&self, step: usize, whom: &Whom) -> Vec<u32> {
         let mut all: Vec<u32> = whom.0.iter().flat_map(|who| self.whom(step, *who)).collect();
         all.sort_unstable();
@@ -184,13 +179,12 @@ impl World {
         }
     }
 
-    /// All faults end at once.
     pub(super) fn end_all_faults(&mut self) {
         let steps: Vec<usize> = self.faults.ongoing.keys().copied().collect();
         steps.into_iter().for_each(|step| self.end_fault(step));
     }
 
-    /// A fault that strikes again and again takes its next machine.
+    /// Crashes the next machine of a churn or attrition fault.
     pub(super) fn fault_turn(&mut self, step: usize) {
         let mut lot = self.lot(step);
         let Some(ongoing) = self.faults.ongoing.get_mut(&step) else { return };
@@ -242,8 +236,7 @@ impl World {
         self.clock_changed(node);
     }
 
-    /// The machine may read its clock on the wall at any moment: it does so now. And its deadline is at
-    /// another moment than before.
+    /// Delivers the new wall clock time, which also reschedules the core's deadline.
     fn clock_changed(&mut self, node: u32) {
         if self.machines[node as usize].is_on() {
             self.read_wall_clock(node);

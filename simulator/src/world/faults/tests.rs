@@ -1,4 +1,4 @@
-//! Every fault begins, ends, and leaves a fleet that comes to its end.
+//! Each fault starts and ends, and the fleet settles afterwards.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,9 +7,9 @@ use crate::report::Outcome;
 use crate::scenario::{Scenario, catalogue, file};
 use crate::world::World;
 
-/// A fleet of seven over which a good release goes out, with some words put in at the end of the story.
+/// A good release on seven machines, with `extra_toml` appended to the scenario.
 fn story(words: &str) -> Scenario {
-    let calm = file::write(&catalogue::named("calm-day", 7).expect("BUG: the catalogue has this story"));
+    let calm = file::write(&catalogue::named("calm-day", 7).expect("BUG: the catalogue has this scenario"));
     let text = format!("{calm}\n{words}");
     file::parse(&text, "test", None).unwrap_or_else(|error| panic!("{error}"))
 }
@@ -26,7 +26,7 @@ fn told(scenario: Scenario, seed: u64) -> (Outcome, String) {
     (outcome, lines.take())
 }
 
-/// Plays a story with a fault: all must hold, and the story must tell these words.
+/// Runs with a fault. Asserts that no property is violated and that the log contains all of `expected`.
 fn holds(fault: &str, words: &[&str]) -> (Outcome, String) {
     let story = story(&format!("[[step]]\nat = \"6s\"\n{fault}\n"));
     let again = file::parse(&file::write(&story), "again", None).expect("what is written is read");
@@ -74,7 +74,7 @@ fn disks_refuse_fill_up_slow_down_forget_and_are_well_again() {
     for how in ["\"refuses\"", "\"full\"", "{ slow = 200 }", "\"forgets\""] {
         holds(
             &format!("bad-disk = {{ who = \"40% of fleet\", how = {how}, lasts = \"20s\" }}"),
-            &["well again"],
+            &["healthy again"],
         );
     }
 }
@@ -97,13 +97,13 @@ fn clocks_go_wrong_and_right_again() {
         "{ wall-behind = \"3650d\" }",
         "{ leap = \"10s\" }",
     ] {
-        holds(&format!("bad-clock = {{ who = [0, 5], how = {how}, lasts = \"40s\" }}"), &["go right again"]);
+        holds(&format!("bad-clock = {{ who = [0, 5], how = {how}, lasts = \"40s\" }}"), &["are correct again"]);
     }
 }
 
 #[test]
 fn who_stands_still_takes_in_all_that_waited() {
-    holds("freeze = { who = [0, 6], lasts = \"25s\" }", &["stand still for 25 s", "they go on"]);
+    holds("freeze = { who = [0, 6], lasts = \"25s\" }", &["frozen for 25 s", "no longer frozen"]);
     let crash = "[[step]]\nat = \"10s\"\ncrash = { who = 6, back-after = \"5s\" }";
     holds(&format!("freeze = {{ who = 6, lasts = \"25s\" }}\n{crash}"), &["machine 6 loses its power"]);
 }
@@ -123,7 +123,7 @@ fn who_lost_its_disk_keeps_its_name_and_contradicts_nothing() {
 fn churn_ends_and_attrition_is_bounded() {
     let (_, lines) = holds(
         "churn = { who = \"everybody\", every = \"2s\", away = \"3s\", lasts = \"30s\" }",
-        &["no more coming and going"],
+        &["churn ends"],
     );
     assert!(lines.matches("loses its power for").count() > 8, "{lines}");
     let (_, lines) = holds(
@@ -169,7 +169,7 @@ fn a_story_is_the_same_every_time_with_every_fault() {
 
 #[test]
 fn what_cannot_be_is_refused_with_its_word() {
-    let calm = file::write(&catalogue::named("calm-day", 7).expect("BUG: the catalogue has this story"));
+    let calm = file::write(&catalogue::named("calm-day", 7).expect("BUG: the catalogue has this scenario"));
     for (fault, word) in [
         ("cut = { from = \"zone 9\", lasts = \"3s\" }", "zone 9"),
         ("cut = { from = [1, 99], lasts = \"3s\" }", "99"),

@@ -1,21 +1,21 @@
-//! Crashes at one exact point of a machine's work.
+//! Crash points: power failures at an exact step of a commit or switch.
 
 use super::super::World;
 use crate::scenario::CrashPoint;
 
-/// A machine's power goes when it comes to a point.
+/// An armed crash point.
 #[derive(Clone, Copy)]
 pub(super) struct Trap {
     /// The step that set it.
     pub(super) step: usize,
     pub(super) point: CrashPoint,
-    /// The machine must come there so many times more.
+    /// Hits remaining until it fires.
     pub(super) left: u32,
     pub(super) back_after: u64,
 }
 
 impl World {
-    /// A machine comes to a point of its work. True: its power is gone.
+    /// Called when a machine reaches `point`. Returns whether it crashed there.
     pub(in crate::world) fn trips(&mut self, node: u32, point: CrashPoint) -> bool {
         if self.faults.traps.is_empty() {
             return false;
@@ -41,7 +41,6 @@ impl World {
         sprung.is_some()
     }
 
-    /// The time is over in which a step's traps may spring.
     pub(super) fn spring_no_more(&mut self, step: usize) {
         self.faults.traps.retain(|_, traps| {
             traps.retain(|trap| trap.step != step);

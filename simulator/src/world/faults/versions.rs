@@ -1,8 +1,7 @@
-//! Machines whose frames have another version than the fleet's, as when agents are replaced one after the other.
+//! Simulates mixed frame versions, as during a rolling upgrade of agents.
 //!
-//! All cores of a run are the same. What a machine of the other version writes leaves it with another version
-//! byte, and what reaches it has the two versions exchanged: so each core refuses what the other sort says by
-//! its own check, and those of one sort understand each other.
+//! All cores run the same code, so the version byte is swapped as frames leave and reach an affected machine. The
+//! core's own check then rejects frames from the other group and accepts those from its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +10,9 @@ use groundswell_protocol::wire::frame::FRAME_VERSION;
 use super::super::World;
 use crate::machine::message::{Message, Payload};
 
-/// The version byte of those who have another one.
 const OTHER_VERSION: u8 = FRAME_VERSION + 1;
 
-/// Who has another version.
+/// The machines that use `OTHER_VERSION`.
 #[derive(Default)]
 pub(super) struct Versions {
     /// By the step that began it.
@@ -22,23 +20,20 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    /// From now on these machines have another version.
     pub(super) fn differ(&mut self, step: usize, who: &[u32]) {
         self.by_step.insert(step, who.iter().copied().collect());
     }
 
-    /// The machines of a step have the fleet's version again.
     pub(super) fn agree(&mut self, step: usize) {
         self.by_step.remove(&step);
     }
 
-    /// Whether a machine has another version.
     pub(super) fn differs(&self, node: u32) -> bool {
         self.by_step.values().any(|who| who.contains(&node))
     }
 }
 
-/// The frame with the two versions exchanged; `None` if it has neither.
+/// `None` if the frame has neither version.
 fn exchanged(frame: &Payload) -> Option<Payload> {
     let version = match *frame.bytes().first()? {
         FRAME_VERSION => OTHER_VERSION,
@@ -51,7 +46,7 @@ fn exchanged(frame: &Payload) -> Option<Payload> {
 }
 
 impl World {
-    /// A frame between a machine's core and the wire, if its agent changes it: the same both ways.
+    /// Translates a frame between a machine's core and the wire, in either direction. `None` means unchanged.
     pub(in crate::world) fn in_its_version(&self, node: u32, frame: &Payload) -> Option<Payload> {
         if self.faults.versions.differs(node) { exchanged(frame) } else { None }
     }

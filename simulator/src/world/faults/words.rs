@@ -1,12 +1,11 @@
-//! What the story says of a fault: one line when it begins, one when it ends.
+//! Log lines for the start and end of each fault.
 
 use crate::report::trace::PARTITION;
 use crate::scenario::{ClockFault, CrashPoint, DiskFault, Fault, Whom};
 
-/// Machines that a line names one by one; of more it says how many.
+/// Larger groups of machines are counted instead of listed.
 const NAMED_MAX: usize = 6;
 
-/// A time for people.
 fn time(milliseconds: u64) -> String {
     if milliseconds.is_multiple_of(1000) {
         format!("{} s", milliseconds / 1000)
@@ -30,7 +29,7 @@ fn others(to: &Whom, rest: &str) -> String {
     if to.is_empty() { rest.to_owned() } else { to.to_string() }
 }
 
-/// Its lane on the page of a run.
+/// The fault's lane in the HTML report.
 pub(super) fn lane(fault: &Fault) -> &'static str {
     match fault {
         Fault::Cut { .. } => PARTITION,
@@ -47,7 +46,6 @@ pub(super) fn lane(fault: &Fault) -> &'static str {
     }
 }
 
-/// The line for its beginning.
 pub(super) fn begins(fault: &Fault, who: &[u32]) -> String {
     let (they, lasts) = (machines(who), time(fault.lasts()));
     let named = |whom: &Whom| if who.len() > NAMED_MAX { format!("{they} ({whom})") } else { they.clone() };
@@ -67,30 +65,30 @@ pub(super) fn begins(fault: &Fault, who: &[u32]) -> String {
                 DiskFault::Refuses => "refuse writes".to_owned(),
                 DiskFault::Full => "are full".to_owned(),
                 DiskFault::Slow(times) => format!("take {times} times as long"),
-                DiskFault::Forgets => "call durable what is not".to_owned(),
+                DiskFault::Forgets => "acknowledge writes without persisting them".to_owned(),
             };
             format!("{}: disks {what} for {lasts}", named(who))
         }
         Fault::BadClock { who, how, .. } => {
             let what = match how {
                 ClockFault::Drift(gained) => format!("clocks drift by {gained} microseconds a second"),
-                ClockFault::WallAhead(by) => format!("clocks on the wall are {} ahead", time(*by)),
-                ClockFault::WallBehind(by) => format!("clocks on the wall are {} behind", time(*by)),
+                ClockFault::WallAhead(by) => format!("wall clocks are {} ahead", time(*by)),
+                ClockFault::WallBehind(by) => format!("wall clocks are {} behind", time(*by)),
                 ClockFault::Leap(by) => format!("monotonic clocks leap forward by {}", time(*by)),
             };
             format!("{}: {what}, for {lasts}", named(who))
         }
-        Fault::Freeze { who, .. } => format!("{}: stand still for {lasts}", named(who)),
+        Fault::Freeze { who, .. } => format!("{}: frozen for {lasts}", named(who)),
         Fault::Wipe { who, .. } => format!("{}: lose power and disk, back in {lasts}", named(who)),
         Fault::Churn { who, every, .. } => {
-            format!("{}: every {} one goes and comes back, for {lasts}", named(who), time(*every))
+            format!("{}: every {} one crashes and reboots, for {lasts}", named(who), time(*every))
         }
         Fault::Attrition { who, every, .. } => {
-            format!("{}: every {} one goes for good, for {lasts}", named(who), time(*every))
+            format!("{}: every {} one fails permanently, for {lasts}", named(who), time(*every))
         }
         Fault::CrashPoint { who, point, nth, .. } => {
             let point = match point {
-                CrashPoint::BeforePersist => "before they ask the disk",
+                CrashPoint::BeforePersist => "before a write",
                 CrashPoint::InCommit => "in a commit",
                 CrashPoint::AfterCommit => "right after a commit",
                 CrashPoint::BeforeSwitch => "before they switch",
@@ -105,18 +103,18 @@ pub(super) fn begins(fault: &Fault, who: &[u32]) -> String {
     }
 }
 
-/// The line for its end, unless nothing ends that could be seen.
+/// `None` if the fault's end has no visible effect.
 pub(super) fn ends(fault: &Fault) -> Option<String> {
     Some(match fault {
         Fault::Cut { from, .. } => format!("the cut around {from} ends"),
-        Fault::Clog { who, .. } => format!("the clog around {who} ends: what waited arrives"),
+        Fault::Clog { who, .. } => format!("the clog around {who} ends: delayed frames arrive"),
         Fault::Weather { who, .. } => format!("the weather around {who} clears up"),
-        Fault::BadDisk { who, .. } => format!("the disks are well again ({who})"),
-        Fault::BadClock { who, .. } => format!("the clocks go right again ({who})"),
-        Fault::Freeze { who, .. } => format!("they go on ({who})"),
-        Fault::Churn { who, .. } => format!("no more coming and going ({who})"),
-        Fault::Attrition { who, .. } => format!("nobody else goes for good ({who})"),
-        Fault::OtherVersion { who, .. } => format!("{who}: the version of all others again"),
+        Fault::BadDisk { who, .. } => format!("the disks are healthy again ({who})"),
+        Fault::BadClock { who, .. } => format!("the clocks are correct again ({who})"),
+        Fault::Freeze { who, .. } => format!("no longer frozen ({who})"),
+        Fault::Churn { who, .. } => format!("churn ends ({who})"),
+        Fault::Attrition { who, .. } => format!("attrition ends ({who})"),
+        Fault::OtherVersion { who, .. } => format!("{who}: back on the fleet's frame version"),
         Fault::Eclipse { who, .. } => format!("{who}: no longer surrounded"),
         Fault::Wipe { .. } | Fault::CrashPoint { .. } => return None,
     })

@@ -1,13 +1,13 @@
-//! Bytes of releases over whole runs: who sends how many, and what a cut or a crash costs.
+//! Transfer volumes over complete runs, and the cost of cuts and crashes.
 
 use crate::report::Outcome;
 use crate::scenario::file;
 use crate::world::World;
 
-/// Size of the release, and of its index: no delta is offered.
+/// The release plus its index; no delta is offered.
 const BYTES: u64 = 20_000_000 + 4096 + 20_000;
 
-/// A fleet over which a release of 20 MB goes out, on lines of 1 MB a second.
+/// Rolls out a 20 MB release over links of 1 MB/s.
 fn run(nodes: u32, words: &str) -> Outcome {
     let text = format!(
         "name = \"bulk\"\nabout = \"test\"\nnodes = {nodes}\nlimit = \"2h\"\ngoal = {{ completes = \"2\" }}\n\
@@ -58,7 +58,7 @@ fn a_cut_costs_time_and_no_bytes_and_a_crash_what_was_no_whole_part() {
     let cut = "[[step]]\nat = \"12s\"\ncut = { from = 3, lasts = \"20s\" }\n\
                [[step]]\nat = \"40s\"\nclog = { who = \"everybody\", lasts = \"5s\" }";
     let outcome = run(5, cut);
-    // Of a byte that is half here when the cut comes the whole is fetched again.
+    // A byte that is partly transferred at the cut is fetched again.
     let received = outcome.traffic.received[3];
     assert!((BYTES..BYTES + 64).contains(&received), "{received}");
     let crash = "[[step]]\nat = \"20s\"\ncrash = { who = 3, back-after = \"5s\" }";
@@ -72,6 +72,6 @@ fn a_class_has_lines_and_reach_of_its_own() {
                    [[class]]\nname = \"edge\"\nup = \"10KB\"\nreach = \"nobody\"";
     let outcome = run(8, classes);
     let edge: u64 = outcome.traffic.sent[4..].iter().sum();
-    assert!(edge * 10 < outcome.counters.payload_bytes, "a thin line sends little: {edge}");
+    assert!(edge * 10 < outcome.counters.payload_bytes, "a slow uplink sends little: {edge}");
     assert_eq!(outcome.exposed, 8);
 }

@@ -1,4 +1,4 @@
-//! What liars hold back of what their own core says, and of what they should pass on.
+//! Liars that suppress frames: their own core's, or those they should relay.
 
 use groundswell_protocol::facts::{Fact, Say, SignedFact, Statement, VoteState};
 use groundswell_protocol::trust::command::Instruction;
@@ -8,7 +8,6 @@ use super::super::World;
 use crate::machine::message::Payload;
 use crate::scenario::Lie;
 
-/// The facts in a frame.
 fn facts(frame: &Payload) -> Vec<SignedFact> {
     match Frame::decode(frame.bytes()) {
         Ok(Frame::Gossip(fact)) => vec![fact],
@@ -22,12 +21,12 @@ impl World {
         self.liars.contains(&(node, lie))
     }
 
-    /// Whether a machine keeps to itself what others need.
+    /// Whether a machine refuses to relay frames and serve data.
     pub(in crate::world) fn withholds(&self, node: u32) -> bool {
         !self.lying.quiet.is_empty() && self.lies_so(node, Lie::Withholds)
     }
 
-    /// Whether a machine holds back a frame of its own core. `to`: whom it is for; gossip is for all.
+    /// Whether a machine suppresses a frame from its own core. `to` is `None` for gossip.
     pub(in crate::world) fn hushes(&self, node: u32, to: Option<u32>, frame: &Payload) -> bool {
         if !self.lying.quiet.contains(&node) {
             return false;
@@ -36,7 +35,6 @@ impl World {
             || facts(frame).iter().any(|fact| self.is_unwelcome(node, fact))
     }
 
-    /// Whether a fact says what a liar does not want to be known.
     fn is_unwelcome(&self, node: u32, fact: &SignedFact) -> bool {
         let Ok((_, statement)) = Fact::read_body(&fact.body, Some(self.fleet.id)) else { return false };
         let me = self.fleet.nodes[node as usize];
@@ -54,7 +52,7 @@ impl World {
         }
     }
 
-    /// Whether somebody who surrounds a machine lets a frame through to it: nothing that tells of a stop.
+    /// False if an eclipsing liar drops this frame to hide a stop from its victim.
     pub(in crate::world) fn lets_through(&self, from: u32, to: u32, frame: &Payload) -> bool {
         if !self.lying.quiet.contains(&from) || !self.lies_so(from, Lie::Eclipses) || !self.is_eclipsed(to) {
             return true;

@@ -1,8 +1,8 @@
-//! Speaks for liars: signs with a member's own key what its core never would.
+//! Byzantine members ("liars").
 //!
-//! A liar runs an honest core beside. What it says more is made here from the protocol's own types
-//! (`words`, `noise`); what it keeps to itself is held back where frames leave it (`hush`). After a minute
-//! of lies about a release it falls silent; who holds back goes on with that.
+//! A liar runs an honest core. On top of that it signs false statements with its own key (`statements`), replays and
+//! spams (`noise`), or drops outgoing frames (`suppress`). Active lying ends a minute after the first release is
+//! published; suppression continues.
 
 mod hush;
 mod noise;
@@ -22,24 +22,23 @@ use crate::generator::Generator;
 use crate::machine::message::{Message, Payload};
 use crate::scenario::Lie;
 
-/// A liar speaks this often.
+/// Interval between a liar's rounds.
 const LIE_MILLISECONDS: u64 = 100;
-/// And so many times: what a minute of it does not break, an hour will not.
+/// Rounds per liar. More than a minute's worth finds nothing new.
 const LIES_MAX: u32 = 600;
-/// Signed lies that are remembered, of all liars together.
+/// Cached signatures, across all liars.
 const SIGNED_MAX: usize = 4_096;
-/// Frames that a liar remembers, to say them again.
+/// Frames that each liar keeps for replay.
 const REMEMBERED_MAX: usize = 64;
 
-/// What liars need for their trade.
 pub(super) struct Lying {
     luck: Generator,
     told: BTreeMap<u32, u32>,
-    /// Frames that came to liars who say them again later, with whether they were gossip.
+    /// Frames kept for replay, each with whether it was gossip.
     heard: BTreeMap<u32, VecDeque<(bool, Payload)>>,
-    /// Liars who hold something back.
+    /// Liars that suppress frames.
     quiet: BTreeSet<u32>,
-    /// What they signed lately: most of it they sign again and again.
+    /// A cache, since liars mostly repeat the same statements.
     signed: BTreeMap<(u32, Body), SignedFact>,
 }
 
@@ -60,7 +59,7 @@ impl Lying {
         }
     }
 
-    /// A frame came to a machine.
+    /// Keeps a received frame if the machine is a replaying liar.
     pub(super) fn heard(&mut self, node: u32, gossip: bool, frame: &Payload) {
         if let Some(heard) = self.heard.get_mut(&node) {
             if heard.len() >= REMEMBERED_MAX {
@@ -72,7 +71,7 @@ impl Lying {
 }
 
 impl World {
-    /// Lets the liars begin, and the story say who they are.
+    /// Logs the liars and schedules their first round.
     pub(super) fn begin_lies(&mut self) {
         let mut by_lie: BTreeMap<String, Vec<u32>> = BTreeMap::new();
         for (node, lie) in &self.liars {
@@ -112,7 +111,7 @@ impl World {
         }
     }
 
-    /// Which of the times that it speaks this is, for numbers that rise.
+    /// The current round number, used for increasing counters.
     fn beat(&self) -> u32 {
         u32::try_from(self.now.as_milliseconds() / LIE_MILLISECONDS).unwrap_or(u32::MAX)
     }
@@ -127,14 +126,13 @@ impl World {
             let fact = Arc::new(Fact::sign_as(fleet, statement, key.public(), |message| {
                 self.reader.sign(key, message)
             }));
-            // A liar's key signs as any other does: what is spoiled afterwards has other bytes, and is verified.
+            // The signature is valid. A copy corrupted later has different bytes and misses the cache.
             self.reader.made(&fact);
             fact.signed.clone()
         };
         signed.or_insert_with(sign).clone()
     }
 
-    /// Gossips a fact.
     fn spread(&mut self, node: u32, fact: SignedFact) {
         self.referees.lied(self.now, node, &fact);
         let frame = Message::new(Frame::Gossip(fact).encode());
@@ -143,14 +141,14 @@ impl World {
         }
     }
 
-    /// Hands facts to machines, unasked.
+    /// Sends unsolicited facts directly.
     fn hand(&mut self, node: u32, to: impl Iterator<Item = u32>, facts: Vec<SignedFact>) {
         facts.iter().for_each(|fact| self.referees.lied(self.now, node, fact));
         let frame = Message::new(Frame::Facts { facts, confirm: false, last: true }.encode());
         to.for_each(|to| self.slip(node, to, &frame));
     }
 
-    /// Sends a frame that no core has made.
+    /// Sends a frame that did not come from a core.
     fn slip(&mut self, node: u32, to: u32, frame: &Payload) {
         if node != to && self.machines[node as usize].is_on() {
             self.carry(node, to, frame, None, 0);

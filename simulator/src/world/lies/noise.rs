@@ -1,4 +1,4 @@
-//! Liars who say again what was said, and who send what nobody can use.
+//! Liars that replay old frames or send spam.
 
 use groundswell_protocol::bounds::{FRAME_MAX, SUMMARY_ENTRIES_MAX};
 use groundswell_protocol::digest::Digest;
@@ -8,7 +8,6 @@ use groundswell_protocol::wire::frame::Frame;
 use super::super::World;
 use crate::machine::message::Message;
 
-/// Frames that a liar says again each time.
 const AGAIN: usize = 4;
 
 impl World {
@@ -16,7 +15,7 @@ impl World {
         u32::try_from(self.lying.luck.below(u64::from(self.scenario.nodes))).unwrap_or(0)
     }
 
-    /// Says some of what it heard again: as it came, and to machines that it was not meant for.
+    /// Replays captured frames, including to machines they were not meant for.
     pub(super) fn say_again(&mut self, node: u32) {
         for _ in 0..AGAIN {
             let to = self.some_machine();
@@ -38,15 +37,14 @@ impl World {
         }
     }
 
-    /// Sends rubbish: bytes that are no frame, questions for everything, ballots of no rollout, frames that
-    /// are too large.
+    /// Sends random bytes, requests for everything, ballots for unknown rollouts and oversized frames.
     pub(super) fn spam(&mut self, node: u32) {
         let to = self.some_machine();
         let luck = &mut self.lying.luck;
         let length = luck.place(2_000);
         let mut rubbish: Vec<u8> = (0..length).map(|_| luck.draw().to_le_bytes()[0]).collect();
         if luck.chance(500) && !rubbish.is_empty() {
-            // So that it passes for a frame at first sight.
+            // Get past the version check.
             rubbish[0] = 1;
         }
         let mut keys: Vec<u64> = (0..SUMMARY_ENTRIES_MAX).map(|_| luck.draw()).collect();

@@ -1,4 +1,4 @@
-//! Liars below a third cost time, and nothing else; what each of them does is really done.
+//! Fewer than a third of liars can only delay a rollout.
 
 use crate::report::Outcome;
 use crate::scenario::file;
@@ -57,7 +57,7 @@ fn who_votes_together_below_a_third_neither_saves_a_bad_release_nor_spreads_it()
 
 #[test]
 fn who_is_surrounded_activates_nothing_that_is_stopped() {
-    // Whatever the surrounded machine runs it ran before the others stopped it, or not at all: S5 looks.
+    // The S5 check catches any activation by an eclipsed machine after the stop.
     let words = "[[step]]\nat = \"9s\"\neclipse = { who = [3, 4], lasts = \"60s\" }";
     run("eclipses", "health = { fails-after = \"3s\" }", "stops", words);
     let abort = "[[step]]\nat = \"6s\"\neclipse = { who = 3, lasts = \"60s\" }\n\

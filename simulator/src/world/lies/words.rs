@@ -1,4 +1,4 @@
-//! What liars sign: votes, ballots and proposals that nothing has given them the right to.
+//! The false votes, ballots, proposals and commands that liars sign.
 
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{
@@ -11,26 +11,25 @@ use groundswell_protocol::trust::command::{Command, Instruction};
 use super::super::World;
 use crate::scenario::Lie;
 
-/// What a lie is, for the story.
+/// Describes a lie for the log.
 pub(super) fn of(lie: Lie) -> &'static str {
     match lie {
         Lie::CriesStop => "sign a stop of every release",
         Lie::Floods => "raise their registers ten times a second",
-        Lie::Withholds => "take in everything and pass nothing on",
+        Lie::Withholds => "receive everything and relay nothing",
         Lie::Forges => "sign in others' names",
-        Lie::Equivocates => "say one thing to some and another to others",
-        Lie::Replays => "say again what was said long ago",
+        Lie::Equivocates => "send conflicting votes to different peers",
+        Lie::Replays => "replay old frames",
         Lie::DoubleVotes => "sign open and stop, healthy and failed, for every release",
         Lie::Spams => "send rubbish",
-        Lie::Eclipses => "let no stop through to whom they surround",
-        Lie::Colludes => "find every release healthy and open all of it, together",
+        Lie::Eclipses => "hide stops from the machines they surround",
+        Lie::Colludes => "collude to vote every release healthy and open all ranks",
         Lie::LeadsEarly => "propose the next wave at once when they lead",
         Lie::LeadsTooFar => "propose everything at once, also when they do not lead",
         Lie::LeadsNowhere => "propose nothing when they lead",
     }
 }
 
-/// A vote of a machine.
 fn vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &str) -> Statement {
     let numbers = HealthNumbers { passed: 1_000, ..HealthNumbers::default() };
     Statement::Vote(Vote { rollout, node, state, attempt: 1, beat, numbers, note: note.to_owned() })
@@ -70,7 +69,7 @@ impl World {
         }
     }
 
-    /// One vote for those at even places, another of the very same rank for the others.
+    /// Sends conflicting votes of equal rank to even and odd machines.
     fn equivocate(&mut self, node: u32, rollout: RolloutId) {
         let (me, beat) = (self.fleet.nodes[node as usize], self.beat() / 10);
         let failed = VoteState::Failed(Failure::Unknown);
@@ -84,7 +83,7 @@ impl World {
         }
     }
 
-    /// Signs with its own key what others would have to sign: all jurors' ballots, an operator's order.
+    /// Forges the other jurors' ballots and operator commands with the liar's own key.
     fn forge(&mut self, node: u32, rollout: RolloutId) {
         let Some(release) = self.releases.iter().find(|release| release.rollout == rollout) else { return };
         let (open, jury) = (release.roster.done(), release.roster.jury.clone());
@@ -103,18 +102,18 @@ impl World {
             let fact = self.signed_by(node, order(instruction));
             self.spread(node, fact);
         }
-        // In its own name, it proposes in a term that another leads.
+        // A correctly signed proposal for a term that it does not lead.
         let proposal = Propose { rollout, term, leader: me, open };
         let fact = self.signed_by(node, Statement::Propose(proposal));
         self.spread(node, fact);
-        // Its own word, with a signature in which one bit is wrong.
+        // Its own ballot, with one bit of the signature flipped.
         let own = Ballot { rollout, juror: me, say: Say::Stop(StopReason::Evidence) };
         let mut fact = self.signed_by(node, Statement::Ballot(own));
         fact.signatures[0].signature.0[7] ^= 1;
         self.spread(node, fact);
     }
 
-    /// Proposes more than the gate would let it.
+    /// Proposes more ranks than the gate allows.
     fn lead(&mut self, node: u32, lie: Lie, rollout: RolloutId) {
         let me = self.fleet.nodes[node as usize];
         let Some(release) = self.releases.iter().find(|release| release.rollout == rollout) else { return };
@@ -129,7 +128,7 @@ impl World {
             Lie::LeadsEarly if leads => vec![(term, early)],
             Lie::LeadsTooFar => {
                 let all = members + 1;
-                // Its own term, the present one, and some term to come.
+                // The current term, the next one and the last possible one.
                 vec![(term, all), (term + 1, all), (u32::MAX, all)]
             }
             _ => Vec::new(),

@@ -1,13 +1,13 @@
-//! Islands: machines that news can pass between, if need be over others.
+//! Computes islands: the connected components of the network.
 //!
-//! Machines that every cut and router treats alike are looked at together, so that a fleet of 100,000
-//! costs hardly more than one of ten.
+//! Machines that every cut and router treats alike form one group, so a fleet of 100,000 needs hardly more link checks
+//! than one of ten.
 
 use std::collections::BTreeMap;
 
 use super::{Links, Reach};
 
-/// What decides whom a machine can have a link with.
+/// Everything that determines a machine's connectivity: side, reach, zone and membership of each cut.
 type Kind = (u8, Reach, u16, Vec<(bool, bool)>);
 
 struct Group {
@@ -17,7 +17,7 @@ struct Group {
 }
 
 impl Links {
-    /// The number of each machine's island; machines that are off are on islands that nobody else is on.
+    /// Each machine's island number. A machine that is off is its own island.
     pub fn islands(&self, on: &[bool]) -> Vec<u32> {
         let mut kinds: BTreeMap<Kind, usize> = BTreeMap::new();
         let mut groups: Vec<Group> = Vec::new();
@@ -56,7 +56,7 @@ impl Links {
             .collect()
     }
 
-    /// Whether frames pass between two machines at least one way: who hears news knows it.
+    /// One direction is enough for facts to spread.
     fn passes_somehow(&self, one: u32, other: u32) -> bool {
         self.passes(one, other) || self.passes(other, one)
     }
@@ -75,7 +75,6 @@ mod tests {
     use super::*;
     use crate::generator::Generator;
 
-    /// Islands, found the long way.
     fn plainly(links: &Links, on: &[bool]) -> Vec<u32> {
         let count = u32::try_from(on.len()).expect("small");
         let mut island: Vec<u32> = (0..count).collect();

@@ -1,56 +1,52 @@
-//! How links behave, as scenarios say it.
+//! Link settings and machine classes, as written in scenario files.
 
 use serde::{Deserialize, Serialize};
 
 use crate::scenario::words::{Bytes, Maybe, Micros, Permille, Written};
 
-/// How links behave.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct LinkLaw {
-    /// Shortest one-way latency of a pair, in microseconds.
+    /// Minimum fixed one-way latency of a pair of machines.
     #[serde(rename = "latency-min", with = "Written::<Micros>")]
     pub latency_min_micros: u64,
-    /// Longest fixed one-way latency of a pair, in microseconds.
+    /// Maximum fixed one-way latency of a pair of machines.
     #[serde(rename = "latency-max", with = "Written::<Micros>")]
     pub latency_max_micros: u64,
-    /// What the way from one zone (row) to another (column) adds to this; none: all zones are one place.
+    /// Extra latency from one zone (row) to another (column). Empty means none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub distances: Vec<Vec<Distance>>,
-    /// The varying part goes up to this, in microseconds.
+    /// Maximum random latency added per frame.
     #[serde(rename = "jitter", with = "Written::<Micros>")]
     pub jitter_micros: u64,
-    /// What a gossiped frame waits at a machine before it is passed on: until the agent comes to it and the core has
-    /// judged it. Whoever sends the machine a copy meanwhile is sent none. On average, in microseconds.
+    /// Mean time to validate a gossip frame before relaying it. Peers whose copy arrives meanwhile are skipped.
     #[serde(rename = "judging", with = "Written::<Micros>", skip_serializing_if = "is_zero")]
     pub judging_micros: u64,
-    /// Frames lost, of 1,000, each by itself.
+    /// Independent loss per frame.
     #[serde(rename = "loss", with = "Written::<Permille>")]
     pub loss_permille: u32,
-    /// Losses that come in bursts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bursts: Option<Bursts>,
-    /// Frames that arrive twice, of 1,000.
     #[serde(rename = "duplicates", with = "Written::<Permille>")]
     pub duplicate_permille: u32,
-    /// Frames that are held up on the way, so that later ones overtake them, of 1,000.
+    /// Frames delayed so that later ones overtake them.
     #[serde(rename = "reordered", with = "Written::<Permille>")]
     pub late_permille: u32,
-    /// They are held up for at most this, in microseconds.
+    /// Maximum delay of a reordered frame.
     #[serde(rename = "reordered-by", with = "Written::<Micros>")]
     pub late_by_micros: u64,
-    /// Frames that arrive with a flipped bit, of 1,000.
+    /// Frames that arrive with a flipped bit.
     #[serde(rename = "damage", with = "Written::<Permille>")]
     pub damage_permille: u32,
-    /// Bytes that a machine sends each second, unless its class says otherwise.
+    /// Upload bytes per second, unless the machine's class overrides it.
     #[serde(rename = "up", with = "Written::<Bytes>")]
     pub up_bytes: u64,
-    /// Bytes that a machine takes in each second, unless its class says otherwise.
+    /// Download bytes per second, unless the machine's class overrides it.
     #[serde(rename = "down", with = "Written::<Bytes>")]
     pub down_bytes: u64,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands references")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(micros: &u64) -> bool {
     *micros == 0
 }
@@ -60,18 +56,18 @@ fn is_zero(micros: &u64) -> bool {
 #[serde(transparent)]
 pub struct Distance(#[serde(with = "Written::<Micros>")] pub u64);
 
-/// Bursts of loss, after Gilbert (1960) and Elliott (1963): a machine's line is well or ill, and may change
-/// with every frame that it sends.
+/// Burst loss after Gilbert (1960) and Elliott (1963): an uplink is in a good or bad state, and may change with each
+/// frame. All values are permille per frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Bursts {
-    /// How often a well line falls ill, of 1,000 frames.
+    /// Chance of entering the bad state.
     #[serde(with = "Written::<Permille>")]
     pub begin: u32,
-    /// How often an ill line gets well, of 1,000 frames.
+    /// Chance of leaving the bad state.
     #[serde(with = "Written::<Permille>")]
     pub end: u32,
-    /// What an ill line loses, of 1,000 frames.
+    /// Loss in the bad state.
     #[serde(with = "Written::<Permille>")]
     pub loss: u32,
 }
@@ -97,39 +93,36 @@ impl Default for LinkLaw {
     }
 }
 
-/// A class of machines: how they are connected. The census carries its name as their label.
+/// The connectivity of a class of machines. Its name is their class label in the census.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ClassLaw {
-    /// Its name.
     pub name: ClassName,
-    /// Bytes that each sends a second; as the links say, if left out.
+    /// Upload bytes per second; defaults to the link setting.
     #[serde(rename = "up", default, with = "Maybe::<Bytes>", skip_serializing_if = "Option::is_none")]
     pub up_bytes: Option<u64>,
-    /// Bytes that each takes in a second; as the links say, if left out.
+    /// Download bytes per second; defaults to the link setting.
     #[serde(rename = "down", default, with = "Maybe::<Bytes>", skip_serializing_if = "Option::is_none")]
     pub down_bytes: Option<u64>,
-    /// Who can reach them.
     #[serde(default)]
     pub reach: Reach,
 }
 
-/// Who can be reached by whom. A link carries both ways, so two machines have one if either can dial the
-/// other. There is no hole punching and no relay, as in the agent.
+/// Which peers can dial a machine. Two machines have a link if either can dial the other. As in the agent, there is no
+/// hole punching or relay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reach {
-    /// Anybody can dial it.
+    /// Any peer.
     #[default]
     Open,
-    /// Machines of its own zone can dial it: behind one router with them.
+    /// Only peers in its zone, which share its router.
     Zone,
-    /// Nobody can dial it: behind a router of its own.
+    /// No peer: it is behind its own router.
     Nobody,
 }
 
 impl Reach {
-    /// Whether two machines can have a link.
     pub fn meets(self, other: Self, one_zone: bool) -> bool {
         let dialled = |reach| reach == Self::Open || (reach == Self::Zone && one_zone);
         dialled(self) || dialled(other)
@@ -139,7 +132,7 @@ impl Reach {
 /// Longest name of a class, in bytes.
 const CLASS_NAME_MAX: usize = 31;
 
-/// The name of a class: 1 to 31 letters, digits and other signs, without spaces.
+/// A class name: 1 to 31 printable ASCII characters, without spaces.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClassName {
     bytes: [u8; CLASS_NAME_MAX],
@@ -147,7 +140,7 @@ pub struct ClassName {
 }
 
 impl ClassName {
-    /// The name, if it is one.
+    /// `None` if the name is invalid.
     pub fn new(name: &str) -> Option<Self> {
         let good = |b: u8| b.is_ascii_graphic();
         if name.is_empty() || name.len() > CLASS_NAME_MAX || !name.bytes().all(good) {
@@ -158,7 +151,6 @@ impl ClassName {
         Some(Self { bytes, length: u8::try_from(name.len()).ok()? })
     }
 
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.bytes[..usize::from(self.length)]).unwrap_or("")
     }
@@ -179,7 +171,7 @@ impl Serialize for ClassName {
 impl<'de> Deserialize<'de> for ClassName {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
-        let wrong = || serde::de::Error::custom("a class is named by 1 to 31 letters, digits or signs");
+        let wrong = || serde::de::Error::custom("a class name must be 1 to 31 letters, digits or symbols");
         Self::new(&name).ok_or_else(wrong)
     }
 }

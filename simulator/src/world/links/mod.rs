@@ -1,10 +1,10 @@
 //! Links between machines: distance, jitter, bandwidth, loss, duplicates, damage, cuts and clogs.
 //!
-//! Latency has a part for the zones, a fixed part for each pair and a varying part for each frame, so
-//! frames overtake each other. A frame leaves when the sender's line is free; bytes of releases share the
-//! lines beside ([`super::flows`]). Who can have a link at all is [`Links::connected`]; what becomes of one
-//! frame is [`Links::carry`]. Every machine has its own stream of luck and every frame takes the same number
-//! of draws from it, whatever is wrong with the links: a fault that is left out moves no draw.
+//! Latency is the sum of a zone distance, a fixed value per pair and jitter per frame, so frames can be reordered.
+//! Frames queue on the sender's uplink; release data is modelled separately in [`super::flows`].
+//!
+//! Each machine has its own random stream, and every frame consumes the same number of draws. Removing a fault
+//! therefore does not shift the draws of other frames.
 
 mod islands;
 mod law;
@@ -18,45 +18,37 @@ use crate::generator::{Dice, Generator, mix};
 pub use law::{Bursts, ClassLaw, ClassName, Distance, LinkLaw, Reach};
 pub use places::Places;
 
-/// A line that is busy for longer than this takes no more: the rest is lost.
+/// An uplink with a longer backlog drops new frames.
 const LINE_QUEUE_MICROS: u64 = 5_000_000;
-/// What a clog held arrives within so many microseconds of its end.
+/// Frames held by a clog arrive within this time of its end.
 const CLOG_SPREAD_MICROS: u64 = 20_000;
 
-/// Names a fault of the links that lasts.
 pub type FaultId = u64;
 
-/// A machine's own line.
+/// A machine's network interface.
 struct Line {
     luck: Generator,
     zone: u16,
-    /// Whether it is in a burst of losses.
     ill: bool,
-    /// When it has sent all that waits.
+    /// When the send queue will be empty.
     free: Moment,
     up_bytes: u64,
     down_bytes: u64,
     reach: Reach,
 }
 
-/// What else befalls frames of some machines for a time.
+/// Temporary impairments added to the link settings. Rates are in permille of frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Weather {
-    /// More frames lost, of 1,000.
     pub loss: u32,
-    /// Bursts of loss.
     pub bursts: Option<Bursts>,
-    /// More frames twice, of 1,000.
     pub duplicates: u32,
-    /// More frames late, of 1,000.
     pub late: u32,
-    /// More frames damaged, of 1,000.
     pub damage: u32,
-    /// Every frame takes so many microseconds more.
     pub delay_micros: u64,
 }
 
-/// Frames that go from one set of machines to another.
+/// One direction of traffic between two sets of machines.
 #[derive(Clone, Debug)]
 struct Way {
     from: Places,
@@ -72,40 +64,37 @@ impl Way {
 /// A frame that will arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// When.
     pub at: Moment,
-    /// Which byte is flipped, and by what; `None`: it arrives as it was sent.
+    /// The index and XOR mask of a corrupted byte; `None` if the frame is intact.
     pub damage: Option<(usize, u8)>,
 }
 
-/// What becomes of a frame: its arrivals, none to two.
+/// A frame arrives zero, one or two times.
 pub type Arrivals = [Option<Arrival>; 2];
 
-/// Frames by what became of them.
+/// Frame counts by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Tally {
     /// Cut off, or out of reach.
     pub cut: u64,
-    /// Lost by chance, or in a line that was full.
+    /// Lost at random or dropped by a full uplink.
     pub lost: u64,
     /// Arrived twice.
     pub doubled: u64,
-    /// Held up, so that others overtook them.
+    /// Delayed for reordering.
     pub late: u64,
     /// Held by a clog.
     pub clogged: u64,
-    /// Damaged.
     pub damaged: u64,
 }
 
-/// The links of a run.
 pub struct Links {
     law: LinkLaw,
     pairs: u64,
     lines: Vec<Line>,
     /// Each machine's side; machines of different sides cannot reach each other.
     sides: Vec<u8>,
-    /// Whether every machine can be dialled: the usual case, in which nothing is looked up.
+    /// Fast path: every machine can be dialled.
     all_open: bool,
     cuts: Vec<(FaultId, Way)>,
     clogs: Vec<(FaultId, Way, Moment)>,
@@ -113,7 +102,7 @@ pub struct Links {
     tally: Tally,
 }
 
-/// What each of a frame's dice decides.
+/// The purpose of each random draw reserved for a frame.
 #[derive(Clone, Copy)]
 enum Die {
     Turn,
@@ -126,34 +115,30 @@ enum Die {
     Again,
 }
 
-/// Dice of one frame.
 const DICE: u64 = 8;
 
 impl Die {
-    /// What this one shows.
     fn shows(self, dice: Dice) -> u64 {
         dice.die(self as u64)
     }
 
-    /// Whether it falls into `permille` of 1,000.
+    /// True with a probability of `permille` in 1,000.
     fn falls(self, dice: Dice, permille: u32) -> bool {
         permille > 0 && share(self.shows(dice), 1000) < u64::from(permille)
     }
 }
 
-/// A die's share of `bound`: below it, or 0.
+/// Scales a random number to below `bound`; 0 if `bound` is 0.
 fn share(die: u64, bound: u64) -> u64 {
     u64::try_from((u128::from(die) * u128::from(bound)) >> 64).unwrap_or(0)
 }
 
-/// How long so many bytes take on a line.
 fn micros_of(bytes: u64, per_second: u64) -> u64 {
     bytes.saturating_mul(1_000_000) / per_second.max(1)
 }
 
 impl Links {
-    /// Links between machines in these zones, all on one side. Zones are counted in the order of the law's
-    /// table of distances.
+    /// Creates an unpartitioned network. `zones` holds each machine's index into the table of distances.
     pub fn new(law: LinkLaw, zones: &[u16], root: &Generator) -> Self {
         let line = |(place, zone): (u64, &u16)| Line {
             luck: root.split("weather", place),
@@ -178,17 +163,11 @@ impl Links {
         }
     }
 
-    /// How they behave.
-    pub fn law(&self) -> &LinkLaw {
-        &self.law
-    }
-
-    /// What became of frames so far.
     pub fn tally(&self) -> Tally {
         self.tally
     }
 
-    /// Gives a machine the lines and the reach of its class.
+    /// Applies a class's bandwidth and reach to a machine.
     pub fn set_class(&mut self, node: u32, class: &ClassLaw) {
         let line = &mut self.lines[node as usize];
         line.up_bytes = class.up_bytes.unwrap_or(self.law.up_bytes);
@@ -197,7 +176,7 @@ impl Links {
         self.all_open &= class.reach == Reach::Open;
     }
 
-    /// Bytes that a machine sends, and takes in, each second.
+    /// A machine's (upload, download) bytes per second.
     pub fn rates(&self, node: u32) -> (u64, u64) {
         let line = &self.lines[node as usize];
         (line.up_bytes, line.down_bytes)
@@ -215,7 +194,6 @@ impl Links {
             && !self.cuts.iter().any(|(_, way)| way.takes(from, to))
     }
 
-    /// The number of a machine's zone.
     pub fn zone(&self, node: u32) -> u16 {
         self.lines[node as usize].zone
     }
@@ -225,37 +203,36 @@ impl Links {
         a.meets(b, self.zone(one) == self.zone(other))
     }
 
-    /// Whether bytes of releases flow from one machine to another.
+    /// Whether release data can flow from one machine to another.
     pub fn flows(&self, from: u32, to: u32) -> bool {
         self.connected(from, to) && self.clogged_until(from, to).is_none()
     }
 
-    /// Which side a machine is on.
+    /// The machine's side of a partition.
     pub fn side(&self, node: u32) -> u8 {
         self.sides[node as usize]
     }
 
-    /// Puts a machine on a side.
     pub fn set_side(&mut self, node: u32, side: u8) {
         self.sides[node as usize] = side;
     }
 
-    /// Puts everybody on one side again. Cuts and clogs have ends of their own.
+    /// Ends the partition. Cuts and clogs are unaffected.
     pub fn heal(&mut self) {
         self.sides.fill(0);
     }
 
-    /// Drops what goes from one set of machines to another, until [`Links::end`].
+    /// Drops frames from one set of machines to another, until [`Links::end`].
     pub fn cut(&mut self, fault: FaultId, from: Places, to: Places) {
         self.cuts.push((fault, Way { from, to }));
     }
 
-    /// Holds what goes from one set of machines to another until a moment.
+    /// Delays frames from one set of machines to another until the given time.
     pub fn clog(&mut self, fault: FaultId, from: Places, to: Places, until: Moment) {
         self.clogs.push((fault, Way { from, to }, until));
     }
 
-    /// Lets frames from and to some machines suffer, until [`Links::end`].
+    /// Impairs frames from and to these machines, until [`Links::end`].
     pub fn darken(&mut self, fault: FaultId, who: Places, weather: Weather) {
         self.weathers.push((fault, who, weather));
     }
@@ -267,7 +244,7 @@ impl Links {
         self.weathers.retain(|(id, ..)| *id != fault);
     }
 
-    /// One-way latency between two machines without the varying part, in microseconds.
+    /// One-way latency without jitter.
     pub fn fixed_latency_micros(&self, from: u32, to: u32) -> u64 {
         let (low, high) = (from.min(to), from.max(to));
         let die = mix(self.pairs ^ mix(u64::from(low) << 32 | u64::from(high)));
@@ -277,12 +254,12 @@ impl Links {
         far + least + share(die, most.saturating_sub(least) + 1)
     }
 
-    /// One-way latency of something that is no frame, in microseconds.
+    /// Mean one-way latency, for traffic that is not modelled as frames.
     pub fn latency_micros(&self, from: u32, to: u32) -> u64 {
         self.fixed_latency_micros(from, to) + self.law.jitter_micros / 2
     }
 
-    /// Takes a frame of so many bytes, and says what becomes of it.
+    /// Sends a frame of `bytes` bytes and returns its arrivals.
     pub fn carry(&mut self, now: Moment, from: u32, to: u32, bytes: u64) -> Arrivals {
         let line = &mut self.lines[from as usize];
         let dice = line.luck.dice(DICE);
@@ -324,7 +301,7 @@ impl Links {
         self.tally.doubled += u64::from(doubled);
         let second = || at.after_micros(share(Die::Again.shows(dice), law.jitter_micros + 1));
         let first = Arrival { at, damage: damaged };
-        // The second copy is whole: what is damaged once need not be twice.
+        // The duplicate is always intact.
         [Some(first), doubled.then(|| Arrival { at: second(), damage: None })]
     }
 
@@ -332,7 +309,7 @@ impl Links {
         self.clogs.iter().filter(|(_, way, _)| way.takes(from, to)).map(|(.., until)| *until).max()
     }
 
-    /// The law and all weathers together, for one pair.
+    /// The link settings plus all active impairments for one pair.
     fn weather(&self, from: u32, to: u32) -> Weather {
         let law = &self.law;
         let mut sum = Weather {

@@ -1,13 +1,12 @@
-//! A set of machines, by place: one bit each.
+//! A bit set of machine indices.
 
-/// A set of machines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Places {
     words: Vec<u64>,
 }
 
 impl Places {
-    /// The set of these, among `nodes` machines; others are left out.
+    /// Creates a set sized for `nodes` machines. Indices beyond its capacity are ignored.
     pub fn of(nodes: usize, places: impl IntoIterator<Item = u32>) -> Self {
         let mut set = Self { words: vec![0; nodes.div_ceil(64)] };
         for place in places {
@@ -18,12 +17,10 @@ impl Places {
         set
     }
 
-    /// The set of all others.
     pub fn others(&self) -> Self {
         Self { words: self.words.iter().map(|word| !word).collect() }
     }
 
-    /// Whether a machine is in it.
     pub fn contains(&self, place: u32) -> bool {
         self.words.get(place as usize / 64).is_some_and(|word| word >> (place % 64) & 1 == 1)
     }

@@ -1,3 +1,5 @@
+//! Tests of the link model: latency, queueing, loss, cuts and reach.
+
 use super::*;
 
 const NODES: usize = 8;
@@ -11,7 +13,7 @@ fn some(places: &[u32]) -> Places {
     Places::of(NODES, places.iter().copied())
 }
 
-/// How many of 1,000 frames of 100 bytes arrive, one a second, from a second on.
+/// Sends 1,000 frames of 100 bytes, one per second from `second` on, and counts the arrivals.
 fn arrive_from(links: &mut Links, from: u32, to: u32, second: u64) -> usize {
     let frames = (second..second + 1000).map(|n| links.carry(Moment::seconds(n), from, to, 100));
     frames.map(|arrivals| arrivals.iter().flatten().count()).sum()
@@ -98,7 +100,7 @@ fn bursts_lose_frames_in_a_row() {
         (0..10_000).map(|n| links.carry(Moment::seconds(n), 0, 1, 100)[0].is_none()).collect();
     let all = lost.iter().filter(|l| **l).count();
     let runs = lost.windows(2).filter(|pair| !pair[0] && pair[1]).count();
-    assert!((600..1_300).contains(&all), "a tenth of a line's time is ill: {all}");
+    assert!((600..1_300).contains(&all), "about a tenth of frames fall into bursts: {all}");
     assert!(all / runs >= 7, "{all} frames in {runs} runs: ten in a row on average");
 }
 

@@ -1,4 +1,4 @@
-//! Messages under way, and who has got them: the overlay's duplicate cache, kept by message and not by machine.
+//! The overlay's duplicate cache, stored per message instead of per machine.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,11 +11,11 @@ use crate::world::queue::Moment;
 /// How long a message is remembered: the agent's duplicate cache time.
 const SEEN_MILLISECONDS: u64 = 60_000;
 
-/// Who has got a message.
+/// The machines that have received a message.
 struct Seen {
-    /// One bit a machine.
+    /// One bit per machine.
     bits: Vec<u64>,
-    /// When each machine got it: of a large message, or of all where they wait to be judged.
+    /// Arrival times. Kept for large messages, or for all if validation takes time.
     times: BTreeMap<u32, Moment>,
     last_new: Moment,
     count: usize,
@@ -23,14 +23,14 @@ struct Seen {
 
 struct Under {
     message: Payload,
-    /// How many machines there are.
+    /// Fleet size.
     nodes: usize,
     began: Moment,
     timed: bool,
     seen: RefCell<Seen>,
 }
 
-/// A message under way.
+/// A shared handle to a gossip message in flight.
 #[derive(Clone)]
 pub struct Flight(Rc<Under>);
 
@@ -41,17 +41,16 @@ impl std::fmt::Debug for Flight {
 }
 
 impl Flight {
-    /// The message.
     pub fn message(&self) -> &Payload {
         &self.0.message
     }
 
-    /// Whether a machine has got it.
+    /// Whether `node` has received it.
     pub fn has(&self, node: u32) -> bool {
         self.0.seen.borrow().bits[node as usize / 64] & (1 << (node % 64)) != 0
     }
 
-    /// The machines that have not got it, by rising place.
+    /// The machines that have not received it, in ascending order.
     pub(super) fn lacking(&self) -> Vec<u32> {
         let seen = self.0.seen.borrow();
         let mut lacking = Vec::new();
@@ -67,17 +66,17 @@ impl Flight {
         lacking
     }
 
-    /// Whether it is large enough for machines to say that they have got it.
+    /// Whether it is large enough to trigger IDONTWANT.
     pub fn is_large(&self) -> bool {
         self.0.message.length() >= IDONTWANT_BYTES
     }
 
-    /// Whether a machine got it so early that `after` microseconds later its word of that had come.
+    /// Whether `node` received it at least `after` microseconds before `now`.
     pub fn had(&self, node: u32, now: Moment, after: impl FnOnce() -> u64) -> bool {
         self.0.seen.borrow().times.get(&node).is_some_and(|at| at.after_micros(after()) <= now)
     }
 
-    /// A machine gets it. True: for the first time.
+    /// Returns whether the message is new to `node`.
     pub fn first_time(&self, now: Moment, node: u32) -> bool {
         let mut seen = self.0.seen.borrow_mut();
         let word = &mut seen.bits[node as usize / 64];
@@ -105,12 +104,11 @@ impl Flight {
     }
 }
 
-/// All messages that are remembered.
 pub(super) struct Flights {
     nodes: usize,
     note_times: bool,
     by_name: BTreeMap<u64, Flight>,
-    /// In the order in which they began.
+    /// Oldest first.
     order: VecDeque<Flight>,
 }
 
@@ -119,7 +117,7 @@ impl Flights {
         Self { nodes, note_times: false, by_name: BTreeMap::new(), order: VecDeque::new() }
     }
 
-    /// Whether it is noted of small messages too when each machine got them.
+    /// Sets whether arrival times are also kept for small messages.
     pub(super) fn note_times(&mut self, note: bool) {
         self.note_times = note;
     }
@@ -150,7 +148,7 @@ impl Flights {
         self.order.iter().rev().take_while(young)
     }
 
-    /// Messages that are announced now and that not all have: those that began before the last heartbeat.
+    /// Recent messages that are at least one heartbeat old and that some machine still lacks.
     pub(super) fn announced(&self, now: Moment) -> Vec<Flight> {
         let settled = |flight: &&Flight| {
             now.milliseconds_since(flight.0.began) >= HEARTBEAT_MILLISECONDS
@@ -162,7 +160,7 @@ impl Flights {
             .collect()
     }
 
-    /// How many messages are young enough to be announced.
+    /// The number of messages recent enough to be announced.
     pub(super) fn young(&self, now: Moment) -> u64 {
         self.since(now, ANNOUNCED_HEARTBEATS * HEARTBEAT_MILLISECONDS).count() as u64
     }

@@ -1,28 +1,25 @@
-//! Links and meshes: who is linked with whom, grafted and pruned as libp2p's gossipsub 0.50 does it.
+//! Maintains links and meshes, grafting and pruning like libp2p's gossipsub 0.50.
 //!
-//! A machine with too few neighbours takes each that it hears of on a new link; at heartbeats it asks as many as it
-//! lacks, lets go of what is too much, and sees to it that it has set up the link to one of them at least. Who is
-//! asked and is full refuses. What is simplified: who was let go may be asked again at the next heartbeat.
+//! A machine with too few neighbours grafts peers as they connect. At each heartbeat it grafts or prunes to the target
+//! size and keeps at least one outbound neighbour. A full mesh refuses grafts. There is no backoff after a prune.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{LINKS_TARGET, Links, MESH, Overlay, reaches};
 use crate::generator::mix;
 
-/// Whose links must be looked at.
+/// The machines whose links need repair.
 pub(super) enum Needy {
-    /// Everybody's: links changed.
+    /// Connectivity changed.
     All,
-    /// Those of machines that came or went, and of their neighbours.
+    /// Machines that started or stopped, and their neighbours.
     Some(BTreeSet<u32>),
 }
 
-/// What a mending changed, as (machine, its neighbour).
+/// Links changed by a repair, as (machine, peer).
 #[derive(Default)]
 pub struct MeshChange {
-    /// Links that are gone.
     pub down: Vec<(u32, u32)>,
-    /// Links that are new.
     pub up: Vec<(u32, u32)>,
 }
 
@@ -41,24 +38,23 @@ fn remove(list: &mut Vec<u32>, one: u32) -> bool {
 }
 
 impl Overlay {
-    /// A machine came or went: its links are looked at when the overlay is next mended.
+    /// Marks a machine for the next repair.
     pub fn touch(&mut self, node: u32) {
         if let Needy::Some(needy) = &mut self.needy {
             needy.insert(node);
         }
     }
 
-    /// Links changed: everybody's are looked at when the overlay is next mended.
     pub fn touch_all(&mut self) {
         self.needy = Needy::All;
     }
 
-    /// Whether nothing has changed since it was last mended.
+    /// Whether nothing has changed since the last repair.
     pub fn is_mended(&self) -> bool {
         matches!(&self.needy, Needy::Some(needy) if needy.is_empty())
     }
 
-    /// Makes links and meshes fit who is alive and who can reach whom.
+    /// Updates links and meshes to match the running machines and their connectivity.
     pub fn mend(&mut self, alive: &[bool], links: &Links) -> MeshChange {
         let mut change = MeshChange::default();
         let all = || (0..u32::try_from(alive.len()).unwrap_or(u32::MAX)).collect();
@@ -119,7 +115,7 @@ impl Overlay {
         }
     }
 
-    /// A ring in a fixed order keeps a side in one piece, as kept bootstrap links would.
+    /// A ring in index order keeps each side connected, as persistent bootstrap links would.
     fn close_ring(&mut self, node: u32, side: &[u32], links: &Links, change: &mut MeshChange) {
         let place = side.partition_point(|other| *other < node);
         let here = side.get(place) == Some(&node);
@@ -159,19 +155,19 @@ impl Overlay {
         }
     }
 
-    /// Of two machines that have a link, whether this one set it up. Both try at once: it is by lot.
+    /// Whether `node` dialled the link. Both ends try at once, so the winner is random.
     fn dialled(&self, node: u32, other: u32) -> bool {
         let (low, high) = (node.min(other), node.max(other));
         let lower = mix(self.dials ^ mix(u64::from(low) << 32 | u64::from(high))) & 1 == 0;
         lower == (node < other)
     }
 
-    /// Whether a machine lets another into its mesh that asks for it: it has room, or set up the link itself.
+    /// A machine accepts a graft if its mesh is not full or it dialled the link.
     fn accepts(&self, node: u32, other: u32) -> bool {
         self.mesh[node as usize].len() < MESH.2 || self.dialled(node, other)
     }
 
-    /// Takes a link into both meshes. The next heartbeat lets go of what is too much.
+    /// Adds a link to both meshes. The next heartbeat prunes any excess.
     fn mate(&mut self, node: u32, other: u32) {
         add(&mut self.mesh[node as usize], other);
         add(&mut self.mesh[other as usize], node);
@@ -182,7 +178,7 @@ impl Overlay {
         }
     }
 
-    /// Machines hear of each other on new links, in any order: who has too few neighbours takes each as it comes.
+    /// Grafts new links, in random order, where either end has too few neighbours.
     fn greet(&mut self, up: &[(u32, u32)]) {
         let mut links: Vec<(u32, u32)> = up.iter().copied().filter(|(one, other)| one < other).collect();
         self.generator.shuffle(&mut links);
@@ -194,7 +190,7 @@ impl Overlay {
         }
     }
 
-    /// A machine's links that are not in its mesh, in any order.
+    /// Linked peers outside the mesh, shuffled.
     fn beyond(&mut self, node: u32) -> Vec<u32> {
         let mesh = &self.mesh[node as usize];
         let mut others: Vec<u32> = self.linked[node as usize].clone();
@@ -203,7 +199,7 @@ impl Overlay {
         others
     }
 
-    /// Too few neighbours: asks as many as are lacking. Who refuses is not replaced before the next heartbeat.
+    /// Fills a mesh that is too small. A refused graft is retried at the next heartbeat.
     fn graft(&mut self, node: u32) {
         let (low, wanted, _) = MESH;
         let have = self.mesh[node as usize].len();
@@ -219,7 +215,7 @@ impl Overlay {
         }
     }
 
-    /// Too many neighbours: lets go of some, but keeps one that it has set up the link with.
+    /// Shrinks a mesh that is too large, keeping one outbound neighbour.
     fn prune(&mut self, node: u32) {
         let (low, wanted, high) = MESH;
         if self.mesh[node as usize].len() < high {
@@ -246,7 +242,7 @@ impl Overlay {
         }
     }
 
-    /// Enough neighbours, and none that it has set up the link with: asks one such, lest others alone choose its mesh.
+    /// Grafts an outbound peer if the mesh has none, so that inbound peers cannot control it.
     fn reach_out(&mut self, node: u32) {
         let mesh = &self.mesh[node as usize];
         if mesh.len() < MESH.0 || mesh.iter().any(|other| self.dialled(node, *other)) {
