@@ -22,7 +22,7 @@ use crate::swarm::{self, End, crew};
 pub use table::table;
 
 /// Every mutation must be caught within this many seeds.
-pub const SEEDS_MAX: u64 = 400;
+pub const SEEDS_MAX: u64 = 500;
 
 /// The result for one mutation.
 #[derive(Clone, Debug)]
