@@ -14,14 +14,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use groundswell_agent::control::api::{AgentStatus, Counters, EgressRequest, Reloaded, SwarmView};
+use groundswell_agent::control::api::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
 use groundswell_agent::control::events::unix_ms;
 use groundswell_agent::control::server::Server;
 use groundswell_agent::control::{Backend, EventLog, EventStream, ImportError};
 use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::telemetry::metrics::Metrics;
 use groundswell_agent::telemetry::process;
-use groundswell_cli::console::orders::Operator;
+use groundswell_cli::console::commands::Operator;
 use groundswell_cli::console::{self, ConsoleOptions};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
@@ -29,14 +29,14 @@ use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::node::event::{Event, Refusal};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
-use groundswell_protocol::node::{Status, Verdict};
+use groundswell_protocol::node::{InputVerdict, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
 use groundswell_release::bundle::Bundle;
 use groundswell_release::keys::AnySigner;
-use groundswell_release::policy::{RolePlan, found};
+use groundswell_release::policy::{RolePlan, create_fleet};
 use groundswell_release::problem::Problem;
-use sample::Story;
+use sample::SampleFleet;
 use tokio::io::AsyncRead;
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +44,7 @@ const STEP: Duration = Duration::from_millis(700);
 
 #[derive(Clone)]
 struct Preview {
-    story: Arc<Mutex<Story>>,
+    scenario: Arc<Mutex<SampleFleet>>,
     bundle: Bundle,
     log: EventLog,
     metrics: Metrics,
@@ -52,32 +52,32 @@ struct Preview {
 }
 
 impl Preview {
-    fn with_story<T>(&self, act: impl FnOnce(&mut Story) -> T) -> T {
-        act(&mut self.story.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_scenario<T>(&self, act: impl FnOnce(&mut SampleFleet) -> T) -> T {
+        act(&mut self.scenario.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn tell(&self, events: Vec<Event>) {
+    fn emit(&self, events: Vec<Event>) {
         for event in events {
             self.metrics.observe(&event);
             self.log.push(event);
         }
     }
 
-    async fn live(self) {
+    async fn run_releases(self) {
         for sequence in 3_u64.. {
             let version = format!("1.{}.0", sequence - 1);
             let bad = sequence % 2 == 0;
-            self.tell(self.with_story(|story| story.publish(&version, sequence, bad)));
-            while !self.with_story(|story| story.is_idle()) {
+            self.emit(self.with_scenario(|story| story.publish(&version, sequence, bad)));
+            while !self.with_scenario(|story| story.is_idle()) {
                 tokio::time::sleep(STEP).await;
-                self.tell(self.with_story(Story::step));
+                self.emit(self.with_scenario(SampleFleet::step));
             }
             tokio::time::sleep(STEP * 6).await;
         }
     }
 }
 
-fn obey(rollout: &mut RolloutStatus, instruction: Instruction) {
+fn apply_instruction(rollout: &mut RolloutStatus, instruction: Instruction) {
     match instruction {
         Instruction::Flow { counter, pause } => {
             rollout.paused = pause;
@@ -101,7 +101,7 @@ impl Backend for Preview {
             pid: std::process::id(),
             started_unix_ms: self.started_unix_ms,
             now_unix_ms: unix_ms(),
-            node: self.with_story(|story| story.status.clone()),
+            node: self.with_scenario(|story| story.status.clone()),
             services: Vec::new(),
             written: Vec::new(),
             transfers: Vec::new(),
@@ -110,21 +110,21 @@ impl Backend for Preview {
         }
     }
 
-    async fn submit(&self, fact: SignedFact) -> Verdict {
-        let events = self.with_story(|story| {
+    async fn submit(&self, fact: SignedFact) -> InputVerdict {
+        let events = self.with_scenario(|story| {
             let fact = Fact::read(story.status.fleet, fact).ok()?;
             let Statement::Command(command) = fact.statement else { return None };
             let known = story.status.rollouts.iter_mut().find(|it| it.rollout == command.rollout)?;
-            obey(known, command.instruction);
+            apply_instruction(known, command.instruction);
             let rollout = command.rollout;
             Some(vec![Event::Commanded { rollout, instruction: command.instruction, note: command.note }])
         });
         match events {
             Some(events) => {
-                self.tell(events);
-                Verdict::Accepted
+                self.emit(events);
+                InputVerdict::Accepted
             }
-            None => Verdict::Refused(Refusal::MissingParent),
+            None => InputVerdict::Refused(Refusal::MissingParent),
         }
     }
 
@@ -136,7 +136,7 @@ impl Backend for Preview {
         Vec::new()
     }
 
-    async fn reload(&self) -> Result<Reloaded, String> {
+    async fn reload(&self) -> Result<ReloadOutcome, String> {
         Err("a preview has no configuration".to_owned())
     }
 
@@ -174,38 +174,38 @@ impl Backend for Preview {
 
 async fn serve(socket: PathBuf) -> Result<(), Box<dyn Error>> {
     let server = Server::bind(socket, None).await?;
-    let key = made_up_key();
+    let key = sample_key();
     let role = |role| RolePlan { role, keys: vec![key.public()], threshold: 1 };
-    let bundle = found("acme", &RoleName::ALL.map(role), 4_000_000_000, &[&key])?;
-    let mut story = Story::idle(12);
+    let bundle = create_fleet("acme", &RoleName::ALL.map(role), 4_000_000_000, &[&key])?;
+    let mut story = SampleFleet::idle(12);
     story.status.fleet = bundle.fleet();
     let preview = Preview {
-        story: Arc::new(Mutex::new(story)),
+        scenario: Arc::new(Mutex::new(story)),
         bundle,
         log: EventLog::new(),
         metrics: Metrics::new(),
         started_unix_ms: unix_ms(),
     };
-    preview.tell(vec![Event::Recovered { boot: 2 }, Event::Census { version: 3, members: 12 }]);
+    preview.emit(vec![Event::Recovered { boot: 2 }, Event::Census { version: 3, members: 12 }]);
     let stop = CancellationToken::new();
     let serving = tokio::spawn(server.serve(preview.clone(), stop.clone()));
     tokio::select! {
-        () = preview.live() => {}
+        () = preview.run_releases() => {}
         ended = tokio::signal::ctrl_c() => ended?,
     }
     stop.cancel();
     Ok(serving.await?)
 }
 
-fn made_up_key() -> KeyPair {
+fn sample_key() -> KeyPair {
     KeyPair::from_seed(&[9; 32])
 }
 
-struct Anybody;
+struct SampleOperator;
 
-impl Operator for Anybody {
+impl Operator for SampleOperator {
     fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
-        Ok(vec![Box::new(made_up_key())])
+        Ok(vec![Box::new(sample_key())])
     }
 
     fn bundle(&self, _: &[PublicKey], _: FleetId) -> Result<Option<Bundle>, Problem> {
@@ -229,7 +229,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         (Some("serve"), Some(socket)) => serve(socket).await,
         (Some("show"), Some(socket)) => {
             let no_color = std::env::var_os("NO_COLOR").is_some();
-            let options = ConsoleOptions { socket, operator: Box::new(Anybody), no_color, explain };
+            let options = ConsoleOptions { socket, operator: Box::new(SampleOperator), no_color, explain };
             Ok(console::run(options).await?)
         }
         _ => Err("usage: `serve SOCKET` or `show SOCKET`".into()),

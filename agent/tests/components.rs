@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use groundswell_agent::control::api::ServiceView;
 use groundswell_lab::demo::fleet::Fleet;
 use groundswell_lab::demo::machine::ComponentSection;
-use groundswell_lab::demo::publisher::{Draft, blocking, build_and_sign, hand_over};
-use groundswell_protocol::trust::manifest::Kind;
+use groundswell_lab::demo::publisher::{Draft, blocking, build_and_sign, publish_to_agent};
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::version::AgentVersion;
@@ -20,12 +20,12 @@ const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// One machine, its agent, and two services.
-struct Place {
+struct Fixture {
     fleet: Fleet,
     directory: TempDir,
 }
 
-impl Place {
+impl Fixture {
     /// `web` is a script without ports, `shop` the demo's service on this address.
     async fn start(shop: SocketAddr) -> Self {
         let directory = tempfile::Builder::new().prefix("gsw-").tempdir().expect("directory");
@@ -39,9 +39,9 @@ impl Place {
             let shop = service("shop", &[SWELL, "demo-service", "."]);
             vec![service("web", &["./server"]), ComponentSection { listen, ..shop }]
         };
-        let mut fleet = Fleet::found(directory.path(), Path::new(SWELL), 1, components).expect("a fleet");
+        let mut fleet = Fleet::create(directory.path(), Path::new(SWELL), 1, components).expect("a fleet");
         fleet.start_all().expect("an agent");
-        fleet.until_ready(DEADLINE, |_| {}).await.expect("an agent that is ready");
+        fleet.wait_until_ready(DEADLINE, |_| {}).await.expect("an agent that is ready");
         Self { fleet, directory }
     }
 
@@ -64,7 +64,7 @@ impl Place {
         };
         let draft = Draft {
             component: ComponentName::new(component).expect("a valid name"),
-            kind: Kind::Application,
+            kind: ComponentKind::Application,
             version: "1".to_owned(),
             tree,
             from: Vec::new(),
@@ -75,7 +75,7 @@ impl Place {
         };
         let directory = self.fleet.directory().clone();
         let release = blocking(move || build_and_sign(&directory, &draft)).await.expect("a release");
-        hand_over(&release, &self.fleet.client(0)).await.expect("published");
+        publish_to_agent(&release, &self.fleet.client(0)).await.expect("published");
     }
 
     /// Polls until the component's status satisfies `holds`.
@@ -96,7 +96,7 @@ impl Place {
     }
 
     /// Waits for a line of `swell status` with this prefix.
-    async fn printed(&self, start: &str) -> String {
+    async fn status_line(&self, start: &str) -> String {
         let deadline = Instant::now() + DEADLINE;
         loop {
             let socket = self.fleet.machines()[0].socket();
@@ -112,12 +112,12 @@ impl Place {
     }
 
     /// Builds the component's next version with `--socket` and returns the output.
-    fn built_next(&self, component: &str) -> String {
-        let place = self.directory.path();
+    fn build_next(&self, component: &str) -> String {
+        let root = self.directory.path();
         let bundle = self.fleet.directory().bundle_path();
         let mut command = Command::new(SWELL);
         command.args(["release", "build", "--release-version", "2", "--component", component, "--tree"]);
-        command.arg(place.join("tree").join(component)).arg("--out").arg(place.join("next"));
+        command.arg(root.join("tree").join(component)).arg("--out").arg(root.join("next"));
         command.arg("--dir").arg(bundle.parent().expect("the fleet's directory"));
         let output =
             command.arg("--socket").arg(self.fleet.machines()[0].socket()).output().expect("swell runs");
@@ -135,46 +135,46 @@ fn free_address() -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_component_whose_port_is_taken_waits_and_keeps_no_other_from_running() {
+async fn component_waits_for_a_busy_port_without_blocking_others() {
     let stranger = TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = stranger.local_addr().expect("address");
-    let place = Place::start(address).await;
+    let fixture = Fixture::start(address).await;
     let named = format!("{address} is in use");
     let lacks = |view: &ServiceView| view.waits.as_ref().is_some_and(|why| why.contains(&named));
-    place.until("shop", "it says what it waits for", lacks).await;
-    place.release("web").await;
-    place.until("web", "the other one runs", |view| view.running).await;
-    assert!(place.printed("waits   shop: ").await.contains(&named));
-    assert!(place.printed("writes  web 1 ").await.contains(": colour. "), "it writes beside itself");
-    assert!(place.built_next("web").contains("warning: web 1 writes into its version's folder: colour. "));
-    place.release("shop").await;
-    place.until("shop", "it still waits", lacks).await;
+    fixture.until("shop", "it says what it waits for", lacks).await;
+    fixture.release("web").await;
+    fixture.until("web", "the other one runs", |view| view.running).await;
+    assert!(fixture.status_line("waits   shop: ").await.contains(&named));
+    assert!(fixture.status_line("writes  web 1 ").await.contains(": colour. "), "it writes beside itself");
+    assert!(fixture.build_next("web").contains("warning: web 1 writes into its version's folder: colour. "));
+    fixture.release("shop").await;
+    fixture.until("shop", "it still waits", lacks).await;
     drop(stranger);
-    place.until("shop", "it runs once the port is free", |view| view.running && view.waits.is_none()).await;
+    fixture.until("shop", "it runs once the port is free", |view| view.running && view.waits.is_none()).await;
     TcpStream::connect(address).expect("it serves");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn services_go_on_under_the_next_agent_and_take_other_settings_without_one() {
+async fn services_survive_an_agent_restart_and_reload_applies_new_settings() {
     let address = free_address();
-    let mut place = Place::start(address).await;
+    let mut fixture = Fixture::start(address).await;
     let refused = TcpStream::connect(address).expect_err("there is no version yet");
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
     let mut before = Vec::new();
     for component in ["web", "shop"] {
-        place.release(component).await;
-        before.push(place.until(component, "it runs", |view| view.running).await);
+        fixture.release(component).await;
+        before.push(fixture.until(component, "it runs", |view| view.running).await);
     }
-    place.fleet.machine(0).kill();
+    fixture.fleet.machine(0).kill();
     TcpStream::connect(address).expect("it serves without an agent");
-    place.fleet.start(0).expect("the next agent");
+    fixture.fleet.start(0).expect("the next agent");
     for view in &before {
-        let after = place.until(view.component.as_str(), "it runs on", |view| view.running).await;
+        let after = fixture.until(view.component.as_str(), "it runs on", |view| view.running).await;
         assert_eq!(after, *view, "the same process, never ended");
     }
 
     // An invalid configuration changes nothing; a valid one restarts only the changed component.
-    let (config, client) = (place.file("agent.toml"), place.fleet.client(0));
+    let (config, client) = (fixture.file("agent.toml"), fixture.fleet.client(0));
     let written = std::fs::read_to_string(&config).expect("the configuration");
     std::fs::write(&config, format!("{written}\nusre = \"www-data\"\n")).expect("written");
     let error = client.reload().await.expect_err("an unknown field");
@@ -192,22 +192,23 @@ async fn services_go_on_under_the_next_agent_and_take_other_settings_without_one
         (vec!["component web".to_owned()], vec!["log".to_owned()])
     );
     let other = |view: &ServiceView| view.running && view.pid != before[0].pid;
-    place.until("web", "it is restarted", other).await;
-    let colour = std::fs::read_to_string(place.file("data/components/web/active/colour")).expect("its output");
+    fixture.until("web", "it is restarted", other).await;
+    let colour =
+        std::fs::read_to_string(fixture.file("data/components/web/active/colour")).expect("its output");
     assert_eq!(colour.trim(), "green");
-    assert_eq!(place.until("shop", "it runs on", |view| view.running).await, before[1]);
+    assert_eq!(fixture.until("shop", "it runs on", |view| view.running).await, before[1]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_that_only_another_components_version_has_are_found() {
-    let mut place = Place::start(free_address()).await;
-    place.release("web").await;
-    place.until("web", "it runs", |view| view.running).await;
-    place.fleet.machine(0).kill();
+async fn release_reuses_files_of_another_component() {
+    let mut fixture = Fixture::start(free_address()).await;
+    fixture.release("web").await;
+    fixture.until("web", "it runs", |view| view.running).await;
+    fixture.fleet.machine(0).kill();
     // Simulates the blob cleanup an hour after publishing.
-    std::fs::remove_dir_all(place.file("data/blobs")).expect("removed");
-    place.fleet.start(0).expect("the next agent");
-    place.until("web", "it runs on", |view| view.running).await;
-    place.release("shop").await;
-    place.until("shop", "it is built from the same files", |view| view.running).await;
+    std::fs::remove_dir_all(fixture.file("data/blobs")).expect("removed");
+    fixture.fleet.start(0).expect("the next agent");
+    fixture.until("web", "it runs on", |view| view.running).await;
+    fixture.release("shop").await;
+    fixture.until("shop", "it is built from the same files", |view| view.running).await;
 }

@@ -13,22 +13,22 @@ const BAD_INPUT: i32 = 3;
 const NOT_FOUND: i32 = 4;
 
 /// A directory to work in, removed with the test.
-struct Place {
+struct Fixture {
     dir: tempfile::TempDir,
 }
 
-impl Place {
+impl Fixture {
     /// Creates two similar files, `old` and `new`.
     fn new() -> Self {
-        let place = Self { dir: tempfile::tempdir().expect("temp dir") };
+        let fixture = Self { dir: tempfile::tempdir().expect("temp dir") };
         let old: Vec<u8> =
             (0..50_000_u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes()).collect();
         let mut new = old[70_000..].to_vec();
         new[5..20].fill(7);
         new.extend_from_slice(&old[..60_000]);
-        place.write("old", &old);
-        place.write("new", &new);
-        place
+        fixture.write("old", &old);
+        fixture.write("new", &new);
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -57,7 +57,7 @@ impl Place {
     }
 
     /// Runs a command that must succeed and returns its standard output.
-    fn says(&self, words: &str) -> String {
+    fn succeeds(&self, words: &str) -> String {
         let output = self.swell(words);
         assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
         assert!(output.stderr.is_empty(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
@@ -65,19 +65,19 @@ impl Place {
     }
 
     fn json(&self, words: &str) -> Value {
-        serde_json::from_str(&self.says(&format!("{words} --json"))).expect("JSON")
+        serde_json::from_str(&self.succeeds(&format!("{words} --json"))).expect("JSON")
     }
 
     /// Runs a command that must fail clearly and leave everything as it is.
     fn fails(&self, words: &str, code: i32) -> String {
         let before = self.names();
         let output = self.swell(words);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{words}: {said}");
-        assert!(said.starts_with("error: ") && said.contains("\n  hint: "), "{words}: {said}");
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(code), "{words}: {message}");
+        assert!(message.starts_with("error: ") && message.contains("\n  hint: "), "{words}: {message}");
         assert!(output.stdout.is_empty(), "{words} answered although it failed");
         assert_eq!(self.names(), before, "{words} left something behind");
-        said
+        message
     }
 
     fn names(&self) -> Vec<PathBuf> {
@@ -102,77 +102,80 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn a_file_comes_back_as_it_was() {
-    let place = Place::new();
-    fs::set_permissions(place.path("old"), Permissions::from_mode(0o755)).expect("chmod");
-    let made = place.json("diff old new");
+fn file_round_trips() {
+    let fixture = Fixture::new();
+    fs::set_permissions(fixture.path("old"), Permissions::from_mode(0o755)).expect("chmod");
+    let made = fixture.json("diff old new");
     assert_eq!((&made["delta"], &made["new_bytes"]), (&"new.delta".into(), &190_000.into()));
     let bytes = made["delta_bytes"].as_u64().expect("a size");
-    assert!(bytes < 2_000 && bytes == place.read("new.delta").len() as u64, "{bytes}");
+    assert!(bytes < 2_000 && bytes == fixture.read("new.delta").len() as u64, "{bytes}");
 
-    fs::rename(place.path("new"), place.path("wanted")).expect("rename");
-    let applied = place.json("apply old new.delta");
+    fs::rename(fixture.path("new"), fixture.path("wanted")).expect("rename");
+    let applied = fixture.json("apply old new.delta");
     assert_eq!((&applied["new"], &applied["new_bytes"]), (&"new".into(), &190_000.into()));
-    assert_eq!(place.read("new"), place.read("wanted"));
-    assert_eq!(mode(&place.path("new")), 0o755, "the executable bit is kept");
+    assert_eq!(fixture.read("new"), fixture.read("wanted"));
+    assert_eq!(mode(&fixture.path("new")), 0o755, "the executable bit is kept");
 
-    let said = place.says("diff old new -o other.delta --fast --threads 1");
-    assert!(said.contains("200 kB to 190 kB in ") && said.contains("next: swell delta apply"), "{said}");
-    assert!(!said.contains('\u{1b}'), "no colour into a pipe");
-    assert_eq!(place.says("apply old other.delta -o fourth --quiet"), "");
-    assert_eq!(place.read("fourth"), place.read("wanted"));
+    let message = fixture.succeeds("diff old new -o other.delta --fast --threads 1");
+    assert!(
+        message.contains("200 kB to 190 kB in ") && message.contains("next: swell delta apply"),
+        "{message}"
+    );
+    assert!(!message.contains('\u{1b}'), "no colour into a pipe");
+    assert_eq!(fixture.succeeds("apply old other.delta -o fourth --quiet"), "");
+    assert_eq!(fixture.read("fourth"), fixture.read("wanted"));
 }
 
 #[test]
-fn a_directory_comes_back_as_it_was() {
-    let place = Place::new();
-    let (old, new) = (place.read("old"), place.read("new"));
-    place.write("one/bin/server", &old);
-    place.write("one/readme", b"one");
-    place.write("two/bin/server", &new);
-    place.write("two/sub/readme", b"two");
-    fs::set_permissions(place.path("two/bin/server"), Permissions::from_mode(0o755)).expect("chmod");
-    symlink("bin/server", place.path("two/run")).expect("link");
-    fs::create_dir(place.path("two/empty")).expect("mkdir");
+fn directory_round_trips() {
+    let fixture = Fixture::new();
+    let (old, new) = (fixture.read("old"), fixture.read("new"));
+    fixture.write("one/bin/server", &old);
+    fixture.write("one/readme", b"one");
+    fixture.write("two/bin/server", &new);
+    fixture.write("two/sub/readme", b"two");
+    fs::set_permissions(fixture.path("two/bin/server"), Permissions::from_mode(0o755)).expect("chmod");
+    symlink("bin/server", fixture.path("two/run")).expect("link");
+    fs::create_dir(fixture.path("two/empty")).expect("mkdir");
 
-    let made = place.json("diff one two -o d");
+    let made = fixture.json("diff one two -o d");
     assert!(made["delta_bytes"].as_u64().expect("a size") < 3_000, "{made}");
-    place.says("apply one d -o three");
-    assert_eq!(place.read("three/bin/server"), new);
-    assert_eq!(place.read("three/sub/readme"), b"two");
-    assert_eq!(mode(&place.path("three/bin/server")), 0o755);
-    assert_eq!(fs::read_link(place.path("three/run")).expect("a link"), Path::new("bin/server"));
-    assert!(place.path("three/empty").is_dir() && !place.path("three/readme").exists());
+    fixture.succeeds("apply one d -o three");
+    assert_eq!(fixture.read("three/bin/server"), new);
+    assert_eq!(fixture.read("three/sub/readme"), b"two");
+    assert_eq!(mode(&fixture.path("three/bin/server")), 0o755);
+    assert_eq!(fs::read_link(fixture.path("three/run")).expect("a link"), Path::new("bin/server"));
+    assert!(fixture.path("three/empty").is_dir() && !fixture.path("three/readme").exists());
 
-    let said = place.fails("apply one d -o three", USAGE);
-    assert!(said.contains("never overwritten"), "{said}");
-    place.fails("apply old d -o four", BAD_INPUT);
-    place.fails("apply two d -o four", BAD_INPUT);
-    place.write("one/readme", b"changed");
-    let said = place.fails("apply one d -o four", BAD_INPUT);
-    assert!(said.contains("is not what it was made from"), "{said}");
+    let message = fixture.fails("apply one d -o three", USAGE);
+    assert!(message.contains("never overwritten"), "{message}");
+    fixture.fails("apply old d -o four", BAD_INPUT);
+    fixture.fails("apply two d -o four", BAD_INPUT);
+    fixture.write("one/readme", b"changed");
+    let message = fixture.fails("apply one d -o four", BAD_INPUT);
+    assert!(message.contains("is not what it was made from"), "{message}");
 }
 
 #[test]
-fn what_is_there_is_replaced_only_by_force() {
-    let place = Place::new();
-    place.says("diff old new -o d");
-    let delta = place.read("d");
-    let said = place.fails("diff old new -o d", USAGE);
-    assert!(said.contains("--force"), "{said}");
-    place.fails("apply old d -o new", USAGE);
-    place.fails("diff old new -o .", USAGE);
-    place.says("diff new old -o d --force");
-    assert_ne!(place.read("d"), delta);
-    place.says("apply new d -o new --force");
-    assert_eq!(place.read("new"), place.read("old"), "the input itself can be replaced");
+fn existing_file_is_replaced_only_with_force() {
+    let fixture = Fixture::new();
+    fixture.succeeds("diff old new -o d");
+    let delta = fixture.read("d");
+    let message = fixture.fails("diff old new -o d", USAGE);
+    assert!(message.contains("--force"), "{message}");
+    fixture.fails("apply old d -o new", USAGE);
+    fixture.fails("diff old new -o .", USAGE);
+    fixture.succeeds("diff new old -o d --force");
+    assert_ne!(fixture.read("d"), delta);
+    fixture.succeeds("apply new d -o new --force");
+    assert_eq!(fixture.read("new"), fixture.read("old"), "the input itself can be replaced");
 }
 
 #[test]
-fn bad_deltas_are_refused_in_clear_words() {
-    let place = Place::new();
-    place.says("diff old new -o d");
-    let good = place.read("d");
+fn bad_deltas_give_clear_errors() {
+    let fixture = Fixture::new();
+    fixture.succeeds("diff old new -o d");
+    let good = fixture.read("d");
     let mut other_version = good.clone();
     other_version[4] = 99;
     let mut flipped = good.clone();
@@ -187,18 +190,18 @@ fn bad_deltas_are_refused_in_clear_words() {
         ([&good[..], b"more"].concat(), "bytes follow"),
         (flipped, ""),
     ] {
-        place.write("bad", &bytes);
-        let said = place.fails("apply old bad -o made", BAD_INPUT);
-        assert!(said.contains(words), "{words}: {said}");
+        fixture.write("bad", &bytes);
+        let message = fixture.fails("apply old bad -o made", BAD_INPUT);
+        assert!(message.contains(words), "{words}: {message}");
     }
-    let said = place.fails("apply new d -o made", BAD_INPUT);
-    assert!(said.contains("new is not what it was made from"), "{said}");
-    place.fails("apply nowhere d -o made", NOT_FOUND);
-    place.fails("apply old nowhere -o made", NOT_FOUND);
-    place.fails("apply old d -o nowhere/made", NOT_FOUND);
-    place.fails("apply old d", USAGE);
-    place.fails("diff old nowhere", NOT_FOUND);
-    place.fails("diff old . -o e", USAGE);
+    let message = fixture.fails("apply new d -o made", BAD_INPUT);
+    assert!(message.contains("new is not what it was made from"), "{message}");
+    fixture.fails("apply nowhere d -o made", NOT_FOUND);
+    fixture.fails("apply old nowhere -o made", NOT_FOUND);
+    fixture.fails("apply old d -o nowhere/made", NOT_FOUND);
+    fixture.fails("apply old d", USAGE);
+    fixture.fails("diff old nowhere", NOT_FOUND);
+    fixture.fails("diff old . -o e", USAGE);
 }
 
 /// Stream and framing bytes must add up to the delta's size.
@@ -215,52 +218,52 @@ fn assert_every_byte_is_accounted_for(found: &Value) {
 
 #[test]
 fn a_delta_is_explained_and_drawn() {
-    let place = Place::new();
-    place.says("diff old new -o d");
-    let found = place.json("inspect d");
-    assert_eq!(found["delta_bytes"], place.read("d").len());
+    let fixture = Fixture::new();
+    fixture.succeeds("diff old new -o d");
+    let found = fixture.json("inspect d");
+    assert_eq!(found["delta_bytes"], fixture.read("d").len());
     assert_eq!((&found["old_bytes"], &found["new_bytes"]), (&200_000.into(), &190_000.into()));
     assert_every_byte_is_accounted_for(&found);
     assert_eq!(found["map"]["parts"].as_array().map(Vec::len), Some(512));
 
-    let said = place.says("inspect d --old old --svg d.svg");
-    assert!(said.contains("STREAM") && said.contains("copied from elsewhere"), "{said}");
-    let picture = String::from_utf8(place.read("d.svg")).expect("text");
+    let message = fixture.succeeds("inspect d --old old --svg d.svg");
+    assert!(message.contains("STREAM") && message.contains("copied from elsewhere"), "{message}");
+    let picture = String::from_utf8(fixture.read("d.svg")).expect("text");
     assert!(picture.starts_with("<svg ") && picture.ends_with("</svg>\n"));
-    place.fails("inspect d --svg d.svg", USAGE);
-    place.fails("inspect old", BAD_INPUT);
-    place.fails("inspect nowhere", NOT_FOUND);
+    fixture.fails("inspect d --svg d.svg", USAGE);
+    fixture.fails("inspect old", BAD_INPUT);
+    fixture.fails("inspect nowhere", NOT_FOUND);
 }
 
 #[test]
 fn a_delta_between_directories_is_explained_with_the_old_one() {
-    let place = Place::new();
-    let (old, new) = (place.read("old"), place.read("new"));
-    place.write("before/kept", &old);
-    place.write("before/app", &old);
-    place.write("after/kept", &old);
-    place.write("after/app", &new);
-    place.write("after/added", b"something else");
-    place.says("diff before after -o d");
-    let found = place.json("inspect d --old before");
+    let fixture = Fixture::new();
+    let (old, new) = (fixture.read("old"), fixture.read("new"));
+    fixture.write("before/kept", &old);
+    fixture.write("before/app", &old);
+    fixture.write("after/kept", &old);
+    fixture.write("after/app", &new);
+    fixture.write("after/added", b"something else");
+    fixture.succeeds("diff before after -o d");
+    let found = fixture.json("inspect d --old before");
     assert_eq!(found["subject"]["tree"], serde_json::json!({ "same": 1, "patched": 1, "whole": 1 }));
-    assert_eq!(found["delta_bytes"], place.read("d").len());
+    assert_eq!(found["delta_bytes"], fixture.read("d").len());
     assert_eq!(found["new_bytes"], 200_000 + 190_000 + 14);
     assert_every_byte_is_accounted_for(&found);
     assert!(found["map"]["total"]["copied"].as_u64().is_some_and(|bytes| bytes >= 200_000), "{found}");
 
-    let said = place.says("inspect d --old before --svg d.svg");
-    assert!(said.contains("1 the same, 1 patched, 1 whole"), "{said}");
-    let said = place.fails("inspect d", BAD_INPUT);
-    assert!(said.contains("--old"), "{said}");
-    place.fails("inspect d --old after", BAD_INPUT);
+    let message = fixture.succeeds("inspect d --old before --svg d.svg");
+    assert!(message.contains("1 the same, 1 patched, 1 whole"), "{message}");
+    let message = fixture.fails("inspect d", BAD_INPUT);
+    assert!(message.contains("--old"), "{message}");
+    fixture.fails("inspect d --old after", BAD_INPUT);
 }
 
 #[test]
 fn a_pair_is_measured_and_missing_peers_are_named() {
-    let place = Place::new();
-    let output = place.swell_with("bench --pair old new --runs 1 --cache cache --json", |command| {
-        command.env("PATH", place.path("nothing"));
+    let fixture = Fixture::new();
+    let output = fixture.swell_with("bench --pair old new --runs 1 --cache cache --json", |command| {
+        command.env("PATH", fixture.path("nothing"));
     });
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["missing"].as_array().map(Vec::len), Some(4));
@@ -271,21 +274,21 @@ fn a_pair_is_measured_and_missing_peers_are_named() {
         assert!(tool["figures"]["bytes"].as_u64().is_some_and(|bytes| bytes < 2_000), "{tool}");
         assert!(tool["figures"]["apply_memory_bytes"].as_u64().is_some_and(|bytes| bytes > 1 << 20));
     }
-    assert_eq!(fs::read_dir(place.path("cache")).expect("list").count(), 0, "nothing is left");
+    assert_eq!(fs::read_dir(fixture.path("cache")).expect("list").count(), 0, "nothing is left");
 
-    place.fails("bench", USAGE);
-    place.fails("bench --pair old nowhere", NOT_FOUND);
-    place.fails("bench --pair old .", BAD_INPUT);
-    let said = place.fails("bench --corpus --only rufff --cache cache", USAGE);
-    assert!(said.contains("did you mean `ruff`?"), "{said}");
+    fixture.fails("bench", USAGE);
+    fixture.fails("bench --pair old nowhere", NOT_FOUND);
+    fixture.fails("bench --pair old .", BAD_INPUT);
+    let message = fixture.fails("bench --corpus --only rufff --cache cache", USAGE);
+    assert!(message.contains("did you mean `ruff`?"), "{message}");
 }
 
 #[test]
-fn pairs_of_the_corpus_that_cannot_be_had_are_skipped_with_the_reason() {
-    let place = Place::new();
+fn unavailable_corpus_pairs_are_skipped_with_the_reason() {
+    let fixture = Fixture::new();
     let output =
-        place.swell_with("bench --corpus --only libcrypto,minilm-bf16 --cache cache --json", |command| {
-            command.env("PATH", place.path("nothing"));
+        fixture.swell_with("bench --corpus --only libcrypto,minilm-bf16 --cache cache --json", |command| {
+            command.env("PATH", fixture.path("nothing"));
         });
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let skipped = report["skipped"].as_array().expect("a list");

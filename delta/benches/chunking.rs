@@ -12,7 +12,7 @@ use fastcdc::v2020::{FastCDC, Normalization};
 use groundswell_delta::{CHUNK_BYTES_AVERAGE, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, chunks};
 
 /// The scale that leaves our sizes unchanged.
-const AS_OURS: usize = 32;
+const UNIT_SCALE: usize = 32;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let paths: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("\n{old} -> {new}");
         let (old, new) = (std::fs::read(old)?, std::fs::read(new)?);
         speed(&new)?;
-        found_again(&old, &new)?;
+        compare_reuse(&old, &new)?;
     }
     Ok(())
 }
@@ -33,7 +33,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn speed(stream: &[u8]) -> Result<(), Box<dyn Error>> {
     let gigabytes = stream.len() as f64 / 1e9;
     let hash = seconds(|| blake3::hash(stream).as_bytes().len())?;
-    let library = seconds(|| library(stream, AS_OURS, Normalization::Level1).len())?;
+    let library = seconds(|| library(stream, UNIT_SCALE, Normalization::Level1).len())?;
     let ours = seconds(|| chunks(stream).count())?;
     for (name, seconds) in [
         ("BLAKE3 alone", hash),
@@ -65,9 +65,9 @@ fn processor_seconds() -> Result<f64, Box<dyn Error>> {
     Ok(nanoseconds as f64 / 1e9)
 }
 
-fn found_again(old: &[u8], new: &[u8]) -> Result<(), Box<dyn Error>> {
+fn compare_reuse(old: &[u8], new: &[u8]) -> Result<(), Box<dyn Error>> {
     let of = |stream| chunks(stream).map(|chunk| Ok(chunk?.bytes.len())).collect::<io::Result<Vec<_>>>();
-    let ours = Found::of(old, &of(old)?, new, &of(new)?);
+    let ours = ChunkReuse::of(old, &of(old)?, new, &of(new)?);
     ours.print("ours", &ours);
     for (name, level) in [
         ("FastCDC, level 0", Normalization::Level0),
@@ -76,7 +76,7 @@ fn found_again(old: &[u8], new: &[u8]) -> Result<(), Box<dyn Error>> {
         ("FastCDC, level 3", Normalization::Level3),
     ] {
         let scale = scale_to(new, ours.mean, level);
-        Found::of(old, &library(old, scale, level), new, &library(new, scale, level)).print(name, &ours);
+        ChunkReuse::of(old, &library(old, scale, level), new, &library(new, scale, level)).print(name, &ours);
     }
     Ok(())
 }
@@ -87,30 +87,30 @@ fn scale_to(stream: &[u8], mean: f64, level: Normalization) -> usize {
         let found = stream.len() as f64 / library(stream, *scale, level).len() as f64;
         (found / mean).ln().abs()
     };
-    let scales = AS_OURS / 2..=AS_OURS * 2;
-    scales.min_by(|one, other| off(one).total_cmp(&off(other))).unwrap_or(AS_OURS)
+    let scales = UNIT_SCALE / 2..=UNIT_SCALE * 2;
+    scales.min_by(|one, other| off(one).total_cmp(&off(other))).unwrap_or(UNIT_SCALE)
 }
 
 /// The library's cuts, all sizes scaled.
 fn library(stream: &[u8], scale: usize, level: Normalization) -> Vec<usize> {
     // The library wants even sizes.
-    let size = |bytes: usize| bytes / (2 * AS_OURS) * scale * 2;
+    let size = |bytes: usize| bytes / (2 * UNIT_SCALE) * scale * 2;
     let (min, average, max) = (size(CHUNK_BYTES_MIN), size(CHUNK_BYTES_AVERAGE), size(CHUNK_BYTES_MAX));
     FastCDC::with_level(stream, min, average, max, level).map(|chunk| chunk.length).collect()
 }
 
 /// How much of a new version is in chunks of the old one.
-struct Found {
+struct ChunkReuse {
     mean: f64,
     share: f64,
     missing: usize,
 }
 
-impl Found {
+impl ChunkReuse {
     fn of(old: &[u8], old_cuts: &[usize], new: &[u8], new_cuts: &[usize]) -> Self {
-        let held: BTreeSet<[u8; 32]> = pieces(old, old_cuts).map(name).collect();
+        let held: BTreeSet<[u8; 32]> = pieces(old, old_cuts).map(digest).collect();
         let missing =
-            pieces(new, new_cuts).filter(|chunk| !held.contains(&name(chunk))).map(<[u8]>::len).sum();
+            pieces(new, new_cuts).filter(|chunk| !held.contains(&digest(chunk))).map(<[u8]>::len).sum();
         Self {
             mean: new.len() as f64 / new_cuts.len() as f64,
             share: 1.0 - missing as f64 / new.len() as f64,
@@ -138,6 +138,6 @@ fn pieces<'a>(stream: &'a [u8], cuts: &'a [usize]) -> impl Iterator<Item = &'a [
     })
 }
 
-fn name(chunk: &[u8]) -> [u8; 32] {
+fn digest(chunk: &[u8]) -> [u8; 32] {
     *blake3::hash(chunk).as_bytes()
 }

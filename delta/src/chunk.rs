@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_the_stream_and_within_bounds() {
+    fn chunks_cover_the_stream_and_respect_size_limits() {
         for length in [0, 1, CHUNK_BYTES_MIN, 3_000_000] {
             let stream = noise(length);
             let cut = cut(&stream);
@@ -108,7 +108,7 @@ mod tests {
 
     /// Golden vector: with other boundaries, no chunk would be shared with older versions.
     #[test]
-    fn the_cuts_stay_where_they_are() {
+    fn chunk_boundaries_are_stable() {
         let lengths: Vec<usize> = cut(&noise(500_000)).iter().map(|c| c.bytes.len()).collect();
         assert_eq!(lengths, [32_798, 86_550, 67_403, 69_942, 97_559, 90_224, 55_524]);
     }

@@ -61,20 +61,13 @@ pub enum Reason {
     },
     /// The delta produces a different tree. Nothing was written.
     #[error("the delta produces {}, but {} was expected", found.to_hex(), expected.to_hex())]
-    OtherNew {
-        found: Hash,
-        expected: Hash,
-    },
+    OtherNew { found: Hash, expected: Hash },
     /// The delta's new tree is invalid. Nothing was written.
     #[error("the delta's index is wrong: {0}")]
     Tree(#[from] TreeError),
     /// A size beyond the caller's [`Limits`](crate::Limits).
     #[error("the delta needs {found} {what}, more than the {limit} allowed here")]
-    Limit {
-        what: &'static str,
-        found: u64,
-        limit: u64,
-    },
+    Limit { what: &'static str, found: u64, limit: u64 },
     #[error("the delta ends too early")]
     Truncated,
     #[error("the delta is malformed: {0}")]
@@ -83,15 +76,10 @@ pub enum Reason {
     #[error("the delta could not be decompressed: {0}")]
     Unpack(io::Error),
     #[error("the chunk {} could not be fetched: {error}", digest.to_hex())]
-    ChunkMissing {
-        digest: Hash,
-        error: io::Error,
-    },
+    ChunkMissing { digest: Hash, error: io::Error },
     /// A chunk does not match its digest or size.
     #[error("the bytes given for the chunk {} do not match its digest", digest.to_hex())]
-    ChunkOther {
-        digest: Hash,
-    },
+    ChunkOther { digest: Hash },
     /// The output has the wrong digest although the old files are intact.
     #[error("the delta's output has digest {}, but {} was expected", made.to_hex(), promised.to_hex())]
     Content {

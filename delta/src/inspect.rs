@@ -210,13 +210,13 @@ impl Map {
     }
 
     /// Calls `visit` for each part with its share of `from..to`.
-    fn spread(&mut self, from: u64, to: u64, mut hand: impl FnMut(&mut MapPart, u64)) {
+    fn spread(&mut self, from: u64, to: u64, mut visit: impl FnMut(&mut MapPart, u64)) {
         let mut at = from;
         let mut number = self.part_at(from);
         while at < to {
             let end = self.offset(number + 1).min(to);
             let Some(part) = self.parts.get_mut(number) else { return };
-            hand(part, end.saturating_sub(at));
+            visit(part, end.saturating_sub(at));
             at = end;
             number += 1;
         }
@@ -298,7 +298,7 @@ mod tests {
         }
 
         #[test]
-        fn any_size_and_any_place_are_taken(size: u64, offset: u64, bytes: u64) {
+        fn a_map_accepts_any_size_and_offset(size: u64, offset: u64, bytes: u64) {
             let mut map = Map::new(size);
             map.open(offset, bytes);
             map.add(Origin::Literal, bytes);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delta_is_told_by_what_it_does() {
+    fn inspection_reports_moved_corrected_and_literal_bytes() {
         let noise: Vec<u8> =
             (0..40_000_u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes()).collect();
         let mut new = noise[100_000..].to_vec();
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_delta_is_refused() {
+    fn truncated_or_invalid_deltas_are_refused() {
         let mut delta = Vec::new();
         crate::diff(
             &&b"one two three"[..],

@@ -63,8 +63,9 @@
 #![cfg_attr(not(feature = "all-formats"), allow(dead_code))]
 
 mod access;
+mod assemble;
 mod blob;
-mod blocks;
+mod block_filter;
 mod chunk;
 mod codec;
 mod error;
@@ -72,7 +73,7 @@ mod formats;
 #[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
-mod gather;
+mod hashing;
 pub mod inspect;
 mod limits;
 mod matching;
@@ -86,16 +87,15 @@ mod reading;
 mod route;
 mod scan;
 mod tree;
-mod witness;
 
 pub use access::{
     Listed, ListedKind, OpenFile, ReadAt, ReadTree, Scratch, ScratchFile, ScratchMemory, WriteTree,
 };
+pub use assemble::build_from_chunks;
 pub use blake3::Hash;
 pub use blob::{DELTA_MAGIC, DELTA_VERSION, DeltaSummary, DiffError, apply_tree, diff_trees};
 pub use chunk::{CHUNK_BYTES_AVERAGE, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk, chunks};
 pub use error::{ApplyError, Fault, Reason};
-pub use gather::build_from_chunks;
 pub use limits::{
     APPLY_MEMORY_BYTES, CONTAINER_MEMORY_BYTES, ENTRIES_MAX, Limits, NAME_BYTES_MAX, PATH_BYTES_MAX,
     TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX, WINDOW_BYTES_MAX,

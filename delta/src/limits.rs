@@ -24,9 +24,9 @@ pub(crate) const BASE_LOADED_BYTES_MAX: u64 = 8 << 20;
 /// The work budget of a tree delta is this multiple of both trees' sizes, plus [`WORK_BASE_BYTES`]. It counts each
 /// group's sources and decompressed containers. Real deltas stay far below it; a hostile one could name large sources
 /// for many small files.
-pub(crate) const WORK_TIMES: u64 = 16;
+pub(crate) const WORK_FACTOR: u64 = 16;
 /// The fixed part of the work budget: even a small tree may hold files that decompress a thousandfold.
-pub(crate) const WORK_BYTES: u64 = 2 * PLAIN_BYTES_MAX;
+pub(crate) const WORK_BASE_BYTES: u64 = 2 * PLAIN_BYTES_MAX;
 /// Uncompressed size of a delta's plan.
 pub(crate) const PLAN_BYTES_MAX: usize = 16 << 20;
 

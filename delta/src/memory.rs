@@ -8,37 +8,37 @@ use crate::tree::{Private, TreePath};
 
 /// Directories and links have empty content.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Memory {
-    pub(crate) things: BTreeMap<TreePath, (ListedKind, Vec<u8>)>,
+pub(crate) struct MemoryTree {
+    pub(crate) entries: BTreeMap<TreePath, (ListedKind, Vec<u8>)>,
     /// Permissions of entries that are not world-readable.
     pub(crate) private: BTreeMap<TreePath, Private>,
     /// Entries created, whether or not they were finished.
-    pub(crate) begun: usize,
+    pub(crate) created: usize,
     /// Simulates a full disk: writing a file past this size fails.
-    pub(crate) room: Option<usize>,
+    pub(crate) capacity: Option<usize>,
 }
 
 pub(crate) fn path(text: &str) -> TreePath {
     TreePath::new(text).unwrap()
 }
 
-impl Memory {
+impl MemoryTree {
     /// Adds a file and the directories that it needs.
     pub(crate) fn with(mut self, text: &str, content: impl Into<Vec<u8>>) -> Self {
         let mut parent = path(text);
         while let Some(above) = parent.parent().map(path) {
-            self.things.insert(above.clone(), (ListedKind::Directory, Vec::new()));
+            self.entries.insert(above.clone(), (ListedKind::Directory, Vec::new()));
             parent = above;
         }
         let kind = ListedKind::File { executable: false };
-        self.things.insert(path(text), (kind, content.into()));
+        self.entries.insert(path(text), (kind, content.into()));
         self
     }
 
     #[cfg(test)]
     pub(crate) fn with_mode(mut self, text: &str, mode: u32) -> Self {
         let path = path(text);
-        let private = match self.things.get_mut(&path) {
+        let private = match self.entries.get_mut(&path) {
             Some((ListedKind::File { executable }, _)) => {
                 *executable = mode & 0o100 != 0;
                 Private::of_file(mode)
@@ -52,16 +52,16 @@ impl Memory {
 
     pub(crate) fn with_link(mut self, text: &str, target: &str) -> Self {
         let target = target.to_owned();
-        self.things.insert(path(text), (ListedKind::Symlink { target }, Vec::new()));
+        self.entries.insert(path(text), (ListedKind::Symlink { target }, Vec::new()));
         self
     }
 }
 
-impl ReadTree for Memory {
+impl ReadTree for MemoryTree {
     type File = Vec<u8>;
 
     fn list(&self) -> io::Result<Vec<Listed>> {
-        let listed = self.things.iter().rev().map(|(path, (kind, _))| Listed {
+        let listed = self.entries.iter().rev().map(|(path, (kind, _))| Listed {
             path: path.clone(),
             kind: kind.clone(),
             private: self.private.get(path).copied(),
@@ -70,23 +70,23 @@ impl ReadTree for Memory {
     }
 
     fn open(&self, path: &TreePath) -> io::Result<Self::File> {
-        match self.things.get(path) {
+        match self.entries.get(path) {
             Some((ListedKind::File { .. }, content)) => Ok(content.clone()),
             _ => Err(io::ErrorKind::NotFound.into()),
         }
     }
 }
 
-pub(crate) struct Unfinished {
+pub(crate) struct PendingFile {
     path: TreePath,
     kind: ListedKind,
     content: Vec<u8>,
-    room: Option<usize>,
+    capacity: Option<usize>,
 }
 
-impl Write for Unfinished {
+impl Write for PendingFile {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        if self.room.is_some_and(|room| self.content.len() + buffer.len() > room) {
+        if self.capacity.is_some_and(|capacity| self.content.len() + buffer.len() > capacity) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.content.write(buffer)
@@ -97,20 +97,20 @@ impl Write for Unfinished {
     }
 }
 
-impl WriteTree for Memory {
-    type File = Unfinished;
+impl WriteTree for MemoryTree {
+    type File = PendingFile;
 
     fn directory(&mut self, path: &TreePath, private: Option<Private>) -> io::Result<()> {
-        self.begun += 1;
+        self.created += 1;
         self.private.extend(private.map(|private| (path.clone(), private)));
-        self.things.insert(path.clone(), (ListedKind::Directory, Vec::new()));
+        self.entries.insert(path.clone(), (ListedKind::Directory, Vec::new()));
         Ok(())
     }
 
     fn symlink(&mut self, path: &TreePath, target: &str) -> io::Result<()> {
-        self.begun += 1;
+        self.created += 1;
         let target = target.to_owned();
-        self.things.insert(path.clone(), (ListedKind::Symlink { target }, Vec::new()));
+        self.entries.insert(path.clone(), (ListedKind::Symlink { target }, Vec::new()));
         Ok(())
     }
 
@@ -119,19 +119,19 @@ impl WriteTree for Memory {
         path: &TreePath,
         executable: bool,
         private: Option<Private>,
-    ) -> io::Result<Unfinished> {
-        self.begun += 1;
+    ) -> io::Result<PendingFile> {
+        self.created += 1;
         self.private.extend(private.map(|private| (path.clone(), private)));
-        Ok(Unfinished {
+        Ok(PendingFile {
             path: path.clone(),
             kind: ListedKind::File { executable },
             content: Vec::new(),
-            room: self.room,
+            capacity: self.capacity,
         })
     }
 
-    fn finish(&mut self, file: Unfinished) -> io::Result<()> {
-        self.things.insert(file.path, (file.kind, file.content));
+    fn finish(&mut self, file: PendingFile) -> io::Result<()> {
+        self.entries.insert(file.path, (file.kind, file.content));
         Ok(())
     }
 }

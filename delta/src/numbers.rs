@@ -78,7 +78,7 @@ mod tests {
         }
 
         #[test]
-        fn what_reads_as_a_number_is_its_only_encoding(bytes in proptest::collection::vec(any::<u8>(), 0..12)) {
+        fn only_canonical_encodings_are_accepted(bytes in proptest::collection::vec(any::<u8>(), 0..12)) {
             let mut rest = &bytes[..];
             if let Ok(value) = take(&mut rest) {
                 let mut again = Vec::new();

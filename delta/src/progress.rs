@@ -7,19 +7,19 @@ pub struct Progress {
     pub total: u64,
 }
 
-pub(crate) struct Meter<'a> {
-    tell: &'a mut dyn FnMut(Progress),
+pub(crate) struct ProgressMeter<'a> {
+    on_progress: &'a mut dyn FnMut(Progress),
     progress: Progress,
 }
 
-impl<'a> Meter<'a> {
-    pub(crate) fn new(total: u64, tell: &'a mut dyn FnMut(Progress)) -> Self {
-        Self { tell, progress: Progress { done: 0, total } }
+impl<'a> ProgressMeter<'a> {
+    pub(crate) fn new(total: u64, on_progress: &'a mut dyn FnMut(Progress)) -> Self {
+        Self { on_progress, progress: Progress { done: 0, total } }
     }
 
     pub(crate) fn advance(&mut self, units: u64) {
         self.progress.done = self.progress.done.saturating_add(units).min(self.progress.total);
-        (self.tell)(self.progress);
+        (self.on_progress)(self.progress);
     }
 
     pub(crate) fn finish(&mut self) {

@@ -45,21 +45,21 @@ impl<T: ReadAt> Seek for Reading<T> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Part<T> {
-    of: T,
+pub(crate) struct Subrange<T> {
+    source: T,
     start: u64,
     bytes: u64,
 }
 
-impl<T: ReadAt> Part<T> {
+impl<T: ReadAt> Subrange<T> {
     /// `None` if the range is out of bounds.
-    pub(crate) fn new(of: T, start: u64, bytes: u64) -> Option<Self> {
-        let exists = start.checked_add(bytes).is_some_and(|end| end <= of.size());
-        exists.then_some(Self { of, start, bytes })
+    pub(crate) fn new(source: T, start: u64, bytes: u64) -> Option<Self> {
+        let exists = start.checked_add(bytes).is_some_and(|end| end <= source.size());
+        exists.then_some(Self { source, start, bytes })
     }
 }
 
-impl<T: ReadAt> ReadAt for Part<T> {
+impl<T: ReadAt> ReadAt for Subrange<T> {
     fn size(&self) -> u64 {
         self.bytes
     }
@@ -69,7 +69,7 @@ impl<T: ReadAt> ReadAt for Part<T> {
         if !inside {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.of.read_exact_at(buffer, self.start + offset)
+        self.source.read_exact_at(buffer, self.start + offset)
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reading_gives_the_bytes_in_order_and_from_where_it_was_put() {
+    fn reads_sequentially_and_after_seeking() {
         let bytes: Vec<u8> = (0..200).collect();
         let mut reading = Reading::new(&bytes);
         let mut read = Vec::new();
@@ -94,15 +94,15 @@ mod tests {
     }
 
     #[test]
-    fn a_part_ends_where_it_should() {
+    fn a_subrange_rejects_reads_out_of_bounds() {
         let bytes: Vec<u8> = (0..200).collect();
-        let part = Part::new(&bytes, 10, 5).unwrap();
+        let part = Subrange::new(&bytes, 10, 5).unwrap();
         let mut buffer = [0; 5];
         part.read_exact_at(&mut buffer, 0).unwrap();
         assert_eq!(buffer, [10, 11, 12, 13, 14]);
         assert!(part.read_exact_at(&mut buffer, 1).is_err());
         assert!(part.read_exact_at(&mut buffer, u64::MAX).is_err());
-        assert!(Part::new(&bytes, 196, 5).is_none());
-        assert!(Part::new(&bytes, u64::MAX, 5).is_none());
+        assert!(Subrange::new(&bytes, 196, 5).is_none());
+        assert!(Subrange::new(&bytes, u64::MAX, 5).is_none());
     }
 }

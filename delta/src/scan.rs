@@ -6,19 +6,16 @@ use blake3::Hasher;
 
 use crate::access::{Listed, ListedKind, ReadTree};
 use crate::chunk::chunks;
+use crate::hashing::hash_reader;
 use crate::reading::Reading;
 use crate::tree::{ChunkRef, Entry, EntryKind, Tree, TreeError, TreePath};
-use crate::witness::witness;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
     #[error("the files could not be listed: {0}")]
     List(io::Error),
     #[error("{file} could not be read: {error}")]
-    Read {
-        file: TreePath,
-        error: io::Error,
-    },
+    Read { file: TreePath, error: io::Error },
     /// The files break a tree rule, such as an escaping link or a size limit.
     #[error("these files cannot be a version: {0}")]
     Tree(#[from] TreeError),
@@ -60,10 +57,7 @@ pub enum VerifyError {
     #[error("the files could not be listed: {0}")]
     List(io::Error),
     #[error("{file} could not be read: {error}")]
-    Read {
-        file: TreePath,
-        error: io::Error,
-    },
+    Read { file: TreePath, error: io::Error },
     #[error("{0} is missing on this disk")]
     Missing(TreePath),
     #[error("{0} is on this disk and not in the version")]
@@ -112,7 +106,7 @@ fn verify_entry(entry: &Entry, found: &Listed, files: &impl ReadTree) -> Result<
     };
     let on_disk = files
         .open(&entry.path)
-        .and_then(|file| witness(Reading::new(file)))
+        .and_then(|file| hash_reader(Reading::new(file)))
         .map_err(|error| VerifyError::Read { file: entry.path.clone(), error })?;
     if on_disk != (*bytes, *digest) {
         return Err(VerifyError::Content(entry.path.clone()));

@@ -18,7 +18,7 @@ pub const MEMBERS_MAX: usize = 105_000;
 /// Distinct zones, rings or classes in a census.
 pub const LABELS_MAX: usize = 4_096;
 /// Deltas in one chain. Each bridges a skipped version and adds work.
-pub const DELTAS_IN_TURN_MAX: usize = 4;
+pub const DELTA_CHAIN_MAX: usize = 4;
 /// Rollouts of one component that are kept beside the newest that is done.
 pub const ROLLOUTS_MAX: usize = 2;
 /// Rollouts of one component that are accepted at all, allowing for those whose ballots are still in flight.
@@ -73,7 +73,7 @@ pub const PROPOSE_EVERY: Span = Span::seconds(5);
 pub const SYNC_EVERY_ACTIVE: Span = Span::seconds(10);
 /// Sync period while all live rollouts have drawn juries and this node is neither a juror nor open. Gossip re-announces
 /// lost messages for a few heartbeats, and a node speeds up once it is opened.
-pub const SYNC_EVERY_FAR: Span = Span::seconds(30);
+pub const SYNC_EVERY_BYSTANDER: Span = Span::seconds(30);
 /// Sync with a random member this often while nothing is live.
 pub const SYNC_EVERY_IDLE: Span = Span::seconds(60);
 /// Sync this often until the node's own registers are recovered.
@@ -84,7 +84,7 @@ pub const SYNC_TIMEOUT: Span = Span::seconds(10);
 /// Beacon period while nothing is live.
 pub const BEACON_IDLE: Span = Span::seconds(60);
 /// Beacon period of nodes that are neither jurors nor in a wave, in fleets of more than 64 electors.
-pub const BEACON_FAR: Span = Span::seconds(30);
+pub const BEACON_BYSTANDER: Span = Span::seconds(30);
 /// With a drawn jury, the shortest beacon period of nodes that neither lead nor are on trial. Three periods are half of
 /// `SILENCE` and equal to `LEADER_TIMEOUT`.
 pub const BEACON_QUIET: Span = Span::seconds(10);
@@ -93,9 +93,9 @@ pub const BEACON_QUIET: Span = Span::seconds(10);
 pub const BAKE_PERIODS: u64 = 20 * FRESH_PERIODS;
 /// Beacons per second that a drawn juror gets from open non-jurors; their period grows with their number. Up to 30,000
 /// nodes, silence is still noticed as soon as the default trial lets it count.
-pub const JURY_NEWS_PER_SECOND: u64 = 250;
+pub const JURY_BEACONS_PER_SECOND: u64 = 250;
 /// Beacons sent at the plan's period after a new vote, whatever the fleet's size, in case the vote was lost.
-pub const NEWS_AT_PLANS_PACE: u8 = 2;
+pub const FAST_BEACONS_AFTER_VOTE: u8 = 2;
 /// Beacons keep their live pace for this long after the last rollout ended, so that the end spreads.
 pub const LIVE_LINGER: Span = Span::seconds(10);
 /// A node is fresh if its beacon rose within this many periods.
@@ -109,14 +109,14 @@ pub const INQUIRY_PAUSE_MAX: Span = Span::seconds(60);
 /// Open members named in one inquiry.
 pub const INQUIRY_RANKS_MAX: usize = 128;
 /// Open ranks scanned for one inquiry.
-pub const INQUIRY_RANKS_LOOKED_AT: u32 = 4_096;
+pub const INQUIRY_RANKS_SCANNED: u32 = 4_096;
 /// One register's changes are relayed at most `RELAY_BURST` times in this window: once a second.
 pub const RELAY_WINDOW: Span = Span::seconds(4);
 pub const RELAY_BURST: u32 = 4;
 /// Changes of a beacon that are relayed in `RELAY_WINDOW`: beacons come as often as a plan allows.
 pub const RELAY_BURST_BEACON: u32 = 40;
 /// Minimum age before a displaced rollout is retired: the ballots that complete it may still be in flight.
-pub const PUT_AWAY_AFTER: Span = Span::seconds(60);
+pub const RETIRE_AFTER: Span = Span::seconds(60);
 /// Censuses kept beside those that a kept manifest pins.
 pub const CENSUSES_MAX: usize = 8;
 /// Concurrent syncs.
@@ -128,15 +128,15 @@ pub const SILENCE: Span = Span::seconds(60);
 /// How often the driver reports that a fetch is making progress.
 pub const RECEIVING_EVERY: Span = Span::seconds(10);
 /// A rollout does not count as stalled while its bytes arrived within this time.
-pub const RECEIVING_LATELY: Span = Span::seconds(60);
+pub const RECEIVING_TIMEOUT: Span = Span::seconds(60);
 /// A member that is heard from and has not begun keeps a rollout from being done for at most this long.
 pub const OVERDUE_MAX: Span = Span::seconds(24 * 3600);
 /// A silent machine is doubtful rather than bad if most of its zone, and at least this many, fell silent with it.
 pub const OUTAGE_WITNESSES: usize = 2;
 /// How long a juror first waits for a proposal that is due.
-pub const PATIENCE: Span = Span::seconds(30);
+pub const LEADER_TIMEOUT: Span = Span::seconds(30);
 /// The timeout doubles with each term that opens nothing.
-pub const PATIENCE_MAX: Span = Span::seconds(480);
+pub const LEADER_TIMEOUT_MAX: Span = Span::seconds(480);
 /// How long the old version is probed after a revert before the failure counts as doubtful.
 pub const REPROBE: Span = Span::seconds(10);
 /// Pause before the next trial after a doubtful failure.
@@ -169,7 +169,7 @@ pub const SITE_SILENCE: Span = Span::seconds(120);
 /// Complete copies of a live release elsewhere before a node drops bytes that it does not need; two may fail at once.
 pub const COPIES_ENOUGH: usize = 3;
 /// If no member reports holding a release by then, all linked peers are asked for it.
-pub const NOBODY_HOLDS: Span = Span::seconds(5);
+pub const NO_HOLDER_TIMEOUT: Span = Span::seconds(5);
 /// Holders named to a fetch.
 pub const HOLDERS_MAX: usize = 64;
 /// Time a trial may take beyond twice `trial_s`: the announcement, two switches and reprobing the old version.

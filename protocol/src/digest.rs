@@ -10,20 +10,20 @@ use wincode::{SchemaRead, SchemaWrite};
 pub struct Digest(pub [u8; 32]);
 
 /// Lexicographic order. Digests and keys are near random, so eight bytes almost always decide without a `memcmp`.
-pub(crate) fn order(one: &[u8; 32], other: &[u8; 32]) -> Ordering {
+pub(crate) fn compare_bytes(one: &[u8; 32], other: &[u8; 32]) -> Ordering {
     let rest = || if one == other { Ordering::Equal } else { one.cmp(other) };
-    first_number(one).cmp(&first_number(other)).then_with(rest)
+    prefix_u64(one).cmp(&prefix_u64(other)).then_with(rest)
 }
 
 /// The first eight bytes, big-endian so that order is preserved.
-pub(crate) fn first_number(bytes: &[u8; 32]) -> u64 {
+pub(crate) fn prefix_u64(bytes: &[u8; 32]) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = *bytes;
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 
 impl Ord for Digest {
     fn cmp(&self, other: &Self) -> Ordering {
-        order(&self.0, &other.0)
+        compare_bytes(&self.0, &other.0)
     }
 }
 

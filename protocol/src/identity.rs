@@ -8,7 +8,7 @@ use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wincode::{SchemaRead, SchemaWrite};
 
-use crate::digest::{NotHex, order, parse_hex_32};
+use crate::digest::{NotHex, compare_bytes, parse_hex_32};
 
 /// Identifies a node, on the network too, or the holder of a role.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, SchemaRead, SchemaWrite)]
@@ -16,7 +16,7 @@ pub struct PublicKey(pub [u8; 32]);
 
 impl Ord for PublicKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        order(&self.0, &other.0)
+        compare_bytes(&self.0, &other.0)
     }
 }
 

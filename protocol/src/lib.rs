@@ -57,14 +57,14 @@
 pub mod bounds;
 pub mod digest;
 pub mod facts;
-pub mod few;
 pub mod identity;
 pub mod marks;
 pub mod mutations;
 pub mod node;
-pub mod places;
 pub mod recording;
 pub mod rollout;
+pub mod search;
+pub mod small_map;
 mod sorted;
 pub mod sync;
 pub mod time;

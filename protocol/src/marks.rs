@@ -40,13 +40,13 @@ macro_rules! marks {
 
 marks! {
     /// The term changes while a wave is open and others are still to come.
-    TermInMidWave in "node/tracked.rs";
+    TermInMidWave in "node/rollout.rs";
     /// A stop arrives in the same update that opens more ranks.
-    StopRacesGrant in "node/tracked.rs";
+    StopRacesGrant in "node/rollout.rs";
     /// A stop becomes known after done: it wins.
-    StopAfterDone in "node/tracked.rs";
+    StopAfterDone in "node/rollout.rs";
     /// An operator promotes a rollout that failures hold.
-    PromoteDuringHold in "node/tracked.rs";
+    PromoteDuringHold in "node/rollout.rs";
     /// Two manifests have the same sequence.
     TwinsMeet in "node/merge.rs";
     /// A manifest duplicates the sequence of a retired one.
@@ -54,7 +54,7 @@ marks! {
     /// A node receives a fact that it signed in an earlier boot and lost.
     OwnFactComesBack in "node/merge.rs";
     /// A member that was silent is back.
-    MemberComesBack in "node/tracked.rs";
+    MemberComesBack in "node/rollout.rs";
     /// A juror asks another for beacons of jurors that it does not hear from.
     JurorMissed in "node/inquiry.rs";
     /// A juror asks another for news of open members that it does not hear itself.
@@ -76,15 +76,15 @@ marks! {
     /// A fact about a retired rollout is refused.
     CollectedRefused in "node/accept.rs";
     /// A manifest is older than the newest done release.
-    OlderThanDone in "node/keep.rs";
+    OlderThanDone in "node/retention.rs";
     /// A manifest whose ending is known comes again.
-    TombstoneKeepsOut in "node/keep.rs";
+    TombstoneKeepsOut in "node/retention.rs";
     /// Later releases push out one that never ended.
-    PushedOut in "node/keep.rs";
+    PushedOut in "node/retention.rs";
     /// Retiring a rollout waits for its trial to end.
-    PutAwayWaits in "node/keep.rs";
+    PutAwayWaits in "node/retention.rs";
     /// A binding older than the newest done release is dropped.
-    BindingForgotten in "node/keep.rs";
+    BindingForgotten in "node/retention.rs";
     /// A fact arrives before a document that it refers to.
     MissingParent in "node/mod.rs";
     /// A register changes faster than it is passed on.
@@ -158,15 +158,15 @@ marks! {
     /// A later release has taken the place of one that was not done.
     TakenOver in "node/install/trial.rs";
     /// A late joiner waits for the rollout to be done.
-    LateJoinerWaits in "node/install/bytes.rs";
+    LateJoinerWaits in "node/install/staging.rs";
     /// A late joiner installs a done release.
-    LateJoinerTakes in "node/install/bytes.rs";
+    LateJoinerTakes in "node/install/staging.rs";
     /// A recipe failed and the next is tried.
-    DeltaFallsBack in "node/install/bytes.rs";
+    DeltaFallsBack in "node/install/staging.rs";
     /// The running release is not older than the new one.
-    SkipsOlder in "node/install/bytes.rs";
+    SkipsOlder in "node/install/staging.rs";
     /// A running fetch gets new holders.
-    HoldersGrew in "node/install/bytes.rs";
+    HoldersGrew in "node/install/staging.rs";
     /// A stop arrives during fetching or staging.
     StopWhileFetching in "node/install/mod.rs";
     /// The agent restarts during a trial and resumes it.
@@ -178,13 +178,13 @@ marks! {
     /// The release had failed here before the agent ended.
     FailureRecalled in "node/install/resume.rs";
     /// A healthy node waits for its turn to go back.
-    RevertWaitsItsTurn in "node/install/back.rs";
+    RevertWaitsItsTurn in "node/install/revert.rs";
     /// There is nothing older to go back to.
-    NothingOlder in "node/install/back.rs";
+    NothingOlder in "node/install/revert.rs";
     /// The old version fails too.
-    OldVersionFailsToo in "node/install/back.rs";
+    OldVersionFailsToo in "node/install/revert.rs";
     /// A doubtful failure is tried again.
-    TriesAgain in "node/install/back.rs";
+    TriesAgain in "node/install/revert.rs";
 }
 
 #[cfg(feature = "marks")]

@@ -140,12 +140,12 @@ thread_local! {
 /// Runs `play` with `mutation` planted in this thread. The previous state is restored even on panic.
 #[cfg(feature = "mutations")]
 pub fn with<R>(mutation: Option<Mutation>, play: impl FnOnce() -> R) -> R {
-    struct Uproot(Option<Mutation>);
-    impl Drop for Uproot {
+    struct Restore(Option<Mutation>);
+    impl Drop for Restore {
         fn drop(&mut self) {
             PLANTED.set(self.0);
         }
     }
-    let _uproot = Uproot(PLANTED.replace(mutation));
+    let _restore = Restore(PLANTED.replace(mutation));
     play()
 }

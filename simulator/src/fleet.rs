@@ -9,12 +9,14 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::record::{Ending, Installed, SlotRecord};
 use groundswell_protocol::node::{Config, Record};
-use groundswell_protocol::places::place_of;
 use groundswell_protocol::rollout::roster::Roster;
+use groundswell_protocol::search::index_of;
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::left_out::LeftOut;
-use groundswell_protocol::trust::manifest::{DeltaOffer, Kind, Manifest, ReleaseOrder, Requirement, Select};
+use groundswell_protocol::trust::manifest::{
+    ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement, Select,
+};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::{EndedRollout, FleetId, Policy, Role, Roles};
@@ -22,18 +24,18 @@ use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
 use crate::generator::Generator;
-use crate::machine::service::HealthLaw;
+use crate::machine::service::HealthModel;
 use crate::scenario::Group;
-use crate::scenario::words::{Bytes, Maybe, Seconds, Written};
+use crate::scenario::notation::{Bytes, Maybe, Seconds, Written};
 
 /// The wall clock when a run begins: 2026-12-01.
 pub const WALL_START: u64 = 1_796_083_200;
-const WALL_FAR: u64 = WALL_START + 10 * 365 * 24 * 3600;
+const DOCUMENT_EXPIRY: u64 = WALL_START + 10 * 365 * 24 * 3600;
 
 /// A release as specified in a scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ReleaseLaw {
+pub struct ReleaseSpec {
     pub version: String,
     pub sequence: u64,
     /// Size of the tree.
@@ -43,7 +45,7 @@ pub struct ReleaseLaw {
     #[serde(rename = "delta", default, with = "Maybe::<Bytes>", skip_serializing_if = "Option::is_none")]
     pub delta_bytes: Option<u64>,
     #[serde(default)]
-    pub health: HealthLaw,
+    pub health: HealthModel,
     /// Whether enough keys sign it.
     #[serde(default = "usually_signed", skip_serializing_if = "Clone::clone")]
     pub signed: bool,
@@ -54,7 +56,7 @@ pub struct ReleaseLaw {
     pub component: ComponentName,
     /// Another component's release that must be done first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub requires: Option<Required>,
+    pub requires: Option<RequiredRelease>,
     /// Overrides the plan's trial duration.
     #[serde(rename = "trial", default, with = "Maybe::<Seconds>", skip_serializing_if = "Option::is_none")]
     pub trial_s: Option<u32>,
@@ -92,7 +94,7 @@ fn usual_bytes() -> u64 {
 /// A dependency on another component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct Required {
+pub struct RequiredRelease {
     pub component: ComponentName,
     /// Minimum sequence.
     pub sequence: u64,
@@ -121,7 +123,7 @@ pub struct Release {
     pub plan: Plan,
     /// Rank order and jury.
     pub roster: Roster,
-    pub law: ReleaseLaw,
+    pub spec: ReleaseSpec,
 }
 
 /// A fleet's secrets and documents.
@@ -152,13 +154,13 @@ pub struct Fleet {
 
 impl Fleet {
     /// Creates a fleet of `nodes` machines with default labels. Releases need two signatures.
-    pub fn found(nodes: u32, root: &Generator) -> Self {
-        let labels: Vec<Group> = (0..nodes).map(Group::usual).collect();
-        Self::labelled(labels, &BTreeSet::new(), root)
+    pub fn new(nodes: u32, root: &Generator) -> Self {
+        let labels: Vec<Group> = (0..nodes).map(Group::default_for).collect();
+        Self::with_labels(labels, &BTreeSet::new(), root)
     }
 
     /// Creates one machine per entry of `labels`. `latecomers` are left out of the first census.
-    pub fn labelled(labels: Vec<Group>, latecomers: &BTreeSet<u32>, root: &Generator) -> Self {
+    pub fn with_labels(labels: Vec<Group>, latecomers: &BTreeSet<u32>, root: &Generator) -> Self {
         let nodes = u32::try_from(labels.len()).unwrap_or(u32::MAX);
         let pair = |subject: &str, number: u32| {
             KeyPair::from_seed(&root.split(subject, u64::from(number)).bytes32())
@@ -179,13 +181,13 @@ impl Fleet {
                 enrol: Role::new(vec![enrol_key.public()], 1),
             },
             previous: Digest([0; 32]),
-            expires: WALL_FAR,
+            expires: DOCUMENT_EXPIRY,
             needs_agent: AgentVersion::FIRST,
             ended: None,
             limits: None,
         };
         let id = policy.founds();
-        let enrolled: BTreeSet<u32> = (0..nodes).filter(|place| !latecomers.contains(place)).collect();
+        let enrolled: BTreeSet<u32> = (0..nodes).filter(|index| !latecomers.contains(index)).collect();
         let census_document = census(1, Digest([0; 32]), &enrolled, &labels, &keys);
         let policy_document = policy.clone();
         let policy = Fact::sign(id, Statement::Policy(policy.into()), &[&root_key]);
@@ -241,8 +243,8 @@ impl Fleet {
     }
 
     /// Enrols a machine and returns the new census. Existing releases keep theirs.
-    pub fn enrol(&mut self, place: u32) -> SignedFact {
-        self.enrolled.insert(place);
+    pub fn enrol(&mut self, index: u32) -> SignedFact {
+        self.enrolled.insert(index);
         let next = census(
             self.census_document.version + 1,
             self.census_id,
@@ -256,50 +258,50 @@ impl Fleet {
         fact.signed
     }
 
-    pub fn config(&self, place: u32) -> Config {
-        Config { fleet: self.id, key: self.keys[place as usize].clone(), components: self.components.clone() }
+    pub fn config(&self, index: u32) -> Config {
+        Config { fleet: self.id, key: self.keys[index as usize].clone(), components: self.components.clone() }
     }
 
-    pub fn place(&self, node: NodeId) -> Option<u32> {
-        let place = place_of(self.nodes.len(), &node, |place| &self.nodes[place]);
-        place.and_then(|place| u32::try_from(place).ok())
+    pub fn index_of(&self, node: NodeId) -> Option<u32> {
+        let index = index_of(self.nodes.len(), &node, |place| &self.nodes[place]);
+        index.and_then(|index| u32::try_from(index).ok())
     }
 
     /// Builds and signs a release. Its delta starts from the first release of the same component in `earlier`.
-    pub fn release(&self, law: &ReleaseLaw, plan: &Plan, earlier: &[Release]) -> Release {
-        let older = earlier.iter().find(|release| release.law.component == law.component);
-        let plan = &Plan { trial_s: law.trial_s.unwrap_or(plan.trial_s), ..plan.clone() };
-        let tree = Digest::of(format!("tree of {}{}", of_component(law), law.version).as_bytes());
-        let order = ReleaseOrder { epoch: 1, sequence: law.sequence };
+    pub fn release(&self, spec: &ReleaseSpec, plan: &Plan, earlier: &[Release]) -> Release {
+        let older = earlier.iter().find(|release| release.spec.component == spec.component);
+        let plan = &Plan { trial_s: spec.trial_s.unwrap_or(plan.trial_s), ..plan.clone() };
+        let tree = Digest::of(format!("tree of {}{}", component_prefix(spec), spec.version).as_bytes());
+        let order = ReleaseOrder { epoch: 1, sequence: spec.sequence };
         let delta = |older: &Release, bytes| DeltaOffer {
             from: older.tree,
-            blob: Digest::of(format!("delta to {}{}", of_component(law), law.version).as_bytes()),
+            blob: Digest::of(format!("delta to {}{}", component_prefix(spec), spec.version).as_bytes()),
             bytes,
         };
         let manifest = Manifest {
-            component: law.component.clone(),
-            kind: Kind::Service,
-            version: law.version.clone(),
+            component: spec.component.clone(),
+            kind: ComponentKind::Service,
+            version: spec.version.clone(),
             order,
             policy: 1,
             census: self.census_id,
             tree,
-            index_bytes: 4096 + law.bytes / 1000,
-            bytes: law.bytes,
+            index_bytes: 4096 + spec.bytes / 1000,
+            bytes: spec.bytes,
             deltas: older
-                .zip(law.delta_bytes)
+                .zip(spec.delta_bytes)
                 .map(|(older, bytes)| delta(older, bytes))
                 .into_iter()
                 .collect(),
-            requires: law.requires.iter().map(required).collect(),
+            requires: spec.requires.iter().map(required).collect(),
             select: Select::default(),
             plan: plan.clone(),
-            expires: WALL_FAR,
+            expires: DOCUMENT_EXPIRY,
             note: String::new(),
-            needs_agent: law.needs_agent,
+            needs_agent: spec.needs_agent,
             left_out: LeftOut::default(),
         };
-        let fact = self.signed(&Statement::Manifest(manifest.clone().into()), law);
+        let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec);
         let rollout = RolloutId(fact.id);
         Release {
             roster: Roster::draw(rollout, &manifest, &self.census_document),
@@ -308,20 +310,20 @@ impl Fleet {
             tree,
             plan: plan.clone(),
             fact: fact.signed,
-            law: law.clone(),
+            spec: spec.clone(),
         }
     }
 
-    fn signed(&self, statement: &Statement, law: &ReleaseLaw) -> Fact {
+    fn sign_manifest(&self, statement: &Statement, spec: &ReleaseSpec) -> Fact {
         let [first, second] = &self.release_keys;
-        let signers: Vec<&KeyPair> = match law.thief {
-            _ if law.signed => vec![first, second],
+        let signers: Vec<&KeyPair> = match spec.thief {
+            _ if spec.signed => vec![first, second],
             Thief::OneKey | Thief::OneKeyTwice => vec![first],
             Thief::OtherRoles => vec![first, &self.root_key, &self.enrol_key, &self.operator_key],
             Thief::Machines => self.keys.iter().take(2).collect(),
         };
         let mut fact = Fact::sign(self.id, statement.clone(), &signers);
-        if !law.signed && law.thief == Thief::OneKeyTwice {
+        if !spec.signed && spec.thief == Thief::OneKeyTwice {
             let again = fact.signed.signatures.clone();
             fact.signed.signatures.extend(again.iter().copied());
         }
@@ -340,13 +342,13 @@ impl Fleet {
     }
 
     /// A machine's records at the start of a run: policy, census and, optionally, the completed release it runs.
-    pub fn first_records(&self, running: Option<(&Release, &Plan)>) -> Vec<Record> {
+    pub fn initial_records(&self, running: Option<(&Release, &Plan)>) -> Vec<Record> {
         let mut records = vec![Record::Fact(self.policy.clone()), Record::Fact(self.census.clone())];
         if let Some((release, plan)) = running {
             let slot = SlotRecord {
                 rollout: release.rollout,
                 order: release.order,
-                version: release.law.version.clone(),
+                version: release.spec.version.clone(),
                 tree: release.tree,
                 probes: plan.probes.clone(),
             };
@@ -367,13 +369,13 @@ impl Fleet {
     }
 }
 
-fn required(law: &Required) -> Requirement {
-    Requirement { component: law.component.clone(), min_sequence: law.sequence }
+fn required(spec: &RequiredRelease) -> Requirement {
+    Requirement { component: spec.component.clone(), min_sequence: spec.sequence }
 }
 
 /// Empty for the default component.
-fn of_component(law: &ReleaseLaw) -> String {
-    if is_usual_component(&law.component) { String::new() } else { format!("{} ", law.component) }
+fn component_prefix(spec: &ReleaseSpec) -> String {
+    if is_usual_component(&spec.component) { String::new() } else { format!("{} ", spec.component) }
 }
 
 fn census(
@@ -383,7 +385,7 @@ fn census(
     labels: &[Group],
     keys: &[KeyPair],
 ) -> Census {
-    let of = |place: &u32| Some(enrolment(labels.get(*place as usize)?, keys.get(*place as usize)?));
+    let of = |index: &u32| Some(enrolment(labels.get(*index as usize)?, keys.get(*index as usize)?));
     let enrolments: Vec<Enrolment> = enrolled.iter().filter_map(of).collect();
     Census::new(version, 1, previous, &enrolments)
 }

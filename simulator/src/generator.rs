@@ -12,14 +12,14 @@ pub struct Generator {
 
 /// A block of reserved random numbers, computed on demand because most are never used.
 #[derive(Clone, Copy, Debug)]
-pub struct Dice {
+pub struct LazyDraws {
     before: u64,
 }
 
-impl Dice {
+impl LazyDraws {
     /// The draw at this zero-based index.
-    pub fn die(self, place: u64) -> u64 {
-        mix(self.before.wrapping_add(GOLDEN_GAMMA.wrapping_mul(place + 1)))
+    pub fn get(self, index: u64) -> u64 {
+        mix(self.before.wrapping_add(GOLDEN_GAMMA.wrapping_mul(index + 1)))
     }
 }
 
@@ -52,16 +52,16 @@ pub(crate) fn digest(bytes: &[u8]) -> u64 {
         high ^ low
     };
     let mut state = (bytes.len() as u64).wrapping_mul(GOLDEN_GAMMA);
-    let mut take_in = |words: [u8; 16]| {
+    let mut absorb = |words: [u8; 16]| {
         let (high, low) = halves(u128::from_le_bytes(words));
         state = blend(low ^ GOLDEN_GAMMA, high ^ state ^ 0x94d0_49bb_1331_11eb);
     };
     let (chunks, rest) = bytes.as_chunks();
-    chunks.iter().copied().for_each(&mut take_in);
+    chunks.iter().copied().for_each(&mut absorb);
     if !rest.is_empty() {
         let mut words = [0; 16];
         words[..rest.len()].copy_from_slice(rest);
-        take_in(words);
+        absorb(words);
     }
     mix(state ^ GOLDEN_GAMMA)
 }
@@ -74,9 +74,9 @@ fn halves(wide: u128) -> (u64, u64) {
 
 /// A hasher that gives the same result on every platform.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Folding(pub(crate) u64);
+pub(crate) struct StableHasher(pub(crate) u64);
 
-impl std::hash::Hasher for Folding {
+impl std::hash::Hasher for StableHasher {
     fn finish(&self) -> u64 {
         mix(self.0)
     }
@@ -121,10 +121,10 @@ impl Generator {
     }
 
     /// Reserves the next `count` numbers.
-    pub fn dice(&mut self, count: u64) -> Dice {
+    pub fn reserve(&mut self, count: u64) -> LazyDraws {
         let before = self.state;
         self.state = before.wrapping_add(GOLDEN_GAMMA.wrapping_mul(count));
-        Dice { before }
+        LazyDraws { before }
     }
 
     /// A number below `bound`; 0 if `bound` is 0. The bias is below 2^-32 for the bounds in use.
@@ -144,13 +144,13 @@ impl Generator {
     }
 
     /// A random index below `length`; 0 if `length` is 0.
-    pub fn place(&mut self, length: usize) -> usize {
+    pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or(0)
     }
 
     pub fn shuffle<T>(&mut self, list: &mut [T]) {
         for last in (1..list.len()).rev() {
-            let other = self.place(last + 1);
+            let other = self.index(last + 1);
             list.swap(last, other);
         }
     }
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subject_does_not_depend_on_what_others_drew() {
+    fn streams_are_independent_of_other_draws() {
         let mut root = Generator::new(7);
         let before = root.split("links", 3).draw();
         for _ in 0..100 {
@@ -181,11 +181,11 @@ mod tests {
     }
 
     #[test]
-    fn numbers_stay_below_their_bound_and_fill_it() {
+    fn bounded_draws_cover_exactly_their_range() {
         let mut generator = Generator::new(1);
         let mut seen = [false; 10];
         for _ in 0..1000 {
-            seen[generator.place(10)] = true;
+            seen[generator.index(10)] = true;
         }
         assert!(seen.iter().all(|s| *s));
         assert_eq!(generator.below(0), 0);

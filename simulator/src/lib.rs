@@ -15,6 +15,7 @@
 
 pub mod bench;
 pub mod checkers;
+pub mod determinism;
 #[cfg(feature = "exam")]
 pub mod exam;
 pub mod fleet;
@@ -25,6 +26,5 @@ pub mod scenario;
 pub mod shrink;
 pub mod spread;
 pub mod swarm;
-pub mod twice;
 pub mod whatif;
 pub mod world;

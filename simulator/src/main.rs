@@ -47,16 +47,16 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
-    let played = match Cli::parse().verb {
+    let result = match Cli::parse().verb {
         Verb::List(list) => list.print(),
         Verb::Run(run) => run.play(),
-        Verb::Swarm(swarm) => swarm.fly(),
+        Verb::Swarm(swarm) => swarm.run(),
         Verb::Replay(replay) => replay.play(),
         Verb::Report(report) => report.write(),
         Verb::Shrink(shrink) => shrink.shrink(),
         Verb::Spread(spread) => spread.play(),
-        Verb::Bench(bench) => bench.measure(),
+        Verb::Bench(fixture) => fixture.measure(),
         Verb::WhatIf(question) => question.answer(),
     };
-    ExitCode::from(played.unwrap_or_else(|failure: Failure| failure.print()))
+    ExitCode::from(result.unwrap_or_else(|failure: Failure| failure.print()))
 }

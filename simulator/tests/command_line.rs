@@ -11,52 +11,52 @@ use groundswell_protocol::recording::{Block, Closing, Effects, Head};
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::policy::FleetId;
 
-fn swell_sim(words: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_swell-sim")).args(words).output().expect("BUG: the program is built")
+fn swell_sim(args: &[&str]) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_swell-sim")).args(args).output().expect("BUG: the program is built")
 }
 
-fn said(output: &Output) -> String {
+fn stdout(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn complained(output: &Output) -> String {
+fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
-fn a_run_tells_its_story_and_how_to_repeat_it() {
+fn run_prints_its_log_and_the_command_to_repeat_it() {
     let run = swell_sim(&["run", "calm-day", "--nodes", "4", "--seed", "3"]);
-    let text = said(&run);
+    let text = stdout(&run);
     assert_eq!(run.status.code(), Some(0), "{text}");
     assert!(text.contains("2.0.0: done"), "{text}");
     assert!(text.contains("again      swell-sim run calm-day --nodes 4 --seed 3"), "{text}");
 }
 
 #[test]
-fn a_quiet_run_prints_the_summary_and_json_one_object() {
-    let quiet = said(&swell_sim(&["run", "calm-day", "--nodes", "4", "--quiet"]));
+fn quiet_omits_the_log_and_json_prints_one_object() {
+    let quiet = stdout(&swell_sim(&["run", "calm-day", "--nodes", "4", "--quiet"]));
     assert!(!quiet.contains("is published"), "{quiet}");
-    let json = said(&swell_sim(&["run", "calm-day", "--nodes", "4", "--json"]));
+    let json = stdout(&swell_sim(&["run", "calm-day", "--nodes", "4", "--json"]));
     let object: serde_json::Value = serde_json::from_str(&json).expect("one object");
     assert_eq!(object["ok"], true);
     assert_eq!(object["run"]["again"], "swell-sim run calm-day --nodes 4 --seed 1");
 }
 
 #[test]
-fn a_blob_spreads_and_what_it_came_to_is_told_in_words_and_as_one_object() {
-    let words = ["spread", "--nodes", "6", "--bytes", "1MiB", "--sites", "2"];
-    let text = said(&swell_sim(&words));
+fn spread_reports_as_text_and_as_json() {
+    let args = ["spread", "--nodes", "6", "--bytes", "1MiB", "--sites", "2"];
+    let text = stdout(&swell_sim(&args));
     assert!(text.contains("of the bound") && text.contains("copies entered each"), "{text}");
     assert!(text.contains("again      swell-sim spread --nodes 6 --bytes 1048576B"), "{text}");
-    let json = swell_sim(&[&words[..], &["--json"]].concat());
-    let object: serde_json::Value = serde_json::from_str(&said(&json)).expect("one object");
+    let json = swell_sim(&[&args[..], &["--json"]].concat());
+    let object: serde_json::Value = serde_json::from_str(&stdout(&json)).expect("one object");
     assert_eq!((json.status.code(), object["ok"].as_bool()), (Some(0), Some(true)));
     assert_eq!(object["outcome"]["entered"].as_array().map(Vec::len), Some(2));
 }
 
 #[test]
-fn wrong_usage_is_said_before_anything_is_played() {
-    for (words, hint) in [
+fn usage_errors_are_reported_before_running() {
+    for (args, hint) in [
         (vec!["run", "split-brian"], "did you mean `split-brain`?"),
         (vec!["run", "leader-killed", "--nodes", "2"], "did you mean `3`?"),
         (vec!["run", "no-such-file.toml"], "cannot be read"),
@@ -67,10 +67,10 @@ fn wrong_usage_is_said_before_anything_is_played() {
         (vec!["spread", "--nodes", "3", "--sites", "4"], "each of a machine at least"),
         (vec!["replay", "no-such-story"], "swell-sim list"),
     ] {
-        let refused = swell_sim(&words);
-        assert_eq!(refused.status.code(), Some(2), "{words:?}");
-        assert!(complained(&refused).contains(hint), "{words:?}: {}", complained(&refused));
-        assert_eq!(said(&refused), "", "{words:?} played nothing");
+        let refused = swell_sim(&args);
+        assert_eq!(refused.status.code(), Some(2), "{args:?}");
+        assert!(stderr(&refused).contains(hint), "{args:?}: {}", stderr(&refused));
+        assert_eq!(stdout(&refused), "", "{args:?} played nothing");
     }
 }
 
@@ -78,32 +78,32 @@ fn wrong_usage_is_said_before_anything_is_played() {
 fn a_swarm_starts_at_a_commit_and_its_seeds_can_be_replayed() {
     let commit = "00000000002aaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
     let swarm = swell_sim(&["swarm", "--seeds", "2", "--from", commit, "--nodes", "4..5", "--json"]);
-    let object: serde_json::Value = serde_json::from_str(&said(&swarm)).expect("one object");
+    let object: serde_json::Value = serde_json::from_str(&stdout(&swarm)).expect("one object");
     assert_eq!((object["first"].as_u64(), object["played"].as_u64()), (Some(0x2a), Some(2)));
-    let replay = said(&swell_sim(&["replay", "42", "--nodes", "4..5", "--quiet"]));
+    let replay = stdout(&swell_sim(&["replay", "42", "--nodes", "4..5", "--quiet"]));
     assert!(replay.contains("again      swell-sim replay 42 --nodes 4..5"), "{replay}");
 }
 
 #[test]
-fn a_seeds_story_can_be_kept_as_a_file() {
-    let text = said(&swell_sim(&["replay", "5", "--toml"]));
+fn a_seeds_scenario_can_be_exported_as_toml() {
+    let text = stdout(&swell_sim(&["replay", "5", "--toml"]));
     assert!(text.contains("seed = 5") && text.contains("[[release]]"), "{text}");
 }
 
 #[test]
-fn a_failing_story_is_shrunk_into_a_file_that_fails_alike() {
+fn shrink_writes_a_smaller_scenario_that_still_fails() {
     let folder = std::env::temp_dir().join(format!("swell-sim-shrink-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("BUG: the temporary folder can be written");
-    let (story, small) = (folder.join("impossible.toml"), folder.join("small.toml"));
-    let text = said(&swell_sim(&["replay", "2", "--nodes", "4..4", "--toml"]));
+    let (scenario, small) = (folder.join("impossible.toml"), folder.join("small.toml"));
+    let text = stdout(&swell_sim(&["replay", "2", "--nodes", "4..4", "--toml"]));
     let impossible = text.replace("goal = { completes", "goal = { stops");
     assert_ne!(text, impossible, "seed 2 has a good release");
-    std::fs::write(&story, impossible).expect("BUG: the temporary folder can be written");
-    let [story, out] = [&story, &small].map(|path| path.display().to_string());
-    let shrink = swell_sim(&["shrink", &story, "--out", &out, "--budget", "60s"]);
-    assert_eq!(shrink.status.code(), Some(0), "{}", complained(&shrink));
+    std::fs::write(&scenario, impossible).expect("BUG: the temporary folder can be written");
+    let [scenario, out] = [&scenario, &small].map(|path| path.display().to_string());
+    let shrink = swell_sim(&["shrink", &scenario, "--out", &out, "--budget", "60s"]);
+    assert_eq!(shrink.status.code(), Some(0), "{}", stderr(&shrink));
     let replay = swell_sim(&["replay", &out, "--quiet"]);
-    assert_eq!(replay.status.code(), Some(3), "{}", said(&replay));
+    assert_eq!(replay.status.code(), Some(3), "{}", stdout(&replay));
     assert!(std::fs::read_to_string(&small).expect("it is there").contains("nodes = 1\n"));
     assert!(
         std::fs::read_to_string(small.with_extension("log"))
@@ -115,7 +115,7 @@ fn a_failing_story_is_shrunk_into_a_file_that_fails_alike() {
 }
 
 #[test]
-fn a_plan_is_tried_on_a_fleet() {
+fn what_if_evaluates_a_plan_and_rejects_an_invalid_one() {
     let folder = std::env::temp_dir().join(format!("swell-sim-what-if-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("BUG: the temporary folder can be written");
     let node = r#"{ "zone": "z", "ring": "r", "class": "c", "elector": true }"#;
@@ -128,19 +128,19 @@ fn a_plan_is_tried_on_a_fleet() {
     };
     let (roster, plan) = (put("roster.json", &roster), put("plan.toml", plan));
     let asked = swell_sim(&["what-if", "--plan", &plan, "--fleet", &roster, "--seeds", "1", "--json"]);
-    let object: serde_json::Value = serde_json::from_str(&said(&asked)).expect("one object");
+    let object: serde_json::Value = serde_json::from_str(&stdout(&asked)).expect("one object");
     assert_eq!(asked.status.code(), Some(0), "{object}");
     assert_eq!((object["nodes"].as_u64(), object["answers"][0]["completed"].as_u64()), (Some(4), Some(1)));
     let wrong = put("wrong.toml", "ladder = [{ nodes = 1 }]\ntrials_s = 4\n");
     let refused = swell_sim(&["what-if", "--plan", &wrong, "--fleet", &roster]);
     assert_eq!(refused.status.code(), Some(2));
-    assert!(complained(&refused).contains("wrong.toml:2:1: `trials_s`"), "{}", complained(&refused));
-    assert!(complained(&refused).contains("did you mean `trial_s`?"), "{}", complained(&refused));
+    assert!(stderr(&refused).contains("wrong.toml:2:1: `trials_s`"), "{}", stderr(&refused));
+    assert!(stderr(&refused).contains("did you mean `trial_s`?"), "{}", stderr(&refused));
     let _ = std::fs::remove_dir_all(&folder);
 }
 
 /// A recording of an agent that receives two invalid frames. `omit_effects` drops the effects of the second.
-fn recording(forgets: bool) -> Vec<u8> {
+fn recording(omit_effects: bool) -> Vec<u8> {
     let (key, fleet) = (KeyPair::from_seed(&[3; 32]), FleetId(Digest([1; 32])));
     let head = Head {
         fleet,
@@ -160,7 +160,7 @@ fn recording(forgets: bool) -> Vec<u8> {
         let mut effects = Effects::default();
         append(&mut bytes, &Block::Input { now, input: input.clone() });
         node.handle(now, input, &mut effects);
-        if forgets && second == 2 {
+        if omit_effects && second == 2 {
             effects.list.clear();
         }
         append(&mut bytes, &Block::Effects(effects));
@@ -170,30 +170,30 @@ fn recording(forgets: bool) -> Vec<u8> {
 }
 
 #[test]
-fn a_recording_is_played_again_and_a_difference_is_named() {
+fn replaying_a_recording_reports_the_first_difference() {
     let folder = std::env::temp_dir().join(format!("swell-sim-recording-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("BUG: the temporary folder can be written");
     let path = folder.join("one.rec");
-    let replay = |bytes: &[u8], words: &[&str]| {
+    let replay = |bytes: &[u8], args: &[&str]| {
         std::fs::write(&path, bytes).expect("BUG: the temporary folder can be written");
         let name = path.display().to_string();
-        swell_sim(&[&["replay", name.as_str()], words].concat())
+        swell_sim(&[&["replay", name.as_str()], args].concat())
     };
     let same = replay(&recording(false), &["--inputs"]);
-    let text = said(&same);
+    let text = stdout(&same);
     assert_eq!(same.status.code(), Some(0), "{text}");
     assert!(text.contains("is sent by 09090909") && text.contains("2 inputs, 2 effects"), "{text}");
 
     let differs = replay(&recording(true), &["--json"]);
     assert_eq!(differs.status.code(), Some(5));
-    let object: serde_json::Value = serde_json::from_str(&said(&differs)).expect("one object");
+    let object: serde_json::Value = serde_json::from_str(&stdout(&differs)).expect("one object");
     assert_eq!((object["ok"].as_bool(), object["difference"]["input"].as_u64()), (Some(false), Some(2)));
     assert_eq!(object["difference"]["recorded"], "nothing more");
 
-    let torn = said(&replay(&recording(false)[..300], &[]));
+    let torn = stdout(&replay(&recording(false)[..300], &[]));
     assert!(torn.contains("torn or damaged") || torn.contains("breaks off"), "{torn}");
     let other = replay(b"swell-rec\x09", &[]);
     assert_eq!(other.status.code(), Some(2));
-    assert!(complained(&other).contains("format 9"), "{}", complained(&other));
+    assert!(stderr(&other).contains("format 9"), "{}", stderr(&other));
     std::fs::remove_dir_all(&folder).expect("BUG: the temporary folder can be written");
 }

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use groundswell_protocol::marks::Mark;
 use groundswell_protocol::mutations::{Mutation, with};
-use groundswell_simulator::exam::survey::{SEEDS, survey, unreached};
-use groundswell_simulator::exam::{Finding, SEEDS_MAX, Thoroughness, play, sit, stories, table};
-use groundswell_simulator::swarm::{self, End, Flock};
+use groundswell_simulator::exam::coverage::{SEEDS, measure_coverage, unreached};
+use groundswell_simulator::exam::{ExamOptions, Finding, SEEDS_MAX, play, run_exam, scenarios, table};
+use groundswell_simulator::swarm::{self, RunResult, SeedBatch};
 
 #[test]
-fn a_mutation_is_planted_for_as_long_as_its_play_lasts() {
-    let holds = || swarm::play(&stories::story(1), 1, false).0 == End::Held;
+fn a_mutation_applies_only_within_its_scope() {
+    let holds = || swarm::play(&scenarios::generate(1), 1, false).0 == RunResult::Held;
     with(Some(Mutation::BakeIgnored), || {
         assert!(!holds());
         with(None, || assert!(holds()));
@@ -20,7 +20,7 @@ fn a_mutation_is_planted_for_as_long_as_its_play_lasts() {
 }
 
 #[test]
-fn every_mutation_says_what_breaks() {
+fn every_mutation_has_a_description_and_an_expected_property() {
     for mutation in Mutation::ALL {
         assert!(mutation.breaks().ends_with('.') && !mutation.caught_by().is_empty(), "{mutation:?}");
     }
@@ -34,33 +34,35 @@ fn stored_seed(mutation: Mutation) -> Option<u64> {
 }
 
 fn is_caught(mutation: Mutation, seed: u64) -> bool {
-    let (_, outcome) = play(Some(mutation), &stories::story(seed), seed);
+    let (_, outcome) = play(Some(mutation), &scenarios::generate(seed), seed);
     let properties = outcome.map(|outcome| outcome.violations).unwrap_or_default();
-    properties.iter().any(|breach| mutation.caught_by().contains(&format!("{:?}", breach.property).as_str()))
+    properties
+        .iter()
+        .any(|violation| mutation.caught_by().contains(&format!("{:?}", violation.property).as_str()))
 }
 
 /// Tries the stored seed first, and searches from seed 1 only if that no longer catches the mutation.
 #[test]
-fn every_planted_bug_is_caught_by_a_property_that_must_catch_it() {
+fn every_mutation_is_caught_by_an_expected_property() {
     let caught =
         |mutation: &&Mutation| stored_seed(**mutation).is_some_and(|seed| is_caught(**mutation, seed));
     let (known, others): (Vec<&Mutation>, Vec<&Mutation>) = Mutation::ALL.iter().partition(caught);
     println!("{} are caught by their stored seeds, to search for: {others:?}", known.len());
     let others: Vec<Mutation> = others.into_iter().copied().collect();
-    let how = Thoroughness { seeds: SEEDS_MAX, shrink: None, nodes: stories::SIZES };
-    let findings = sit(&others, how, &mut |_| {});
-    let missed: Vec<&Finding> = findings.iter().filter(|finding| finding.found.is_none()).collect();
+    let options = ExamOptions { seeds: SEEDS_MAX, shrink: None, nodes: scenarios::SIZES };
+    let findings = run_exam(&others, options, &mut |_| {});
+    let missed: Vec<&Finding> = findings.iter().filter(|finding| finding.detection.is_none()).collect();
     assert!(missed.is_empty(), "{missed:#?}\n{}", table(&findings));
 }
 
 #[test]
-fn the_stories_of_ci_reach_every_mark() {
-    let missing = unreached(&survey(SEEDS));
+fn ci_scenarios_reach_every_mark() {
+    let missing = unreached(&measure_coverage(SEEDS));
     assert!(missing.is_empty(), "not reached:\n{}", missing.join("\n"));
 }
 
 #[test]
-fn every_mark_stands_in_the_file_that_the_list_names() {
+fn every_mark_is_in_its_listed_file() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../protocol/src");
     for mark in Mark::ALL {
         let text = std::fs::read_to_string(source.join(mark.file())).expect("a file of the core");
@@ -70,39 +72,39 @@ fn every_mark_stands_in_the_file_that_the_list_names() {
 }
 
 #[test]
-fn the_stories_of_the_exam_could_stand_in_files() {
+fn exam_scenarios_pass_validation() {
     for seed in 1..=SEEDS_MAX {
-        if let Err(unfit) = stories::story(seed).check() {
-            panic!("seed {seed}: {unfit:?}");
+        if let Err(invalid) = scenarios::generate(seed).check() {
+            panic!("seed {seed}: {invalid:?}");
         }
     }
 }
 
-fn the_honest_core_passes(seeds: impl IntoIterator<Item = u64>) {
+fn assert_unmodified_core_passes(seeds: impl IntoIterator<Item = u64>) {
     for seed in seeds {
-        let (end, _) = play(None, &stories::story(seed), seed);
-        assert_eq!(end, End::Held, "seed {seed}");
+        let (end, _) = play(None, &scenarios::generate(seed), seed);
+        assert_eq!(end, RunResult::Held, "seed {seed}");
     }
 }
 
 #[test]
-fn the_honest_core_passes_the_stories_of_the_exam() {
-    the_honest_core_passes(1..=15);
+fn the_unmodified_core_passes_a_sample_of_exam_scenarios() {
+    assert_unmodified_core_passes(1..=15);
     // An older release is published after one that needs a later agent has completed.
-    the_honest_core_passes([51]);
+    assert_unmodified_core_passes([51]);
     // A canary dies, then all other machines lose power, one permanently.
-    the_honest_core_passes([297]);
+    assert_unmodified_core_passes([297]);
 }
 
 #[test]
 #[ignore = "long"]
-fn the_honest_core_passes_many_stories_of_the_exam() {
-    the_honest_core_passes(16..=SEEDS_MAX);
+fn the_unmodified_core_passes_the_remaining_exam_scenarios() {
+    assert_unmodified_core_passes(16..=SEEDS_MAX);
 }
 
 /// Regression seeds with their fleet size ranges. They cover machines behind routers in a drawn jury, fleets without
 /// gossip and restored snapshots.
-const FOUND_IN_LARGE_FLEETS: [(u64, (u32, u32)); 9] = [
+const LARGE_FLEET_REGRESSIONS: [(u64, (u32, u32)); 9] = [
     (11, (100, 100)),
     (1013, (65, 100)),
     (1057, (65, 100)),
@@ -116,22 +118,22 @@ const FOUND_IN_LARGE_FLEETS: [(u64, (u32, u32)); 9] = [
 
 /// Runs `seeds` seeds from `first` on, each twice.
 fn every_property_holds(first: u64, seeds: u64, (from, to): (u32, u32)) {
-    let flock = Flock { first, seeds, sizes: from..=to, twice: true, keep_going: true, threads: 2 };
-    let mut flights = flock.fly(&mut |_| {});
-    flights.retain(|flight| flight.end != End::Held);
-    assert!(flights.is_empty(), "{flights:#?}");
+    let batch = SeedBatch { first, seeds, sizes: from..=to, twice: true, keep_going: true, threads: 2 };
+    let mut runs = batch.run(&mut |_| {});
+    runs.retain(|run| run.end != RunResult::Held);
+    assert!(runs.is_empty(), "{runs:#?}");
 }
 
 #[test]
 fn a_fleet_larger_than_a_jury_holds_every_property() {
-    let (seed, sizes) = FOUND_IN_LARGE_FLEETS[1];
+    let (seed, sizes) = LARGE_FLEET_REGRESSIONS[1];
     every_property_holds(seed, 1, sizes);
 }
 
 #[test]
 #[ignore = "long"]
 fn fleets_larger_than_a_jury_hold_every_property() {
-    for (seed, sizes) in FOUND_IN_LARGE_FLEETS {
+    for (seed, sizes) in LARGE_FLEET_REGRESSIONS {
         every_property_holds(seed, 1, sizes);
     }
     every_property_holds(5_000, 16, (13, 100));

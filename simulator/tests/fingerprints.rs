@@ -10,17 +10,17 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use groundswell_simulator::determinism::run_twice;
 use groundswell_simulator::scenario::random;
-use groundswell_simulator::twice::twice;
 
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=6;
 
 #[test]
-fn every_build_comes_to_the_stored_fingerprints() {
+fn every_build_reproduces_the_stored_fingerprints() {
     let mut now = String::new();
     for seed in SEEDS {
-        let outcome =
-            twice(&random::story(seed, &(4..=7)), seed).unwrap_or_else(|parting| panic!("{parting}"));
+        let outcome = run_twice(&random::generate(seed, &(4..=7)), seed)
+            .unwrap_or_else(|divergence| panic!("{divergence}"));
         let _ = writeln!(now, "seed {seed}: {} events, {}", outcome.counters.happenings, outcome.fingerprint);
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fingerprints.txt");

@@ -10,13 +10,13 @@ use groundswell_simulator::world::World;
 fn play(name: &str) -> Outcome {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found").join(format!("{name}.toml"));
     let text = std::fs::read_to_string(&path).expect("a scenario file");
-    let story = file::parse(&text, name, None).unwrap_or_else(|error| panic!("{error}"));
-    let seed = story.seed.expect("a regression scenario has a seed");
-    World::play(story, seed, Box::new(|_| {}))
+    let scenario = file::parse(&text, name, None).unwrap_or_else(|error| panic!("{error}"));
+    let seed = scenario.seed.expect("a regression scenario has a seed");
+    World::play(scenario, seed, Box::new(|_| {}))
 }
 
 #[test]
-fn what_was_found_once_holds_now() {
+fn regression_scenarios_violate_no_property() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found");
     let mut played = 0;
     for entry in std::fs::read_dir(folder).expect("the folder of scenarios") {
@@ -30,13 +30,13 @@ fn what_was_found_once_holds_now() {
 }
 
 #[test]
-fn what_only_some_would_open_ends_when_its_time_is_over() {
+fn a_rollout_without_a_quorum_to_open_times_out() {
     let outcome = play("one-stop-and-no-quorum");
     assert!(outcome.ending.is_some(), "{}", outcome.summary());
 }
 
 #[test]
-fn who_is_not_heard_is_heard_of() {
+fn a_release_stops_without_gossip_despite_an_unheard_node() {
     let outcome = play("unheard-without-gossip");
     assert_eq!(outcome.ending.as_deref(), Some("stopped"), "{}", outcome.summary());
 }

@@ -26,39 +26,42 @@ fn manifests() -> Vec<(String, Table)> {
     members.into_iter().chain(["."]).map(read).collect()
 }
 
-fn names(value: &Value) -> bool {
+fn names_exam_feature(value: &Value) -> bool {
     match value {
         Value::String(text) => EXAM_FEATURES.iter().any(|name| text.split('/').any(|part| part == *name)),
-        Value::Array(list) => list.iter().any(names),
-        Value::Table(table) => table.values().any(names),
+        Value::Array(list) => list.iter().any(names_exam_feature),
+        Value::Table(table) => table.values().any(names_exam_feature),
         _ => false,
     }
 }
 
 #[test]
-fn no_dependency_and_no_default_enables_what_the_exam_needs() {
+fn no_dependency_or_default_enables_an_exam_feature() {
     for (package, manifest) in manifests() {
         let in_workspace = manifest.get("workspace").and_then(|workspace| workspace.get("dependencies"));
         let sections = SECTIONS.iter().filter_map(|section| manifest.get(*section)).chain(in_workspace);
         for section in sections {
-            assert!(!names(section), "{package}: a dependency enables an exam feature");
+            assert!(!names_exam_feature(section), "{package}: a dependency enables an exam feature");
         }
         let features = manifest.get("features").and_then(Value::as_table).cloned().unwrap_or_default();
         for (feature, enables) in features {
             let allowed = EXAM_FEATURES.contains(&feature.as_str());
-            assert!(allowed || !names(&enables), "{package}: the feature {feature} enables an exam feature");
+            assert!(
+                allowed || !names_exam_feature(&enables),
+                "{package}: the feature {feature} enables an exam feature"
+            );
         }
     }
 }
 
 #[test]
-fn the_exams_own_program_is_not_built_without_its_feature() {
+fn exam_targets_require_the_exam_feature() {
     let (_, simulator) = manifests().into_iter().find(|(name, _)| name == "simulator").expect("a member");
     for section in ["bin", "test"] {
         for target in simulator[section].as_array().expect("a list of targets") {
             let name = target["name"].as_str().expect("a name");
             if name.contains("exam") {
-                assert!(target.get("required-features").is_some_and(names), "{name}");
+                assert!(target.get("required-features").is_some_and(names_exam_feature), "{name}");
             }
         }
     }

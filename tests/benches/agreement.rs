@@ -2,7 +2,7 @@
 //!
 //! `cargo bench -p groundswell-tests --bench agreement -- --agents 30 --rollouts 10 --seeds 40`
 
-use groundswell_tests::agreement::table::{Side, quantile, table};
+use groundswell_tests::agreement::table::{Samples, quantile, table};
 use groundswell_tests::agreement::{real, simulated};
 
 fn main() {
@@ -11,27 +11,28 @@ fn main() {
         // `cargo test` runs benches too; this one takes minutes.
         return;
     }
-    let number = |name: &str, usual: usize| {
-        let value = words.iter().position(|word| word == name).and_then(|place| words.get(place + 1));
-        value.map_or(usual, |value| value.parse().unwrap_or_else(|_| panic!("{name} needs a number")))
+    let number = |name: &str, default: usize| {
+        let value = words.iter().position(|word| word == name).and_then(|index| words.get(index + 1));
+        value.map_or(default, |value| value.parse().unwrap_or_else(|_| panic!("{name} needs a number")))
     };
     let (agents, rollouts, seeds) = (number("--agents", 30), number("--rollouts", 10), number("--seeds", 40));
     let nodes = u32::try_from(agents).expect("a number of agents");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let measured = match rollouts {
         // Simulator only, for calibrating its parameters.
-        0 => real::Measured::nothing(nodes),
+        0 => real::Measurements::placeholder(nodes),
         _ => runtime.block_on(real::measure(agents, rollouts, |line| eprintln!("{line}"))),
     };
     let (targets, latencies) = (measured.targets, measured.latencies);
     let mut scenario = simulated::scenario(nodes, measured.tree_bytes, measured.delta_bytes);
-    let micros = |name: &str, usual: u64| number(name, usize::try_from(usual).unwrap_or(usize::MAX)) as u64;
+    let micros =
+        |name: &str, default: u64| number(name, usize::try_from(default).unwrap_or(usize::MAX)) as u64;
     let links = &mut scenario.links;
     links.latency_max_micros = micros("--latency-us", links.latency_max_micros);
     links.jitter_micros = micros("--jitter-us", links.jitter_micros);
     links.judging_micros = micros("--judging-us", links.judging_micros);
-    let played = (1..=seeds as u64).map(|seed| simulated::play(&scenario, seed)).collect();
-    println!("{}", table(&Side::of(measured.rollouts), &Side::of(played), &targets));
+    let played = (1..=seeds as u64).map(|seed| simulated::run(&scenario, seed)).collect();
+    println!("{}", table(&Samples::of(measured.rollouts), &Samples::of(played), &targets));
     println!(
         "real: a message takes {} ms in one hop, {} ms in two (medians; {} and {} ms in 95 of 100 cases); all agents take {} ms of processor time a second",
         quantile(&latencies[0], 500),

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 pub fn swell() -> &'static Path {
     static SWELL: OnceLock<PathBuf> = OnceLock::new();
     SWELL.get_or_init(|| {
-        let path = beside_the_tests();
+        let path = binary_path();
         if is_older_than_its_sources(&path) {
             build();
         }
@@ -22,7 +22,7 @@ pub fn swell() -> &'static Path {
 }
 
 /// Test executables are in `PROFILE/deps`, binaries in `PROFILE`.
-fn beside_the_tests() -> PathBuf {
+fn binary_path() -> PathBuf {
     let test = std::env::current_exe().expect("the test executable's path");
     let profile = test.ancestors().nth(2).expect("test executables lie in target/PROFILE/deps");
     profile.join("swell")

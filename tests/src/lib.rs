@@ -4,13 +4,13 @@
 //! publish releases, kill agents and send bad input, then check the control API and the files in the slots. No process
 //! or file outlives its test.
 //!
-//! The tests are in `tests/e2e` (agent processes) and `tests/house.rs` (source layout).
+//! The tests are in `tests/e2e` (agent processes) and `tests/structure.rs` (source layout).
 
 pub mod agreement;
 pub mod binary;
-pub mod field;
-pub mod house;
-pub mod liar;
+pub mod cluster;
+pub mod corrupt_peer;
+pub mod permit;
 pub mod recordings;
+pub mod source_tree;
 pub mod trees;
-pub mod turn;

@@ -8,7 +8,7 @@ use groundswell_protocol::node::Recipe;
 use groundswell_protocol::recording::{Effect, replay};
 
 /// A machine's recording files, oldest first.
-pub fn of(machine: &Machine) -> Vec<PathBuf> {
+pub fn list(machine: &Machine) -> Vec<PathBuf> {
     let Ok(listed) = std::fs::read_dir(machine.recordings()) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = listed.filter_map(|entry| Some(entry.ok()?.path())).collect();
     paths.sort();
@@ -18,7 +18,7 @@ pub fn of(machine: &Machine) -> Vec<PathBuf> {
 /// The recipe of every fetch that a machine started for `rollout`. Its agent may still be running.
 pub fn recipes(machine: &Machine, rollout: RolloutId) -> Vec<Recipe> {
     let mut recipes = Vec::new();
-    for path in of(machine) {
+    for path in list(machine) {
         let recording = std::fs::read(path).expect("a recording");
         let played = replay(&recording, |_, _, effects| {
             for effect in &effects.list {
@@ -38,7 +38,7 @@ pub fn recipes(machine: &Machine, rollout: RolloutId) -> Vec<Recipe> {
 pub fn replay_all(machines: &[Machine]) -> Result<(), String> {
     let (mut recordings, mut inputs, mut effects, mut signatures, mut bytes) = (0, 0, 0, 0, 0);
     for machine in machines {
-        for path in of(machine) {
+        for path in list(machine) {
             let failed = |why: String| format!("{}: {why}", path.display());
             let recording = std::fs::read(&path).map_err(|error| failed(error.to_string()))?;
             let replayed = replay(&recording, |_, _, _| {}).map_err(|error| failed(error.to_string()))?;

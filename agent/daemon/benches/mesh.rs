@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use groundswell_agent::link::{Link, LinkEvent, LinkSettings, Verdict, Via};
+use groundswell_agent::link::{GossipValidation, Link, LinkEvent, LinkSettings, Via};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -36,7 +36,7 @@ async fn main() {
     let begin = Instant::now();
     for link in &links {
         for other in &links {
-            link.learn(other.own_node(), &other.own_addresses());
+            link.learn_addresses(other.own_node(), &other.own_addresses());
         }
     }
     while links.iter().any(|link| link.connected().len() + 1 < usize::from(NODES)) {
@@ -63,7 +63,7 @@ async fn start(number: u8, members: &BTreeSet<NodeId>) -> (Link, JoinHandle<()>)
         let mut heard = 0;
         while let Some(event) = events.recv().await {
             if let LinkEvent::Frame { via: Via::Gossip(token), .. } = event {
-                judge.verdict(token, Verdict::Accept);
+                judge.report_validation(token, GossipValidation::Accept);
                 heard += 1;
                 if heard == u32::from(NODES - 1) * u32::from(ROUNDS) {
                     return;

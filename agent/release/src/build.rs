@@ -18,17 +18,19 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::left_out::LeftOut;
-use groundswell_protocol::trust::manifest::{DeltaOffer, Kind, Manifest, ReleaseOrder, Requirement, Select};
+use groundswell_protocol::trust::manifest::{
+    ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement, Select,
+};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use crate::bundle::Bundle;
-use crate::delta::{self, Budget, Made, OldFiles, Pair};
-use crate::directory::{Places, ReleaseDirectory};
+use crate::delta::{self, Budget, DeltaOutcome, OldFiles, VersionPair};
+use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
-use crate::files::Watched;
+use crate::files::ProgressTree;
 use crate::problem::Problem;
 use crate::review::members_of;
 use crate::tree_files::{Directory, Privilege};
@@ -38,7 +40,7 @@ use crate::{limits, size};
 pub struct BuildRequest<'a> {
     pub fleet: &'a Bundle,
     pub component: ComponentName,
-    pub kind: Kind,
+    pub kind: ComponentKind,
     /// Human-readable version.
     pub version: String,
     /// The new files.
@@ -110,7 +112,7 @@ pub struct BuiltDelta {
 }
 
 #[derive(Clone, Debug)]
-pub struct Built {
+pub struct BuiltRelease {
     pub release: ReleaseDirectory,
     /// In the order of [`BuildRequest::from`].
     pub deltas: Vec<BuiltDelta>,
@@ -120,19 +122,19 @@ pub struct Built {
     pub private: usize,
 }
 
-struct Earlier {
+struct EarlierVersion {
     path: PathBuf,
     tree: Tree,
     /// None for a plain directory.
     release: Option<ReleaseDirectory>,
 }
 
-type Tell<'a> = &'a dyn Fn(BuildProgress);
+type ProgressFn<'a> = &'a dyn Fn(BuildProgress);
 
 /// Builds a release directory. Leaves nothing behind on failure.
 ///
 /// Fails if an input is missing, damaged or from another fleet or component, or on an I/O error.
-pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Problem> {
+pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<BuiltRelease, Problem> {
     let census = request.fleet.census_fact().ok_or_else(|| {
         Problem::refused(
             "cannot build a release",
@@ -151,20 +153,21 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
         ));
     }
     let members = request.fleet.census().expect("BUG: checked above");
-    let left_out: LeftOut = request.left_out.iter().filter_map(|node| members.place(node)).collect();
-    check_selects_somebody(request, &left_out)?;
+    let left_out: LeftOut = request.left_out.iter().filter_map(|node| members.index_of(node)).collect();
+    check_selection_not_empty(request, &left_out)?;
     let count = members_of(members, &request.select, &left_out);
     let policy = request.fleet.newest_policy();
-    limits::check_pace(policy, request.kind, &request.plan, count, "cannot build the release")?;
-    check_no_release(request.tree)?;
-    let making = NewDirectory::begin(request.out)?;
-    let places = Places(making.path());
+    limits::check_plan(policy, request.kind, &request.plan, count, "cannot build the release")?;
+    reject_release_as_tree(request.tree)?;
+    let pending = NewDirectory::begin(request.out)?;
+    let paths = ReleasePaths(pending.path());
     let new_files = open_directory(request.tree)?;
     let total = Some(size::measure(&new_files)?);
     check_privileges(&new_files)?;
-    let new =
-        scan_watched(&new_files, BuildStep::Scan, 0, &|progress| tell(BuildProgress { total, ..progress }))?;
-    size::check_room(&new, making.path())?;
+    let new = scan_with_progress(&new_files, BuildStep::Scan, 0, &|progress| {
+        report(BuildProgress { total, ..progress });
+    })?;
+    size::check_free_space(&new, pending.path())?;
     if new.bytes() == 0 {
         return Err(Problem::bad_input(
             format!("cannot build a release of {}", request.tree.display()),
@@ -172,15 +175,15 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
             "name the directory with the new version's files",
         ));
     }
-    let earlier = open_earlier(request, tell)?;
+    let earlier = open_earlier(request, report)?;
     let order = choose_order(request, &earlier)?;
 
-    fs::create_dir(places.blobs()).map_err(|error| Problem::writing(&places.blobs(), &error))?;
+    fs::create_dir(paths.blobs()).map_err(|error| Problem::writing(&paths.blobs(), &error))?;
     let index = new.encode();
     let tree = Digest::of(&index);
-    put(&places.blob(&tree), &index)?;
-    let chunks = write_chunks(&places, &new, request.tree, &new_files, tell)?;
-    let (offers, deltas) = write_deltas(&places, &earlier, &new, &new_files, request.delta_time, tell)?;
+    write_file(&paths.blob(&tree), &index)?;
+    let chunks = write_chunks(&paths, &new, request.tree, &new_files, report)?;
+    let (offers, deltas) = write_deltas(&paths, &earlier, &new, &new_files, request.delta_time, report)?;
 
     let manifest = Manifest {
         component: request.component.clone(),
@@ -198,16 +201,16 @@ pub fn build(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Built, Proble
         plan: request.plan.clone(),
         expires: request.expires,
         note: request.note.clone(),
-        needs_agent: request.needs_agent.max(least_agent_for(new.has_private())),
+        needs_agent: request.needs_agent.max(min_agent_version(new.has_private())),
         left_out,
     };
-    write_documents(&places, request, manifest, census, &earlier)?;
-    making.finish()?;
+    write_documents(&paths, request, manifest, census, &earlier)?;
+    pending.finish()?;
     let private = new.entries().iter().filter(|entry| entry.private.is_some()).count();
-    Ok(Built { release: ReleaseDirectory::open(request.out)?, deltas, chunks, private })
+    Ok(BuiltRelease { release: ReleaseDirectory::open(request.out)?, deltas, chunks, private })
 }
 
-fn check_selects_somebody(request: &BuildRequest<'_>, left_out: &LeftOut) -> Result<(), Problem> {
+fn check_selection_not_empty(request: &BuildRequest<'_>, left_out: &LeftOut) -> Result<(), Problem> {
     let census = request.fleet.census().expect("BUG: checked by the caller");
     let able = || census.members.iter().enumerate().filter(|(place, _)| !left_out.contains(*place));
     let none_is_chosen = !able().any(|(_, member)| request.select.includes(census, member));
@@ -248,7 +251,7 @@ fn open_directory(path: &Path) -> Result<Directory, Problem> {
 }
 
 /// Rejects a release directory given in place of a directory of files.
-fn check_no_release(tree: &Path) -> Result<(), Problem> {
+fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
     let Ok(release) = ReleaseDirectory::open(tree) else { return Ok(()) };
     let manifest = release.manifest();
     Err(Problem::usage(
@@ -259,23 +262,23 @@ fn check_no_release(tree: &Path) -> Result<(), Problem> {
 }
 
 /// The oldest agent version that can read the tree.
-fn least_agent_for(has_private: bool) -> AgentVersion {
+fn min_agent_version(has_private: bool) -> AgentVersion {
     if has_private { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST }
 }
 
 /// The oldest agent version that can read this tree. Fails only if `tree` is a release directory; read errors are left
 /// for the build to report.
-pub fn needs_of_tree(tree: &Path) -> Result<AgentVersion, Problem> {
-    check_no_release(tree)?;
+pub fn min_agent_for_tree(tree: &Path) -> Result<AgentVersion, Problem> {
+    reject_release_as_tree(tree)?;
     let listed = Directory::open(tree).and_then(|files| files.list()).unwrap_or_default();
-    Ok(least_agent_for(listed.iter().any(|one| one.private.is_some())))
+    Ok(min_agent_version(listed.iter().any(|one| one.private.is_some())))
 }
 
 /// Rejects files with setuid, setgid or capabilities, which would be lost on the nodes.
 fn check_privileges(files: &Directory) -> Result<(), Problem> {
     let found = files.privileged().map_err(|error| Problem::reading(files.path(), &error))?;
     let Some((path, privilege)) = found.first() else { return Ok(()) };
-    let place = files.path().join(path.as_str());
+    let full_path = files.path().join(path.as_str());
     let (why, remedy) = match privilege {
         Privilege::OtherUser => ("runs as its owner or group (setuid, setgid)", "chmod ug-s"),
         Privilege::Capabilities => ("has capabilities of its own", "setcap -r"),
@@ -287,21 +290,21 @@ fn check_privileges(files: &Directory) -> Result<(), Problem> {
         ),
         format!(
             "if it works without, `{remedy} {}`; otherwise grant the privileges outside the release",
-            place.display()
+            full_path.display()
         ),
     ))
 }
 
-fn scan_watched(
+fn scan_with_progress(
     directory: &Directory,
     step: BuildStep,
     number: usize,
-    tell: Tell<'_>,
+    report: ProgressFn<'_>,
 ) -> Result<Tree, Problem> {
     let path = directory.path();
     let read = Cell::new(0);
-    let tell_read = |done| tell(BuildProgress { step, number, done, total: None });
-    let files = Watched { files: directory, read: &read, tell: &tell_read };
+    let on_read = |done| report(BuildProgress { step, number, done, total: None });
+    let files = ProgressTree { files: directory, read: &read, report: &on_read };
     scan(&files).map_err(|error| match error {
         ScanError::List(error) => Problem::reading(path, &error),
         ScanError::Read { file, error } => Problem::reading(&path.join(file.as_str()), &error),
@@ -311,13 +314,13 @@ fn scan_watched(
     })
 }
 
-fn open_earlier(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Vec<Earlier>, Problem> {
+fn open_earlier(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Vec<EarlierVersion>, Problem> {
     let mut earlier = Vec::new();
     for (path, number) in request.from.iter().zip(1..) {
         if !ReleaseDirectory::is_at(path) {
             let files = open_directory(path)?;
-            let tree = scan_watched(&files, BuildStep::ScanFrom, number, tell)?;
-            earlier.push(Earlier { path: path.clone(), tree, release: None });
+            let tree = scan_with_progress(&files, BuildStep::ScanFrom, number, report)?;
+            earlier.push(EarlierVersion { path: path.clone(), tree, release: None });
             continue;
         }
         let release = ReleaseDirectory::open(path)?;
@@ -337,12 +340,12 @@ fn open_earlier(request: &BuildRequest<'_>, tell: Tell<'_>) -> Result<Vec<Earlie
             ));
         }
         let tree = release.read_tree()?;
-        earlier.push(Earlier { path: path.clone(), tree, release: Some(release) });
+        earlier.push(EarlierVersion { path: path.clone(), tree, release: Some(release) });
     }
     Ok(earlier)
 }
 
-fn choose_order(request: &BuildRequest<'_>, earlier: &[Earlier]) -> Result<ReleaseOrder, Problem> {
+fn choose_order(request: &BuildRequest<'_>, earlier: &[EarlierVersion]) -> Result<ReleaseOrder, Problem> {
     let releases = earlier.iter().filter_map(|one| one.release.as_ref());
     let highest =
         releases.map(|release| release.manifest().order.sequence).chain(request.known_sequence).max();
@@ -370,11 +373,11 @@ fn choose_order(request: &BuildRequest<'_>, earlier: &[Earlier]) -> Result<Relea
     Ok(ReleaseOrder { epoch, sequence })
 }
 
-fn put(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
+fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
     fs::write(path, bytes).map_err(|error| Problem::writing(path, &error))
 }
 
-fn changed(path: &Path) -> Problem {
+fn files_changed_problem(path: &Path) -> Problem {
     Problem::bad_input(
         format!("cannot build a release of {}", path.display()),
         "its files changed while they were read",
@@ -384,11 +387,11 @@ fn changed(path: &Path) -> Problem {
 
 /// Writes each distinct chunk of the new tree, and returns their number.
 fn write_chunks(
-    places: &Places<'_>,
+    paths: &ReleasePaths<'_>,
     new: &Tree,
     path: &Path,
     files: &Directory,
-    tell: Tell<'_>,
+    report: ProgressFn<'_>,
 ) -> Result<usize, Problem> {
     let mut written = std::collections::BTreeSet::new();
     let mut done = 0;
@@ -399,17 +402,17 @@ fn write_chunks(
         for chunk in chunks(Reading::new(files.open(&entry.path).map_err(reading)?)) {
             let chunk = chunk.map_err(reading)?;
             if expected.next().map(|expected| expected.digest) != Some(chunk.digest) {
-                return Err(changed(path));
+                return Err(files_changed_problem(path));
             }
             let digest = Digest(*chunk.digest.as_bytes());
             if written.insert(digest) {
-                put(&places.blob(&digest), &chunk.bytes)?;
+                write_file(&paths.blob(&digest), &chunk.bytes)?;
             }
             done += chunk.bytes.len() as u64;
-            tell(BuildProgress { step: BuildStep::Chunk, number: 0, done, total: Some(new.bytes()) });
+            report(BuildProgress { step: BuildStep::Chunk, number: 0, done, total: Some(new.bytes()) });
         }
         if expected.next().is_some() {
-            return Err(changed(path));
+            return Err(files_changed_problem(path));
         }
     }
     Ok(written.len())
@@ -417,12 +420,12 @@ fn write_chunks(
 
 /// A delta is offered only if it is smaller than the files themselves.
 fn write_deltas(
-    places: &Places<'_>,
-    earlier: &[Earlier],
+    paths: &ReleasePaths<'_>,
+    earlier: &[EarlierVersion],
     new: &Tree,
     new_files: &Directory,
     time: Duration,
-    tell: Tell<'_>,
+    report: ProgressFn<'_>,
 ) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
     let mut offers: Vec<DeltaOffer> = Vec::new();
     let mut deltas = Vec::new();
@@ -443,21 +446,21 @@ fn write_deltas(
             deltas.push(none("the same version was named twice"));
             continue;
         }
-        let tell = |quick, done, left| {
+        let report = |quick, done, left| {
             let step = BuildStep::Diff { quick, left };
-            tell(BuildProgress { step, number, done, total: Some(new.bytes()) });
+            report(BuildProgress { step, number, done, total: Some(new.bytes()) });
         };
         let old = version.release.as_ref().map_or_else(
             || OldFiles::Plain(version.path.clone()),
             |release| OldFiles::Chunks(release.blobs_path()),
         );
-        let pair = Pair {
+        let pair = VersionPair {
             old_tree: version.tree.clone(),
             old,
             new_tree: new.clone(),
             new: new_files.path().to_owned(),
         };
-        let Made { blob, mut why_not } = delta::make(pair, places, &mut budget, &tell)?;
+        let DeltaOutcome { blob, mut why_not } = delta::make(pair, paths, &mut budget, &report)?;
         let Some((blob, bytes)) = blob else {
             why_not.dedup();
             deltas.push(none(&why_not.join("; as a quicker one, ")));
@@ -465,7 +468,7 @@ fn write_deltas(
         };
         let why_quick = why_not.pop();
         if bytes >= new.bytes() {
-            let path = places.blob(&blob);
+            let path = paths.blob(&blob);
             fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
             deltas.push(BuiltDelta { why_quick, ..none("it would be no smaller than the files themselves") });
             continue;
@@ -477,11 +480,11 @@ fn write_deltas(
 }
 
 fn write_documents(
-    places: &Places<'_>,
+    paths: &ReleasePaths<'_>,
     request: &BuildRequest<'_>,
     manifest: Manifest,
     census: &Fact,
-    earlier: &[Earlier],
+    earlier: &[EarlierVersion],
 ) -> Result<(), Problem> {
     manifest.check().map_err(|bad| {
         Problem::usage("cannot build the release", bad.to_string(), "correct it and build again")
@@ -494,19 +497,19 @@ fn write_documents(
             "name fewer earlier versions, labels and probes",
         ));
     }
-    put(&places.manifest(), &codec::encode(&SignedFact { body, signatures: Vec::new().into() }))?;
+    write_file(&paths.manifest(), &codec::encode(&SignedFact { body, signatures: Vec::new().into() }))?;
     debug_assert!(census.signed.body.len() <= CENSUS_MAX);
-    put(&places.census(), &codec::encode(&census.signed))?;
+    write_file(&paths.census(), &codec::encode(&census.signed))?;
     let newest =
         earlier.iter().filter_map(|one| one.release.as_ref()).max_by_key(|release| release.manifest().order);
     // Only used to show changes in the review, so a missing census is not an error.
     if let Some(before) = newest.and_then(|release| release.pinned_census().ok()) {
-        put(&places.census_before(), &codec::encode(&before.signed))?;
+        write_file(&paths.census_before(), &codec::encode(&before.signed))?;
     }
     Ok(())
 }
 
-impl Built {
+impl BuiltRelease {
     /// The id that the release's rollout will have.
     pub fn rollout(&self) -> RolloutId {
         RolloutId(body_id(&self.release.signed().body))

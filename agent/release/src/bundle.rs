@@ -52,7 +52,7 @@ pub struct Bundle {
 
 impl Bundle {
     /// Creates a bundle from a fleet's first policy.
-    pub fn found(first: Fact) -> Result<Self, String> {
+    pub fn from_first_policy(first: Fact) -> Result<Self, String> {
         let Statement::Policy(policy) = &first.statement else {
             return Err("it does not begin with a policy".to_owned());
         };
@@ -134,7 +134,7 @@ impl Bundle {
     fn check_census(&self, census: &Census, fact: &Fact) -> Result<(), String> {
         self.check_signed_census(census, fact)?;
         let Some((before, before_fact)) = &self.census else { return Ok(()) };
-        match age(census).cmp(&age(before)) {
+        match census_order(census).cmp(&census_order(before)) {
             Ordering::Equal if fact.id != before_fact.id => {
                 Err(format!("there are two censuses of version {}", census.version))
             }
@@ -179,8 +179,8 @@ impl Bundle {
     }
 
     pub fn policy(&self, version: u32) -> Option<&Arc<Policy>> {
-        let place = usize::try_from(version.checked_sub(1)?).ok()?;
-        self.policies.get(place).map(|(policy, _)| policy)
+        let index = usize::try_from(version.checked_sub(1)?).ok()?;
+        self.policies.get(index).map(|(policy, _)| policy)
     }
 
     /// The newest census; `None` until a node is enrolled.
@@ -222,7 +222,7 @@ impl Bundle {
 
     /// Like [`Bundle::read`], but returns documents that need a newer agent separately, unverified. This lets an old
     /// agent continue with those that it supports.
-    pub fn read_understood(path: &Path) -> Result<(Self, Vec<SignedFact>), Problem> {
+    pub fn read_supported(path: &Path) -> Result<(Self, Vec<SignedFact>), Problem> {
         let bytes = read_bounded(path, BUNDLE_MAX)?;
         let facts = decode_facts(&bytes).unwrap_or_default();
         let needs_later =
@@ -263,8 +263,8 @@ impl Bundle {
             ));
         }
         let mut newer = self;
-        for (place, (policy, fact)) in other.policies.iter().enumerate() {
-            match newer.policies.get(place) {
+        for (index, (policy, fact)) in other.policies.iter().enumerate() {
+            match newer.policies.get(index) {
                 Some((_, mine)) if mine.id != fact.id => {
                     return Err(format!("there are two policies of version {}", policy.version));
                 }
@@ -273,7 +273,7 @@ impl Bundle {
             }
         }
         if let Some((census, fact)) = &other.census
-            && newer.census().is_none_or(|mine| age(mine) <= age(census))
+            && newer.census().is_none_or(|mine| census_order(mine) <= census_order(census))
         {
             newer.add(fact.clone())?;
         }
@@ -282,7 +282,7 @@ impl Bundle {
 }
 
 /// Orders by policy first, so that rotating out a stolen enrol key supersedes any census version it signed.
-fn age(census: &Census) -> (u32, u32) {
+fn census_order(census: &Census) -> (u32, u32) {
     (census.policy, census.version)
 }
 
@@ -296,14 +296,14 @@ mod tests {
 
     fn bundle() -> (Keys, Bundle) {
         let keys = Keys::new(1);
-        let mut bundle = Bundle::found(first_policy(&keys)).expect("founds");
+        let mut bundle = Bundle::from_first_policy(first_policy(&keys)).expect("founds");
         let census = census_of(&bundle, &keys, &[1, 2, 3]);
         bundle.add(census).expect("census");
         (keys, bundle)
     }
 
     #[test]
-    fn what_is_encoded_is_decoded() {
+    fn bundle_round_trips() {
         let (_, bundle) = bundle();
         let again = Bundle::decode(&bundle.encode()).expect("decodes");
         assert_eq!(again.fleet(), bundle.fleet());
@@ -317,15 +317,15 @@ mod tests {
         for end in 0..bytes.len() {
             assert!(Bundle::decode(&bytes[..end]).is_err(), "cut at {end}");
         }
-        for place in 0..bytes.len() {
+        for index in 0..bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[place] ^= 1 << (place % 8);
-            assert!(Bundle::decode(&flipped).is_err(), "flipped at {place}");
+            flipped[index] ^= 1 << (index % 8);
+            assert!(Bundle::decode(&flipped).is_err(), "flipped at {index}");
         }
     }
 
     #[test]
-    fn a_policy_needs_the_root_keys_before_and_after_it() {
+    fn policy_needs_both_old_and_new_root_signatures() {
         let (keys, bundle) = bundle();
         let new = Keys::new(2);
         for (signers, word) in
@@ -342,15 +342,15 @@ mod tests {
     }
 
     #[test]
-    fn a_census_needs_the_enrol_role_and_must_follow() {
+    fn census_needs_enrol_signatures_and_must_extend_the_chain() {
         let (keys, bundle) = bundle();
         let stranger = Keys { enrol: KeyPair::from_seed(&[9; 32]), ..keys.clone() };
         let why = bundle.clone().add(census_of(&bundle, &stranger, &[1])).expect_err("wrong key");
         assert!(why.contains("enrol"), "{why}");
 
-        let founded = Bundle::found(first_policy(&keys)).expect("founds");
-        let twin = census_of(&founded, &keys, &[4]);
-        let why = bundle.clone().add(twin).expect_err("duplicate version");
+        let founded = Bundle::from_first_policy(first_policy(&keys)).expect("founds");
+        let duplicate = census_of(&founded, &keys, &[4]);
+        let why = bundle.clone().add(duplicate).expect_err("duplicate version");
         assert!(why.contains("two censuses"), "{why}");
 
         let next = census_of(&bundle, &keys, &[1, 2]);
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_goes_on_with_the_documents_that_it_understands() {
+    fn old_agent_reads_the_documents_it_supports() {
         let (keys, bundle) = bundle();
         let Statement::Policy(next) = next_policy(&bundle, &keys, &[&keys.root]).statement else {
             unreachable!()
@@ -367,20 +367,20 @@ mod tests {
         let next = Fact::sign(bundle.fleet(), Statement::Policy(Arc::new(next)), &[&keys.root]);
         let mut facts = bundle.facts();
         facts.insert(1, next.signed);
-        let place = tempfile::tempdir().expect("a directory");
-        let path = place.path().join("fleet.bundle");
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("fleet.bundle");
         std::fs::write(&path, encode_facts(&facts)).expect("written");
         let why = Bundle::read(&path).expect_err("tools need all of it").why;
         assert!(why.contains("needs version 9.0.0"), "{why}");
-        let (understood, later) = Bundle::read_understood(&path).expect("read");
+        let (understood, later) = Bundle::read_supported(&path).expect("read");
         assert_eq!((understood.newest_policy().version, &later[..]), (1, &facts[1..]));
         std::fs::write(&path, bundle.encode()).expect("written");
-        let (understood, later) = Bundle::read_understood(&path).expect("read");
+        let (understood, later) = Bundle::read_supported(&path).expect("read");
         assert_eq!((understood.facts(), later), (bundle.facts(), Vec::new()));
     }
 
     #[test]
-    fn the_newer_of_two_has_everything_and_forks_are_named() {
+    fn merging_keeps_the_newest_documents_and_reports_forks() {
         let (keys, old) = bundle();
         let mut new = old.clone();
         new.add(next_policy(&old, &keys, &[&keys.root])).expect("policy 2");
@@ -392,7 +392,7 @@ mod tests {
         let mut fork = old.clone();
         fork.add(next_policy(&old, &Keys::new(1).renamed("fork"), &[&keys.root])).expect("policy 2");
         assert!(new.clone().newer_of(&fork).expect_err("fork").contains("two policies of version 2"));
-        let other = Bundle::found(first_policy(&Keys::new(5))).expect("founds");
+        let other = Bundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
         assert!(new.newer_of(&other).expect_err("other fleet").contains("fleet"));
     }
 

@@ -70,7 +70,7 @@ pub fn enrol<S: Signer>(
     }
     let mut enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
     enrolments.extend_from_slice(nodes);
-    replace(bundle, &enrolments, needs, signers)
+    replace_census(bundle, &enrolments, needs, signers)
 }
 
 /// Removes `nodes` from the census, after which links to them are refused.
@@ -92,9 +92,9 @@ pub fn retire<S: Signer>(
         ));
     };
     let leaving: BTreeSet<NodeId> = nodes.iter().copied().collect();
-    if let Some(stranger) = leaving.iter().find(|node| census.member(node).is_none()) {
+    if let Some(unknown) = leaving.iter().find(|node| census.member(node).is_none()) {
         return Err(Problem::not_found(
-            format!("{what} {}", stranger.short()),
+            format!("{what} {}", unknown.short()),
             format!("it is not among the {} nodes of census {}", census.members.len(), census.version),
             "see who is enrolled with `swell fleet show`",
         ));
@@ -104,7 +104,7 @@ pub fn retire<S: Signer>(
     if staying.is_empty() {
         return Err(Problem::refused(what, "nobody would be left in the fleet", "enrol another node first"));
     }
-    replace(bundle, &staying, needs, signers)
+    replace_census(bundle, &staying, needs, signers)
 }
 
 /// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
@@ -112,7 +112,7 @@ pub fn renew<S: Signer>(bundle: &mut Bundle, signers: &[S]) -> Result<bool, Prob
     let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {
         return Ok(false);
     };
-    replace(bundle, &census.enrolments(), census.needs_agent, signers)?;
+    replace_census(bundle, &census.enrolments(), census.needs_agent, signers)?;
     Ok(true)
 }
 
@@ -121,7 +121,7 @@ fn has_valid_signers(bundle: &Bundle) -> bool {
     bundle.census_fact().is_some_and(|fact| fact.role_signed(role))
 }
 
-fn replace<S: Signer>(
+fn replace_census<S: Signer>(
     bundle: &mut Bundle,
     nodes: &[Enrolment],
     needs_agent: AgentVersion,
@@ -152,7 +152,7 @@ fn replace<S: Signer>(
         ));
     }
     let chosen = choose_signers(&policy, RoleName::Enrol, signers, what)?;
-    let fact = keys::state(bundle.fleet(), Statement::Census(Arc::new(census)), &chosen)?;
+    let fact = keys::sign_statement(bundle.fleet(), Statement::Census(Arc::new(census)), &chosen)?;
     if fact.signed.body.len() > CENSUS_MAX {
         return Err(Problem::refused(
             what,
@@ -169,12 +169,12 @@ fn replace<S: Signer>(
 const FIRST_VERSION: u32 = 1;
 
 /// No fleet gets this far in normal use. A higher version is an attempt to exhaust the version numbers.
-const VERSIONS_USED_UP: u32 = u32::MAX / 2;
+const PLAUSIBLE_VERSION_MAX: u32 = u32::MAX / 2;
 
 /// A census under a newer policy always counts as newer, so exhausted version numbers can restart there.
 fn next_version(before: &Census, policy: u32, what: &str) -> Result<u32, Problem> {
     match before.version.checked_add(1) {
-        Some(next) if next <= VERSIONS_USED_UP => Ok(next),
+        Some(next) if next <= PLAUSIBLE_VERSION_MAX => Ok(next),
         _ if policy > before.policy => Ok(FIRST_VERSION),
         Some(next) => Ok(next),
         None => Err(Problem::refused(
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn retiring_needs_an_enrolled_node_and_leaves_somebody() {
+    fn retiring_rejects_unknown_nodes_and_emptying_the_fleet() {
         let (keys, mut bundle) = small_fleet();
         let signers = [keys.enrol];
         let stranger = retire(&mut bundle, &[enrolment(9).node], AgentVersion::FIRST, &signers)
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wrong_key_is_told_which_role_it_has() {
+    fn wrong_key_error_names_the_role_of_the_key() {
         let (keys, mut bundle) = small_fleet();
         let wrong = keys.operator.public().short();
         let problem = enrol(&mut bundle, &[enrolment(9)], AgentVersion::FIRST, &[keys.operator])
@@ -256,7 +256,7 @@ mod tests {
 
     /// TUF's recovery from a fast-forward attack: versions restart under the new keys.
     #[test]
-    fn a_stolen_enrol_key_that_used_up_all_versions_is_outlived() {
+    fn rotation_recovers_from_exhausted_census_versions() {
         let (keys, mut bundle) = small_fleet();
         let thief = KeyPair::from_seed(&[77; 32]).public();
         let stolen = Census::new(u32::MAX, 1, Digest([7; 32]), &[Enrolment { node: thief, ..enrolment(1) }]);

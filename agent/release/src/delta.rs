@@ -15,17 +15,17 @@ use std::time::{Duration, Instant};
 use groundswell_delta::{DiffError, Effort, Options, Tree, diff_trees};
 use groundswell_protocol::digest::Digest;
 
-use crate::directory::Places;
+use crate::directory::ReleasePaths;
 use crate::files::ChunkedFiles;
-use crate::memory::{self, Load};
+use crate::memory::{self, DiffWorkload};
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 
-const TELL_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Enough for deflate but not for xz, which is slowest to recompress.
 const QUICK_CONTAINER_BYTES: u64 = 16 << 20;
 
-pub(super) struct Pair {
+pub(super) struct VersionPair {
     pub(super) old_tree: Tree,
     pub(super) old: OldFiles,
     pub(super) new_tree: Tree,
@@ -39,7 +39,7 @@ pub(super) enum OldFiles {
 }
 
 #[derive(Debug)]
-pub(super) struct Made {
+pub(super) struct DeltaOutcome {
     /// Digest and size of the delta blob; `None` if both attempts failed.
     pub(super) blob: Option<(Digest, u64)>,
     /// Reasons for failed attempts: first the best effort, then the quick one.
@@ -60,7 +60,7 @@ impl Budget {
         Self { time, memory, threads: Vec::new() }
     }
 
-    fn held(&self) -> u64 {
+    fn abandoned_bytes(&self) -> u64 {
         self.threads.iter().filter(|(thread, _)| !thread.is_finished()).map(|(_, need)| need).sum()
     }
 }
@@ -72,56 +72,59 @@ pub(crate) fn processors() -> usize {
 /// Tries for the smallest delta, then for a quick one. `report` receives whether this is the quick attempt, the bytes
 /// of the new tree done, and the attempt's remaining time.
 pub(super) fn make(
-    pair: Pair,
-    places: &Places<'_>,
+    pair: VersionPair,
+    paths: &ReleasePaths<'_>,
     budget: &mut Budget,
-    tell: &dyn Fn(bool, u64, Duration),
-) -> Result<Made, Problem> {
+    report: &dyn Fn(bool, u64, Duration),
+) -> Result<DeltaOutcome, Problem> {
     let files = Directory::open(&pair.new).map_err(|error| Problem::reading(&pair.new, &error))?;
-    let load = Load::of_trees(&pair.old_tree, &pair.new_tree, &files);
+    let load = DiffWorkload::of_trees(&pair.old_tree, &pair.new_tree, &files);
     let best = Options { threads: memory::threads(), ..Options::default() };
     let quick = Options { effort: Effort::Fast, container_memory_bytes: QUICK_CONTAINER_BYTES, ..best };
-    let (pair, part) = (Arc::new(pair), places.0.join("delta.part"));
-    let unwritten = |error: io::Error| Problem::writing(&part, &error);
+    let (pair, part) = (Arc::new(pair), paths.0.join("delta.part"));
+    let write_error = |error: io::Error| Problem::writing(&part, &error);
     let mut why_not = Vec::new();
     for options in [best, quick] {
-        let (need, free) = (load.need(&options), budget.memory.saturating_sub(budget.held()));
+        let (need, free) =
+            (load.estimated_peak_bytes(&options), budget.memory.saturating_sub(budget.abandoned_bytes()));
         if need > free {
             let beside =
                 if free < budget.memory { " beside an attempt that ran out of --delta-seconds" } else { "" };
-            why_not.push(memory::shortage(need, free) + beside);
+            why_not.push(memory::describe_shortage(need, free) + beside);
             continue;
         }
-        let out = (File::create_new(&part).map_err(unwritten)?, part.clone());
-        let tell = |done, left| tell(options == quick, done, left);
-        if let Some((blob, bytes)) = within(budget, need, Arc::clone(&pair), options, out, &tell)? {
-            std::fs::rename(&part, places.blob(&blob)).map_err(unwritten)?;
-            return Ok(Made { blob: Some((blob, bytes)), why_not });
+        let out = (File::create_new(&part).map_err(write_error)?, part.clone());
+        let report = |done, left| report(options == quick, done, left);
+        if let Some((blob, bytes)) =
+            diff_with_timeout(budget, need, Arc::clone(&pair), options, out, &report)?
+        {
+            std::fs::rename(&part, paths.blob(&blob)).map_err(write_error)?;
+            return Ok(DeltaOutcome { blob: Some((blob, bytes)), why_not });
         }
-        std::fs::remove_file(&part).map_err(unwritten)?;
+        std::fs::remove_file(&part).map_err(write_error)?;
         why_not.push(format!(
             "it takes longer than the {} s that --delta-seconds allows",
             budget.time.as_secs()
         ));
     }
-    Ok(Made { blob: None, why_not })
+    Ok(DeltaOutcome { blob: None, why_not })
 }
 
-fn within(
+fn diff_with_timeout(
     budget: &mut Budget,
     need: u64,
-    pair: Arc<Pair>,
+    pair: Arc<VersionPair>,
     options: Options,
     out: (File, PathBuf),
-    tell: &dyn Fn(u64, Duration),
+    report: &dyn Fn(u64, Duration),
 ) -> Result<Option<(Digest, u64)>, Problem> {
     let (began, done) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let ((ended, outcome), progress) = (channel(), Arc::downgrade(&done));
     let thread = std::thread::spawn(move || drop(ended.send(pair.write(&options, out, &progress))));
     while let Some(left) = budget.time.checked_sub(began.elapsed()) {
-        match outcome.recv_timeout(left.min(TELL_EVERY)) {
+        match outcome.recv_timeout(left.min(PROGRESS_INTERVAL)) {
             Ok(outcome) => return outcome.map(Some),
-            Err(RecvTimeoutError::Timeout) => tell(done.load(Ordering::Relaxed), left),
+            Err(RecvTimeoutError::Timeout) => report(done.load(Ordering::Relaxed), left),
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(Problem::local(
                     "cannot make a delta",
@@ -135,7 +138,7 @@ fn within(
     Ok(None)
 }
 
-impl Pair {
+impl VersionPair {
     fn write(
         &self,
         options: &Options,
@@ -144,15 +147,15 @@ impl Pair {
     ) -> Result<(Digest, u64), Problem> {
         let open = |path: &PathBuf| Directory::open(path).map_err(|error| Problem::reading(path, &error));
         let (old, new, files) = (&self.old_tree, &self.new_tree, open(&self.new)?);
-        let mut out = Output { file: BufWriter::new(file), hasher: blake3::Hasher::new(), progress };
-        let tell =
+        let mut out = HashingOutput { file: BufWriter::new(file), hasher: blake3::Hasher::new(), progress };
+        let report =
             &mut |bytes| progress.upgrade().iter().for_each(|done| done.store(bytes, Ordering::Relaxed));
         let (from, made) = match &self.old {
             OldFiles::Plain(from) => {
-                (from, diff_trees(old, &open(from)?, new, &files, options, &mut out, tell))
+                (from, diff_trees(old, &open(from)?, new, &files, options, &mut out, report))
             }
             OldFiles::Chunks(from) => {
-                (from, diff_trees(old, &ChunkedFiles::new(old, from), new, &files, options, &mut out, tell))
+                (from, diff_trees(old, &ChunkedFiles::new(old, from), new, &files, options, &mut out, report))
             }
         };
         match made {
@@ -168,13 +171,13 @@ impl Pair {
 }
 
 /// Writes fail once `progress` is dropped, which stops an abandoned attempt.
-struct Output<'a> {
+struct HashingOutput<'a> {
     file: BufWriter<File>,
     hasher: blake3::Hasher,
     progress: &'a Weak<AtomicU64>,
 }
 
-impl Write for Output<'_> {
+impl Write for HashingOutput<'_> {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
         if self.progress.strong_count() == 0 {
             return Err(io::ErrorKind::TimedOut.into());
@@ -194,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_little_memory_a_delta_is_quick_or_none() {
+    fn low_memory_falls_back_to_a_quick_delta_or_none() {
         let [old, new, out] = [1, 2, 3].map(|byte| {
             let dir = tempfile::tempdir().unwrap();
             std::fs::write(dir.path().join("file"), [byte; 1000]).unwrap();
@@ -202,12 +205,16 @@ mod tests {
         });
         let files = [&old, &new].map(|dir| Directory::open(dir.path()).unwrap());
         let [old_tree, new_tree] = files.each_ref().map(|files| groundswell_delta::scan(files).unwrap());
-        let need = Load::of_trees(&old_tree, &new_tree, &files[1]).need(&Options::default());
-        assert!(Load::of_trees(&new_tree, &new_tree, &files[1]).need(&Options::default()) < need);
-        let places = Places(out.path());
-        std::fs::create_dir(places.blobs()).unwrap();
+        let need =
+            DiffWorkload::of_trees(&old_tree, &new_tree, &files[1]).estimated_peak_bytes(&Options::default());
+        assert!(
+            DiffWorkload::of_trees(&new_tree, &new_tree, &files[1]).estimated_peak_bytes(&Options::default())
+                < need
+        );
+        let paths = ReleasePaths(out.path());
+        std::fs::create_dir(paths.blobs()).unwrap();
         for (memory, held, refused) in [(need, 0, 0), (need - 1, 0, 1), (0, 0, 2), (need, need, 2)] {
-            let pair = Pair {
+            let pair = VersionPair {
                 old_tree: old_tree.clone(),
                 old: OldFiles::Plain(old.path().into()),
                 new_tree: new_tree.clone(),
@@ -216,7 +223,7 @@ mod tests {
             let (_running, ended) = channel::<()>();
             let mut budget = Budget::new(Duration::MAX, memory);
             budget.threads.push((std::thread::spawn(move || ended.recv().unwrap_or_default()), held));
-            let made = make(pair, &places, &mut budget, &|_, _, _| {}).unwrap();
+            let made = make(pair, &paths, &mut budget, &|_, _, _| {}).unwrap();
             assert_eq!((made.why_not.len(), made.blob.is_some()), (refused, refused < 2));
             assert!(made.why_not.iter().all(|why| why.contains("MiB of memory")));
         }

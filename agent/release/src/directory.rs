@@ -51,9 +51,9 @@ pub struct NamedBlob {
 }
 
 /// The layout of a release directory, which need not exist yet.
-pub(super) struct Places<'a>(pub(super) &'a Path);
+pub(super) struct ReleasePaths<'a>(pub(super) &'a Path);
 
-impl Places<'_> {
+impl ReleasePaths<'_> {
     pub(super) fn manifest(&self) -> PathBuf {
         self.0.join(MANIFEST_FILE)
     }
@@ -78,13 +78,13 @@ impl Places<'_> {
 impl ReleaseDirectory {
     /// Whether `path` looks like a release rather than like a plain tree of files.
     pub fn is_at(path: &Path) -> bool {
-        let places = Places(path);
-        places.manifest().is_file() && places.blobs().is_dir()
+        let paths = ReleasePaths(path);
+        paths.manifest().is_file() && paths.blobs().is_dir()
     }
 
     /// Reads the manifest and checks its form, but not its signatures.
     pub fn open(path: &Path) -> Result<Self, Problem> {
-        let manifest_path = Places(path).manifest();
+        let manifest_path = ReleasePaths(path).manifest();
         if !manifest_path.exists() {
             return Err(Problem::not_found(
                 format!("cannot open the release {}", path.display()),
@@ -107,8 +107,8 @@ impl ReleaseDirectory {
         {
             return Err(bad("its signatures are too many or out of order".to_owned()));
         }
-        let (fleet, statement) =
-            Fact::read_body(&signed.body, None).map_err(|why| unread(why, bad(why.to_string())))?;
+        let (fleet, statement) = Fact::read_body(&signed.body, None)
+            .map_err(|why| with_upgrade_hint(why, bad(why.to_string())))?;
         let Statement::Manifest(manifest) = statement else {
             return Err(bad("it is the wrong type of document".to_owned()));
         };
@@ -139,18 +139,18 @@ impl ReleaseDirectory {
 
     /// Atomically replaces the signatures on disk.
     pub(super) fn write_signatures(&mut self, signed: SignedFact) -> Result<(), Problem> {
-        write_atomic(&Places(&self.path).manifest(), &codec::encode(&signed), MODE)?;
+        write_atomic(&ReleasePaths(&self.path).manifest(), &codec::encode(&signed), MODE)?;
         self.signed = signed;
         Ok(())
     }
 
     /// The file may not exist.
     pub fn blob_path(&self, digest: &Digest) -> PathBuf {
-        Places(&self.path).blob(digest)
+        ReleasePaths(&self.path).blob(digest)
     }
 
     pub(super) fn blobs_path(&self) -> PathBuf {
-        Places(&self.path).blobs()
+        ReleasePaths(&self.path).blobs()
     }
 
     /// Reads the tree's index and verifies it against the manifest.
@@ -186,7 +186,7 @@ impl ReleaseDirectory {
 
     /// Reads the census and checks that the manifest pins it. Does not verify signatures.
     pub fn pinned_census(&self) -> Result<Fact, Problem> {
-        let path = Places(&self.path).census();
+        let path = ReleasePaths(&self.path).census();
         let fact = self.read_census(&path)?;
         if fact.id != self.manifest.census {
             return Err(Problem::bad_input(
@@ -200,7 +200,7 @@ impl ReleaseDirectory {
 
     /// The census that the previous release pinned, if recorded. Does not verify signatures.
     pub fn census_before(&self) -> Result<Option<Fact>, Problem> {
-        let path = Places(&self.path).census_before();
+        let path = ReleasePaths(&self.path).census_before();
         if path.exists() { self.read_census(&path).map(Some) } else { Ok(None) }
     }
 
@@ -215,7 +215,8 @@ impl ReleaseDirectory {
         };
         let signed: SignedFact =
             codec::decode(&bytes).map_err(|_| bad("it is truncated or damaged".to_owned()))?;
-        let fact = Fact::read(self.fleet, signed).map_err(|why| unread(why, bad(why.to_string())))?;
+        let fact =
+            Fact::read(self.fleet, signed).map_err(|why| with_upgrade_hint(why, bad(why.to_string())))?;
         match fact.statement {
             Statement::Census(_) => Ok(fact),
             _ => Err(bad("it is the wrong type of document".to_owned())),
@@ -224,7 +225,7 @@ impl ReleaseDirectory {
 }
 
 /// A document from a newer version is not damaged, so advise an upgrade instead.
-fn unread(why: BadFact, problem: Problem) -> Problem {
+fn with_upgrade_hint(why: BadFact, problem: Problem) -> Problem {
     match why {
         BadFact::NeedsAgent(needs) => Problem { todo: format!("use swell {needs} or later"), ..problem },
         _ => problem,

@@ -65,7 +65,7 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-fn fill(path: &Path, bytes: &[u8], mode: u32) -> io::Result<NamedTempFile> {
+fn write_temporary(path: &Path, bytes: &[u8], mode: u32) -> io::Result<NamedTempFile> {
     let mut file = tempfile::Builder::new()
         .prefix(".groundswell-")
         .permissions(Permissions::from_mode(mode))
@@ -78,7 +78,7 @@ fn fill(path: &Path, bytes: &[u8], mode: u32) -> io::Result<NamedTempFile> {
 /// Replaces a file atomically. After an error or crash, either the old or the new file is there.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
     let write = || {
-        fill(path, bytes, mode)?.persist(path).map_err(|error| error.error)?;
+        write_temporary(path, bytes, mode)?.persist(path).map_err(|error| error.error)?;
         sync_directory(parent(path))
     };
     write().map_err(|error| Problem::writing(path, &error))
@@ -87,7 +87,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem>
 /// Creates a file atomically. Fails if it exists.
 pub fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
     let write = || {
-        fill(path, bytes, mode)?.persist_noclobber(path).map_err(|error| error.error)?;
+        write_temporary(path, bytes, mode)?.persist_noclobber(path).map_err(|error| error.error)?;
         sync_directory(parent(path))
     };
     write().map_err(|error| Problem::writing(path, &error))
@@ -96,7 +96,7 @@ pub fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
 /// A directory being filled under a temporary name. Removed on drop unless finished.
 #[derive(Debug)]
 pub struct NewDirectory {
-    making: TempDir,
+    pending: TempDir,
     target: PathBuf,
     /// Tells later commands that it is not abandoned.
     lock: File,
@@ -108,14 +108,14 @@ impl NewDirectory {
         if !is_vacant(target).map_err(|error| Problem::writing(target, &error))? {
             return Err(Problem::writing(target, &io::ErrorKind::AlreadyExists.into()));
         }
-        let (making, lock) =
+        let (pending, lock) =
             super::unfinished::folder(parent(target)).map_err(|error| Problem::writing(target, &error))?;
-        Ok(Self { making, target: target.to_owned(), lock })
+        Ok(Self { pending, target: target.to_owned(), lock })
     }
 
     /// The temporary path to write to.
     pub fn path(&self) -> &Path {
-        self.making.path()
+        self.pending.path()
     }
 
     /// Syncs the contents and renames the directory to its target.
@@ -123,12 +123,12 @@ impl NewDirectory {
         let finish = || {
             // One call for thousands of small files, where an fsync of each would take seconds.
             rustix::fs::syncfs(&self.lock)?;
-            fs::rename(self.making.path(), &self.target)?;
+            fs::rename(self.pending.path(), &self.target)?;
             sync_directory(parent(&self.target))
         };
         finish().map_err(|error| Problem::writing(&self.target, &error))?;
         // The temporary name is gone, so disable its clean-up.
-        let _ = self.making.keep();
+        let _ = self.pending.keep();
         Ok(())
     }
 }
@@ -149,7 +149,7 @@ mod tests {
     use crate::problem::ProblemKind;
 
     #[test]
-    fn a_bounded_read_refuses_one_byte_more() {
+    fn bounded_read_rejects_one_byte_over_the_limit() {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("file");
         fs::write(&path, [0; 10]).expect("write");
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn new_files_never_replace_and_atomic_ones_leave_no_rest() {
+    fn write_new_never_overwrites_and_write_atomic_leaves_no_temporary_file() {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("file");
         write_new(&path, b"one", 0o600).expect("new");
@@ -190,14 +190,14 @@ mod tests {
     fn an_unfinished_directory_leaves_nothing() {
         let dir = tempfile::tempdir().expect("temp dir");
         let target = dir.path().join("target");
-        let making = NewDirectory::begin(&target).expect("begin");
-        fs::write(making.path().join("file"), b"x").expect("write");
-        drop(making);
+        let pending = NewDirectory::begin(&target).expect("begin");
+        fs::write(pending.path().join("file"), b"x").expect("write");
+        drop(pending);
         assert_eq!(fs::read_dir(dir.path()).expect("list").count(), 0);
 
-        let making = NewDirectory::begin(&target).expect("begin");
-        fs::write(making.path().join("file"), b"x").expect("write");
-        making.finish().expect("finish");
+        let pending = NewDirectory::begin(&target).expect("begin");
+        fs::write(pending.path().join("file"), b"x").expect("write");
+        pending.finish().expect("finish");
         assert_eq!(fs::read(target.join("file")).expect("read"), b"x");
         assert!(NewDirectory::begin(&target).is_err(), "never over something that is there");
     }

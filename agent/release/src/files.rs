@@ -115,32 +115,32 @@ impl ReadAt for ChunkedFile {
 }
 
 /// Adds the bytes read to `read`, and passes the running total to `report`.
-pub struct Watched<'a, T> {
+pub struct ProgressTree<'a, T> {
     pub files: &'a T,
     pub read: &'a Cell<u64>,
-    pub tell: &'a dyn Fn(u64),
+    pub report: &'a dyn Fn(u64),
 }
 
 /// A file of a [`ProgressTree`].
-pub struct WatchedFile<'a, F> {
+pub struct ProgressFile<'a, F> {
     file: F,
     read: &'a Cell<u64>,
-    tell: &'a dyn Fn(u64),
+    report: &'a dyn Fn(u64),
 }
 
-impl<'a, T: ReadTree> ReadTree for Watched<'a, T> {
-    type File = WatchedFile<'a, T::File>;
+impl<'a, T: ReadTree> ReadTree for ProgressTree<'a, T> {
+    type File = ProgressFile<'a, T::File>;
 
     fn list(&self) -> io::Result<Vec<Listed>> {
         self.files.list()
     }
 
     fn open(&self, path: &TreePath) -> io::Result<Self::File> {
-        Ok(WatchedFile { file: self.files.open(path)?, read: self.read, tell: self.tell })
+        Ok(ProgressFile { file: self.files.open(path)?, read: self.read, report: self.report })
     }
 }
 
-impl<F: ReadAt> ReadAt for WatchedFile<'_, F> {
+impl<F: ReadAt> ReadAt for ProgressFile<'_, F> {
     fn size(&self) -> u64 {
         self.file.size()
     }
@@ -148,7 +148,7 @@ impl<F: ReadAt> ReadAt for WatchedFile<'_, F> {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.file.read_exact_at(buffer, offset)?;
         self.read.set(self.read.get().saturating_add(buffer.len() as u64));
-        (self.tell)(self.read.get());
+        (self.report)(self.read.get());
         Ok(())
     }
 }
@@ -201,13 +201,17 @@ mod tests {
     }
 
     #[test]
-    fn reading_is_watched() {
+    fn progress_counts_every_byte_read() {
         let dir = sample();
         let read = Cell::new(0);
-        let told = Cell::new(0);
-        let tell = |bytes| told.set(bytes);
-        let files = Watched { files: &Directory::open(dir.path()).expect("opens"), read: &read, tell: &tell };
+        let reported = Cell::new(0);
+        let report = |bytes| reported.set(bytes);
+        let files = ProgressTree {
+            files: &Directory::open(dir.path()).expect("opens"),
+            read: &read,
+            report: &report,
+        };
         scan(&files).expect("scans");
-        assert_eq!((read.get(), told.get()), (700_000, 700_000));
+        assert_eq!((read.get(), reported.get()), (700_000, 700_000));
     }
 }

@@ -12,7 +12,7 @@ use rustix::fs::{FlockOperation, flock};
 use crate::bundle::Bundle;
 use crate::disk::NewDirectory;
 use crate::keys;
-use crate::policy::{RolePlan, found};
+use crate::policy::{RolePlan, create_fleet};
 use crate::problem::Problem;
 
 const BUNDLE_FILE: &str = "fleet.bundle";
@@ -101,15 +101,15 @@ impl FleetDirectory {
     /// Creates the directory with keys for all roles and the first policy. Returns the bundle and the key paths.
     ///
     /// Fails, leaving nothing behind, if the directory is not empty or a role is invalid.
-    pub fn found(
+    pub fn create(
         &self,
         name: &str,
         new_roles: &[NewRole],
         expires: UnixSeconds,
         storage: &KeyStorage,
     ) -> Result<(Bundle, Vec<PathBuf>), Problem> {
-        let making = NewDirectory::begin(&self.path)?;
-        let inside = Self::at(making.path());
+        let pending = NewDirectory::begin(&self.path)?;
+        let inside = Self::at(pending.path());
         fs::create_dir(inside.keys_path())
             .and_then(|()| fs::set_permissions(inside.keys_path(), Permissions::from_mode(0o700)))
             .map_err(|error| Problem::writing(&self.keys_path(), &error))?;
@@ -142,9 +142,9 @@ impl FleetDirectory {
             plans.push(RolePlan { role: new.role, keys: public, threshold: new.threshold });
         }
         let signers: Vec<&KeyPair> = root_keys.iter().collect();
-        let bundle = found(name, &plans, expires, &signers)?;
+        let bundle = create_fleet(name, &plans, expires, &signers)?;
         bundle.write(&inside.bundle_path())?;
-        making.finish()?;
+        pending.finish()?;
         elsewhere.keep();
         Ok((bundle, paths))
     }
@@ -237,37 +237,37 @@ mod tests {
     }
 
     #[test]
-    fn a_founded_directory_holds_its_keys_and_bundle() {
+    fn new_fleet_directory_contains_keys_and_bundle() {
         let dir = tempfile::tempdir().expect("temp dir");
         let fleet = FleetDirectory::at(&dir.path().join("fleet"));
-        let made = fleet.found("shop", &roles(2, 2), 9, &KeyStorage::default()).expect("founded").0;
+        let made = fleet.create("shop", &roles(2, 2), 9, &KeyStorage::default()).expect("founded").0;
         let read = fleet.read_bundle().expect("read");
         assert_eq!(made.fleet(), read.fleet());
         assert_eq!(fleet.read_keys().expect("keys").len(), 5);
         assert!(fleet.key_path(RoleName::Release, 2).ends_with("keys/release-2.key"));
-        let again = fleet.found("shop", &roles(1, 1), 9, &KeyStorage::default()).expect_err("it exists");
+        let again = fleet.create("shop", &roles(1, 1), 9, &KeyStorage::default()).expect_err("it exists");
         assert_eq!(again.kind, ProblemKind::Usage);
     }
 
     #[test]
-    fn an_impossible_fleet_leaves_nothing() {
+    fn invalid_threshold_leaves_no_files() {
         let dir = tempfile::tempdir().expect("temp dir");
         let fleet = FleetDirectory::at(&dir.path().join("fleet"));
         let medium = tempfile::tempdir().expect("temp dir");
         let storage = KeyStorage { root_keys: Some(medium.path().to_owned()), passphrase: None };
-        fleet.found("shop", &roles(1, 2), 9, &storage).expect_err("2 of 1");
+        fleet.create("shop", &roles(1, 2), 9, &storage).expect_err("2 of 1");
         assert_eq!(fs::read_dir(dir.path()).expect("list").count(), 0);
         assert_eq!(fs::read_dir(medium.path()).expect("list").count(), 0);
     }
 
     #[test]
-    fn root_keys_lie_where_they_are_wanted() {
+    fn root_keys_can_be_stored_separately() {
         let dir = tempfile::tempdir().expect("temp dir");
         let fleet = FleetDirectory::at(&dir.path().join("fleet"));
         let medium = dir.path().join("medium");
         fs::create_dir(&medium).expect("made");
         let storage = KeyStorage { root_keys: Some(medium.clone()), passphrase: None };
-        let (bundle, paths) = fleet.found("shop", &roles(1, 1), 9, &storage).expect("founded");
+        let (bundle, paths) = fleet.create("shop", &roles(1, 1), 9, &storage).expect("founded");
         assert!(paths.iter().all(|path| path.exists()) && paths.contains(&medium.join("root.key")));
         assert!(!fleet.key_path(RoleName::Root, 1).exists());
         let root = keys::read(&medium.join("root.key")).expect("a key").public();
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_changes_a_fleet() {
+    fn fleet_lock_is_exclusive() {
         let dir = tempfile::tempdir().expect("temp dir");
         let fleet = FleetDirectory::at(dir.path());
         let lock = fleet.lock().expect("free");

@@ -19,16 +19,16 @@ use std::rc::Rc;
 
 use groundswell_protocol::identity::{KeyPair, PublicKey};
 
-pub use locked::{Ask, LockedKey, LockedSigner, Passphrases};
+pub use locked::{LockedKey, LockedSigner, PassphrasePrompt, Passphrases};
 pub use program::ProgramSigner;
-pub use signer::{AnySigner, Signer, signatures, state};
+pub use signer::{AnySigner, Signer, sign_statement, signatures};
 
 use crate::disk::{open_regular, read_open, write_atomic, write_new};
 use crate::problem::{Problem, ProblemKind};
 
 const FIRST_LINE: &str = "groundswell secret key 1";
 const PUBLIC_PREFIX: &str = "# public key ";
-const KEY_FILE_MAX: usize = 1024;
+const KEY_FILE_BYTES_MAX: usize = 1024;
 const MODE: u32 = 0o600;
 /// Per directory.
 const KEY_FILES_MAX: usize = 256;
@@ -85,7 +85,7 @@ fn locked_text(key: &KeyPair, passphrase: Option<&str>) -> Result<String, Proble
 }
 
 pub enum KeyFile {
-    Open(KeyPair),
+    Plain(KeyPair),
     /// Encrypted with a passphrase.
     Locked(LockedKey),
 }
@@ -93,7 +93,7 @@ pub enum KeyFile {
 impl KeyFile {
     pub fn public(&self) -> PublicKey {
         match self {
-            Self::Open(key) => key.public(),
+            Self::Plain(key) => key.public(),
             Self::Locked(locked) => locked.public(),
         }
     }
@@ -101,7 +101,7 @@ impl KeyFile {
     /// `path` is used in prompts and errors. The passphrase is not requested until something is signed.
     pub fn signer(self, path: &Path, passphrases: &Rc<Passphrases>) -> AnySigner {
         match self {
-            Self::Open(key) => Box::new(key),
+            Self::Plain(key) => Box::new(key),
             Self::Locked(locked) => Box::new(LockedSigner::new(path, locked, passphrases)),
         }
     }
@@ -110,7 +110,7 @@ impl KeyFile {
 /// Reads an unencrypted key file, such as an agent's. A locked key is an error.
 pub fn read(path: &Path) -> Result<KeyPair, Problem> {
     match read_file(path)? {
-        KeyFile::Open(key) => Ok(key),
+        KeyFile::Plain(key) => Ok(key),
         KeyFile::Locked(_) => Err(Problem::bad_input(
             format!("cannot use the key {}", path.display()),
             "it is locked with a passphrase, which cannot be prompted for here",
@@ -127,7 +127,7 @@ pub fn open(path: &Path, passphrases: &Rc<Passphrases>) -> Result<AnySigner, Pro
 /// Reads a key file, decrypting it if needed.
 pub fn unlock(path: &Path, passphrases: &Passphrases) -> Result<KeyPair, Problem> {
     match read_file(path)? {
-        KeyFile::Open(key) => Ok(key),
+        KeyFile::Plain(key) => Ok(key),
         KeyFile::Locked(locked) => passphrases.unlock(path, &locked),
     }
 }
@@ -147,7 +147,7 @@ pub fn read_file(path: &Path) -> Result<KeyFile, Problem> {
             ),
         ));
     }
-    let bytes = read_open(path, &file, KEY_FILE_MAX)?;
+    let bytes = read_open(path, &file, KEY_FILE_BYTES_MAX)?;
     parse(&bytes).map_err(|why| {
         Problem::bad_input(what(), why, "name a file that `swell fleet` or `swell identity` made")
     })
@@ -175,7 +175,7 @@ fn parse(bytes: &[u8]) -> Result<KeyFile, &'static str> {
     {
         return Err("it is damaged: its secret and public keys do not match");
     }
-    Ok(KeyFile::Open(key))
+    Ok(KeyFile::Plain(key))
 }
 
 /// Reads the key at `path`, generating it if missing. The flag is true for a new key.
@@ -221,7 +221,7 @@ mod tests {
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
 
-    fn place() -> (tempfile::TempDir, PathBuf) {
+    fn temp_key_path() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("a.key");
         (dir, path)
@@ -233,8 +233,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_never_overwritten() {
-        let (_dir, path) = place();
+    fn key_file_round_trips_and_is_never_overwritten() {
+        let (_dir, path) = temp_key_path();
         let key = generate().expect("random");
         write(&path, &key).expect("write");
         assert_eq!(fs::metadata(&path).expect("metadata").mode() & 0o777, 0o600);
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn a_key_that_others_may_read_is_refused() {
-        let (_dir, path) = place();
+        let (_dir, path) = temp_key_path();
         write(&path, &generate().expect("random")).expect("write");
         fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("chmod");
         let problem = read(&path).expect_err("readable by the group");
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn damaged_keys_are_refused_with_the_reason() {
-        let (_dir, path) = place();
+        let (_dir, path) = temp_key_path();
         let good = text(&KeyPair::from_seed(&[7; 32]));
         for (bytes, word) in [
             (b"".to_vec(), "begin"),
@@ -265,7 +265,7 @@ mod tests {
             (b"groundswell secret key 1".to_vec(), "ends"),
             (good.as_bytes()[..60].to_vec(), "64"),
             (good.replacen("07", "08", 1).into_bytes(), "damaged"),
-            (vec![b'x'; KEY_FILE_MAX + 1], "larger"),
+            (vec![b'x'; KEY_FILE_BYTES_MAX + 1], "larger"),
         ] {
             put(&path, &bytes);
             let problem = read(&path).expect_err("damaged");
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_missing_key_is_made_once() {
-        let (_dir, path) = place();
+        let (_dir, path) = temp_key_path();
         let (first, made) = read_or_make(&path).expect("made");
         assert!(made);
         let (second, made) = read_or_make(&path).expect("read");

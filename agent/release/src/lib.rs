@@ -31,7 +31,7 @@ mod size;
 pub mod text;
 pub mod tree_files;
 pub mod unfinished;
-pub mod vouched;
+pub mod verified;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod sample;

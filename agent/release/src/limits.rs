@@ -7,7 +7,7 @@ use groundswell_protocol::bounds::{
 };
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
-use groundswell_protocol::trust::manifest::{Kind, Manifest};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::Policy;
@@ -19,7 +19,7 @@ use crate::problem::Problem;
 use crate::review::members_of;
 use crate::text;
 
-const FILE_MAX: usize = 64 << 10;
+const FILE_BYTES_MAX: usize = 64 << 10;
 /// Total keys over all approvals. Leaves space in the policy for what later rotations add.
 const APPROVERS_MAX: usize = 32;
 const FIELDS: [&str; 6] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals"];
@@ -33,7 +33,7 @@ pub fn read(path: &Path) -> Result<ReleaseLimits, Problem> {
             "see the example in `swell fleet rotate --help`",
         )
     };
-    let bytes = read_bounded(path, FILE_MAX)?;
+    let bytes = read_bounded(path, FILE_BYTES_MAX)?;
     let text = text::decode(bytes).map_err(|why| refuse(why.to_string()))?;
     parse(&text).map_err(refuse)
 }
@@ -68,9 +68,9 @@ fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
     if keys > APPROVERS_MAX {
         return Err(format!("its approvals have {keys} keys together, and {APPROVERS_MAX} is the maximum"));
     }
-    for (place, approval) in approvals.iter().enumerate() {
+    for (index, approval) in approvals.iter().enumerate() {
         let (name, role) = (&approval.name, approval.role());
-        if approvals[..place].iter().any(|earlier| earlier.name == *name) {
+        if approvals[..index].iter().any(|earlier| earlier.name == *name) {
             return Err(format!("two approvals are called `{name}`"));
         }
         if !role.is_valid() {
@@ -105,7 +105,8 @@ pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
         signatures += usize::from(approval.threshold);
     }
     if signatures > SIGNATURES_MAX {
-        let why = format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the maximum");
+        let why =
+            format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the maximum");
         return refuse(why, "lower the thresholds");
     }
     Ok(())
@@ -114,11 +115,17 @@ pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
 /// Checks a release against the policy's limits. Jurors never open a release that violates them.
 pub fn check(policy: &Policy, manifest: &Manifest, census: &Census, what: &str) -> Result<(), Problem> {
     let members = members_of(census, &manifest.select, &manifest.left_out);
-    check_pace(policy, manifest.kind, &manifest.plan, members, what)
+    check_plan(policy, manifest.kind, &manifest.plan, members, what)
 }
 
 /// Checks the kind and plan of a release for `members` nodes, before it is built.
-pub fn check_pace(policy: &Policy, kind: Kind, plan: &Plan, members: u32, what: &str) -> Result<(), Problem> {
+pub fn check_plan(
+    policy: &Policy,
+    kind: ComponentKind,
+    plan: &Plan,
+    members: u32,
+    what: &str,
+) -> Result<(), Problem> {
     let Some(limits) = &policy.limits else { return Ok(()) };
     limits.check(kind, plan, members).map_err(|why| {
         Problem::refused(
@@ -135,16 +142,19 @@ mod tests {
     use groundswell_protocol::trust::plan::Rung;
 
     #[test]
-    fn limits_are_written_like_a_plan() {
+    fn limits_use_plan_syntax() {
         let text =
             "ladder = [{ nodes = 1 }, { permille = 100 }]\r\ntrial_s = 60\r\nkinds = [\"ai-model\"]\r\n";
         let limits = parse(text).expect("parses");
         assert_eq!(limits.ladder, [Rung::Nodes(1), Rung::Permille(100)]);
-        assert_eq!((limits.trial_s, limits.bake_s, &limits.kinds[..]), (60, 0, &[Kind::AiModel][..]));
+        assert_eq!(
+            (limits.trial_s, limits.bake_s, &limits.kinds[..]),
+            (60, 0, &[ComponentKind::AiModel][..])
+        );
     }
 
     #[test]
-    fn mistakes_in_limits_are_named() {
+    fn errors_name_the_mistake() {
         for (text, words) in [
             ("trial = 3", "did you mean `trial_s`?"),
             ("ladder = [{ node = 1 }]", "did you mean `nodes`?"),

@@ -13,27 +13,27 @@ const BASE_BYTES: u64 = 32 << 20;
 /// Small files are compared in groups of up to this size.
 const GROUP_BYTES: u64 = 8 << 20;
 /// Archives are diffed decompressed; this is their typical expansion.
-const UNPACKED_TIMES: u64 = 4;
+const EXPANSION_FACTOR: u64 = 4;
 /// Address space reserved per thread: an allocator arena and a stack.
 const THREAD_BYTES: u64 = 66 << 20;
 const THREADS_WHEN_LIMITED: usize = 2;
 
 /// Inputs to the estimate. Files are diffed one at a time, so the largest one counts.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Load {
+pub struct DiffWorkload {
     bytes: u64,
     /// Whether a compressor with a large dictionary may have to run.
-    repacks: bool,
+    recompresses: bool,
 }
 
-impl Load {
+impl DiffWorkload {
     pub fn of_file(old_bytes: u64, new: &impl ReadAt) -> Self {
         let mut head = [0; 14];
         let read = new.read_exact_at(&mut head, 0).is_ok();
         let begins = |magics: &[&[u8]]| read && magics.iter().any(|magic| head.starts_with(magic));
-        let repacks = begins(&[b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"!<arch>\ndebian"]);
-        let times = if repacks || begins(&[b"\x1f\x8b", b"PK\x03\x04"]) { UNPACKED_TIMES } else { 1 };
-        Self { bytes: old_bytes.max(new.size()).saturating_mul(times), repacks }
+        let recompresses = begins(&[b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"!<arch>\ndebian"]);
+        let times = if recompresses || begins(&[b"\x1f\x8b", b"PK\x03\x04"]) { EXPANSION_FACTOR } else { 1 };
+        Self { bytes: old_bytes.max(new.size()).saturating_mul(times), recompresses }
     }
 
     pub fn of_trees(old: &Tree, new: &Tree, new_files: &impl ReadTree) -> Self {
@@ -49,17 +49,20 @@ impl Load {
             // Read errors are reported later, by the diff.
             let Ok(file) = new_files.open(&entry.path) else { continue };
             let one = Self::of_file(old.get(&entry.path).and_then(content).map_or(0, |old| old.1), &file);
-            most = Self { bytes: most.bytes.max(one.bytes), repacks: most.repacks || one.repacks };
+            most = Self {
+                bytes: most.bytes.max(one.bytes),
+                recompresses: most.recompresses || one.recompresses,
+            };
         }
         Self { bytes: most.bytes.max(changed.min(GROUP_BYTES)), ..most }
     }
 
-    pub fn need(self, options: &Options) -> u64 {
+    pub fn estimated_peak_bytes(self, options: &Options) -> u64 {
         let times = match options.effort {
             Effort::Best => 8,
             Effort::Fast => 6,
         };
-        let compressor = if self.repacks { options.container_memory_bytes } else { 0 };
+        let compressor = if self.recompresses { options.container_memory_bytes } else { 0 };
         let compressor = compressor.min(groundswell_delta::CONTAINER_MEMORY_BYTES);
         BASE_BYTES + times * self.bytes.min(WINDOW_BYTES_MAX.into()) + compressor
     }
@@ -77,7 +80,7 @@ pub fn available() -> u64 {
     available_by(space, data, &|path| fs::read_to_string(path).ok())
 }
 
-pub fn shortage(need: u64, free: u64) -> String {
+pub fn describe_shortage(need: u64, free: u64) -> String {
     format!("it needs about {} MiB of memory, and {} MiB are available", need.div_ceil(1 << 20), free >> 20)
 }
 
@@ -115,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tightest_bound_counts() {
+    fn available_memory_is_the_tightest_limit() {
         let with = |space, group: &str| {
             let files = [
                 ("/proc/meminfo", "MemTotal: 99 kB\nMemAvailable:  9 kB"),

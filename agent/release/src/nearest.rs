@@ -9,14 +9,14 @@ pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
     let most = EDITS_MAX.min(written.chars().count().div_ceil(2));
     names
         .iter()
-        .map(|name| (edits(written, &name.to_lowercase()), *name))
+        .map(|name| (edit_distance(written, &name.to_lowercase()), *name))
         .min()
         .filter(|(distance, _)| *distance <= most)
         .map(|(_, name)| name)
 }
 
 /// Levenshtein distance.
-fn edits(from: &str, to: &str) -> usize {
+fn edit_distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for (line, letter) in from.chars().enumerate() {
@@ -38,8 +38,8 @@ mod tests {
     #[test]
     fn edits_are_counted() {
         for (from, to, expected) in [("", "abc", 3), ("kitten", "sitting", 3), ("bake_s", "bake_s", 0)] {
-            assert_eq!(edits(from, to), expected);
-            assert_eq!(edits(to, from), expected);
+            assert_eq!(edit_distance(from, to), expected);
+            assert_eq!(edit_distance(to, from), expected);
         }
     }
 

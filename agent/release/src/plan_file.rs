@@ -10,7 +10,7 @@ use crate::nearest::nearest;
 use crate::problem::Problem;
 use crate::text;
 
-const PLAN_FILE_MAX: usize = 64 << 10;
+const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
 const PLAN_FIELDS: [&str; 12] = [
     "ladder",
@@ -95,7 +95,7 @@ judge = 1              # the rule that weighs their votes; there is no other yet
 pub fn read(path: &Path) -> Result<Plan, Problem> {
     let what = || format!("cannot use the plan {}", path.display());
     let todo = "see every field and its default with `swell release plan`";
-    let bytes = read_bounded(path, PLAN_FILE_MAX)?;
+    let bytes = read_bounded(path, PLAN_FILE_BYTES_MAX)?;
     let text = text::decode(bytes).map_err(|why| Problem::bad_input(what(), why.to_string(), todo))?;
     parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))
 }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_checked_are_those_of_the_plan() {
+    fn field_lists_match_the_plan_struct() {
         let value = Table::try_from(Plan::default()).expect("a table");
         let mut names: Vec<&str> = value.keys().map(String::as_str).collect();
         let mut known = PLAN_FIELDS.to_vec();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commented_probes_are_right() {
+    fn commented_example_probes_parse() {
         let uncommented: String = DEFAULT_PLAN
             .split_once("#\n# [[probes]]")
             .expect("the examples")
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_replaces_the_default() {
+    fn given_fields_override_defaults() {
         let plan =
             parse("ladder = [{ nodes = 1 }, { permille = 250 }]\ntrial_s = 2\nbake_s = 0").expect("parses");
         assert_eq!(plan.ladder, [Rung::Nodes(1), Rung::Permille(250)]);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_the_nearest_name() {
+    fn errors_name_the_mistake_and_suggest_the_nearest_field() {
         for (text, words) in [
             ("bakes = 3", "did you mean `bake_s`?"),
             ("colour = 3", "its fields are ladder"),

@@ -77,7 +77,7 @@ fn roles(plans: &[RolePlan]) -> Result<Roles, Problem> {
 /// Signs a new fleet's first policy and returns its bundle.
 ///
 /// Fails if the name, a role or a threshold is invalid, or `signers` has too few root keys.
-pub fn found<S: Signer>(
+pub fn create_fleet<S: Signer>(
     name: &str,
     plans: &[RolePlan],
     expires: UnixSeconds,
@@ -102,8 +102,8 @@ pub fn found<S: Signer>(
         limits: None,
     };
     let fleet = policy.founds();
-    let fact = keys::state(fleet, Statement::Policy(Arc::new(policy)), signers)?;
-    Bundle::found(fact).map_err(|why| {
+    let fact = keys::sign_statement(fleet, Statement::Policy(Arc::new(policy)), signers)?;
+    Bundle::from_first_policy(fact).map_err(|why| {
         Problem::refused(
             "cannot create the fleet",
             why,
@@ -112,7 +112,7 @@ pub fn found<S: Signer>(
     })
 }
 
-fn rotated(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, Problem> {
+fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, Problem> {
     let refuse = |why: String| {
         Problem::usage(
             "cannot rotate the policy",
@@ -132,9 +132,9 @@ fn rotated(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, Proble
         let name = plan.role.as_str();
         let (added, removed) = (of_role(&rotation.add, plan.role), of_role(&rotation.remove, plan.role));
         for key in removed {
-            let place = plan.keys.iter().position(|mine| *mine == key);
-            let place = place.ok_or_else(|| refuse(format!("the {name} role has no key {}", key.short())))?;
-            plan.keys.remove(place);
+            let index = plan.keys.iter().position(|mine| *mine == key);
+            let index = index.ok_or_else(|| refuse(format!("the {name} role has no key {}", key.short())))?;
+            plan.keys.remove(index);
         }
         for key in added {
             if plan.keys.contains(&key) {
@@ -176,7 +176,7 @@ pub fn rotate<S: Signer>(
         version,
         epoch,
         name: before.name.clone(),
-        roles: roles(&rotated(&before, rotation)?)?,
+        roles: roles(&rotated_roles(&before, rotation)?)?,
         previous: bundle.newest_policy_id(),
         expires,
         needs_agent: rotation.needs_agent.max(before.needs_agent),
@@ -186,7 +186,7 @@ pub fn rotate<S: Signer>(
     let root = |policy: &Policy, key: &S| policy.role(RoleName::Root).keys.contains(&key.public());
     let signers: Vec<&S> =
         signers.iter().copied().filter(|key| root(&before, key) || root(&policy, key)).collect();
-    let fact = keys::state(bundle.fleet(), Statement::Policy(Arc::new(policy)), &signers)?;
+    let fact = keys::sign_statement(bundle.fleet(), Statement::Policy(Arc::new(policy)), &signers)?;
     bundle.add(fact).map_err(|why| {
         Problem::refused(
             "cannot rotate the policy",
@@ -214,16 +214,22 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_is_founded_by_its_root_keys_alone() {
+    fn new_fleet_needs_root_signatures_and_valid_settings() {
         let root = KeyPair::from_seed(&[1; 32]);
-        let bundle = found("shop", &plans(), 1, &[&root]).expect("founded");
+        let bundle = create_fleet("shop", &plans(), 1, &[&root]).expect("founded");
         assert_eq!(bundle.newest_policy().name, "shop");
         let release = KeyPair::from_seed(&[2; 32]);
-        assert_eq!(found("shop", &plans(), 1, &[&release]).expect_err("not root").kind, ProblemKind::Refused);
-        assert_eq!(found("two words", &plans(), 1, &[&root]).expect_err("name").kind, ProblemKind::Usage);
+        assert_eq!(
+            create_fleet("shop", &plans(), 1, &[&release]).expect_err("not root").kind,
+            ProblemKind::Refused
+        );
+        assert_eq!(
+            create_fleet("two words", &plans(), 1, &[&root]).expect_err("name").kind,
+            ProblemKind::Usage
+        );
         let mut impossible = plans();
         impossible[1].threshold = 2;
-        let problem = found("shop", &impossible, 1, &[&root]).expect_err("2 of 1");
+        let problem = create_fleet("shop", &impossible, 1, &[&root]).expect_err("2 of 1");
         assert!(problem.why.contains("2 of the release role's 1 keys"), "{problem}");
     }
 

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_may_lack_inodes() {
+    fn full_disk_error_mentions_inodes() {
         assert!(Problem::writing(Path::new("x"), &io::ErrorKind::StorageFull.into()).todo.contains("df -i"));
     }
 }

@@ -43,7 +43,7 @@ pub trait Recipient {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Published {
+pub struct PublishSummary {
     /// All blobs of the release.
     pub blobs: usize,
     /// Total size of all blobs.
@@ -68,9 +68,9 @@ pub fn publish<R: Recipient>(
     release: &ReleaseDirectory,
     recipient: &mut R,
     egress_permille: Option<u32>,
-    tell: &dyn Fn(u64, u64),
-) -> Result<Published, R::Error> {
-    let trust = known_trust(recipient)?;
+    report: &dyn Fn(u64, u64),
+) -> Result<PublishSummary, R::Error> {
+    let trust = fetch_bundle(recipient)?;
     let policy = policy_of(release, &trust)?.clone();
     check_signatures(release, &policy, trust.newest_policy())?;
     let blobs = release.blobs()?;
@@ -80,19 +80,19 @@ pub fn publish<R: Recipient>(
     let to_send: Vec<NamedBlob> =
         blobs.iter().copied().filter(|blob| missing.binary_search(&blob.digest).is_ok()).collect();
     check_present(release, &to_send)?;
-    let sent = upload(release, &to_send, recipient, tell)?;
+    let sent = upload(release, &to_send, recipient, report)?;
     // Set the budget before the manifest makes peers request blobs.
     if let Some(permille) = egress_permille {
         recipient.set_egress(release.rollout(), permille, &digests)?;
     }
     submit_census(release, &trust, recipient)?;
-    let news = recipient.submit(release.signed())?;
-    Ok(Published {
+    let is_new = recipient.submit(release.signed())?;
+    Ok(PublishSummary {
         blobs: blobs.len(),
         bytes: blobs.iter().map(|blob| blob.bytes).sum(),
         uploaded_blobs: to_send.len(),
         uploaded_bytes: sent,
-        news,
+        news: is_new,
         egress_permille,
     })
 }
@@ -102,7 +102,7 @@ fn upload<R: Recipient>(
     release: &ReleaseDirectory,
     blobs: &[NamedBlob],
     recipient: &mut R,
-    tell: &dyn Fn(u64, u64),
+    report: &dyn Fn(u64, u64),
 ) -> Result<u64, R::Error> {
     let total = blobs.iter().map(|blob| blob.bytes).sum();
     let (small, large): (Vec<NamedBlob>, _) =
@@ -111,7 +111,7 @@ fn upload<R: Recipient>(
     for blob in large {
         recipient.upload(blob, &release.blob_path(&blob.digest))?;
         sent += blob.bytes;
-        tell(sent, total);
+        report(sent, total);
     }
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for (blob, number) in small.iter().zip(1..) {
@@ -120,13 +120,13 @@ fn upload<R: Recipient>(
         if bytes >= BATCH_BYTES || batch.len() == BATCH_BLOBS || number == small.len() {
             recipient.upload_many(std::mem::take(&mut batch))?;
             sent += std::mem::take(&mut bytes);
-            tell(sent, total);
+            report(sent, total);
         }
     }
     Ok(sent)
 }
 
-fn known_trust<R: Recipient>(recipient: &mut R) -> Result<Bundle, R::Error> {
+fn fetch_bundle<R: Recipient>(recipient: &mut R) -> Result<Bundle, R::Error> {
     let facts = recipient.trust()?;
     Ok(Bundle::from_facts(facts).map_err(|why| {
         Problem::bad_input(

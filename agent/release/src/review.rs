@@ -129,10 +129,12 @@ impl SignatureReview {
         let signatures = &release.signed().signatures;
         // An unsigned manifest does not parse as a fact.
         let fact = Fact::read(release.fleet(), release.signed().clone()).ok();
-        let holds =
+        let is_valid =
             |key: &PublicKey| fact.as_ref().is_some_and(|fact| fact.role_signed(&Role::new(vec![*key], 1)));
-        let held: Vec<PublicKey> = signatures.iter().map(|signature| signature.key).filter(holds).collect();
-        let among = |keys: &[PublicKey]| held.iter().filter(|key| keys.contains(key)).copied().collect();
+        let valid_keys: Vec<PublicKey> =
+            signatures.iter().map(|signature| signature.key).filter(is_valid).collect();
+        let among =
+            |keys: &[PublicKey]| valid_keys.iter().filter(|key| keys.contains(key)).copied().collect();
         let approval = |approval: &Approval| ApprovalReview {
             name: approval.name.clone(),
             valid: among(&approval.keys),
@@ -199,7 +201,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> 
     Ok(Review {
         rollout: release.rollout(),
         manifest: manifest.as_ref().clone(),
-        plan_words: plan_words(manifest, members, &targets),
+        plan_words: describe_plan(manifest, members, &targets),
         left_out: pinned.as_deref().map(|census| left_out(census, manifest)).unwrap_or_default(),
         members,
         targets,
@@ -216,12 +218,12 @@ fn count(number: usize) -> u32 {
 /// How many members a release targets.
 pub(super) fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
     let takes_part =
-        |(place, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*place);
+        |(index, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*index);
     count(census.members.iter().enumerate().filter(takes_part).count())
 }
 
 fn left_out(census: &Census, manifest: &Manifest) -> Vec<NodeId> {
-    let members = manifest.left_out.places().filter_map(|place| census.members.get(place));
+    let members = manifest.left_out.indexes().filter_map(|index| census.members.get(index));
     members.map(|member| member.node).collect()
 }
 
@@ -311,45 +313,45 @@ fn warn_of_census(pinned: Option<&Census>, bundle: &Bundle, warnings: &mut Vec<S
     }
 }
 
-fn plan_words(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> Vec<String> {
+fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> Vec<String> {
     let plan = &manifest.plan;
-    let mut words = Vec::new();
+    let mut lines = Vec::new();
     if let Some(members) = members {
         let sizes: Vec<String> = targets.iter().map(u32::to_string).collect();
-        words.push(format!(
+        lines.push(format!(
             "members: {members}; waves: {}; open after each: {}",
             targets.len(),
             sizes.join(", ")
         ));
     }
-    words.push(format!(
+    lines.push(format!(
         "a node tries it for {}, then must stay healthy for {} before it counts",
-        seconds(plan.trial_s),
-        seconds(plan.bake_s)
+        format_seconds(plan.trial_s),
+        format_seconds(plan.bake_s)
     ));
-    words.push(format!(
+    lines.push(format!(
         "failures of {} ‰ of the open nodes hold it, of {} ‰ stop it (in fleets of four or more at least two)",
         plan.hold_permille, plan.stop_permille
     ));
-    words.push(format!(
+    lines.push(format!(
         "no progress for {} stops it; a node that does not begin within {} is replaced",
-        seconds(plan.hold_s),
-        seconds(plan.stage_s)
+        format_seconds(plan.hold_s),
+        format_seconds(plan.stage_s)
     ));
     if plan.probes.is_empty() {
-        words.push("no probe: a node is healthy as long as its process stays up".to_owned());
+        lines.push("no probe: a node is healthy as long as its process stays up".to_owned());
     }
-    words.extend(plan.probes.iter().map(probe_words));
-    words
+    lines.extend(plan.probes.iter().map(describe_probe));
+    lines
 }
 
-fn probe_words(probe: &Probe) -> String {
+fn describe_probe(probe: &Probe) -> String {
     let action = match &probe.action {
         ProbeAction::Http { port: 0, path } => format!("GET {path} on its own port"),
         ProbeAction::Http { port, path } => format!("GET {path} on port {port}"),
         ProbeAction::Tcp { port: 0 } => "a connection to its own port".to_owned(),
         ProbeAction::Tcp { port } => format!("a connection to port {port}"),
-        ProbeAction::Exec { command } => format!("the command {}", shortened(&command.join(" "))),
+        ProbeAction::Exec { command } => format!("the command {}", escape_and_truncate(&command.join(" "))),
         ProbeAction::Process => "its process".to_owned(),
     };
     format!(
@@ -359,12 +361,12 @@ fn probe_words(probe: &Probe) -> String {
 }
 
 /// The publisher controls this text, so it must not send control characters to the signer's terminal.
-fn shortened(text: &str) -> String {
+fn escape_and_truncate(text: &str) -> String {
     let clean: String = text.chars().flat_map(char::escape_debug).take(2 * NAME_MAX).collect();
     if clean.chars().count() < text.chars().count() { format!("{clean}…") } else { clean }
 }
 
-fn seconds(number: u32) -> String {
+fn format_seconds(number: u32) -> String {
     match number {
         n if n >= 7200 && n % 3600 == 0 => format!("{} h", n / 3600),
         n if n >= 120 && n % 60 == 0 => format!("{} min", n / 60),
@@ -377,15 +379,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_said_as_people_say_them() {
+    fn durations_use_readable_units() {
         for (number, words) in [(2, "2 s"), (90, "90 s"), (600, "10 min"), (3600, "60 min"), (7200, "2 h")] {
-            assert_eq!(seconds(number), words);
+            assert_eq!(format_seconds(number), words);
         }
     }
 
     #[test]
-    fn a_command_cannot_move_the_cursor() {
-        assert_eq!(shortened("check \u{1b}[2J"), "check \\u{1b}[2J");
-        assert!(shortened(&"x".repeat(1000)).ends_with('…'));
+    fn probe_commands_are_escaped_and_truncated() {
+        assert_eq!(escape_and_truncate("check \u{1b}[2J"), "check \\u{1b}[2J");
+        assert!(escape_and_truncate(&"x".repeat(1000)).ends_with('…'));
     }
 }

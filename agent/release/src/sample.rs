@@ -12,7 +12,7 @@ use groundswell_protocol::node::status::{
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::rollout::view::Tally;
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_protocol::trust::manifest::{Kind, ReleaseOrder};
+use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
@@ -39,7 +39,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
     RolloutStatus {
         rollout: RolloutId(Digest::of(format!("{component} {sequence}").as_bytes())),
         component: ComponentName::new(component).expect("name"),
-        kind: Kind::Service,
+        kind: ComponentKind::Service,
         version: format!("1.{sequence}.0"),
         order: ReleaseOrder { epoch: 0, sequence },
         note: String::new(),

@@ -14,7 +14,7 @@ use crate::review::{SignatureReview, needed_approvals, policy_of};
 use crate::signers::check_signer;
 
 #[derive(Clone, Debug)]
-pub struct Signing {
+pub struct SignOutcome {
     /// Keys that had not signed before.
     pub added: Vec<PublicKey>,
     /// All signatures after signing.
@@ -28,7 +28,7 @@ pub fn sign<S: Signer>(
     release: &mut ReleaseDirectory,
     bundle: &Bundle,
     keys: &[S],
-) -> Result<Signing, Problem> {
+) -> Result<SignOutcome, Problem> {
     let policy = policy_of(release, bundle)?;
     let approves = |key: &PublicKey| {
         needed_approvals(policy, bundle.newest_policy()).any(|approval| approval.keys.contains(key))
@@ -58,5 +58,5 @@ pub fn sign<S: Signer>(
     if !added.is_empty() || !before.worthless.is_empty() {
         release.write_signatures(SignedFact { body, signatures })?;
     }
-    Ok(Signing { added, signatures: SignatureReview::of(release, policy, bundle.newest_policy()) })
+    Ok(SignOutcome { added, signatures: SignatureReview::of(release, policy, bundle.newest_policy()) })
 }

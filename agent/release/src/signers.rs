@@ -35,7 +35,7 @@ pub fn choose_signers<'a, S: Signer>(
         short_list(&named.keys),
     );
     for key in keys.iter().filter(|key| !named.keys.contains(&key.public())) {
-        why.push_str(&format!("; {} is {}", key.public().short(), roles_of(policy, &key.public())));
+        why.push_str(&format!("; {} is {}", key.public().short(), describe_roles(policy, &key.public())));
     }
     Err(Problem::bad_input(
         what,
@@ -58,7 +58,7 @@ pub fn check_signer(policy: &Policy, role: RoleName, key: &PublicKey, what: &str
         format!(
             "the key {} is {}; policy {} names {} for the {} role",
             key.short(),
-            roles_of(policy, key),
+            describe_roles(policy, key),
             policy.version,
             short_list(&named.keys),
             role.as_str(),
@@ -67,7 +67,7 @@ pub fn check_signer(policy: &Policy, role: RoleName, key: &PublicKey, what: &str
     ))
 }
 
-fn roles_of(policy: &Policy, key: &PublicKey) -> String {
+fn describe_roles(policy: &Policy, key: &PublicKey) -> String {
     let roles: Vec<&str> = RoleName::ALL
         .into_iter()
         .filter(|role| policy.role(*role).keys.contains(key))

@@ -31,7 +31,7 @@ pub(super) fn measure(files: &Directory) -> Result<u64, Problem> {
 }
 
 /// Checks that the tree's chunks fit in `folder`. Passes if the file system does not report its size.
-pub(super) fn check_room(tree: &Tree, folder: &Path) -> Result<(), Problem> {
+pub(super) fn check_free_space(tree: &Tree, folder: &Path) -> Result<(), Problem> {
     let Some(disk) = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
     let needed: u64 = chunks_of(tree).values().sum();
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_beyond_any_index_is_refused_unread() {
+    fn oversized_file_is_rejected_without_being_read() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::File::create(folder.path().join("disk.img")).unwrap().set_len(500 << 30).unwrap();
         let refused = measure(&Directory::open(folder.path()).unwrap()).unwrap_err();

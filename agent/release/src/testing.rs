@@ -7,7 +7,7 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::census::{Census, Enrolment};
-use groundswell_protocol::trust::manifest::{Kind, Manifest, ReleaseOrder, Select};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::{Policy, Role, Roles};
@@ -92,7 +92,7 @@ pub fn census_of(bundle: &Bundle, keys: &Keys, numbers: &[u8]) -> Fact {
 /// A fleet with three members.
 pub fn small_fleet() -> (Keys, Bundle) {
     let keys = Keys::new(1);
-    let mut bundle = Bundle::found(first_policy(&keys)).expect("founds");
+    let mut bundle = Bundle::from_first_policy(first_policy(&keys)).expect("founds");
     let census = census_of(&bundle, &keys, &[1, 2, 3]);
     bundle.add(census).expect("census");
     (keys, bundle)
@@ -102,7 +102,7 @@ pub fn small_fleet() -> (Keys, Bundle) {
 pub fn released(bundle: &Bundle, component: &str, key: &KeyPair) -> (RolloutStatus, SignedFact) {
     let manifest = Manifest {
         component: ComponentName::new(component).expect("a name"),
-        kind: Kind::Service,
+        kind: ComponentKind::Service,
         version: "1.1.0".to_owned(),
         order: ReleaseOrder { epoch: 0, sequence: 1 },
         policy: 1,

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::KeyPair;
-use groundswell_protocol::trust::manifest::{Kind, Select};
+use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 
-use crate::build::{BuildRequest, Built, build};
+use crate::build::{BuildRequest, BuiltRelease, build};
 use crate::bundle::Bundle;
 use crate::census::enrol;
 use crate::directory::{NamedBlob, ReleaseDirectory};
@@ -23,13 +23,13 @@ use crate::review::review;
 use crate::sign::sign;
 use crate::testing::{Keys, enrolment, small_fleet};
 
-struct Place {
+struct Fixture {
     dir: tempfile::TempDir,
     keys: Keys,
     fleet: Bundle,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         let (keys, fleet) = small_fleet();
         Self { dir: tempfile::tempdir().expect("temp dir"), keys, fleet }
@@ -56,7 +56,7 @@ impl Place {
             delta_time: std::time::Duration::MAX,
             fleet: &self.fleet,
             component: ComponentName::new("web").expect("name"),
-            kind: Kind::Service,
+            kind: ComponentKind::Service,
             version: "1.0.0".to_owned(),
             tree,
             from,
@@ -73,22 +73,22 @@ impl Place {
         }
     }
 
-    fn build(&self, tree: &str, from: &[PathBuf]) -> Built {
+    fn build(&self, tree: &str, from: &[PathBuf]) -> BuiltRelease {
         let (files, out) = (self.tree(tree), self.path(&format!("{tree}.release")));
         build(&self.request(&files, from, &out), &|_| {}).expect("built")
     }
 }
 
 #[derive(Default)]
-struct Memory {
+struct MemoryRecipient {
     trust: Vec<SignedFact>,
     blobs: BTreeSet<Digest>,
     submitted: Vec<SignedFact>,
     budgets: Vec<u32>,
-    room: Option<usize>,
+    capacity: Option<usize>,
 }
 
-impl Recipient for Memory {
+impl Recipient for MemoryRecipient {
     type Error = Problem;
 
     fn trust(&mut self) -> Result<Vec<SignedFact>, Problem> {
@@ -105,7 +105,7 @@ impl Recipient for Memory {
 
     fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
         for (digest, bytes) in blobs {
-            if self.room.is_some_and(|room| self.blobs.len() >= room) {
+            if self.capacity.is_some_and(|room| self.blobs.len() >= room) {
                 return Err(Problem::local("cannot take the blob", "the disk is full", "make room"));
             }
             assert_eq!(Digest::of(&bytes), digest);
@@ -129,31 +129,33 @@ impl Recipient for Memory {
 
 #[test]
 fn a_release_is_built_signed_and_published() {
-    let place = Place::new();
-    let first = place.build("one", &[]);
+    let fixture = Fixture::new();
+    let first = fixture.build("one", &[]);
     let from = [first.release.path().to_owned()];
-    let mut second = place.build("two", &from).release;
+    let mut second = fixture.build("two", &from).release;
     let manifest = second.manifest().clone();
     assert_eq!((first.release.manifest().order.sequence, manifest.order.sequence), (1, 2));
     assert_eq!(manifest.deltas.len(), 1);
     assert!(manifest.deltas[0].bytes < manifest.bytes / 10, "{} bytes", manifest.deltas[0].bytes);
 
-    let mut agent = Memory { trust: place.fleet.facts(), ..Memory::default() };
+    let mut agent = MemoryRecipient { trust: fixture.fleet.facts(), ..MemoryRecipient::default() };
     let early = publish(&second, &mut agent, None, &|_, _| {}).expect_err("unsigned");
     assert_eq!(early.kind, ProblemKind::Refused);
     assert!(agent.blobs.is_empty(), "nothing was sent");
 
-    let signing = sign(&mut second, &place.fleet, std::slice::from_ref(&place.keys.release)).expect("signed");
+    let signing =
+        sign(&mut second, &fixture.fleet, std::slice::from_ref(&fixture.keys.release)).expect("signed");
     assert!(signing.signatures.is_enough());
     assert_eq!(signing.added.len(), 1);
-    let again = sign(&mut second, &place.fleet, std::slice::from_ref(&place.keys.release)).expect("signed");
+    let again =
+        sign(&mut second, &fixture.fleet, std::slice::from_ref(&fixture.keys.release)).expect("signed");
     assert!(again.added.is_empty(), "a second signature of one key adds nothing");
 
-    agent.room = Some(3);
+    agent.capacity = Some(3);
     let full = publish(&second, &mut agent, None, &|_, _| {}).expect_err("full");
     assert_eq!(full.kind, ProblemKind::Local);
     assert!(agent.submitted.is_empty(), "no manifest before its bytes");
-    agent.room = None;
+    agent.capacity = None;
     let reopened = ReleaseDirectory::open(second.path()).expect("opens");
     let published = publish(&reopened, &mut agent, Some(1_050), &|_, _| {}).expect("published");
     assert_eq!(published.uploaded_blobs, published.blobs - 3, "only what was missing");
@@ -164,15 +166,15 @@ fn a_release_is_built_signed_and_published() {
 }
 
 #[test]
-fn equal_files_give_equal_releases_from_trees_and_from_releases() {
-    let place = Place::new();
-    let first = place.build("one", &[]);
-    let files = place.tree("two");
+fn building_from_a_tree_or_its_release_gives_the_same_manifest() {
+    let fixture = Fixture::new();
+    let first = fixture.build("one", &[]);
+    let files = fixture.tree("two");
     let mut manifests = Vec::new();
-    for (number, from) in [first.release.path().to_owned(), place.tree("one")].into_iter().enumerate() {
-        let out = place.path(&format!("out{number}"));
+    for (number, from) in [first.release.path().to_owned(), fixture.tree("one")].into_iter().enumerate() {
+        let out = fixture.path(&format!("out{number}"));
         let from = [from];
-        let mut request = place.request(&files, &from, &out);
+        let mut request = fixture.request(&files, &from, &out);
         request.sequence = Some(2);
         manifests.push(build(&request, &|_| {}).expect("built").release.manifest().clone());
     }
@@ -180,13 +182,13 @@ fn equal_files_give_equal_releases_from_trees_and_from_releases() {
 }
 
 #[test]
-fn versions_that_help_nobody_get_no_delta() {
-    let place = Place::new();
-    let (same, twin) = (place.tree("two"), place.tree("one"));
-    let unlike = place.path("unlike");
+fn identical_and_duplicate_versions_get_no_delta() {
+    let fixture = Fixture::new();
+    let (same, duplicate) = (fixture.tree("two"), fixture.tree("one"));
+    let unlike = fixture.path("unlike");
     fs::create_dir(&unlike).expect("mkdir");
     fs::write(unlike.join("file"), "nothing in common").expect("write");
-    let built = place.build("two", &[same, twin.clone(), twin, unlike]);
+    let built = fixture.build("two", &[same, duplicate.clone(), duplicate, unlike]);
     let offered: Vec<bool> = built.deltas.iter().map(|delta| delta.bytes.is_some()).collect();
     assert_eq!(offered[..3], [false, true, false]);
     let blobs: BTreeMap<_, _> =
@@ -197,25 +199,25 @@ fn versions_that_help_nobody_get_no_delta() {
 
 #[test]
 fn a_failed_build_leaves_nothing() {
-    let place = Place::new();
-    let files = place.tree("one");
-    let out = place.path("out");
-    let missing = [place.path("nowhere")];
-    let problem = build(&place.request(&files, &missing, &out), &|_| {}).expect_err("no such tree");
+    let fixture = Fixture::new();
+    let files = fixture.tree("one");
+    let out = fixture.path("out");
+    let missing = [fixture.path("nowhere")];
+    let problem = build(&fixture.request(&files, &missing, &out), &|_| {}).expect_err("no such tree");
     assert_eq!(problem.kind, ProblemKind::NotFound);
 
     let nobody = Select { zones: vec!["elsewhere".to_owned()], ..Select::default() };
-    let request = BuildRequest { select: nobody, ..place.request(&files, &[], &out) };
+    let request = BuildRequest { select: nobody, ..fixture.request(&files, &[], &out) };
     assert_eq!(build(&request, &|_| {}).expect_err("nobody").kind, ProblemKind::Refused);
 
-    let request = BuildRequest { version: "a b".to_owned(), ..place.request(&files, &[], &out) };
+    let request = BuildRequest { version: "a b".to_owned(), ..fixture.request(&files, &[], &out) };
     assert_eq!(build(&request, &|_| {}).expect_err("a bad version").kind, ProblemKind::Usage);
 
     let request =
-        BuildRequest { sequence: Some(7), known_sequence: Some(7), ..place.request(&files, &[], &out) };
+        BuildRequest { sequence: Some(7), known_sequence: Some(7), ..fixture.request(&files, &[], &out) };
     assert_eq!(build(&request, &|_| {}).expect_err("no rise").kind, ProblemKind::Refused);
 
-    let left: Vec<_> = fs::read_dir(place.dir.path())
+    let left: Vec<_> = fs::read_dir(fixture.dir.path())
         .expect("list")
         .map(|entry| entry.expect("entry").file_name())
         .collect();
@@ -223,10 +225,10 @@ fn a_failed_build_leaves_nothing() {
 }
 
 #[test]
-fn what_a_version_cannot_carry_is_refused_with_a_way_out() {
-    let place = Place::new();
-    let (tree, out) = (place.tree("1"), place.path("1.release"));
-    let refused = |tree: &Path| build(&place.request(tree, &[], &out), &|_| {}).expect_err("refused");
+fn privileged_files_and_release_directories_are_rejected_with_a_hint() {
+    let fixture = Fixture::new();
+    let (tree, out) = (fixture.tree("1"), fixture.path("1.release"));
+    let refused = |tree: &Path| build(&fixture.request(tree, &[], &out), &|_| {}).expect_err("refused");
     let mode = |mode| {
         let server = tree.join("bin/server");
         fs::set_permissions(server, fs::Permissions::from_mode(mode)).expect("chmod");
@@ -239,7 +241,7 @@ fn what_a_version_cannot_carry_is_refused_with_a_way_out() {
     }
     // Without the execute bit, setgid means mandatory locking.
     mode(0o2644);
-    let built = build(&place.request(&tree, &[], &out), &|_| {}).expect("built");
+    let built = build(&fixture.request(&tree, &[], &out), &|_| {}).expect("built");
     assert_eq!(built.release.manifest().needs_agent, AgentVersion::FIRST);
 
     let problem = refused(&out);
@@ -248,22 +250,22 @@ fn what_a_version_cannot_carry_is_refused_with_a_way_out() {
 }
 
 #[test]
-fn private_files_need_an_agent_that_keeps_them_so() {
-    let place = Place::new();
-    let (tree, out) = (place.tree("1"), place.path("1.release"));
+fn private_files_raise_the_minimum_agent_version() {
+    let fixture = Fixture::new();
+    let (tree, out) = (fixture.tree("1"), fixture.path("1.release"));
     fs::write(tree.join("server.key"), "secret").expect("write");
     fs::set_permissions(tree.join("server.key"), fs::Permissions::from_mode(0o600)).expect("chmod");
-    let built = build(&place.request(&tree, &[], &out), &|_| {}).expect("built");
+    let built = build(&fixture.request(&tree, &[], &out), &|_| {}).expect("built");
     assert_eq!(built.release.manifest().needs_agent, AgentVersion::EXTENSIBLE);
     assert!(built.release.read_tree().expect("a tree").has_private());
 }
 
 #[test]
-fn damaged_releases_are_refused_by_name() {
-    let place = Place::new();
-    let mut release = place.build("one", &[]).release;
-    sign(&mut release, &place.fleet, std::slice::from_ref(&place.keys.release)).expect("signed");
-    let mut agent = Memory { trust: place.fleet.facts(), ..Memory::default() };
+fn damaged_chunks_indexes_and_manifests_are_detected() {
+    let fixture = Fixture::new();
+    let mut release = fixture.build("one", &[]).release;
+    sign(&mut release, &fixture.fleet, std::slice::from_ref(&fixture.keys.release)).expect("signed");
+    let mut agent = MemoryRecipient { trust: fixture.fleet.facts(), ..MemoryRecipient::default() };
 
     let chunk = release.blobs().expect("blobs")[1];
     let path = release.blob_path(&chunk.digest);
@@ -290,71 +292,72 @@ fn damaged_releases_are_refused_by_name() {
     flipped[last] ^= 1;
     fs::write(&manifest, &flipped).expect("flip");
     let mut release = ReleaseDirectory::open(release.path()).expect("well-formed");
-    let seen = review(&release, &place.fleet, 0).expect("reviewed");
-    assert!(!seen.signatures.is_enough(), "a wrong signature counts for nothing");
-    assert_eq!(seen.signatures.worthless.len(), 1);
-    let signing =
-        sign(&mut release, &place.fleet, std::slice::from_ref(&place.keys.release)).expect("signed again");
+    let summary = review(&release, &fixture.fleet, 0).expect("reviewed");
+    assert!(!summary.signatures.is_enough(), "a wrong signature counts for nothing");
+    assert_eq!(summary.signatures.worthless.len(), 1);
+    let signing = sign(&mut release, &fixture.fleet, std::slice::from_ref(&fixture.keys.release))
+        .expect("signed again");
     assert!(signing.signatures.is_enough() && signing.signatures.worthless.is_empty());
 }
 
 #[test]
-fn a_review_shows_whom_the_new_census_brings() {
-    let mut place = Place::new();
-    let known_to_signer = place.fleet.clone();
-    let first = place.build("one", &[]);
+fn review_shows_census_changes() {
+    let mut fixture = Fixture::new();
+    let known_to_signer = fixture.fleet.clone();
+    let first = fixture.build("one", &[]);
     enrol(
-        &mut place.fleet,
+        &mut fixture.fleet,
         &[enrolment(8), enrolment(9)],
         AgentVersion::FIRST,
-        std::slice::from_ref(&place.keys.enrol),
+        std::slice::from_ref(&fixture.keys.enrol),
     )
     .expect("enrolled");
-    let second = place.build("two", &[first.release.path().to_owned()]).release;
+    let second = fixture.build("two", &[first.release.path().to_owned()]).release;
 
-    for (bundle, warned) in [(&known_to_signer, true), (&place.fleet, false)] {
-        let seen = review(&second, bundle, 0).expect("reviewed");
-        let change = seen.census.change.expect("compared");
-        assert_eq!((seen.census.version, change.from_version), (Some(2), 1));
+    for (bundle, warned) in [(&known_to_signer, true), (&fixture.fleet, false)] {
+        let summary = review(&second, bundle, 0).expect("reviewed");
+        let change = summary.census.change.expect("compared");
+        assert_eq!((summary.census.version, change.from_version), (Some(2), 1));
         assert_eq!((change.added, change.changed, change.removed), (2, 0, 0));
-        assert_eq!(seen.members, Some(5));
-        assert_eq!(seen.warnings.iter().any(|warning| warning.contains("newer than")), warned);
+        assert_eq!(summary.members, Some(5));
+        assert_eq!(summary.warnings.iter().any(|warning| warning.contains("newer than")), warned);
     }
-    let outdated = review(&first.release, &place.fleet, 0).expect("reviewed");
+    let outdated = review(&first.release, &fixture.fleet, 0).expect("reviewed");
     assert!(outdated.warnings.iter().any(|warning| warning.contains("pins census 1")));
 
-    let mut agent = Memory { trust: known_to_signer.facts(), ..Memory::default() };
+    let mut agent = MemoryRecipient { trust: known_to_signer.facts(), ..MemoryRecipient::default() };
     let mut second = second;
-    sign(&mut second, &place.fleet, std::slice::from_ref(&place.keys.release)).expect("signed");
+    sign(&mut second, &fixture.fleet, std::slice::from_ref(&fixture.keys.release)).expect("signed");
     publish(&second, &mut agent, None, &|_, _| {}).expect("published");
-    let census = place.fleet.census_fact().expect("census").signed.clone();
+    let census = fixture.fleet.census_fact().expect("census").signed.clone();
     assert_eq!(agent.submitted, [census, second.signed().clone()], "the census goes first");
 }
 
 #[test]
 fn keys_of_other_roles_and_other_fleets_are_refused() {
-    let place = Place::new();
-    let mut release = place.build("one", &[]).release;
-    let problem =
-        sign(&mut release, &place.fleet, std::slice::from_ref(&place.keys.operator)).expect_err("operator");
+    let fixture = Fixture::new();
+    let mut release = fixture.build("one", &[]).release;
+    let problem = sign(&mut release, &fixture.fleet, std::slice::from_ref(&fixture.keys.operator))
+        .expect_err("operator");
     assert!(problem.why.contains("a key of the role operator"), "{problem}");
     let stranger = KeyPair::from_seed(&[200; 32]);
-    let problem = sign(&mut release, &place.fleet, &[stranger]).expect_err("stranger");
+    let problem = sign(&mut release, &fixture.fleet, &[stranger]).expect_err("stranger");
     assert!(problem.why.contains("in no role"), "{problem}");
-    let other = Bundle::found(super::testing::first_policy(&Keys::new(9))).expect("founds");
+    let other = Bundle::from_first_policy(super::testing::first_policy(&Keys::new(9))).expect("founds");
     let problem =
-        sign(&mut release, &other, std::slice::from_ref(&place.keys.release)).expect_err("other fleet");
+        sign(&mut release, &other, std::slice::from_ref(&fixture.keys.release)).expect_err("other fleet");
     assert!(problem.why.contains("belongs to fleet"), "{problem}");
     assert!(release.signed().signatures.is_empty(), "unchanged");
 }
 
 #[test]
-fn a_refused_link_comes_with_its_remedy() {
-    let place = Place::new();
+fn absolute_symlink_is_rejected_with_a_hint() {
+    let fixture = Fixture::new();
     for (name, remedy) in [("python3", "--copies"), ("node", "cp -L")] {
-        let tree = place.tree(name);
+        let tree = fixture.tree(name);
         std::os::unix::fs::symlink(format!("/usr/bin/{name}"), tree.join("bin").join(name)).expect("link");
-        let refused = build(&place.request(&tree, &[], &place.path("out")), &|_| {}).expect_err("absolute");
+        let refused =
+            build(&fixture.request(&tree, &[], &fixture.path("out")), &|_| {}).expect_err("absolute");
         assert!(refused.todo.contains(remedy), "{refused}");
     }
 }

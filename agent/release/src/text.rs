@@ -4,11 +4,11 @@ use std::fmt;
 
 /// The message says how to fix the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotText {
+pub struct EncodingError {
     why: String,
 }
 
-impl fmt::Display for NotText {
+impl fmt::Display for EncodingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.why)
     }
@@ -16,7 +16,7 @@ impl fmt::Display for NotText {
 
 /// Decodes UTF-8 or UTF-16, with or without a byte-order mark. TOML and JSON cannot contain zero bytes, so one in the
 /// first character identifies UTF-16.
-pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
+pub fn decode(bytes: Vec<u8>) -> Result<String, EncodingError> {
     let text = match bytes.as_slice() {
         [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest.to_vec())?,
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
@@ -29,7 +29,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     Ok(if text.contains('\r') && !text.contains('\n') { text.replace('\r', "\n") } else { text })
 }
 
-fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
+fn utf8(bytes: Vec<u8>) -> Result<String, EncodingError> {
     String::from_utf8(bytes).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
         let before = &error.as_bytes()[..at];
@@ -39,12 +39,12 @@ fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
              Windows-1252; save it as UTF-8",
             error.as_bytes()[at]
         );
-        NotText { why }
+        EncodingError { why }
     })
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let damaged = || NotText { why: "it begins as UTF-16 and is damaged: save it as UTF-8".to_owned() };
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
+    let damaged = || EncodingError { why: "it begins as UTF-16 and is damaged: save it as UTF-8".to_owned() };
     let (pairs, rest) = bytes.as_chunks::<2>();
     if !rest.is_empty() {
         return Err(damaged());
@@ -60,7 +60,7 @@ mod tests {
     const TEXT: &str = "name = \"Zürich\"\nnodes = 3\n";
 
     #[test]
-    fn every_way_to_save_a_text_reads_the_same() {
+    fn all_supported_encodings_decode_to_the_same_text() {
         let little: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_be_bytes).collect();
         for (mark, bytes) in [
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn another_encoding_is_named_with_its_line() {
+    fn encoding_error_names_the_line_and_byte() {
         let latin: Vec<u8> = TEXT.chars().map(|letter| u8::try_from(u32::from(letter)).unwrap()).collect();
         let why = decode([b"# one\n", &latin[..]].concat()).unwrap_err().to_string();
         assert!(why.contains("line 2") && why.contains("0xFC") && why.contains("save it as UTF-8"), "{why}");

@@ -55,7 +55,7 @@ impl Directory {
     /// Opens an existing directory. `path` itself may be a symbolic link to one.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OPEN_DIRECTORY.difference(OFlags::NOFOLLOW);
-        let root = openat(CWD, path, flags, Mode::empty()).map_err(|error| named(path, error.into()))?;
+        let root = openat(CWD, path, flags, Mode::empty()).map_err(|error| with_path(path, error.into()))?;
         Ok(Self { path: path.to_owned(), root })
     }
 
@@ -116,9 +116,9 @@ impl Directory {
                 continue;
             }
             let shown = self.path.join(within.map_or("", TreePath::as_str)).join(OsStr::from_bytes(name));
-            let path = tree_path(within, name).map_err(|error| named(&shown, error))?;
+            let path = tree_path(within, name).map_err(|error| with_path(&shown, error))?;
             let (kind, private) =
-                kind_of(&directory, entry.file_name()).map_err(|error| named(&shown, error))?;
+                kind_of(&directory, entry.file_name()).map_err(|error| with_path(&shown, error))?;
             if kind == ListedKind::Directory {
                 unread.push(path.clone());
             }
@@ -138,10 +138,10 @@ impl ReadTree for Directory {
     fn list(&self) -> io::Result<Vec<Listed>> {
         let mut found = Vec::new();
         let mut unread = Vec::new();
-        self.list_one(None, &mut found, &mut unread).map_err(|error| named(&self.path, error))?;
+        self.list_one(None, &mut found, &mut unread).map_err(|error| with_path(&self.path, error))?;
         while let Some(path) = unread.pop() {
             self.list_one(Some(&path), &mut found, &mut unread)
-                .map_err(|error| named(&self.path.join(&path), error))?;
+                .map_err(|error| with_path(&self.path.join(&path), error))?;
         }
         Ok(found)
     }
@@ -194,16 +194,16 @@ fn kind_of(directory: &OwnedFd, name: &std::ffi::CStr) -> io::Result<(ListedKind
 }
 
 /// Prefixes the error with `path`, unless it already has one.
-fn named(path: &Path, error: io::Error) -> io::Error {
-    if error.get_ref().and_then(|inner| inner.downcast_ref::<Named>()).is_some() {
+fn with_path(path: &Path, error: io::Error) -> io::Error {
+    if error.get_ref().and_then(|inner| inner.downcast_ref::<ErrorWithPath>()).is_some() {
         return error;
     }
-    io::Error::new(error.kind(), Named { path: path.to_owned(), error })
+    io::Error::new(error.kind(), ErrorWithPath { path: path.to_owned(), error })
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {error}", path.display())]
-struct Named {
+struct ErrorWithPath {
     path: PathBuf,
     error: io::Error,
 }

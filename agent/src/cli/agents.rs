@@ -4,20 +4,20 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::version::AgentVersion;
 
-use super::words::count;
+use super::formatting::count;
 
 /// Most members listed by name.
 const NAMED_MAX: usize = 8;
 
 /// Members that may not meet a minimum agent version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Agents {
+pub(super) struct OutdatedAgents {
     pub(super) older: Vec<NodeId>,
     /// The queried agent has not been linked to these since it started.
     pub(super) unknown: Vec<NodeId>,
 }
 
-impl Agents {
+impl OutdatedAgents {
     pub(super) fn of(status: &Status, needs: AgentVersion) -> Self {
         let mut agents = Self::default();
         for member in &status.members {
@@ -32,7 +32,7 @@ impl Agents {
 }
 
 /// `3 members (1a2b3c4d, …)`.
-pub(super) fn members(nodes: &[NodeId]) -> String {
+pub(super) fn describe_members(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().take(NAMED_MAX).map(NodeId::short).collect();
     let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };
     format!("{} ({}{more})", count(nodes.len() as u64, "member"), names.join(", "))
@@ -59,19 +59,19 @@ mod tests {
     use groundswell_release::sample;
 
     #[test]
-    fn members_are_told_apart_by_what_they_run() {
+    fn members_are_grouped_by_agent_version() {
         let mut status = sample::status(Vec::new());
         status.members[1].agent = Some(AgentVersion::FIRST);
         status.members[2].agent = None;
-        let agents = Agents::of(&status, AgentVersion::EXTENSIBLE);
+        let agents = OutdatedAgents::of(&status, AgentVersion::EXTENSIBLE);
         assert_eq!(agents.older, [status.members[1].enrolment.node]);
         assert_eq!(agents.unknown, [status.members[2].enrolment.node]);
-        assert_eq!(members(&agents.older), "1 member (01010101)");
-        assert!(Agents::of(&status, AgentVersion::FIRST).older.is_empty());
+        assert_eq!(describe_members(&agents.older), "1 member (01010101)");
+        assert!(OutdatedAgents::of(&status, AgentVersion::FIRST).older.is_empty());
     }
 
     #[test]
-    fn nobody_can_ask_for_agents_that_do_not_exist_yet() {
+    fn future_and_malformed_versions_are_rejected() {
         assert_eq!(parse_agent("v0.2"), Ok(AgentVersion::new(0, 2, 0)));
         assert!(parse_agent("99.0.0").expect_err("later").contains("use that program"));
         assert!(parse_agent("two").is_err() && parse_agent("0.2.0-rc1").is_err());

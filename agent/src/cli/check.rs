@@ -16,28 +16,28 @@ use serde::Serialize;
 
 use super::daemon::Daemon;
 use super::failure::Failure;
-use super::screen::{Answer, Screen};
-use super::words::count;
-use groundswell_agent::config::{ComponentConfig, Config, ConfigError, Mistake, all_rights_words};
+use super::formatting::count;
+use super::screen::{CommandOutput, Screen};
+use groundswell_agent::config::{ComponentConfig, Config, ConfigError, Diagnostic, runs_as_root_warning};
 use groundswell_agent::control::check_socket_path;
 use groundswell_agent::link::Multiaddr;
 use groundswell_release::bundle::Bundle;
 use groundswell_release::keys;
 
 #[derive(Debug, Default, Serialize)]
-struct Found {
+struct CheckReport {
     ok: bool,
     config: PathBuf,
     /// Errors in the configuration file.
-    mistakes: Vec<Mistake>,
+    mistakes: Vec<Diagnostic>,
     /// Requirements that this machine does not meet.
-    lacks: Vec<Lack>,
+    lacks: Vec<UnmetRequirement>,
     /// Warnings that do not prevent a start.
     notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct Lack {
+struct UnmetRequirement {
     /// The setting that causes the requirement.
     setting: String,
     why: String,
@@ -45,21 +45,21 @@ struct Lack {
 }
 
 /// Checks a configuration and this machine.
-pub(super) fn run(path: &Path, screen: Screen) -> Result<Answer, Failure> {
-    let mut found = Found { config: path.to_owned(), ..Found::default() };
+pub(super) fn run(path: &Path, screen: Screen) -> Result<CommandOutput, Failure> {
+    let mut report = CheckReport { config: path.to_owned(), ..CheckReport::default() };
     match Config::read(path) {
-        Ok(config) if config.doubts.is_empty() => found.check(&config),
-        Ok(config) => found.mistakes = config.doubts,
-        Err(ConfigError::Invalid { mistakes, .. }) => found.mistakes = mistakes,
+        Ok(config) if config.warnings.is_empty() => report.check(&config),
+        Ok(config) => report.mistakes = config.warnings,
+        Err(ConfigError::Invalid { mistakes, .. }) => report.mistakes = mistakes,
         Err(ConfigError::Unreadable(problem)) => return Err(problem.into()),
     }
-    found.ok = found.mistakes.is_empty() && found.lacks.is_empty();
-    Ok(Answer::new(found.words(screen), &found).judged(found.ok))
+    report.ok = report.mistakes.is_empty() && report.lacks.is_empty();
+    Ok(CommandOutput::new(report.render(screen), &report).with_success(report.ok))
 }
 
-impl Found {
-    fn lack(&mut self, setting: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) {
-        self.lacks.push(Lack { setting: setting.into(), why: why.into(), todo: todo.into() });
+impl CheckReport {
+    fn add_unmet(&mut self, setting: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) {
+        self.lacks.push(UnmetRequirement { setting: setting.into(), why: why.into(), todo: todo.into() });
     }
 
     fn check(&mut self, config: &Config) {
@@ -69,12 +69,12 @@ impl Found {
             self.check_program(component);
             self.check_user(component);
         }
-        let with_all_rights = config.run_with_all_rights();
+        let with_all_rights = config.privileged_components();
         if !with_all_rights.is_empty() && geteuid().is_root() {
-            self.notes.push(all_rights_words(&with_all_rights));
+            self.notes.push(runs_as_root_warning(&with_all_rights));
         }
         if let Err(error) = check_socket_path(&config.socket) {
-            self.lack(
+            self.add_unmet(
                 "socket",
                 error.to_string(),
                 "set `socket` to a shorter path, like /run/groundswell.sock",
@@ -98,28 +98,32 @@ impl Found {
     fn check_unused(&mut self, data: &Path) {
         if is_in_use(data) {
             let why = format!("another agent uses the data folder {}", data.display());
-            self.lack("data", why, "stop that agent, or give this one a `data` folder of its own");
+            self.add_unmet("data", why, "stop that agent, or give this one a `data` folder of its own");
         }
     }
 
     fn check_data(&mut self, data: &Path) {
-        let there = data.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("/"));
-        let free = if there.is_dir() {
-            tempfile::tempfile_in(there).map(drop)
+        let existing = data.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("/"));
+        let writable = if existing.is_dir() {
+            tempfile::tempfile_in(existing).map(drop)
         } else {
             Err(io::ErrorKind::NotADirectory.into())
         };
-        if let Err(error) = free {
-            let why = format!("cannot write in {}: {error}", there.display());
-            self.lack("data", why, "let the user that runs the agent own that folder, or name another one");
+        if let Err(error) = writable {
+            let why = format!("cannot write in {}: {error}", existing.display());
+            self.add_unmet(
+                "data",
+                why,
+                "let the user that runs the agent own that folder, or name another one",
+            );
         }
     }
 
     fn check_documents(&mut self, config: &Config) {
-        let bundle = match Bundle::read_understood(&config.fleet) {
+        let bundle = match Bundle::read_supported(&config.fleet) {
             Ok((bundle, _)) => bundle,
             Err(problem) => {
-                return self.lack(
+                return self.add_unmet(
                     "fleet",
                     format!("{}: {}", problem.what, problem.why),
                     "copy fleet/fleet.bundle here from where `swell fleet` is run",
@@ -129,14 +133,14 @@ impl Found {
         let named = bundle.fleet().0.to_string();
         if config.fleet_id.is_some_and(|wanted| wanted != bundle.fleet()) {
             let why = format!("{} belongs to fleet {named}, which is not `fleet_id`", config.fleet.display());
-            self.lack("fleet", why, "get the bundle from the fleet's operator");
+            self.add_unmet("fleet", why, "get the bundle from the fleet's operator");
         }
-        if let Ok(held) = fs::read_to_string(config.data.join("fleet"))
-            && held.trim() != named
+        if let Ok(stored) = fs::read_to_string(config.data.join("fleet"))
+            && stored.trim() != named
         {
             let why =
                 format!("{} belongs to another fleet than {}", config.data.display(), config.fleet.display());
-            self.lack("data", why, "give this agent a data folder of its own, or the right bundle");
+            self.add_unmet("data", why, "give this agent a data folder of its own, or the right bundle");
         }
         let identity = config.data.join("identity.key");
         if !identity.exists() {
@@ -146,7 +150,9 @@ impl Found {
             ));
         }
         match keys::read(&identity) {
-            Err(problem) => self.lack("data", format!("{}: {}", problem.what, problem.why), problem.todo),
+            Err(problem) => {
+                self.add_unmet("data", format!("{}: {}", problem.what, problem.why), problem.todo);
+            }
             Ok(key) if bundle.census().is_none_or(|census| census.member(&key.public()).is_none()) => {
                 self.notes.push(format!(
                     "node {} is not in the bundle's census: enrol it, or wait until peers bring a newer one",
@@ -175,20 +181,24 @@ impl Found {
         if let Err(error) = rustix::fs::access(program, Access::EXEC_OK) {
             let why = format!("{} cannot be run: {}", program.display(), io::Error::from(error));
             let todo = "install it, or name a file of the release, like ./server";
-            self.lack(format!("run of the component {}", component.name), why, todo);
+            self.add_unmet(format!("run of the component {}", component.name), why, todo);
         }
     }
 
     fn check_user(&mut self, component: &ComponentConfig) {
-        if let Some(Err(why)) = component.run_as().map(|wanted| wanted.find()) {
+        if let Some(Err(why)) = component.run_as().map(|wanted| wanted.look_up_blocking()) {
             let setting = format!("user of the component {}", component.name);
-            self.lack(setting, why, "start the agent as root, on a machine that has this user and group");
+            self.add_unmet(
+                setting,
+                why,
+                "start the agent as root, on a machine that has this user and group",
+            );
         }
     }
 
     fn check_ports(&mut self, config: &Config) {
         for address in &config.listen {
-            self.try_port("listen", &address.to_string(), peer_port(address));
+            self.try_port("listen", &address.to_string(), bind_peer_port(address));
         }
         if let Some(address) = config.metrics {
             self.try_port("metrics", &address.to_string(), TcpListener::bind(address).map(drop));
@@ -215,16 +225,16 @@ impl Found {
             }
             _ => "write it like /ip4/0.0.0.0/udp/7946/quic-v1",
         };
-        self.lack(setting, format!("cannot listen on {address}: {error}"), todo);
+        self.add_unmet(setting, format!("cannot listen on {address}: {error}"), todo);
     }
 
-    fn words(&self, screen: Screen) -> String {
+    fn render(&self, screen: Screen) -> String {
         let file = self.config.display();
         let mut text = String::new();
         for mistake in &self.mistakes {
             let _ = writeln!(text, "{}", screen.bad(&format!("{file}: {mistake}")));
         }
-        for Lack { setting, why, todo } in &self.lacks {
+        for UnmetRequirement { setting, why, todo } in &self.lacks {
             let _ = writeln!(text, "{}\n  hint: {todo}", screen.bad(&format!("{setting}: {why}")));
         }
         for note in &self.notes {
@@ -262,7 +272,7 @@ fn is_on_path(component: &ComponentConfig, program: &Path) -> bool {
 }
 
 /// Test-binds a peer address as the link does, without port reuse.
-fn peer_port(address: &Multiaddr) -> io::Result<()> {
+fn bind_peer_port(address: &Multiaddr) -> io::Result<()> {
     let text = address.to_string();
     let parts: Vec<&str> = text.split('/').collect();
     let address = match parts.as_slice() {
@@ -282,10 +292,10 @@ mod tests {
     use groundswell_agent::store::journal::Journal;
 
     #[test]
-    fn a_data_folder_that_another_agent_uses_is_told() {
+    fn data_folder_in_use_is_reported() {
         let data = tempfile::tempdir().expect("a temporary directory");
         let lacks = || {
-            let mut found = Found::default();
+            let mut found = CheckReport::default();
             found.check_unused(data.path());
             found.lacks.len()
         };
@@ -301,7 +311,7 @@ mod tests {
         let notes = |program: &str| {
             let text =
                 format!("name='web'\nrun=['{program}', 'x.py']\nenvironment={{ PATH='/bin:/usr/bin' }}\n");
-            let mut found = Found::default();
+            let mut found = CheckReport::default();
             found.check_program(&toml::from_str(&text).expect("a component"));
             assert!(found.lacks.is_empty());
             found.notes

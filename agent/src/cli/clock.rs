@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-const SECONDS_A_DAY: u64 = 86_400;
+const SECONDS_PER_DAY: u64 = 86_400;
 
 /// Seconds since 1970-01-01 UTC; 0 on a machine whose clock is before that.
 pub(super) fn now() -> u64 {
@@ -11,5 +11,5 @@ pub(super) fn now() -> u64 {
 
 /// Unix time `days` from now, in seconds.
 pub(super) fn in_days(days: u32) -> u64 {
-    now() + u64::from(days) * SECONDS_A_DAY
+    now() + u64::from(days) * SECONDS_PER_DAY
 }

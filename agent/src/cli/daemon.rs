@@ -10,8 +10,8 @@ use tokio::runtime::Runtime;
 
 use super::failure::{Code, Failure};
 use groundswell_agent::control::Client;
-use groundswell_agent::control::api::{AgentStatus, Reloaded, Submitted};
-use groundswell_agent::control::command::Subject;
+use groundswell_agent::control::api::{AgentStatus, ReloadOutcome, SubmitOutcome};
+use groundswell_agent::control::command::CommandTarget;
 use groundswell_release::bundle::Bundle;
 use groundswell_release::directory::NamedBlob;
 use groundswell_release::problem::Problem;
@@ -79,27 +79,31 @@ impl Daemon {
         })
     }
 
-    /// Verifies the rollout that the agent reports, before a command for it is signed. See [`Subject::look_up`].
-    pub(super) fn subject(&self, claimed: &RolloutStatus, own: Option<&Bundle>) -> Result<Subject, Failure> {
-        Ok(self.runtime.block_on(Subject::look_up(&self.client, claimed, own))?)
+    /// Verifies the rollout that the agent reports, before a command for it is signed. See [`CommandTarget::look_up`].
+    pub(super) fn subject(
+        &self,
+        claimed: &RolloutStatus,
+        own: Option<&Bundle>,
+    ) -> Result<CommandTarget, Failure> {
+        Ok(self.runtime.block_on(CommandTarget::look_up(&self.client, claimed, own))?)
     }
 
     /// Makes the agent reload its configuration.
-    pub(super) fn reload(&self) -> Result<Reloaded, Failure> {
+    pub(super) fn reload(&self) -> Result<ReloadOutcome, Failure> {
         Ok(self.runtime.block_on(self.client.reload())?)
     }
 
     /// Submits a signed document. Returns whether it was new to the agent.
-    pub(super) fn hand_over(&self, fact: &SignedFact) -> Result<bool, Failure> {
-        Ok(self.runtime.block_on(self.client.submit(fact))? == Submitted::Accepted)
+    pub(super) fn submit_fact(&self, fact: &SignedFact) -> Result<bool, Failure> {
+        Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
     /// Submits the policies and census that the agent lacks.
-    pub(super) fn hand_over_bundle(&self, bundle: &Bundle) -> Result<(), Failure> {
+    pub(super) fn submit_bundle(&self, bundle: &Bundle) -> Result<(), Failure> {
         let known = self.bundle()?.facts();
         for fact in bundle.facts() {
             if known.iter().all(|known| known.body != fact.body) {
-                self.hand_over(&fact)?;
+                self.submit_fact(&fact)?;
             }
         }
         Ok(())
@@ -144,6 +148,6 @@ impl Recipient for Daemon {
     }
 
     fn submit(&mut self, fact: &SignedFact) -> Result<bool, Failure> {
-        self.hand_over(fact)
+        self.submit_fact(fact)
     }
 }

@@ -17,10 +17,10 @@ fn examples(help: &str) -> Vec<String> {
 }
 
 /// Minimal shell word splitting.
-fn words(command: &str) -> Vec<String> {
+fn split_words(command: &str) -> Vec<String> {
     let mut words = Vec::new();
-    for (place, part) in command.split('\'').enumerate() {
-        if place % 2 == 1 {
+    for (index, part) in command.split('\'').enumerate() {
+        if index % 2 == 1 {
             words.push(part.to_owned());
         } else {
             words.extend(part.split_whitespace().map(ToOwned::to_owned));
@@ -28,14 +28,14 @@ fn words(command: &str) -> Vec<String> {
     }
     // Drop output redirection.
     words.truncate(words.iter().position(|word| word == ">").unwrap_or(words.len()));
-    let known = |word: String| match word.split_once("...") {
+    let expand_key = |word: String| match word.split_once("...") {
         Some((start, "")) => match start.split_once('=') {
             Some((role, _)) => format!("{role}={KEY}"),
             None => KEY.to_owned(),
         },
         _ => word,
     };
-    words.into_iter().map(known).collect()
+    words.into_iter().map(expand_key).collect()
 }
 
 fn check(command: &clap::Command, checked: &mut usize) {
@@ -50,7 +50,7 @@ fn check(command: &clap::Command, checked: &mut usize) {
         );
     }
     for example in examples(shown).iter().filter(|example| !example.contains("$(")) {
-        if let Err(error) = Cli::try_parse_from(words(example)) {
+        if let Err(error) = Cli::try_parse_from(split_words(example)) {
             panic!("{example}\n{error}");
         }
         *checked += 1;
@@ -59,7 +59,7 @@ fn check(command: &clap::Command, checked: &mut usize) {
 }
 
 #[test]
-fn every_example_can_be_typed_as_it_stands() {
+fn every_help_example_parses() {
     let mut checked = 0;
     check(&Cli::command(), &mut checked);
     assert!(checked > 50, "only {checked} examples were found");

@@ -14,35 +14,36 @@ use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, WaitReason};
 
-use super::words::{bytes, count, seconds, some_of, span};
+use super::formatting::{bytes, count, seconds, span, truncated_list};
 use groundswell_agent::control::api::{MissingView, TransferView};
-use groundswell_agent::telemetry::words::{stage_words, stop_words, vote_words};
+use groundswell_agent::telemetry::describe::{describe_stage, describe_stop_reason, describe_vote};
 
 /// Nodes named in one sentence.
 const NODES_SHOWN: usize = 6;
 
 /// Explains `rollout` as this node sees it, one topic per line.
 pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
-    let mut lines = vec![if rollout.ending.is_some() { ended(rollout) } else { place(rollout) }];
-    lines.push(this_node(status, rollout));
-    lines.extend(rollout.local_error.iter().map(|error| format!("It {}", error_words(error))));
+    let mut lines =
+        vec![if rollout.ending.is_some() { describe_ending(rollout) } else { describe_progress(rollout) }];
+    lines.push(describe_this_node(status, rollout));
+    lines.extend(rollout.local_error.iter().map(|error| format!("It {}", describe_error(error))));
     if rollout.ending.is_none() {
-        lines.push(format!("{} {}", waits_for(status, rollout), ballots(rollout)));
+        lines.push(format!("{} {}", describe_hold(status, rollout), describe_ballots(rollout)));
     }
     lines.extend(causes::requirements(status, rollout));
-    lines.extend(votes(rollout));
+    lines.extend(describe_votes(rollout));
     if rollout.ending.is_some() {
-        lines.push(after_the_end(rollout));
+        lines.push(advice_after_ending(rollout));
     } else {
         lines.extend(causes::not_begun(status, rollout));
         lines.extend(causes::doubt(rollout));
-        lines.extend([would_stop(rollout), operator_can(rollout)]);
+        lines.extend([describe_stop_conditions(rollout), operator_advice(rollout)]);
     }
     lines.join("\n")
 }
 
 /// Describes a local error and its retry. The caller prepends the subject.
-pub(super) fn error_words(error: &LocalError) -> String {
+pub(super) fn describe_error(error: &LocalError) -> String {
     let next = match error.retry_in_ms {
         None => "not retried".to_owned(),
         Some(0) => "being retried now".to_owned(),
@@ -58,7 +59,7 @@ pub(super) fn missing_lines(transfer: &TransferView) -> Vec<String> {
         format!(
             "of the blob {} no peer that answers has the pieces {} ({} of {}, {}), for {}",
             missing.blob.short(),
-            shortage.words(),
+            shortage.describe(),
             shortage.pieces,
             shortage.of,
             bytes(shortage.bytes),
@@ -78,20 +79,23 @@ fn name(rollout: &RolloutStatus) -> String {
 }
 
 /// Number of open ranks. `rollout.open` exceeds the member count once the rollout is done.
-fn open(rollout: &RolloutStatus) -> u32 {
+fn open_count(rollout: &RolloutStatus) -> u32 {
     rollout.open.min(rollout.members)
 }
 
-fn ended(rollout: &RolloutStatus) -> String {
+fn describe_ending(rollout: &RolloutStatus) -> String {
     let (name, members) = (name(rollout), count(rollout.members, "member"));
     match rollout.ending {
         Some(Ending::Stopped) => format!(
             "{name} was stopped with {} of {members} open: {}.",
-            open(rollout),
+            open_count(rollout),
             rollout.stopped_why.as_deref().unwrap_or("the reason is not known on this node")
         ),
         Some(Ending::Superseded) => {
-            format!("{name} was superseded by a later release with {} of {members} open.", open(rollout))
+            format!(
+                "{name} was superseded by a later release with {} of {members} open.",
+                open_count(rollout)
+            )
         }
         _ => {
             let left_out = match rollout.left_out.len() as u64 {
@@ -115,21 +119,21 @@ fn wave_of(rollout: &RolloutStatus, rank: u32) -> usize {
     (before + 1).min(rollout.targets.len().max(1))
 }
 
-fn place(rollout: &RolloutStatus) -> String {
+fn describe_progress(rollout: &RolloutStatus) -> String {
     let (name, waves) = (name(rollout), count(rollout.targets.len() as u64, "wave"));
     let members = count(rollout.members, "member");
-    match open(rollout).checked_sub(1) {
+    match open_count(rollout).checked_sub(1) {
         None => format!("{name} has not begun: none of its {members} is open, and there will be {waves}."),
         Some(last) => format!(
             "{name} is in wave {} of {waves}: {} of {members} open.",
             wave_of(rollout, last),
-            open(rollout)
+            open_count(rollout)
         ),
     }
 }
 
-fn this_node(status: &Status, rollout: &RolloutStatus) -> String {
-    let rank = own_rank(status, rollout);
+fn describe_this_node(status: &Status, rollout: &RolloutStatus) -> String {
+    let rank = describe_own_rank(status, rollout);
     let Some(wait) = &rollout.trial_wait else { return rank };
     let others = status.rollouts.iter().filter(|other| wait.rollouts.contains(&other.rollout));
     let others: Vec<String> = others.map(|other| format!("{} {}", other.component, other.version)).collect();
@@ -142,22 +146,22 @@ fn this_node(status: &Status, rollout: &RolloutStatus) -> String {
     format!("{rank} It waits here for the trial of {}: {why}.", others.join(" or "))
 }
 
-fn own_rank(status: &Status, rollout: &RolloutStatus) -> String {
+fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
     let Some(rank) = rollout.my_rank else {
         if rollout.left_out.contains(&status.node) {
             return "It leaves this node out, whose agent was too old when it was built: the node takes it once it is done."
                 .to_owned();
         }
         if rollout.ending == Some(Ending::Done) && rollout.my_stage != Stage::NotMine {
-            let stage = stage_words(rollout.my_stage);
+            let stage = describe_stage(rollout.my_stage);
             return format!("This node was enrolled later, and takes it outside the waves: {stage}.");
         }
         return "This node is not among its members.".to_owned();
     };
     let wave = wave_of(rollout, rank);
-    let target = wave.checked_sub(1).and_then(|place| rollout.targets.get(place)).copied();
+    let target = wave.checked_sub(1).and_then(|index| rollout.targets.get(index)).copied();
     let target = target.unwrap_or(rollout.members);
-    let stage = stage_words(rollout.my_stage);
+    let stage = describe_stage(rollout.my_stage);
     let left = match (rollout.my_stage, rollout.trial_left_ms) {
         (Stage::Trial, Some(ms)) => format!(", {} left", span(ms)),
         _ => String::new(),
@@ -173,33 +177,34 @@ fn own_rank(status: &Status, rollout: &RolloutStatus) -> String {
 
 /// Good nodes that this juror requires before it opens more.
 fn good_needed(status: &Status, rollout: &RolloutStatus) -> u32 {
-    let (open, lost) = (open(rollout), rollout.tally.lost);
+    let (open, lost) = (open_count(rollout), rollout.tally.lost);
     if open >= rollout.members {
         return rollout.members.saturating_sub(lost).max(1);
     }
     let next = rollout.targets.iter().position(|target| target.saturating_add(lost) > open);
     let by_target = match next {
-        Some(place) if place > 0 => rollout.targets[place - 1],
+        Some(index) if index > 0 => rollout.targets[index - 1],
         _ => 0,
     };
     // While members are jurors, a step never puts more of them on trial than the quorum can spare.
     let spare = rollout.quorum.jurors.saturating_sub(rollout.quorum.quorum).max(1);
     let electors = status.members.iter().filter(|member| member.enrolment.elector).count();
-    let everybody_judges = electors <= JURY_MAX;
-    let by_step = if everybody_judges { (open + 1).saturating_sub(lost).saturating_sub(spare) } else { 0 };
+    let all_electors_are_jurors = electors <= JURY_MAX;
+    let by_step =
+        if all_electors_are_jurors { (open + 1).saturating_sub(lost).saturating_sub(spare) } else { 0 };
     by_target.max(by_step)
 }
 
-fn waits_for(status: &Status, rollout: &RolloutStatus) -> String {
+fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
     let tally = &rollout.tally;
     match rollout.hold {
         Hold::None => format!(
             "Nothing holds it: this juror allows {}.",
-            allowed_words(rollout)
+            describe_allowed(rollout)
         ),
         Hold::WaitingForHealth => format!(
             "It waits for health: of the {} open {} count as good ({}), and {} are needed to go on.",
-            open(rollout),
+            open_count(rollout),
             tally.good,
             match rollout.plan.bake_s {
                 0 => "healthy and heard from".to_owned(),
@@ -218,15 +223,15 @@ fn waits_for(status: &Status, rollout: &RolloutStatus) -> String {
             "It is held by failures: {} bad and {} doubtful of {} open nodes, and {} hold it ({} bad ones stop it).{}",
             tally.bad,
             tally.doubt,
-            open(rollout),
+            open_count(rollout),
             tally.hold_at,
             tally.stop_at,
-            zone_out(rollout)
+            describe_zone_outage(rollout)
         ),
         Hold::Paused => {
             "An operator paused it: running trials continue, nothing more is opened, and the timer that stops a rollout without progress is paused.".to_owned()
         }
-        Hold::Superseded => format!("It is held because {} is here; should that one stop, this one goes on.", later(status, rollout)),
+        Hold::Superseded => format!("It is held because {} is here; should that one stop, this one goes on.", superseding_name(status, rollout)),
         Hold::Bound => format!(
             "This juror opened another release of {} with sequence {} before and opens no second one of that sequence.",
             rollout.component, rollout.order.sequence
@@ -257,12 +262,12 @@ fn waits_for(status: &Status, rollout: &RolloutStatus) -> String {
         Hold::RequirementNotDone => {
             "It requires another component's release that is not done in this fleet yet.".to_owned()
         }
-        Hold::WaitingForLeader => waits_for_leader(status, rollout),
+        Hold::WaitingForLeader => describe_leader_wait(status, rollout),
         Hold::Ended => "It has ended.".to_owned(),
     }
 }
 
-fn allowed_words(rollout: &RolloutStatus) -> String {
+fn describe_allowed(rollout: &RolloutStatus) -> String {
     if rollout.allowed > rollout.members {
         "it to be done".to_owned()
     } else {
@@ -270,7 +275,7 @@ fn allowed_words(rollout: &RolloutStatus) -> String {
     }
 }
 
-fn waits_for_leader(status: &Status, rollout: &RolloutStatus) -> String {
+fn describe_leader_wait(status: &Status, rollout: &RolloutStatus) -> String {
     let silent = status
         .members
         .iter()
@@ -287,14 +292,14 @@ fn waits_for_leader(status: &Status, rollout: &RolloutStatus) -> String {
     };
     format!(
         "It waits for its leader: this juror allows {}, and {}, who leads term {}, {heard} and {proposed}; a leader that stays silent is replaced.",
-        allowed_words(rollout),
+        describe_allowed(rollout),
         rollout.leader.short(),
         rollout.term
     )
 }
 
 /// The release that supersedes this one, by name if it is known here.
-fn later(status: &Status, rollout: &RolloutStatus) -> String {
+fn superseding_name(status: &Status, rollout: &RolloutStatus) -> String {
     status
         .rollouts
         .iter()
@@ -304,7 +309,7 @@ fn later(status: &Status, rollout: &RolloutStatus) -> String {
         .map_or_else(|| "a later release".to_owned(), name)
 }
 
-fn zone_out(rollout: &RolloutStatus) -> String {
+fn describe_zone_outage(rollout: &RolloutStatus) -> String {
     match rollout.tally.zone_out {
         0 => String::new(),
         silent => format!(
@@ -316,11 +321,11 @@ fn zone_out(rollout: &RolloutStatus) -> String {
 fn silent_jurors(rollout: &RolloutStatus) -> String {
     let silent: Vec<String> =
         rollout.ballots.iter().filter(|ballot| !ballot.fresh).map(|ballot| ballot.juror.short()).collect();
-    if silent.is_empty() { "none".to_owned() } else { some_of(&silent, NODES_SHOWN) }
+    if silent.is_empty() { "none".to_owned() } else { truncated_list(&silent, NODES_SHOWN) }
 }
 
 /// Describes how close the jury is to opening more ranks, or to stopping.
-fn ballots(rollout: &RolloutStatus) -> String {
+fn describe_ballots(rollout: &RolloutStatus) -> String {
     let next = rollout.proposed.into_iter().chain([rollout.allowed]).find(|number| *number > rollout.open);
     let quorum = rollout.quorum.quorum;
     let mut words = match next {
@@ -339,7 +344,7 @@ fn ballots(rollout: &RolloutStatus) -> String {
         .ballots
         .iter()
         .filter_map(|ballot| {
-            ballot.stop.map(|reason| format!("{} ({})", ballot.juror.short(), stop_words(reason)))
+            ballot.stop.map(|reason| format!("{} ({})", ballot.juror.short(), describe_stop_reason(reason)))
         })
         .collect();
     if !stops.is_empty() {
@@ -347,31 +352,36 @@ fn ballots(rollout: &RolloutStatus) -> String {
             " {} of the {} needed say stop: {}.",
             stops.len(),
             rollout.quorum.faulty + 1,
-            some_of(&stops, NODES_SHOWN)
+            truncated_list(&stops, NODES_SHOWN)
         ));
     }
     words
 }
 
 /// Groups the open nodes by vote.
-fn votes(rollout: &RolloutStatus) -> Option<String> {
+fn describe_votes(rollout: &RolloutStatus) -> Option<String> {
     let mut groups: BTreeMap<(u8, &str), Vec<String>> = BTreeMap::new();
     for vote in rollout.votes.iter().filter(|vote| vote.rank < rollout.open) {
-        let words = vote.state.map_or("without a vote", vote_words);
-        groups.entry((weight(vote.state), words)).or_default().push(voter(vote.node, vote.state, &vote.note));
+        let words = vote.state.map_or("without a vote", describe_vote);
+        groups
+            .entry((sort_key(vote.state), words))
+            .or_default()
+            .push(voter(vote.node, vote.state, &vote.note));
     }
     if groups.is_empty() {
         return None;
     }
     let groups: Vec<String> = groups
         .into_iter()
-        .map(|((_, words), nodes)| format!("{} {words}: {}", nodes.len(), some_of(&nodes, NODES_SHOWN)))
+        .map(|((_, words), nodes)| {
+            format!("{} {words}: {}", nodes.len(), truncated_list(&nodes, NODES_SHOWN))
+        })
         .collect();
     Some(format!("Votes of the open nodes: {}.", groups.join("; ")))
 }
 
 /// Sorts the most important votes first.
-fn weight(state: Option<VoteState>) -> u8 {
+fn sort_key(state: Option<VoteState>) -> u8 {
     match state {
         Some(VoteState::Failed(VoteFailure::Recovered)) => 0,
         Some(VoteState::Failed(_)) => 1,
@@ -392,7 +402,7 @@ fn voter(node: NodeId, state: Option<VoteState>, note: &str) -> String {
     }
 }
 
-fn would_stop(rollout: &RolloutStatus) -> String {
+fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
     let tally = &rollout.tally;
     let standing = match rollout.hold_left_ms {
         Some(ms) if !rollout.paused => format!("no progress for {} more", span(ms)),
@@ -406,7 +416,7 @@ fn would_stop(rollout: &RolloutStatus) -> String {
     )
 }
 
-fn operator_can(rollout: &RolloutStatus) -> String {
+fn operator_advice(rollout: &RolloutStatus) -> String {
     let advice = match rollout.hold {
         Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader => {
             "wait, pause it, abort it, or promote it past the jury"
@@ -433,7 +443,7 @@ fn operator_can(rollout: &RolloutStatus) -> String {
     format!("An operator can {advice}.")
 }
 
-fn after_the_end(rollout: &RolloutStatus) -> String {
+fn advice_after_ending(rollout: &RolloutStatus) -> String {
     match rollout.ending {
         Some(Ending::Stopped) => {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde::Serialize;
 
-use super::screen::harmless;
+use super::screen::sanitise;
 use groundswell_agent::control::client::{ClientError, ClientErrorKind};
 use groundswell_release::problem::{Problem, ProblemKind};
 
@@ -66,7 +66,7 @@ impl Failure {
                 .map_err(Into::into)
                 .and_then(|()| writeln!(out))
         } else {
-            writeln!(out, "{}", harmless(&self.to_string()))
+            writeln!(out, "{}", sanitise(&self.to_string()))
         };
     }
 }
@@ -93,7 +93,7 @@ impl From<Problem> for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let code = match error.kind {
-            ClientErrorKind::NotRunning | ClientErrorKind::NotPermitted | ClientErrorKind::Trouble => {
+            ClientErrorKind::NotRunning | ClientErrorKind::NotPermitted | ClientErrorKind::AgentFailure => {
                 Code::Unreachable
             }
             ClientErrorKind::Refused => Code::Refused,

@@ -12,7 +12,7 @@ use libp2p::{PeerId, identity};
 use serde::Serialize;
 
 use super::failure::Failure;
-use super::screen::{Answer, Screen};
+use super::screen::{CommandOutput, Screen};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 
@@ -37,7 +37,7 @@ struct Identity {
     made: bool,
 }
 
-pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     // Parent folders keep the default mode, because services of other users must traverse them.
     args.data
         .parent()
@@ -53,7 +53,7 @@ pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<Answer, Failure
     if made {
         let _ = writeln!(text, "made  {}", identity.key_file.display());
     }
-    Ok(Answer::new(text, &identity))
+    Ok(CommandOutput::new(text, &identity))
 }
 
 fn peer_id(key: &KeyPair) -> String {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_names_lead_to_the_node() {
+    fn node_id_and_peer_id_parse_to_the_same_node() {
         let key = KeyPair::from_seed(&[3; 32]);
         assert_eq!(parse_node(&key.public().to_string()), Ok(key.public()));
         assert_eq!(parse_node(&peer_id(&key)), Ok(key.public()));

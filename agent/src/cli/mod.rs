@@ -4,7 +4,6 @@
 //! or a [`Failure`]. This file prints the result and sets the exit code.
 
 mod agents;
-mod ask;
 mod bench;
 mod check;
 mod clock;
@@ -15,10 +14,12 @@ mod examples;
 pub mod explain;
 pub mod failure;
 mod fleet;
+mod formatting;
 mod identity;
 mod operator;
 mod own_bundle;
 mod progress;
+mod prompt;
 mod release;
 mod reload;
 mod rollout;
@@ -26,7 +27,6 @@ mod run;
 mod screen;
 mod signers;
 mod status;
-mod words;
 
 use std::process::ExitCode;
 
@@ -97,14 +97,14 @@ enum Verb {
 /// Entry point of `swell`.
 pub fn main() -> ExitCode {
     // Bypass clap: the shim's arguments belong to another program.
-    let mut words = std::env::args_os().skip(1);
-    if words.next().is_some_and(|verb| verb == SHIM_COMMAND) {
-        return run::exec_service(words);
+    let mut args = std::env::args_os().skip(1);
+    if args.next().is_some_and(|verb| verb == SHIM_COMMAND) {
+        return run::exec_service(args);
     }
     let cli = Cli::parse();
     // Never create world-writable files, whatever the inherited umask. Operators may share a group; agents do not.
-    let closed = if matches!(cli.verb, Verb::Agent(_)) { Mode::WGRP | Mode::WOTH } else { Mode::WOTH };
-    umask(umask(closed) | closed);
+    let denied = if matches!(cli.verb, Verb::Agent(_)) { Mode::WGRP | Mode::WOTH } else { Mode::WOTH };
+    umask(umask(denied) | denied);
     let screen = Screen::new(cli.json);
     match run(cli.verb, screen) {
         Ok(code) => code,
@@ -140,7 +140,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 

@@ -8,10 +8,10 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::FleetId;
 
-use super::ask;
-use super::own_bundle::{Own, OwnBundle};
+use super::own_bundle::{LocalBundle, LocalBundleArgs};
+use super::prompt;
 use super::signers::SignerArgs;
-use crate::console::orders::Operator;
+use crate::console::commands::Operator;
 use groundswell_release::bundle::Bundle;
 use groundswell_release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
 use groundswell_release::problem::Problem;
@@ -42,7 +42,7 @@ pub(super) struct OperatorArgs {
     #[command(flatten)]
     signers: SignerArgs,
     #[command(flatten)]
-    own: OwnBundle,
+    own: LocalBundleArgs,
 }
 
 impl OperatorArgs {
@@ -58,34 +58,38 @@ impl OperatorArgs {
     }
 
     /// The bundle to verify the agent's claims against. `None` means that the agent is trusted.
-    pub(super) fn own(&self, keys: &[PublicKey], asked: FleetId) -> Result<Option<Own>, Problem> {
-        self.own.read(&self.key, keys, asked)
+    pub(super) fn local_bundle(
+        &self,
+        keys: &[PublicKey],
+        agent_fleet: FleetId,
+    ) -> Result<Option<LocalBundle>, Problem> {
+        self.own.read(&self.key, keys, agent_fleet)
     }
 
     /// See [`LocalBundleArgs::warn_unverified`].
-    pub(super) fn tell_of_trust(&self, has_bundle: bool) {
-        self.own.tell_of_trust(has_bundle);
+    pub(super) fn warn_unverified(&self, has_bundle: bool) {
+        self.own.warn_unverified(has_bundle);
     }
 }
 
 /// The console's operator. Passphrases are collected up front, because the console takes over the terminal.
-pub(super) struct AtConsole {
+pub(super) struct ConsoleOperator {
     args: OperatorArgs,
     passphrases: Rc<Passphrases>,
     /// Set when a command relied on the agent's unverified claims.
     has_trusted: Rc<Cell<bool>>,
 }
 
-impl AtConsole {
+impl ConsoleOperator {
     /// Prompts for the passphrases of locked keys. Without them the console is read-only.
     pub(super) fn new(args: &OperatorArgs, has_trusted: &Rc<Cell<bool>>) -> Result<Self, Problem> {
         let mut known = args.signers.passphrases().given()?;
         for path in args.files() {
             // An unreadable key is reported when it is used.
             let Ok(KeyFile::Locked(locked)) = keys::read_file(&path) else { continue };
-            while ask::is_possible() && !opens(&locked, &known)? {
+            while prompt::is_interactive() && !can_unlock(&locked, &known)? {
                 let question = format!("Passphrase of {}, for orders [none]: ", path.display());
-                match ask::secret(&question)? {
+                match prompt::secret(&question)? {
                     none if none.is_empty() => break,
                     passphrase => known.push(passphrase),
                 }
@@ -96,7 +100,7 @@ impl AtConsole {
     }
 }
 
-fn opens(locked: &LockedKey, known: &[String]) -> Result<bool, Problem> {
+fn can_unlock(locked: &LockedKey, known: &[String]) -> Result<bool, Problem> {
     for passphrase in known {
         if locked.unlock(passphrase)?.is_some() {
             return Ok(true);
@@ -105,7 +109,7 @@ fn opens(locked: &LockedKey, known: &[String]) -> Result<bool, Problem> {
     Ok(false)
 }
 
-impl Operator for AtConsole {
+impl Operator for ConsoleOperator {
     fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
         let mut signers = self.args.signers.programs(false)?;
         for path in self.args.files() {
@@ -114,8 +118,8 @@ impl Operator for AtConsole {
         Ok(signers)
     }
 
-    fn bundle(&self, keys: &[PublicKey], asked: FleetId) -> Result<Option<Bundle>, Problem> {
-        let own = self.args.own(keys, asked)?;
+    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<Bundle>, Problem> {
+        let own = self.args.local_bundle(keys, agent_fleet)?;
         self.has_trusted.set(self.has_trusted.get() || own.is_none());
         Ok(own.map(|own| own.bundle))
     }

@@ -15,7 +15,7 @@ const DEFAULT_DIRECTORY: &str = "fleet";
 
 /// Selects how the agent's claims are verified.
 #[derive(Args, Clone, Debug)]
-pub(super) struct OwnBundle {
+pub(super) struct LocalBundleArgs {
     /// Your own fleet bundle, used to verify the release before signing [default: the one in the key's fleet directory,
     /// else fleet/fleet.bundle]
     #[arg(long, value_name = "FILE")]
@@ -25,49 +25,50 @@ pub(super) struct OwnBundle {
     trust_agent: bool,
 }
 
-pub(super) struct Own {
+pub(super) struct LocalBundle {
     pub(super) path: PathBuf,
     pub(super) bundle: Bundle,
 }
 
-impl Own {
+impl LocalBundle {
     fn read(path: PathBuf) -> Result<Self, Problem> {
         Ok(Self { bundle: Bundle::read(&path)?, path })
     }
 }
 
-impl OwnBundle {
+impl LocalBundleArgs {
     /// Reads `--bundle`, else the bundle next to `key_files`, else the default one. `None` if there is none, or with
     /// `--trust-agent`.
     pub(super) fn read(
         &self,
-        named: &[PathBuf],
+        key_files: &[PathBuf],
         keys: &[PublicKey],
-        asked: FleetId,
-    ) -> Result<Option<Own>, Problem> {
+        agent_fleet: FleetId,
+    ) -> Result<Option<LocalBundle>, Problem> {
         if self.trust_agent {
             return Ok(None);
         }
         if let Some(path) = &self.bundle {
             let path = if path.is_dir() { FleetDirectory::at(path).bundle_path() } else { path.clone() };
-            return Own::read(path).map(Some);
+            return LocalBundle::read(path).map(Some);
         }
-        if let Some(path) = named.iter().flat_map(|key| beside(key)).find(|path| path.exists()) {
-            return Own::read(path).map(Some);
+        if let Some(path) = key_files.iter().flat_map(|key| bundle_paths_near(key)).find(|path| path.exists())
+        {
+            return LocalBundle::read(path).map(Some);
         }
         let path = FleetDirectory::at(Path::new(DEFAULT_DIRECTORY)).bundle_path();
         if !path.exists() {
             return Ok(None);
         }
-        let own = Own::read(path)?;
+        let own = LocalBundle::read(path)?;
         // A key given by path may belong to a different fleet than the default bundle.
         let operators = &own.bundle.newest_policy().role(RoleName::Operator).keys;
-        let is_other = asked != own.bundle.fleet() && !keys.iter().any(|key| operators.contains(key));
-        Ok((named.is_empty() || !is_other).then_some(own))
+        let is_other = agent_fleet != own.bundle.fleet() && !keys.iter().any(|key| operators.contains(key));
+        Ok((key_files.is_empty() || !is_other).then_some(own))
     }
 
     /// Warns that nothing was verified, unless `--trust-agent` was given.
-    pub(super) fn tell_of_trust(&self, has_bundle: bool) {
+    pub(super) fn warn_unverified(&self, has_bundle: bool) {
         let why = match has_bundle {
             true => "since it is too old to show it: update it",
             false => "since no fleet bundle is here: name yours with --bundle FILE",
@@ -79,7 +80,7 @@ impl OwnBundle {
 }
 
 /// Possible bundle paths for a key: one folder up, or the same folder.
-fn beside(key: &Path) -> [PathBuf; 2] {
+fn bundle_paths_near(key: &Path) -> [PathBuf; 2] {
     let folder = match key.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
@@ -97,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_bundle_of_a_fleet_directory_is_found_from_its_keys() {
-        let of = |key: &str| beside(Path::new(key)).map(|path| path.display().to_string());
+        let of = |key: &str| bundle_paths_near(Path::new(key)).map(|path| path.display().to_string());
         assert_eq!(of("fleet/keys/operator.key"), ["fleet/fleet.bundle", "fleet/keys/fleet.bundle"]);
         assert_eq!(of("keys/operator.key")[0], "fleet.bundle");
         assert_eq!(of("operator.key"), ["./../fleet.bundle", "./fleet.bundle"]);

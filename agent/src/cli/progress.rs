@@ -9,7 +9,7 @@ use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressState, P
 use super::screen::Screen;
 
 /// Work shorter than this shows nothing.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SHOW_AFTER: Duration = Duration::from_secs(1);
 
 const BYTES_OF: &str = "{msg} [{bar:24}] {bytes}/{total_bytes} {left}";
 const BYTES: &str = "{msg} {spinner} {bytes}";
@@ -17,7 +17,7 @@ const STEPS: &str = "[{bar:24}] {pos}/{len} {msg} {elapsed}";
 
 /// A progress bar that is cleared on drop.
 pub(super) struct Progress {
-    shows: bool,
+    enabled: bool,
     state: RefCell<State>,
 }
 
@@ -34,22 +34,22 @@ impl Progress {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         let state =
             State { bar, label: String::new(), began: Instant::now(), visible: false, deadline: None };
-        Self { shows: screen.shows_progress(), state: RefCell::new(state) }
+        Self { enabled: screen.shows_progress(), state: RefCell::new(state) }
     }
 
     /// Like [`Self::new`], but hidden if `quiet` is set.
     pub(super) fn unless(quiet: bool, screen: Screen) -> Self {
         let mut progress = Self::new(screen);
-        progress.shows &= !quiet;
+        progress.enabled &= !quiet;
         progress
     }
 
-    pub(super) fn tell(&self, label: &str, done: u64, total: Option<u64>) {
+    pub(super) fn set_bytes(&self, label: &str, done: u64, total: Option<u64>) {
         self.show(label, done, total, if total.is_some() { BYTES_OF } else { BYTES });
     }
 
     /// Caps the time estimate of the next task at its timeout, `left`.
-    pub(super) fn ends_within(&self, left: Duration) {
+    pub(super) fn set_deadline(&self, left: Duration) {
         self.state.borrow_mut().deadline = Instant::now().checked_add(left);
     }
 
@@ -59,17 +59,17 @@ impl Progress {
     }
 
     /// Prints a permanent line above the bar, ignoring write errors.
-    pub(super) fn say(&self, line: &str) {
+    pub(super) fn print_line(&self, line: &str) {
         self.state.borrow().bar.suspend(|| drop(writeln!(io::stderr(), "{line}")));
     }
 
     fn show(&self, label: &str, done: u64, total: Option<u64>, template: &str) {
-        if !self.shows {
+        if !self.enabled {
             return;
         }
         let state = &mut *self.state.borrow_mut();
         let deadline = state.deadline.take();
-        if !state.visible && state.began.elapsed() < PATIENCE {
+        if !state.visible && state.began.elapsed() < SHOW_AFTER {
             return;
         }
         if !state.visible || state.label != label {
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_estimate_goes_beyond_the_bound() {
+    fn estimate_never_exceeds_the_deadline() {
         for (estimate, bound, words) in [
             (1680, Some(40), "at most 40s"),
             (0, Some(40), "at most 40s"),

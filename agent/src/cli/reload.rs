@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::daemon::SocketArgs;
 use super::failure::Failure;
-use super::screen::{Answer, Screen};
+use super::screen::{CommandOutput, Screen};
 
 /// Reloads the agent's configuration without a restart
 #[derive(Args, Debug)]
@@ -21,7 +21,7 @@ pub(super) struct ReloadArgs {
     socket: SocketArgs,
 }
 
-pub(super) fn run(args: &ReloadArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &ReloadArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let reloaded = args.socket.daemon()?.reload()?;
     let mut text = String::new();
     if reloaded.changed.is_empty() && reloaded.restart.is_empty() {
@@ -33,5 +33,5 @@ pub(super) fn run(args: &ReloadArgs, screen: Screen) -> Result<Answer, Failure> 
     for what in &reloaded.restart {
         let _ = writeln!(text, "needs restart  {}", screen.warn(what));
     }
-    Ok(Answer::new(text, &reloaded))
+    Ok(CommandOutput::new(text, &reloaded))
 }

@@ -15,7 +15,7 @@ use super::check;
 use super::daemon::SocketArgs;
 use super::explain::explain;
 use super::failure::{Code, Failure};
-use super::operator::{AtConsole, OperatorArgs};
+use super::operator::{ConsoleOperator, OperatorArgs};
 use super::screen::Screen;
 use crate::console::{self, ConsoleOptions};
 use groundswell_agent::config::{Config, ConfigError};
@@ -23,7 +23,7 @@ use groundswell_agent::control::server::BindError;
 use groundswell_agent::driver::{self, AgentError};
 use groundswell_agent::service;
 use groundswell_agent::store::journal::JournalError;
-use groundswell_lab::demo::{self, DemoOptions, OwnVersions};
+use groundswell_lab::demo::{self, DemoOptions, UserVersions};
 
 /// The shell's exit code for a program that cannot be executed.
 const NOT_EXECUTED: u8 = 127;
@@ -110,7 +110,7 @@ pub(super) struct DemoServiceArgs {
 }
 
 /// How long shutdown waits for blocking reads.
-const LAST_READS: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the agent until it is signalled to stop, or performs `--check`.
 pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, Failure> {
@@ -120,7 +120,7 @@ pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, Failur
     let runtime = runtime("start the agent")?;
     let ended = runtime.block_on(driver::run(&args.config, args.record.as_deref()));
     // A thread stuck on disk I/O must not block the exit.
-    runtime.shutdown_timeout(LAST_READS);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended.map_err(|error| agent_failure(&error, &args.config))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -184,7 +184,7 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
 
 pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, Failure> {
     let has_trusted = Rc::new(Cell::new(false));
-    let operator = AtConsole::new(&args.operator, &has_trusted)?;
+    let operator = ConsoleOperator::new(&args.operator, &has_trusted)?;
     let options = ConsoleOptions {
         socket: args.socket.path(),
         operator: Box::new(operator),
@@ -193,7 +193,7 @@ pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, Failure> {
     };
     let shown = runtime("show the console")?.block_on(console::run(options));
     if has_trusted.get() {
-        args.operator.tell_of_trust(false);
+        args.operator.warn_unverified(false);
     }
     shown.map_err(|error| {
         Failure::new(Code::Local, "cannot show the console", error.to_string(), "run it in a terminal")
@@ -203,14 +203,14 @@ pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, Failure> {
 
 /// The exit code reflects whether all of the demo's checks passed.
 pub(super) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, Failure> {
-    let promised = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
-    Ok(if promised { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
+    let passed = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
 }
 
 /// Replaces this process with the component's program. Returns only on failure.
 pub(super) fn exec_service(program: impl IntoIterator<Item = OsString>) -> ExitCode {
     let error = service::exec_shim(program);
-    service::complain(&error);
+    service::print_error(&error);
     ExitCode::from(NOT_EXECUTED)
 }
 
@@ -229,7 +229,7 @@ pub(super) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, Failure> 
 impl DemoArgs {
     fn options(&self, json: bool) -> DemoOptions {
         let own = match (&self.old, &self.new, &self.trial) {
-            (Some(old), Some(new), Some(trial)) => Some(OwnVersions {
+            (Some(old), Some(new), Some(trial)) => Some(UserVersions {
                 old: old.clone(),
                 new: new.clone(),
                 bad: self.bad.clone(),
@@ -247,7 +247,7 @@ mod tests {
     use groundswell_agent::store::journal::Journal;
 
     #[test]
-    fn a_second_agent_on_the_same_data_is_told_so_whatever_it_finds_first() {
+    fn shared_data_folder_is_reported_whichever_error_comes_first() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (config, path) = (folder.path().join("agent.toml"), folder.path().join("journal"));
         std::fs::write(&config, "data = '.'\nfleet = 'fleet.bundle'\n").expect("written");

@@ -22,10 +22,10 @@ pub(super) struct Screen {
 
 /// A command's result, as both text and JSON.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct CommandOutput {
     human: String,
     json: Value,
-    good: bool,
+    success: bool,
 }
 
 impl Screen {
@@ -67,8 +67,8 @@ impl Screen {
     }
 
     /// A closed pipe is not an error.
-    pub(super) fn print(self, answer: &Answer) -> Result<ExitCode, Failure> {
-        let text = if self.json { format!("{:#}\n", answer.json) } else { harmless(&answer.human) };
+    pub(super) fn print(self, answer: &CommandOutput) -> Result<ExitCode, Failure> {
+        let text = if self.json { format!("{:#}\n", answer.json) } else { sanitise(&answer.human) };
         let mut out = io::stdout().lock();
         match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::new(
@@ -77,28 +77,28 @@ impl Screen {
                 error.to_string(),
                 "check where the output goes; the command itself has completed",
             )),
-            _ if answer.good => Ok(ExitCode::SUCCESS),
+            _ if answer.success => Ok(ExitCode::SUCCESS),
             _ => Ok(ExitCode::from(Code::Bad as u8)),
         }
     }
 }
 
-impl Answer {
+impl CommandOutput {
     pub(super) fn new(human: String, json: &impl Serialize) -> Self {
         let json = serde_json::to_value(json).expect("BUG: output must serialise to JSON");
-        Self { human, json, good: true }
+        Self { human, json, success: true }
     }
 
     /// Chooses between exit codes 0 and 1.
-    pub(super) fn judged(mut self, good: bool) -> Self {
-        self.good = good;
+    pub(super) fn with_success(mut self, success: bool) -> Self {
+        self.success = success;
         self
     }
 }
 
 /// Makes untrusted text safe for a terminal. Replaces control and bidirectional characters, except newlines and our own
 /// colour codes.
-pub(super) fn harmless(text: &str) -> String {
+pub(super) fn sanitise(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
@@ -119,7 +119,7 @@ pub(super) fn harmless(text: &str) -> String {
     clean
 }
 
-fn columns(text: &str) -> usize {
+fn display_width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
@@ -130,14 +130,14 @@ pub(super) fn table<const COLUMNS: usize>(
     rows: &[[String; COLUMNS]],
 ) -> String {
     let width = |column: usize| {
-        let cells = rows.iter().map(|row| columns(&row[column]));
-        cells.chain([columns(heading[column])]).max().unwrap_or(0)
+        let cells = rows.iter().map(|row| display_width(&row[column]));
+        cells.chain([display_width(heading[column])]).max().unwrap_or(0)
     };
     let widths: [usize; COLUMNS] = std::array::from_fn(width);
     let line = |cells: [&str; COLUMNS]| {
         let mut line = String::new();
         for (cell, width) in cells.into_iter().zip(widths) {
-            let padding = width.saturating_sub(columns(cell)) + 2;
+            let padding = width.saturating_sub(display_width(cell)) + 2;
             let _ = write!(line, "{cell}{:padding$}", "");
         }
         line.trim_end().to_owned()
@@ -172,15 +172,15 @@ mod tests {
     }
 
     #[test]
-    fn what_others_wrote_stays_text() {
+    fn control_characters_in_untrusted_text_are_replaced() {
         let own = Screen { json: false, colour: true }.bad("x");
-        assert_eq!(harmless(&own), own);
+        assert_eq!(sanitise(&own), own);
         let hostile = "a\u{1b}[2Jb\u{1b}]0;title\u{7}\u{9b}31m\u{202e}c\r\n";
-        assert_eq!(harmless(hostile), "a\u{fffd}[2Jb\u{fffd}]0;title\u{fffd}\u{fffd}31m\u{fffd}c\u{fffd}\n");
+        assert_eq!(sanitise(hostile), "a\u{fffd}[2Jb\u{fffd}]0;title\u{fffd}\u{fffd}31m\u{fffd}c\u{fffd}\n");
     }
 
     #[test]
-    fn without_colour_there_is_not_one_escape_code() {
+    fn no_escape_codes_without_colour() {
         let plain = Screen { json: false, colour: false };
         assert_eq!(plain.bad("x"), "x");
         assert_eq!(Screen { colour: true, ..plain }.bad("x"), "\u{1b}[31mx\u{1b}[0m");

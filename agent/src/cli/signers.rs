@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use clap::Args;
 
-use super::ask;
+use super::prompt;
 use groundswell_release::fleet::FleetDirectory;
-use groundswell_release::keys::{self, AnySigner, Ask, Passphrases, ProgramSigner};
+use groundswell_release::keys::{self, AnySigner, PassphrasePrompt, Passphrases, ProgramSigner};
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::text;
 
@@ -57,11 +57,11 @@ impl PassphraseArgs {
 
     /// The given passphrases, with a terminal prompt as fallback.
     pub(super) fn all(&self) -> Result<Rc<Passphrases>, Problem> {
-        let ask: Ask = Box::new(|path, tried| {
+        let ask: PassphrasePrompt = Box::new(|path, tried| {
             let again = if tried > 0 { "Wrong passphrase. " } else { "" };
-            ask::secret(&format!("{again}Passphrase of {}: ", path.display()))
+            prompt::secret(&format!("{again}Passphrase of {}: ", path.display()))
         });
-        Ok(Rc::new(Passphrases::new(self.given()?, ask::is_possible().then_some(ask))))
+        Ok(Rc::new(Passphrases::new(self.given()?, prompt::is_interactive().then_some(ask))))
     }
 }
 
@@ -101,10 +101,10 @@ impl SignerArgs {
         self.read(files, &folders)
     }
 
-    /// Only the signing programs. See [`ProgramSigner::find`].
-    pub(super) fn programs(&self, is_seen: bool) -> Result<Vec<AnySigner>, Problem> {
+    /// Only the signing programs.
+    pub(super) fn programs(&self, interactive: bool) -> Result<Vec<AnySigner>, Problem> {
         let find = |command: &String| -> Result<AnySigner, Problem> {
-            Ok(Box::new(ProgramSigner::find(command, is_seen)?))
+            Ok(Box::new(ProgramSigner::new(command, interactive)?))
         };
         self.signer.iter().map(find).collect()
     }
@@ -115,14 +115,14 @@ pub(super) fn read_passphrase(path: &Path) -> Result<String, Problem> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(PASSPHRASE_MAX).read_to_end(&mut bytes));
     read.map_err(|error| Problem::reading(path, &error))?;
-    passphrase_in(bytes).map_err(|why| {
+    parse_passphrase(bytes).map_err(|why| {
         let what = format!("cannot use the passphrase in {}", path.display());
         Problem::bad_input(what, why, "write the passphrase into it, on one line")
     })
 }
 
 /// Strips the trailing newline that editors add.
-fn passphrase_in(bytes: Vec<u8>) -> Result<String, String> {
+fn parse_passphrase(bytes: Vec<u8>) -> Result<String, String> {
     let text = text::decode(bytes).map_err(|why| why.to_string())?;
     let line = text.strip_suffix('\n').unwrap_or(&text);
     let line = line.strip_suffix('\r').unwrap_or(line);
@@ -140,10 +140,10 @@ mod tests {
     #[test]
     fn a_passphrase_is_read_as_editors_save_it() {
         for text in ["two words ", "two words \n", "two words \r\n", "\u{feff}two words \n"] {
-            assert_eq!(passphrase_in(text.into()).as_deref(), Ok("two words "), "{text:?}");
+            assert_eq!(parse_passphrase(text.into()).as_deref(), Ok("two words "), "{text:?}");
         }
         for text in ["", "\n", "\r\n", "one\ntwo\n"] {
-            assert!(passphrase_in(text.into()).is_err(), "{text:?}");
+            assert!(parse_passphrase(text.into()).is_err(), "{text:?}");
         }
     }
 }

@@ -12,13 +12,13 @@ use groundswell_protocol::rollout::quorum::Quorum;
 
 use super::clock;
 use super::daemon::SocketArgs;
-use super::explain::{error_words, missing_lines};
+use super::explain::{describe_error, missing_lines};
 use super::failure::Failure;
-use super::screen::{Answer, Screen, table};
-use super::words::{bar, bytes, count, span, thousandths, when};
-use groundswell_agent::control::api::{AgentStatus, Method, SwarmView, WrittenView};
-use groundswell_agent::telemetry::standing::Standing;
-use groundswell_agent::telemetry::words::hold_words;
+use super::formatting::{bar, bytes, count, span, thousandths, when};
+use super::screen::{CommandOutput, Screen, table};
+use groundswell_agent::control::api::{AgentStatus, FetchMethod, SwarmView, WrittenView};
+use groundswell_agent::telemetry::describe::describe_hold;
+use groundswell_agent::telemetry::member_health::MemberHealth;
 use groundswell_agent::transfer::Caps;
 
 /// Most `built` lines shown; `--json` has all.
@@ -41,20 +41,20 @@ pub(super) struct StatusArgs {
     all: bool,
 }
 
-pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let status = args.socket.daemon()?.status()?;
     let most = if args.all { usize::MAX } else { MEMBERS_SHOWN };
-    Ok(Answer::new(words(&status, most, screen, clock::now()), &status))
+    Ok(CommandOutput::new(render(&status, most, screen, clock::now()), &status))
 }
 
-fn words(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) -> String {
+fn render(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) -> String {
     let status = &agent.node;
-    let mut text = head(agent, screen, now);
+    let mut text = header(agent, screen, now);
     if !status.components.is_empty() {
         text.push('\n');
         text.push_str(&components(&status.components, screen));
         text.push_str(&errors(status, screen));
-        text.push_str(&lacks(agent, screen));
+        text.push_str(&service_warnings(agent, screen));
     }
     let live: Vec<&RolloutStatus> =
         status.rollouts.iter().filter(|rollout| rollout.ending.is_none()).collect();
@@ -69,7 +69,7 @@ fn words(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) -> 
     text
 }
 
-fn head(agent: &AgentStatus, screen: Screen, now: u64) -> String {
+fn header(agent: &AgentStatus, screen: Screen, now: u64) -> String {
     let status = &agent.node;
     let mut text = String::new();
     let heard = status.members.iter().filter(|member| member.silent_ms.is_some()).count();
@@ -124,7 +124,7 @@ fn head(agent: &AgentStatus, screen: Screen, now: u64) -> String {
             let _ = writeln!(text, "missing {}", screen.warn(&line));
         }
     }
-    text.push_str(&swarm(&agent.swarm, screen));
+    text.push_str(&swarm_lines(&agent.swarm, screen));
     for newer in &status.needs_agent {
         let line = format!("update  {} needs agent ≥ {}: this one takes no part", newer.name, newer.needs);
         let _ = writeln!(text, "{}", screen.warn(&line));
@@ -140,10 +140,10 @@ fn head(agent: &AgentStatus, screen: Screen, now: u64) -> String {
 }
 
 /// Transfer state: build methods, limits, site traffic, offences and egress budgets.
-fn swarm(swarm: &SwarmView, screen: Screen) -> String {
+fn swarm_lines(swarm: &SwarmView, screen: Screen) -> String {
     let mut text = String::new();
     for choice in swarm.choices.iter().rev().take(CHOICES_SHOWN) {
-        let method = if choice.method == Method::Delta { "a delta" } else { "chunks" };
+        let method = if choice.method == FetchMethod::Delta { "a delta" } else { "chunks" };
         let _ = writeln!(text, "built   {} from {method}: {}", choice.component, choice.why);
     }
     let more = swarm.choices.len().saturating_sub(CHOICES_SHOWN);
@@ -151,15 +151,14 @@ fn swarm(swarm: &SwarmView, screen: Screen) -> String {
         let _ = writeln!(text, "built   {}", screen.faint(&format!("and {more} more: --json shows them")));
     }
     if swarm.caps != Caps::default() {
-        let _ = writeln!(text, "caps    {}", swarm.caps.words());
+        let _ = writeln!(text, "caps    {}", swarm.caps.describe());
     }
     if let Some(courtesy) = &swarm.courtesy {
         let others = if courtesy.others_send { "other programs send" } else { "no other program sends" };
         let left = match courtesy.bytes_per_second {
             Some(rate) => format!("{} a second left for transfers", bytes(rate)),
-            None => screen.warn(
-                "the uplink is unknown, so transfers do not yield: name it with transfer.interface",
-            ),
+            None => screen
+                .warn("the uplink is unknown, so transfers do not yield: name it with transfer.interface"),
         };
         let _ = writeln!(text, "yields  {others}   {left}");
     }
@@ -180,7 +179,8 @@ fn swarm(swarm: &SwarmView, screen: Screen) -> String {
     if !swarm.offences.is_empty() {
         let kinds: Vec<String> =
             swarm.offences.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
-        let _ = writeln!(text, "refused {}", screen.warn(&format!("offences by peers: {}", kinds.join(", "))));
+        let _ =
+            writeln!(text, "refused {}", screen.warn(&format!("offences by peers: {}", kinds.join(", "))));
     }
     for budget in &swarm.egress {
         let (copies, permille) = (budget.copies_permille(), budget.permille);
@@ -255,7 +255,7 @@ fn errors(status: &Status, screen: Screen) -> String {
     let mut text = String::new();
     for rollout in &status.rollouts {
         if let Some(error) = rollout.local_error.as_ref().filter(|error| error.retry_in_ms.is_some()) {
-            let line = format!("{} {} {}", rollout.component, rollout.version, error_words(error));
+            let line = format!("{} {} {}", rollout.component, rollout.version, describe_error(error));
             let _ = writeln!(text, "error   {}", screen.bad(&line));
         }
     }
@@ -263,7 +263,7 @@ fn errors(status: &Status, screen: Screen) -> String {
 }
 
 /// Warns of blocked services, and of programs that write into their version's folder.
-fn lacks(agent: &AgentStatus, screen: Screen) -> String {
+fn service_warnings(agent: &AgentStatus, screen: Screen) -> String {
     let mut text = String::new();
     for service in &agent.services {
         if let Some(why) = &service.waits {
@@ -271,13 +271,13 @@ fn lacks(agent: &AgentStatus, screen: Screen) -> String {
         }
     }
     for written in &agent.written {
-        let _ = writeln!(text, "writes  {}", screen.warn(&written_words(written, &agent.node)));
+        let _ = writeln!(text, "writes  {}", screen.warn(&describe_written_files(written, &agent.node)));
     }
     text
 }
 
 /// What a program wrote into the folder of its version, and what to do instead.
-pub(super) fn written_words(written: &WrittenView, node: &Status) -> String {
+pub(super) fn describe_written_files(written: &WrittenView, node: &Status) -> String {
     let of = node.components.iter().find(|component| component.component == written.component);
     let version = of.and_then(|component| component.installed.active.as_ref());
     let version = version.filter(|slot| slot.tree == written.tree);
@@ -313,7 +313,7 @@ pub(super) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
         Some(Ending::Stopped) => screen
             .bad(&format!("stopped: {}", rollout.stopped_why.as_deref().unwrap_or("no reason is known"))),
         Some(Ending::Superseded) => screen.faint("superseded"),
-        None => hold_words(rollout.hold).to_owned(),
+        None => describe_hold(rollout.hold).to_owned(),
     };
     format!(
         "{}  {}  {} {open}/{} open, {} good, {} bad  {state}",
@@ -358,9 +358,9 @@ fn members(status: &Status, most: usize, screen: Screen) -> String {
             .map(|installed| {
                 let name = names.get(&installed.rollout).cloned();
                 let name = name.unwrap_or_else(|| installed.rollout.0.short());
-                match Standing::of(status, member, installed) {
-                    Standing::Healthy => name,
-                    other => format!("{name} ({})", other.words()),
+                match MemberHealth::of(status, member, installed) {
+                    MemberHealth::Healthy => name,
+                    other => format!("{name} ({})", other.describe()),
                 }
             })
             .collect();
@@ -390,11 +390,11 @@ mod tests {
     use groundswell_protocol::node::status::LocalError;
     use groundswell_protocol::transfer::egress::EgressReport;
 
-    use groundswell_agent::control::api::{ChoiceView, CourtesyView};
+    use groundswell_agent::control::api::{BackgroundLimitView, FetchChoiceView};
     use groundswell_release::sample;
 
     #[test]
-    fn budgets_are_said_with_what_is_left_or_what_went_beyond() {
+    fn budgets_show_the_remainder_or_the_overrun() {
         let budget = EgressReport {
             release: Digest([0xab; 32]),
             permille: 1_050,
@@ -406,8 +406,10 @@ mod tests {
             referred: 3,
         };
         let spent = EgressReport { sent_bytes: 2_110_000, left_bytes: 0, beyond_bytes: 10_000, ..budget };
-        let words =
-            swarm(&SwarmView { egress: vec![budget, spent], ..SwarmView::default() }, Screen::new(true));
+        let words = swarm_lines(
+            &SwarmView { egress: vec![budget, spent], ..SwarmView::default() },
+            Screen::new(true),
+        );
         let lines: Vec<&str> = words.lines().collect();
         assert_eq!(
             lines,
@@ -420,14 +422,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_program_wrote_beside_itself_is_named_with_what_to_do() {
+    fn files_written_into_the_version_folder_are_listed_with_advice() {
         let mut node = sample::status(Vec::new());
         node.components = vec![sample::component("web", "1.0")];
         let active = node.components[0].installed.active.clone().expect("a version runs");
         let paths = ["data.db", "uploads"].map(str::to_owned).to_vec();
         let component = node.components[0].component.clone();
         let written = WrittenView { component, tree: active.tree, paths, count: 5 };
-        let words = written_words(&written, &node);
+        let words = describe_written_files(&written, &node);
         let start = format!("{} {} writes into", written.component, active.version);
         assert!(words.starts_with(&start), "{words}");
         assert!(
@@ -435,14 +437,14 @@ mod tests {
             "{words}"
         );
         node.components.clear();
-        assert!(written_words(&written, &node).contains(&active.tree.short()));
+        assert!(describe_written_files(&written, &node).contains(&active.tree.short()));
     }
 
     #[test]
-    fn what_others_leave_of_the_line_is_said_where_the_agent_yields() {
+    fn background_limit_is_shown_when_enabled() {
         let say = |others_send, bytes_per_second| {
-            let courtesy = Some(CourtesyView { others_send, bytes_per_second });
-            swarm(&SwarmView { courtesy, ..SwarmView::default() }, Screen::new(true))
+            let courtesy = Some(BackgroundLimitView { others_send, bytes_per_second });
+            swarm_lines(&SwarmView { courtesy, ..SwarmView::default() }, Screen::new(true))
         };
         assert_eq!(
             say(true, Some(209_000)),
@@ -453,11 +455,11 @@ mod tests {
             "yields  no other program sends   3.90 MB a second left for transfers\n"
         );
         assert!(say(false, None).contains("name it with transfer.interface"));
-        assert_eq!(swarm(&SwarmView::default(), Screen::new(true)), "");
+        assert_eq!(swarm_lines(&SwarmView::default(), Screen::new(true)), "");
     }
 
     #[test]
-    fn the_guarantee_is_said_for_every_size() {
+    fn fault_tolerance_is_described_for_every_jury_size() {
         let say = |jurors| guarantee(&Quorum::of(jurors));
         assert_eq!(say(1), "1 juror: local revert only, nobody else judges");
         assert_eq!(say(2), "2 jurors: both needed");
@@ -480,8 +482,9 @@ mod tests {
     #[test]
     fn builds_that_are_not_shown_are_counted() {
         let RolloutStatus { component, rollout, .. } = sample::rollout("py", 1);
-        let choices = vec![ChoiceView { component, rollout, method: Method::Chunks, why: String::new() }; 5];
-        let words = swarm(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
+        let choices =
+            vec![FetchChoiceView { component, rollout, method: FetchMethod::Chunks, why: String::new() }; 5];
+        let words = swarm_lines(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
         assert!(words.ends_with("and 2 more: --json shows them\n"), "{words}");
     }
 }

@@ -25,7 +25,7 @@ const BURST_MAX: usize = 256;
 const MESSAGES_MAX: usize = 64;
 
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum FeedUpdate {
     Status(Box<AgentStatus>),
     Lines(Vec<StreamLine>),
     /// The agent is unreachable.
@@ -39,10 +39,10 @@ pub(super) enum News {
 struct Closed;
 
 /// Follows the agent until the receiver is dropped.
-pub(super) fn follow(client: Client) -> mpsc::Receiver<News> {
-    let (news, receiver) = mpsc::channel(MESSAGES_MAX);
+pub(super) fn follow(client: Client) -> mpsc::Receiver<FeedUpdate> {
+    let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
     tokio::spawn(async move {
-        let mut feed = Feed { client, news, after: 0, started_unix_ms: 0 };
+        let mut feed = Feed { client, sender, after: 0, started_unix_ms: 0 };
         while feed.follow_once().await.is_ok() {
             sleep(RETRY_EVERY).await;
         }
@@ -52,7 +52,7 @@ pub(super) fn follow(client: Client) -> mpsc::Receiver<News> {
 
 struct Feed {
     client: Client,
-    news: mpsc::Sender<News>,
+    sender: mpsc::Sender<FeedUpdate>,
     /// Number of the last event forwarded. Reset when `started_unix_ms` shows that the agent restarted.
     after: u64,
     started_unix_ms: u64,
@@ -68,18 +68,18 @@ impl Feed {
                 Ok(events) => self.follow_events(events).await?,
             },
         };
-        self.hand_on(News::Gone { why: lost.why, todo: lost.todo }).await
+        self.forward(FeedUpdate::Gone { why: lost.why, todo: lost.todo }).await
     }
 
-    async fn follow_events(&mut self, mut events: EventReader) -> Result<Lost, Closed> {
+    async fn follow_events(&mut self, mut events: EventReader) -> Result<Disconnect, Closed> {
         let mut status_at = Instant::now() + STATUS_EVERY;
         let mut status_took = Duration::ZERO;
         loop {
             tokio::select! {
-                () = self.news.closed() => return Err(Closed),
+                () = self.sender.closed() => return Err(Closed),
                 line = events.next() => {
                     let (lines, end) = burst(line, &mut events);
-                    self.hand_on_lines(lines).await?;
+                    self.forward_lines(lines).await?;
                     if let Some(lost) = end {
                         return Ok(lost);
                     }
@@ -98,42 +98,42 @@ impl Feed {
     }
 
     /// Fetches and forwards a status. Returns how long that took.
-    async fn poll(&mut self) -> Result<Result<Duration, Lost>, Closed> {
+    async fn poll(&mut self) -> Result<Result<Duration, Disconnect>, Closed> {
         let began = Instant::now();
         let status = match timeout(STATUS_TIMEOUT, self.client.status()).await {
             Ok(Ok(status)) => status,
             Ok(Err(error)) => return Ok(Err(error.into())),
-            Err(_) => return Ok(Err(Lost::silent())),
+            Err(_) => return Ok(Err(Disconnect::timed_out())),
         };
         if status.started_unix_ms != self.started_unix_ms {
             (self.started_unix_ms, self.after) = (status.started_unix_ms, 0);
         }
-        self.hand_on(News::Status(Box::new(status))).await?;
+        self.forward(FeedUpdate::Status(Box::new(status))).await?;
         Ok(Ok(began.elapsed()))
     }
 
-    async fn hand_on_lines(&mut self, lines: Vec<StreamLine>) -> Result<(), Closed> {
+    async fn forward_lines(&mut self, lines: Vec<StreamLine>) -> Result<(), Closed> {
         for line in &lines {
             match line {
                 StreamLine::Event(line) => self.after = line.number,
                 StreamLine::Missed { missed } => self.after += missed,
             }
         }
-        if lines.is_empty() { Ok(()) } else { self.hand_on(News::Lines(lines)).await }
+        if lines.is_empty() { Ok(()) } else { self.forward(FeedUpdate::Lines(lines)).await }
     }
 
-    async fn hand_on(&self, news: News) -> Result<(), Closed> {
-        self.news.send(news).await.map_err(|_| Closed)
+    async fn forward(&self, update: FeedUpdate) -> Result<(), Closed> {
+        self.sender.send(update).await.map_err(|_| Closed)
     }
 }
 
-struct Lost {
+struct Disconnect {
     why: String,
     todo: String,
 }
 
-impl Lost {
-    fn silent() -> Self {
+impl Disconnect {
+    fn timed_out() -> Self {
         let seconds = STATUS_TIMEOUT.as_secs();
         Self {
             why: format!("it accepted the connection but did not answer for {seconds} s"),
@@ -146,7 +146,7 @@ impl Lost {
     }
 }
 
-impl From<ClientError> for Lost {
+impl From<ClientError> for Disconnect {
     fn from(error: ClientError) -> Self {
         Self { why: error.why, todo: error.todo }
     }
@@ -156,15 +156,15 @@ impl From<ClientError> for Lost {
 fn burst(
     first: Result<Option<StreamLine>, ClientError>,
     events: &mut EventReader,
-) -> (Vec<StreamLine>, Option<Lost>) {
+) -> (Vec<StreamLine>, Option<Disconnect>) {
     let mut lines = Vec::new();
     match first {
         Ok(Some(line)) => lines.push(line),
-        Ok(None) => return (lines, Some(Lost::ended())),
+        Ok(None) => return (lines, Some(Disconnect::ended())),
         Err(error) => return (lines, Some(error.into())),
     }
     while lines.len() < BURST_MAX {
-        match events.ready() {
+        match events.next_if_ready() {
             Some(Ok(line)) => lines.push(line),
             Some(Err(error)) => return (lines, Some(error.into())),
             None => break,
@@ -178,17 +178,17 @@ mod tests {
     use groundswell_protocol::node::Event;
 
     use super::*;
-    use groundswell_agent::control::testing::{House, PATIENCE};
+    use groundswell_agent::control::testing::{TEST_TIMEOUT, TestServer};
 
-    async fn next(news: &mut mpsc::Receiver<News>) -> News {
-        timeout(PATIENCE, news.recv()).await.unwrap().unwrap()
+    async fn next(news: &mut mpsc::Receiver<FeedUpdate>) -> FeedUpdate {
+        timeout(TEST_TIMEOUT, news.recv()).await.unwrap().unwrap()
     }
 
     /// Waits for the event with this number and returns all numbers up to it.
-    async fn numbers_up_to(news: &mut mpsc::Receiver<News>, last: u64) -> Vec<u64> {
+    async fn numbers_up_to(news: &mut mpsc::Receiver<FeedUpdate>, last: u64) -> Vec<u64> {
         let mut numbers = Vec::new();
         while numbers.last() != Some(&last) {
-            if let News::Lines(lines) = next(news).await {
+            if let FeedUpdate::Lines(lines) = next(news).await {
                 numbers.extend(lines.iter().filter_map(|line| match line {
                     StreamLine::Event(line) => Some(line.number),
                     StreamLine::Missed { .. } => None,
@@ -199,30 +199,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_agent_that_comes_back_is_found_and_told_from_its_former_life() {
-        let house = House::new().await;
+    async fn reconnects_to_a_restarted_agent_and_reads_its_events_from_the_start() {
+        let agent = TestServer::new().await;
         for version in 1..=3 {
-            house.fake.log.push(Event::Policy { version });
+            agent.fake.log.push(Event::Policy { version });
         }
-        let mut news = follow(house.client.clone());
-        assert!(matches!(next(&mut news).await, News::Status(_)));
+        let mut news = follow(agent.client.clone());
+        assert!(matches!(next(&mut news).await, FeedUpdate::Status(_)));
         assert_eq!(numbers_up_to(&mut news, 3).await, [1, 2, 3]);
-        house.fake.log.push(Event::PersistFailed);
+        agent.fake.log.push(Event::PersistFailed);
         assert_eq!(numbers_up_to(&mut news, 4).await, [4]);
 
-        let directory = house.stop().await;
-        while !matches!(next(&mut news).await, News::Gone { .. }) {}
+        let directory = agent.stop().await;
+        while !matches!(next(&mut news).await, FeedUpdate::Gone { .. }) {}
 
-        let house = House::in_directory(directory).await;
+        let agent = TestServer::in_directory(directory).await;
         for version in 1..=6 {
-            house.fake.log.push(Event::Policy { version });
+            agent.fake.log.push(Event::Policy { version });
         }
-        while !matches!(next(&mut news).await, News::Status(_)) {}
+        while !matches!(next(&mut news).await, FeedUpdate::Status(_)) {}
         assert_eq!(
             numbers_up_to(&mut news, 6).await,
             [1, 2, 3, 4, 5, 6],
             "no event after the restart is skipped"
         );
-        house.stop().await;
+        agent.stop().await;
     }
 }

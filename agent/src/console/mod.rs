@@ -3,9 +3,9 @@
 //! [`run`] feeds statuses, events and key presses into a [`model::Model`], which [`screen::draw`] renders. The console
 //! reaches the agent only through the control API. The caller supplies signing keys and rollout explanations.
 
+pub mod commands;
 mod feed;
 pub mod model;
-pub mod orders;
 #[cfg(test)]
 pub(crate) mod sample;
 pub mod screen;
@@ -19,11 +19,11 @@ use std::path::PathBuf;
 use groundswell_protocol::facts::RolloutId;
 use tokio::signal::unix::{SignalKind, signal};
 
-use feed::News;
+use commands::{CommandQueue, CommandStep, Operator};
+use feed::FeedUpdate;
 use groundswell_agent::control::Client;
-use model::{Action, Explain, Model, Order};
-use orders::{Operator, Orders, Step};
-use terminal::{Hand, Screen};
+use model::{Action, Explain, Model, OperatorCommand};
+use terminal::{TerminalGuard, TerminalInput};
 
 pub struct ConsoleOptions {
     pub socket: PathBuf,
@@ -46,67 +46,67 @@ pub enum ConsoleError {
 pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
     let mut signals = Signals::new()?;
     let client = Client::new(options.socket.clone());
-    let mut screen = Screen::take()?;
-    let mut news = feed::follow(client.clone());
-    let mut orders = Orders::new(client, options.operator);
+    let mut screen = TerminalGuard::acquire()?;
+    let mut updates = feed::follow(client.clone());
+    let mut queue = CommandQueue::new(client, options.operator);
     let mut model = Model::new(!options.no_color, options.explain);
     loop {
         screen.terminal.draw(|frame| screen::draw(frame, &model))?;
         tokio::select! {
             () = signals.any() => return Ok(()),
-            Some(item) = news.recv() => {
-                take_news(&mut model, item);
+            Some(item) = updates.recv() => {
+                handle_update(&mut model, item);
                 // A burst is drawn once.
-                while let Ok(item) = news.try_recv() {
-                    take_news(&mut model, item);
+                while let Ok(item) = updates.try_recv() {
+                    handle_update(&mut model, item);
                 }
             }
-            Some(step) = orders.next() => take_step(&mut model, &mut orders, step),
-            hand = screen.hands.recv() => match hand {
-                Some(Hand::Key(key)) => match model.take_key(key) {
+            Some(step) = queue.next() => handle_step(&mut model, &mut queue, step),
+            input = screen.inputs.recv() => match input {
+                Some(TerminalInput::Key(key)) => match model.handle_key(key) {
                     Action::None => {}
                     Action::Quit => return Ok(()),
                     Action::Command { rollout, order } => {
-                        begin_order(&mut model, &mut orders, rollout, order);
+                        begin_command(&mut model, &mut queue, rollout, order);
                     }
                 },
-                Some(Hand::Resized) => {}
-                Some(Hand::Gone) | None => return Ok(()),
+                Some(TerminalInput::Resized) => {}
+                Some(TerminalInput::Gone) | None => return Ok(()),
             },
         }
     }
 }
 
-fn take_news(model: &mut Model, news: News) {
-    match news {
-        News::Status(status) => model.take_status(*status),
-        News::Lines(lines) => model.take_lines(lines),
-        News::Gone { why, todo } => model.lose_agent(why, todo),
+fn handle_update(model: &mut Model, update: FeedUpdate) {
+    match update {
+        FeedUpdate::Status(status) => model.set_status(*status),
+        FeedUpdate::Lines(lines) => model.push_lines(lines),
+        FeedUpdate::Gone { why, todo } => model.set_disconnected(why, todo),
     }
 }
 
-fn begin_order(model: &mut Model, orders: &mut Orders, rollout: RolloutId, order: Order) {
+fn begin_command(model: &mut Model, queue: &mut CommandQueue, rollout: RolloutId, order: OperatorCommand) {
     let known = model.status.as_ref().and_then(|status| {
         let rollout = status.node.rollouts.iter().find(|it| it.rollout == rollout)?;
         Some((status.node.fleet, rollout))
     });
     let Some((fleet, rollout)) = known else {
-        return model.say("That rollout is no longer known here.", true);
+        return model.notify("That rollout is no longer known here.", true);
     };
-    if let Err(problem) = orders.begin(order, rollout, fleet) {
-        model.say(&format!("{}: {}", problem.what, problem.why), true);
+    if let Err(problem) = queue.begin(order, rollout, fleet) {
+        model.notify(&format!("{}: {}", problem.what, problem.why), true);
     }
 }
 
-fn take_step(model: &mut Model, orders: &mut Orders, step: Step) {
+fn handle_step(model: &mut Model, queue: &mut CommandQueue, step: CommandStep) {
     match step {
-        Step::Sign(unsigned) => {
-            if let Err(problem) = orders.sign(&unsigned) {
-                model.say(&format!("{}: {}", problem.what, problem.why), true);
+        CommandStep::Sign(unsigned) => {
+            if let Err(problem) = queue.sign(&unsigned) {
+                model.notify(&format!("{}: {}", problem.what, problem.why), true);
             }
         }
-        Step::Said(Ok(words)) => model.say(&words, false),
-        Step::Said(Err(words)) => model.say(&words, true),
+        CommandStep::Finished(Ok(words)) => model.notify(&words, false),
+        CommandStep::Finished(Err(words)) => model.notify(&words, true),
     }
 }
 

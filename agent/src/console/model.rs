@@ -49,7 +49,7 @@ const NOTICE_MS: u64 = 8_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     pub text: String,
-    pub bad: bool,
+    pub is_error: bool,
     /// On the agent's clock.
     since_unix_ms: u64,
 }
@@ -77,7 +77,7 @@ pub enum Key {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum OperatorCommand {
     Pause,
     Resume,
     Abort,
@@ -91,7 +91,7 @@ pub enum Action {
     /// Sign and submit a command.
     Command {
         rollout: RolloutId,
-        order: Order,
+        order: OperatorCommand,
     },
 }
 
@@ -102,7 +102,7 @@ pub struct Model {
     /// Recent votes, oldest first.
     pub votes: VecDeque<EventLine>,
     /// All other recent events, oldest first.
-    pub gossip: VecDeque<TailLine>,
+    pub events: VecDeque<TailLine>,
     /// The operator's selection; `None` follows the newest live rollout.
     pub chosen: Option<RolloutId>,
     pub overlay: Overlay,
@@ -117,7 +117,7 @@ impl Model {
             link: AgentLink::Connecting,
             status: None,
             votes: VecDeque::new(),
-            gossip: VecDeque::new(),
+            events: VecDeque::new(),
             chosen: None,
             overlay: Overlay::None,
             notice: None,
@@ -126,28 +126,28 @@ impl Model {
         }
     }
 
-    pub fn take_status(&mut self, status: AgentStatus) {
+    pub fn set_status(&mut self, status: AgentStatus) {
         self.link = AgentLink::Live;
         let now = status.now_unix_ms;
         self.notice.take_if(|notice| now.saturating_sub(notice.since_unix_ms) > NOTICE_MS);
         self.status = Some(status);
     }
 
-    pub fn take_lines(&mut self, lines: Vec<StreamLine>) {
+    pub fn push_lines(&mut self, lines: Vec<StreamLine>) {
         for line in lines {
             match line {
                 StreamLine::Event(line) if matches!(line.event, Event::Vote { .. }) => {
                     push_bounded(&mut self.votes, *line);
                 }
-                StreamLine::Event(line) => push_bounded(&mut self.gossip, TailLine::Event(line)),
+                StreamLine::Event(line) => push_bounded(&mut self.events, TailLine::Event(line)),
                 StreamLine::Missed { missed } => {
-                    push_bounded(&mut self.gossip, TailLine::Missed(missed));
+                    push_bounded(&mut self.events, TailLine::Missed(missed));
                 }
             }
         }
     }
 
-    pub fn lose_agent(&mut self, why: String, todo: String) {
+    pub fn set_disconnected(&mut self, why: String, todo: String) {
         self.link = AgentLink::Gone { why, todo };
     }
 
@@ -188,32 +188,32 @@ impl Model {
         }
     }
 
-    pub fn take_key(&mut self, key: Key) -> Action {
+    pub fn handle_key(&mut self, key: Key) -> Action {
         self.notice = None;
         if key == Key::Interrupt {
             return Action::Quit;
         }
         match self.overlay {
-            Overlay::ConfirmAbort { rollout } => self.take_answer(rollout, key),
-            Overlay::Explain { scroll } => self.take_explain_key(scroll, key),
+            Overlay::ConfirmAbort { rollout } => self.handle_confirm_key(rollout, key),
+            Overlay::Explain { scroll } => self.handle_explain_key(scroll, key),
             Overlay::Help => {
                 self.overlay = Overlay::None;
                 Action::None
             }
-            Overlay::None => self.take_plain_key(key),
+            Overlay::None => self.handle_main_key(key),
         }
     }
 
-    fn take_answer(&mut self, rollout: RolloutId, key: Key) -> Action {
+    fn handle_confirm_key(&mut self, rollout: RolloutId, key: Key) -> Action {
         self.overlay = Overlay::None;
         if matches!(key, Key::Letter('y' | 'Y')) {
-            return Action::Command { rollout, order: Order::Abort };
+            return Action::Command { rollout, order: OperatorCommand::Abort };
         }
-        self.say("Nothing was aborted.", false);
+        self.notify("Nothing was aborted.", false);
         Action::None
     }
 
-    fn take_explain_key(&mut self, scroll: u16, key: Key) -> Action {
+    fn handle_explain_key(&mut self, scroll: u16, key: Key) -> Action {
         match key {
             Key::Up => self.overlay = Overlay::Explain { scroll: scroll.saturating_sub(1) },
             Key::Down => {
@@ -225,57 +225,57 @@ impl Model {
         Action::None
     }
 
-    fn take_plain_key(&mut self, key: Key) -> Action {
+    fn handle_main_key(&mut self, key: Key) -> Action {
         match key {
-            Key::Up => self.choose(-1),
-            Key::Down => self.choose(1),
+            Key::Up => self.move_selection(-1),
+            Key::Down => self.move_selection(1),
             Key::Letter('q') => return Action::Quit,
             Key::Letter('?' | 'h') => self.overlay = Overlay::Help,
             Key::Letter('e') => self.overlay = Overlay::Explain { scroll: 0 },
-            Key::Letter('p') => return self.order(Order::Pause),
-            Key::Letter('r') => return self.order(Order::Resume),
-            Key::Letter('a') => return self.order(Order::Abort),
+            Key::Letter('p') => return self.order(OperatorCommand::Pause),
+            Key::Letter('r') => return self.order(OperatorCommand::Resume),
+            Key::Letter('a') => return self.order(OperatorCommand::Abort),
             Key::Escape => self.chosen = None,
             Key::Letter(_) | Key::Interrupt => {}
         }
         Action::None
     }
 
-    fn choose(&mut self, step: isize) {
+    fn move_selection(&mut self, step: isize) {
         let rollouts = self.rollouts();
         let now = self.selected().map(|selected| selected.rollout);
-        let place = rollouts.iter().position(|rollout| Some(rollout.rollout) == now).unwrap_or(0);
-        let next = place.saturating_add_signed(step).min(rollouts.len().saturating_sub(1));
+        let index = rollouts.iter().position(|rollout| Some(rollout.rollout) == now).unwrap_or(0);
+        let next = index.saturating_add_signed(step).min(rollouts.len().saturating_sub(1));
         self.chosen = rollouts.get(next).map(|rollout| rollout.rollout);
     }
 
-    fn order(&mut self, order: Order) -> Action {
+    fn order(&mut self, order: OperatorCommand) -> Action {
         if self.link != AgentLink::Live {
-            self.say("There is no agent to send this command to.", true);
+            self.notify("There is no agent to send this command to.", true);
             return Action::None;
         }
         let Some(selected) = self.selected() else {
-            self.say("There is no rollout to send a command for.", true);
+            self.notify("There is no rollout to send a command for.", true);
             return Action::None;
         };
         let (rollout, paused) = (selected.rollout, selected.paused);
         let name = format!("{} {}", selected.component, selected.version);
         if selected.ending.is_some() {
-            self.say(&format!("{name} has ended and accepts no commands."), true);
+            self.notify(&format!("{name} has ended and accepts no commands."), true);
             return Action::None;
         }
         match order {
-            Order::Pause if paused => self.say(&format!("{name} is paused already."), false),
-            Order::Resume if !paused => self.say(&format!("{name} is not paused."), false),
-            Order::Abort => self.overlay = Overlay::ConfirmAbort { rollout },
-            Order::Pause | Order::Resume => return Action::Command { rollout, order },
+            OperatorCommand::Pause if paused => self.notify(&format!("{name} is paused already."), false),
+            OperatorCommand::Resume if !paused => self.notify(&format!("{name} is not paused."), false),
+            OperatorCommand::Abort => self.overlay = Overlay::ConfirmAbort { rollout },
+            OperatorCommand::Pause | OperatorCommand::Resume => return Action::Command { rollout, order },
         }
         Action::None
     }
 
-    pub fn say(&mut self, text: &str, bad: bool) {
+    pub fn notify(&mut self, text: &str, is_error: bool) {
         let since_unix_ms = self.status.as_ref().map_or(0, |status| status.now_unix_ms);
-        self.notice = Some(Notice { text: text.to_owned(), bad, since_unix_ms });
+        self.notice = Some(Notice { text: text.to_owned(), is_error, since_unix_ms });
     }
 }
 

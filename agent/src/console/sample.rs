@@ -14,12 +14,12 @@ use groundswell_protocol::node::status::{
     VoteStatus,
 };
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_protocol::trust::manifest::{Kind, ReleaseOrder};
+use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
 
-pub(crate) struct Story {
+pub(crate) struct SampleFleet {
     /// The status of node 0.
     pub(crate) status: Status,
     bad: BTreeMap<RolloutId, bool>,
@@ -48,7 +48,7 @@ fn slot(version: &str, sequence: u64) -> SlotRecord {
     }
 }
 
-impl Story {
+impl SampleFleet {
     /// A fleet of `nodes`, all of them on version 1.1.0, with nothing to do.
     pub(crate) fn idle(nodes: u32) -> Self {
         let faulty = (nodes - 1) / 3;
@@ -87,9 +87,9 @@ impl Story {
             facts: 61,
             needs_agent: Vec::new(),
         };
-        let mut story = Self { status, bad: BTreeMap::new(), steps: 0 };
-        story.publish("1.1.0", 2, false);
-        let first = &mut story.status.rollouts[0];
+        let mut fleet = Self { status, bad: BTreeMap::new(), steps: 0 };
+        fleet.publish("1.1.0", 2, false);
+        let first = &mut fleet.status.rollouts[0];
         for vote in &mut first.votes {
             vote.state = Some(VoteState::Healthy);
         }
@@ -98,7 +98,7 @@ impl Story {
         first.ending = Some(Ending::Done);
         first.hold = Hold::Ended;
         first.my_stage = Stage::Confirmed;
-        story
+        fleet
     }
 
     pub(crate) fn publish(&mut self, version: &str, sequence: u64, bad: bool) -> Vec<Event> {
@@ -121,7 +121,7 @@ impl Story {
         self.status.rollouts.push(RolloutStatus {
             rollout,
             component: web(),
-            kind: Kind::Service,
+            kind: ComponentKind::Service,
             version: version.to_owned(),
             order,
             note: "faster start".into(),
@@ -166,11 +166,11 @@ impl Story {
 
     /// Advances the first live rollout by one step.
     pub(crate) fn step(&mut self) -> Vec<Event> {
-        let Some(place) = self.status.rollouts.iter().position(|rollout| rollout.ending.is_none()) else {
+        let Some(index) = self.status.rollouts.iter().position(|rollout| rollout.ending.is_none()) else {
             return Vec::new();
         };
-        let bad = self.bad.get(&self.status.rollouts[place].rollout).copied().unwrap_or(false);
-        let rollout = &mut self.status.rollouts[place];
+        let bad = self.bad.get(&self.status.rollouts[index].rollout).copied().unwrap_or(false);
+        let rollout = &mut self.status.rollouts[index];
         if rollout.paused {
             return Vec::new();
         }
@@ -198,13 +198,13 @@ impl Story {
             _ => Stage::Staged,
         };
         rollout.trial_left_ms = (rollout.my_stage == Stage::Trial).then_some(1_400);
-        self.install(place);
+        self.install(index);
         events
     }
 
     /// Updates each member's installed version, as beacons would.
-    fn install(&mut self, place: usize) {
-        let rollout = &self.status.rollouts[place];
+    fn install(&mut self, index: usize) {
+        let rollout = &self.status.rollouts[index];
         let stopped = rollout.ending == Some(Ending::Stopped);
         for vote in &rollout.votes {
             let runs = !stopped && matches!(vote.state, Some(VoteState::Trying | VoteState::Healthy));

@@ -14,10 +14,10 @@ use super::model::Key;
 /// Capacity of the input queue; further keys are dropped.
 const KEYS_MAX: usize = 64;
 /// How often the keyboard thread checks for shutdown.
-const KEY_PATIENCE: Duration = Duration::from_millis(100);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hand {
+pub(super) enum TerminalInput {
     Key(Key),
     Resized,
     /// The terminal can no longer be read.
@@ -25,14 +25,14 @@ pub(super) enum Hand {
 }
 
 /// Holds the terminal in raw mode and restores it on drop. `ratatui`'s hook restores it on panic.
-pub(super) struct Screen {
+pub(super) struct TerminalGuard {
     pub(super) terminal: DefaultTerminal,
-    pub(super) hands: mpsc::Receiver<Hand>,
+    pub(super) inputs: mpsc::Receiver<TerminalInput>,
     closing: Arc<AtomicBool>,
 }
 
-impl Screen {
-    pub(super) fn take() -> io::Result<Self> {
+impl TerminalGuard {
+    pub(super) fn acquire() -> io::Result<Self> {
         if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
             return Err(io::Error::other("standard input and output are not a terminal"));
         }
@@ -40,47 +40,47 @@ impl Screen {
             let _ = ratatui::try_restore();
         })?;
         let closing = Arc::new(AtomicBool::new(false));
-        let (sender, hands) = mpsc::channel(KEYS_MAX);
+        let (sender, inputs) = mpsc::channel(KEYS_MAX);
         let stop = Arc::clone(&closing);
         // A dedicated thread, because a blocking read must not delay the runtime's shutdown.
         std::thread::Builder::new().name("keyboard".into()).spawn(move || read_keys(&sender, &stop))?;
-        Ok(Self { terminal, hands, closing })
+        Ok(Self { terminal, inputs, closing })
     }
 }
 
-impl Drop for Screen {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
         self.closing.store(true, Ordering::Relaxed);
         let _ = ratatui::try_restore();
     }
 }
 
-fn read_keys(hands: &mpsc::Sender<Hand>, stop: &AtomicBool) {
+fn read_keys(inputs: &mpsc::Sender<TerminalInput>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
-        let hand = match event::poll(KEY_PATIENCE) {
+        let input = match event::poll(KEY_POLL_INTERVAL) {
             Ok(false) => continue,
-            Ok(true) => event::read().map(|event| hand_of(&event)),
+            Ok(true) => event::read().map(|event| input_of(&event)),
             Err(error) => Err(error),
         };
-        match hand {
+        match input {
             Ok(None) => {}
-            Ok(Some(hand)) => {
-                if let Err(mpsc::error::TrySendError::Closed(_)) = hands.try_send(hand) {
+            Ok(Some(input)) => {
+                if let Err(mpsc::error::TrySendError::Closed(_)) = inputs.try_send(input) {
                     return;
                 }
             }
             Err(_) => {
-                let _ = hands.blocking_send(Hand::Gone);
+                let _ = inputs.blocking_send(TerminalInput::Gone);
                 return;
             }
         }
     }
 }
 
-fn hand_of(event: &event::Event) -> Option<Hand> {
+fn input_of(event: &event::Event) -> Option<TerminalInput> {
     match event {
-        event::Event::Resize(..) => Some(Hand::Resized),
-        event::Event::Key(key) if key.kind != KeyEventKind::Release => key_of(*key).map(Hand::Key),
+        event::Event::Resize(..) => Some(TerminalInput::Resized),
+        event::Event::Key(key) if key.kind != KeyEventKind::Release => key_of(*key).map(TerminalInput::Key),
         _ => None,
     }
 }
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_letters_are_not_orders() {
+    fn letters_with_ctrl_or_alt_are_not_commands() {
         let key = |code, modifiers| key_of(KeyEvent::new(code, modifiers));
         assert_eq!(key(KeyCode::Char('c'), KeyModifiers::CONTROL), Some(Key::Interrupt));
         assert_eq!(key(KeyCode::Char('a'), KeyModifiers::CONTROL), None);

@@ -16,8 +16,8 @@ use super::output::NewFile;
 use groundswell_agent::slots::NewFiles;
 use groundswell_agent::slots::scratch::ScratchSpace;
 use groundswell_release::disk::open_regular;
-use groundswell_release::files::Watched;
-use groundswell_release::memory::{self, Load};
+use groundswell_release::files::ProgressTree;
+use groundswell_release::memory::{self, DiffWorkload};
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::Directory;
 
@@ -32,7 +32,7 @@ pub enum Effort {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Making {
+pub struct DiffSettings {
     pub effort: Effort,
     /// `None` uses all processors.
     pub threads: Option<usize>,
@@ -40,7 +40,7 @@ pub struct Making {
     pub apply_memory_bytes: Option<u64>,
 }
 
-impl Making {
+impl DiffSettings {
     fn options(&self) -> Options {
         let defaults = Options::default();
         Options {
@@ -56,31 +56,31 @@ impl Making {
 
 /// Whether a delta is between two files or two directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ends {
+pub enum DeltaKind {
     Files,
     Directories,
 }
 
 /// For directories, the old and new sizes are totals over all files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Made {
+pub struct DiffSizes {
     pub old_bytes: u64,
     pub new_bytes: u64,
     pub delta_bytes: u64,
 }
 
 /// Receives a label, the bytes done, and the total if known.
-pub type Tell<'a> = &'a dyn Fn(&str, u64, Option<u64>);
+pub type ProgressFn<'a> = &'a dyn Fn(&str, u64, Option<u64>);
 
 /// Detects a delta's kind from its magic bytes.
-pub fn ends(delta: &Path) -> Result<Ends, Problem> {
+pub fn detect_kind(delta: &Path) -> Result<DeltaKind, Problem> {
     let mut magic = [0; 6];
     let mut file = open_regular(delta)?;
     match file.read_exact(&mut magic) {
-        Ok(()) if magic.starts_with(&PATCH_MAGIC) => Ok(Ends::Files),
-        Ok(()) if magic == DELTA_MAGIC => Ok(Ends::Directories),
+        Ok(()) if magic.starts_with(&PATCH_MAGIC) => Ok(DeltaKind::Files),
+        Ok(()) if magic == DELTA_MAGIC => Ok(DeltaKind::Directories),
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(Problem::reading(delta, &error)),
-        _ => Err(following(delta, delta, delta, &Reason::NotADelta.into())),
+        _ => Err(apply_problem(delta, delta, delta, &Reason::NotADelta.into())),
     }
 }
 
@@ -88,31 +88,32 @@ pub fn ends(delta: &Path) -> Result<Ends, Problem> {
 pub fn diff_files(
     old: &Path,
     new: &Path,
-    making: &Making,
+    settings: &DiffSettings,
     out: &mut NewFile,
     delta: &Path,
-    tell: Tell<'_>,
-) -> Result<Made, Problem> {
+    on_progress: ProgressFn<'_>,
+) -> Result<DiffSizes, Problem> {
     let (old, new) = (open(old)?, open(new)?);
-    check_memory(Load::of_file(old.size(), &new), &making.options())?;
-    let mut progress = |progress: Progress| tell("making the delta", progress.done, Some(progress.total));
-    let delta_bytes = groundswell_delta::diff(&old, &new, &making.options(), &mut progress, out)
+    check_memory(DiffWorkload::of_file(old.size(), &new), &settings.options())?;
+    let mut progress =
+        |progress: Progress| on_progress("making the delta", progress.done, Some(progress.total));
+    let delta_bytes = groundswell_delta::diff(&old, &new, &settings.options(), &mut progress, out)
         .map_err(|error| Problem::writing(delta, &error))?;
-    Ok(Made { old_bytes: old.size(), new_bytes: new.size(), delta_bytes })
+    Ok(DiffSizes { old_bytes: old.size(), new_bytes: new.size(), delta_bytes })
 }
 
-fn check_memory(load: Load, options: &Options) -> Result<(), Problem> {
-    let (need, free) = (load.need(options), memory::available());
+fn check_memory(load: DiffWorkload, options: &Options) -> Result<(), Problem> {
+    let (need, free) = (load.estimated_peak_bytes(options), memory::available());
     if need <= free {
         return Ok(());
     }
     let fast = Options { effort: groundswell_delta::Effort::Fast, ..*options };
-    let todo = if load.need(&fast) <= free {
+    let todo = if load.estimated_peak_bytes(&fast) <= free {
         "use --fast, which needs less"
     } else {
         "free some memory, or raise the limit (`ulimit -v`, or the container's)"
     };
-    Err(Problem::local("cannot make the delta", memory::shortage(need, free), todo))
+    Err(Problem::local("cannot make the delta", memory::describe_shortage(need, free), todo))
 }
 
 /// Opens a regular file for random access.
@@ -124,18 +125,18 @@ fn open(path: &Path) -> Result<OpenFile, Problem> {
 pub fn diff_directories(
     old: &Path,
     new: &Path,
-    making: &Making,
+    settings: &DiffSettings,
     out: &mut NewFile,
     delta: &Path,
-    tell: Tell<'_>,
-) -> Result<Made, Problem> {
+    on_progress: ProgressFn<'_>,
+) -> Result<DiffSizes, Problem> {
     let (old_files, new_files) = (open_directory(old)?, open_directory(new)?);
-    let old_tree = scan_directory(&old_files, "reading the old files", tell)?;
-    let new_tree = scan_directory(&new_files, "reading the new files", tell)?;
+    let old_tree = scan_directory(&old_files, "reading the old files", on_progress)?;
+    let new_tree = scan_directory(&new_files, "reading the new files", on_progress)?;
     let total = new_tree.bytes();
-    let mut progress = |done| tell("making the delta", done, Some(total));
-    let options = making.options();
-    check_memory(Load::of_trees(&old_tree, &new_tree, &new_files), &options)?;
+    let mut progress = |done| on_progress("making the delta", done, Some(total));
+    let options = settings.options();
+    check_memory(DiffWorkload::of_trees(&old_tree, &new_tree, &new_files), &options)?;
     let summary = groundswell_delta::diff_trees(
         &old_tree,
         &old_files,
@@ -153,21 +154,23 @@ pub fn diff_directories(
             "leave the files alone until the delta is made",
         ),
     })?;
-    Ok(Made { old_bytes: old_tree.bytes(), new_bytes: total, delta_bytes: summary.bytes })
+    Ok(DiffSizes { old_bytes: old_tree.bytes(), new_bytes: total, delta_bytes: summary.bytes })
 }
 
 fn open_directory(path: &Path) -> Result<Directory, Problem> {
     Directory::open(path).map_err(|error| Problem::reading(path, &error))
 }
 
-fn scan_directory(directory: &Directory, label: &str, tell: Tell<'_>) -> Result<Tree, Problem> {
+fn scan_directory(directory: &Directory, label: &str, on_progress: ProgressFn<'_>) -> Result<Tree, Problem> {
     let path = directory.path();
-    let tell_read = |done| tell(label, done, None);
-    scan(&Watched { files: directory, read: &Cell::new(0), tell: &tell_read }).map_err(|error| match error {
-        ScanError::List(error) => Problem::reading(path, &error),
-        ScanError::Read { file, error } => Problem::reading(&path.join(file.as_str()), &error),
-        ScanError::Tree(error) => {
-            Problem::of_tree(format!("cannot make a delta of {}", path.display()), &error)
+    let on_read = |done| on_progress(label, done, None);
+    scan(&ProgressTree { files: directory, read: &Cell::new(0), report: &on_read }).map_err(|error| {
+        match error {
+            ScanError::List(error) => Problem::reading(path, &error),
+            ScanError::Read { file, error } => Problem::reading(&path.join(file.as_str()), &error),
+            ScanError::Tree(error) => {
+                Problem::of_tree(format!("cannot make a delta of {}", path.display()), &error)
+            }
         }
     })
 }
@@ -178,14 +181,14 @@ pub fn apply_file(
     delta: &Path,
     new: &Path,
     out: &mut NewFile,
-    tell: Tell<'_>,
+    on_progress: ProgressFn<'_>,
 ) -> Result<u64, Problem> {
     let (old_file, delta_file) = (open(old)?, open(delta)?);
     let scratch = ScratchSpace::in_directory(directory_of(new));
-    let out = Told { out: BufWriter::new(out), bytes: 0, tell };
+    let out = ProgressWriter { out: BufWriter::new(out), bytes: 0, on_progress };
     groundswell_delta::apply(&old_file, &delta_file, out, &scratch, &limits())
         .map(|applied| applied.bytes)
-        .map_err(|error| following(old, delta, new, &error))
+        .map_err(|error| apply_problem(old, delta, new, &error))
 }
 
 fn directory_of(path: &Path) -> &Path {
@@ -198,19 +201,19 @@ pub fn apply_directory(
     old: &Path,
     delta: &Path,
     new: &Path,
-    place: &Path,
-    tell: Tell<'_>,
+    staging: &Path,
+    on_progress: ProgressFn<'_>,
 ) -> Result<u64, Problem> {
     let old_files = open_directory(old)?;
     let delta_file = open(delta)?;
-    let expected = leads_to(old, delta, &delta_file)?;
-    let scratch = ScratchSpace::in_directory(place);
-    let old_tree = scan_directory(&old_files, "reading the old files", tell)?;
+    let expected = target_digest(old, delta, &delta_file)?;
+    let scratch = ScratchSpace::in_directory(staging);
+    let old_tree = scan_directory(&old_files, "reading the old files", on_progress)?;
     let progress = |written| {
-        tell("building", written, None);
+        on_progress("building", written, None);
         ControlFlow::Continue(())
     };
-    let mut files = NewFiles::new(open_directory(place)?, &progress);
+    let mut files = NewFiles::new(open_directory(staging)?, &progress);
     let tree = groundswell_delta::apply_tree(
         &old_tree,
         &old_files,
@@ -220,20 +223,20 @@ pub fn apply_directory(
         &scratch,
         &limits(),
     )
-    .map_err(|error| following(old, delta, new, &error))?;
+    .map_err(|error| apply_problem(old, delta, new, &error))?;
     files.complete().map_err(|error| Problem::writing(new, &error))?;
     Ok(tree.bytes())
 }
 
 /// Reads the new tree's digest from the delta's header.
-fn leads_to(old: &Path, delta: &Path, file: &OpenFile) -> Result<Hash, Problem> {
+fn target_digest(old: &Path, delta: &Path, file: &OpenFile) -> Result<Hash, Problem> {
     /// Skips the magic, the format version and the old tree's digest.
     const OFFSET: u64 = 6 + 2 + 32;
     let mut digest = [0; 32];
     match file.read_exact_at(&mut digest, OFFSET) {
         Ok(()) => Ok(Hash::from_bytes(digest)),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            Err(following(old, delta, delta, &Reason::Truncated.into()))
+            Err(apply_problem(old, delta, delta, &Reason::Truncated.into()))
         }
         Err(error) => Err(Problem::reading(delta, &error)),
     }
@@ -241,17 +244,17 @@ fn leads_to(old: &Path, delta: &Path, file: &OpenFile) -> Result<Hash, Problem> 
 
 /// Describes a delta. A directory delta requires `old`.
 pub fn inspect(delta: &Path, old: Option<&Path>) -> Result<Inspection, Problem> {
-    let ends = ends(delta)?;
+    let kind = detect_kind(delta)?;
     let delta_file = open(delta)?;
-    let found = match (ends, old) {
-        (Ends::Files, None) => inspect::inspect(&delta_file, None),
-        (Ends::Files, Some(old)) => inspect::inspect(&delta_file, Some(&open(old)?)),
-        (Ends::Directories, Some(old)) => {
+    let found = match (kind, old) {
+        (DeltaKind::Files, None) => inspect::inspect(&delta_file, None),
+        (DeltaKind::Files, Some(old)) => inspect::inspect(&delta_file, Some(&open(old)?)),
+        (DeltaKind::Directories, Some(old)) => {
             let old_files = open_directory(old)?;
             let old_tree = scan_directory(&old_files, "reading the old files", &|_, _, _| {})?;
             inspect::inspect_tree(&delta_file, &old_tree, &old_files)
         }
-        (Ends::Directories, None) => {
+        (DeltaKind::Directories, None) => {
             return Err(Problem::bad_input(
                 format!("cannot inspect {}", delta.display()),
                 "it is a delta between directories, and can be read only with the old one",
@@ -259,7 +262,7 @@ pub fn inspect(delta: &Path, old: Option<&Path>) -> Result<Inspection, Problem> 
             ));
         }
     };
-    found.map_err(|error| following(old.unwrap_or(delta), delta, delta, &error))
+    found.map_err(|error| apply_problem(old.unwrap_or(delta), delta, delta, &error))
 }
 
 /// A file's permission bits.
@@ -274,17 +277,17 @@ fn limits() -> Limits {
     Limits { delta_bytes: TREE_BYTES_MAX, new_bytes: TREE_BYTES_MAX, ..Limits::default() }
 }
 
-struct Told<'a, W: Write> {
+struct ProgressWriter<'a, W: Write> {
     out: BufWriter<W>,
     bytes: u64,
-    tell: Tell<'a>,
+    on_progress: ProgressFn<'a>,
 }
 
-impl<W: Write> Write for Told<'_, W> {
+impl<W: Write> Write for ProgressWriter<'_, W> {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
         let written = self.out.write(buffer)?;
         self.bytes += written as u64;
-        (self.tell)("writing", self.bytes, None);
+        (self.on_progress)("writing", self.bytes, None);
         Ok(written)
     }
 
@@ -294,7 +297,7 @@ impl<W: Write> Write for Told<'_, W> {
 }
 
 /// Names the file at fault and adds a hint.
-fn following(old: &Path, delta: &Path, new: &Path, error: &ApplyError) -> Problem {
+fn apply_problem(old: &Path, delta: &Path, new: &Path, error: &ApplyError) -> Problem {
     let file = error.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
     let why = format!("{file}{}", error.reason);
     let what = format!("cannot use the delta {}", delta.display());

@@ -36,9 +36,9 @@ impl NewFile {
     /// replaced atomically.
     pub fn begin(target: &Path, replaces: bool, mode: u32) -> Result<Self, Problem> {
         check_vacant(target, replaces)?;
-        let made = nameless(parent(target), mode).map(|file| (file, None));
+        let made = open_tmpfile(parent(target), mode).map(|file| (file, None));
         let (file, hidden) = made
-            .or_else(|_| named(parent(target), mode).map(|(file, name)| (file, Some(name))))
+            .or_else(|_| open_hidden(parent(target), mode).map(|(file, name)| (file, Some(name))))
             .map_err(|error| Problem::writing(target, &error))?;
         let out = BufWriter::with_capacity(BUFFER_BYTES, file);
         Ok(Self { target: target.to_owned(), replaces, out, hidden })
@@ -54,7 +54,7 @@ impl NewFile {
             match hidden {
                 Some(name) if replaces => name.persist(&target).map_err(|error| error.error)?,
                 Some(name) => name.persist_noclobber(&target).map_err(|error| error.error)?,
-                None => give_name(&file, &target, replaces)?,
+                None => link_into_place(&file, &target, replaces)?,
             }
             sync_directory(parent(&target))
         };
@@ -90,7 +90,7 @@ pub fn check_vacant(target: &Path, replaces: bool) -> Result<(), Problem> {
     Ok(())
 }
 
-fn nameless(directory: &Path, mode: u32) -> io::Result<File> {
+fn open_tmpfile(directory: &Path, mode: u32) -> io::Result<File> {
     if !Path::new(OPEN_FILES).is_dir() {
         return Err(io::ErrorKind::Unsupported.into());
     }
@@ -101,11 +101,11 @@ fn nameless(directory: &Path, mode: u32) -> io::Result<File> {
     Ok(file)
 }
 
-fn named(directory: &Path, mode: u32) -> io::Result<(File, TempPath)> {
+fn open_hidden(directory: &Path, mode: u32) -> io::Result<(File, TempPath)> {
     Ok(groundswell_release::unfinished::file(directory, mode)?.into_parts())
 }
 
-fn give_name(file: &File, target: &Path, replaces: bool) -> io::Result<()> {
+fn link_into_place(file: &File, target: &Path, replaces: bool) -> io::Result<()> {
     let open = format!("{OPEN_FILES}/{}", file.as_raw_fd());
     let link = |name: &Path| linkat(CWD, open.as_str(), CWD, name, AtFlags::SYMLINK_FOLLOW);
     if !replaces {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_there_before_all_is() {
+    fn file_appears_only_when_finished() {
         let dir = tempfile::tempdir().expect("temp dir");
         let target = dir.path().join("file");
         let mut file = NewFile::begin(&target, false, 0o755).expect("begin");
@@ -145,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_replaced_only_by_force() {
+    fn existing_file_is_replaced_only_with_force() {
         let dir = tempfile::tempdir().expect("temp dir");
         let target = dir.path().join("file");
         let late = NewFile::begin(&target, false, 0o644).expect("begin");
         fs::write(&target, b"one").expect("write");
         late.finish().expect_err("the name was taken meanwhile");
-        let said = NewFile::begin(&target, false, 0o644).expect_err("taken");
-        assert_eq!(said.kind, ProblemKind::Usage);
+        let problem = NewFile::begin(&target, false, 0o644).expect_err("taken");
+        assert_eq!(problem.kind, ProblemKind::Usage);
         assert_eq!(fs::read(&target).expect("read"), b"one");
 
         let mut file = NewFile::begin(&target, true, 0o644).expect("begin");
@@ -166,10 +166,10 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_name_serves_where_none_can_be_missing() {
+    fn hidden_name_fallback_leaves_only_the_target() {
         let dir = tempfile::tempdir().expect("temp dir");
         let target = dir.path().join("file");
-        let (file, name) = named(dir.path(), 0o644).expect("named");
+        let (file, name) = open_hidden(dir.path(), 0o644).expect("named");
         let made = NewFile {
             target: target.clone(),
             replaces: false,

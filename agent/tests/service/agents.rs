@@ -1,7 +1,8 @@
 //! Tests that services survive an agent restart and are adopted by the next agent.
 
-use crate::place::{
-    DEADLINE, Load, Place, SWELL, read_when_there, runs, served_version, service_in, until, until_gone,
+use crate::fixture::{
+    DEADLINE, Fixture, Load, SWELL, is_running, read_when_there, served_version, service_in, until,
+    until_gone,
 };
 use command_fds::{CommandFdExt, FdMapping};
 use groundswell_agent::service::{ServiceError, ServiceSettings, ServiceState, Supervisor};
@@ -14,21 +15,21 @@ use std::process::Child;
 use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_runs_well_is_taken_over_as_it_is() {
-    let place = Place::new();
-    let mut supervisor = Supervisor::open(place.settings()).await.expect("open");
+async fn running_service_is_adopted_without_a_restart() {
+    let fixture = Fixture::new();
+    let mut supervisor = Supervisor::open(fixture.settings()).await.expect("open");
     let address = supervisor.addresses()[0];
-    let slot = place.slot("1", "exit_after_ms = 600000");
+    let slot = fixture.slot("1", "exit_after_ms = 600000");
     let pid = supervisor.switch_to(&slot).await.expect("start").pid;
     let load = Load::start(address, 4);
     for _ in 0..3 {
-        supervisor.leave().await;
+        supervisor.detach().await;
         load.more(20).await;
-        supervisor = Supervisor::open(place.settings()).await.expect("the next agent");
+        supervisor = Supervisor::open(fixture.settings()).await.expect("the next agent");
         assert_eq!(supervisor.addresses(), [address], "even with port 0 in the settings");
         let status = supervisor.status().borrow().clone();
         assert_eq!((status.pid, status.slot.as_deref()), (Some(pid), Some(slot.as_path())));
-        assert_eq!(supervisor.keep(&slot).await.expect("it runs").pid, pid);
+        assert_eq!(supervisor.keep_running(&slot).await.expect("it runs").pid, pid);
         load.more(20).await;
     }
     assert_eq!(load.end().await.1, Vec::<String>::new());
@@ -40,35 +41,35 @@ async fn a_service_that_runs_well_is_taken_over_as_it_is() {
     assert_eq!(served_version(address).await, "1");
 
     // After a settings change it serves until its replacement is ready.
-    supervisor.leave().await;
+    supervisor.detach().await;
     let colour = BTreeMap::from([("COLOUR".to_owned(), "green".to_owned())]);
-    let settings = ServiceSettings { environment: colour, listen: vec![address], ..place.settings() };
+    let settings = ServiceSettings { environment: colour, listen: vec![address], ..fixture.settings() };
     let supervisor = Supervisor::open(settings).await.expect("the next agent");
-    let slot = place.directory.path().join("1");
+    let slot = fixture.directory.path().join("1");
     assert_eq!(supervisor.status().borrow().pid, again.pid);
-    let other = supervisor.keep(&slot).await.expect("restarted").pid;
+    let other = supervisor.keep_running(&slot).await.expect("restarted").pid;
     assert_ne!(Some(other), again.pid);
     until_gone(again.pid.expect("pid")).await;
     supervisor.stop().await;
-    assert_eq!(place.records(), 0);
+    assert_eq!(fixture.records(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_outlives_its_agent_and_the_next_one_takes_its_socket() {
-    let place = Place::new();
-    let supervisor = Supervisor::open(place.settings()).await.expect("open");
+    let fixture = Fixture::new();
+    let supervisor = Supervisor::open(fixture.settings()).await.expect("open");
     let address = supervisor.addresses()[0];
-    let orphan = supervisor.switch_to(&place.slot("1", "")).await.expect("start").pid;
+    let orphan = supervisor.switch_to(&fixture.slot("1", "")).await.expect("start").pid;
     let load = Load::start(address, 4);
-    supervisor.leave().await;
+    supervisor.detach().await;
     load.more(50).await;
 
-    let settings = ServiceSettings { listen: vec![address], ..place.settings() };
+    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
     let next = Supervisor::open(settings).await.expect("the next agent");
     let status = next.status().borrow().clone();
     assert_eq!((status.state, status.pid), (ServiceState::Running, Some(orphan)));
     load.more(50).await;
-    next.switch_to(&place.slot("2", "")).await.expect("switch");
+    next.switch_to(&fixture.slot("2", "")).await.expect("switch");
     load.more(50).await;
     let (served, failures) = load.end().await;
     println!("{served} requests over the change of agents");
@@ -76,19 +77,19 @@ async fn a_service_outlives_its_agent_and_the_next_one_takes_its_socket() {
     until_gone(orphan).await;
     assert_eq!(served_version(address).await, "2");
     next.stop().await;
-    assert_eq!(place.records(), 0);
+    assert_eq!(fixture.records(), 0);
 }
 
 #[test]
 fn an_agent_killed_in_the_middle_of_a_switch_leaves_nothing_behind_for_long() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let runtime = || tokio::runtime::Runtime::new().expect("runtime");
     let agent = runtime();
     let (address, good, slow) = agent.block_on(async {
-        let supervisor = Supervisor::open(place.settings()).await.expect("open");
+        let supervisor = Supervisor::open(fixture.settings()).await.expect("open");
         let address = supervisor.addresses()[0];
-        let good = supervisor.switch_to(&place.slot("good", "")).await.expect("start").pid;
-        let slot = place.slot("slow", "start_delay_ms = 600000");
+        let good = supervisor.switch_to(&fixture.slot("good", "")).await.expect("start").pid;
+        let slot = fixture.slot("slow", "start_delay_ms = 600000");
         let slow = slot.clone();
         tokio::spawn(async move { supervisor.switch_to(&slow).await });
         (address, good, service_in(&slot).await)
@@ -99,30 +100,30 @@ fn an_agent_killed_in_the_middle_of_a_switch_leaves_nothing_behind_for_long() {
         assert_eq!(served_version(address).await, "good");
         let deadline = Instant::now() + DEADLINE;
         let next = loop {
-            let settings = ServiceSettings { listen: vec![address], ..place.settings() };
+            let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
             match Supervisor::open(settings).await {
                 // The tasks of the dead agent are dropped in the background.
                 Err(ServiceError::Supervised { .. }) if Instant::now() < deadline => {}
                 other => break other.expect("the next agent"),
             }
         };
-        assert!(runs(good) && runs(slow));
+        assert!(is_running(good) && is_running(slow));
         assert_eq!(next.status().borrow().state, ServiceState::Running);
-        next.switch_to(&place.slot("next", "")).await.expect("switch");
+        next.switch_to(&fixture.slot("next", "")).await.expect("switch");
         until_gone(good).await;
         until_gone(slow).await;
         assert_eq!(served_version(address).await, "next");
         next.stop().await;
-        assert_eq!(place.records(), 0);
-        let state = std::fs::read_dir(place.directory.path().join("state")).expect("state");
+        assert_eq!(fixture.records(), 0);
+        let state = std::fs::read_dir(fixture.directory.path().join("state")).expect("state");
         let names: Vec<_> = state.map(|entry| entry.expect("entry").file_name()).collect();
         assert!(!names.iter().any(|name| name.to_string_lossy().starts_with("notify-")), "{names:?}");
     });
 }
 
 /// A service as agents of version 0.1 started it: without a keeper, recorded by itself, with the socket as descriptor 3.
-fn started_by_an_early_agent(place: &Place, slot: &Path, listener: &TcpListener, script: &str) -> Child {
-    let records = place.directory.path().join("state/processes");
+fn spawn_legacy_service(fixture: &Fixture, slot: &Path, listener: &TcpListener, script: &str) -> Child {
+    let records = fixture.directory.path().join("state/processes");
     std::fs::create_dir_all(&records).expect("records");
     let socket = FdMapping { parent_fd: listener.try_clone().expect("socket").into(), child_fd: 3 };
     let mut command = std::process::Command::new(SWELL);
@@ -132,90 +133,90 @@ fn started_by_an_early_agent(place: &Place, slot: &Path, listener: &TcpListener,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_of_an_early_agent_serves_until_its_successor_is_ready() {
-    let place = Place::new();
-    let slot = place.slot("1", "");
+async fn legacy_service_serves_until_its_successor_is_ready() {
+    let fixture = Fixture::new();
+    let slot = fixture.slot("1", "");
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     listener.set_nonblocking(true).expect("as for versions that overlap");
     let address = listener.local_addr().expect("address");
-    let mut early = started_by_an_early_agent(&place, &slot, &listener, "exec \"$SWELL\" demo-service .");
+    let mut early = spawn_legacy_service(&fixture, &slot, &listener, "exec \"$SWELL\" demo-service .");
     drop(listener);
     assert_eq!(served_version(address).await, "1");
     let load = Load::start(address, 2);
-    let settings = ServiceSettings { listen: vec![address], ..place.settings() };
+    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
     let next = Supervisor::open(settings).await.expect("the next agent");
     assert_eq!(next.status().borrow().pid, Some(early.id()));
-    next.switch_to(&place.slot("2", "")).await.expect("switch");
+    next.switch_to(&fixture.slot("2", "")).await.expect("switch");
     load.more(20).await;
     assert_eq!(load.end().await.1, Vec::<String>::new());
     until_gone(early.id()).await;
     let _ = early.wait();
     next.stop().await;
-    assert_eq!(place.records(), 0);
+    assert_eq!(fixture.records(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_orphan_whose_socket_cannot_be_taken_is_ended_first() {
-    let place = Place::new();
-    let slot = place.slot("1", "");
+    let fixture = Fixture::new();
+    let slot = fixture.slot("1", "");
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = listener.local_addr().expect("address");
     // Descriptor 40 is out of the range that the next agent looks at.
     let script = "exec 40<&3 3<&-; echo hidden > hidden; exec sleep 600";
-    let mut orphan = started_by_an_early_agent(&place, &slot, &listener, script);
+    let mut orphan = spawn_legacy_service(&fixture, &slot, &listener, script);
     drop(listener);
     read_when_there(&slot.join("hidden")).await;
 
-    let settings = ServiceSettings { listen: vec![address], ..place.settings() };
+    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
     let next = Supervisor::open(settings).await.expect("the next agent");
-    assert!(!runs(orphan.id()));
+    assert!(!is_running(orphan.id()));
     let _ = orphan.wait();
     assert_eq!(next.status().borrow().state, ServiceState::Stopped);
-    next.switch_to(&place.slot("2", "")).await.expect("switch");
+    next.switch_to(&fixture.slot("2", "")).await.expect("switch");
     assert_eq!(served_version(address).await, "2");
     next.stop().await;
 }
 
 #[tokio::test]
 async fn an_address_in_use_is_named_with_its_owner_and_harms_no_orphan() {
-    let place = Place::new();
-    let first = Supervisor::open(place.settings()).await.expect("open");
-    let orphan = first.switch_to(&place.slot("1", "")).await.expect("start").pid;
+    let fixture = Fixture::new();
+    let first = Supervisor::open(fixture.settings()).await.expect("open");
+    let orphan = first.switch_to(&fixture.slot("1", "")).await.expect("start").pid;
     let address = first.addresses()[0];
-    let twice = Supervisor::open(place.settings()).await.unwrap_err();
+    let twice = Supervisor::open(fixture.settings()).await.unwrap_err();
     assert!(matches!(twice, ServiceError::Supervised { .. }), "{twice}");
-    first.leave().await;
+    first.detach().await;
 
     let stranger = TcpListener::bind("127.0.0.1:0").expect("bind");
     let taken = stranger.local_addr().expect("address");
-    let settings = ServiceSettings { listen: vec![address, taken], ..place.settings() };
+    let settings = ServiceSettings { listen: vec![address, taken], ..fixture.settings() };
     let error = Supervisor::open(settings).await.unwrap_err();
     let (address_text, owner) = (taken.to_string(), format!("process {}", std::process::id()));
     assert!(error.to_string().contains(&address_text) && error.to_string().contains(&owner), "{error}");
-    assert!(runs(orphan), "the service of the other address was left alone");
+    assert!(is_running(orphan), "the service of the other address was left alone");
 
-    let settings = ServiceSettings { listen: vec![address], ..place.settings() };
+    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
     let last = Supervisor::open(settings).await.expect("open");
     last.stop().await;
     until_gone(orphan).await;
-    last.leave().await;
+    last.detach().await;
     // 192.0.2.0/24 is reserved for documentation: no machine has it.
     let nowhere = SocketAddr::from(([192, 0, 2, 1], 1));
-    let settings = ServiceSettings { listen: vec![nowhere], ..place.settings() };
+    let settings = ServiceSettings { listen: vec![nowhere], ..fixture.settings() };
     let error = Supervisor::open(settings).await.unwrap_err();
     assert!(matches!(error, ServiceError::Bind { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_configured_no_more_is_ended() {
-    let place = Place::new();
-    let settings = place.settings();
+async fn service_removed_from_the_configuration_is_stopped() {
+    let fixture = Fixture::new();
+    let settings = fixture.settings();
     let (name, state) = (settings.name.clone(), settings.state_directory.clone());
     let supervisor = Supervisor::open(settings).await.expect("open");
-    let slot = place.slot("1", "exit_after_ms = 600000");
+    let slot = fixture.slot("1", "exit_after_ms = 600000");
     let pid = supervisor.switch_to(&slot).await.expect("start").pid;
-    supervisor.leave().await;
-    assert_eq!(Supervisor::end_left(&name, &state).await.expect("ended"), 1);
+    supervisor.detach().await;
+    assert_eq!(Supervisor::stop_orphans(&name, &state).await.expect("ended"), 1);
     until_gone(pid).await;
-    assert_eq!(Supervisor::end_left(&name, &state).await.expect("nothing is left"), 0);
+    assert_eq!(Supervisor::stop_orphans(&name, &state).await.expect("nothing is left"), 0);
 }

@@ -1,8 +1,8 @@
 //! Tests exec probes: their environment, and that a timeout kills all of their processes.
 
-use crate::keeping::number_in;
-use crate::place::{DEADLINE, SWELL, runs, until_gone};
-use groundswell_agent::health::{Monitor, Subject};
+use crate::fixture::{DEADLINE, SWELL, is_running, until_gone};
+use crate::keeper::read_pid;
+use groundswell_agent::health::{Monitor, ProbeTarget};
 use groundswell_agent::service::Folders;
 use groundswell_protocol::facts::health::{Health, HealthReport, NOTE_MAX};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
@@ -11,13 +11,13 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-pub(crate) struct Watched {
+pub(crate) struct RunningProbe {
     reports: mpsc::Receiver<HealthReport>,
     monitor: Monitor,
 }
 
-impl Watched {
-    pub(crate) fn start(probe: Probe, subject: Subject) -> Self {
+impl RunningProbe {
+    pub(crate) fn start(probe: Probe, subject: ProbeTarget) -> Self {
         let (sender, reports) = mpsc::channel(4);
         Self { reports, monitor: Monitor::start(vec![probe], subject, sender).expect("a valid probe") }
     }
@@ -47,9 +47,9 @@ pub(crate) fn shell(script: &str) -> Probe {
     command(&["sh", "-c", script])
 }
 
-pub(crate) fn in_slot(slot: &Path) -> Subject {
+pub(crate) fn in_slot(slot: &Path) -> ProbeTarget {
     let (addresses, shim) = (Vec::new(), SWELL.into());
-    Subject { slot: slot.to_owned(), addresses, folders: None, account: None, service: None, shim }
+    ProbeTarget { slot: slot.to_owned(), addresses, folders: None, account: None, service: None, shim }
 }
 
 fn slot() -> TempDir {
@@ -57,25 +57,25 @@ fn slot() -> TempDir {
 }
 
 #[tokio::test]
-async fn an_exec_probe_is_told_where_the_service_is_and_what_it_keeps() {
+async fn exec_probe_gets_the_service_address_and_state_folder() {
     let slot = slot();
     let folders = Folders::of(slot.path(), "web");
     let words = "$SWELL_PORT $SWELL_ADDRESS $STATE_DIRECTORY";
     let expected = format!("81 [::1]:81 {}", folders.state.display());
-    let subject = Subject {
+    let subject = ProbeTarget {
         addresses: vec!["[::]:81".parse().expect("address")],
         folders: Some(folders),
         ..in_slot(slot.path())
     };
     let probe = shell(&format!("test \"{words}\" = \"{expected}\""));
-    Watched::start(probe, subject).until(Health::Healthy).await;
+    RunningProbe::start(probe, subject).until(Health::Healthy).await;
 }
 
 #[tokio::test]
-async fn an_exec_probe_runs_in_the_slot_and_what_it_prints_stays_here() {
+async fn exec_probe_runs_in_the_slot_and_its_output_is_not_reported() {
     let slot = slot();
     std::fs::write(slot.path().join("data"), "x").expect("write");
-    let mut watched = Watched::start(
+    let mut watched = RunningProbe::start(
         shell("test -e data || { echo first; echo no data >&2; exit 3; }"),
         in_slot(slot.path()),
     );
@@ -84,7 +84,7 @@ async fn an_exec_probe_runs_in_the_slot_and_what_it_prints_stays_here() {
     let report = watched.until(Health::Unhealthy).await;
     assert!(report.note.ends_with("exit status: 3, 2 times in a row"), "{}", report.note);
     let missing = command(&["bin/missing"]);
-    let report = Watched::start(missing, in_slot(slot.path())).until(Health::Unhealthy).await;
+    let report = RunningProbe::start(missing, in_slot(slot.path())).until(Health::Unhealthy).await;
     assert!(report.note.contains("`bin/missing` cannot be run"), "{}", report.note);
 }
 
@@ -93,7 +93,7 @@ async fn a_flood_of_output_is_bounded() {
     let slot = slot();
     let flood = shell("head -c 20000000 /dev/zero | tr '\\0' x; echo; echo done; exit 1");
     let probe = Probe { timeout_ms: 15_000, failure_threshold: 1, ..flood };
-    let report = Watched::start(probe, in_slot(slot.path())).until(Health::Unhealthy).await;
+    let report = RunningProbe::start(probe, in_slot(slot.path())).until(Health::Unhealthy).await;
     assert!(report.note.ends_with("exit status: 1"), "{}", report.note);
 }
 
@@ -102,10 +102,10 @@ async fn a_hanging_command_is_killed_with_its_grandchildren() {
     let slot = slot();
     let hang = "trap '' TERM; sleep 600 & echo $! > pid.new; mv pid.new pid; echo waiting; wait";
     let probe = Probe { timeout_ms: 2_000, failure_threshold: 1, period_ms: 60_000, ..shell(hang) };
-    let mut watched = Watched::start(probe, in_slot(slot.path()));
+    let mut watched = RunningProbe::start(probe, in_slot(slot.path()));
     let report = watched.until(Health::Unhealthy).await;
     assert!(report.note.contains("did not end within 2s"), "{}", report.note);
-    until_gone(number_in(&slot.path().join("pid")).await).await;
+    until_gone(read_pid(&slot.path().join("pid")).await).await;
 }
 
 #[tokio::test]
@@ -113,8 +113,8 @@ async fn a_dropped_monitor_kills_what_it_was_running() {
     let slot = slot();
     let hang = "sleep 600 & echo $! > pid.new; mv pid.new pid; wait";
     let probe = Probe { timeout_ms: 600_000, ..shell(hang) };
-    let mut watched = Watched::start(probe, in_slot(slot.path()));
-    let grandchild = number_in(&slot.path().join("pid")).await;
+    let mut watched = RunningProbe::start(probe, in_slot(slot.path()));
+    let grandchild = read_pid(&slot.path().join("pid")).await;
     drop(watched.monitor);
     until_gone(grandchild).await;
     let end = timeout(DEADLINE, async { while watched.reports.recv().await.is_some() {} });
@@ -127,8 +127,8 @@ async fn a_command_that_left_its_session_and_its_parent_is_killed_too() {
     // The subshell exits at once, so the process is reparented to the probe's keeper.
     let hang = "(setsid sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 600' &); exec sleep 600";
     let probe = Probe { timeout_ms: 2_000, failure_threshold: 1, period_ms: 60_000, ..shell(hang) };
-    let mut watched = Watched::start(probe, in_slot(slot.path()));
-    let daemon = number_in(&slot.path().join("pid")).await;
+    let mut watched = RunningProbe::start(probe, in_slot(slot.path()));
+    let daemon = read_pid(&slot.path().join("pid")).await;
     watched.until(Health::Unhealthy).await;
-    assert!(!runs(daemon), "it is gone before the probe has failed");
+    assert!(!is_running(daemon), "it is gone before the probe has failed");
 }

@@ -4,18 +4,18 @@ use blake3::Hash;
 
 use crate::access::{ReadAt, ReadTree, Scratch, WriteTree};
 use crate::error::{ApplyError, Reason};
+use crate::hashing::{CopyError, HashingWriter, copy_exact};
 use crate::limits::Limits;
-use crate::reading::{Part, Reading};
+use crate::reading::{Reading, Subrange};
 use crate::tree::{EntryKind, Tree, TreePath};
-use crate::witness::{CopyError, Witness, copy_exact};
 
 use super::base::{self, Base};
 use super::body;
-use super::ends::Opened;
-use super::files::{ByContent, File};
+use super::budget::WorkBudget;
+use super::files::{File, FilesByDigest};
+use super::framing::ParsedDelta;
 use super::plan::Group;
-use super::spread::Spread;
-use super::work::Work;
+use super::splitter::FileSplitter;
 
 /// Builds and returns the tree with digest `expected`. Each file is verified before it is finished, but the caller must
 /// not expose the tree unless this succeeds.
@@ -34,24 +34,24 @@ pub fn apply_tree(
     scratch: &dyn Scratch,
     limits: &Limits,
 ) -> Result<Tree, ApplyError> {
-    let opened = Opened::read(old, delta, expected, limits)?;
+    let opened = ParsedDelta::read(old, delta, expected, limits)?;
     write_tree(&opened, old, old_files, new_files, scratch)?;
     Ok(opened.new)
 }
 
 pub(crate) fn write_tree<D: ReadAt + ?Sized>(
-    opened: &Opened<'_, D>,
+    opened: &ParsedDelta<'_, D>,
     old: &Tree,
     old_files: &impl ReadTree,
     new_files: &mut impl WriteTree,
     scratch: &dyn Scratch,
 ) -> Result<(), ApplyError> {
-    write_frame(&opened.new, new_files)?;
+    write_directories_and_links(&opened.new, new_files)?;
     write_copies(opened, old, old_files, new_files)?;
     write_groups(opened, old, old_files, new_files, scratch, &|_| true)
 }
 
-fn write_frame(new: &Tree, new_files: &mut impl WriteTree) -> Result<(), ApplyError> {
+fn write_directories_and_links(new: &Tree, new_files: &mut impl WriteTree) -> Result<(), ApplyError> {
     for entry in new.entries() {
         let made = match &entry.kind {
             EntryKind::Directory => new_files.directory(&entry.path, entry.private),
@@ -65,12 +65,12 @@ fn write_frame(new: &Tree, new_files: &mut impl WriteTree) -> Result<(), ApplyEr
 
 /// Writes the files that are in no group: copies of old files, and empty files.
 fn write_copies<D: ReadAt + ?Sized>(
-    opened: &Opened<'_, D>,
+    opened: &ParsedDelta<'_, D>,
     old: &Tree,
     old_files: &impl ReadTree,
     new_files: &mut impl WriteTree,
 ) -> Result<(), ApplyError> {
-    let sources = ByContent::new(old);
+    let sources = FilesByDigest::new(old);
     for new in opened.copies() {
         let source = sources.get(new.digest);
         copy(source, &new, old_files, new_files).map_err(|reason| reason.at(&new.entry.path))?;
@@ -90,7 +90,7 @@ fn copy(
         None => return Err(Reason::Malformed("a new file is in neither the delta nor the old tree")),
     };
     let out = new_files.create(&new.entry.path, new.executable, new.entry.private).map_err(Reason::Write)?;
-    let mut out = Witness::new(out);
+    let mut out = HashingWriter::new(out);
     if let Some(mut from) = from {
         copy_exact(&mut from, &mut out, new.bytes).map_err(|error| match error {
             CopyError::Read(error) => Reason::from_old(error),
@@ -106,7 +106,7 @@ fn copy(
 
 /// Writes every group that contains a wanted file.
 pub(crate) fn write_groups<D: ReadAt + ?Sized>(
-    opened: &Opened<'_, D>,
+    opened: &ParsedDelta<'_, D>,
     old: &Tree,
     old_files: &impl ReadTree,
     new_files: &mut impl WriteTree,
@@ -114,7 +114,7 @@ pub(crate) fn write_groups<D: ReadAt + ?Sized>(
     is_wanted: &dyn Fn(&Hash) -> bool,
 ) -> Result<(), ApplyError> {
     let wanted = |group: &Group| opened.makes_any(group, is_wanted);
-    let mut work = Work::new(old, &opened.new);
+    let mut work = WorkBudget::new(old, &opened.new);
     for group in opened.plan.iter().filter(|group| wanted(group)) {
         work.spend(group.source_bytes(old))?;
     }
@@ -125,27 +125,27 @@ pub(crate) fn write_groups<D: ReadAt + ?Sized>(
     Ok(())
 }
 
-type Failed = (Option<TreePath>, Reason);
+type GroupError = (Option<TreePath>, Reason);
 
 fn write_group<D: ReadAt + ?Sized>(
-    opened: &Opened<'_, D>,
-    (group, body): (&Group, &Part<&D>),
+    opened: &ParsedDelta<'_, D>,
+    (group, body): (&Group, &Subrange<&D>),
     old: &Tree,
     old_files: &impl ReadTree,
     new_files: &mut impl WriteTree,
     scratch: &dyn Scratch,
-    work: &mut Work,
-) -> Result<(), Failed> {
+    work: &mut WorkBudget,
+) -> Result<(), GroupError> {
     let first = || group.files(&opened.new).next().map(|file| file.entry.path.clone());
     let base = Base::open(old, old_files, group.sources()).map_err(|reason| (first(), reason))?;
     let bytes = group.files(&opened.new).map(|file| file.bytes).sum();
-    let mut out = Spread::new(group.files(&opened.new), new_files);
-    let outcome = body::follow(&base, body, scratch, opened.container_memory_bytes, work, &mut out, bytes);
+    let mut out = FileSplitter::new(group.files(&opened.new), new_files);
+    let outcome = body::apply(&base, body, scratch, opened.container_memory_bytes, work, &mut out, bytes);
 
     let path = out.path().cloned();
     out.end(outcome).map_err(|reason| {
         let reason = match reason {
-            Reason::Content { .. } => base.acquit(old, group.sources()).err().unwrap_or(reason),
+            Reason::Content { .. } => base.verify_sources(old, group.sources()).err().unwrap_or(reason),
             _ => reason,
         };
         (path.or_else(first), reason)

@@ -4,10 +4,10 @@ use std::io;
 
 use crate::access::{ReadAt, ReadTree};
 use crate::error::Reason;
+use crate::hashing::hash_reader;
 use crate::limits::{BASE_LOADED_BYTES_MAX, SOURCES_MAX};
 use crate::reading::Reading;
 use crate::tree::Tree;
-use crate::witness::witness;
 
 use super::files::{File, file};
 
@@ -16,7 +16,7 @@ pub(super) enum Base<F> {
     /// Small files in memory, all verified.
     Loaded(Vec<u8>),
     /// Up to [`SOURCES_MAX`] files of any size.
-    Open(Joined<F>),
+    Open(Concatenated<F>),
 }
 
 impl<F: ReadAt> Base<F> {
@@ -26,7 +26,7 @@ impl<F: ReadAt> Base<F> {
         old_files: &impl ReadTree<File = F>,
         sources: &[u32],
     ) -> Result<Self, Reason> {
-        let sources = named(old, sources)?;
+        let sources = resolve_sources(old, sources)?;
         let bytes = sources.iter().try_fold(0_u64, |sum, source| sum.checked_add(source.bytes));
         if bytes.is_some_and(|bytes| bytes <= BASE_LOADED_BYTES_MAX) {
             return load(old_files, &sources).map(Self::Loaded);
@@ -35,14 +35,14 @@ impl<F: ReadAt> Base<F> {
             return Err(Reason::Malformed("a group is made from too many old files"));
         }
         let opened: Result<_, _> = sources.iter().map(|source| open(old_files, source)).collect();
-        Ok(Self::Open(Joined::new(opened?)))
+        Ok(Self::Open(Concatenated::new(opened?)))
     }
 
     /// Called after a patch produced wrong bytes. Fails if a source file has changed.
-    pub(super) fn acquit(&self, old: &Tree, sources: &[u32]) -> Result<(), Reason> {
+    pub(super) fn verify_sources(&self, old: &Tree, sources: &[u32]) -> Result<(), Reason> {
         let Self::Open(joined) = self else { return Ok(()) };
-        for (source, (_, opened)) in named(old, sources)?.iter().zip(&joined.parts) {
-            let found = witness(Reading::new(opened)).map_err(Reason::from_old)?;
+        for (source, (_, opened)) in resolve_sources(old, sources)?.iter().zip(&joined.parts) {
+            let found = hash_reader(Reading::new(opened)).map_err(Reason::from_old)?;
             if found != (source.bytes, *source.digest) {
                 return Err(Reason::OldChanged);
             }
@@ -74,7 +74,7 @@ impl<F: ReadAt> ReadAt for Base<F> {
     }
 }
 
-fn named<'a>(old: &'a Tree, sources: &[u32]) -> Result<Vec<File<'a>>, Reason> {
+fn resolve_sources<'a>(old: &'a Tree, sources: &[u32]) -> Result<Vec<File<'a>>, Reason> {
     let files = sources.iter().map(|at| file(old, *at));
     files.collect::<Option<_>>().ok_or(Reason::Malformed("it names an old file that does not exist"))
 }
@@ -104,12 +104,12 @@ fn load(old_files: &impl ReadTree, sources: &[File<'_>]) -> Result<Vec<u8>, Reas
     Ok(loaded)
 }
 
-pub(super) struct Joined<F> {
+pub(super) struct Concatenated<F> {
     /// Each file with its end offset.
     parts: Vec<(u64, F)>,
 }
 
-impl<F: ReadAt> Joined<F> {
+impl<F: ReadAt> Concatenated<F> {
     fn new(files: Vec<F>) -> Self {
         let mut end = 0_u64;
         let parts = files.into_iter().map(|file| {
@@ -120,7 +120,7 @@ impl<F: ReadAt> Joined<F> {
     }
 }
 
-impl<F: ReadAt> ReadAt for Joined<F> {
+impl<F: ReadAt> ReadAt for Concatenated<F> {
     fn size(&self) -> u64 {
         self.parts.last().map_or(0, |(end, _)| *end)
     }
@@ -143,12 +143,12 @@ impl<F: ReadAt> ReadAt for Joined<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::Memory;
+    use crate::memory::MemoryTree;
     use crate::scan;
 
     #[test]
-    fn files_in_a_row_read_like_one() {
-        let row = Joined::new(vec![vec![1, 2], vec![], vec![3], vec![4, 5, 6]]);
+    fn concatenated_files_read_as_one() {
+        let row = Concatenated::new(vec![vec![1, 2], vec![], vec![3], vec![4, 5, 6]]);
         assert_eq!(row.size(), 6);
         for start in 0..6_u8 {
             for end in start..=6 {
@@ -162,20 +162,20 @@ mod tests {
     }
 
     #[test]
-    fn small_files_are_verified_when_they_are_read_and_large_ones_on_suspicion() {
+    fn small_sources_are_verified_on_load_and_large_ones_on_request() {
         let half = usize::try_from(BASE_LOADED_BYTES_MAX / 2).unwrap();
         for (bytes, is_loaded) in [(half, true), (half + 1, false)] {
-            let files = Memory::default().with("a", vec![1; bytes]).with("b", vec![2; bytes]);
+            let files = MemoryTree::default().with("a", vec![1; bytes]).with("b", vec![2; bytes]);
             let tree = scan(&files).unwrap();
             let base = Base::open(&tree, &files, &[1, 0]).unwrap();
             assert_eq!(matches!(base, Base::Loaded(_)), is_loaded);
             let mut middle = [0; 2];
             base.read_exact_at(&mut middle, bytes as u64 - 1).unwrap();
             assert_eq!(middle, [2, 1]);
-            base.acquit(&tree, &[1, 0]).unwrap();
+            base.verify_sources(&tree, &[1, 0]).unwrap();
             let changed = files.with("b", vec![3; bytes]);
             let opened = Base::open(&tree, &changed, &[1, 0]);
-            let outcome = opened.and_then(|base| base.acquit(&tree, &[1, 0]));
+            let outcome = opened.and_then(|base| base.verify_sources(&tree, &[1, 0]));
             assert!(matches!(outcome, Err(Reason::OldChanged)));
             assert!(Base::open(&tree, &changed, &[0; 9]).is_err());
         }

@@ -6,36 +6,36 @@ use crate::access::{ReadAt, Scratch};
 use crate::error::Reason;
 use crate::patch::{self, Body, Options};
 
-use super::work::Work;
+use super::budget::WorkBudget;
 
 /// Encodes `new` against `old`, or on its own if that is smaller. Reports progress in bytes of `new`.
 pub(super) fn make(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
     options: &Options,
-    tell: &mut dyn FnMut(u64),
+    on_progress: &mut dyn FnMut(u64),
 ) -> io::Result<Vec<u8>> {
     let bytes = u128::from(new.size());
     patch::make(old, new, options, &mut |progress| {
         let done = bytes * u128::from(progress.done) / u128::from(progress.total.max(1));
-        tell(u64::try_from(done).unwrap_or(u64::MAX));
+        on_progress(u64::try_from(done).unwrap_or(u64::MAX));
     })
 }
 
 /// Writes exactly `bytes` bytes; the caller verifies their digest. Containers are charged to `work` before they are
 /// decompressed.
-pub(super) fn follow(
+pub(super) fn apply(
     old: &dyn ReadAt,
     body: &dyn ReadAt,
     scratch: &dyn Scratch,
     container_memory_bytes: u64,
-    work: &mut Work,
+    work: &mut WorkBudget,
     out: &mut impl Write,
     bytes: u64,
 ) -> Result<(), Reason> {
     let located = Body::read_all(body, old.size(), bytes)?;
     work.spend(located.plain_bytes())?;
-    located.follow(old, body, scratch, container_memory_bytes, out)
+    located.apply(old, body, scratch, container_memory_bytes, out)
 }
 
 /// The transformed bytes that applying this body charges to the work budget.

@@ -33,11 +33,11 @@ pub(crate) fn files(tree: &Tree) -> impl Iterator<Item = File<'_>> {
     (0..).zip(tree.entries()).filter_map(|(at, _)| file(tree, at))
 }
 
-pub(crate) struct ByContent<'a> {
+pub(crate) struct FilesByDigest<'a> {
     first: BTreeMap<[u8; 32], File<'a>>,
 }
 
-impl<'a> ByContent<'a> {
+impl<'a> FilesByDigest<'a> {
     pub(crate) fn new(tree: &'a Tree) -> Self {
         let mut first = BTreeMap::new();
         for file in files(tree) {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::limits::BASE_LOADED_BYTES_MAX;
 
 use super::files::File;
-use super::sources::Choice;
+use super::sources::SourceChoice;
 
 /// Files up to this size are grouped.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
@@ -17,70 +17,70 @@ const GROUP_BYTES_MAX: u64 = 8 << 20;
 
 /// New files that share a body, and their sources.
 #[derive(Default)]
-pub(super) struct Row<'a> {
+pub(super) struct FileGroup<'a> {
     pub(super) files: Vec<File<'a>>,
     pub(super) sources: Vec<File<'a>>,
     /// Number of new files that have sources.
     pub(super) patched: u64,
     new_bytes: u64,
     old_bytes: u64,
-    held: BTreeSet<u32>,
+    source_indices: BTreeSet<u32>,
 }
 
 /// `stays_alone` selects small files that need their own group.
-pub(super) fn rows<'a, E>(
-    choices: Vec<Choice<'a>>,
+pub(super) fn group_files<'a, E>(
+    choices: Vec<SourceChoice<'a>>,
     stays_alone: &dyn Fn(&File<'a>) -> Result<bool, E>,
-) -> Result<Vec<Row<'a>>, E> {
-    let mut rows = Vec::new();
+) -> Result<Vec<FileGroup<'a>>, E> {
+    let mut groups = Vec::new();
     let mut small = Vec::new();
     for choice in choices {
         if choice.new.bytes > SMALL_BYTES_MAX || stays_alone(&choice.new)? {
-            rows.push(Row::of(choice));
+            groups.push(FileGroup::of(choice));
         } else {
             small.push(choice);
         }
     }
-    small.sort_by_key(|choice| (sort_of(&choice.new), choice.new.at));
-    let mut open = Row::default();
+    small.sort_by_key(|choice| (extension(&choice.new), choice.new.at));
+    let mut open = FileGroup::default();
     for choice in small {
-        if !open.has_room_for(&choice) {
-            rows.push(std::mem::take(&mut open));
+        if !open.can_fit(&choice) {
+            groups.push(std::mem::take(&mut open));
         }
         open.add(choice);
     }
     if !open.files.is_empty() {
-        rows.push(open);
+        groups.push(open);
     }
-    rows.sort_by_key(|row| row.files.first().map(|file| file.at));
-    Ok(rows)
+    groups.sort_by_key(|row| row.files.first().map(|file| file.at));
+    Ok(groups)
 }
 
 /// Files with the same extension compress well together.
-fn sort_of<'a>(file: &File<'a>) -> &'a str {
+fn extension<'a>(file: &File<'a>) -> &'a str {
     file.entry.path.name().rsplit_once('.').map_or("", |(_, sort)| sort)
 }
 
-impl<'a> Row<'a> {
-    fn of(choice: Choice<'a>) -> Self {
-        let mut row = Self::default();
-        row.add(choice);
-        row
+impl<'a> FileGroup<'a> {
+    fn of(choice: SourceChoice<'a>) -> Self {
+        let mut group = Self::default();
+        group.add(choice);
+        group
     }
 
-    fn has_room_for(&self, choice: &Choice<'_>) -> bool {
-        let fresh = choice.sources.iter().filter(|source| !self.held.contains(&source.at));
+    fn can_fit(&self, choice: &SourceChoice<'_>) -> bool {
+        let fresh = choice.sources.iter().filter(|source| !self.source_indices.contains(&source.at));
         let old_bytes = fresh.fold(self.old_bytes, |sum, source| sum + source.bytes);
         let fits = old_bytes <= BASE_LOADED_BYTES_MAX && self.new_bytes + choice.new.bytes <= GROUP_BYTES_MAX;
         fits || self.files.is_empty()
     }
 
-    fn add(&mut self, choice: Choice<'a>) {
+    fn add(&mut self, choice: SourceChoice<'a>) {
         self.new_bytes += choice.new.bytes;
         self.patched += u64::from(!choice.sources.is_empty());
         self.files.push(choice.new);
         for source in choice.sources {
-            if self.held.insert(source.at) {
+            if self.source_indices.insert(source.at) {
                 self.old_bytes += source.bytes;
                 self.sources.push(source);
             }

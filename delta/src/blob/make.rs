@@ -3,22 +3,22 @@
 use std::io::{self, Write};
 
 use crate::access::{ReadAt, ReadTree};
+use crate::hashing::{CopyError, HashingWriter, at_end, copy_exact, hash_reader};
 use crate::limits::LOADED_BYTES_MAX;
 use crate::patch::Options;
 use crate::reading::Reading;
 use crate::tree::{Tree, TreePath};
-use crate::witness::{CopyError, Witness, at_end, copy_exact, witness};
 
 use super::base::Base;
+use super::budget::WorkBudget;
 use super::files::{File, files};
-use super::groups::{Row, rows};
-use super::plan::{Group, Kind};
+use super::groups::{FileGroup, group_files};
+use super::plan::{Group, GroupKind};
 use super::sources::choose;
-use super::work::Work;
-use super::{body, ends};
+use super::{body, framing};
 
 /// Magic numbers of formats that the engine may transform. Such files are never grouped, however small.
-const OPENED: [&[u8]; 7] =
+const FORMAT_MAGICS: [&[u8]; 7] =
     [b"\x7fELF", b"\0asm", b"PK\x03\x04", b"\x1f\x8b", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"!<arch>"];
 
 /// Size and file counts of a finished delta.
@@ -38,15 +38,10 @@ pub struct DeltaSummary {
 #[derive(Debug, thiserror::Error)]
 pub enum DiffError {
     #[error("{file} could not be read: {error}")]
-    Read {
-        file: TreePath,
-        error: io::Error,
-    },
+    Read { file: TreePath, error: io::Error },
     /// A file does not match its tree.
     #[error("{file} has changed since its tree was made: leave the files alone until the release is built")]
-    Changed {
-        file: TreePath,
-    },
+    Changed { file: TreePath },
     #[error("the delta could not be written: {0}")]
     Write(io::Error),
 }
@@ -62,14 +57,14 @@ pub fn diff_trees(
     out: impl Write,
     progress: &mut dyn FnMut(u64),
 ) -> Result<DeltaSummary, DiffError> {
-    let mut out = Witness::new(out);
-    ends::write_header(old, new, &mut out).map_err(DiffError::Write)?;
+    let mut out = HashingWriter::new(out);
+    framing::write_header(old, new, &mut out).map_err(DiffError::Write)?;
     let choices = choose(old, old_files, new, new_files)?;
     let changed = choices.len() as u64;
     let mut done = new.bytes() - choices.iter().map(|choice| choice.new.bytes).sum::<u64>();
     progress(done);
-    let rows = rows(choices, &|file| is_opened(new_files, file))?;
-    let mut maker = Maker {
+    let groups = group_files(choices, &|file| has_known_format(new_files, file))?;
+    let mut writer = DeltaWriter {
         old,
         old_files,
         new_files,
@@ -77,86 +72,90 @@ pub fn diff_trees(
         out,
         plan: Vec::new(),
         summary: DeltaSummary { reused_files: files(new).count() as u64 - changed, ..Default::default() },
-        work: Work::new(old, new),
+        work: WorkBudget::new(old, new),
     };
-    for row in rows {
-        maker.row(&row, &mut |bytes| progress(done + bytes))?;
-        done += row.files.iter().map(|file| file.bytes).sum::<u64>();
+    for group in groups {
+        writer.write_group(&group, &mut |bytes| progress(done + bytes))?;
+        done += group.files.iter().map(|file| file.bytes).sum::<u64>();
         progress(done);
     }
-    let Maker { mut out, plan, summary, .. } = maker;
-    ends::write_trailer(old, new, &plan, options, &mut out).map_err(DiffError::Write)?;
+    let DeltaWriter { mut out, plan, summary, .. } = writer;
+    framing::write_trailer(old, new, &plan, options, &mut out).map_err(DiffError::Write)?;
     out.flush().map_err(DiffError::Write)?;
     Ok(DeltaSummary { bytes: out.bytes(), ..summary })
 }
 
-struct Maker<'a, O, N, W> {
+struct DeltaWriter<'a, O, N, W> {
     old: &'a Tree,
     old_files: &'a O,
     new_files: &'a N,
     options: &'a Options,
-    out: Witness<W>,
+    out: HashingWriter<W>,
     plan: Vec<Group>,
     summary: DeltaSummary,
-    work: Work,
+    work: WorkBudget,
 }
 
-impl<O: ReadTree, N: ReadTree, W: Write> Maker<'_, O, N, W> {
-    fn row(&mut self, row: &Row<'_>, tell: &mut dyn FnMut(u64)) -> Result<(), DiffError> {
-        let mut body = self.body(row, &row.sources, tell)?;
-        let is_new = row.sources.is_empty() || !self.affords(row, &body)?;
+impl<O: ReadTree, N: ReadTree, W: Write> DeltaWriter<'_, O, N, W> {
+    fn write_group(
+        &mut self,
+        row: &FileGroup<'_>,
+        on_progress: &mut dyn FnMut(u64),
+    ) -> Result<(), DiffError> {
+        let mut body = self.body(row, &row.sources, on_progress)?;
+        let is_new = row.sources.is_empty() || !self.try_charge(row, &body)?;
         if is_new && !row.sources.is_empty() {
-            body = self.body(row, &[], tell)?;
+            body = self.body(row, &[], on_progress)?;
         }
         self.out.write_all(&body).map_err(DiffError::Write)?;
         let sources = row.sources.iter().map(|source| source.at).collect();
         let patched = if is_new { 0 } else { row.patched };
         self.summary.patched_files += patched;
         self.summary.new_files += row.files.len() as u64 - patched;
-        let kind = if is_new { Kind::Whole } else { Kind::Patch { sources } };
+        let kind = if is_new { GroupKind::Whole } else { GroupKind::Patch { sources } };
         let files = row.files.iter().map(|file| file.at).collect();
         self.plan.push(Group { kind, files, bytes: body.len() as u64 });
         Ok(())
     }
 
     /// Charges the body to the work budget. Returns false, charging nothing, if it does not fit.
-    fn affords(&mut self, row: &Row<'_>, body: &[u8]) -> Result<bool, DiffError> {
+    fn try_charge(&mut self, group: &FileGroup<'_>, body: &[u8]) -> Result<bool, DiffError> {
         let sum = |files: &[File<'_>]| files.iter().map(|file| file.bytes).sum::<u64>();
-        let (old, new) = (sum(&row.sources), sum(&row.files));
+        let (old, new) = (sum(&group.sources), sum(&group.files));
         let plain = body::plain_bytes(body, old, new).map_err(|reason| DiffError::Write(reason.into_io()))?;
         Ok(self.work.spend(old.saturating_add(plain)).is_ok())
     }
 
     fn body(
         &self,
-        row: &Row<'_>,
+        group: &FileGroup<'_>,
         sources: &[File<'_>],
-        tell: &mut dyn FnMut(u64),
+        on_progress: &mut dyn FnMut(u64),
     ) -> Result<Vec<u8>, DiffError> {
-        let made = match &row.files[..] {
+        let made = match &group.files[..] {
             [alone] if alone.bytes > LOADED_BYTES_MAX => {
-                let new = self.verified(alone)?;
+                let new = self.open_verified(alone)?;
                 for source in sources {
                     copy(self.old_files, source, &mut io::sink())?;
                 }
                 let sources: Vec<_> = sources.iter().map(|source| source.at).collect();
                 let old = Base::open(self.old, self.old_files, &sources)
                     .map_err(|_| DiffError::Changed { file: alone.entry.path.clone() })?;
-                body::make(&old, &new, self.options, tell)
+                body::make(&old, &new, self.options, on_progress)
             }
             _ => {
                 let old = load(self.old_files, sources)?;
-                body::make(&old, &load(self.new_files, &row.files)?, self.options, tell)
+                body::make(&old, &load(self.new_files, &group.files)?, self.options, on_progress)
             }
         };
         made.map_err(DiffError::Write)
     }
 
     /// Opens a new file and verifies it against its tree.
-    fn verified(&self, file: &File<'_>) -> Result<N::File, DiffError> {
+    fn open_verified(&self, file: &File<'_>) -> Result<N::File, DiffError> {
         let read = |error| DiffError::Read { file: file.entry.path.clone(), error };
         let opened = self.new_files.open(&file.entry.path).map_err(read)?;
-        let found = witness(Reading::new(&opened)).map_err(read)?;
+        let found = hash_reader(Reading::new(&opened)).map_err(read)?;
         if found != (file.bytes, *file.digest) {
             return Err(DiffError::Changed { file: file.entry.path.clone() });
         }
@@ -164,14 +163,14 @@ impl<O: ReadTree, N: ReadTree, W: Write> Maker<'_, O, N, W> {
     }
 }
 
-fn is_opened(files: &impl ReadTree, file: &File<'_>) -> Result<bool, DiffError> {
+fn has_known_format(files: &impl ReadTree, file: &File<'_>) -> Result<bool, DiffError> {
     let read = |error| DiffError::Read { file: file.entry.path.clone(), error };
     let opened = files.open(&file.entry.path).map_err(read)?;
     let mut start = [0; 8];
     let length = usize::try_from(opened.size()).map_or(start.len(), |size| size.min(start.len()));
     let start = start.get_mut(..length).unwrap_or_default();
     opened.read_exact_at(start, 0).map_err(read)?;
-    Ok(OPENED.iter().any(|magic| start.starts_with(magic)))
+    Ok(FORMAT_MAGICS.iter().any(|magic| start.starts_with(magic)))
 }
 
 /// Concatenates files in memory.
@@ -191,7 +190,7 @@ fn copy(files: &impl ReadTree, file: &File<'_>, to: &mut impl Write) -> Result<(
     let read = |error| DiffError::Read { file: path.clone(), error };
     let changed = || DiffError::Changed { file: path.clone() };
     let mut from = Reading::new(files.open(path).map_err(read)?);
-    let mut to = Witness::new(to);
+    let mut to = HashingWriter::new(to);
     copy_exact(&mut from, &mut to, file.bytes).map_err(|error| match error {
         CopyError::Read(error) if error.kind() == io::ErrorKind::UnexpectedEof => changed(),
         CopyError::Read(error) => read(error),

@@ -33,21 +33,21 @@
 mod apply;
 mod base;
 mod body;
-mod ends;
+mod budget;
 mod files;
+mod framing;
 mod groups;
 mod inspect;
 mod make;
 mod plan;
 mod sources;
-mod spread;
-mod work;
+mod splitter;
 
 pub use apply::apply_tree;
 pub(crate) use apply::{write_groups, write_tree};
-pub(crate) use ends::Opened;
-pub use ends::{DELTA_MAGIC, DELTA_VERSION};
-pub(crate) use files::{ByContent, file};
+pub(crate) use files::{FilesByDigest, file};
+pub(crate) use framing::ParsedDelta;
+pub use framing::{DELTA_MAGIC, DELTA_VERSION};
 pub(crate) use inspect::inspect;
 pub use make::{DeltaSummary, DiffError, diff_trees};
 

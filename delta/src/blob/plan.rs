@@ -14,7 +14,7 @@ const NUMBER_BYTES_MAX: u32 = 10;
 /// New files that one body makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Group {
-    pub(crate) kind: Kind,
+    pub(crate) kind: GroupKind,
     /// Entries of the new tree.
     pub(crate) files: Vec<u32>,
     /// Size of the body.
@@ -22,7 +22,7 @@ pub(crate) struct Group {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum GroupKind {
     /// Encoded against concatenated old files.
     Patch {
         /// Entries of the old tree.
@@ -36,8 +36,8 @@ impl Group {
     /// The old files that a patch is made from.
     pub(crate) fn sources(&self) -> &[u32] {
         match &self.kind {
-            Kind::Patch { sources } => sources,
-            Kind::Whole => &[],
+            GroupKind::Patch { sources } => sources,
+            GroupKind::Whole => &[],
         }
     }
 
@@ -59,8 +59,8 @@ pub(crate) fn encode(groups: &[Group]) -> Vec<u8> {
     let (mut new, mut old) = (0, 0);
     for group in groups {
         let (kind, sources) = match &group.kind {
-            Kind::Patch { sources } => (PATCH, Some(sources)),
-            Kind::Whole => (WHOLE, None),
+            GroupKind::Patch { sources } => (PATCH, Some(sources)),
+            GroupKind::Whole => (WHOLE, None),
         };
         put(kind, &mut out);
         put_entries(&group.files, &mut new, &mut out);
@@ -93,9 +93,9 @@ pub(crate) fn decode(mut bytes: &[u8], old: &Tree, new: &Tree) -> Result<Vec<Gro
                 if sources.len() > files.len().saturating_mul(SOURCES_MAX) {
                     return Err(Reason::Malformed("its plan has too many sources for a group"));
                 }
-                Kind::Patch { sources }
+                GroupKind::Patch { sources }
             }
-            WHOLE => Kind::Whole,
+            WHOLE => GroupKind::Whole,
             _ => return Err(Reason::Malformed("its plan has a group of an unknown kind")),
         };
         groups.push(Group { kind, files, bytes: take(&mut bytes)? });

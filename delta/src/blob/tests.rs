@@ -5,34 +5,34 @@ use std::io;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::memory::{Memory, path};
+use crate::memory::{MemoryTree, path};
 use crate::tree::tests::trees;
 use crate::{
     ApplyError, DeltaSummary, DiffError, Fault, Hash, Limits, Options, Reason, ScratchMemory, Tree,
     apply_tree, build_from_chunks, chunks, diff_trees, scan, verify,
 };
 
-use super::plan::{self, Group, Kind};
-use super::{DELTA_MAGIC, body, ends, files};
+use super::plan::{self, Group, GroupKind};
+use super::{DELTA_MAGIC, body, files, framing};
 
 /// Encodes a body with an empty base.
-fn pack(bytes: &[u8]) -> Result<Vec<u8>, std::convert::Infallible> {
+fn compress(bytes: &[u8]) -> Result<Vec<u8>, std::convert::Infallible> {
     let old: &[u8] = &[];
     Ok(body::make(&old, &bytes, &Options::default(), &mut |_| {}).unwrap())
 }
 
 /// Two versions and the delta between them.
 struct Release {
-    old: Memory,
+    old: MemoryTree,
     old_tree: Tree,
-    new: Memory,
+    new: MemoryTree,
     new_tree: Tree,
     delta: Vec<u8>,
     summary: DeltaSummary,
 }
 
 impl Release {
-    fn new(old: Memory, new: Memory) -> Self {
+    fn new(old: MemoryTree, new: MemoryTree) -> Self {
         let (old_tree, new_tree) = (scan(&old).unwrap(), scan(&new).unwrap());
         let mut delta = Vec::new();
         let mut seen = 0;
@@ -45,7 +45,7 @@ impl Release {
         Self { old, old_tree, new, new_tree, delta, summary }
     }
 
-    fn apply(&self, delta: &[u8], made: &mut Memory) -> Result<Tree, ApplyError> {
+    fn apply(&self, delta: &[u8], made: &mut MemoryTree) -> Result<Tree, ApplyError> {
         let expected = self.new_tree.digest();
         let limits = Limits::default();
         apply_tree(&self.old_tree, &self.old, delta, &expected, made, &ScratchMemory, &limits)
@@ -53,26 +53,26 @@ impl Release {
 
     /// Applies the delta and verifies the result.
     fn check(&self) {
-        let mut made = Memory::default();
+        let mut made = MemoryTree::default();
         let tree = self.apply(&self.delta, &mut made).unwrap();
         assert_eq!(tree, self.new_tree);
-        assert_eq!(made.things, self.new.things);
+        assert_eq!(made.entries, self.new.entries);
         verify(&tree, &made).unwrap();
     }
 
     /// Asserts that the delta fails without finishing a wrong file.
     fn refused(&self, delta: &[u8]) -> ApplyError {
-        let mut made = Memory::default();
+        let mut made = MemoryTree::default();
         let error = self.apply(delta, &mut made).unwrap_err();
-        for (path, thing) in &made.things {
-            assert_eq!(self.new.things.get(path), Some(thing), "{path}");
+        for (path, thing) in &made.entries {
+            assert_eq!(self.new.entries.get(path), Some(thing), "{path}");
         }
         error
     }
 
-    fn opened(&self) -> ends::Opened<'_, Vec<u8>> {
+    fn opened(&self) -> framing::ParsedDelta<'_, Vec<u8>> {
         let expected = self.new_tree.digest();
-        ends::Opened::read(&self.old_tree, &self.delta, &expected, &Limits::default()).unwrap()
+        framing::ParsedDelta::read(&self.old_tree, &self.delta, &expected, &Limits::default()).unwrap()
     }
 
     fn plan(&self) -> Vec<Group> {
@@ -80,15 +80,16 @@ impl Release {
     }
 
     /// A delta with these groups and bodies.
-    fn forged(&self, groups: Vec<(Kind, Vec<u32>, Vec<u8>)>) -> Vec<u8> {
+    fn forged(&self, groups: Vec<(GroupKind, Vec<u32>, Vec<u8>)>) -> Vec<u8> {
         let mut delta = Vec::new();
-        ends::write_header(&self.old_tree, &self.new_tree, &mut delta).unwrap();
+        framing::write_header(&self.old_tree, &self.new_tree, &mut delta).unwrap();
         let mut plan = Vec::new();
         for (kind, files, body) in groups {
             delta.extend_from_slice(&body);
             plan.push(Group { kind, files, bytes: body.len() as u64 });
         }
-        ends::write_trailer(&self.old_tree, &self.new_tree, &plan, &Options::default(), &mut delta).unwrap();
+        framing::write_trailer(&self.old_tree, &self.new_tree, &plan, &Options::default(), &mut delta)
+            .unwrap();
         delta
     }
 }
@@ -105,8 +106,8 @@ fn sample() -> Release {
     edited.splice(1000..1000, noise(2, 50));
     edited[200_000] ^= 1;
     let old =
-        Memory::default().with("bin/tool-1.2", binary).with("lib/same", noise(3, 5000)).with("gone", "x");
-    let new = Memory::default()
+        MemoryTree::default().with("bin/tool-1.2", binary).with("lib/same", noise(3, 5000)).with("gone", "x");
+    let new = MemoryTree::default()
         .with("bin/tool-1.3", edited)
         .with("lib/moved", noise(3, 5000))
         .with("text", "hello")
@@ -116,7 +117,7 @@ fn sample() -> Release {
 }
 
 #[test]
-fn a_delta_leads_from_the_old_tree_to_the_new() {
+fn a_delta_rebuilds_the_new_tree() {
     let release = sample();
     release.check();
     let summary = release.summary;
@@ -127,17 +128,17 @@ fn a_delta_leads_from_the_old_tree_to_the_new() {
 }
 
 #[test]
-fn a_delta_from_nothing_holds_everything() {
-    Release::new(Memory::default(), sample().new).check();
-    Release::new(sample().old, Memory::default()).check();
-    Release::new(Memory::default(), Memory::default()).check();
+fn deltas_from_and_to_the_empty_tree_round_trip() {
+    Release::new(MemoryTree::default(), sample().new).check();
+    Release::new(sample().old, MemoryTree::default()).check();
+    Release::new(MemoryTree::default(), MemoryTree::default()).check();
 }
 
 #[test]
 fn a_file_unlike_all_others_costs_no_more_than_itself() {
     let release = Release::new(
-        Memory::default().with("f", noise(1, 3000)),
-        Memory::default().with("f", noise(2, 3000)),
+        MemoryTree::default().with("f", noise(1, 3000)),
+        MemoryTree::default().with("f", noise(2, 3000)),
     );
     release.check();
     assert!(release.plan()[0].bytes <= 3000 + 8);
@@ -161,10 +162,10 @@ fn another_old_or_new_tree_is_refused_before_writing() {
     let digest = release.new_tree.digest();
     let mut begun = 0;
     let mut apply = |old: &Tree, expected: &Hash, limits: &Limits| {
-        let mut made = Memory::default();
+        let mut made = MemoryTree::default();
         let delta = &release.delta[..];
         let result = apply_tree(old, &release.old, delta, expected, &mut made, &ScratchMemory, limits);
-        begun += made.begun;
+        begun += made.created;
         result.unwrap_err().reason
     };
     assert!(matches!(apply(&release.new_tree, &digest, &limits), Reason::OtherOld { .. }));
@@ -182,7 +183,7 @@ fn a_delta_beyond_its_limit_is_refused() {
     let release = sample();
     let few = Limits { delta_bytes: release.delta.len() as u64 - 1, ..Limits::default() };
     let (old, digest) = (&release.old_tree, release.new_tree.digest());
-    let mut made = Memory::default();
+    let mut made = MemoryTree::default();
     let result = apply_tree(old, &release.old, &release.delta[..], &digest, &mut made, &ScratchMemory, &few);
     assert!(matches!(result.unwrap_err().reason, Reason::Limit { what: "bytes of delta", .. }));
 }
@@ -203,18 +204,18 @@ fn a_changed_old_file_is_this_disks_fault() {
         assert!(error.file.is_some());
     }
     let mut missing = sample();
-    missing.old.things.remove(&path("lib/same"));
+    missing.old.entries.remove(&path("lib/same"));
     let error = missing.refused(&release.delta);
     assert_eq!((error.fault(), error.file), (Fault::Old, Some(path("lib/moved"))));
 }
 
 #[test]
-fn a_full_disk_is_named_and_leaves_no_file() {
+fn a_full_disk_is_reported_and_leaves_no_partial_file() {
     let release = sample();
-    let mut made = Memory { room: Some(100), ..Memory::default() };
+    let mut made = MemoryTree { capacity: Some(100), ..MemoryTree::default() };
     let error = release.apply(&release.delta, &mut made).unwrap_err();
     assert_eq!((error.fault(), error.file), (Fault::New, Some(path("lib/moved"))));
-    assert!(!made.things.contains_key(&path("lib/moved")));
+    assert!(!made.entries.contains_key(&path("lib/moved")));
 }
 
 #[test]
@@ -238,25 +239,25 @@ fn forged_groups_are_refused() {
     new[77] = 0;
     let (other, odd) = (b"other", noise(2, 2000));
     let release = Release::new(
-        Memory::default().with("d/old", old.clone()),
-        Memory::default().with("f", new.clone()).with("g", other),
+        MemoryTree::default().with("d/old", old.clone()),
+        MemoryTree::default().with("f", new.clone()).with("g", other),
     );
-    let bomb = pack(&vec![0; 50 << 20]).unwrap();
+    let bomb = compress(&vec![0; 50 << 20]).unwrap();
     let patch = || body::make(&old, &new, &Options::default(), &mut |_| {}).unwrap();
-    let patch_of = |sources: &[u32]| Kind::Patch { sources: sources.to_vec() };
-    let right = || (Kind::Whole, vec![1], pack(other).unwrap());
+    let patch_of = |sources: &[u32]| GroupKind::Patch { sources: sources.to_vec() };
+    let right = || (GroupKind::Whole, vec![1], compress(other).unwrap());
     release
-        .apply(&release.forged(vec![(patch_of(&[1]), vec![0], patch()), right()]), &mut Memory::default())
+        .apply(&release.forged(vec![(patch_of(&[1]), vec![0], patch()), right()]), &mut MemoryTree::default())
         .unwrap();
     for (kind, files, body) in [
-        (Kind::Whole, vec![0], bomb.clone()),
-        (Kind::Whole, vec![0], pack(&new[1..]).unwrap()),
-        (Kind::Whole, vec![0], pack(&odd).unwrap()),
-        (Kind::Whole, vec![0], [&pack(&new).unwrap()[..], b"x"].concat()),
-        (Kind::Whole, vec![0], Vec::new()),
-        (Kind::Whole, vec![], Vec::new()),
-        (Kind::Whole, vec![0, 0], pack(&[&new[..], &new].concat()).unwrap()),
-        (Kind::Whole, vec![2], pack(&new).unwrap()),
+        (GroupKind::Whole, vec![0], bomb.clone()),
+        (GroupKind::Whole, vec![0], compress(&new[1..]).unwrap()),
+        (GroupKind::Whole, vec![0], compress(&odd).unwrap()),
+        (GroupKind::Whole, vec![0], [&compress(&new).unwrap()[..], b"x"].concat()),
+        (GroupKind::Whole, vec![0], Vec::new()),
+        (GroupKind::Whole, vec![], Vec::new()),
+        (GroupKind::Whole, vec![0, 0], compress(&[&new[..], &new].concat()).unwrap()),
+        (GroupKind::Whole, vec![2], compress(&new).unwrap()),
         (patch_of(&[1]), vec![0], [&patch()[..], b"x"].concat()),
         (patch_of(&[0]), vec![0], patch()),
         (patch_of(&[7]), vec![0], patch()),
@@ -270,10 +271,10 @@ fn forged_groups_are_refused() {
 
 /// A forged delta names one large source for each of many small files.
 #[test]
-fn a_delta_that_reads_old_files_without_end_is_refused_before_it_reads() {
+fn a_delta_over_the_work_budget_is_refused_up_front() {
     const FILES: u32 = 1200;
-    let old = Memory::default().with("large", vec![0; 8 << 20]);
-    let mut new = Memory::default();
+    let old = MemoryTree::default().with("large", vec![0; 8 << 20]);
+    let mut new = MemoryTree::default();
     for file in 0..FILES {
         new = new.with(&format!("{file:04}"), file.to_le_bytes());
     }
@@ -281,21 +282,21 @@ fn a_delta_that_reads_old_files_without_end_is_refused_before_it_reads() {
     let release =
         Release { old, old_tree, new, new_tree, delta: Vec::new(), summary: DeltaSummary::default() };
     let group = |file: u32| {
-        let body = pack(&release.new.things[&path(&format!("{file:04}"))].1).unwrap();
-        (Kind::Patch { sources: vec![0] }, vec![file], body)
+        let body = compress(&release.new.entries[&path(&format!("{file:04}"))].1).unwrap();
+        (GroupKind::Patch { sources: vec![0] }, vec![file], body)
     };
-    let mut made = Memory::default();
+    let mut made = MemoryTree::default();
     let error = release.apply(&release.forged((0..FILES).map(group).collect()), &mut made).unwrap_err();
     assert!(matches!(error.reason, Reason::Limit { what: "bytes of work", .. }), "{error}");
-    assert_eq!((error.fault(), made.begun), (Fault::Delta, 0));
+    assert_eq!((error.fault(), made.created), (Fault::Delta, 0));
     // A few of them are within the budget.
-    let whole = |file: u32| (Kind::Whole, vec![file], group(file).2);
+    let whole = |file: u32| (GroupKind::Whole, vec![file], group(file).2);
     let few = (0..3).map(group).chain((3..FILES).map(whole)).collect();
-    release.apply(&release.forged(few), &mut Memory::default()).unwrap();
+    release.apply(&release.forged(few), &mut MemoryTree::default()).unwrap();
 }
 
 #[test]
-fn a_plan_with_other_sizes_is_refused() {
+fn corrupt_trailer_sizes_are_refused() {
     let release = sample();
     for at in 1..=16 {
         for change in [1, 128] {
@@ -312,16 +313,16 @@ fn a_tree_is_built_from_chunks_and_a_wrong_chunk_is_named() {
     let files = sample().new;
     let tree = scan(&files).unwrap();
     let mut held = std::collections::BTreeMap::new();
-    for (_, content) in files.things.values() {
+    for (_, content) in files.entries.values() {
         for chunk in chunks(&content[..]) {
             let chunk = chunk.unwrap();
             held.insert(*chunk.digest.as_bytes(), chunk.bytes);
         }
     }
-    let mut made = Memory::default();
+    let mut made = MemoryTree::default();
     let mut give = |wanted: &crate::ChunkRef| Ok(held[wanted.digest.as_bytes()].clone());
     build_from_chunks(&tree, &mut give, &mut made).unwrap();
-    assert_eq!(made.things, files.things);
+    assert_eq!(made.entries, files.entries);
 
     for flip in [0_usize, 3] {
         let mut given = 0;
@@ -333,26 +334,26 @@ fn a_tree_is_built_from_chunks_and_a_wrong_chunk_is_named() {
             given += 1;
             Ok(bytes)
         };
-        let error = build_from_chunks(&tree, &mut lie, &mut Memory::default()).unwrap_err();
+        let error = build_from_chunks(&tree, &mut lie, &mut MemoryTree::default()).unwrap_err();
         assert!(matches!(error.reason, Reason::ChunkOther { .. }), "{error}");
         assert_eq!(error.file, Some(path("bin/tool-1.3")));
     }
     let mut none = |_: &crate::ChunkRef| Err(io::ErrorKind::NotFound.into());
-    let error = build_from_chunks(&tree, &mut none, &mut Memory::default()).unwrap_err();
+    let error = build_from_chunks(&tree, &mut none, &mut MemoryTree::default()).unwrap_err();
     assert!(matches!(error.reason, Reason::ChunkMissing { .. }), "{error}");
 }
 
 /// Golden vector.
 #[test]
-fn the_ends_are_those_of_format_3() {
-    let old = Memory::default().with("a", "one").with("b", "two");
-    let release = Release::new(old, Memory::default().with("a", "one").with("c", "xyz").with("d", "two"));
+fn header_and_trailer_match_format_3() {
+    let old = MemoryTree::default().with("a", "one").with("b", "two");
+    let release = Release::new(old, MemoryTree::default().with("a", "one").with("c", "xyz").with("d", "two"));
     let encoding = release.new_tree.encode();
-    let whole = pack(b"xyz").unwrap();
+    let whole = compress(b"xyz").unwrap();
     let index = body::make(&release.old_tree.encode(), &encoding, &Options::default(), &mut |_| {}).unwrap();
     // One group: kind whole, one file, entry 1, body size.
     let plan = [1, 1, 1, 2, u8::try_from(whole.len()).unwrap()];
-    let packed = pack(&plan).unwrap();
+    let packed = compress(&plan).unwrap();
     let sizes = [encoding.len(), index.len(), plan.len(), packed.len()];
     let sizes: Vec<u8> = sizes.iter().flat_map(|size| u32::try_from(*size).unwrap().to_le_bytes()).collect();
     let ends = [release.old_tree.digest(), release.new_tree.digest()];
@@ -379,13 +380,13 @@ fn moved_split_and_joined_files_find_their_sources() {
         bytes[at] ^= 1;
         bytes
     };
-    let old = Memory::default()
+    let old = MemoryTree::default()
         .with("bin/moved", noise(1, 90_000))
         .with("lib/decoy", noise(9, 90_000))
         .with("split", [noise(2, 90_000), noise(3, 90_000)].concat())
         .with("join/a", noise(4, 90_000))
         .with("join/b", noise(5, 90_000));
-    let new = Memory::default()
+    let new = MemoryTree::default()
         .with("lib/decoy", touched(1, 50))
         .with("part/one", touched(2, 1000))
         .with("part/two", touched(3, 80_000))
@@ -406,10 +407,10 @@ fn moved_split_and_joined_files_find_their_sources() {
 }
 
 #[test]
-fn small_files_travel_together() {
+fn small_files_are_grouped() {
     let line = |file: usize, at: usize| format!("file {file} says {at} in {}\n", (file * 31 + at) * 7919);
     let content = |file: usize| (0..40).map(|at| line(file, at)).collect::<String>();
-    let (mut old, mut new) = (Memory::default(), Memory::default());
+    let (mut old, mut new) = (MemoryTree::default(), MemoryTree::default());
     for file in 0..60 {
         old = old.with(&format!("src/{file}.py"), content(file));
         let changed = content(file).replacen("says", "says every day", 3);
@@ -430,8 +431,8 @@ fn plans_are_read_as_they_were_written() {
     let release = sample();
     let (old, new) = (&release.old_tree, &release.new_tree);
     let groups = vec![
-        Group { kind: Kind::Patch { sources: vec![4, 1, 4] }, files: vec![5, 3], bytes: 1 << 40 },
-        Group { kind: Kind::Whole, files: vec![6], bytes: 300 },
+        Group { kind: GroupKind::Patch { sources: vec![4, 1, 4] }, files: vec![5, 3], bytes: 1 << 40 },
+        Group { kind: GroupKind::Whole, files: vec![6], bytes: 300 },
     ];
     let bytes = plan::encode(&groups);
     assert_eq!(plan::decode(&bytes, old, new).unwrap(), groups);
@@ -444,7 +445,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn any_tree_leads_to_any_other(old in trees(), new in trees()) {
+    fn any_pair_of_trees_round_trips(old in trees(), new in trees()) {
         Release::new(old, new).check();
     }
 
@@ -459,9 +460,9 @@ proptest! {
             let at = at.index(delta.len());
             delta[at] = byte;
         }
-        let mut made = Memory::default();
+        let mut made = MemoryTree::default();
         if release.apply(&delta, &mut made).is_ok() {
-            prop_assert_eq!(&made.things, &release.new.things);
+            prop_assert_eq!(&made.entries, &release.new.entries);
         } else {
             release.refused(&delta);
         }
@@ -473,6 +474,6 @@ proptest! {
     ) {
         let release = Release::new(old, new);
         let _ = plan::decode(&bytes, &release.old_tree, &release.new_tree);
-        prop_assert!(release.apply(&bytes, &mut Memory::default()).is_err());
+        prop_assert!(release.apply(&bytes, &mut MemoryTree::default()).is_err());
     }
 }

@@ -45,15 +45,15 @@ impl Setting {
 }
 
 /// Returns one result per setting tried.
-pub(super) fn pack(raw: &[u8], primer: &[u8], window_log: u32) -> io::Result<Vec<Vec<u8>>> {
+pub(super) fn compress(raw: &[u8], primer: &[u8], window_log: u32) -> io::Result<Vec<Vec<u8>>> {
     let settings = match raw.len() {
         CHOICE_BYTES_MIN..CHOICE_BYTES_MAX => &SETTINGS[..],
         _ => &SETTINGS[..1],
     };
-    settings.iter().map(|setting| pack_with(raw, primer, window_log, *setting)).collect()
+    settings.iter().map(|setting| compress_with(raw, primer, window_log, *setting)).collect()
 }
 
-fn pack_with(raw: &[u8], primer: &[u8], window_log: u32, setting: Setting) -> io::Result<Vec<u8>> {
+fn compress_with(raw: &[u8], primer: &[u8], window_log: u32, setting: Setting) -> io::Result<Vec<u8>> {
     let needed = (raw.len() + primer.len()).next_power_of_two().ilog2();
     let dictionary_log = needed.clamp(DICTIONARY_LOG_MIN, window_log);
     let options = LzmaOptions {
@@ -74,9 +74,9 @@ fn pack_with(raw: &[u8], primer: &[u8], window_log: u32, setting: Setting) -> io
     writer.finish()
 }
 
-pub(super) struct LzmaUnpacker<'a>(LzmaReader<Section<'a>>);
+pub(super) struct LzmaDecompressor<'a>(LzmaReader<Section<'a>>);
 
-impl<'a> LzmaUnpacker<'a> {
+impl<'a> LzmaDecompressor<'a> {
     pub(super) fn new(
         mut section: Section<'a>,
         raw_bytes: u64,
@@ -104,7 +104,7 @@ impl<'a> LzmaUnpacker<'a> {
     }
 }
 
-impl Read for LzmaUnpacker<'_> {
+impl Read for LzmaDecompressor<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer)
     }

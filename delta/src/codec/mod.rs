@@ -20,9 +20,9 @@ use crate::access::{ReadAt, load, view};
 use crate::error::Reason;
 use crate::numbers;
 
-use lzma::LzmaUnpacker;
+use lzma::LzmaDecompressor;
 pub(crate) use section::Section;
-use zstandard::ZstdUnpacker;
+use zstandard::ZstdDecompressor;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strength {
@@ -33,13 +33,13 @@ pub(crate) enum Strength {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Method {
+pub(crate) enum CompressionMethod {
     Stored,
     Zstd,
     Lzma,
 }
 
-impl Method {
+impl CompressionMethod {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Stored => "stored",
@@ -51,103 +51,121 @@ impl Method {
 
 /// A stream ready to be written to a delta.
 #[derive(Clone, Debug)]
-pub(crate) struct Packed {
-    method: Method,
+pub(crate) struct CompressedStream {
+    method: CompressionMethod,
     raw_bytes: u64,
     bytes: Vec<u8>,
 }
 
-impl Packed {
+impl CompressedStream {
     /// Encoded size, including the header.
     pub(crate) fn size(&self) -> usize {
         let mut head = Vec::new();
-        self.write_head(&mut head);
+        self.write_header(&mut head);
         head.len() + self.bytes.len()
     }
 
     /// Appends it to a delta.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        self.write_head(out);
+        self.write_header(out);
         out.extend_from_slice(&self.bytes);
     }
 
-    fn write_head(&self, out: &mut Vec<u8>) {
+    fn write_header(&self, out: &mut Vec<u8>) {
         out.push(match self.method {
-            Method::Stored => 0,
-            Method::Zstd => 1,
-            Method::Lzma => 2,
+            CompressionMethod::Stored => 0,
+            CompressionMethod::Zstd => 1,
+            CompressionMethod::Lzma => 2,
         });
         numbers::put(out, self.raw_bytes);
-        if self.method != Method::Stored {
+        if self.method != CompressionMethod::Stored {
             numbers::put(out, self.bytes.len() as u64);
         }
     }
 }
 
 /// Returns the smallest encoding found, with a window of at most `2^window_log` bytes.
-pub(crate) fn pack(raw: &[u8], primer: &[u8], window_log: u32, strength: Strength) -> io::Result<Packed> {
-    pack_unless(raw, primer, window_log, strength, |_| 0)
+pub(crate) fn compress(
+    raw: &[u8],
+    primer: &[u8],
+    window_log: u32,
+    strength: Strength,
+) -> io::Result<CompressedStream> {
+    compress_with_threshold(raw, primer, window_log, strength, |_| 0)
 }
 
 /// LZMA decodes ten times slower, so a large stream of numbers uses it only if it saves more than 1/32.
-pub(crate) fn pack_numbers(raw: &[u8], window_log: u32, strength: Strength) -> io::Result<Packed> {
+pub(crate) fn compress_numbers(
+    raw: &[u8],
+    window_log: u32,
+    strength: Strength,
+) -> io::Result<CompressedStream> {
     const LARGE_BYTES: usize = 16 << 10;
-    pack_unless(raw, &[], window_log, strength, |size| if size >= LARGE_BYTES { size / 32 } else { 0 })
+    compress_with_threshold(
+        raw,
+        &[],
+        window_log,
+        strength,
+        |size| if size >= LARGE_BYTES { size / 32 } else { 0 },
+    )
 }
 
 /// Uses LZMA only if it saves more than `least_gain(size without LZMA)` bytes.
-fn pack_unless(
+fn compress_with_threshold(
     raw: &[u8],
     primer: &[u8],
     window_log: u32,
     strength: Strength,
     least_gain: impl Fn(usize) -> usize,
-) -> io::Result<Packed> {
+) -> io::Result<CompressedStream> {
     let raw_bytes = raw.len() as u64;
-    let smaller = |one: Packed, other: Packed| if other.size() < one.size() { other } else { one };
-    let stored = Packed { method: Method::Stored, raw_bytes, bytes: raw.to_vec() };
+    let smaller =
+        |one: CompressedStream, other: CompressedStream| if other.size() < one.size() { other } else { one };
+    let stored = CompressedStream { method: CompressionMethod::Stored, raw_bytes, bytes: raw.to_vec() };
     if raw.is_empty() {
         return Ok(stored);
     }
-    if strength == Strength::Best && is_noise(&raw, primer, window_log)? {
+    if strength == Strength::Best && is_incompressible(&raw, primer, window_log)? {
         return Ok(stored);
     }
-    let bytes = zstandard::pack(raw, primer, window_log, strength)?;
-    let quick = smaller(stored, Packed { method: Method::Zstd, raw_bytes, bytes });
+    let bytes = zstandard::compress(raw, primer, window_log, strength)?;
+    let quick = smaller(stored, CompressedStream { method: CompressionMethod::Zstd, raw_bytes, bytes });
     if strength == Strength::Fast {
         return Ok(quick);
     }
-    let by_lzma = lzma::pack(raw, primer, window_log)?.into_iter();
-    let by_lzma = by_lzma.map(|bytes| Packed { method: Method::Lzma, raw_bytes, bytes }).reduce(smaller);
-    let gains = |packed: &Packed| packed.size() + least_gain(quick.size()) < quick.size();
+    let by_lzma = lzma::compress(raw, primer, window_log)?.into_iter();
+    let by_lzma = by_lzma
+        .map(|bytes| CompressedStream { method: CompressionMethod::Lzma, raw_bytes, bytes })
+        .reduce(smaller);
+    let gains = |packed: &CompressedStream| packed.size() + least_gain(quick.size()) < quick.size();
     Ok(by_lzma.filter(gains).unwrap_or(quick))
 }
 
 /// Detects large input that fast compression cannot shrink, on which the best level would waste seconds.
-fn is_noise(source: &dyn ReadAt, primer: &[u8], window_log: u32) -> io::Result<bool> {
+fn is_incompressible(source: &dyn ReadAt, primer: &[u8], window_log: u32) -> io::Result<bool> {
     const BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=crate::limits::WINDOW_BYTES_MAX as u64;
     if !BYTES.contains(&source.size()) || (estimate(source)? as u64) < source.size() {
         return Ok(false);
     }
     // The estimate ignores the primer and distant repeats.
     let raw = view(source, 0..source.size())?;
-    Ok(zstandard::pack(&raw, primer, window_log, Strength::Fast)?.len() >= raw.len())
+    Ok(zstandard::compress(&raw, primer, window_log, Strength::Fast)?.len() >= raw.len())
 }
 
 /// Compresses a file at least as well as `zstd -19`. This is the upper bound for a delta.
-pub(crate) fn pack_whole(source: &dyn ReadAt, window_log: u32) -> io::Result<Packed> {
-    let bytes = zstandard::pack_source(source, zstandard::LEVEL_BEST, window_log)?;
+pub(crate) fn compress_file(source: &dyn ReadAt, window_log: u32) -> io::Result<CompressedStream> {
+    let bytes = zstandard::compress_source(source, zstandard::LEVEL_BEST, window_log)?;
     let raw_bytes = source.size();
     if bytes.len() as u64 >= raw_bytes {
         let bytes = load(source, 0..raw_bytes)?;
-        return Ok(Packed { method: Method::Stored, raw_bytes, bytes });
+        return Ok(CompressedStream { method: CompressionMethod::Stored, raw_bytes, bytes });
     }
-    Ok(Packed { method: Method::Zstd, raw_bytes, bytes })
+    Ok(CompressedStream { method: CompressionMethod::Zstd, raw_bytes, bytes })
 }
 
 /// A quick estimate of the compressed size. The best level stays above a third of it.
 pub(crate) fn estimate(source: &dyn ReadAt) -> io::Result<usize> {
-    Ok(zstandard::pack_source(source, zstandard::LEVEL_ESTIMATE, u32::MAX)?.len())
+    Ok(zstandard::compress_source(source, zstandard::LEVEL_ESTIMATE, u32::MAX)?.len())
 }
 
 /// Estimates the best compressed size of barely compressible data. Working in parts needs only a few MiB of memory.
@@ -158,7 +176,7 @@ pub(crate) fn estimate_in_parts(source: &dyn ReadAt) -> io::Result<usize> {
     while at < source.size() {
         let end = (at + PART_BYTES).min(source.size());
         let part = load(source, at..end)?;
-        bytes += zstandard::pack_source(&part, zstandard::LEVEL_BEST, u32::MAX)?.len();
+        bytes += zstandard::compress_source(&part, zstandard::LEVEL_BEST, u32::MAX)?.len();
         at = end;
     }
     Ok(bytes)
@@ -167,7 +185,7 @@ pub(crate) fn estimate_in_parts(source: &dyn ReadAt) -> io::Result<usize> {
 /// The header and location of a compressed stream in a delta.
 #[derive(Clone, Debug)]
 pub(crate) struct Stream {
-    pub(crate) method: Method,
+    pub(crate) method: CompressionMethod,
     pub(crate) raw_bytes: u64,
     pub(crate) packed_bytes: u64,
     /// Offset of the compressed bytes.
@@ -178,62 +196,68 @@ impl Stream {
     /// Reads the header and skips the payload.
     pub(crate) fn locate(section: &mut Section<'_>, raw_bytes_max: u64) -> Result<Self, Reason> {
         let method = match section.byte()? {
-            0 => Method::Stored,
-            1 => Method::Zstd,
-            2 => Method::Lzma,
+            0 => CompressionMethod::Stored,
+            1 => CompressionMethod::Zstd,
+            2 => CompressionMethod::Lzma,
             _ => return Err(Reason::Malformed("a stream has an unknown compression method")),
         };
         let raw_bytes = section.number_at_most(raw_bytes_max, "bytes in a stream")?;
         let packed_bytes = match method {
-            Method::Stored => raw_bytes,
-            Method::Zstd | Method::Lzma => section.number()?,
+            CompressionMethod::Stored => raw_bytes,
+            CompressionMethod::Zstd | CompressionMethod::Lzma => section.number()?,
         };
-        let at = section.at();
-        section.pass(packed_bytes)?;
+        let at = section.position();
+        section.skip(packed_bytes)?;
         Ok(Self { method, raw_bytes, packed_bytes, at })
     }
 
     /// Starts streaming decompression.
-    pub(crate) fn unpack<'a>(
+    pub(crate) fn decompress<'a>(
         &self,
         delta: &'a dyn ReadAt,
         primer: &[u8],
         window_log: u32,
-    ) -> Result<Unpacker<'a>, Reason> {
+    ) -> Result<Decompressor<'a>, Reason> {
         let section = Section::new(delta, self.at..self.at + self.packed_bytes)?;
-        let how = match self.method {
-            Method::Stored => How::Stored(section),
-            Method::Zstd => How::Zstd(ZstdUnpacker::new(section, primer, window_log)?),
-            Method::Lzma => {
-                How::Lzma(Box::new(LzmaUnpacker::new(section, self.raw_bytes, primer, window_log)?))
+        let decoder = match self.method {
+            CompressionMethod::Stored => StreamDecoder::Stored(section),
+            CompressionMethod::Zstd => {
+                StreamDecoder::Zstd(ZstdDecompressor::new(section, primer, window_log)?)
             }
+            CompressionMethod::Lzma => StreamDecoder::Lzma(Box::new(LzmaDecompressor::new(
+                section,
+                self.raw_bytes,
+                primer,
+                window_log,
+            )?)),
         };
-        Ok(Unpacker { how, left: self.raw_bytes, buffer: Vec::new(), used: 0 })
+        Ok(Decompressor { decoder, left: self.raw_bytes, buffer: Vec::new(), used: 0 })
     }
 
     /// Decompresses into memory. [`locate`](Self::locate) has bounded the size.
-    pub(crate) fn unpack_all(
+    pub(crate) fn decompress_all(
         &self,
         delta: &dyn ReadAt,
         primer: &[u8],
         window_log: u32,
     ) -> Result<Vec<u8>, Reason> {
-        let mut unpacker = self.unpack(delta, primer, window_log)?;
+        let mut decompressor = self.decompress(delta, primer, window_log)?;
         let mut raw = Vec::new();
         let mut part = [0; 16 << 10];
-        while unpacker.left() > 0 {
-            let bytes = usize::try_from(unpacker.left()).map_or(part.len(), |left| left.min(part.len()));
+        while decompressor.remaining() > 0 {
+            let bytes =
+                usize::try_from(decompressor.remaining()).map_or(part.len(), |left| left.min(part.len()));
             let part = part.get_mut(..bytes).unwrap_or_default();
-            unpacker.fill(part)?;
+            decompressor.fill(part)?;
             raw.extend_from_slice(part);
         }
-        unpacker.end()?;
+        decompressor.end()?;
         Ok(raw)
     }
 }
 
-pub(crate) struct Unpacker<'a> {
-    how: How<'a>,
+pub(crate) struct Decompressor<'a> {
+    decoder: StreamDecoder<'a>,
     /// Bytes not yet decoded.
     left: u64,
     /// Read-ahead: most reads are tiny, and decoders are faster in bulk.
@@ -241,23 +265,23 @@ pub(crate) struct Unpacker<'a> {
     used: usize,
 }
 
-const UNPACKED_BYTES: usize = 8 << 10;
+const READ_AHEAD_BYTES: usize = 8 << 10;
 
-enum How<'a> {
-    Unpacked(io::Cursor<Vec<u8>>),
+enum StreamDecoder<'a> {
+    Raw(io::Cursor<Vec<u8>>),
     Stored(Section<'a>),
-    Zstd(ZstdUnpacker<'a>),
-    Lzma(Box<LzmaUnpacker<'a>>),
+    Zstd(ZstdDecompressor<'a>),
+    Lzma(Box<LzmaDecompressor<'a>>),
 }
 
-impl Unpacker<'_> {
+impl Decompressor<'_> {
     /// Wraps bytes that are already decompressed.
-    pub(crate) fn of(bytes: Vec<u8>) -> Self {
+    pub(crate) fn from_raw(bytes: Vec<u8>) -> Self {
         let left = bytes.len() as u64;
-        Self { how: How::Unpacked(io::Cursor::new(bytes)), left, buffer: Vec::new(), used: 0 }
+        Self { decoder: StreamDecoder::Raw(io::Cursor::new(bytes)), left, buffer: Vec::new(), used: 0 }
     }
 
-    pub(crate) fn left(&self) -> u64 {
+    pub(crate) fn remaining(&self) -> u64 {
         self.left + (self.buffer.len() - self.used) as u64
     }
 
@@ -273,14 +297,14 @@ impl Unpacker<'_> {
     }
 
     /// Bypasses the read-ahead buffer, which must be empty.
-    fn read_unpacked(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    fn read_unbuffered(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let most = usize::try_from(self.left).map_or(buffer.len(), |left| left.min(buffer.len()));
         let part = buffer.get_mut(..most).unwrap_or_default();
-        let read = match &mut self.how {
-            How::Unpacked(bytes) => bytes.read(part)?,
-            How::Stored(section) => section.read(part)?,
-            How::Zstd(unpacker) => unpacker.read(part)?,
-            How::Lzma(unpacker) => unpacker.read(part)?,
+        let read = match &mut self.decoder {
+            StreamDecoder::Raw(bytes) => bytes.read(part)?,
+            StreamDecoder::Stored(section) => section.read(part)?,
+            StreamDecoder::Zstd(unpacker) => unpacker.read(part)?,
+            StreamDecoder::Lzma(unpacker) => unpacker.read(part)?,
         };
         self.left -= read as u64;
         Ok(read)
@@ -288,13 +312,13 @@ impl Unpacker<'_> {
 
     /// Checks that the stream was fully consumed and is no longer than declared.
     pub(crate) fn end(mut self) -> Result<(), Reason> {
-        if self.left() > 0 {
+        if self.remaining() > 0 {
             return Err(Reason::Malformed("a stream has unused bytes"));
         }
-        let over = match &mut self.how {
-            How::Unpacked(_) | How::Stored(_) => 0,
-            How::Zstd(unpacker) => unpacker.read(&mut [0]).map_err(Reason::from_delta)?,
-            How::Lzma(unpacker) => unpacker.read(&mut [0]).map_err(Reason::from_delta)?,
+        let over = match &mut self.decoder {
+            StreamDecoder::Raw(_) | StreamDecoder::Stored(_) => 0,
+            StreamDecoder::Zstd(unpacker) => unpacker.read(&mut [0]).map_err(Reason::from_delta)?,
+            StreamDecoder::Lzma(unpacker) => unpacker.read(&mut [0]).map_err(Reason::from_delta)?,
         };
         if over > 0 {
             return Err(Reason::Malformed("a compressed stream is longer than declared"));
@@ -303,16 +327,16 @@ impl Unpacker<'_> {
     }
 }
 
-impl Read for Unpacker<'_> {
+impl Read for Decompressor<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.used == self.buffer.len() {
-            if buffer.len() >= UNPACKED_BYTES {
-                return self.read_unpacked(buffer);
+            if buffer.len() >= READ_AHEAD_BYTES {
+                return self.read_unbuffered(buffer);
             }
             let mut unpacked = std::mem::take(&mut self.buffer);
-            unpacked.resize(UNPACKED_BYTES, 0);
+            unpacked.resize(READ_AHEAD_BYTES, 0);
             self.used = 0;
-            let read = self.read_unpacked(&mut unpacked)?;
+            let read = self.read_unbuffered(&mut unpacked)?;
             unpacked.truncate(read);
             self.buffer = unpacked;
         }

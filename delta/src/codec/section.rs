@@ -29,12 +29,12 @@ impl<'a> Section<'a> {
     }
 
     /// Offset of the next byte in the delta.
-    pub(crate) fn at(&self) -> u64 {
+    pub(crate) fn position(&self) -> u64 {
         self.next - (self.buffer.len() - self.used) as u64
     }
 
     pub(crate) fn is_at_end(&self) -> bool {
-        self.at() == self.end
+        self.position() == self.end
     }
 
     pub(crate) fn byte(&mut self) -> Result<u8, Reason> {
@@ -68,8 +68,8 @@ impl<'a> Section<'a> {
         Ok(found)
     }
 
-    pub(crate) fn pass(&mut self, bytes: u64) -> Result<(), Reason> {
-        let to = self.at().checked_add(bytes).filter(|to| *to <= self.end).ok_or(Reason::Truncated)?;
+    pub(crate) fn skip(&mut self, bytes: u64) -> Result<(), Reason> {
+        let to = self.position().checked_add(bytes).filter(|to| *to <= self.end).ok_or(Reason::Truncated)?;
         let buffered = (self.buffer.len() - self.used) as u64;
         if bytes <= buffered {
             self.used += usize::try_from(bytes).unwrap_or_default();

@@ -7,17 +7,17 @@ use super::*;
 
 const WINDOW_LOG: u32 = 20;
 
-fn unpacked(bytes: &[u8], primer: &[u8]) -> Result<Vec<u8>, Reason> {
+fn decompressed(bytes: &[u8], primer: &[u8]) -> Result<Vec<u8>, Reason> {
     let delta: &dyn ReadAt = &bytes;
     let mut section = Section::new(delta, 0..bytes.len() as u64)?;
     let stream = Stream::locate(&mut section, 1 << 20)?;
     if !section.is_at_end() {
         return Err(Reason::Malformed("more follows"));
     }
-    stream.unpack_all(delta, primer, WINDOW_LOG)
+    stream.decompress_all(delta, primer, WINDOW_LOG)
 }
 
-fn bytes_of(packed: &Packed) -> Vec<u8> {
+fn bytes_of(packed: &CompressedStream) -> Vec<u8> {
     let mut bytes = Vec::new();
     packed.write(&mut bytes);
     assert_eq!(bytes.len(), packed.size());
@@ -29,44 +29,44 @@ fn texts() -> impl Strategy<Value = Vec<u8>> {
         .prop_flat_map(|(letters, length)| proptest::collection::vec(0..letters, length))
 }
 
-fn all_ways(raw: &[u8], primer: &[u8]) -> Vec<Packed> {
+fn all_encodings(raw: &[u8], primer: &[u8]) -> Vec<CompressedStream> {
     let raw_bytes = raw.len() as u64;
-    let mut ways = vec![
-        Packed { method: Method::Stored, raw_bytes, bytes: raw.to_vec() },
-        pack(raw, primer, WINDOW_LOG, Strength::Fast).unwrap(),
-        pack(raw, primer, WINDOW_LOG, Strength::Best).unwrap(),
+    let mut encodings = vec![
+        CompressedStream { method: CompressionMethod::Stored, raw_bytes, bytes: raw.to_vec() },
+        compress(raw, primer, WINDOW_LOG, Strength::Fast).unwrap(),
+        compress(raw, primer, WINDOW_LOG, Strength::Best).unwrap(),
     ];
     for strength in [Strength::Fast, Strength::Best] {
-        let bytes = zstandard::pack(raw, primer, WINDOW_LOG, strength).unwrap();
-        ways.push(Packed { method: Method::Zstd, raw_bytes, bytes });
+        let bytes = zstandard::compress(raw, primer, WINDOW_LOG, strength).unwrap();
+        encodings.push(CompressedStream { method: CompressionMethod::Zstd, raw_bytes, bytes });
     }
-    for bytes in lzma::pack(raw, primer, WINDOW_LOG).unwrap() {
-        ways.push(Packed { method: Method::Lzma, raw_bytes, bytes });
+    for bytes in lzma::compress(raw, primer, WINDOW_LOG).unwrap() {
+        encodings.push(CompressedStream { method: CompressionMethod::Lzma, raw_bytes, bytes });
     }
-    ways
+    encodings
 }
 
 proptest! {
     #[test]
-    fn every_method_gives_back_what_it_packed(raw in texts(), primer in texts()) {
-        for packed in all_ways(&raw, &primer) {
-            prop_assert_eq!(&unpacked(&bytes_of(&packed), &primer).unwrap(), &raw);
+    fn every_method_round_trips(raw in texts(), primer in texts()) {
+        for packed in all_encodings(&raw, &primer) {
+            prop_assert_eq!(&decompressed(&bytes_of(&packed), &primer).unwrap(), &raw);
         }
     }
 
     #[test]
-    fn packing_never_makes_larger(raw in texts()) {
-        let packed = pack(&raw, &[], WINDOW_LOG, Strength::Best).unwrap();
+    fn compression_adds_at_most_a_header(raw in texts()) {
+        let packed = compress(&raw, &[], WINDOW_LOG, Strength::Best).unwrap();
         prop_assert!(packed.size() <= 1 + 2 + raw.len());
     }
 
     #[test]
-    fn changed_streams_never_panic_nor_grow(raw in texts(), at: Index, flip in 1_u8..) {
-        for packed in all_ways(&raw, b"primer") {
+    fn corrupt_streams_never_panic_or_exceed_the_limit(raw in texts(), at: Index, flip in 1_u8..) {
+        for packed in all_encodings(&raw, b"primer") {
             let mut bytes = bytes_of(&packed);
             let at = at.index(bytes.len());
             bytes[at] ^= flip;
-            if let Ok(found) = unpacked(&bytes, b"primer") {
+            if let Ok(found) = decompressed(&bytes, b"primer") {
                 prop_assert!(found.len() <= 1 << 20);
             }
         }
@@ -74,37 +74,37 @@ proptest! {
 
     #[test]
     fn arbitrary_streams_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = unpacked(&bytes, &[]);
-        let _ = unpacked(&[&[1, 100, 100], &bytes[..]].concat(), &[]);
-        let _ = unpacked(&[&[2, 100, 100, 93, 16], &bytes[..]].concat(), &[]);
+        let _ = decompressed(&bytes, &[]);
+        let _ = decompressed(&[&[1, 100, 100], &bytes[..]].concat(), &[]);
+        let _ = decompressed(&[&[2, 100, 100, 93, 16], &bytes[..]].concat(), &[]);
     }
 }
 
 #[test]
 fn truncated_streams_are_refused() {
     let raw = b"the quick brown fox jumps over the lazy dog".repeat(20);
-    for packed in all_ways(&raw, b"the lazy dog") {
+    for packed in all_encodings(&raw, b"the lazy dog") {
         let bytes = bytes_of(&packed);
         for length in 0..bytes.len() {
-            assert!(unpacked(&bytes[..length], b"the lazy dog").is_err());
+            assert!(decompressed(&bytes[..length], b"the lazy dog").is_err());
         }
     }
 }
 
 #[test]
-fn a_primer_that_resembles_helps() {
+fn a_similar_primer_shrinks_the_stream() {
     let primer: Vec<u8> = (0_u32..500).flat_map(|n| n.wrapping_mul(0x9e37_79b9).to_be_bytes()).collect();
     let raw = &primer[100..900];
-    let alone = pack(raw, &[], WINDOW_LOG, Strength::Best).unwrap();
-    let primed = pack(raw, &primer, WINDOW_LOG, Strength::Best).unwrap();
+    let alone = compress(raw, &[], WINDOW_LOG, Strength::Best).unwrap();
+    let primed = compress(raw, &primer, WINDOW_LOG, Strength::Best).unwrap();
     assert!(primed.size() < alone.size() / 10, "{} {}", primed.size(), alone.size());
 }
 
 #[test]
-fn a_trained_dictionary_is_only_bytes_as_a_primer() {
+fn a_primer_with_dictionary_magic_is_treated_as_raw_bytes() {
     let primer = [&0xec30_a437_u32.to_le_bytes()[..], &[7; 100]].concat();
-    for packed in all_ways(&[7; 500], &primer) {
-        assert_eq!(unpacked(&bytes_of(&packed), &primer).unwrap(), [7; 500]);
+    for packed in all_encodings(&[7; 500], &primer) {
+        assert_eq!(decompressed(&bytes_of(&packed), &primer).unwrap(), [7; 500]);
     }
 }
 
@@ -116,26 +116,26 @@ fn a_window_beyond_the_bound_is_refused() {
     encoder.include_contentsize(false).unwrap();
     io::copy(&mut &raw[..], &mut encoder).unwrap();
     let bytes = encoder.finish().unwrap();
-    let packed = Packed { method: Method::Zstd, raw_bytes: 10_000, bytes };
-    assert!(unpacked(&bytes_of(&packed), &[]).is_err());
-    let mut bytes = lzma::pack(&raw, &[], WINDOW_LOG).unwrap().remove(0);
+    let packed = CompressedStream { method: CompressionMethod::Zstd, raw_bytes: 10_000, bytes };
+    assert!(decompressed(&bytes_of(&packed), &[]).is_err());
+    let mut bytes = lzma::compress(&raw, &[], WINDOW_LOG).unwrap().remove(0);
     bytes[1] = u8::try_from(WINDOW_LOG).unwrap() + 1;
-    let packed = Packed { method: Method::Lzma, raw_bytes: 10_000, bytes };
-    assert!(unpacked(&bytes_of(&packed), &[]).is_err());
+    let packed = CompressedStream { method: CompressionMethod::Lzma, raw_bytes: 10_000, bytes };
+    assert!(decompressed(&bytes_of(&packed), &[]).is_err());
 }
 
 #[test]
-fn bytes_that_do_not_pack_are_estimated_in_parts_as_what_they_are_packed_to() {
+fn estimate_in_parts_is_accurate_for_incompressible_data() {
     let noise: Vec<u8> = (0..100_000_u32)
         .flat_map(|n| n.wrapping_mul(0x9e37_79b1).rotate_left(n % 32).to_le_bytes())
         .collect();
-    let whole = pack_whole(&noise, crate::limits::WHOLE_WINDOW_LOG).unwrap().size();
+    let whole = compress_file(&noise, crate::limits::WHOLE_WINDOW_LOG).unwrap().size();
     assert!(estimate_in_parts(&noise).unwrap().abs_diff(whole) < whole / 50);
     assert_eq!(estimate_in_parts(&Vec::new()).unwrap(), 0);
 }
 
 #[test]
-fn many_numbers_are_packed_by_lzma_only_where_that_gains_much() {
+fn large_number_streams_use_lzma_only_for_a_clear_gain() {
     // Every fourth byte has fewer values than the others, which only LZMA makes use of.
     let method = |values: u64| {
         let mut state = 1_u64;
@@ -145,12 +145,12 @@ fn many_numbers_are_packed_by_lzma_only_where_that_gains_much() {
                 ((state >> 56) % if at % 4 == 0 { values } else { 32 }).to_le_bytes()[0]
             })
             .collect();
-        let by_lzma = lzma::pack(&raw, &[], WINDOW_LOG).unwrap().iter().map(Vec::len).min().unwrap();
-        let by_zstd = zstandard::pack(&raw, &[], WINDOW_LOG, Strength::Best).unwrap().len();
+        let by_lzma = lzma::compress(&raw, &[], WINDOW_LOG).unwrap().iter().map(Vec::len).min().unwrap();
+        let by_zstd = zstandard::compress(&raw, &[], WINDOW_LOG, Strength::Best).unwrap().len();
         assert!(by_lzma < by_zstd);
-        assert_eq!(pack(&raw, &[], WINDOW_LOG, Strength::Best).unwrap().method, Method::Lzma);
-        pack_numbers(&raw, WINDOW_LOG, Strength::Best).unwrap().method
+        assert_eq!(compress(&raw, &[], WINDOW_LOG, Strength::Best).unwrap().method, CompressionMethod::Lzma);
+        compress_numbers(&raw, WINDOW_LOG, Strength::Best).unwrap().method
     };
-    assert_eq!(method(4), Method::Lzma);
-    assert_eq!(method(16), Method::Zstd);
+    assert_eq!(method(4), CompressionMethod::Lzma);
+    assert_eq!(method(16), CompressionMethod::Zstd);
 }

@@ -20,10 +20,15 @@ const LEVEL_FAST: i32 = 9;
 /// Smallest window of a frame (zstd's own bound).
 const WINDOW_LOG_MIN: u32 = 10;
 /// Prepended to a primer so that zstd never mistakes it for a trained dictionary.
-const RAW: [u8; 1] = [0];
+const PRIMER_PREFIX: [u8; 1] = [0];
 
 /// Produces one frame.
-pub(super) fn pack(raw: &[u8], primer: &[u8], window_log: u32, strength: Strength) -> io::Result<Vec<u8>> {
+pub(super) fn compress(
+    raw: &[u8],
+    primer: &[u8],
+    window_log: u32,
+    strength: Strength,
+) -> io::Result<Vec<u8>> {
     let level = match strength {
         Strength::Best => LEVEL_BEST,
         Strength::Fast => LEVEL_FAST,
@@ -41,7 +46,7 @@ pub(super) fn pack(raw: &[u8], primer: &[u8], window_log: u32, strength: Strengt
 }
 
 /// Produces one frame with zstd's default window, which must not exceed `window_log`.
-pub(super) fn pack_source(source: &dyn ReadAt, level: i32, window_log: u32) -> io::Result<Vec<u8>> {
+pub(super) fn compress_source(source: &dyn ReadAt, level: i32, window_log: u32) -> io::Result<Vec<u8>> {
     let mut encoder = write::Encoder::new(Vec::new(), level)?;
     encoder.include_checksum(false)?;
     encoder.include_contentsize(false)?;
@@ -60,12 +65,12 @@ pub(super) fn pack_source(source: &dyn ReadAt, level: i32, window_log: u32) -> i
 }
 
 fn primed(primer: &[u8]) -> Vec<u8> {
-    if primer.is_empty() { Vec::new() } else { [&RAW, primer].concat() }
+    if primer.is_empty() { Vec::new() } else { [&PRIMER_PREFIX, primer].concat() }
 }
 
-pub(super) struct ZstdUnpacker<'a>(read::Decoder<'a, Section<'a>>);
+pub(super) struct ZstdDecompressor<'a>(read::Decoder<'a, Section<'a>>);
 
-impl<'a> ZstdUnpacker<'a> {
+impl<'a> ZstdDecompressor<'a> {
     pub(super) fn new(section: Section<'a>, primer: &[u8], window_log: u32) -> Result<Self, Reason> {
         let decoder = read::Decoder::with_dictionary(section, &primed(primer)).map_err(Reason::Unpack)?;
         let mut decoder = decoder.single_frame();
@@ -74,7 +79,7 @@ impl<'a> ZstdUnpacker<'a> {
     }
 }
 
-impl Read for ZstdUnpacker<'_> {
+impl Read for ZstdDecompressor<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer)
     }

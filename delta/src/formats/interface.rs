@@ -8,7 +8,9 @@ use crate::codec::Section;
 use crate::error::Reason;
 use crate::limits::BUFFER_BYTES;
 use crate::matching::Region;
-use crate::patch::{BodyApplier, BodyWriter, Options, Pair, Rebuilder, Resemblance, Seen, Windows};
+use crate::patch::{
+    BodyApplier, BodyWriter, Inspector, Options, Rebuilder, WindowMatches, WindowPair, WindowRanges,
+};
 
 /// Transforms both files before they are compared. Its body is a header of its own, then windows between the transformed files.
 pub(crate) trait BodyCodec {
@@ -47,10 +49,10 @@ pub(crate) trait BodyHeader {
     fn plain_bytes(&self) -> u64;
 
     /// Reports its streams and containers, if it has any.
-    fn inspect(&self, _seen: &mut Seen) {}
+    fn inspect(&self, _inspector: &mut Inspector) {}
 
     /// Writes the new file, of exactly the size given to [`BodyCodec::read`].
-    fn follow(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason>;
+    fn apply(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason>;
 }
 
 /// Predicts the fields of a window, such as addresses, from where its regions moved.
@@ -58,17 +60,17 @@ pub(crate) trait FieldPredictor {
     /// Finds the regions and the layout to send; calls `on_pass` after each pass. None if the window is not of this format.
     fn find_regions<'a>(
         &self,
-        pair: &Pair<'a>,
+        pair: &WindowPair<'a>,
         options: &Options,
-        looked: &mut dyn FnMut(),
-    ) -> io::Result<Option<Resemblance<'a>>>;
+        on_pass: &mut dyn FnMut(),
+    ) -> io::Result<Option<WindowMatches<'a>>>;
 
     /// Sets up prediction from the patch's untrusted layout. Called when making and when applying a patch.
     fn rebuilder<'a>(
         &'a self,
         old: &'a dyn ReadAt,
-        windows: Windows,
-        told: Option<&[u8]>,
+        windows: WindowRanges,
+        layout: Option<&[u8]>,
         regions: &Rc<[Region]>,
     ) -> Result<Rebuilder<'a>, Reason>;
 }
@@ -104,7 +106,7 @@ pub(crate) trait EmbeddedEncoder {
 }
 
 /// Copies a reader to its end. Fails unless it yields exactly `bytes` bytes.
-pub(super) fn pump(mut from: impl Read, to: &mut dyn Write, bytes: u64) -> Result<(), Reason> {
+pub(super) fn copy_all_exact(mut from: impl Read, to: &mut dyn Write, bytes: u64) -> Result<(), Reason> {
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut left = bytes;
     loop {

@@ -20,7 +20,7 @@ pub fn streams(mut data: &[u8]) {
     let unpack = || {
         let mut section = Section::new(&data, 0..data.size())?;
         let stream = Stream::locate(&mut section, RAW_BYTES_MAX)?;
-        let raw = stream.unpack_all(&data, primer, WINDOW_LOG)?;
+        let raw = stream.decompress_all(&data, primer, WINDOW_LOG)?;
         assert_eq!(raw.len() as u64, stream.raw_bytes, "a stream is not as long as it says");
         Ok::<_, crate::Reason>(())
     };
@@ -43,16 +43,20 @@ pub fn chunks(mut data: &[u8]) {
     let at_once = cut(&mut &stream[..]);
     assert_eq!(at_once.concat(), stream, "chunks are not the stream");
     assert!(at_once.iter().all(|chunk| (1..=CHUNK_BYTES_MAX).contains(&chunk.len())));
-    assert_eq!(cut(&mut Slowly { stream: &stream, step }), at_once, "cuts depend on how a stream is read");
+    assert_eq!(
+        cut(&mut ShortReader { stream: &stream, step }),
+        at_once,
+        "cuts depend on how a stream is read"
+    );
 }
 
 /// Returns at most `step` bytes per read.
-struct Slowly<'a> {
+struct ShortReader<'a> {
     stream: &'a [u8],
     step: usize,
 }
 
-impl std::io::Read for Slowly<'_> {
+impl std::io::Read for ShortReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let most = buffer.len().min(self.step);
         std::io::Read::read(&mut self.stream, &mut buffer[..most])

@@ -11,7 +11,7 @@ use crate::{ReadAt, ScratchMemory};
 pub fn body(mut data: &[u8]) {
     let old = &sample(take(&mut data)).pair.old;
     let new_bytes = u64::from(u32::from_le_bytes([take(&mut data), take(&mut data), take(&mut data), 0]));
-    follow(old, data, new_bytes.min(NEW_BYTES_MAX));
+    check_apply(old, data, new_bytes.min(NEW_BYTES_MAX));
 }
 
 /// Windows with arbitrary streams must never write more than the declared size.
@@ -29,7 +29,7 @@ pub fn windows(mut data: &[u8]) {
     let mut body = vec![1];
     numbers::put(&mut body, count);
     body.extend(windows);
-    follow(old, &body, all_new_bytes);
+    check_apply(old, &body, all_new_bytes);
 }
 
 /// Writes a window with uncompressed streams.
@@ -52,11 +52,11 @@ fn window(old_bytes: u64, new_bytes: u64, data: &mut &[u8], out: &mut Vec<u8>) {
     }
 }
 
-fn follow(old: &[u8], body: &[u8], new_bytes: u64) {
+fn check_apply(old: &[u8], body: &[u8], new_bytes: u64) {
     let mut new = Vec::new();
-    let follow = |new: &mut Vec<u8>| {
+    let apply = |new: &mut Vec<u8>| {
         let mut section = Section::new(&body, 0..body.size())?;
-        Body::read(&mut section, &body, old.size(), new_bytes)?.follow(
+        Body::read(&mut section, &body, old.size(), new_bytes)?.apply(
             &old,
             &body,
             &ScratchMemory,
@@ -64,7 +64,7 @@ fn follow(old: &[u8], body: &[u8], new_bytes: u64) {
             new,
         )
     };
-    let done: Result<(), Reason> = follow(&mut new);
+    let done: Result<(), Reason> = apply(&mut new);
     assert!(new.len() as u64 <= new_bytes, "more was made than the header says");
     assert!(done.is_err() || new.len() as u64 == new_bytes, "less was made than the header says");
 }

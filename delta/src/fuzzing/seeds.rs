@@ -4,27 +4,34 @@ use super::pairs::KINDS;
 use super::script::{choices, sample};
 use crate::codec::{self, Strength};
 use crate::formats::fuzzing::{shells_seed, wide};
-use crate::memory::Memory;
+use crate::memory::MemoryTree;
 use crate::scan;
 
 /// Seeds for an entry, by its name.
 #[must_use]
 pub fn seeds(entry: &str) -> Vec<Vec<u8>> {
     match entry {
-        "bitcode" => (0..8).map(|lot| [&[lot][..], &part(&steps(lot)), &wide(lot)].concat()).collect(),
+        "bitcode" => {
+            (0..8).map(|lot| [&[lot][..], &length_prefixed(&steps(lot)), &wide(lot)].concat()).collect()
+        }
         "body" => kinds().filter_map(body).collect(),
         "changed_delta" => (0..8).map(|which| [&[which % 4, which][..], &steps(which)].concat()).collect(),
         "changed_patch" => kinds().map(|which| [&[which, 0][..], &steps(which)].concat()).collect(),
-        "chunks" => (0..4).map(cuttable).collect(),
+        "chunks" => (0..4).map(chunks_seed).collect(),
         "containers" => {
-            let edited = |which| [&[which][..], &part(&[]), &steps(which)].concat();
+            let edited = |which| [&[which][..], &length_prefixed(&[]), &steps(which)].concat();
             kinds().map(edited).chain(kinds().map(|which| vec![which])).collect()
         }
-        "delta_parts" => (0..4).map(|which| [&[which][..], &part(&PLAN), b"body"].concat()).collect(),
-        "references" => kinds().map(|which| [&[which][..], &part(&steps(which)), &LAYOUT].concat()).collect(),
+        "delta_parts" => {
+            (0..4).map(|which| [&[which][..], &length_prefixed(&PLAN), b"body"].concat()).collect()
+        }
+        "references" => {
+            kinds().map(|which| [&[which][..], &length_prefixed(&steps(which)), &LAYOUT].concat()).collect()
+        }
         "round_trip" => kinds().map(round_trip).collect(),
         "round_trip_edited" => {
-            let edited = |which| [&[which, which / 2][..], &part(&steps(which)), &steps(!which)].concat();
+            let edited =
+                |which| [&[which, which / 2][..], &length_prefixed(&steps(which)), &steps(!which)].concat();
             kinds().map(edited).collect()
         }
         "round_trip_pair" => kinds().map(|which| [&[which][..], &choices(which.into())].concat()).collect(),
@@ -45,7 +52,7 @@ fn kinds() -> impl Iterator<Item = u8> {
     (0_u8..).take(2 * KINDS.len())
 }
 
-fn part(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).expect("BUG: seeds are small");
     [&length.to_le_bytes()[..], bytes].concat()
 }
@@ -69,14 +76,14 @@ fn body(which: u8) -> Option<Vec<u8>> {
 fn round_trip(which: u8) -> Vec<u8> {
     let pair = &sample(which).pair;
     let some = |bytes: &[u8]| bytes[..bytes.len().min(3000)].to_vec();
-    [vec![which], part(&some(&pair.old)), some(&pair.new)].concat()
+    [vec![which], length_prefixed(&some(&pair.old)), some(&pair.new)].concat()
 }
 
 /// A window of two regions with a difference and literals.
 fn window(which: u8) -> Vec<u8> {
-    let layout = if which % 2 == 1 { part(&[]) } else { Vec::new() };
+    let layout = if which % 2 == 1 { length_prefixed(&[]) } else { Vec::new() };
     let streams: [&[u8]; 8] = [&[100, 20], &[5, 7], &[16, 1], &[60], &[30], &[2], &[1, 255], &[9; 12]];
-    let streams: Vec<u8> = streams.into_iter().flat_map(part).collect();
+    let streams: Vec<u8> = streams.into_iter().flat_map(length_prefixed).collect();
     [&[which, 132, 0, 2 * (which % 2), 0][..], &layout, &streams].concat()
 }
 
@@ -85,12 +92,12 @@ fn stream(which: u8) -> Vec<u8> {
     let strength = if which.is_multiple_of(2) { Strength::Fast } else { Strength::Best };
     let primer = sample(which).pair.old.get(..64).unwrap_or_default();
     let mut out = vec![which, 8];
-    codec::pack(&raw[..raw.len().min(1500)], primer, 20, strength).expect("memory").write(&mut out);
+    codec::compress(&raw[..raw.len().min(1500)], primer, 20, strength).expect("memory").write(&mut out);
     out
 }
 
 fn tree(which: u8) -> Vec<u8> {
-    let mut files = Memory::default();
+    let mut files = MemoryTree::default();
     for part in 0..which {
         let content = &sample(which + part).pair.old;
         files = files.with(&format!("lib/{part}/file"), content.clone());
@@ -99,7 +106,8 @@ fn tree(which: u8) -> Vec<u8> {
     scan(&files).expect("memory").encode()
 }
 
-fn cuttable(which: u8) -> Vec<u8> {
+fn chunks_seed(which: u8) -> Vec<u8> {
     let noise = choices(usize::from(which));
-    [&[which * 3, 200][..], &part(&noise), &[255], &part(&noise[..usize::from(which)])].concat()
+    [&[which * 3, 200][..], &length_prefixed(&noise), &[255], &length_prefixed(&noise[..usize::from(which)])]
+        .concat()
 }

@@ -28,7 +28,7 @@ fn every_entry_has_a_target_and_seeds() {
 }
 
 #[test]
-fn no_stored_seed_breaks_a_law() {
+fn every_stored_seed_passes() {
     for (name, entry) in ENTRIES {
         for seed in fs::read_dir(fuzz().join("seeds").join(name)).unwrap() {
             let path = seed.unwrap().path();
@@ -39,7 +39,7 @@ fn no_stored_seed_breaks_a_law() {
 }
 
 #[test]
-fn nothing_at_all_breaks_no_law() {
+fn every_entry_accepts_empty_input() {
     for (_, entry) in ENTRIES {
         entry(&[]);
     }

@@ -4,15 +4,15 @@ use std::sync::OnceLock;
 
 use super::pairs::KINDS;
 use super::script::{edit, sample, take, take_part};
-use crate::memory::Memory;
+use crate::memory::MemoryTree;
 use crate::numbers;
 use crate::{Limits, Options, ScratchMemory, Tree, apply_tree, diff_trees, scan, verify};
 
 /// Two trees and their delta.
 struct Release {
-    old: Memory,
+    old: MemoryTree,
     old_tree: Tree,
-    new: Memory,
+    new: MemoryTree,
     new_tree: Tree,
     delta: Vec<u8>,
 }
@@ -27,7 +27,7 @@ fn release(which: u8) -> &'static Release {
 
 /// A release with changed, unchanged, moved, removed and added files.
 fn make(which: usize) -> Release {
-    let (mut old, mut new) = (Memory::default(), Memory::default());
+    let (mut old, mut new) = (MemoryTree::default(), MemoryTree::default());
     for part in 0..5 {
         let number = (which * KINDS.len() + part * 2) % 256;
         let pair = &sample(u8::try_from(number).unwrap_or_default()).pair;
@@ -49,12 +49,12 @@ fn make(which: usize) -> Release {
 impl Release {
     /// Every finished file must be correct. On success the tree must also be complete.
     fn check(&self, delta: &Vec<u8>) {
-        let mut made = Memory::default();
+        let mut made = MemoryTree::default();
         let expected = self.new_tree.digest();
         let (old, limits) = (&self.old_tree, Limits::default());
         let done = apply_tree(old, &self.old, delta, &expected, &mut made, &ScratchMemory, &limits);
-        for (path, thing) in &made.things {
-            assert_eq!(self.new.things.get(path), Some(thing), "a wrong file was finished");
+        for (path, thing) in &made.entries {
+            assert_eq!(self.new.entries.get(path), Some(thing), "a wrong file was finished");
         }
         if done.is_ok() {
             verify(&self.new_tree, &made).expect("what a delta made is its new tree");

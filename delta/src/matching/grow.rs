@@ -1,15 +1,15 @@
 //! Extends two neighbouring exact matches into the gap between them, while enough bytes match.
 
-use super::agree::common;
-use super::scan::Place;
+use super::compare::common_prefix;
+use super::scan::MatchPoint;
 
-const RIGHT: isize = 6;
-const WRONG: isize = 4;
+const MATCH_SCORE: isize = 6;
+const MISMATCH_PENALTY: isize = 4;
 /// Stop once the score falls this far below the best.
-const HOPELESS: isize = 1 << 14;
+const SCORE_DROP_MAX: isize = 1 << 14;
 
 /// How far `anchor` extends forwards and `next` backwards, without overlap. `next` is `None` at the end of the file.
-pub(super) fn grow(old: &[u8], new: &[u8], anchor: Place, next: Option<Place>) -> (usize, usize) {
+pub(super) fn grow(old: &[u8], new: &[u8], anchor: MatchPoint, next: Option<MatchPoint>) -> (usize, usize) {
     let between = &new[anchor.new..next.map_or(new.len(), |next| next.new)];
     let ahead = forward(&old[anchor.old..], between);
     let Some(next) = next else { return (ahead, 0) };
@@ -19,7 +19,8 @@ pub(super) fn grow(old: &[u8], new: &[u8], anchor: Place, next: Option<Place>) -
         return (ahead, back);
     }
     let begin = between.len() - back;
-    let kept = border(&between[begin..begin + overlap], &old[anchor.old + begin..], &old[next.old - back..]);
+    let kept =
+        best_split(&between[begin..begin + overlap], &old[anchor.old + begin..], &old[next.old - back..]);
     (ahead - overlap + kept, back - kept)
 }
 
@@ -28,14 +29,14 @@ fn forward(old: &[u8], new: &[u8]) -> usize {
     let length = old.len().min(new.len());
     let (mut at, mut score, mut best, mut best_length) = (0, 0, 0, 0);
     while at < length {
-        let run = common(&old[at..length], &new[at..length]);
+        let run = common_prefix(&old[at..length], &new[at..length]);
         at += run;
-        score += RIGHT * run.cast_signed();
+        score += MATCH_SCORE * run.cast_signed();
         if score > best {
             (best, best_length) = (score, at);
         }
         at += 1;
-        score -= WRONG;
+        score -= MISMATCH_PENALTY;
     }
     best_length
 }
@@ -44,10 +45,10 @@ fn forward(old: &[u8], new: &[u8]) -> usize {
 fn backward(old: &[u8], new: &[u8]) -> usize {
     let (mut score, mut best, mut best_length) = (0, 0, 0);
     for (length, (old, new)) in (1..).zip(old.iter().rev().zip(new.iter().rev())) {
-        score += if old == new { RIGHT } else { -WRONG };
+        score += if old == new { MATCH_SCORE } else { -MISMATCH_PENALTY };
         if score > best {
             (best, best_length) = (score, length);
-        } else if score < best - HOPELESS {
+        } else if score < best - SCORE_DROP_MAX {
             break;
         }
     }
@@ -55,7 +56,7 @@ fn backward(old: &[u8], new: &[u8]) -> usize {
 }
 
 /// How many overlapping bytes to give to `first` so that the most bytes match.
-fn border(disputed: &[u8], first: &[u8], second: &[u8]) -> usize {
+fn best_split(disputed: &[u8], first: &[u8], second: &[u8]) -> usize {
     let (mut score, mut best, mut best_length) = (0_isize, 0, 0);
     for (length, ((new, first), second)) in (1..).zip(disputed.iter().zip(first).zip(second)) {
         score += isize::from(new == first) - isize::from(new == second);

@@ -12,11 +12,11 @@
 //! [`Effort::Fast`]). Threads scan fixed pieces of the new file, so their number does not affect the result (`pieces`).
 //! Files above 256 MiB are first split into windows (`window`).
 
-mod agree;
-mod clean;
+mod bloom;
+mod compare;
 mod grow;
+mod optimise;
 mod pieces;
-mod present;
 mod scan;
 mod seeds;
 mod suffixes;
@@ -28,7 +28,7 @@ use pieces::Pieces;
 use seeds::Seeds;
 use suffixes::Suffixes;
 
-pub(crate) use clean::{Prices, clean};
+pub(crate) use optimise::{Prices, optimise};
 pub(crate) use window::{Window, windows};
 
 /// An approximate match between the old and the new file.

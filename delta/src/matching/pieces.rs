@@ -15,12 +15,12 @@ pub(super) struct Pieces {
     /// Maximum piece size.
     pub(super) bytes: usize,
     /// Bytes scanned before each piece.
-    pub(super) approach: usize,
+    pub(super) lead_in: usize,
 }
 
 impl Default for Pieces {
     fn default() -> Self {
-        Self { bytes: 4 << 20, approach: 64 << 10 }
+        Self { bytes: 4 << 20, lead_in: 64 << 10 }
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn scan(
             }
             let begin = piece * size;
             let end = (begin + size).min(new.len());
-            let mut regions = scan_part(old, new, index, begin.saturating_sub(pieces.approach), end);
+            let mut regions = scan_part(old, new, index, begin.saturating_sub(pieces.lead_in), end);
             drop_before(&mut regions, begin);
             found.lock().unwrap_or_else(PoisonError::into_inner)[piece] = regions;
         }

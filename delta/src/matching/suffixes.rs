@@ -7,18 +7,18 @@ use std::cmp::Reverse;
 
 use libsais::SuffixArrayConstruction;
 
-use super::agree::common;
-use super::present::{Present, SHORT_BYTES};
-use super::scan::{Index, Place};
+use super::bloom::{BloomFilter, SHORT_BYTES};
+use super::compare::common_prefix;
+use super::scan::{Index, MatchPoint};
 
 /// One suffix in this many has its prefix cached.
 const SAMPLE: usize = 32;
 /// Longer matches are not compared with others.
 const LONG_BYTES: usize = 1 << 16;
 /// Equally long matches to compare on each side in suffix order.
-const RIVALS: usize = 8;
+const TIES_MAX: usize = 8;
 /// Context on each side of a match that is used to break ties.
-const AROUND_BYTES: usize = 48;
+const CONTEXT_BYTES: usize = 48;
 
 pub(super) struct Suffixes<'a> {
     text: &'a [u8],
@@ -26,7 +26,7 @@ pub(super) struct Suffixes<'a> {
     sorted: Vec<i32>,
     /// The first eight bytes of every [`SAMPLE`]th suffix.
     heads: Vec<u64>,
-    present: Present,
+    filter: BloomFilter,
 }
 
 impl<'a> Suffixes<'a> {
@@ -40,7 +40,7 @@ impl<'a> Suffixes<'a> {
             .into_vec();
         let heads =
             sorted.iter().step_by(SAMPLE).map(|at| head(&text[at.cast_unsigned() as usize..])).collect();
-        Self { text, sorted, heads, present: Present::new(text) }
+        Self { text, sorted, heads, filter: BloomFilter::new(text) }
     }
 
     fn suffix(&self, rank: usize) -> usize {
@@ -61,7 +61,7 @@ impl<'a> Suffixes<'a> {
             let at = self.suffix(middle);
             let known = below.1.min(above.1);
             let suffix = &self.text[at..];
-            let shared = known + common(&suffix[known..], &wanted[known..]);
+            let shared = known + common_prefix(&suffix[known..], &wanted[known..]);
             if suffix.get(shared) < wanted.get(shared) {
                 (low, below) = (middle + 1, (middle, shared));
             } else {
@@ -83,9 +83,9 @@ fn head(text: &[u8]) -> u64 {
 impl Index for Suffixes<'_> {
     const SHORTEST: usize = SHORT_BYTES;
 
-    fn reaching(&self, new: &[u8], from: usize, _fresh: usize, end: usize) -> Option<Place> {
+    fn match_reaching(&self, new: &[u8], from: usize, _fresh: usize, end: usize) -> Option<MatchPoint> {
         let last = end - SHORT_BYTES;
-        let absent = (from..=last).rev().find(|at| !self.present.contains(&new[*at..*at + SHORT_BYTES]));
+        let absent = (from..=last).rev().find(|at| !self.filter.contains(&new[*at..*at + SHORT_BYTES]));
         // The first start is in low..=high, or nowhere if that is beyond the last.
         let mut low = absent.map_or(from, |at| at + 1);
         let mut high = last + 1;
@@ -94,7 +94,7 @@ impl Index for Suffixes<'_> {
         while low < high {
             let (rank, shared) = self.longest(&new[middle..end]);
             if shared == end - middle {
-                found = Some(Place { old: self.suffix(rank), new: middle });
+                found = Some(MatchPoint { old: self.suffix(rank), new: middle });
                 high = middle;
             } else {
                 low = middle + 1;
@@ -104,27 +104,27 @@ impl Index for Suffixes<'_> {
         found
     }
 
-    fn best(&self, new: &[u8], place: Place, diagonal: isize) -> Place {
+    fn best(&self, new: &[u8], place: MatchPoint, diagonal: isize) -> MatchPoint {
         let wanted = &new[place.new..];
         let wanted = &wanted[..wanted.len().min(LONG_BYTES)];
         let (rank, shared) = self.longest(wanted);
-        let equal = |rank: &usize| common(&self.text[self.suffix(*rank)..], wanted) == shared;
-        let before = (rank.saturating_sub(RIVALS)..rank).rev().take_while(equal);
-        let after = (rank + 1..self.sorted.len().min(rank + 1 + RIVALS)).take_while(equal);
+        let equal = |rank: &usize| common_prefix(&self.text[self.suffix(*rank)..], wanted) == shared;
+        let before = (rank.saturating_sub(TIES_MAX)..rank).rev().take_while(equal);
+        let after = (rank + 1..self.sorted.len().min(rank + 1 + TIES_MAX)).take_while(equal);
         let rivals = std::iter::once(rank).chain(before).chain(after);
-        let rivals = rivals.map(|rank| Place { old: self.suffix(rank), new: place.new });
+        let rivals = rivals.map(|rank| MatchPoint { old: self.suffix(rank), new: place.new });
         let best = rivals.max_by_key(|rival| {
             let distance = rival.diagonal().abs_diff(diagonal);
-            (resemblance(self.text, new, *rival, shared), Reverse(distance), Reverse(rival.old))
+            (context_score(self.text, new, *rival, shared), Reverse(distance), Reverse(rival.old))
         });
         best.unwrap_or(place)
     }
 }
 
 /// How many bytes agree before and after an exact match.
-fn resemblance(old: &[u8], new: &[u8], place: Place, shared: usize) -> usize {
+fn context_score(old: &[u8], new: &[u8], place: MatchPoint, shared: usize) -> usize {
     let before = old[..place.old].iter().rev().zip(new[..place.new].iter().rev());
     let after = old[place.old + shared..].iter().zip(&new[place.new + shared..]);
     let agreeing = |(old, new): &(&u8, &u8)| old == new;
-    before.take(AROUND_BYTES).filter(agreeing).count() + after.take(AROUND_BYTES).filter(agreeing).count()
+    before.take(CONTEXT_BYTES).filter(agreeing).count() + after.take(CONTEXT_BYTES).filter(agreeing).count()
 }

@@ -4,7 +4,7 @@ use std::io;
 
 use proptest::prelude::*;
 
-use super::clean::price;
+use super::optimise::price;
 use super::window::cut;
 use super::*;
 
@@ -36,7 +36,7 @@ fn check(old: &[u8], new: &[u8], regions: &[Region]) {
 }
 
 /// How many bytes of the new file are in no region, or differ there.
-fn unlike(old: &[u8], new: &[u8], regions: &[Region]) -> u64 {
+fn unmatched_bytes(old: &[u8], new: &[u8], regions: &[Region]) -> u64 {
     price(old, new, regions, &Prices { region: 0, wrong: 1, literal: 1 })
 }
 
@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn cleaning_never_raises_the_price(
+    fn optimising_never_raises_the_price(
         (old, new) in edited(),
         region in 0_u32..200,
         wrong in 0_u32..20,
@@ -89,14 +89,14 @@ proptest! {
         let prices = Prices { region, wrong, literal };
         for effort in EFFORTS {
             let before = find(&old, &new, effort, 1);
-            let after = clean(&old, &new, &before, &prices);
+            let after = optimise(&old, &new, &before, &prices);
             check(&old, &new, &after);
             prop_assert!(price(&old, &new, &after, &prices) <= price(&old, &new, &before, &prices));
         }
     }
 
     #[test]
-    fn cleaning_any_regions_never_raises_the_price(
+    fn optimising_arbitrary_regions_never_raises_the_price(
         (old, new) in edited(),
         guesses in proptest::collection::vec((0_u32..40, 1_u32..200, 0_u32..3000), 0..40),
     ) {
@@ -110,7 +110,7 @@ proptest! {
             }
         }
         let prices = Prices::default();
-        let after = clean(&old, &new, &before, &prices);
+        let after = optimise(&old, &new, &before, &prices);
         check(&old, &new, &after);
         prop_assert!(price(&old, &new, &after, &prices) <= price(&old, &new, &before, &prices));
     }
@@ -122,18 +122,18 @@ proptest! {
         for effort in EFFORTS {
             let all = Region { old: 0, new: 0, bytes: u32::try_from(length).unwrap() };
             prop_assert_eq!(find(&old, &old, effort, 1), vec![all]);
-            prop_assert_eq!(clean(&old, &old, &[all], &Prices::default()), vec![all]);
+            prop_assert_eq!(optimise(&old, &old, &[all], &Prices::default()), vec![all]);
         }
     }
 
     #[test]
-    fn moved_stretches_are_found(seed in any::<u64>(), cut in 100_usize..1900, added in 0_usize..50) {
+    fn moved_ranges_are_found(seed in any::<u64>(), cut in 100_usize..1900, added in 0_usize..50) {
         let old = noise(seed, 2000);
         let new = [&old[cut..], &noise(!seed, added)[..], &old[..cut]].concat();
         for effort in EFFORTS {
-            let regions = clean(&old, &new, &find(&old, &new, effort, 1), &Prices::default());
+            let regions = optimise(&old, &new, &find(&old, &new, effort, 1), &Prices::default());
             prop_assert!(regions.len() <= 3, "{:?}", regions);
-            prop_assert!(unlike(&old, &new, &regions) <= added as u64);
+            prop_assert!(unmatched_bytes(&old, &new, &regions) <= added as u64);
         }
     }
 
@@ -173,7 +173,7 @@ fn empty_files_have_no_regions() {
         assert_eq!(find(b"something in here", b"", effort, 1), []);
         assert_eq!(find(b"", b"something in here", effort, 1), []);
     }
-    assert_eq!(clean(b"", b"", &[], &Prices::default()), []);
+    assert_eq!(optimise(b"", b"", &[], &Prices::default()), []);
     assert_eq!(windows(&b"old".to_vec(), &Vec::new()).unwrap(), []);
 }
 
@@ -184,7 +184,7 @@ fn threads_and_pieces_change_nothing() {
     for at in (0..new.len()).step_by(1000) {
         new[at] ^= 255;
     }
-    let pieces = Pieces { bytes: 40_000, approach: 2000 };
+    let pieces = Pieces { bytes: 40_000, lead_in: 2000 };
     for effort in EFFORTS {
         let regions = find_in(&old, &new, effort, pieces, 1);
         check(&old, &new, &regions);
@@ -197,7 +197,7 @@ fn threads_and_pieces_change_nothing() {
 
 /// These inputs make a plain bsdiff matcher quadratic.
 #[test]
-fn repetitive_files_take_time_in_proportion() {
+fn matching_completes_on_repetitive_files() {
     const LENGTH: usize = 100_000;
     let period = |length: usize| noise(7, length).iter().copied().cycle().take(LENGTH).collect::<Vec<u8>>();
     let spoiled = |mut bytes: Vec<u8>, every: usize| {
@@ -221,7 +221,7 @@ fn repetitive_files_take_time_in_proportion() {
     ];
     for (old, new) in &pairs {
         for effort in EFFORTS {
-            let regions = clean(old, new, &find(old, new, effort, 2), &Prices::default());
+            let regions = optimise(old, new, &find(old, new, effort, 2), &Prices::default());
             check(old, new, &regions);
         }
     }

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use crate::access::ReadAt;
 
-use super::present::hash;
+use super::bloom::hash;
 
 /// Applies to both the old and the new range.
 pub(crate) const WINDOW_BYTES_MAX: u64 = 256 << 20;
@@ -20,7 +20,7 @@ const RARITY_MIN: u32 = 9;
 /// Above this the file is too repetitive for samples to help.
 const RARITY_MAX: u32 = 40;
 /// Content that occurs more often in the old file is ignored.
-const PLACES_MAX: usize = 4;
+const OCCURRENCES_MAX: usize = 4;
 const READ_BYTES: usize = 1 << 20;
 /// How far a cut may move to fall between two tar members.
 const CUT_SLACK: u64 = 16 << 20;
@@ -40,20 +40,20 @@ pub(crate) fn windows(old: &dyn ReadAt, new: &dyn ReadAt) -> io::Result<Vec<Wind
     cut(old, new, WINDOW_BYTES_MAX)
 }
 
-pub(super) fn cut(old: &dyn ReadAt, new: &dyn ReadAt, most: u64) -> io::Result<Vec<Window>> {
-    let mut cuts = Cuts::new(new.size(), most);
-    if old.size() <= most && cuts.count <= 1 {
+pub(super) fn cut(old: &dyn ReadAt, new: &dyn ReadAt, bytes_max: u64) -> io::Result<Vec<Window>> {
+    let mut cuts = Cuts::new(new.size(), bytes_max);
+    if old.size() <= bytes_max && cuts.count <= 1 {
         return Ok(cuts.parts().map(|new| Window { old: 0..old.size(), new }).collect());
     }
     let mut places = Samples::default();
-    if old.size() > most {
-        read(old, |block, at| places.take(block, at))?;
+    if old.size() > bytes_max {
+        read(old, |block, at| places.feed(block, at))?;
     }
-    let places = Places::new(places);
+    let places = SampleIndex::new(places);
     let mut samples = Samples { kept: Vec::new(), rarity: places.rarity, ..Samples::default() };
     read(new, |block, at| {
-        cuts.look(block, at);
-        samples.take(block, at);
+        cuts.snap_to_headers(block, at);
+        samples.feed(block, at);
     })?;
     let mut pairs: Vec<Pair> = samples.kept.iter().flat_map(|sample| places.pairs(sample)).collect();
     pairs.sort_unstable();
@@ -63,27 +63,27 @@ pub(super) fn cut(old: &dyn ReadAt, new: &dyn ReadAt, most: u64) -> io::Result<V
         .map(|part| {
             let first = pairs.partition_point(|pair| pair.new < part.start);
             let after = pairs.partition_point(|pair| pair.new < part.end);
-            Window { old: most_common(&pairs[first..after], &part, whole, most), new: part }
+            Window { old: best_old_range(&pairs[first..after], &part, whole, bytes_max), new: part }
         })
         .collect())
 }
 
 /// Calls `visit` with each block and its offset, a multiple of [`READ_BYTES`].
-fn read(file: &dyn ReadAt, mut show: impl FnMut(&[u8], u64)) -> io::Result<()> {
+fn read(file: &dyn ReadAt, mut visit: impl FnMut(&[u8], u64)) -> io::Result<()> {
     let mut buffer = vec![0; READ_BYTES];
     let mut at = 0;
     while at < file.size() {
         let left = usize::try_from(file.size() - at).unwrap_or(READ_BYTES).min(READ_BYTES);
         file.read_exact_at(&mut buffer[..left], at)?;
-        show(&buffer[..left], at);
+        visit(&buffer[..left], at);
         at += left as u64;
     }
     Ok(())
 }
 
 /// The old range of at most `bytes_max` bytes that contains the most pairs.
-fn most_common(pairs: &[Pair], part: &Range<u64>, whole: u64, most: u64) -> Range<u64> {
-    let most = most.min(whole);
+fn best_old_range(pairs: &[Pair], part: &Range<u64>, old_bytes: u64, bytes_max: u64) -> Range<u64> {
+    let most = bytes_max.min(old_bytes);
     let mut places: Vec<u64> = pairs.iter().map(|pair| pair.old).collect();
     places.sort_unstable();
     let (mut first, mut best) = (0, 0..0);
@@ -100,7 +100,7 @@ fn most_common(pairs: &[Pair], part: &Range<u64>, whole: u64, most: u64) -> Rang
         true => part.start.midpoint(part.end),
         false => places[best.start].midpoint(places[best.end - 1]),
     };
-    let start = middle.saturating_sub(most / 2).min(whole - most);
+    let start = middle.saturating_sub(most / 2).min(old_bytes - most);
     start..start + most
 }
 
@@ -124,7 +124,7 @@ impl Cuts {
     }
 
     /// Moves cuts to nearby tar headers in this block.
-    fn look(&mut self, block: &[u8], at: u64) {
+    fn snap_to_headers(&mut self, block: &[u8], at: u64) {
         for cut in 1..self.count {
             let aim = even_cut(self.size, self.count, cut);
             let first = aim.saturating_sub(self.slack).max(at).next_multiple_of(TAR_BLOCK);
@@ -184,7 +184,7 @@ impl Default for Samples {
 }
 
 impl Samples {
-    fn take(&mut self, block: &[u8], at: u64) {
+    fn feed(&mut self, block: &[u8], at: u64) {
         for (at, byte) in (at..).zip(block) {
             self.rolling = (self.rolling << 1).wrapping_add(GEAR[usize::from(*byte)]);
             // A long run of one byte has one hash all along.
@@ -206,12 +206,12 @@ impl Samples {
 }
 
 /// The old file's samples, sorted by hash.
-struct Places {
+struct SampleIndex {
     by_hash: Vec<Sample>,
     rarity: u32,
 }
 
-impl Places {
+impl SampleIndex {
     fn new(samples: Samples) -> Self {
         let mut by_hash = samples.kept;
         by_hash.sort_unstable();
@@ -222,7 +222,7 @@ impl Places {
     fn pairs(&self, sample: &Sample) -> impl Iterator<Item = Pair> {
         let first = self.by_hash.partition_point(|place| place.hash < sample.hash);
         let same = self.by_hash[first..].iter().take_while(|place| place.hash == sample.hash);
-        let known = same.clone().take(PLACES_MAX + 1).count() <= PLACES_MAX;
+        let known = same.clone().take(OCCURRENCES_MAX + 1).count() <= OCCURRENCES_MAX;
         let new = sample.at;
         same.filter(move |_| known).map(move |place| Pair { new, old: place.at })
     }

@@ -4,15 +4,15 @@
 //! actual value. Making and applying a patch run the same models over the same regions, so a correct prediction costs
 //! no bytes.
 
-mod both;
 mod changes;
-mod nothing;
+mod combined;
+mod null;
 mod tar;
 
 use std::ops::Range;
 
-pub(crate) use both::Both;
-pub(crate) use nothing::Nothing;
+pub(crate) use combined::CombinedModel;
+pub(crate) use null::NullModel;
 pub(crate) use tar::TarModel;
 
 /// A field of the old file that refers to something that may have moved, such as an address or an index.
@@ -29,7 +29,7 @@ pub(crate) struct Field<Name> {
 impl<Name> Field<Name> {
     /// The field's bytes within a piece that starts at `piece_at`.
     #[inline]
-    pub(crate) fn of<'a>(&self, piece: &'a mut [u8], piece_at: u32) -> &'a mut [u8] {
+    pub(crate) fn bytes_in<'a>(&self, piece: &'a mut [u8], piece_at: u32) -> &'a mut [u8] {
         let at = self.at.wrapping_sub(piece_at) as usize;
         piece.get_mut(at..).and_then(|rest| rest.get_mut(..usize::from(self.bytes))).unwrap_or_default()
     }
@@ -65,7 +65,7 @@ pub(crate) trait Model {
     /// The model's key for a field.
     type Name: Copy;
     /// Whether the model reads [`Piece::before`].
-    const LOOKS_BEFORE: bool;
+    const NEEDS_LOOKBEHIND: bool;
     /// Appends the fields that lie wholly within a piece, in order and without overlap. Fields that stay as they are when their
     /// region moves may be left out.
     fn fields(&mut self, piece: &Piece<'_>, out: &mut Vec<Field<Self::Name>>);
@@ -77,7 +77,7 @@ pub(crate) trait Model {
     #[inline]
     fn confirm(&mut self, field: &Field<Self::Name>, was: u64, new_at: u32) -> Option<u64> {
         let predicted = self.predict(field, was, new_at);
-        let is = predicted.map_or(was, |predicted| cut(predicted, field.bytes));
+        let is = predicted.map_or(was, |predicted| truncate_to_width(predicted, field.bytes));
         self.learn(field, was, new_at, is);
         predicted
     }
@@ -93,7 +93,7 @@ pub(crate) trait Model {
         let mut predicted = 0;
         for field in fields {
             let within = field.at.wrapping_sub(old_at);
-            let bytes = field.of(piece, old_at);
+            let bytes = field.bytes_in(piece, old_at);
             if let Some(value) = self.confirm(field, read(bytes), new_at.wrapping_add(within)) {
                 write(bytes, value);
                 predicted += 1;
@@ -138,18 +138,18 @@ pub(crate) fn write(field: &mut [u8], value: u64) {
 
 /// Keeps the low `bytes` bytes.
 #[inline]
-pub(crate) fn cut(value: u64, bytes: u8) -> u64 {
+pub(crate) fn truncate_to_width(value: u64, bytes: u8) -> u64 {
     let unused = u64::BITS - 8 * u32::from(bytes.clamp(1, 8));
     value << unused >> unused
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct PredictionCounts {
     pub(crate) right: u64,
     pub(crate) wrong: u64,
 }
 
-impl Counts {
+impl PredictionCounts {
     /// Compares only the low `bytes` bytes.
     #[inline]
     pub(crate) fn count(&mut self, bytes: u8, predicted: u64, is: u64) {

@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::Range;
 
-use super::changes::Changes;
+use super::changes::ChangeCache;
 use super::{Field, Model, Piece};
 use crate::access::ReadAt;
 
@@ -67,7 +67,7 @@ pub(crate) struct TarModel<'a> {
     headers: Vec<Header>,
     parts: Vec<Range<usize>>,
     /// Maps a part's old value to its new one.
-    learned: Changes,
+    learned: ChangeCache,
     /// The previous header, old and new.
     before: [[u8; 512]; 2],
     /// The current header, old and (so far) new.
@@ -89,7 +89,7 @@ impl<'a> TarModel<'a> {
             window_at: window.start,
             headers,
             parts: parts(),
-            learned: Changes::new(),
+            learned: ChangeCache::new(),
             before: [[0; 512]; 2],
             current: [[0; 512]; 2],
             current_number: None,
@@ -98,7 +98,7 @@ impl<'a> TarModel<'a> {
     }
 
     /// Loads the header unless it is already current.
-    fn turn_to(&mut self, number: u64) {
+    fn select_header(&mut self, number: u64) {
         if self.current_number == Some(number) {
             return;
         }
@@ -155,7 +155,7 @@ impl<'a> TarModel<'a> {
 
 impl Model for TarModel<'_> {
     type Name = u64;
-    const LOOKS_BEFORE: bool = false;
+    const NEEDS_LOOKBEHIND: bool = false;
 
     fn fields(&mut self, piece: &Piece<'_>, out: &mut Vec<Field<u64>>) {
         let old = piece.range();
@@ -174,11 +174,11 @@ impl Model for TarModel<'_> {
             };
             if let Some(at) = header.pax_time_at {
                 for (part, range) in PAX_PARTS {
-                    push(at + short(range.start), part, range.len());
+                    push(at + to_u32(range.start), part, range.len());
                 }
             }
             for (part, range) in (0..).zip(&self.parts) {
-                push(header.at + short(range.start), part, range.len());
+                push(header.at + to_u32(range.start), part, range.len());
             }
         }
     }
@@ -188,16 +188,16 @@ impl Model for TarModel<'_> {
         if PAX_PARTS.iter().any(|(pax, _)| *pax == part) {
             return self.learned.get(part, was);
         }
-        self.turn_to(field.name >> PART_BITS);
+        self.select_header(field.name >> PART_BITS);
         let range = self.range(part);
-        let follows = if range == CHECKSUM {
+        let derived = if range == CHECKSUM {
             Some(self.checksum())
         } else if TIME.contains(&range.start) {
             self.time(&range)
         } else {
             None
         };
-        Some(follows.unwrap_or_else(|| self.expected(part, was)))
+        Some(derived.unwrap_or_else(|| self.expected(part, was)))
     }
 
     fn learn(&mut self, field: &Field<u64>, was: u64, _: u32, is: u64) {
@@ -209,7 +209,7 @@ impl Model for TarModel<'_> {
             }
             return;
         }
-        self.turn_to(field.name >> PART_BITS);
+        self.select_header(field.name >> PART_BITS);
         let range = self.range(part);
         for (at, byte) in range.clone().zip(is.to_le_bytes()) {
             self.current[1][at] = byte;
@@ -297,7 +297,7 @@ fn number(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(number)
 }
 
-fn short(number: usize) -> u32 {
+fn to_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or_default()
 }
 
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_follow_from_those_before_and_from_pax_records() {
+    fn header_prediction_shrinks_the_patch() {
         let old = archive(60, "1.2.3", 1_791_287_822, "ann");
         let new = archive(60, "1.2.4", 1_793_713_781, "bob");
         let with_headers = round_trip(&old, &new);
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_follows_from_its_header() {
+    fn the_checksum_is_predicted_from_the_header() {
         let archive = archive(60, "1", 1_791_287_822, "ann");
         let mut model = TarModel::find(&archive, 0..archive.len() as u64).unwrap().unwrap();
         let mut fields = Vec::new();
@@ -390,7 +390,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
         #[test]
-        fn changed_archives_come_out_right(
+        fn corrupt_archives_round_trip(
             edits in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..40),
             to_old: bool,
         ) {

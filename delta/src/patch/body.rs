@@ -10,15 +10,15 @@
 use std::cell::Cell;
 use std::io::Write;
 
-use super::follow::Follower;
-use super::window::Located;
+use super::applier::WindowApplier;
+use super::window::WindowHeader;
 use crate::access::{ReadAt, Scratch};
 use crate::codec::{Section, Stream};
 use crate::error::Reason;
 use crate::formats::interface::BodyHeader;
 use crate::formats::registry;
 use crate::limits::{BUFFER_BYTES, WHOLE_WINDOW_LOG, WINDOW_BYTES_MIN, WINDOWS_MAX};
-use crate::models::Counts;
+use crate::models::PredictionCounts;
 
 pub(super) const WHOLE: u8 = 0;
 pub(super) const WINDOWS: u8 = 1;
@@ -26,8 +26,8 @@ pub(super) const WINDOWS: u8 = 1;
 /// A body's parts, located in its delta.
 pub(crate) enum Body {
     Whole(Stream),
-    Windows(Vec<Located>),
-    Format { header: Box<dyn BodyHeader>, windows: Vec<Located> },
+    Windows(Vec<WindowHeader>),
+    Format { header: Box<dyn BodyHeader>, windows: Vec<WindowHeader> },
 }
 
 /// What a format needs to apply its body.
@@ -36,14 +36,14 @@ pub(crate) struct BodyApplier<'a> {
     pub(crate) delta: &'a dyn ReadAt,
     pub(crate) scratch: &'a dyn Scratch,
     pub(crate) container_memory_bytes: u64,
-    windows: Vec<Located>,
-    counts: Option<&'a Cell<Counts>>,
+    windows: Vec<WindowHeader>,
+    counts: Option<&'a Cell<PredictionCounts>>,
 }
 
 impl<'a> BodyApplier<'a> {
     /// A reader of what the body's windows make from the transformed old file.
-    pub(crate) fn follower(self, transformed: &'a dyn ReadAt) -> Follower<'a> {
-        Follower::new(transformed, self.delta, self.windows).counted(self.counts)
+    pub(crate) fn into_reader(self, transformed: &'a dyn ReadAt) -> WindowApplier<'a> {
+        WindowApplier::new(transformed, self.delta, self.windows).with_counts(self.counts)
     }
 }
 
@@ -88,7 +88,7 @@ impl Body {
     }
 
     /// Writes the new file, of exactly the declared size. The caller verifies its digest.
-    pub(crate) fn follow(
+    pub(crate) fn apply(
         self,
         old: &dyn ReadAt,
         delta: &dyn ReadAt,
@@ -96,34 +96,36 @@ impl Body {
         container_memory_bytes: u64,
         new: &mut impl Write,
     ) -> Result<(), Reason> {
-        self.follow_counting(old, delta, scratch, container_memory_bytes, None, new)
+        self.apply_counting(old, delta, scratch, container_memory_bytes, None, new)
     }
 
     /// Like [`apply`](Self::apply), and counts predictions.
-    pub(super) fn follow_counting(
+    pub(super) fn apply_counting(
         self,
         old: &dyn ReadAt,
         delta: &dyn ReadAt,
         scratch: &dyn Scratch,
         container_memory_bytes: u64,
-        counts: Option<&Cell<Counts>>,
+        counts: Option<&Cell<PredictionCounts>>,
         new: &mut impl Write,
     ) -> Result<(), Reason> {
         match self {
             Self::Whole(stream) => write_stream(&stream, delta, new),
-            Self::Windows(windows) => Follower::new(old, delta, windows).counted(counts).write_all(new),
+            Self::Windows(windows) => {
+                WindowApplier::new(old, delta, windows).with_counts(counts).write_all(new)
+            }
             Self::Format { header, windows } => header
-                .follow(BodyApplier { old, delta, scratch, container_memory_bytes, windows, counts }, new),
+                .apply(BodyApplier { old, delta, scratch, container_memory_bytes, windows, counts }, new),
         }
     }
 }
 
-fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<Located>, Reason> {
+fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<WindowHeader>, Reason> {
     let count = section.number_at_most(WINDOWS_MAX, "windows")?;
     let mut windows = Vec::new();
     let mut left = new_bytes;
     for _ in 0..count {
-        let window = Located::read(section)?;
+        let window = WindowHeader::read(section)?;
         left = left
             .checked_sub(u64::from(window.span.new_bytes))
             .filter(|_| window.span.new_bytes > 0)
@@ -141,13 +143,14 @@ fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<Located
 }
 
 fn write_stream(stream: &Stream, delta: &dyn ReadAt, new: &mut impl Write) -> Result<(), Reason> {
-    let mut unpacker = stream.unpack(delta, &[], WHOLE_WINDOW_LOG)?;
+    let mut decompressor = stream.decompress(delta, &[], WHOLE_WINDOW_LOG)?;
     let mut buffer = vec![0; BUFFER_BYTES];
-    while unpacker.left() > 0 {
-        let bytes = usize::try_from(unpacker.left()).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES));
+    while decompressor.remaining() > 0 {
+        let bytes =
+            usize::try_from(decompressor.remaining()).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES));
         let part = buffer.get_mut(..bytes).unwrap_or_default();
-        unpacker.fill(part)?;
+        decompressor.fill(part)?;
         new.write_all(part).map_err(Reason::Write)?;
     }
-    unpacker.end()
+    decompressor.end()
 }

@@ -13,11 +13,11 @@ use crate::numbers;
 /// How many regions back a turn may point.
 const TURNS_BACK: usize = 8;
 /// The turn of a region whose position is in `shifts`.
-const AWAY: u8 = 16;
-const _: () = assert!(AWAY as usize == 2 * TURNS_BACK);
+const TURN_EXPLICIT: u8 = 16;
+const _: () = assert!(TURN_EXPLICIT as usize == 2 * TURNS_BACK);
 
 #[derive(Default)]
-pub(super) struct Control {
+pub(super) struct ControlStreams {
     pub(super) lengths: Vec<u8>,
     pub(super) gaps: Vec<u8>,
     pub(super) turns: Vec<u8>,
@@ -25,17 +25,17 @@ pub(super) struct Control {
 }
 
 /// Newest first.
-struct Recent {
+struct RecentRegions {
     regions: [Region; TURNS_BACK],
 }
 
-impl Recent {
+impl RecentRegions {
     fn new() -> Self {
         Self { regions: [Region { old: 0, new: 0, bytes: 0 }; TURNS_BACK] }
     }
 
     /// For each turn, the old offset of a region that starts at `new`.
-    fn places(&self, new: i64) -> impl Iterator<Item = i64> + '_ {
+    fn candidates(&self, new: i64) -> impl Iterator<Item = i64> + '_ {
         self.regions.iter().flat_map(move |region| {
             let alignment = i64::from(region.old) - i64::from(region.new);
             let end = i64::from(region.old) + i64::from(region.bytes);
@@ -49,22 +49,22 @@ impl Recent {
     }
 }
 
-impl Control {
+impl ControlStreams {
     /// The regions are in the new file's order and do not overlap there.
     pub(super) fn encode(regions: &[Region]) -> Self {
         let mut control = Self::default();
-        let mut recent = Recent::new();
+        let mut recent = RecentRegions::new();
         let mut done = 0;
         for region in regions {
             numbers::put(&mut control.lengths, u64::from(region.bytes));
             numbers::put(&mut control.gaps, u64::from(region.new - done));
             let old = i64::from(region.old);
             let new = i64::from(region.new);
-            match (0..AWAY).zip(recent.places(new)).find(|(_, place)| *place == old) {
+            match (0..TURN_EXPLICIT).zip(recent.candidates(new)).find(|(_, place)| *place == old) {
                 Some((turn, _)) => control.turns.push(turn),
                 None => {
-                    control.turns.push(AWAY);
-                    let straight = recent.places(new).next().unwrap_or_default();
+                    control.turns.push(TURN_EXPLICIT);
+                    let straight = recent.candidates(new).next().unwrap_or_default();
                     numbers::put_signed(&mut control.shifts, old - straight);
                 }
             }
@@ -81,14 +81,14 @@ impl Control {
         let mut turns = self.turns.iter();
         // Each region takes at least a byte of `lengths`, which bounds the allocation.
         let mut regions = Vec::with_capacity(count.min(lengths.len()));
-        let mut recent = Recent::new();
+        let mut recent = RecentRegions::new();
         let mut done = 0_u64;
         for _ in 0..count {
             let bytes = numbers::take(&mut lengths)?;
             let new = done.checked_add(numbers::take(&mut gaps)?).ok_or(OUTSIDE)?;
             let turn = *turns.next().ok_or(Reason::Malformed("there are fewer turns than regions"))?;
-            let mut places = recent.places(i64::try_from(new).map_err(|_| OUTSIDE)?);
-            let old = if turn == AWAY {
+            let mut places = recent.candidates(i64::try_from(new).map_err(|_| OUTSIDE)?);
+            let old = if turn == TURN_EXPLICIT {
                 let straight = places.next().unwrap_or_default();
                 straight.checked_add(numbers::take_signed(&mut shifts)?)
             } else {
@@ -138,19 +138,19 @@ mod tests {
     proptest! {
         #[test]
         fn regions_read_back_as_written(regions in regions()) {
-            let control = Control::encode(&regions);
+            let control = ControlStreams::encode(&regions);
             prop_assert_eq!(control.decode(regions.len(), OLD_BYTES, NEW_BYTES).unwrap(), regions);
         }
 
         #[test]
-        fn what_is_read_lies_within_the_windows(
+        fn decoded_regions_lie_within_the_windows(
             lengths in proptest::collection::vec(any::<u8>(), 0..40),
             gaps in proptest::collection::vec(any::<u8>(), 0..40),
-            turns in proptest::collection::vec(0..=AWAY + 1, 0..40),
+            turns in proptest::collection::vec(0..=TURN_EXPLICIT + 1, 0..40),
             shifts in proptest::collection::vec(any::<u8>(), 0..40),
             count in 0_usize..40,
         ) {
-            let control = Control { lengths, gaps, turns, shifts };
+            let control = ControlStreams { lengths, gaps, turns, shifts };
             if let Ok(regions) = control.decode(count, OLD_BYTES, NEW_BYTES) {
                 let mut done = 0;
                 for region in regions {

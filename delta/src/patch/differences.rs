@@ -3,16 +3,16 @@
 //! Most predictions are correct, so each run stores a count of correct bytes, a count of wrong ones, and the value to
 //! add to each wrong byte.
 
-use crate::codec::Unpacker;
+use crate::codec::Decompressor;
 use crate::error::Reason;
 use crate::numbers;
 
 /// Corrects predicted bytes in new-file order. This is the only step that differs between making and applying a patch.
-pub(super) trait Correct {
+pub(super) trait Corrector {
     fn correct(&mut self, guess: &mut [u8]) -> Result<(), Reason>;
 
     /// How many of the next bytes are known to need no correction.
-    fn sure(&self) -> usize;
+    fn known_correct(&self) -> usize;
 }
 
 /// Compares predictions with the new file and records the corrections.
@@ -62,8 +62,8 @@ impl<'a> Recorder<'a> {
     }
 }
 
-impl Correct for Recorder<'_> {
-    fn sure(&self) -> usize {
+impl Corrector for Recorder<'_> {
+    fn known_correct(&self) -> usize {
         0
     }
 
@@ -93,9 +93,9 @@ impl Correct for Recorder<'_> {
 
 /// Replays recorded corrections when a patch is applied.
 pub(super) struct Corrections<'a> {
-    rights: Numbers<'a>,
-    runs: Numbers<'a>,
-    values: Unpacker<'a>,
+    rights: NumberReader<'a>,
+    runs: NumberReader<'a>,
+    values: Decompressor<'a>,
     /// Right bytes still to come before the next run.
     right: u64,
     /// Wrong bytes still to come in this run.
@@ -104,11 +104,11 @@ pub(super) struct Corrections<'a> {
 
 impl<'a> Corrections<'a> {
     pub(super) fn new(
-        rights: Unpacker<'a>,
-        runs: Unpacker<'a>,
-        values: Unpacker<'a>,
+        rights: Decompressor<'a>,
+        runs: Decompressor<'a>,
+        values: Decompressor<'a>,
     ) -> Result<Self, Reason> {
-        let (rights, runs) = (Numbers::new(rights), Numbers::new(runs));
+        let (rights, runs) = (NumberReader::new(rights), NumberReader::new(runs));
         let mut corrections = Self { rights, runs, values, right: 0, wrong: 0 };
         corrections.next_run()?;
         Ok(corrections)
@@ -140,9 +140,9 @@ impl<'a> Corrections<'a> {
     }
 }
 
-impl Correct for Corrections<'_> {
+impl Corrector for Corrections<'_> {
     #[inline]
-    fn sure(&self) -> usize {
+    fn known_correct(&self) -> usize {
         usize::try_from(self.right).unwrap_or(usize::MAX)
     }
 
@@ -153,14 +153,14 @@ impl Correct for Corrections<'_> {
             self.right -= length;
             return Ok(());
         }
-        self.change(guess)
+        self.correct_slow(guess)
     }
 }
 
 impl Corrections<'_> {
     /// The slow path: at least one byte is wrong.
     #[inline(never)]
-    fn change(&mut self, mut guess: &mut [u8]) -> Result<(), Reason> {
+    fn correct_slow(&mut self, mut guess: &mut [u8]) -> Result<(), Reason> {
         loop {
             let length = guess.len() as u64;
             if self.right >= length {
@@ -198,16 +198,16 @@ impl Corrections<'_> {
 }
 
 /// Reads LEB128 integers from a compressed stream.
-struct Numbers<'a> {
-    source: Unpacker<'a>,
+struct NumberReader<'a> {
+    source: Decompressor<'a>,
     buffer: Vec<u8>,
     used: usize,
 }
 
-impl<'a> Numbers<'a> {
+impl<'a> NumberReader<'a> {
     const BUFFER_BYTES: usize = 4 << 10;
 
-    fn new(source: Unpacker<'a>) -> Self {
+    fn new(source: Decompressor<'a>) -> Self {
         Self { source, buffer: Vec::new(), used: 0 }
     }
 
@@ -229,7 +229,7 @@ impl<'a> Numbers<'a> {
         self.buffer.drain(..self.used);
         self.used = 0;
         let kept = self.buffer.len();
-        let more = self.source.left().min((Self::BUFFER_BYTES - kept) as u64);
+        let more = self.source.remaining().min((Self::BUFFER_BYTES - kept) as u64);
         self.buffer.resize(kept + usize::try_from(more).unwrap_or_default(), 0);
         self.source.fill(self.buffer.get_mut(kept..).unwrap_or_default())
     }

@@ -10,15 +10,15 @@ use crate::numbers;
 
 /// A prefix of the old digest is enough to diagnose a wrong old file. The output is checked against the full new
 /// digest.
-pub(super) const OLD_NAME_BYTES: usize = 16;
+pub(super) const DIGEST_PREFIX_BYTES: usize = 16;
 /// A header's size, for files below 32 GiB.
 #[cfg(test)]
-pub(super) const HEADER_BYTES_MAX: usize = 4 + 1 + OLD_NAME_BYTES + 5 + 32 + 5;
+pub(super) const HEADER_BYTES_MAX: usize = 4 + 1 + DIGEST_PREFIX_BYTES + 5 + 32 + 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) old_bytes: u64,
-    pub(super) old_name: [u8; OLD_NAME_BYTES],
+    pub(super) old_digest_prefix: [u8; DIGEST_PREFIX_BYTES],
     pub(super) new_bytes: u64,
     pub(super) new_digest: Hash,
 }
@@ -27,7 +27,7 @@ impl Header {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = PATCH_MAGIC.to_vec();
         out.push(PATCH_VERSION);
-        out.extend_from_slice(&self.old_name);
+        out.extend_from_slice(&self.old_digest_prefix);
         numbers::put(&mut out, self.old_bytes);
         out.extend_from_slice(self.new_digest.as_bytes());
         numbers::put(&mut out, self.new_bytes);
@@ -42,18 +42,18 @@ impl Header {
         if version != PATCH_VERSION {
             return Err(Reason::Version(u16::from(version)));
         }
-        let old_name = delta.array()?;
+        let old_digest_prefix = delta.array()?;
         let old_bytes = delta.number()?;
         let new_digest = Hash::from_bytes(delta.array()?);
         let new_bytes = delta.number()?;
-        Ok(Self { old_bytes, old_name, new_bytes, new_digest })
+        Ok(Self { old_bytes, old_digest_prefix, new_bytes, new_digest })
     }
 }
 
-pub(super) fn name_of(digest: &Hash) -> [u8; OLD_NAME_BYTES] {
-    let mut name = [0; OLD_NAME_BYTES];
-    for (to, from) in name.iter_mut().zip(digest.as_bytes()) {
+pub(super) fn digest_prefix(digest: &Hash) -> [u8; DIGEST_PREFIX_BYTES] {
+    let mut prefix = [0; DIGEST_PREFIX_BYTES];
+    for (to, from) in prefix.iter_mut().zip(digest.as_bytes()) {
         *to = *from;
     }
-    name
+    prefix
 }

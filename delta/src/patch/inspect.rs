@@ -5,15 +5,15 @@ use std::io;
 
 use super::PATCH_VERSION;
 use super::body::Body;
-use super::control::Control;
+use super::control::ControlStreams;
 use super::header::Header;
-use super::window::Located;
+use super::window::WindowHeader;
 use crate::access::{ReadAt, ScratchMemory};
 use crate::codec::{Section, Stream as PackedStream};
 use crate::error::Reason;
 use crate::inspect::{Containers, Inspection, Map, NEAR_BYTES, Origin, References, Stream, Subject, Window};
 use crate::limits::APPLY_MEMORY_BYTES;
-use crate::models::Counts;
+use crate::models::PredictionCounts;
 use crate::numbers;
 
 /// Parses a patch. Given the old file, also applies it to count predictions.
@@ -21,13 +21,13 @@ pub(crate) fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<In
     let mut section = Section::new(delta, 0..delta.size())?;
     let header = Header::read(&mut section)?;
     let body = Body::read(&mut section, delta, header.old_bytes, header.new_bytes)?;
-    let mut seen = Seen::new(mapped_bytes(&body, header.new_bytes));
-    seen.body(&body, delta, header.new_bytes)?;
+    let mut inspector = Inspector::new(mapped_bytes(&body, header.new_bytes));
+    inspector.add_body(&body, delta, header.new_bytes)?;
     if let Some(old) = old {
-        seen.follow(body, old, delta)?;
+        inspector.count_predictions(body, old, delta)?;
     }
     let format = u16::from(PATCH_VERSION);
-    seen.finish(delta.size(), Subject::File, format, header.old_bytes, header.new_bytes)
+    inspector.finish(delta.size(), Subject::File, format, header.old_bytes, header.new_bytes)
 }
 
 /// The body's size in the [`Map`]: that of the transformed file, without tensors.
@@ -39,17 +39,17 @@ pub(crate) fn mapped_bytes(body: &Body, new_bytes: u64) -> u64 {
 }
 
 /// Accumulates statistics over one or more bodies.
-pub(crate) struct Seen {
+pub(crate) struct Inspector {
     map: Map,
     streams: Vec<Stream>,
     windows: Vec<Window>,
     containers: Vec<Containers>,
-    counts: Counts,
+    counts: PredictionCounts,
     /// The maximum over all bodies.
     container_memory_bytes: u64,
 }
 
-impl Seen {
+impl Inspector {
     /// Takes the sum of [`mapped_bytes`] over all bodies.
     pub(crate) fn new(mapped_bytes: u64) -> Self {
         Self {
@@ -57,16 +57,16 @@ impl Seen {
             streams: Vec::new(),
             windows: Vec::new(),
             containers: Vec::new(),
-            counts: Counts::default(),
+            counts: PredictionCounts::default(),
             container_memory_bytes: 0,
         }
     }
 
     /// Adds a body's streams, and appends its bytes to the map.
-    pub(crate) fn body(&mut self, body: &Body, delta: &dyn ReadAt, new_bytes: u64) -> Result<(), Reason> {
+    pub(crate) fn add_body(&mut self, body: &Body, delta: &dyn ReadAt, new_bytes: u64) -> Result<(), Reason> {
         let windows = match body {
             Body::Whole(stream) => {
-                self.stream("whole", stream);
+                self.add_stream("whole", stream);
                 self.map.add(Origin::Literal, new_bytes);
                 return Ok(());
             }
@@ -76,19 +76,24 @@ impl Seen {
                 windows
             }
         };
-        windows.iter().try_for_each(|window| self.window(window, delta))
+        windows.iter().try_for_each(|window| self.add_window(window, delta))
     }
 
     /// Applies the body, with no limit on container memory, and discards the output.
-    pub(crate) fn follow(&mut self, body: Body, old: &dyn ReadAt, delta: &dyn ReadAt) -> Result<(), Reason> {
-        let counts = Cell::new(Counts::default());
-        body.follow_counting(old, delta, &ScratchMemory, u64::MAX, Some(&counts), &mut io::sink())?;
+    pub(crate) fn count_predictions(
+        &mut self,
+        body: Body,
+        old: &dyn ReadAt,
+        delta: &dyn ReadAt,
+    ) -> Result<(), Reason> {
+        let counts = Cell::new(PredictionCounts::default());
+        body.apply_counting(old, delta, &ScratchMemory, u64::MAX, Some(&counts), &mut io::sink())?;
         self.counts = self.counts.plus(counts.get());
         Ok(())
     }
 
     /// Records files that are copies of old ones.
-    pub(crate) fn same(&mut self, bytes: u64) {
+    pub(crate) fn add_unchanged(&mut self, bytes: u64) {
         self.map.add(Origin::Copied, bytes);
     }
 
@@ -101,7 +106,7 @@ impl Seen {
         new_bytes: u64,
     ) -> Result<Inspection, Reason> {
         let packed_bytes = self.streams.iter().map(|stream| stream.packed_bytes).sum::<u64>();
-        let Counts { right, wrong } = self.counts;
+        let PredictionCounts { right, wrong } = self.counts;
         let fields = References { kind: "fields".to_owned(), predicted: right, wrong };
         Inspection {
             engine: "regions, differences and literals".to_owned(),
@@ -122,7 +127,7 @@ impl Seen {
     }
 
     /// `bytes` is the decompressed size.
-    pub(crate) fn container(&mut self, kind: &str, bytes: u64) {
+    pub(crate) fn add_container(&mut self, kind: &str, bytes: u64) {
         match self.containers.iter_mut().find(|known| known.kind == kind) {
             Some(known) => {
                 known.count += 1;
@@ -142,12 +147,12 @@ impl Seen {
         self.container_memory_bytes = self.container_memory_bytes.max(bytes);
     }
 
-    pub(crate) fn stream(&mut self, name: &str, stream: &PackedStream) {
-        self.part(name, stream.raw_bytes, stream.packed_bytes, stream.method.name());
+    pub(crate) fn add_stream(&mut self, name: &str, stream: &PackedStream) {
+        self.add_part(name, stream.raw_bytes, stream.packed_bytes, stream.method.name());
     }
 
     /// Adds to the totals for `name`.
-    pub(crate) fn part(&mut self, name: &str, raw_bytes: u64, packed_bytes: u64, method: &str) {
+    pub(crate) fn add_part(&mut self, name: &str, raw_bytes: u64, packed_bytes: u64, method: &str) {
         match self.streams.iter_mut().find(|known| known.name == name) {
             Some(known) => {
                 known.raw_bytes += raw_bytes;
@@ -165,11 +170,11 @@ impl Seen {
         }
     }
 
-    fn window(&mut self, window: &Located, delta: &dyn ReadAt) -> Result<(), Reason> {
+    fn add_window(&mut self, window: &WindowHeader, delta: &dyn ReadAt) -> Result<(), Reason> {
         let mut packed_bytes = 0;
         for (name, stream) in window.streams() {
             packed_bytes += stream.packed_bytes;
-            self.stream(name, stream);
+            self.add_stream(name, stream);
         }
         let span = window.span;
         self.windows.push(Window {
@@ -178,16 +183,16 @@ impl Seen {
             regions: u64::from(span.regions),
         });
         let ([lengths, gaps, turns, shifts], rest) = window.open(delta)?;
-        let control = Control { lengths, gaps, turns, shifts };
+        let control = ControlStreams { lengths, gaps, turns, shifts };
         let regions = control.decode(span.regions as usize, span.old_bytes, span.new_bytes)?;
         let [rights, runs] = rest.differences()?;
-        let mut spans = Spans { rights: &rights, runs: &runs, right: 0, wrong: 0 };
+        let mut spans = CorrectionRuns { rights: &rights, runs: &runs, right: 0, wrong: 0 };
         let (mut made, mut old_end) = (0, 0);
         for region in regions {
             self.map.add(Origin::Literal, u64::from(region.new - made));
             let is_far = u64::from(region.old.abs_diff(old_end)) > NEAR_BYTES;
             let unchanged = if is_far { Origin::Moved } else { Origin::Copied };
-            spans.pass(u64::from(region.bytes), |is_right, bytes| {
+            spans.advance(u64::from(region.bytes), |is_right, bytes| {
                 self.map.add(if is_right { unchanged } else { Origin::Corrected }, bytes);
             })?;
             made = region.new + region.bytes;
@@ -199,16 +204,16 @@ impl Seen {
 }
 
 /// Alternating runs of correct and corrected bytes.
-struct Spans<'a> {
+struct CorrectionRuns<'a> {
     rights: &'a [u8],
     runs: &'a [u8],
     right: u64,
     wrong: u64,
 }
 
-impl Spans<'_> {
+impl CorrectionRuns<'_> {
     /// Calls `visit(is_right, length)` for each run in the next `bytes` bytes.
-    fn pass(&mut self, mut bytes: u64, mut tell: impl FnMut(bool, u64)) -> Result<(), Reason> {
+    fn advance(&mut self, mut bytes: u64, mut visit: impl FnMut(bool, u64)) -> Result<(), Reason> {
         while bytes > 0 {
             if self.right == 0 && self.wrong == 0 {
                 if self.rights.is_empty() {
@@ -223,7 +228,7 @@ impl Spans<'_> {
             let now = bytes.min(*left);
             *left -= now;
             bytes -= now;
-            tell(is_right, now);
+            visit(is_right, now);
             if now == 0 {
                 return Err(Reason::Malformed("a run of differences has no length"));
             }

@@ -4,14 +4,14 @@ use std::io;
 use std::rc::Rc;
 
 use super::body::{WHOLE, WINDOWS};
-use super::control::Control;
+use super::control::ControlStreams;
 use super::differences::Recorder;
 
-use super::made::Made;
 use super::old::OldWindow;
-use super::predict::{Rebuilder, Windows};
+use super::output::OutputBuffer;
+use super::predict::{Rebuilder, WindowRanges};
 use super::prices::prices;
-use super::resemble::{self, Pair};
+use super::regions::{self, WindowPair};
 use super::window::{self, Span};
 use super::{Options, primer};
 use crate::access::ReadAt;
@@ -22,10 +22,10 @@ use crate::formats::registry;
 use crate::limits::{NUMBERS_WINDOW_LOG, REGIONS_MAX, WHOLE_WINDOW_LOG};
 use crate::matching::{self, Region, Window};
 use crate::numbers;
-use crate::progress::{Meter, Progress};
+use crate::progress::{Progress, ProgressMeter};
 
 /// A larger file with no source is compressed with zstd only; trying every method would take minutes.
-const ALONE_BYTES_MAX: u64 = 16 << 20;
+const SOURCELESS_BYTES_MAX: u64 = 16 << 20;
 
 /// Relative durations for progress reports: finding regions (up to three passes), and encoding them.
 const WORK_FIND: u64 = 1;
@@ -37,16 +37,16 @@ pub(crate) fn make(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
     options: &Options,
-    tell: &mut dyn FnMut(Progress),
+    on_progress: &mut dyn FnMut(Progress),
 ) -> io::Result<Vec<u8>> {
-    let mut meter = Meter::new(new.size().saturating_mul(WORK_ALL), tell);
-    if old.size() == 0 && new.size() > ALONE_BYTES_MAX {
+    let mut meter = ProgressMeter::new(new.size().saturating_mul(WORK_ALL), on_progress);
+    if old.size() == 0 && new.size() > SOURCELESS_BYTES_MAX {
         let mut body = vec![WHOLE];
-        codec::pack_whole(new, WHOLE_WINDOW_LOG)?.write(&mut body);
+        codec::compress_file(new, WHOLE_WINDOW_LOG)?.write(&mut body);
         meter.finish();
         return Ok(body);
     }
-    let body = make_formed(old, new, options, &mut meter)?;
+    let body = make_with_formats(old, new, options, &mut meter)?;
     let whole = make_whole(new, body.len())?;
     meter.finish();
     Ok(match whole {
@@ -56,11 +56,11 @@ pub(crate) fn make(
 }
 
 /// Tries the formats, then generic windows.
-fn make_formed(
+fn make_with_formats(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
     options: &Options,
-    meter: &mut Meter<'_>,
+    meter: &mut ProgressMeter<'_>,
 ) -> io::Result<Vec<u8>> {
     let mut candidates = Vec::new();
     for (tag, codec) in registry::body_codecs() {
@@ -85,15 +85,15 @@ fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>
         return Ok(None);
     }
     // Barely compressible data, such as weights, has no distant repeats, so an estimate in parts is close.
-    let hardly_packs = estimate as u64 >= new.size() - new.size() / 5;
-    if hardly_packs && new.size() <= SMALL_BYTES && body_bytes < estimate {
+    let barely_compresses = estimate as u64 >= new.size() - new.size() / 5;
+    if barely_compresses && new.size() <= SMALL_BYTES && body_bytes < estimate {
         let in_parts = codec::estimate_in_parts(new)?;
         if body_bytes < in_parts - in_parts / 10 {
             return Ok(None);
         }
     }
     let mut body = vec![WHOLE];
-    codec::pack_whole(new, WHOLE_WINDOW_LOG)?.write(&mut body);
+    codec::compress_file(new, WHOLE_WINDOW_LOG)?.write(&mut body);
     Ok(Some(body))
 }
 
@@ -102,13 +102,13 @@ pub(crate) struct BodyWriter<'a, 'm> {
     /// The body so far, starting with its tag.
     pub(crate) bytes: Vec<u8>,
     pub(crate) options: &'a Options,
-    meter: &'a mut Meter<'m>,
+    meter: &'a mut ProgressMeter<'m>,
 }
 
 impl BodyWriter<'_, '_> {
     /// Appends a compressed stream with a window of [`NUMBERS_WINDOW_LOG`].
     pub(crate) fn put_stream(&mut self, raw: &[u8]) -> io::Result<()> {
-        codec::pack(raw, &[], NUMBERS_WINDOW_LOG, self.options.strength())?.write(&mut self.bytes);
+        codec::compress(raw, &[], NUMBERS_WINDOW_LOG, self.options.strength())?.write(&mut self.bytes);
         Ok(())
     }
 
@@ -122,8 +122,8 @@ impl BodyWriter<'_, '_> {
         let windows = matching::windows(old, new)?;
         numbers::put(&mut self.bytes, windows.len() as u64);
         for Window { old: old_range, new: new_range } in windows {
-            let windows = Windows { old: old_range, new: new_range };
-            let pair = Pair { old_file: old, new_file: new, windows, predictor };
+            let windows = WindowRanges { old: old_range, new: new_range };
+            let pair = WindowPair { old_file: old, new_file: new, windows, predictor };
             self.bytes.extend_from_slice(&make_window(&pair, self.options, self.meter)?);
         }
         Ok(self.bytes)
@@ -132,35 +132,39 @@ impl BodyWriter<'_, '_> {
 
 /// From this many literal bytes on, skip prices that change their count by less than 1/[`SIMILAR_DIVISOR`].
 const COSTLY_LITERALS: u64 = 128 << 10;
-const ALIKE_PART: u64 = 32;
+const SIMILAR_DIVISOR: u64 = 32;
 
 /// Encodes the window with each candidate set of prices and keeps the smallest.
-fn make_window(pair: &Pair<'_>, options: &Options, meter: &mut Meter<'_>) -> io::Result<Vec<u8>> {
+fn make_window(
+    pair: &WindowPair<'_>,
+    options: &Options,
+    meter: &mut ProgressMeter<'_>,
+) -> io::Result<Vec<u8>> {
     let bytes = pair.windows.new.end - pair.windows.new.start;
-    let found = resemble::find(pair, options, &mut || meter.advance(bytes * WORK_FIND))?;
+    let found = regions::find(pair, options, &mut || meter.advance(bytes * WORK_FIND))?;
     let mut best: Option<Vec<u8>> = None;
     let all = prices(&pair.new_bytes()?);
     // Optimise for all prices first, so that the images can be freed.
-    let weighed = all.iter().map(|prices| {
-        let mut regions = matching::clean(&found.old_image, &found.new_image, &found.regions, prices);
+    let optimised = all.iter().map(|prices| {
+        let mut regions = matching::optimise(&found.old_image, &found.new_image, &found.regions, prices);
         keep_longest(&mut regions, REGIONS_MAX as usize);
         regions.into()
     });
-    let weighed: Vec<Rc<[Region]>> = weighed.collect();
+    let optimised: Vec<Rc<[Region]>> = optimised.collect();
     let layout = found.into_layout();
     let literal_bytes =
         |regions: &[Region]| bytes - regions.iter().map(|one| u64::from(one.bytes)).sum::<u64>();
     let mut tried: Vec<&Rc<[Region]>> = Vec::new();
-    for regions in &weighed {
+    for regions in &optimised {
         let literals = literal_bytes(regions);
         let is_alike = |other: &&Rc<[Region]>| {
             *other == regions
                 || literals >= COSTLY_LITERALS
-                    && literals.abs_diff(literal_bytes(other)) < literals / ALIKE_PART
+                    && literals.abs_diff(literal_bytes(other)) < literals / SIMILAR_DIVISOR
         };
         if !tried.iter().any(is_alike) {
             tried.push(regions);
-            let window = make_window_of(pair, regions, layout.as_deref(), options)?;
+            let window = encode_window(pair, regions, layout.as_deref(), options)?;
             if best.as_ref().is_none_or(|best| window.len() < best.len()) {
                 best = Some(window);
             }
@@ -170,8 +174,8 @@ fn make_window(pair: &Pair<'_>, options: &Options, meter: &mut Meter<'_>) -> io:
     Ok(best.unwrap_or_default())
 }
 
-fn make_window_of(
-    pair: &Pair<'_>,
+fn encode_window(
+    pair: &WindowPair<'_>,
     regions: &Rc<[Region]>,
     layout: Option<&[u8]>,
     options: &Options,
@@ -191,7 +195,7 @@ fn make_window_of(
         .map_err(Reason::into_io)?;
     let new = pair.new_bytes()?;
     let recorded = record(&mut old, &new, regions, rebuilder).map_err(Reason::into_io)?;
-    let Control { lengths, gaps, turns, shifts } = Control::encode(regions);
+    let ControlStreams { lengths, gaps, turns, shifts } = ControlStreams::encode(regions);
     let streams = [
         lengths,
         gaps,
@@ -225,7 +229,7 @@ fn record(
     mut rebuilder: Rebuilder<'_>,
 ) -> Result<super::differences::Differences, Reason> {
     let mut recorder = Recorder::new(new);
-    let mut made = Made::default();
+    let mut made = OutputBuffer::default();
     for region in regions {
         recorder.seek(region.new as usize);
         let mut done = 0;

@@ -16,19 +16,19 @@
 //! | number | size of the new file |
 //! | rest | the body: `body.rs` |
 
+mod applier;
 mod body;
 mod control;
 mod differences;
-mod follow;
 mod header;
 mod inspect;
-mod made;
 mod make;
 mod old;
+mod output;
 mod predict;
 mod prices;
 mod primer;
-mod resemble;
+mod regions;
 mod walk;
 mod window;
 
@@ -39,16 +39,16 @@ use blake3::Hash;
 use crate::access::{ReadAt, Scratch};
 use crate::codec::{Section, Strength};
 use crate::error::{ApplyError, Reason};
+use crate::hashing::HashingWriter;
 use crate::limits::{BUFFER_BYTES, CONTAINER_MEMORY_BYTES, Limits};
 use crate::matching;
 use crate::progress::Progress;
-use crate::witness::Witness;
 
 pub(crate) use body::{Body, BodyApplier};
-pub(crate) use inspect::{Seen, inspect, mapped_bytes};
+pub(crate) use inspect::{Inspector, inspect, mapped_bytes};
 pub(crate) use make::{BodyWriter, make};
-pub(crate) use predict::{Rebuilder, Windows};
-pub(crate) use resemble::{Pair, Resemblance};
+pub(crate) use predict::{Rebuilder, WindowRanges};
+pub(crate) use regions::{WindowMatches, WindowPair};
 
 use header::Header;
 
@@ -122,17 +122,17 @@ pub fn diff(
     old: &dyn ReadAt,
     new: &dyn ReadAt,
     options: &Options,
-    tell: &mut dyn FnMut(Progress),
+    on_progress: &mut dyn FnMut(Progress),
     mut out: impl Write,
 ) -> io::Result<u64> {
     let header = Header {
         old_bytes: old.size(),
-        old_name: header::name_of(&digest(old)?),
+        old_digest_prefix: header::digest_prefix(&digest(old)?),
         new_bytes: new.size(),
         new_digest: digest(new)?,
     };
     let header = header.encode();
-    let body = make(old, new, options, tell)?;
+    let body = make(old, new, options, on_progress)?;
     out.write_all(&header)?;
     out.write_all(&body)?;
     out.flush()?;
@@ -153,23 +153,23 @@ pub fn apply(
     let header = Header::read(&mut section)?;
     check_limit("bytes of new file", header.new_bytes, limits.new_bytes)?;
     if old.size() != header.old_bytes {
-        return Err(other_old(old, &header).into());
+        return Err(wrong_old_file(old, &header).into());
     }
     let memory = limits.container_memory_bytes;
-    let made = follow(old, delta, section, &header, scratch, memory, new);
-    match made {
+    let result = apply_and_verify(old, delta, section, &header, scratch, memory, new);
+    match result {
         Ok(()) => Ok(Applied { bytes: header.new_bytes, digest: header.new_digest }),
         Err(reason @ Reason::Write(_)) => Err(reason.into()),
         // Hash the old file only after a failure, to keep the normal path fast.
         Err(reason) => {
             let here = digest(old).map_err(Reason::from_old)?;
-            let is_other = header::name_of(&here) != header.old_name;
-            Err(if is_other { other_old(old, &header) } else { reason }.into())
+            let is_other = header::digest_prefix(&here) != header.old_digest_prefix;
+            Err(if is_other { wrong_old_file(old, &header) } else { reason }.into())
         }
     }
 }
 
-fn follow(
+fn apply_and_verify(
     old: &dyn ReadAt,
     delta: &dyn ReadAt,
     mut section: Section<'_>,
@@ -182,15 +182,15 @@ fn follow(
     if !section.is_at_end() {
         return Err(Reason::Malformed("bytes follow the end of the patch"));
     }
-    let mut new = Witness::new(new);
-    body.follow(old, delta, scratch, container_memory_bytes, &mut new)?;
+    let mut new = HashingWriter::new(new);
+    body.apply(old, delta, scratch, container_memory_bytes, &mut new)?;
     if new.digest() != header.new_digest {
         return Err(Reason::Content { made: new.digest(), promised: header.new_digest });
     }
     new.flush().map_err(Reason::Write)
 }
 
-fn other_old(old: &dyn ReadAt, header: &Header) -> Reason {
+fn wrong_old_file(old: &dyn ReadAt, header: &Header) -> Reason {
     Reason::OtherOldFile { found_bytes: header.old_bytes, here_bytes: old.size() }
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct OldWindow<'a> {
 #[derive(Default)]
 struct Block {
     /// Block number plus one; 0 if empty.
-    name: u64,
+    tag: u64,
     bytes: Vec<u8>,
 }
 
@@ -61,15 +61,15 @@ impl<'a> OldWindow<'a> {
     }
 
     fn block(&mut self, number: u64) -> Result<&[u8], Reason> {
-        let place = usize::try_from(number % BLOCKS as u64).unwrap_or_default();
-        let block = self.blocks.get_mut(place).expect("BUG: block index out of range");
-        if block.name != number + 1 {
+        let index = usize::try_from(number % BLOCKS as u64).unwrap_or_default();
+        let block = self.blocks.get_mut(index).expect("BUG: block index out of range");
+        if block.tag != number + 1 {
             let start = number * BLOCK_BYTES as u64;
             let bytes = (self.source.size().saturating_sub(start)).min(BLOCK_BYTES as u64);
-            block.name = 0;
+            block.tag = 0;
             block.bytes.resize(usize::try_from(bytes).unwrap_or_default(), 0);
             self.source.read_exact_at(&mut block.bytes, start).map_err(Reason::from_old)?;
-            block.name = number + 1;
+            block.tag = number + 1;
         }
         Ok(&block.bytes)
     }

@@ -4,19 +4,19 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::differences::{Corrections, Recorder};
-use super::made::Made;
 use super::old::OldWindow;
+use super::output::OutputBuffer;
 use super::walk::Walk;
 use crate::access::ReadAt;
 use crate::error::Reason;
 use crate::formats::interface::FieldPredictor;
 use crate::formats::registry;
 use crate::matching::Region;
-use crate::models::{Both, Counts, Model, Nothing, TarModel};
+use crate::models::{CombinedModel, Model, NullModel, PredictionCounts, TarModel};
 
 /// The ranges of the two files that a window compares.
 #[derive(Clone, Debug)]
-pub(crate) struct Windows {
+pub(crate) struct WindowRanges {
     pub(crate) old: Range<u64>,
     pub(crate) new: Range<u64>,
 }
@@ -30,17 +30,17 @@ impl<'a> Rebuilder<'a> {
     /// Uses the body's own predictor if it has one, else the registry's if the window has a layout.
     pub(super) fn new(
         old: &'a dyn ReadAt,
-        windows: Windows,
+        windows: WindowRanges,
         predictor: Option<&'a dyn FieldPredictor>,
-        told: Option<&[u8]>,
+        layout: Option<&[u8]>,
         regions: &Rc<[Region]>,
     ) -> Result<Self, Reason> {
-        match (predictor, told) {
-            (Some(predictor), _) => predictor.rebuilder(old, windows, told, regions),
-            (None, Some(_)) => registry::field_predictor()?.rebuilder(old, windows, told, regions),
+        match (predictor, layout) {
+            (Some(predictor), _) => predictor.rebuilder(old, windows, layout, regions),
+            (None, Some(_)) => registry::field_predictor()?.rebuilder(old, windows, layout, regions),
             (None, None) => {
                 let archive = TarModel::find(old, windows.old).map_err(Reason::from_old)?;
-                Ok(archive.map_or_else(|| Self::with_model(Nothing), Self::with_model))
+                Ok(archive.map_or_else(|| Self::with_model(NullModel), Self::with_model))
             }
         }
     }
@@ -57,7 +57,7 @@ impl<'a> Rebuilder<'a> {
         window: Range<u64>,
     ) -> Result<Self, Reason> {
         Ok(match TarModel::find(old, window).map_err(Reason::from_old)? {
-            Some(archive) => Self::with_model(Both(model, archive)),
+            Some(archive) => Self::with_model(CombinedModel(model, archive)),
             None => Self::with_model(model),
         })
     }
@@ -72,20 +72,20 @@ pub(super) trait AnyWalk {
         done: u32,
         old: &mut OldWindow<'_>,
         recorder: &mut Recorder<'_>,
-        out: &mut Made,
+        out: &mut OutputBuffer,
     ) -> Result<u32, Reason>;
 
     /// [`Walk::piece`] while a patch is applied.
-    fn follow(
+    fn apply(
         &mut self,
         region: &Region,
         done: u32,
         old: &mut OldWindow<'_>,
         corrections: &mut Corrections<'_>,
-        out: &mut Made,
+        out: &mut OutputBuffer,
     ) -> Result<u32, Reason>;
 
-    fn counts(&self) -> Counts;
+    fn counts(&self) -> PredictionCounts;
 }
 
 impl<M: Model> AnyWalk for Walk<M> {
@@ -95,23 +95,23 @@ impl<M: Model> AnyWalk for Walk<M> {
         done: u32,
         old: &mut OldWindow<'_>,
         recorder: &mut Recorder<'_>,
-        out: &mut Made,
+        out: &mut OutputBuffer,
     ) -> Result<u32, Reason> {
         self.piece(region, done, old, recorder, out)
     }
 
-    fn follow(
+    fn apply(
         &mut self,
         region: &Region,
         done: u32,
         old: &mut OldWindow<'_>,
         corrections: &mut Corrections<'_>,
-        out: &mut Made,
+        out: &mut OutputBuffer,
     ) -> Result<u32, Reason> {
         self.piece(region, done, old, corrections, out)
     }
 
-    fn counts(&self) -> Counts {
+    fn counts(&self) -> PredictionCounts {
         self.counts
     }
 }

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_told_from_code() {
+    fn text_is_distinguished_from_code() {
         assert!(is_text(&b"the quick brown fox\n".repeat(1000)));
         assert!(is_text("быстрая лиса\n".repeat(1000).as_bytes()));
         assert!(is_text(b""));

@@ -9,7 +9,7 @@ use crate::limits::PRIMER_BYTES_MAX;
 use crate::matching::Region;
 
 /// Context taken on each side of a gap.
-const AROUND_BYTES: u32 = 64;
+const CONTEXT_BYTES: u32 = 64;
 /// Most old bytes taken for one gap.
 const GAP_BYTES_MAX: u32 = 8 << 10;
 
@@ -28,8 +28,8 @@ pub(super) fn gather(
             continue;
         }
         let at = region.old + region.bytes;
-        let start = at.saturating_sub(AROUND_BYTES);
-        let bytes = gap.saturating_add(2 * AROUND_BYTES).min(GAP_BYTES_MAX).min(old_bytes - start);
+        let start = at.saturating_sub(CONTEXT_BYTES);
+        let bytes = gap.saturating_add(2 * CONTEXT_BYTES).min(GAP_BYTES_MAX).min(old_bytes - start);
         if primer.len() + bytes as usize > PRIMER_BYTES_MAX {
             break;
         }

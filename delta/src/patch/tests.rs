@@ -75,25 +75,25 @@ fn edited(old: &[u8], edits: &[Edit]) -> Vec<u8> {
     new
 }
 
-fn olds() -> impl Strategy<Value = Vec<u8>> {
+fn old_files() -> impl Strategy<Value = Vec<u8>> {
     (1_u8..=255, 0_usize..3000)
         .prop_flat_map(|(letters, length)| proptest::collection::vec(0..letters, length))
 }
 
 proptest! {
     #[test]
-    fn a_patch_makes_the_new_file(old in olds(), edits in edits()) {
+    fn a_patch_makes_the_new_file(old in old_files(), edits in edits()) {
         let new = edited(&old, &edits);
         prop_assert_eq!(applied(&old, &patch(&old, &new)).unwrap(), new);
     }
 
     #[test]
-    fn a_patch_between_strangers_makes_the_new_file(old in olds(), new in olds()) {
+    fn unrelated_files_round_trip(old in old_files(), new in old_files()) {
         prop_assert_eq!(applied(&old, &patch(&old, &new)).unwrap(), new);
     }
 
     #[test]
-    fn arbitrary_bodies_never_panic(old in olds(), bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bodies_never_panic(old in old_files(), bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         prop_assert!(applied(&old, &bytes).is_err());
         let mut forged = patch(&old, &[7; 1000]);
         forged.truncate(forged.len().min(HEADER_BYTES));
@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_patch_makes_the_new_file_or_none(old in olds(), edits in edits(), at: Index, flip in 1_u8..) {
+    fn a_corrupt_patch_never_yields_a_wrong_file(old in old_files(), edits in edits(), at: Index, flip in 1_u8..) {
         let new = edited(&old, &edits);
         let mut patch = patch(&old, &new);
         let at = at.index(patch.len());
@@ -128,7 +128,7 @@ fn every_truncation_is_refused() {
 }
 
 #[test]
-fn another_old_file_is_named_as_such() {
+fn a_wrong_old_file_is_reported() {
     let old: Vec<u8> = (0_u32..500).flat_map(|n| n.wrapping_mul(0x9e37_79b9).to_be_bytes()).collect();
     let patch = patch(&old, &old[1..]);
     let (shorter, mut other) = (&old[1..], old.clone());
@@ -140,7 +140,7 @@ fn another_old_file_is_named_as_such() {
 }
 
 #[test]
-fn limits_are_kept() {
+fn limits_are_enforced() {
     let patch = patch(b"old", &[7; 1000]);
     let mut new = Vec::new();
     let mut try_with = |limits: Limits| apply(&&b"old"[..], &patch, &mut new, &ScratchMemory, &limits);
@@ -152,7 +152,7 @@ fn limits_are_kept() {
 }
 
 #[test]
-fn a_patch_is_never_much_larger_than_the_packed_file() {
+fn a_patch_is_never_much_larger_than_the_compressed_file() {
     let noise = |seed: u8| {
         let mut out = vec![0; 100_000];
         blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut out);
@@ -163,7 +163,11 @@ fn a_patch_is_never_much_larger_than_the_packed_file() {
         let patch = patch(&old, &new);
         assert!(patch.len() <= packed.len() + 64, "{} {}", patch.len(), packed.len());
     }
-    let header =
-        Header { old_bytes: 32 << 30, old_name: [0; 16], new_bytes: 32 << 30, new_digest: blake3::hash(b"") };
+    let header = Header {
+        old_bytes: 32 << 30,
+        old_digest_prefix: [0; 16],
+        new_bytes: 32 << 30,
+        new_digest: blake3::hash(b""),
+    };
     assert!(header.encode().len() <= header::HEADER_BYTES_MAX + 2);
 }

@@ -11,7 +11,7 @@
 //! | joined | seven numbers, the sizes of all but the last; one stream of all eight concatenated |
 
 use crate::access::ReadAt;
-use crate::codec::{self, Packed, Section, Stream, Strength, Unpacker};
+use crate::codec::{self, CompressedStream, Decompressor, Section, Stream, Strength};
 use crate::error::Reason;
 use crate::limits::{
     JOINED_BYTES_MAX, LAYOUT_BYTES_MAX, LITERALS_WINDOW_LOG, NUMBERS_WINDOW_LOG, REGIONS_MAX,
@@ -55,10 +55,13 @@ pub(crate) fn write(
     numbers::put(out, u64::from(span.new_bytes));
     numbers::put(out, u64::from(span.regions));
     let total = streams.iter().map(Vec::len).sum::<usize>() as u64;
-    let joined = if total <= JOINED_BYTES_MAX { Some(pack_joined(streams, strength)?) } else { None };
-    let apart =
-        if total > TINY_BYTES_MAX { pack_apart(streams, primer, strength, threads)? } else { Vec::new() };
-    let apart_bytes = apart.iter().map(Packed::size).sum::<usize>();
+    let joined = if total <= JOINED_BYTES_MAX { Some(compress_joined(streams, strength)?) } else { None };
+    let apart = if total > TINY_BYTES_MAX {
+        compress_separate(streams, primer, strength, threads)?
+    } else {
+        Vec::new()
+    };
+    let apart_bytes = apart.iter().map(CompressedStream::size).sum::<usize>();
     let joined =
         joined.filter(|(sizes, packed)| apart.is_empty() || sizes.len() + packed.size() < apart_bytes);
     let mut flags = 0;
@@ -70,7 +73,7 @@ pub(crate) fn write(
     }
     out.push(flags);
     if let Some(layout) = layout {
-        codec::pack(layout, &[], NUMBERS_WINDOW_LOG, strength)?.write(out);
+        codec::compress(layout, &[], NUMBERS_WINDOW_LOG, strength)?.write(out);
     }
     match joined {
         Some((sizes, packed)) => {
@@ -87,26 +90,26 @@ pub(crate) fn write(
 }
 
 /// Compresses the literals on a second thread if one is allowed.
-fn pack_apart(
+fn compress_separate(
     streams: &[Vec<u8>; STREAMS],
     primer: &[u8],
     strength: Strength,
     threads: usize,
-) -> std::io::Result<Vec<Packed>> {
+) -> std::io::Result<Vec<CompressedStream>> {
     let [numbers @ .., literals] = streams;
-    let pack_numbers = || {
-        let packed = numbers.iter().map(|raw| codec::pack_numbers(raw, NUMBERS_WINDOW_LOG, strength));
+    let compress_numbers = || {
+        let packed = numbers.iter().map(|raw| codec::compress_numbers(raw, NUMBERS_WINDOW_LOG, strength));
         packed.collect::<std::io::Result<Vec<_>>>()
     };
-    let pack_literals = || codec::pack(literals, primer, LITERALS_WINDOW_LOG, strength);
+    let compress_literals = || codec::compress(literals, primer, LITERALS_WINDOW_LOG, strength);
     let (numbers, literals) = if threads > 1 {
         std::thread::scope(|scope| {
-            let beside = scope.spawn(pack_literals);
-            let numbers = pack_numbers();
-            (numbers, beside.join().expect("BUG: packing panicked"))
+            let worker = scope.spawn(compress_literals);
+            let numbers = compress_numbers();
+            (numbers, worker.join().expect("BUG: packing panicked"))
         })
     } else {
-        (pack_numbers(), pack_literals())
+        (compress_numbers(), compress_literals())
     };
     let mut packed = numbers?;
     packed.push(literals?);
@@ -114,30 +117,33 @@ fn pack_apart(
 }
 
 /// Returns the encoded sizes and the single compressed stream.
-fn pack_joined(streams: &[Vec<u8>; STREAMS], strength: Strength) -> std::io::Result<(Vec<u8>, Packed)> {
+fn compress_joined(
+    streams: &[Vec<u8>; STREAMS],
+    strength: Strength,
+) -> std::io::Result<(Vec<u8>, CompressedStream)> {
     let mut sizes = Vec::new();
     for stream in streams.iter().take(LITERALS) {
         numbers::put(&mut sizes, stream.len() as u64);
     }
     let joined = streams.concat();
-    Ok((sizes, codec::pack(&joined, &[], LITERALS_WINDOW_LOG, strength)?))
+    Ok((sizes, codec::compress(&joined, &[], LITERALS_WINDOW_LOG, strength)?))
 }
 
 /// A window's ranges and the locations of its streams.
 #[derive(Clone, Debug)]
-pub(crate) struct Located {
+pub(crate) struct WindowHeader {
     pub(crate) span: Span,
     layout: Option<Stream>,
-    form: Form,
+    form: StreamForm,
 }
 
 #[derive(Clone, Debug)]
-enum Form {
-    Apart(Box<[Stream; STREAMS]>),
+enum StreamForm {
+    Separate(Box<[Stream; STREAMS]>),
     Joined { sizes: [u64; LITERALS], stream: Stream },
 }
 
-impl Located {
+impl WindowHeader {
     /// Parses the header and skips the stream payloads.
     pub(crate) fn read(section: &mut Section<'_>) -> Result<Self, Reason> {
         let old_at = section.number()?;
@@ -156,14 +162,14 @@ impl Located {
         let layout =
             if flags & LAYOUT == 0 { None } else { Some(Stream::locate(section, LAYOUT_BYTES_MAX)?) };
         let form = if flags & JOINED == 0 {
-            Form::Apart(Box::new(Self::locate_apart(section, span)?))
+            StreamForm::Separate(Box::new(Self::locate_separate(section, span)?))
         } else {
             Self::locate_joined(section)?
         };
         Ok(Self { span, layout, form })
     }
 
-    fn locate_apart(section: &mut Section<'_>, span: Span) -> Result<[Stream; STREAMS], Reason> {
+    fn locate_separate(section: &mut Section<'_>, span: Span) -> Result<[Stream; STREAMS], Reason> {
         let numbers = u64::from(span.regions) * numbers::NUMBER_BYTES_MAX as u64;
         let new = u64::from(span.new_bytes);
         // No run is empty, and each takes at least a byte of the new range.
@@ -180,7 +186,7 @@ impl Located {
         ])
     }
 
-    fn locate_joined(section: &mut Section<'_>) -> Result<Form, Reason> {
+    fn locate_joined(section: &mut Section<'_>) -> Result<StreamForm, Reason> {
         let mut sizes = [0; LITERALS];
         for size in &mut sizes {
             *size = section.number_at_most(JOINED_BYTES_MAX, "bytes in a stream")?;
@@ -189,34 +195,36 @@ impl Located {
         if sizes.iter().sum::<u64>() > stream.raw_bytes {
             return Err(Reason::Malformed("stream sizes exceed the joined stream"));
         }
-        Ok(Form::Joined { sizes, stream })
+        Ok(StreamForm::Joined { sizes, stream })
     }
 
     /// Its streams, by name.
     pub(crate) fn streams(&self) -> Vec<(&'static str, &Stream)> {
         let layout = self.layout.iter().map(|stream| ("layout", stream));
         match &self.form {
-            Form::Apart(streams) => layout.chain(STREAM_NAMES.into_iter().zip(streams.iter())).collect(),
-            Form::Joined { stream, .. } => layout.chain([("all", stream)]).collect(),
+            StreamForm::Separate(streams) => {
+                layout.chain(STREAM_NAMES.into_iter().zip(streams.iter())).collect()
+            }
+            StreamForm::Joined { stream, .. } => layout.chain([("all", stream)]).collect(),
         }
     }
 
     /// Decompresses the layout, if there is one.
     pub(crate) fn layout(&self, delta: &dyn ReadAt) -> Result<Option<Vec<u8>>, Reason> {
-        self.layout.as_ref().map(|stream| stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)).transpose()
+        self.layout.as_ref().map(|stream| stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG)).transpose()
     }
 
     /// Decompresses the four control streams and returns the other four.
-    pub(crate) fn open<'a>(&self, delta: &'a dyn ReadAt) -> Result<([Vec<u8>; 4], Rest<'a>), Reason> {
+    pub(crate) fn open<'a>(&self, delta: &'a dyn ReadAt) -> Result<([Vec<u8>; 4], DataStreams<'a>), Reason> {
         match &self.form {
-            Form::Apart(streams) => {
+            StreamForm::Separate(streams) => {
                 let [lengths, gaps, turns, shifts, rest @ ..] = &**streams;
-                let unpack = |stream: &Stream| stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG);
+                let unpack = |stream: &Stream| stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG);
                 let control = [unpack(lengths)?, unpack(gaps)?, unpack(turns)?, unpack(shifts)?];
-                Ok((control, Rest::Apart { delta, streams: Box::new(rest.clone()) }))
+                Ok((control, DataStreams::Separate { delta, streams: Box::new(rest.clone()) }))
             }
-            Form::Joined { sizes, stream } => {
-                let raw = stream.unpack_all(delta, &[], LITERALS_WINDOW_LOG)?;
+            StreamForm::Joined { sizes, stream } => {
+                let raw = stream.decompress_all(delta, &[], LITERALS_WINDOW_LOG)?;
                 let mut rest = &raw[..];
                 let mut parts = sizes.iter().map(|size| {
                     let bytes = usize::try_from(*size).unwrap_or(usize::MAX).min(rest.len());
@@ -228,25 +236,25 @@ impl Located {
                 let control = [part(), part(), part(), part()];
                 let (rights, runs, values) = (part(), part(), part());
                 let literals = rest.to_vec();
-                Ok((control, Rest::Joined([rights, runs, values, literals])))
+                Ok((control, DataStreams::Joined([rights, runs, values, literals])))
             }
         }
     }
 }
 
 /// The streams read while a window is applied: rights, runs, values, literals.
-pub(crate) enum Rest<'a> {
-    Apart { delta: &'a dyn ReadAt, streams: Box<[Stream; 4]> },
+pub(crate) enum DataStreams<'a> {
+    Separate { delta: &'a dyn ReadAt, streams: Box<[Stream; 4]> },
     Joined([Vec<u8>; 4]),
 }
 
-impl<'a> Rest<'a> {
+impl<'a> DataStreams<'a> {
     /// Decompresses `rights` and `runs`.
     pub(crate) fn differences(&self) -> Result<[Vec<u8>; 2], Reason> {
         match self {
-            Self::Apart { delta, streams } => {
+            Self::Separate { delta, streams } => {
                 let [rights, runs, ..] = &**streams;
-                let unpack = |stream: &Stream| stream.unpack_all(*delta, &[], NUMBERS_WINDOW_LOG);
+                let unpack = |stream: &Stream| stream.decompress_all(*delta, &[], NUMBERS_WINDOW_LOG);
                 Ok([unpack(rights)?, unpack(runs)?])
             }
             Self::Joined([rights, runs, ..]) => Ok([rights.clone(), runs.clone()]),
@@ -254,18 +262,18 @@ impl<'a> Rest<'a> {
     }
 
     /// Opens all four. The primer applies to the literals.
-    pub(crate) fn unpack(self, primer: &[u8]) -> Result<[Unpacker<'a>; 4], Reason> {
+    pub(crate) fn decompress(self, primer: &[u8]) -> Result<[Decompressor<'a>; 4], Reason> {
         match self {
-            Self::Apart { delta, streams } => {
+            Self::Separate { delta, streams } => {
                 let [rights, runs, values, literals] = &*streams;
                 Ok([
-                    rights.unpack(delta, &[], NUMBERS_WINDOW_LOG)?,
-                    runs.unpack(delta, &[], NUMBERS_WINDOW_LOG)?,
-                    values.unpack(delta, &[], NUMBERS_WINDOW_LOG)?,
-                    literals.unpack(delta, primer, LITERALS_WINDOW_LOG)?,
+                    rights.decompress(delta, &[], NUMBERS_WINDOW_LOG)?,
+                    runs.decompress(delta, &[], NUMBERS_WINDOW_LOG)?,
+                    values.decompress(delta, &[], NUMBERS_WINDOW_LOG)?,
+                    literals.decompress(delta, primer, LITERALS_WINDOW_LOG)?,
                 ])
             }
-            Self::Joined(parts) => Ok(parts.map(Unpacker::of)),
+            Self::Joined(parts) => Ok(parts.map(Decompressor::from_raw)),
         }
     }
 }

@@ -6,12 +6,12 @@
 use blake3::Hash;
 
 use crate::access::{ReadAt, ReadTree, Scratch, WriteTree};
-use crate::blob::{ByContent, Opened, file, write_groups, write_tree};
+use crate::blob::{FilesByDigest, ParsedDelta, file, write_groups, write_tree};
 use crate::error::{ApplyError, Reason};
 use crate::limits::Limits;
 use crate::tree::Tree;
 
-use super::held::{CHAIN_MEMORY_BYTES, Digests, Held, Keeper, View};
+use super::cache::{CHAIN_MEMORY_BYTES, CacheWriter, Digests, FileCache, VersionView};
 
 /// Limited because each step keeps a tree in memory.
 pub const CHAIN_STEPS_MAX: usize = 8;
@@ -48,22 +48,22 @@ pub(super) fn apply_within<D: ReadAt + ?Sized>(
     scratch: &dyn Scratch,
 ) -> Result<Tree, ApplyError> {
     let chain = Chain::open(old, steps)?;
-    let known = ByContent::new(old);
-    let needs = chain.needs(&known)?;
-    let mut held = Held::new();
+    let known = FilesByDigest::new(old);
+    let needs = chain.needed_files(&known)?;
+    let mut cache = FileCache::new();
     for (number, wanted) in needs.iter().enumerate() {
         let (before, opened) = chain.step(number)?;
-        let view = View { tree: before, old: &known, old_files, held: &held };
-        let mut keeper = Keeper::new(&opened.new, wanted, scratch, held.room(memory));
-        write_groups(opened, before, &view, &mut keeper, scratch, &|digest| {
+        let view = VersionView { tree: before, old: &known, old_files, cache: &cache };
+        let mut writer = CacheWriter::new(&opened.new, wanted, scratch, cache.free_memory(memory));
+        write_groups(opened, before, &view, &mut writer, scratch, &|digest| {
             wanted.contains(digest.as_bytes())
         })?;
-        let made = keeper.held;
-        held.retain(wanted);
-        held.add(made);
+        let made = writer.cache;
+        cache.retain(wanted);
+        cache.merge(made);
     }
     let (before, last) = chain.step(needs.len())?;
-    let view = View { tree: before, old: &known, old_files, held: &held };
+    let view = VersionView { tree: before, old: &known, old_files, cache: &cache };
     write_tree(last, before, &view, new_files, scratch)?;
     chain.into_last()
 }
@@ -71,7 +71,7 @@ pub(super) fn apply_within<D: ReadAt + ?Sized>(
 /// Each delta starts from the tree that the previous one produces.
 struct Chain<'a, D: ?Sized> {
     old: &'a Tree,
-    opened: Vec<Opened<'a, D>>,
+    opened: Vec<ParsedDelta<'a, D>>,
 }
 
 impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
@@ -80,16 +80,16 @@ impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
             let (found, limit) = (steps.len() as u64, CHAIN_STEPS_MAX as u64);
             return Err(Reason::Limit { what: "chained deltas", found, limit });
         }
-        let mut opened: Vec<Opened<'a, D>> = Vec::new();
+        let mut opened: Vec<ParsedDelta<'a, D>> = Vec::new();
         for step in steps {
             let before = opened.last().map_or(old, |opened| &opened.new);
-            opened.push(Opened::read(before, step.delta, &step.to, &step.limits)?);
+            opened.push(ParsedDelta::read(before, step.delta, &step.to, &step.limits)?);
         }
         Ok(Self { old, opened })
     }
 
     /// A delta, and the tree before it.
-    fn step(&self, number: usize) -> Result<(&Tree, &Opened<'a, D>), Reason> {
+    fn step(&self, number: usize) -> Result<(&Tree, &ParsedDelta<'a, D>), Reason> {
         let opened = self.opened.get(number).ok_or(Reason::Malformed("the chain is empty"))?;
         let before = number.checked_sub(1).and_then(|number| self.opened.get(number));
         Ok((before.map_or(self.old, |before| &before.new), opened))
@@ -101,11 +101,11 @@ impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
     }
 
     /// For each intermediate tree, the files that later deltas read and that are not on disk. Computed backwards.
-    fn needs(&self, known: &ByContent<'_>) -> Result<Vec<Digests>, Reason> {
+    fn needed_files(&self, known: &FilesByDigest<'_>) -> Result<Vec<Digests>, Reason> {
         let mut needs = Vec::new();
         let mut wanted: Option<Digests> = None;
         for number in (1..self.opened.len()).rev() {
-            let reads = self.reads(number, wanted.as_ref())?;
+            let reads = self.files_read(number, wanted.as_ref())?;
             let unknown = |digest: &[u8; 32]| known.get(&Hash::from_bytes(*digest)).is_none();
             let reads: Digests = reads.into_iter().filter(unknown).collect();
             needs.push(reads.clone());
@@ -116,7 +116,7 @@ impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
     }
 
     /// The old files that a delta reads to produce `wanted`. `None` means all its files.
-    fn reads(&self, number: usize, wanted: Option<&Digests>) -> Result<Digests, Reason> {
+    fn files_read(&self, number: usize, wanted: Option<&Digests>) -> Result<Digests, Reason> {
         let (before, opened) = self.step(number)?;
         let is_wanted = |digest: &Hash| wanted.is_none_or(|wanted| wanted.contains(digest.as_bytes()));
         let copies = opened.copies().map(|file| file.digest);

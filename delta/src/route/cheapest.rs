@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use blake3::Hash;
 
 /// The search gives up after this many partial routes, far more than a fleet's few versions produce.
-const WAYS_MAX: usize = 1 << 16;
+const SEARCH_STEPS_MAX: usize = 1 << 16;
 
 /// An available delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub struct Route {
 
 /// Field order gives the ranking: fewer bytes, less work, fewer deltas, earlier offers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Label {
+struct PartialRoute {
     bytes: u64,
     cost: u64,
     steps: usize,
@@ -81,10 +81,10 @@ pub fn cheapest(
     if have.contains(want) {
         return Some(Route { way: Way::Here, bytes: 0, cost: 0 });
     }
-    let deltas = by_deltas(have, want, offers, limits).map(|label| Route {
-        way: Way::Deltas { from: Hash::from_bytes(label.from), offers: label.offers },
-        bytes: label.bytes,
-        cost: label.cost,
+    let deltas = by_deltas(have, want, offers, limits).map(|route| Route {
+        way: Way::Deltas { from: Hash::from_bytes(route.from), offers: route.offers },
+        bytes: route.bytes,
+        cost: route.cost,
     });
     let chunks = chunks.map(|bytes| Route { way: Way::Chunks, bytes, cost: 0 });
     match (deltas, chunks) {
@@ -94,38 +94,37 @@ pub fn cheapest(
 }
 
 /// Best-first search. Prunes a route if a better one reached the same tree with no more work and no more deltas.
-fn by_deltas(have: &[Hash], want: &Hash, offers: &[Offer], limits: RouteLimits) -> Option<Label> {
+fn by_deltas(have: &[Hash], want: &Hash, offers: &[Offer], limits: RouteLimits) -> Option<PartialRoute> {
     let mut leaving = BTreeMap::<[u8; 32], Vec<usize>>::new();
-    for (place, offer) in offers.iter().enumerate() {
-        leaving.entry(*offer.from.as_bytes()).or_default().push(place);
+    for (index, offer) in offers.iter().enumerate() {
+        leaving.entry(*offer.from.as_bytes()).or_default().push(index);
     }
-    let begin = have
-        .iter()
-        .map(|tree| *tree.as_bytes())
-        .map(|tree| Reverse(Label { bytes: 0, cost: 0, steps: 0, offers: Vec::new(), from: tree, at: tree }));
+    let begin = have.iter().map(|tree| *tree.as_bytes()).map(|tree| {
+        Reverse(PartialRoute { bytes: 0, cost: 0, steps: 0, offers: Vec::new(), from: tree, at: tree })
+    });
     let mut open: BinaryHeap<_> = begin.collect();
     let mut seen = BTreeMap::<[u8; 32], Vec<(u64, usize)>>::new();
-    for _ in 0..WAYS_MAX {
-        let Reverse(label) = open.pop()?;
-        if label.at == *want.as_bytes() {
-            return Some(label);
+    for _ in 0..SEARCH_STEPS_MAX {
+        let Reverse(route) = open.pop()?;
+        if route.at == *want.as_bytes() {
+            return Some(route);
         }
-        let seen = seen.entry(label.at).or_default();
-        if seen.iter().any(|(cost, steps)| *cost <= label.cost && *steps <= label.steps) {
+        let seen = seen.entry(route.at).or_default();
+        if seen.iter().any(|(cost, steps)| *cost <= route.cost && *steps <= route.steps) {
             continue;
         }
-        seen.push((label.cost, label.steps));
-        let next = leaving.get(&label.at).into_iter().flatten();
-        let next = next.filter_map(|place| Some(label.follow(*place, offers.get(*place)?)));
+        seen.push((route.cost, route.steps));
+        let next = leaving.get(&route.at).into_iter().flatten();
+        let next = next.filter_map(|index| Some(route.extended(*index, offers.get(*index)?)));
         open.extend(next.filter(|next| next.cost <= limits.cost && next.steps <= limits.steps).map(Reverse));
     }
     None
 }
 
-impl Label {
-    fn follow(&self, place: usize, offer: &Offer) -> Self {
+impl PartialRoute {
+    fn extended(&self, index: usize, offer: &Offer) -> Self {
         let mut offers = self.offers.clone();
-        offers.push(place);
+        offers.push(index);
         Self {
             bytes: self.bytes.saturating_add(offer.bytes),
             cost: self.cost.saturating_add(offer.cost),
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_with_fewest_bytes_is_chosen() {
+    fn the_route_with_fewest_bytes_is_chosen() {
         let offers = [offer(1, 2, 10, 5), offer(2, 3, 10, 5), offer(1, 3, 30, 5)];
         assert_eq!(way(&[1], 3, &offers, None, LIMITS), deltas(1, &[0, 1]));
         assert_eq!(way(&[1, 2], 3, &offers, None, LIMITS), deltas(2, &[1]));
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_on_work_or_steps_makes_a_dearer_way_the_best() {
+    fn work_and_step_limits_can_force_a_larger_download() {
         let offers = [offer(1, 2, 10, 600), offer(2, 3, 10, 600), offer(1, 3, 30, 5), offer(1, 2, 15, 1)];
         assert_eq!(way(&[1], 3, &offers, None, LIMITS), deltas(1, &[3, 1]));
         let short = RouteLimits { steps: 1, ..LIMITS };
@@ -193,7 +192,7 @@ mod tests {
     }
 
     /// Bytes, cost and steps of the best route.
-    fn all_ways(
+    fn brute_force(
         have: &[Hash],
         want: &Hash,
         offers: &[Offer],
@@ -218,7 +217,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_other_way_is_better(
+        fn the_search_agrees_with_brute_force(
             offers in proptest::collection::vec((0_u8..6, 0_u8..6, 0_u64..9, 0_u64..9), 0..9),
             cost in 0_u64..30, steps in 0_usize..5,
         ) {
@@ -227,7 +226,7 @@ mod tests {
             let found = cheapest(&[tree(0)], &tree(5), &offers, None, limits);
             let steps = |way: &Way| if let Way::Deltas { offers, .. } = way { offers.len() } else { 0 };
             let found = found.map(|route| (route.bytes, route.cost, steps(&route.way)));
-            prop_assert_eq!(found, all_ways(&[tree(0)], &tree(5), &offers, limits));
+            prop_assert_eq!(found, brute_force(&[tree(0)], &tree(5), &offers, limits));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 
 use proptest::prelude::*;
 
-use crate::memory::{Memory, path};
+use crate::memory::{MemoryTree, path};
 use crate::tree::tests::trees;
 use crate::{
     ApplyError, Fault, Limits, Options, Reason, Scratch, ScratchFile, Tree, diff_trees, scan, verify,
@@ -16,12 +16,12 @@ use super::{CHAIN_MEMORY_BYTES, ChainStep};
 
 /// Counts the files created, and can simulate a full disk.
 #[derive(Default)]
-struct Room {
+struct CountingScratch {
     files: Cell<usize>,
     is_full: bool,
 }
 
-impl Scratch for Room {
+impl Scratch for CountingScratch {
     fn file(&self) -> io::Result<Box<dyn ScratchFile>> {
         if self.is_full {
             return Err(io::ErrorKind::StorageFull.into());
@@ -33,12 +33,12 @@ impl Scratch for Room {
 
 /// Consecutive versions and the deltas between them.
 struct History {
-    versions: Vec<(Memory, Tree)>,
+    versions: Vec<(MemoryTree, Tree)>,
     deltas: Vec<Vec<u8>>,
 }
 
 impl History {
-    fn new(versions: Vec<Memory>) -> Self {
+    fn new(versions: Vec<MemoryTree>) -> Self {
         let versions: Vec<_> = versions
             .into_iter()
             .map(|files| {
@@ -46,7 +46,7 @@ impl History {
                 (files, tree)
             })
             .collect();
-        let delta = |pair: &[(Memory, Tree)]| {
+        let delta = |pair: &[(MemoryTree, Tree)]| {
             let [(old_files, old), (new_files, new)] = pair else { unreachable!() };
             let mut delta = Vec::new();
             diff_trees(old, old_files, new, new_files, &Options::default(), &mut delta, &mut |_| {}).unwrap();
@@ -56,16 +56,21 @@ impl History {
         Self { versions, deltas }
     }
 
-    fn apply(&self, deltas: &[Vec<u8>], made: &mut Memory, room: &Room) -> Result<Tree, ApplyError> {
-        self.apply_within(CHAIN_MEMORY_BYTES, deltas, made, room)
+    fn apply(
+        &self,
+        deltas: &[Vec<u8>],
+        made: &mut MemoryTree,
+        scratch: &CountingScratch,
+    ) -> Result<Tree, ApplyError> {
+        self.apply_within(CHAIN_MEMORY_BYTES, deltas, made, scratch)
     }
 
     fn apply_within(
         &self,
         memory: u64,
         deltas: &[Vec<u8>],
-        made: &mut Memory,
-        room: &Room,
+        made: &mut MemoryTree,
+        scratch: &CountingScratch,
     ) -> Result<Tree, ApplyError> {
         let (files, tree) = &self.versions[0];
         let steps: Vec<_> = deltas
@@ -73,22 +78,22 @@ impl History {
             .zip(&self.versions[1..])
             .map(|(delta, (_, tree))| ChainStep { delta, to: tree.digest(), limits: Limits::default() })
             .collect();
-        apply_within(memory, tree, files, &steps, made, room)
+        apply_within(memory, tree, files, &steps, made, scratch)
     }
 
     /// Applies all deltas and verifies the result.
-    fn check(&self) -> Room {
-        let (mut made, room) = (Memory::default(), Room::default());
-        let tree = self.apply(&self.deltas, &mut made, &room).unwrap();
+    fn check(&self) -> CountingScratch {
+        let (mut made, scratch) = (MemoryTree::default(), CountingScratch::default());
+        let tree = self.apply(&self.deltas, &mut made, &scratch).unwrap();
         let (files, last) = self.versions.last().unwrap();
         assert_eq!(tree, *last);
-        assert_eq!(made.things, files.things);
+        assert_eq!(made.entries, files.entries);
         verify(&tree, &made).unwrap();
         let counts =
             |thing: &&(crate::ListedKind, Vec<u8>)| matches!(thing.0, crate::ListedKind::File { .. });
-        let files = made.things.values().filter(counts).count();
-        assert_eq!(made.begun, made.things.len(), "{files} files and nothing else");
-        room
+        let files = made.entries.values().filter(counts).count();
+        assert_eq!(made.created, made.entries.len(), "{files} files and nothing else");
+        scratch
     }
 }
 
@@ -107,17 +112,17 @@ fn sample() -> History {
         bytes
     };
     let first =
-        Memory::default().with("bin/tool", edit(0)).with("stays", noise(2, 3000)).with("back", "again");
-    let second = Memory::default()
+        MemoryTree::default().with("bin/tool", edit(0)).with("stays", noise(2, 3000)).with("back", "again");
+    let second = MemoryTree::default()
         .with("bin/tool", edit(1))
         .with("stays", noise(2, 3000))
         .with("passing", noise(3, 900));
-    let third = Memory::default()
+    let third = MemoryTree::default()
         .with("lib/tool", edit(2))
         .with("stays", noise(2, 3000))
         .with("stayed", noise(3, 900))
         .with("empty", "");
-    let fourth = Memory::default()
+    let fourth = MemoryTree::default()
         .with("tool", edit(3))
         .with("stays", noise(2, 3000))
         .with("copy", noise(3, 900))
@@ -128,51 +133,51 @@ fn sample() -> History {
 }
 
 #[test]
-fn deltas_are_followed_without_versions_on_the_way() {
+fn a_chain_writes_no_intermediate_versions() {
     assert_eq!(sample().check().files.get(), 0);
 }
 
 #[test]
-fn one_delta_is_a_chain_too_and_none_is_an_error() {
+fn a_chain_needs_one_to_eight_deltas() {
     let mut history = sample();
     history.versions.truncate(2);
     history.deltas.truncate(1);
     history.check();
-    let mut made = Memory::default();
-    assert!(history.apply(&[], &mut made, &Room::default()).is_err());
+    let mut made = MemoryTree::default();
+    assert!(history.apply(&[], &mut made, &CountingScratch::default()).is_err());
     let many = vec![history.deltas[0].clone(); 9];
     history.versions = vec![history.versions[0].clone(); 10];
-    let error = history.apply(&many, &mut made, &Room::default()).unwrap_err();
+    let error = history.apply(&many, &mut made, &CountingScratch::default()).unwrap_err();
     assert!(matches!(error.reason, Reason::Limit { what: "chained deltas", .. }));
-    assert_eq!(made.begun, 0);
+    assert_eq!(made.created, 0);
 }
 
 #[test]
-fn what_memory_has_no_room_for_goes_to_scratch_space() {
+fn files_over_the_memory_limit_go_to_scratch_space() {
     let history = sample();
-    let follow = |memory, room: &Room| {
-        let mut made = Memory::default();
-        let done = history.apply_within(memory, &history.deltas, &mut made, room);
-        done.map(|_| assert_eq!(made.things, history.versions[3].0.things))
+    let apply = |memory, scratch: &CountingScratch| {
+        let mut made = MemoryTree::default();
+        let done = history.apply_within(memory, &history.deltas, &mut made, scratch);
+        done.map(|_| assert_eq!(made.entries, history.versions[3].0.entries))
     };
     // Intermediate files: a 100,000-byte tool in each of versions 2 and 3, and one shared 900-byte file.
     for (memory, files) in [(0, 3), (900, 2), (100_000, 2), (100_900, 1), (200_900, 0)] {
-        let room = Room::default();
-        follow(memory, &room).unwrap();
-        assert_eq!(room.files.get(), files, "{memory}");
+        let scratch = CountingScratch::default();
+        apply(memory, &scratch).unwrap();
+        assert_eq!(scratch.files.get(), files, "{memory}");
     }
-    let error = follow(1000, &Room { is_full: true, ..Room::default() }).unwrap_err();
+    let error = apply(1000, &CountingScratch { is_full: true, ..CountingScratch::default() }).unwrap_err();
     assert_eq!(error.fault(), Fault::New);
 }
 
 #[test]
-fn a_wrong_delta_on_the_way_is_refused_before_writing() {
+fn a_broken_chain_is_refused_before_writing() {
     let history = sample();
     for swapped in [[1, 0, 2], [0, 0, 2], [0, 1, 1]] {
         let deltas: Vec<_> = swapped.iter().map(|at| history.deltas[*at].clone()).collect();
-        let mut made = Memory::default();
-        let error = history.apply(&deltas, &mut made, &Room::default()).unwrap_err();
-        assert_eq!((error.fault(), made.begun), (Fault::Delta, 0));
+        let mut made = MemoryTree::default();
+        let error = history.apply(&deltas, &mut made, &CountingScratch::default()).unwrap_err();
+        assert_eq!((error.fault(), made.created), (Fault::Delta, 0));
     }
 }
 
@@ -181,7 +186,8 @@ fn a_changed_old_file_is_this_disks_fault() {
     let mut history = sample();
     let changed = history.versions[0].0.clone().with("bin/tool", noise(9, 100_000));
     history.versions[0].0 = changed;
-    let error = history.apply(&history.deltas, &mut Memory::default(), &Room::default()).unwrap_err();
+    let error =
+        history.apply(&history.deltas, &mut MemoryTree::default(), &CountingScratch::default()).unwrap_err();
     assert_eq!((error.fault(), error.file), (Fault::Old, Some(path("bin/tool"))));
 }
 
@@ -189,12 +195,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn any_history_leads_to_its_end(versions in proptest::collection::vec(trees(), 2..5)) {
+    fn any_chain_builds_its_last_version(versions in proptest::collection::vec(trees(), 2..5)) {
         History::new(versions).check();
     }
 
     #[test]
-    fn a_changed_chain_makes_the_end_or_an_error(
+    fn a_corrupt_chain_never_yields_a_wrong_tree(
         versions in proptest::collection::vec(trees(), 3..5),
         which: proptest::sample::Index, at: proptest::sample::Index, flip in 1_u8..,
     ) {
@@ -203,9 +209,9 @@ proptest! {
         let delta = which.index(deltas.len());
         let at = at.index(deltas[delta].len());
         deltas[delta][at] ^= flip;
-        let mut made = Memory::default();
-        if history.apply(&deltas, &mut made, &Room::default()).is_ok() {
-            prop_assert_eq!(&made.things, &history.versions.last().unwrap().0.things);
+        let mut made = MemoryTree::default();
+        if history.apply(&deltas, &mut made, &CountingScratch::default()).is_ok() {
+            prop_assert_eq!(&made.entries, &history.versions.last().unwrap().0.entries);
         }
     }
 }

@@ -19,7 +19,7 @@ use blake3::Hash;
 
 use crate::limits::{ENTRIES_MAX, TREE_ENCODING_BYTES_MAX};
 
-use super::rules::bounded;
+use super::rules::check_limit;
 use super::{ChunkRef, Entry, EntryKind, PathError, Private, TreeError, TreePath};
 
 pub const TREE_MAGIC: [u8; 6] = *b"GSTREE";
@@ -106,7 +106,7 @@ fn count(items: usize) -> [u8; 4] {
 
 /// Parses entries. Rules that span entries are checked in `rules`.
 pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Entry>, TreeError> {
-    bounded("bytes of encoding", bytes.len() as u64, TREE_ENCODING_BYTES_MAX as u64)?;
+    check_limit("bytes of encoding", bytes.len() as u64, TREE_ENCODING_BYTES_MAX as u64)?;
     let mut reader = Reader { bytes, entry: 0 };
     if reader.array() != Ok(TREE_MAGIC) {
         return Err(TreeError::NotATree);
@@ -116,7 +116,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Entry>, TreeError> {
         return Err(TreeError::Version(version));
     }
     let count = reader.count(ENTRY_BYTES_MIN)?;
-    bounded("entries", count as u64, u64::from(ENTRIES_MAX))?;
+    check_limit("entries", count as u64, u64::from(ENTRIES_MAX))?;
     let mut entries = Vec::with_capacity(count);
     for entry in 0..count {
         reader.entry = entry;

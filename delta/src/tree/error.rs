@@ -15,9 +15,7 @@ pub enum TreeError {
         entry: usize,
     },
     #[error("{bytes} bytes follow the tree's last entry")]
-    Trailing {
-        bytes: usize,
-    },
+    Trailing { bytes: usize },
     /// Invalid private permission bits, or a format version that does not match the entries.
     #[error("the tree is not canonically encoded")]
     NotCanonical,
@@ -28,17 +26,10 @@ pub enum TreeError {
         kind: u8,
     },
     #[error("the tree has {found} {what}, more than the {limit} allowed")]
-    TooLarge {
-        what: &'static str,
-        found: u64,
-        limit: u64,
-    },
+    TooLarge { what: &'static str, found: u64, limit: u64 },
     /// A path that breaks the rules of [`TreePath`].
     #[error("the path {text:?} is not allowed in a tree: {reason}")]
-    Path {
-        text: String,
-        reason: PathError,
-    },
+    Path { text: String, reason: PathError },
     /// Two entries of one path, or entries out of order.
     #[error("{path} comes twice or out of order in the tree")]
     Order {
@@ -47,21 +38,13 @@ pub enum TreeError {
     },
     /// The parent is missing, a file or a link.
     #[error("the parent of {path} is not a directory in the tree")]
-    Parent {
-        path: TreePath,
-    },
+    Parent { path: TreePath },
     /// A link that could escape the tree.
     #[error(
         "the link {path} points to {target:?}: a target must be relative, stay inside the tree, and have \"..\" only at its beginning"
     )]
-    Target {
-        path: TreePath,
-        target: String,
-    },
+    Target { path: TreePath, target: String },
     /// A file whose size, digest and chunks contradict each other.
     #[error("the file {path} is inconsistent: {reason}")]
-    File {
-        path: TreePath,
-        reason: &'static str,
-    },
+    File { path: TreePath, reason: &'static str },
 }

@@ -7,27 +7,27 @@ use super::encoding::encoded_bytes;
 use super::{ChunkRef, Entry, EntryKind, TreeError};
 
 pub(super) fn check(entries: &[Entry]) -> Result<(), TreeError> {
-    bounded("entries", entries.len() as u64, u64::from(ENTRIES_MAX))?;
-    bounded("bytes of encoding", encoded_bytes(entries), TREE_ENCODING_BYTES_MAX as u64)?;
+    check_limit("entries", entries.len() as u64, u64::from(ENTRIES_MAX))?;
+    check_limit("bytes of encoding", encoded_bytes(entries), TREE_ENCODING_BYTES_MAX as u64)?;
     let mut total = 0_u64;
     for (at, entry) in entries.iter().enumerate() {
         let before = entries.get(..at).unwrap_or_default();
-        check_place(before, entry)?;
+        check_order_and_parent(before, entry)?;
         check_kind(entry)?;
         total = total.saturating_add(entry.bytes());
-        bounded("bytes of files", total, TREE_BYTES_MAX)?;
+        check_limit("bytes of files", total, TREE_BYTES_MAX)?;
     }
     Ok(())
 }
 
-pub(super) fn bounded(what: &'static str, found: u64, limit: u64) -> Result<(), TreeError> {
+pub(super) fn check_limit(what: &'static str, found: u64, limit: u64) -> Result<(), TreeError> {
     if found > limit {
         return Err(TreeError::TooLarge { what, found, limit });
     }
     Ok(())
 }
 
-fn check_place(before: &[Entry], entry: &Entry) -> Result<(), TreeError> {
+fn check_order_and_parent(before: &[Entry], entry: &Entry) -> Result<(), TreeError> {
     if before.last().is_some_and(|last| last.path >= entry.path) {
         return Err(TreeError::Order { path: entry.path.clone() });
     }

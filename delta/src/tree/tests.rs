@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use crate::memory::{Memory, path};
+use crate::memory::{MemoryTree, path};
 use crate::{scan, verify};
 
 use super::*;
@@ -61,8 +61,8 @@ fn the_encoding_is_that_of_format_1() {
 }
 
 #[test]
-fn only_trees_with_private_things_are_of_format_2() {
-    let ordinary = Memory::default().with("keys/server", "secret").with("tool", "x");
+fn only_trees_with_private_entries_use_format_2() {
+    let ordinary = MemoryTree::default().with("keys/server", "secret").with("tool", "x");
     let first = scan(&ordinary).unwrap();
     for modes in [[0o755, 0o644], [0o775, 0o664], [0o777, 0o666], [0o555, 0o444]] {
         let files = ordinary.clone().with_mode("keys", modes[0]).with_mode("keys/server", modes[1]);
@@ -130,7 +130,7 @@ fn links_out_of_the_tree_are_refused() {
 }
 
 #[test]
-fn nothing_is_below_a_file_or_a_link_or_nothing() {
+fn every_parent_must_be_a_listed_directory() {
     for above in [file("d", b"x"), link("d", "e"), directory("other")] {
         let tree = Tree::new(vec![above, file("d/f", b"x")]);
         assert_eq!(tree, Err(TreeError::Parent { path: path("d/f") }));
@@ -140,7 +140,7 @@ fn nothing_is_below_a_file_or_a_link_or_nothing() {
 }
 
 #[test]
-fn files_that_contradict_themselves_are_refused() {
+fn inconsistent_file_entries_are_refused() {
     let with = |change: &dyn Fn(&mut u64, &mut Hash, &mut Vec<ChunkRef>)| {
         let mut entry = file("f", b"hello");
         if let EntryKind::File { bytes, digest, chunks, .. } = &mut entry.kind {
@@ -170,7 +170,7 @@ fn files_that_contradict_themselves_are_refused() {
 }
 
 #[test]
-fn claims_beyond_the_bytes_are_refused() {
+fn impossible_counts_sizes_and_headers_are_refused() {
     let mut many = b"GSTREE\x01\x00".to_vec();
     many.extend_from_slice(&u32::MAX.to_le_bytes());
     assert_eq!(Tree::decode(&many), Err(TreeError::Truncated { entry: 0 }));
@@ -195,7 +195,7 @@ fn claims_beyond_the_bytes_are_refused() {
 
 #[test]
 fn a_tree_is_verified_to_the_byte() {
-    let files = Memory::default().with("a/b", "one").with("c", "two").with_link("l", "c");
+    let files = MemoryTree::default().with("a/b", "one").with("c", "two").with_link("l", "c");
     let tree = scan(&files).unwrap();
     verify(&tree, &files).unwrap();
     for (changed, says) in [
@@ -205,7 +205,7 @@ fn a_tree_is_verified_to_the_byte() {
         (files.clone().with("a/a", ""), "a/a is on this disk"),
         (files.clone().with_link("l", "a"), "l is of another kind"),
         (files.clone().with_link("c", "a"), "c is of another kind"),
-        (Memory::default().with("a/b", "one"), "c is missing"),
+        (MemoryTree::default().with("a/b", "one"), "c is missing"),
     ] {
         let error = verify(&tree, &changed).unwrap_err().to_string();
         assert!(error.contains(says), "{error}");
@@ -213,7 +213,7 @@ fn a_tree_is_verified_to_the_byte() {
 }
 
 /// Trees of every kind of entry, a few levels deep.
-pub(crate) fn trees() -> impl Strategy<Value = Memory> {
+pub(crate) fn trees() -> impl Strategy<Value = MemoryTree> {
     let name = "[a-c]{1,2}(\\.[0-9]){0,2}";
     let content = prop_oneof![
         Just(Vec::new()),
@@ -223,14 +223,14 @@ pub(crate) fn trees() -> impl Strategy<Value = Memory> {
     ];
     let place = (proptest::collection::vec(name, 1..4), content, any::<bool>());
     proptest::collection::vec(place, 0..8).prop_map(|places| {
-        let mut files = Memory::default();
+        let mut files = MemoryTree::default();
         for (parts, content, linked) in places {
             let text = parts.join("/");
             let blocked = (1..parts.len()).any(|depth| {
-                let above = files.things.get(&path(&parts[..depth].join("/")));
+                let above = files.entries.get(&path(&parts[..depth].join("/")));
                 above.is_some_and(|(kind, _)| *kind != crate::ListedKind::Directory)
             });
-            if blocked || files.things.contains_key(&path(&text)) {
+            if blocked || files.entries.contains_key(&path(&text)) {
                 continue;
             }
             let mode = if content.len() % 3 == 0 {
@@ -255,7 +255,7 @@ proptest! {
     }
 
     #[test]
-    fn what_decodes_is_its_own_only_encoding(
+    fn only_canonical_encodings_are_accepted(
         files in trees(),
         edits in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 0..4),
         cut in proptest::option::of(any::<proptest::sample::Index>()),

@@ -1,7 +1,7 @@
 //! Deltas stay equal to the byte. A changed digest means that released agents may no longer apply new deltas, or the reverse.
 
+use crate::modes::MODES;
 use crate::pairs::{KINDS, Pair, pair};
-use crate::ways::WAYS;
 
 /// For each kind of pair, the start of the digest of all its deltas.
 const DIGESTS: [(&str, &str); KINDS.len()] = [
@@ -22,8 +22,8 @@ fn digest(kind: u8) -> String {
         let mut choices = [kind; 400];
         blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut choices[1..]);
         let Pair { old, new } = pair(&choices);
-        for way in WAYS {
-            hasher.update(&(way.make)(&old, &new));
+        for mode in MODES {
+            hasher.update(&(mode.make)(&old, &new));
         }
     }
     hasher.finalize().to_hex()[..16].to_owned()

@@ -3,8 +3,8 @@
 use groundswell_delta::Fault;
 use proptest::prelude::*;
 
+use crate::modes::{DeltaMode, MODES};
 use crate::pairs::{KINDS, Pair, pair};
-use crate::ways::{WAYS, Way};
 
 /// A small pair of each kind.
 fn samples() -> Vec<(&'static str, Pair)> {
@@ -13,20 +13,20 @@ fn samples() -> Vec<(&'static str, Pair)> {
 }
 
 /// Applying must produce the correct file or an error that blames the delta.
-fn check(way: &Way, kind: &str, pair: &Pair, delta: &[u8], what: impl Fn() -> String) {
-    let (made, result) = (way.follow)(&pair.old, delta, &pair.new);
-    assert!(made.len() <= pair.new.len(), "{} of {kind}, {}: too much is written", way.name, what());
+fn check(mode: &DeltaMode, kind: &str, pair: &Pair, delta: &[u8], what: impl Fn() -> String) {
+    let (made, result) = (mode.apply)(&pair.old, delta, &pair.new);
+    assert!(made.len() <= pair.new.len(), "{} of {kind}, {}: too much is written", mode.name, what());
     match result {
-        Ok(()) => assert!(made == pair.new, "{} of {kind}, {}: another file", way.name, what()),
+        Ok(()) => assert!(made == pair.new, "{} of {kind}, {}: another file", mode.name, what()),
         Err(error) => {
             let fault = error.fault();
-            assert_eq!(fault, Fault::Delta, "{} of {kind}, {}: {error}", way.name, what());
+            assert_eq!(fault, Fault::Delta, "{} of {kind}, {}: {error}", mode.name, what());
         }
     }
 }
 
 /// Every offset near either end, and a sample in between.
-fn places(length: usize) -> impl Iterator<Item = usize> {
+fn offsets(length: usize) -> impl Iterator<Item = usize> {
     const ENDS: usize = 80;
     const BETWEEN: usize = 50;
     let step = (length / BETWEEN).max(1);
@@ -36,12 +36,12 @@ fn places(length: usize) -> impl Iterator<Item = usize> {
 #[test]
 fn every_truncation_is_refused() {
     for (kind, pair) in samples() {
-        for way in WAYS {
-            let delta = (way.make)(&pair.old, &pair.new);
-            for length in places(delta.len()) {
-                let (made, result) = (way.follow)(&pair.old, &delta[..length], &pair.new);
+        for mode in MODES {
+            let delta = (mode.make)(&pair.old, &pair.new);
+            for length in offsets(delta.len()) {
+                let (made, result) = (mode.apply)(&pair.old, &delta[..length], &pair.new);
                 let error = result.expect_err("a truncated delta must fail");
-                assert_eq!(error.fault(), Fault::Delta, "{} of {kind}, at {length}: {error}", way.name);
+                assert_eq!(error.fault(), Fault::Delta, "{} of {kind}, at {length}: {error}", mode.name);
                 assert!(made.len() <= pair.new.len());
             }
         }
@@ -51,38 +51,38 @@ fn every_truncation_is_refused() {
 #[test]
 fn bytes_after_the_end_are_refused() {
     for (kind, pair) in samples() {
-        for way in WAYS {
-            let delta = [&(way.make)(&pair.old, &pair.new)[..], &[0]].concat();
-            let (_, result) = (way.follow)(&pair.old, &delta, &pair.new);
-            assert!(result.is_err(), "{} of {kind}", way.name);
+        for mode in MODES {
+            let delta = [&(mode.make)(&pair.old, &pair.new)[..], &[0]].concat();
+            let (_, result) = (mode.apply)(&pair.old, &delta, &pair.new);
+            assert!(result.is_err(), "{} of {kind}", mode.name);
         }
     }
 }
 
 #[test]
-fn a_flipped_bit_makes_the_new_file_or_none() {
+fn a_flipped_bit_never_yields_a_wrong_file() {
     for (kind, pair) in samples() {
-        for way in WAYS {
-            let delta = (way.make)(&pair.old, &pair.new);
-            for at in places(delta.len()) {
+        for mode in MODES {
+            let delta = (mode.make)(&pair.old, &pair.new);
+            for at in offsets(delta.len()) {
                 let mut flipped = delta.clone();
                 flipped[at] ^= 1 << (at % 8);
-                check(&way, kind, &pair, &flipped, || format!("bit {} of byte {at}", at % 8));
+                check(&mode, kind, &pair, &flipped, || format!("bit {} of byte {at}", at % 8));
             }
         }
     }
 }
 
 #[test]
-fn every_flipped_bit_of_a_small_delta_makes_the_new_file_or_none() {
+fn no_bit_flip_in_a_small_delta_yields_a_wrong_file() {
     let pair =
         Pair { old: b"one two three four five six".repeat(9), new: b"one two six four five".repeat(9) };
-    for way in WAYS {
-        let delta = (way.make)(&pair.old, &pair.new);
+    for mode in MODES {
+        let delta = (mode.make)(&pair.old, &pair.new);
         for bit in 0..8 * delta.len() {
             let mut flipped = delta.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            check(&way, "words", &pair, &flipped, || format!("bit {bit}"));
+            check(&mode, "words", &pair, &flipped, || format!("bit {bit}"));
         }
     }
 }
@@ -92,10 +92,10 @@ fn the_delta_of_another_pair_is_refused() {
     let samples = samples();
     for (number, (kind, pair)) in samples.iter().enumerate() {
         let (_, other) = &samples[(number + 1) % samples.len()];
-        for way in WAYS {
-            let delta = (way.make)(&other.old, &other.new);
-            let (made, result) = (way.follow)(&pair.old, &delta, &other.new);
-            assert!(result.is_err() || made == other.new, "{} of {kind}", way.name);
+        for mode in MODES {
+            let delta = (mode.make)(&other.old, &other.new);
+            let (made, result) = (mode.apply)(&pair.old, &delta, &other.new);
+            assert!(result.is_err() || made == other.new, "{} of {kind}", mode.name);
         }
     }
 }
@@ -104,11 +104,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn changed_bytes_make_the_new_file_or_none(
-        sample in 0_u8..9, way in 0..WAYS.len(),
+    fn corrupt_bytes_never_yield_a_wrong_file(
+        sample in 0_u8..9, way in 0..MODES.len(),
         edits in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let (pair, way) = (pair(&[sample, 2, 7, 1, 8, 2, 8]), &WAYS[way]);
+        let (pair, way) = (pair(&[sample, 2, 7, 1, 8, 2, 8]), &MODES[way]);
         let mut delta = (way.make)(&pair.old, &pair.new);
         for (at, byte) in &edits {
             let at = at.index(delta.len());
@@ -118,8 +118,8 @@ proptest! {
     }
 
     #[test]
-    fn made_up_bytes_are_refused(way in 0..WAYS.len(), bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let (_, result) = (WAYS[way].follow)(b"old", &bytes, b"new");
+    fn random_bytes_are_refused(way in 0..MODES.len(), bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        let (_, result) = (MODES[way].apply)(b"old", &bytes, b"new");
         prop_assert!(result.is_err());
     }
 }

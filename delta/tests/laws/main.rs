@@ -4,7 +4,7 @@ mod formats;
 #[cfg(feature = "all-formats")]
 mod golden;
 mod hostile;
+mod modes;
 #[path = "../support/pairs.rs"]
 mod pairs;
 mod round_trip;
-mod ways;

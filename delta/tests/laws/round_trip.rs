@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
+use crate::modes::MODES;
 use crate::pairs::{KINDS, Pair, pair};
-use crate::ways::WAYS;
 
 /// Choices for a pair of any kind.
 fn choices() -> impl Strategy<Value = Vec<u8>> {
@@ -14,33 +14,33 @@ fn choices() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-fn leads(old: &[u8], new: &[u8]) {
-    for way in WAYS {
-        let delta = (way.make)(old, new);
-        let (made, result) = (way.follow)(old, &delta, new);
-        result.unwrap_or_else(|error| panic!("{}: {error}", way.name));
-        assert!(made == new, "{}: another file", way.name);
-        assert_eq!((way.make)(old, new), delta, "{}: another delta of the same files", way.name);
+fn assert_round_trip(old: &[u8], new: &[u8]) {
+    for mode in MODES {
+        let delta = (mode.make)(old, new);
+        let (made, result) = (mode.apply)(old, &delta, new);
+        result.unwrap_or_else(|error| panic!("{}: {error}", mode.name));
+        assert!(made == new, "{}: another file", mode.name);
+        assert_eq!((mode.make)(old, new), delta, "{}: another delta of the same files", mode.name);
     }
 }
 
 /// Holds even if both files are incompressible.
-fn is_no_larger_than_packed(old: &[u8], new: &[u8]) {
+fn assert_size_bound(old: &[u8], new: &[u8]) {
     let packed = zstd::bulk::compress(new, 19).unwrap();
-    for way in WAYS.iter().filter(|way| way.name != "tree") {
+    for way in MODES.iter().filter(|way| way.name != "tree") {
         let delta = (way.make)(old, new);
         assert!(delta.len() <= packed.len() + 64, "{}: {} {}", way.name, delta.len(), packed.len());
     }
 }
 
 #[test]
-fn pairs_of_every_kind_lead_both_ways() {
+fn pairs_of_every_kind_round_trip_in_both_directions() {
     for kind in 0..u8::try_from(KINDS.len()).unwrap() {
         for rest in [Vec::new(), (0..=255).rev().collect::<Vec<u8>>()] {
             let choices = [&[kind][..], &rest].concat();
             let Pair { old, new } = pair(&choices);
-            leads(&old, &new);
-            leads(&new, &old);
+            assert_round_trip(&old, &new);
+            assert_round_trip(&new, &old);
         }
     }
 }
@@ -49,14 +49,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
-    fn a_delta_leads_to_its_new_file(choices in choices()) {
+    fn a_delta_reproduces_the_new_file(choices in choices()) {
         let Pair { old, new } = pair(&choices);
-        leads(&old, &new);
+        assert_round_trip(&old, &new);
     }
 
     #[test]
-    fn a_delta_is_never_much_larger_than_the_packed_file(choices in choices()) {
+    fn a_delta_is_never_much_larger_than_the_compressed_file(choices in choices()) {
         let Pair { old, new } = pair(&choices);
-        is_no_larger_than_packed(&old, &new);
+        assert_size_bound(&old, &new);
     }
 }

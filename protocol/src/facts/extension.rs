@@ -50,11 +50,11 @@ impl Extended {
     }
 }
 
-pub(super) fn least_agent_of(extensions: &[Extension]) -> AgentVersion {
+pub(super) fn min_agent_of(extensions: &[Extension]) -> AgentVersion {
     let needs = extensions.iter().filter_map(|extension| extension.needs);
     needs.fold(AgentVersion::EXTENSIBLE, AgentVersion::max)
 }
 
-pub(super) fn least_agent(needs: AgentVersion) -> Option<Extension> {
+pub(super) fn min_agent_extension(needs: AgentVersion) -> Option<Extension> {
     (!needs.is_first()).then(|| Extension { number: LEAST_AGENT, needs: Some(needs), value: Vec::new() })
 }

@@ -15,7 +15,7 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::body::{Body, Signatures};
 use super::extension::{
-    ENDED, Extended, Extension, LEAST_AGENT, LEFT_OUT, LIMITS, least_agent, least_agent_of,
+    ENDED, Extended, Extension, LEAST_AGENT, LEFT_OUT, LIMITS, min_agent_extension, min_agent_of,
 };
 use super::key::Key;
 use super::statements::{Ballot, Beacon, Propose, RolloutId, Vote};
@@ -55,7 +55,7 @@ pub struct SignedFact {
 }
 
 impl SignedFact {
-    fn has_sound_list(&self) -> bool {
+    fn has_valid_signature_list(&self) -> bool {
         (1..=SIGNATURES_MAX).contains(&self.signatures.len())
             && self.signatures.is_sorted_by(|one, next| one.key < next.key)
     }
@@ -89,7 +89,7 @@ pub struct Fact {
     /// Minimum agent version.
     pub needs: AgentVersion,
     /// Contribution to the digest of all registers: the id, hashed under another domain.
-    pub(super) mixed: Digest,
+    pub(super) state_hash: Digest,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -147,7 +147,7 @@ impl Statement {
             Self::Beacon(x) => x.needs_agent,
             Self::Vote(_) | Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => AgentVersion::FIRST,
         };
-        extensions.extend(least_agent(needs));
+        extensions.extend(min_agent_extension(needs));
         if let Self::Manifest(manifest) = self
             && !manifest.left_out.is_empty()
         {
@@ -169,14 +169,14 @@ impl Statement {
     /// Minimum agent version.
     pub fn needs(&self) -> AgentVersion {
         let extensions = self.extensions();
-        if extensions.is_empty() { AgentVersion::FIRST } else { least_agent_of(&extensions) }
+        if extensions.is_empty() { AgentVersion::FIRST } else { min_agent_of(&extensions) }
     }
 
     fn extend(&mut self, extensions: &[Extension]) -> Result<(), BadFact> {
         for Extension { number, needs, value } in extensions {
             match (number, &mut *self, needs) {
                 (&LEAST_AGENT, statement, Some(needs)) if value.is_empty() => {
-                    statement.set_least_agent(*needs);
+                    statement.set_min_agent(*needs);
                 }
                 (&LEFT_OUT, Self::Manifest(manifest), Some(_)) => {
                     let left_out = codec::decode(value).map_err(|_| BadFact::Malformed)?;
@@ -197,7 +197,7 @@ impl Statement {
         Ok(())
     }
 
-    fn set_least_agent(&mut self, needs: AgentVersion) {
+    fn set_min_agent(&mut self, needs: AgentVersion) {
         match self {
             Self::Policy(x) => Arc::make_mut(x).needs_agent = needs,
             Self::Census(x) => Arc::make_mut(x).needs_agent = needs,
@@ -259,7 +259,7 @@ impl Statement {
     }
 
     /// `None` for documents that people sign.
-    pub(crate) fn key_as_said(&self) -> Option<Key> {
+    pub(crate) fn node_key(&self) -> Option<Key> {
         self.author().map(|_| self.key(Digest([0; 32])))
     }
 
@@ -355,7 +355,7 @@ impl Fact {
     pub fn read(fleet: FleetId, signed: SignedFact) -> Result<Self, BadFact> {
         let (_, statement, needs) = Self::read_parts(&signed.body, Some(fleet))?;
         let signatures = &signed.signatures;
-        if !signed.has_sound_list() {
+        if !signed.has_valid_signature_list() {
             return Err(BadFact::Signatures);
         }
         if let Some(author) = statement.author()
@@ -413,8 +413,8 @@ impl Fact {
             Statement::Policy(_) | Statement::Census(_) => true,
             _ => false,
         };
-        let needs = least_agent_of(&extended.extensions);
-        (is_legible && extended.is_valid() && signed.has_sound_list())
+        let needs = min_agent_of(&extended.extensions);
+        (is_legible && extended.is_valid() && signed.has_valid_signature_list())
             .then(|| Self::assemble(signed.clone(), statement, needs))
     }
 
@@ -423,7 +423,7 @@ impl Fact {
         if !extended.is_valid() {
             return Err(BadFact::Malformed);
         }
-        let needs = least_agent_of(&extended.extensions);
+        let needs = min_agent_of(&extended.extensions);
         if needs > AgentVersion::OWN {
             return Err(BadFact::NeedsAgent(needs));
         }
@@ -436,14 +436,14 @@ impl Fact {
         let id = body_id(&signed.body);
         let (key, rank) = (statement.key(id), statement.rank());
         let mixed = Digest::of_parts("groundswell 2026 state", &[&id.0]);
-        Self { signed, statement, short: key.short(), key, rank, id, needs, mixed }
+        Self { signed, statement, short: key.short(), key, rank, id, needs, state_hash: mixed }
     }
 
     /// Whether exactly its author signed it. `verify` checks one signature.
-    pub fn author_signed_if(&self, holds: impl Fn(&KeySignature) -> bool) -> bool {
+    pub fn author_signed_if(&self, verify: impl Fn(&KeySignature) -> bool) -> bool {
         swappable!(author_signed_if());
         match (self.statement.author(), self.signed.signatures.as_slice()) {
-            (Some(author), [one]) => one.key == author && holds(one),
+            (Some(author), [one]) => one.key == author && verify(one),
             _ => false,
         }
     }
@@ -458,10 +458,10 @@ impl Fact {
     }
 
     /// Like [`Fact::role_signed`], with `verify` checking each signature.
-    pub fn role_signed_if(&self, role: &Role, holds: impl Fn(&KeySignature) -> bool) -> bool {
+    pub fn role_signed_if(&self, role: &Role, verify: impl Fn(&KeySignature) -> bool) -> bool {
         let threshold = usize::from(role.signatures_needed());
         let ours = self.signed.signatures.iter().filter(|one| role.keys.contains(&one.key));
-        let valid = ours.filter(|one| holds(one)).take(threshold);
+        let valid = ours.filter(|one| verify(one)).take(threshold);
         valid.count() >= threshold
     }
 }

@@ -1,7 +1,7 @@
 //! Register keys. They sort in dependency order, so facts sorted by key can be accepted front to back.
 
 use super::statements::{BallotKind, RolloutId};
-use crate::digest::{Digest, first_number};
+use crate::digest::{Digest, prefix_u64};
 use crate::identity::NodeId;
 use crate::trust::command::CommandKind;
 use crate::trust::manifest::ReleaseOrder;
@@ -43,7 +43,7 @@ impl Key {
             }
         };
         let digest = Digest::of_parts("groundswell 2026 key", &parts);
-        class << 62 | first_number(&digest.0) >> 2
+        class << 62 | prefix_u64(&digest.0) >> 2
     }
 
     pub fn rollout(&self) -> Option<RolloutId> {

@@ -15,8 +15,11 @@ pub use body::{Body, Signatures};
 pub use fact::{BadFact, Fact, KeySignature, SignedFact, Statement};
 pub use key::Key;
 pub use registers::Registers;
-pub use relayed::Relayed;
+pub use relayed::RelayWindow;
 pub use statements::{
-    Ballot, BallotKind, Beacon, BeaconActive, BeaconInstalled, Failure, Heads, Propose, RolloutId, Say,
-    SkipReason, StopReason, Vote, VoteState,
+    Ballot, BallotKind, BallotValue, Beacon, BeaconActive, BeaconInstalled, Failure, Heads, Propose,
+    RolloutId, SkipReason, StopReason, Vote, VoteState,
 };
+
+#[doc(hidden)]
+pub use statements::Say;

@@ -7,14 +7,14 @@ use crate::time::Time;
 /// The window's end and its relay count, packed into one word because every register of every simulated node has one.
 /// The default window has already expired.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Relayed(u64);
+pub struct RelayWindow(u64);
 
 const COUNT_BITS: u32 = 8;
 const _: () = assert!(RELAY_BURST < 1 << COUNT_BITS && RELAY_BURST_BEACON < 1 << COUNT_BITS);
 
-impl Relayed {
+impl RelayWindow {
     /// Returns whether a new window began.
-    pub(crate) fn begin(&mut self, now: Time) -> bool {
+    pub(crate) fn renew_if_expired(&mut self, now: Time) -> bool {
         let is_over = self.ends() <= now;
         if is_over {
             // Saturates after two million years.
@@ -29,7 +29,7 @@ impl Relayed {
     }
 
     /// Counts a relay if the limit allows it.
-    pub(crate) fn count(&mut self, key: &Key) -> bool {
+    pub(crate) fn try_relay(&mut self, key: &Key) -> bool {
         let burst = if key.is_beacon() { RELAY_BURST_BEACON } else { RELAY_BURST };
         let may = self.0 & ((1 << COUNT_BITS) - 1) < u64::from(burst);
         self.0 += u64::from(may);

@@ -73,12 +73,12 @@ impl Vote {
     /// The beat of a node that has been healthy for the plan's bake on its own clock.
     pub const BAKED: u32 = 1;
 
-    pub fn says_baked(&self) -> bool {
+    pub fn is_baked(&self) -> bool {
         self.state == VoteState::Healthy && self.beat >= Self::BAKED
     }
 
     /// A retracted `Trying` counts as `Staged`.
-    pub fn standing(&self) -> VoteState {
+    pub fn effective_state(&self) -> VoteState {
         if self.state == VoteState::Trying && self.beat % 2 == 1 { VoteState::Staged } else { self.state }
     }
 
@@ -119,13 +119,17 @@ pub enum StopReason {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Say {
+pub enum BallotValue {
     /// The term that the juror votes for.
     Term(u32),
     /// How many ranks the juror has opened; the member count plus one means done.
     Open(u32),
     Stop(StopReason),
 }
+
+/// The name in 0.1.0.
+#[doc(hidden)]
+pub use BallotValue as Say;
 
 /// Which of a juror's three registers of a rollout a ballot is for.
 #[derive(
@@ -142,22 +146,22 @@ pub enum BallotKind {
 pub struct Ballot {
     pub rollout: RolloutId,
     pub juror: NodeId,
-    pub say: Say,
+    pub say: BallotValue,
 }
 
 impl Ballot {
     pub fn kind(&self) -> BallotKind {
         match self.say {
-            Say::Term(_) => BallotKind::Term,
-            Say::Open(_) => BallotKind::Open,
-            Say::Stop(_) => BallotKind::Stop,
+            BallotValue::Term(_) => BallotKind::Term,
+            BallotValue::Open(_) => BallotKind::Open,
+            BallotValue::Stop(_) => BallotKind::Stop,
         }
     }
 
     pub fn rank(&self) -> u64 {
         match self.say {
-            Say::Term(number) | Say::Open(number) => u64::from(number),
-            Say::Stop(reason) => u64::from(reason == StopReason::Evidence),
+            BallotValue::Term(number) | BallotValue::Open(number) => u64::from(number),
+            BallotValue::Stop(reason) => u64::from(reason == StopReason::Evidence),
         }
     }
 }

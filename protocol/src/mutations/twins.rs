@@ -1,7 +1,7 @@
 //! The broken twin of every swappable rule: what it returns under each [`Mutation`].
 
 use super::{Mutation, PLANTED};
-use crate::facts::{Fact, Say, Statement};
+use crate::facts::{BallotValue, Fact, Statement};
 use crate::identity::NodeId;
 use crate::node::event::Hold;
 use crate::node::install::Installer;
@@ -9,7 +9,7 @@ use crate::node::record::{Installed, SlotRecord};
 use crate::node::{Node, Outbox};
 use crate::rollout::quorum::Quorum;
 use crate::rollout::roster::Roster;
-use crate::rollout::view::Counted;
+use crate::rollout::view::MemberClass;
 use crate::trust::policy::Role;
 
 /// Defines a function for each rule. It returns `None` where the honest rule is to run.
@@ -50,7 +50,7 @@ twins! {
     // The gate
     wave_is_complete(good: u32, target: u32) -> bool { GateOneEarly => target <= good + 1 }
     has_baked() -> bool { BakeIgnored => true }
-    silent_in_trial() -> Counted { SilenceIsHealthy => Counted::Good }
+    silent_in_trial() -> MemberClass { SilenceIsHealthy => MemberClass::Good }
     failures_hold() -> bool { HoldIgnored => false }
     failures_stop() -> bool { EvidenceIgnored => false }
     hold_to_report(of_gate: Hold) -> Hold { TooFewUnsaid => of_gate }
@@ -78,7 +78,7 @@ twins! {
 
     // Durability
     must_persist(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }
-    is_decisive(say: Say) -> bool { StopForgotten if matches!(say, Say::Stop(_)) => false }
+    is_decisive(say: BallotValue) -> bool { StopForgotten if matches!(say, BallotValue::Stop(_)) => false }
     add_tombstone() -> () { TombstonesDropped => () }
     dequeue() -> () { WritesNeverLetGo => () }
     syncs_needed_to_recover() -> u32 { SignBeforeRecovered => 0 }

@@ -10,7 +10,7 @@ use super::Node;
 use super::event::Refusal;
 use super::withdrawn::Ruling;
 use crate::bounds::{COMPONENTS_MAX, POLICIES_MAX};
-use crate::facts::{BadFact, Fact, Key, Say, SignedFact, Statement};
+use crate::facts::{BadFact, BallotValue, Fact, Key, SignedFact, Statement};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::rollout::roster::Roster;
@@ -21,11 +21,14 @@ use crate::trust::policy::{Policy, RoleName};
 
 impl Node {
     /// Returns the fact if it is valid and new, and `None` if its register already holds the same or a greater one.
-    pub(super) fn judge(&self, signed: &SignedFact) -> Result<Option<Arc<Fact>>, Refusal> {
-        self.judge_read(self.reader.fact(self.fleet, signed))
+    pub(super) fn validate_if_new(&self, signed: &SignedFact) -> Result<Option<Arc<Fact>>, Refusal> {
+        self.validate_decoded_if_new(self.reader.fact(self.fleet, signed))
     }
 
-    pub(super) fn judge_read(&self, fact: Result<Arc<Fact>, BadFact>) -> Result<Option<Arc<Fact>>, Refusal> {
+    pub(super) fn validate_decoded_if_new(
+        &self,
+        fact: Result<Arc<Fact>, BadFact>,
+    ) -> Result<Option<Arc<Fact>>, Refusal> {
         let fact = fact.map_err(|bad| match bad {
             BadFact::OtherFleet => Refusal::OtherFleet,
             BadFact::Signatures => Refusal::Unsigned,
@@ -52,9 +55,9 @@ impl Node {
             Statement::Policy(policy) => self.check_policy(fact, policy),
             Statement::Census(census) => {
                 let policy = self.trust.policy(census.policy).ok_or(Refusal::MissingParent)?;
-                let twins =
+                let duplicates =
                     self.trust.censuses(census.version).filter(|(_, held)| held.policy == census.policy);
-                if twins.count() >= 2 {
+                if duplicates.count() >= 2 {
                     return Err(Refusal::Full);
                 }
                 self.signed_by(fact, policy, RoleName::Enrol)
@@ -64,7 +67,7 @@ impl Node {
             Statement::Vote(vote) => {
                 let roster = self.roster_of(fact)?;
                 roster.rank(&vote.node).ok_or(Refusal::NoSeat)?;
-                self.check_form(fact)?;
+                self.check_agent_version(fact)?;
                 self.signed_by_author(fact)
             }
             Statement::Ballot(ballot) => {
@@ -72,10 +75,10 @@ impl Node {
                 if !roster.is_juror(&ballot.juror) {
                     return Err(Refusal::NoSeat);
                 }
-                if matches!(ballot.say, Say::Open(open) if open > roster.done()) {
+                if matches!(ballot.say, BallotValue::Open(open) if open > roster.done()) {
                     return Err(Refusal::OutOfRange);
                 }
-                self.check_form(fact)?;
+                self.check_agent_version(fact)?;
                 self.signed_by_author(fact)
             }
             Statement::Propose(propose) => {
@@ -86,7 +89,7 @@ impl Node {
                 if propose.open > roster.done() {
                     return Err(Refusal::OutOfRange);
                 }
-                self.check_form(fact)?;
+                self.check_agent_version(fact)?;
                 self.signed_by_author(fact)
             }
             Statement::Beacon(beacon) => {
@@ -126,7 +129,7 @@ impl Node {
 
     fn check_manifest(&self, fact: &Arc<Fact>, manifest: &Manifest) -> Result<(), Refusal> {
         let Key::Manifest(component, order, rollout) = &fact.key else { return Err(Refusal::BadFact) };
-        if self.is_collected(component, *order, *rollout, self.needs_with_names(fact)) {
+        if self.is_obsolete(component, *order, *rollout, self.needs_with_parents(fact)) {
             return Err(Refusal::Collected);
         }
         let policy = self.trust.policy(manifest.policy).ok_or(Refusal::MissingParent)?;
@@ -139,10 +142,10 @@ impl Node {
         }
         let of_component: Vec<_> =
             self.rollouts.of_component(component).filter(|r| self.ruling(r) != Some(Ruling::Void)).collect();
-        let twins = of_component.iter().filter(|r| r.manifest.order == *order).count();
+        let duplicates = of_component.iter().filter(|r| r.manifest.order == *order).count();
         let components: BTreeSet<_> = self.rollouts.iter().map(|r| &r.manifest.component).collect();
-        mark!(ThirdTwinRefused if twins >= 2);
-        if twins >= 2 || (of_component.is_empty() && components.len() >= COMPONENTS_MAX) {
+        mark!(ThirdTwinRefused if duplicates >= 2);
+        if duplicates >= 2 || (of_component.is_empty() && components.len() >= COMPONENTS_MAX) {
             return Err(Refusal::Full);
         }
         self.signed_by(fact, policy, RoleName::Release)?;
@@ -154,14 +157,14 @@ impl Node {
     }
 
     fn check_command(&self, fact: &Arc<Fact>, command: &Command) -> Result<(), Refusal> {
-        let rollout = self.rollouts.get(command.rollout).ok_or_else(|| self.unknown(fact))?;
+        let rollout = self.rollouts.get(command.rollout).ok_or_else(|| self.unknown_rollout_refusal(fact))?;
         if command.policy < rollout.manifest.policy {
             return Err(Refusal::StalePolicy);
         }
         if matches!(command.instruction, Instruction::Promote(open) if open > rollout.roster.done()) {
             return Err(Refusal::OutOfRange);
         }
-        self.check_form(fact)?;
+        self.check_agent_version(fact)?;
         let policy = self.trust.policy(command.policy).ok_or(Refusal::MissingParent)?;
         if self.is_withdrawn(fact, command.rollout, RoleName::Operator) {
             return Err(Refusal::StalePolicy);
@@ -170,17 +173,17 @@ impl Node {
     }
 
     /// A fact must not need a newer agent than its rollout does, or other members could not read it.
-    fn check_form(&self, fact: &Fact) -> Result<(), Refusal> {
+    fn check_agent_version(&self, fact: &Fact) -> Result<(), Refusal> {
         let document = fact.key.document().map(|document| self.registers.document_needs(document));
         if fact.needs > document.unwrap_or_default() { Err(Refusal::OutOfRange) } else { Ok(()) }
     }
 
     fn roster_of(&self, fact: &Fact) -> Result<&Roster, Refusal> {
         let rollout = fact.key.rollout().and_then(|id| self.rollouts.get(id));
-        rollout.map(|r| r.roster.as_ref()).ok_or_else(|| self.unknown(fact))
+        rollout.map(|r| r.roster.as_ref()).ok_or_else(|| self.unknown_rollout_refusal(fact))
     }
 
-    fn unknown(&self, fact: &Fact) -> Refusal {
+    fn unknown_rollout_refusal(&self, fact: &Fact) -> Refusal {
         match fact.key.rollout() {
             Some(id) if self.tombstones.contains(id) => Refusal::Collected,
             Some(id) if self.versions.is_too_old_for(id) => Refusal::NeedsAgent,

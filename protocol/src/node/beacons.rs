@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::Node;
 use super::event::Event;
 use super::outbox::Outbox;
-use super::tracked::Tracked;
+use super::rollout::Rollout;
 use crate::bounds::{
-    BEACON_ACTIVE_MAX, BEACON_FAR, BEACON_IDLE, BEACON_ON_DEMAND_EVERY, FREEZE_AFTER, NEWS_AT_PLANS_PACE,
+    BEACON_ACTIVE_MAX, BEACON_BYSTANDER, BEACON_IDLE, BEACON_ON_DEMAND_EVERY, FAST_BEACONS_AFTER_VOTE,
+    FREEZE_AFTER,
 };
 use crate::facts::health::Health;
 use crate::facts::{Beacon, BeaconActive, BeaconInstalled, Fact, Heads, SignedFact, Statement};
@@ -22,9 +23,9 @@ pub(super) struct Beacons {
     last_at: Option<Time>,
     latest: Option<(AgentVersion, SignedFact)>,
     /// When the last beacon that every agent understands was signed.
-    first_agents_heard: Option<Time>,
+    last_compatible_at: Option<Time>,
     /// Beacons still to be sent at the plan's period, whatever the fleet's size.
-    at_plans_pace: u8,
+    fast_remaining: u8,
 }
 
 impl Beacons {
@@ -32,7 +33,7 @@ impl Beacons {
         self.next_at
     }
 
-    pub(super) fn hurry(&mut self, now: Time) {
+    pub(super) fn schedule_now(&mut self, now: Time) {
         self.next_at = Some(now);
     }
 
@@ -42,12 +43,12 @@ impl Beacons {
     }
 
     /// The next beacons repeat the vote, in case it was lost.
-    pub(super) fn repeat_news(&mut self) {
-        self.at_plans_pace = NEWS_AT_PLANS_PACE;
+    pub(super) fn speed_up_after_vote(&mut self) {
+        self.fast_remaining = FAST_BEACONS_AFTER_VOTE;
     }
 
-    pub(super) fn first_agents_heard(&self) -> Option<Time> {
-        self.first_agents_heard
+    pub(super) fn last_compatible_at(&self) -> Option<Time> {
+        self.last_compatible_at
     }
 }
 
@@ -63,7 +64,7 @@ impl FreezeWatch {
         self.next_at = now + FREEZE_AFTER;
     }
 
-    pub(super) fn next_look(&self) -> Time {
+    pub(super) fn next_check(&self) -> Time {
         self.next_at
     }
 }
@@ -80,7 +81,7 @@ impl Node {
         let lately = |node: &NodeId| self.freshness.last(node).is_some_and(|at| now < at + long);
         let elector = |node: &NodeId| *node != self.me && census.is_elector(node);
         let heard = self.freshness.nodes().filter(|node| elector(node) && lately(node)).count();
-        let heard = if self.is_large() { heard + self.syncs.ended_since(now, long) } else { heard };
+        let heard = if self.is_large() { heard + self.syncs.completed_within(now, long) } else { heard };
         let (heard, needed) = (u32::try_from(heard).unwrap_or(u32::MAX), self.electors().confirmers());
         let suspected = heard < needed && !self.links.is_empty();
         if suspected && !self.freeze.suspected {
@@ -89,18 +90,18 @@ impl Node {
         self.freeze.suspected = suspected;
     }
 
-    fn period_in(&self, tracked: &Tracked, now: Time) -> Span {
+    fn period_in(&self, tracked: &Rollout, now: Time) -> Span {
         let (plan, roster, open) = (&tracked.manifest.plan, &tracked.roster, tracked.derived.open);
         let leads = || roster.leader(tracked.derived.term) == Some(self.me);
         // The end of a rollout and a new vote should spread quickly.
-        if self.beacons.at_plans_pace > 0 || tracked.ended() || leads() {
+        if self.beacons.fast_remaining > 0 || tracked.ended() || leads() {
             return plan.beacon_period();
         }
         let member = tracked.my_rank.filter(|rank| *rank < open).map(|_| {
-            let on_trial = tracked.install.is_on_trial(plan, tracked.watch.since, now);
+            let on_trial = tracked.install.is_on_trial(plan, tracked.timers.since, now);
             if on_trial { roster.member_period(plan, open) } else { roster.quiet_period(plan, open) }
         });
-        let juror = tracked.i_judge.then(|| roster.juror_period(plan));
+        let juror = tracked.is_juror.then(|| roster.juror_period(plan));
         member.into_iter().chain(juror).min().unwrap_or_else(|| plan.beacon_period())
     }
 
@@ -109,7 +110,7 @@ impl Node {
         match live().filter(|tracked| tracked.takes_part()).map(|tracked| self.period_in(tracked, now)).min()
         {
             Some(period) => period,
-            None if live().next().is_some() => BEACON_FAR,
+            None if live().next().is_some() => BEACON_BYSTANDER,
             None => BEACON_IDLE,
         }
     }
@@ -130,7 +131,7 @@ impl Node {
             if due.is_empty() {
                 self.beacons.last_at = Some(now);
             } else {
-                self.beacons.at_plans_pace = self.beacons.at_plans_pace.saturating_sub(1);
+                self.beacons.fast_remaining = self.beacons.fast_remaining.saturating_sub(1);
             }
             for version in due {
                 let fact = self.sign_beacon(now, version, out);
@@ -169,11 +170,11 @@ impl Node {
         agent: AgentVersion,
         out: &mut impl Outbox,
     ) -> Option<SignedFact> {
-        if self.is_near() { self.beacon_on_demand(now, agent, out) } else { self.beacon_at_hand(agent) }
+        if self.is_all_to_all() { self.beacon_on_demand(now, agent, out) } else { self.cached_beacon(agent) }
     }
 
     /// `None` unless all nodes track this node's beacons.
-    pub(super) fn beacon_at_hand(&self, agent: AgentVersion) -> Option<SignedFact> {
+    pub(super) fn cached_beacon(&self, agent: AgentVersion) -> Option<SignedFact> {
         self.latest_beacon(agent).map(|(_, signed)| signed).filter(|_| self.is_watched_by_all())
     }
 
@@ -190,7 +191,7 @@ impl Node {
         self.beacons.count = self.beacons.count.saturating_add(1);
         self.beacons.last_at = Some(now);
         if agent.is_first() {
-            self.beacons.first_agents_heard = Some(now);
+            self.beacons.last_compatible_at = Some(now);
         }
         let beacon = self.compose_beacon(agent);
         let fact = self.sign(Statement::Beacon(beacon), out);
@@ -200,7 +201,7 @@ impl Node {
     }
 
     fn compose_beacon(&self, agent: AgentVersion) -> Beacon {
-        let mut live: Vec<&Tracked> = self
+        let mut live: Vec<&Rollout> = self
             .rollouts
             .iter()
             .filter(|tracked| tracked.needs <= agent)

@@ -5,7 +5,7 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::identity::{NodeId, Signature};
-use crate::node::{Event, Outbox, Record, Verdict, Work, WriteId};
+use crate::node::{Event, InputVerdict, Outbox, Record, Work, WriteId};
 use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
 use crate::version::AgentVersion;
@@ -39,7 +39,7 @@ pub struct Effects {
     /// In the order in which they must be performed.
     pub list: Vec<Effect>,
     /// On the input's frame or fact, if it had one.
-    pub verdict: Option<Verdict>,
+    pub verdict: Option<InputVerdict>,
     /// In the order in which they were made.
     pub signatures: Vec<Signature>,
 }
@@ -63,7 +63,7 @@ impl Outbox for Effects {
     fn broadcast_to(&mut self, agents: AgentVersion, frame: Vec<u8>) {
         self.list.push(Effect::BroadcastTo { agents, frame });
     }
-    fn verdict(&mut self, verdict: Verdict) {
+    fn verdict(&mut self, verdict: InputVerdict) {
         self.verdict = Some(verdict);
     }
     fn persist(&mut self, id: WriteId, record: Record) {

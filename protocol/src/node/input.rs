@@ -22,7 +22,7 @@ pub enum Via {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Trouble {
+pub enum DriverError {
     /// No peer supplied the bytes in time.
     Unreachable(String),
     /// The bytes were not what the manifest says: the publisher's fault, or the old slot's.
@@ -32,7 +32,11 @@ pub enum Trouble {
     Local(String),
 }
 
-impl Trouble {
+/// The name in 0.1.0.
+#[doc(hidden)]
+pub use DriverError as Trouble;
+
+impl DriverError {
     pub fn words(&self) -> &str {
         match self {
             Self::Unreachable(w) | Self::BadBytes(w) | Self::NoSpace(w) | Self::Local(w) => w,
@@ -65,16 +69,16 @@ pub enum Input<'a> {
     /// This write and all later ones up to now failed and left nothing: the core will write again.
     PersistFailed(WriteId),
     /// A `fetch` ended.
-    Stored { rollout: RolloutId, outcome: Result<(), Trouble> },
+    Stored { rollout: RolloutId, outcome: Result<(), DriverError> },
     /// A `stage` ended: with `Ok` the tree is complete, verified and durable.
-    Staged { rollout: RolloutId, outcome: Result<(), Trouble> },
+    Staged { rollout: RolloutId, outcome: Result<(), DriverError> },
     /// An `activate` or `revert` ended: with `Ok` the tree runs, and will after a crash.
     Activated {
         component: ComponentName,
         /// The tree that was asked for; `None` if the component was to stop.
         tree: Option<Digest>,
         /// After an error the previously active slot is still active.
-        outcome: Result<(), Trouble>,
+        outcome: Result<(), DriverError>,
     },
     /// Probe results for the active slot: on every change, and periodically with fresh numbers.
     Probed {

@@ -9,11 +9,9 @@
 
 use super::Node;
 use super::outbox::Outbox;
+use super::rollout::Rollout;
 use super::syncing::send_facts;
-use super::tracked::Tracked;
-use crate::bounds::{
-    INQUIRY_EVERY_MAX, INQUIRY_PAUSE_MAX, INQUIRY_RANKS_LOOKED_AT, JURY_MAX, MISSED_PERIODS,
-};
+use crate::bounds::{INQUIRY_EVERY_MAX, INQUIRY_PAUSE_MAX, INQUIRY_RANKS_SCANNED, JURY_MAX, MISSED_PERIODS};
 use crate::facts::{Key, RolloutId};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -34,10 +32,10 @@ pub(super) struct Inquiry {
 }
 
 impl Inquiry {
-    fn looked(&mut self, now: Time, period: Span, missed: usize, rank: u32) {
+    fn schedule_next(&mut self, now: Time, period: Span, missed: usize, rank: u32) {
         let pace = period.min(INQUIRY_EVERY_MAX);
-        let in_vain = missed > 0 && missed == self.missed;
-        self.pause = if in_vain { self.pause.times(2).min(INQUIRY_PAUSE_MAX).max(pace) } else { pace };
+        let no_progress = missed > 0 && missed == self.missed;
+        self.pause = if no_progress { self.pause.times(2).min(INQUIRY_PAUSE_MAX).max(pace) } else { pace };
         self.next_at = now + self.pause;
         (self.missed, self.rank) = (missed, rank);
     }
@@ -55,13 +53,13 @@ impl Inquiry {
 }
 
 impl Node {
-    pub(super) fn ask_for_what_is_missed(&mut self, tracked: &mut Tracked, now: Time, out: &mut impl Outbox) {
+    pub(super) fn inquire_if_due(&mut self, tracked: &mut Rollout, now: Time, out: &mut impl Outbox) {
         if now >= tracked.inquiry.next_at {
             let seats = self.jurors_missed(tracked, now);
-            let scene = tracked.scene(self.me, now);
-            let (ranks, rank) = tracked.view.missed(&scene, tracked.inquiry.rank, INQUIRY_RANKS_LOOKED_AT);
+            let context = tracked.view_context(self.me, now);
+            let (ranks, rank) = tracked.view.missed(&context, tracked.inquiry.rank, INQUIRY_RANKS_SCANNED);
             let missed = seats.count_ones() as usize + ranks.len();
-            tracked.inquiry.looked(now, tracked.manifest.plan.beacon_period(), missed, rank);
+            tracked.inquiry.schedule_next(now, tracked.manifest.plan.beacon_period(), missed, rank);
             if missed > 0
                 && let Some(juror) = self.choose_juror(tracked, seats)
             {
@@ -70,11 +68,11 @@ impl Node {
                 out.send(juror, Frame::Missed { rollout: tracked.id, seats, ranks }.encode());
             }
         }
-        tracked.look_at = tracked.look_at.min(tracked.inquiry.next_at);
+        tracked.review_at = tracked.review_at.min(tracked.inquiry.next_at);
     }
 
     /// Bitmask of the seats whose jurors will soon not be fresh. The leader is held to the plan's period.
-    fn jurors_missed(&self, tracked: &Tracked, now: Time) -> u64 {
+    fn jurors_missed(&self, tracked: &Rollout, now: Time) -> u64 {
         let plan = &tracked.manifest.plan;
         let silence = tracked.roster.juror_period(plan).times(MISSED_PERIODS);
         let leaders_silence = Span(plan.beacon_period().0 * 3 / 2);
@@ -83,10 +81,12 @@ impl Node {
         for (seat, juror) in tracked.roster.jury.iter().enumerate().filter(|(_, juror)| **juror != self.me) {
             let silence = if leader == Some(*juror) { leaders_silence } else { silence };
             // Beacons were rare before the rollout arrived.
-            let heard =
-                tracked.view.juror_heard(seat).map_or(tracked.watch.since, |at| at.max(tracked.watch.since));
+            let heard = tracked
+                .view
+                .juror_heard(seat)
+                .map_or(tracked.timers.since, |at| at.max(tracked.timers.since));
             if now >= heard + silence {
-                seats |= bit(seat);
+                seats |= seat_bit(seat);
             }
         }
         seats
@@ -94,10 +94,10 @@ impl Node {
 
     /// Picks a juror to ask, preferably one still heard from. Half the time it is a linked one, which is reachable;
     /// otherwise any, so that an attacker cannot steer the choice.
-    fn choose_juror(&mut self, tracked: &Tracked, missed: u64) -> Option<NodeId> {
+    fn choose_juror(&mut self, tracked: &Rollout, missed: u64) -> Option<NodeId> {
         let all: Vec<(usize, NodeId)> = tracked.roster.jury.iter().copied().enumerate().collect();
         let others = || all.iter().copied().filter(|(_, juror)| *juror != self.me);
-        let heard = || others().filter(|(seat, _)| missed & bit(*seat) == 0);
+        let heard = || others().filter(|(seat, _)| missed & seat_bit(*seat) == 0);
         let linked: Vec<_> = heard().filter(|(_, juror)| self.links.contains(juror)).collect();
         let heard: Vec<_> = heard().collect();
         let others: Vec<_> = others().collect();
@@ -130,8 +130,9 @@ impl Node {
         let ranks = ranks.iter().filter_map(|rank| usize::try_from(*rank).ok());
         let members: Vec<(usize, NodeId)> =
             ranks.filter_map(|rank| Some((rank, *tracked.roster.members.get(rank)?))).collect();
-        let votes = members.iter().map(|(_, node)| Key::Vote(rollout, *node)).filter(|_| tracked.is_far());
-        let alive = heard_lately(tracked, now, seats, &members);
+        let votes =
+            members.iter().map(|(_, node)| Key::Vote(rollout, *node)).filter(|_| tracked.has_drawn_jury());
+        let alive = recently_heard(tracked, now, seats, &members);
         let votes = votes.filter_map(|key| self.registers.get(&key));
         let others = alive.into_iter().filter(|node| *node != self.me);
         let beacons = others.filter_map(|node| self.newest_beacon(&node, |needs| needs <= tracked.needs));
@@ -140,22 +141,21 @@ impl Node {
     }
 }
 
-fn heard_lately(tracked: &Tracked, now: Time, seats: u64, members: &[(usize, NodeId)]) -> Vec<NodeId> {
+fn recently_heard(tracked: &Rollout, now: Time, seats: u64, members: &[(usize, NodeId)]) -> Vec<NodeId> {
     let (roster, plan, view) = (&tracked.roster, &tracked.manifest.plan, &tracked.view);
     let lately =
         |at: Option<Time>, period: Span| at.is_some_and(|at| now < at + period.times(MISSED_PERIODS));
     let (juror_period, member_period) =
         (roster.juror_period(plan), roster.quiet_period(plan, tracked.derived.open));
-    let jurors = roster
-        .jury
-        .iter()
-        .enumerate()
-        .filter(|(seat, _)| seats & bit(*seat) != 0 && lately(view.juror_heard(*seat), juror_period));
+    let jurors =
+        roster.jury.iter().enumerate().filter(|(seat, _)| {
+            seats & seat_bit(*seat) != 0 && lately(view.juror_heard(*seat), juror_period)
+        });
     let members = members.iter().filter(|(rank, _)| lately(view.member_heard(*rank), member_period));
     jurors.map(|(_, juror)| *juror).chain(members.map(|(_, node)| *node)).collect()
 }
 
-fn bit(seat: usize) -> u64 {
+fn seat_bit(seat: usize) -> u64 {
     1 << (seat % JURY_MAX)
 }
 

@@ -38,11 +38,9 @@ impl Node {
         }
         let mut all = before.filter(|(boot, _)| *boot == beacon.boot).map(|(_, all)| all).unwrap_or_default();
         let named: Vec<_> =
-            beacon.installed.iter().filter_map(|one| self.component_named(one.rollout)).collect();
+            beacon.installed.iter().filter_map(|one| self.component_of(one.rollout)).collect();
         // Drop unknown releases: there is no telling when they are replaced.
-        all.retain(|one| {
-            self.component_named(one.rollout).is_some_and(|component| !named.contains(&component))
-        });
+        all.retain(|one| self.component_of(one.rollout).is_some_and(|component| !named.contains(&component)));
         all.extend_from_slice(&beacon.installed);
         all.drain(..all.len().saturating_sub(COMPONENTS_MAX));
         self.installed_elsewhere.0.insert(beacon.node, (beacon.boot, all));
@@ -53,7 +51,7 @@ impl Node {
         self.installed_elsewhere.0.get(&beacon.node).map_or(&beacon.installed, |(_, all)| all).clone()
     }
 
-    fn component_named(&self, rollout: RolloutId) -> Option<&ComponentName> {
+    fn component_of(&self, rollout: RolloutId) -> Option<&ComponentName> {
         let kept = self.rollouts.get(rollout).map(|tracked| &tracked.manifest.component);
         kept.or_else(|| self.tombstones.find(rollout).map(|tombstone| &tombstone.component))
     }

@@ -4,17 +4,17 @@ use super::Node;
 use super::event::{Event, Hold};
 use super::outbox::Outbox;
 use super::record::Record;
+use super::rollout::Rollout;
 use super::rollouts::Position;
-use super::tracked::Tracked;
-use super::writes::Then;
-use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_LATELY, SEQUENCE_LEAD_MAX};
-use crate::facts::{Ballot, BallotKind, Key, Propose, Registers, Say, Statement, StopReason};
+use super::writes::AfterWrite;
+use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_TIMEOUT, SEQUENCE_LEAD_MAX};
+use crate::facts::{Ballot, BallotKind, BallotValue, Key, Propose, Registers, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
-use crate::rollout::derived::said;
-use crate::rollout::gate::{Shut, allowed, runs};
-use crate::rollout::view::Scene;
+use crate::rollout::derived::ballot_of;
+use crate::rollout::gate::{GateBlockers, allowed, runs_somewhere};
+use crate::rollout::view::ViewContext;
 use crate::time::{Span, Time};
 use crate::trust::manifest::{Manifest, ReleaseOrder, Requirement};
 use crate::trust::names::ComponentName;
@@ -22,63 +22,66 @@ use crate::version::AgentVersion;
 
 impl Node {
     /// Recounts a rollout if that is due, and does a juror's duties if this node is one.
-    pub(super) fn look_as_juror(&mut self, position: Position, now: Time, out: &mut impl Outbox) {
+    pub(super) fn review_if_due(&mut self, position: Position, now: Time, out: &mut impl Outbox) {
         let tracked = self.rollouts.at_mut(position);
-        if tracked.ended() || now < tracked.look_at {
+        if tracked.ended() || now < tracked.review_at {
             return;
         }
-        if !tracked.counts() {
-            tracked.look_at = Time(u64::MAX);
+        if !tracked.counts_votes() {
+            tracked.review_at = Time(u64::MAX);
             return;
         }
         tracked.check_policy(&self.trust, &*self.reader);
-        let shut = self.shut(self.rollouts.at(position), now);
+        let blockers = self.gate_blockers(self.rollouts.at(position), now);
         // Taken out so that it can be borrowed beside the node; it returns to the same position.
         let mut tracked = self.rollouts.remove(position);
-        tracked.look(&self.registers, self.me, &shut, now, out);
-        if tracked.i_judge {
-            self.ask_for_what_is_missed(&mut tracked, now, out);
+        tracked.recount(&self.registers, self.me, &blockers, now, out);
+        if tracked.is_juror {
+            self.inquire_if_due(&mut tracked, now, out);
         }
-        if tracked.i_judge && self.may_sign() {
-            self.stop_if_called_for(&tracked, out);
-            self.stand_in_term(&tracked, now, out);
+        if tracked.is_juror && self.may_sign() {
+            self.stop_if_needed(&tracked, out);
+            self.vote_on_term(&tracked, now, out);
             self.propose_if_leading(&mut tracked, now, out);
-            self.open_if_proposed(&tracked, &shut, out);
+            self.open_if_proposed(&tracked, &blockers, out);
         }
         self.rollouts.insert(tracked);
     }
 
-    fn shut(&self, tracked: &Tracked, now: Time) -> Shut {
+    fn gate_blockers(&self, tracked: &Rollout, now: Time) -> GateBlockers {
         let (id, manifest) = (tracked.id, &tracked.manifest);
         let bound = self.bindings.get(&(manifest.component.clone(), manifest.order));
-        let opened = said(&self.registers, id, self.me, BallotKind::Open).is_some();
+        let opened = ballot_of(&self.registers, id, self.me, BallotKind::Open).is_some();
         let newer_census = self.trust.newest_census().is_some_and(|(newest, _)| newest != manifest.census);
         let hold = manifest.plan.hold_time();
-        let requirement_not_done = self.missing(manifest).next().is_some();
-        Shut {
+        let requirement_not_done = self.unmet_requirements(manifest).next().is_some();
+        GateBlockers {
             bound: bound.is_some_and(|rollout| *rollout != id),
             superseded: self.superseded(tracked),
-            signers_revoked: tracked.review.as_ref().is_some_and(|review| !review.accepts_signers),
+            signers_revoked: tracked.policy_check.as_ref().is_some_and(|review| !review.accepts_signers),
             outside_limits: tracked.is_limited_at(tracked.roster.count().saturating_sub(1)),
             census_outdated: newer_census && !opened && now >= self.census_since + hold,
-            expired: self.wall(now).is_some_and(|wall| wall > manifest.expires),
-            sequence_too_far: self.too_far(&manifest.component, manifest.order),
+            expired: self.unix_seconds(now).is_some_and(|wall| wall > manifest.expires),
+            sequence_too_far: self.is_too_far_ahead(&manifest.component, manifest.order),
             requirement_not_done,
-            requirement_goes_live: requirement_not_done && self.requirements_go_live(manifest),
+            requirements_in_progress: requirement_not_done && self.requirements_in_progress(manifest),
         }
     }
 
-    pub(super) fn missing<'a>(&self, manifest: &'a Manifest) -> impl Iterator<Item = &'a Requirement> {
+    pub(super) fn unmet_requirements<'a>(
+        &self,
+        manifest: &'a Manifest,
+    ) -> impl Iterator<Item = &'a Requirement> {
         manifest.requires.iter().filter(|required| {
             self.done_order(&required.component).is_none_or(|done| done.sequence < required.min_sequence)
         })
     }
 
     /// Whether every requirement is done or being rolled out. False for cyclic requirements.
-    fn requirements_go_live(&self, manifest: &Manifest) -> bool {
+    fn requirements_in_progress(&self, manifest: &Manifest) -> bool {
         let mut live: Vec<&Manifest> = Vec::new();
         let are_live = |manifest: &Manifest, live: &[&Manifest]| {
-            self.missing(manifest).all(|required| {
+            self.unmet_requirements(manifest).all(|required| {
                 live.iter().any(|other| {
                     other.component == required.component && other.order.sequence >= required.min_sequence
                 })
@@ -101,14 +104,14 @@ impl Node {
     }
 
     /// The last wall-clock reading, advanced by the monotonic clock.
-    fn wall(&self, now: Time) -> Option<u64> {
+    fn unix_seconds(&self, now: Time) -> Option<u64> {
         self.wall_clock.map(|(seconds, at)| seconds.saturating_add(now.since(at).0 / 1000))
     }
 
     /// The order of the component's newest done release.
     pub(super) fn done_order(&self, component: &ComponentName) -> Option<ReleaseOrder> {
         let kept = self.rollouts.of_component(component).filter(|r| r.is_done());
-        kept.map(|r| r.manifest.order).chain(self.tombstones.done(component)).max()
+        kept.map(|r| r.manifest.order).chain(self.tombstones.newest_done(component)).max()
     }
 
     /// Like `done_order`, ignoring releases that left out agents of this version.
@@ -126,7 +129,7 @@ impl Node {
     }
 
     /// Whether a sequence is so far ahead of the newest done one that it must be a mistake or a theft.
-    fn too_far(&self, component: &ComponentName, order: ReleaseOrder) -> bool {
+    fn is_too_far_ahead(&self, component: &ComponentName, order: ReleaseOrder) -> bool {
         let done = self.done_order(component).unwrap_or_default();
         let base = if done.epoch == order.epoch { done.sequence } else { 0 };
         order.sequence > base.saturating_add(SEQUENCE_LEAD_MAX)
@@ -134,31 +137,31 @@ impl Node {
 
     /// Whether a later release can proceed. One that leaves out old agents does not count, because this rollout must
     /// still finish for them.
-    fn superseded(&self, tracked: &Tracked) -> bool {
+    fn superseded(&self, tracked: &Rollout) -> bool {
         let manifest = &tracked.manifest;
         self.rollouts.of_component(&manifest.component).any(|other| {
             other.is_for(tracked.needs)
                 && other.manifest.order.supersedes(manifest.order)
                 && !other.is_stopped()
-                && other.review.as_ref().is_none_or(|review| review.outside_limits.is_none())
-                && !self.too_far(&other.manifest.component, other.manifest.order)
+                && other.policy_check.as_ref().is_none_or(|review| review.outside_limits.is_none())
+                && !self.is_too_far_ahead(&other.manifest.component, other.manifest.order)
         })
     }
 
-    fn ballot(&mut self, tracked: &Tracked, say: Say, out: &mut impl Outbox) -> bool {
-        self.state(Statement::Ballot(Ballot { rollout: tracked.id, juror: self.me, say }), out)
+    fn cast_ballot(&mut self, tracked: &Rollout, value: BallotValue, out: &mut impl Outbox) -> bool {
+        self.sign_if_new(Statement::Ballot(Ballot { rollout: tracked.id, juror: self.me, say: value }), out)
     }
 
-    fn stop_if_called_for(&mut self, tracked: &Tracked, out: &mut impl Outbox) {
+    fn stop_if_needed(&mut self, tracked: &Rollout, out: &mut impl Outbox) {
         let hold = tracked.manifest.plan.hold_time();
         let reason = if tracked.tally.failures_stop() {
             StopReason::Evidence
-        } else if tracked.watch.still >= hold {
+        } else if tracked.timers.stalled_for >= hold {
             StopReason::Expired
         } else {
             return;
         };
-        if self.ballot(tracked, Say::Stop(reason), out) {
+        if self.cast_ballot(tracked, BallotValue::Stop(reason), out) {
             mark!(StopExpired if reason == StopReason::Expired);
             mark!(StopNotFollowed if reason == StopReason::Expired
                 && tracked.ballot_number(&self.registers, self.me, BallotKind::Open) > tracked.derived.open);
@@ -167,20 +170,20 @@ impl Node {
         }
     }
 
-    fn stand_in_term(&mut self, tracked: &Tracked, now: Time, out: &mut impl Outbox) {
+    fn vote_on_term(&mut self, tracked: &Rollout, now: Time, out: &mut impl Outbox) {
         let (term, mine) =
             (tracked.derived.term, tracked.ballot_number(&self.registers, self.me, BallotKind::Term));
         if tracked.derived.hinted_term > mine {
             mark!(TermFollowed if tracked.derived.hinted_term > tracked.derived.term);
-            self.ballot(tracked, Say::Term(tracked.derived.hinted_term), out);
+            self.cast_ballot(tracked, BallotValue::Term(tracked.derived.hinted_term), out);
             return;
         }
-        if mine <= term && tracked.view.runs() && self.should_replace_leader(tracked, now) {
-            self.ballot(tracked, Say::Term(term.saturating_add(1)), out);
+        if mine <= term && tracked.view.clock_runs() && self.should_replace_leader(tracked, now) {
+            self.cast_ballot(tracked, BallotValue::Term(term.saturating_add(1)), out);
         }
     }
 
-    fn should_replace_leader(&self, tracked: &Tracked, now: Time) -> bool {
+    fn should_replace_leader(&self, tracked: &Rollout, now: Time) -> bool {
         swappable!(should_replace_leader());
         let term = tracked.derived.term;
         // A leader must send at the plan's period. One that was already silent as a juror gets no grace period.
@@ -189,55 +192,57 @@ impl Node {
             let heard = |leader: NodeId| leader == self.me || self.freshness.is_fresh(&leader, now, period);
             now < since + period.times(FRESH_PERIODS) || tracked.roster.leader(term).is_none_or(heard)
         };
-        let silent = !heard_since(plan.beacon_period(), tracked.watch.led_since)
-            || !heard_since(tracked.roster.juror_period(plan), tracked.watch.since);
+        let silent = !heard_since(plan.beacon_period(), tracked.timers.term_since)
+            || !heard_since(tracked.roster.juror_period(plan), tracked.timers.since);
         let clock = tracked.view.clock();
-        let impatient =
-            tracked.watch.impatient_since.is_some_and(|since| clock.0 - since.0 >= tracked.watch.patience.0);
+        let timed_out = tracked
+            .timers
+            .awaiting_leader_since
+            .is_some_and(|since| clock.0 - since.0 >= tracked.timers.leader_timeout.0);
         mark!(LeaderSilent if silent);
-        mark!(LeaderStuck if impatient && !silent);
-        silent || impatient
+        mark!(LeaderStuck if timed_out && !silent);
+        silent || timed_out
     }
 
-    fn propose_if_leading(&mut self, tracked: &mut Tracked, now: Time, out: &mut impl Outbox) {
+    fn propose_if_leading(&mut self, tracked: &mut Rollout, now: Time, out: &mut impl Outbox) {
         let (term, open) = (tracked.derived.term, tracked.allowed.open);
         if !tracked.may_propose(self.me) || open <= tracked.derived.open {
             return;
         }
         let propose = Propose { rollout: tracked.id, term, leader: self.me, open };
-        if self.state(Statement::Propose(propose), out) {
-            tracked.watch.proposed_at = Some(now);
+        if self.sign_if_new(Statement::Propose(propose), out) {
+            tracked.timers.proposed_at = Some(now);
             out.report(Event::Proposed { rollout: tracked.id, term, open });
-        } else if tracked.watch.proposed_at.is_none_or(|at| at + PROPOSE_EVERY <= now)
+        } else if tracked.timers.proposed_at.is_none_or(|at| at + PROPOSE_EVERY <= now)
             && let Some(fact) = self.registers.get(&Key::Propose(tracked.id, self.me)).cloned()
         {
-            tracked.watch.proposed_at = Some(now);
+            tracked.timers.proposed_at = Some(now);
             self.publish(&fact, out);
         }
     }
 
-    fn open_if_proposed(&mut self, tracked: &Tracked, shut: &Shut, out: &mut impl Outbox) {
+    fn open_if_proposed(&mut self, tracked: &Rollout, blockers: &GateBlockers, out: &mut impl Outbox) {
         let Some(open) = tracked.proposal(&self.registers).map(|propose| propose.open) else { return };
         if open > tracked.allowed.open
             || open <= tracked.ballot_number(&self.registers, self.me, BallotKind::Open)
-            || shut.bound
+            || blockers.bound
         {
             return;
         }
         if self.bind(tracked, out) {
-            self.ballot(tracked, Say::Open(open), out);
+            self.cast_ballot(tracked, BallotValue::Open(open), out);
         }
     }
 
     /// Binds the component's order to this rollout, before the first opening and for ever (S8). The
     /// record goes to disk before the ballot does, so the ballot's durability covers it.
-    fn bind(&mut self, tracked: &Tracked, out: &mut impl Outbox) -> bool {
+    fn bind(&mut self, tracked: &Rollout, out: &mut impl Outbox) -> bool {
         let key = (tracked.manifest.component.clone(), tracked.manifest.order);
         if let Some(bound) = self.bindings.get(&key) {
             return *bound == tracked.id;
         }
         let record = Record::Binding { component: key.0.clone(), order: key.1, rollout: tracked.id };
-        let taken = self.writes.write(record, Then::Nothing, out);
+        let taken = self.writes.write(record, AfterWrite::Nothing, out);
         if taken {
             self.bindings.insert(key, tracked.id);
         }
@@ -245,23 +250,30 @@ impl Node {
     }
 }
 
-impl Tracked {
+impl Rollout {
     /// Tallies the open ranks and updates the juror's timers.
-    fn look(&mut self, registers: &Registers, me: NodeId, shut: &Shut, now: Time, out: &mut impl Outbox) {
+    fn recount(
+        &mut self,
+        registers: &Registers,
+        me: NodeId,
+        blockers: &GateBlockers,
+        now: Time,
+        out: &mut impl Outbox,
+    ) {
         let open = self.derived.open;
-        let scene = Scene { roster: &self.roster, plan: &self.manifest.plan, me, open, now };
-        self.tally = self.view.tally(&scene, open);
-        self.allowed = allowed(&self.roster, &self.derived, &self.tally, shut);
+        let context = ViewContext { roster: &self.roster, plan: &self.manifest.plan, me, open, now };
+        self.tally = self.view.tally(&context, open);
+        self.allowed = allowed(&self.roster, &self.derived, &self.tally, blockers);
         let clock = self.view.clock();
         let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
-        self.watch.failures = fails.then(|| self.watch.failures.unwrap_or((clock, open)));
-        let passed = Span(clock.0.saturating_sub(self.watch.clock.0));
-        self.watch.clock = clock;
+        self.timers.failures = fails.then(|| self.timers.failures.unwrap_or((clock, open)));
+        let passed = Span(clock.0.saturating_sub(self.timers.clock.0));
+        self.timers.clock = clock;
         let more = self.allowed.open > open;
         if more {
-            self.watch.impatient_since.get_or_insert(clock);
+            self.timers.awaiting_leader_since.get_or_insert(clock);
         } else {
-            self.watch.impatient_since = None;
+            self.timers.awaiting_leader_since = None;
         }
         // An opening that too few jurors join counts as a stall. Waiting for the leader does not, so a faulty leader
         // cannot make a good release expire.
@@ -269,41 +281,42 @@ impl Tracked {
         // Not a stall: bytes arriving, another component on trial, a release that runs wherever it could begin, or a
         // requirement being rolled out.
         let tally = &self.tally;
-        let runs_elsewhere =
-            tally.overdue > 0 && runs(&self.roster, tally) && tally.good + tally.lost >= self.roster.count();
-        let receives = self.watch.received_at.is_some_and(|at| now < at + RECEIVING_LATELY);
+        let runs_elsewhere = tally.overdue > 0
+            && runs_somewhere(&self.roster, tally)
+            && tally.good + tally.lost >= self.roster.count();
+        let receives = self.timers.received_at.is_some_and(|at| now < at + RECEIVING_TIMEOUT);
         // No trial begins while failures hold the rollout, so there is nothing to wait for.
         let waits = self.allowed.hold != Hold::Failures
-            && (tally.waiting > 0 || receives || runs_elsewhere || shut.requirement_goes_live);
+            && (tally.waiting > 0 || receives || runs_elsewhere || blockers.requirements_in_progress);
         if more && !alone {
-            self.watch.still = Span(0);
-        } else if !self.derived.paused && !shut.superseded && !waits {
-            self.watch.still.0 = self.watch.still.0.saturating_add(passed.0);
+            self.timers.stalled_for = Span(0);
+        } else if !self.derived.paused && !blockers.superseded && !waits {
+            self.timers.stalled_for.0 = self.timers.stalled_for.0.saturating_add(passed.0);
         }
         let hold = self.hold_to_report(registers);
         // Proposing and opening take a moment; report only holds that last.
-        let passing = matches!(hold, Hold::None | Hold::WaitingForLeader)
-            && self.watch.hold == Hold::WaitingForHealth
-            && self.watch.impatient_since.is_some_and(|since| {
+        let is_transient = matches!(hold, Hold::None | Hold::WaitingForLeader)
+            && self.timers.hold == Hold::WaitingForHealth
+            && self.timers.awaiting_leader_since.is_some_and(|since| {
                 Span(clock.0.saturating_sub(since.0)) < self.manifest.plan.beacon_period()
             });
-        if hold != self.watch.hold && !passing {
-            self.watch.hold = hold;
+        if hold != self.timers.hold && !is_transient {
+            self.timers.hold = hold;
             out.report(Event::Holding { rollout: self.id, hold });
         }
         let period = self.manifest.plan.beacon_period();
-        let soonest = if self.is_far() { self.count_every() } else { Span(1) };
-        let by_clock = self.tally.next.map(|next| self.view.at(now, next));
-        self.look_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
+        let soonest = if self.has_drawn_jury() { self.count_every() } else { Span(1) };
+        let by_clock = self.tally.next.map(|next| self.view.driver_time(now, next));
+        self.review_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
     }
 
     fn hold_to_report(&self, registers: &Registers) -> Hold {
         swappable!(hold_to_report(self.allowed.hold));
         let open = self.derived.open;
         match self.allowed.hold {
-            Hold::None if !self.view.runs() => Hold::TooFewJurors,
+            Hold::None if !self.view.clock_runs() => Hold::TooFewJurors,
             Hold::None if self.proposal(registers).is_none_or(|p| p.open <= open) => Hold::WaitingForLeader,
-            Hold::WaitingForHealth if !self.view.runs() => Hold::TooFewJurors,
+            Hold::WaitingForHealth if !self.view.clock_runs() => Hold::TooFewJurors,
             hold => hold,
         }
     }
@@ -319,8 +332,8 @@ impl Tracked {
 
     /// The term or rank count on a juror's ballot; 0 without one.
     pub(super) fn ballot_number(&self, registers: &Registers, juror: NodeId, kind: BallotKind) -> u32 {
-        match said(registers, self.id, juror, kind) {
-            Some(Say::Term(number) | Say::Open(number)) => number,
+        match ballot_of(registers, self.id, juror, kind) {
+            Some(BallotValue::Term(number) | BallotValue::Open(number)) => number,
             _ => 0,
         }
     }

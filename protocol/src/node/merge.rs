@@ -6,11 +6,11 @@ use super::Node;
 use super::event::{Event, Stage};
 use super::outbox::Outbox;
 use super::record::Record;
+use super::rollout::Rollout;
 use super::rollouts::Position;
-use super::tracked::Tracked;
 use super::withdrawn::Ruling;
-use super::writes::Then;
-use crate::facts::{BallotKind, Beacon, Fact, Key, RolloutId, Say, SignedFact, Statement};
+use super::writes::AfterWrite;
+use crate::facts::{BallotKind, BallotValue, Beacon, Fact, Key, RolloutId, SignedFact, Statement};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
@@ -19,10 +19,10 @@ use crate::trust::manifest::Manifest;
 
 impl Node {
     /// Merges a validated fact from outside. One that this node signed in an earlier boot is persisted again (S10).
-    pub(super) fn take(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
+    pub(super) fn accept_foreign_fact(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         if fact.statement.author() == Some(self.me) && !fact.key.is_beacon() {
             mark!(OwnFactComesBack);
-            self.writes.write(Record::Fact(fact.signed.clone()), Then::Nothing, out);
+            self.writes.write(Record::Fact(fact.signed.clone()), AfterWrite::Nothing, out);
         }
         self.merge(now, fact, out);
     }
@@ -42,17 +42,17 @@ impl Node {
             self.last_change = now;
         }
         let mine = fact.statement.author() == Some(self.me);
-        if mine || !self.brings_nothing_due(&fact.statement) {
-            self.rest.stir();
+        if mine || !self.can_defer(&fact.statement) {
+            self.schedule.mark_changed();
         } else if !matches!(fact.statement, Statement::Ballot(_)) {
-            self.rest.retime();
+            self.schedule.mark_timers_changed();
         }
-        if is_kept(&fact.statement) && !mine {
-            self.writes.write(Record::Fact(fact.signed.clone()), Then::Nothing, out);
+        if must_persist(&fact.statement) && !mine {
+            self.writes.write(Record::Fact(fact.signed.clone()), AfterWrite::Nothing, out);
         }
         if let Some(tracked) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
             tracked.record(&fact.statement);
-            tracked.schedule_review(&fact.statement, now, &mut self.rest);
+            tracked.schedule_review(&fact.statement, now, &mut self.schedule);
         }
         match &fact.statement {
             Statement::Policy(policy) => {
@@ -62,22 +62,22 @@ impl Node {
                     out.report(Event::Policy { version: policy.version });
                 }
                 self.forget_newer();
-                self.heed_policy(now, out);
+                self.apply_policy(now, out);
                 self.rollouts.review_all_at(now);
-                self.alarm_conflict(out);
+                self.report_conflict(out);
             }
             Statement::Census(census) => {
                 self.trust.add_census(fact.id, Arc::clone(census));
                 if self.trust.newest_census().is_some_and(|(newest, _)| newest == fact.id) {
                     self.census_since = now;
                     self.forget_newer();
-                    self.list_members();
+                    self.update_members();
                     let members = u32::try_from(census.members.len()).unwrap_or(u32::MAX);
                     out.report(Event::Census { version: census.version, members });
                     self.admit_members(out);
                     self.rollouts.review_all_at(now);
                 }
-                self.alarm_conflict(out);
+                self.report_conflict(out);
             }
             Statement::Manifest(manifest) => self.track(now, fact, manifest, out),
             Statement::Vote(vote) => {
@@ -100,12 +100,12 @@ impl Node {
                     note: command.note.clone(),
                 });
             }
-            Statement::Beacon(beacon) => self.heard_beacon(now, beacon, out),
+            Statement::Beacon(beacon) => self.handle_beacon(now, beacon, out),
         }
     }
 
     /// Whether another node's fact can at most move a timer, so that no full pass is needed.
-    fn brings_nothing_due(&self, statement: &Statement) -> bool {
+    fn can_defer(&self, statement: &Statement) -> bool {
         match statement {
             // Counted at the next review, unless an install is waiting for fresh beacons.
             Statement::Beacon(_) => !self.rollouts.any_in_stage(Stage::Freshening),
@@ -117,19 +117,19 @@ impl Node {
         }
     }
 
-    fn heard_beacon(&mut self, now: Time, beacon: &Beacon, out: &mut impl Outbox) {
+    fn handle_beacon(&mut self, now: Time, beacon: &Beacon, out: &mut impl Outbox) {
         self.note_installed(beacon);
         if beacon.node == self.me {
-            return self.saw_myself(beacon, out);
+            return self.handle_own_beacon(beacon, out);
         }
         let last = self.freshness.last(&beacon.node);
         let is_newest = self.is_newest_beacon(&beacon.node, beacon.rank());
         // With a drawn jury only the views track non-jurors; see `large_fleet`.
-        if is_newest && self.keeps_fresh(&beacon.node) {
-            self.freshness.rose(beacon.node, beacon.rank(), now);
+        if is_newest && self.tracks_freshness_of(&beacon.node) {
+            self.freshness.record(beacon.node, beacon.rank(), now);
         }
         if is_newest {
-            for tracked in self.rollouts.iter_mut().filter(|tracked| tracked.counts()) {
+            for tracked in self.rollouts.iter_mut().filter(|tracked| tracked.counts_votes()) {
                 tracked.record_beacon(&beacon.node, last, now);
             }
         }
@@ -137,7 +137,7 @@ impl Node {
         self.sync_if_behind(now, beacon, out);
     }
 
-    fn alarm_conflict(&self, out: &mut impl Outbox) {
+    fn report_conflict(&self, out: &mut impl Outbox) {
         if let Some(what) = self.trust.conflict() {
             out.report(Event::Conflict { what });
         }
@@ -153,7 +153,7 @@ impl Node {
         for tracked in self.rollouts.iter_mut() {
             let roster = Arc::clone(&tracked.roster);
             let stays = |node: Option<&NodeId>| node.is_some_and(|node| census.member(node).is_some());
-            tracked.view.keep_heard(|rank| stays(roster.members.get(rank)));
+            tracked.view.retain_heard(|rank| stays(roster.members.get(rank)));
             tracked.view.jurors().retain(|seat| stays(roster.jury.get(seat)));
         }
         let gone: Vec<Key> = self
@@ -185,13 +185,13 @@ impl Node {
         tracked.record_earlier_beacons(&self.freshness);
         self.rollouts.insert(tracked);
         for other in self.rollouts.iter_mut() {
-            other.look_at = now;
+            other.review_at = now;
             other.stale |=
                 other.manifest.component == manifest.component && other.manifest.order == manifest.order;
         }
         let jitter = self.generator.below(manifest.plan.beacon_period().0 / 4);
         self.beacons.not_after(now + crate::time::Span(jitter));
-        self.syncs.live(now);
+        self.syncs.speed_up(now);
     }
 
     /// `None` if the manifest's census is unknown.
@@ -200,23 +200,23 @@ impl Node {
         fact: &Arc<Fact>,
         manifest: &Arc<Manifest>,
         now: Time,
-    ) -> Option<Box<Tracked>> {
+    ) -> Option<Box<Rollout>> {
         let id = RolloutId(fact.id);
         let roster = self.reader.roster(id, manifest, self.trust.census(manifest.census)?);
-        let mut tracked = Tracked::new(id, Arc::clone(fact), Arc::clone(manifest), roster, &self.me, now);
+        let mut tracked = Rollout::new(id, Arc::clone(fact), Arc::clone(manifest), roster, &self.me, now);
         tracked.needs = self.registers.document_needs(fact.id);
-        if tracked.is_far() {
+        if tracked.has_drawn_jury() {
             // Votes go to a drawn jury directly; syncs do not carry them.
-            self.registers.hush(id);
+            self.registers.exclude_votes_from_sync(id);
         }
         Some(Box::new(tracked))
     }
 
     /// Whether another manifest has the same component and order.
-    pub(super) fn conflicts(&self, this: &Tracked) -> bool {
+    pub(super) fn conflicts(&self, this: &Rollout) -> bool {
         swappable!(conflicts());
 
-        let twin = |other: &Tracked| {
+        let is_duplicate = |other: &Rollout| {
             other.id != this.id
                 && other.manifest.order == this.manifest.order
                 && other.manifest.component == this.manifest.component
@@ -224,12 +224,12 @@ impl Node {
         };
 
         // A retired duplicate still counts: a stop is never undone.
-        let buried = self.tombstones.iter().any(|t| {
+        let retired = self.tombstones.iter().any(|t| {
             t.rollout != this.id && t.order == this.manifest.order && t.component == this.manifest.component
         });
-        mark!(TwinOfBuried if buried);
-        mark!(TwinsMeet if self.rollouts.iter().any(twin));
-        buried || self.rollouts.iter().any(twin)
+        mark!(TwinOfBuried if retired);
+        mark!(TwinsMeet if self.rollouts.iter().any(is_duplicate));
+        retired || self.rollouts.iter().any(is_duplicate)
     }
 
     /// Re-derives stale rollouts and persists the ballots behind each change.
@@ -237,14 +237,14 @@ impl Node {
         if self.rollouts.iter().all(|tracked| !tracked.stale) {
             return;
         }
-        for position in self.read_again(now, out) {
-            self.keep_ballots(position, out);
+        for position in self.rederive_stale(now, out) {
+            self.persist_ballots(position, out);
         }
     }
 
     /// Others' ballots are persisted only once they open or stop something, so no juror can force writes at will. The
     /// rest come back by sync after a restart.
-    fn keep_ballots(&mut self, position: Position, out: &mut impl Outbox) {
+    fn persist_ballots(&mut self, position: Position, out: &mut impl Outbox) {
         let tracked = self.rollouts.at(position);
         let (id, open) = (tracked.id, tracked.derived.open);
 
@@ -259,12 +259,12 @@ impl Node {
             .map(|fact| fact.signed.clone())
             .collect();
         for signed in kept {
-            self.writes.write(Record::Fact(signed), Then::Nothing, out);
+            self.writes.write(Record::Fact(signed), AfterWrite::Nothing, out);
         }
     }
 
     /// Returns the rollouts whose open ranks or stop changed.
-    pub(super) fn read_again(&mut self, now: Time, out: &mut impl Outbox) -> Vec<Position> {
+    pub(super) fn rederive_stale(&mut self, now: Time, out: &mut impl Outbox) -> Vec<Position> {
         let mut moved = Vec::new();
         for position in self.rollouts.positions() {
             let tracked = self.rollouts.at(position);
@@ -274,7 +274,7 @@ impl Node {
             let (before, after) = (tracked.derived, self.derive(tracked));
             self.rollouts.at_mut(position).advance(after, now, out);
             if after != before {
-                self.rest.stir();
+                self.schedule.mark_changed();
             }
             if after.stop.is_some() != before.stop.is_some() || after.open != before.open {
                 self.rollouts.review_all_at(now);
@@ -286,7 +286,7 @@ impl Node {
 }
 
 /// Documents are persisted on arrival, and ballots once they decide something. Votes and proposals come back by sync.
-fn is_kept(statement: &Statement) -> bool {
+fn must_persist(statement: &Statement) -> bool {
     swappable!(must_persist(statement));
     match statement {
         Statement::Policy(_) | Statement::Census(_) | Statement::Manifest(_) | Statement::Command(_) => true,
@@ -295,11 +295,11 @@ fn is_kept(statement: &Statement) -> bool {
 }
 
 /// Whether a ballot supports the current opening, or a stop.
-fn is_decisive(say: Say, open: u32) -> bool {
+fn is_decisive(say: BallotValue, open: u32) -> bool {
     swappable!(is_decisive(say));
     match say {
-        Say::Open(said) => said >= open,
-        Say::Stop(_) => true,
-        Say::Term(_) => false,
+        BallotValue::Open(said) => said >= open,
+        BallotValue::Stop(_) => true,
+        BallotValue::Term(_) => false,
     }
 }

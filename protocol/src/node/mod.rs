@@ -24,31 +24,31 @@ mod beacons;
 mod effects;
 pub mod entropy;
 pub mod event;
-mod far;
-mod hand;
 pub mod input;
 mod inquiry;
 pub(crate) mod install;
 mod installed;
 mod juror;
-mod keep;
+mod large_fleet;
 mod merge;
 pub mod outbox;
 pub mod reader;
 pub mod record;
 mod relays;
 mod report;
-mod rest;
 mod restore;
+mod retention;
+mod rollout;
 mod rollouts;
+mod schedule;
 mod signers;
 mod signing;
+mod signing_source;
 mod sizes;
 pub mod status;
 mod syncing;
 mod timers;
 mod tombstones;
-mod tracked;
 mod versions;
 mod withdrawn;
 mod writes;
@@ -58,24 +58,24 @@ use std::sync::Arc;
 
 use self::beacons::{Beacons, FreezeWatch};
 use self::entropy::Generator;
-use self::hand::Hand;
 use self::install::Component;
 use self::installed::InstalledElsewhere;
-use self::reader::{Heard, Reader, Strict};
+use self::reader::{DecodedFrame, Reader, Strict};
 use self::relays::Relays;
-use self::rest::Rest;
 use self::rollouts::Rollouts;
+use self::schedule::Schedule;
 use self::signing::Signer;
+use self::signing_source::SigningSource;
 use self::syncing::Syncs;
 use self::tombstones::Tombstones;
 use self::versions::Versions;
 use self::writes::Writes;
 use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, FRAME_MAX};
 use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact};
-use crate::few::{Few, FewOf};
 use crate::identity::{KeyPair, NodeId, Signature};
 use crate::marks::mark;
 use crate::rollout::freshness::Freshness;
+use crate::small_map::{SmallMap, SmallSet};
 use crate::time::{Time, UnixSeconds};
 use crate::trust::census::Members;
 use crate::trust::manifest::ReleaseOrder;
@@ -88,13 +88,16 @@ use crate::wire::frame::{BadFrame, FRAME_VERSION, Frame};
 pub use effects::{Effect, Effects};
 pub use entropy::Entropy;
 pub use event::{Event, Refusal};
-pub use input::{Input, Trouble, Via, WriteId};
-pub use outbox::{DeltaStep, Outbox, Recipe, Verdict, Work};
+pub use input::{DriverError, Input, Via, WriteId};
+pub use outbox::{DeltaStep, InputVerdict, Outbox, Recipe, Work};
 pub use record::Record;
 pub use signers::SignedBy;
-pub use sizes::Size;
+pub use sizes::TableSize;
 pub use status::Status;
 pub use versions::{DocumentName, NewerDocument};
+
+#[doc(hidden)]
+pub use {input::Trouble, outbox::Verdict, sizes::Size};
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -107,12 +110,12 @@ pub struct Config {
 /// One node of a fleet.
 pub struct Node {
     fleet: FleetId,
-    hand: Hand,
+    signing_source: SigningSource,
     me: NodeId,
     trust: Trust,
     registers: Registers,
     rollouts: Rollouts,
-    components: Few<ComponentName, Box<Component>>,
+    components: SmallMap<ComponentName, Box<Component>>,
     bindings: BTreeMap<(ComponentName, ReleaseOrder), RolloutId>,
     tombstones: Tombstones,
     freshness: Freshness,
@@ -121,7 +124,7 @@ pub struct Node {
     beacons: Beacons,
     syncs: Syncs,
     relays: Relays,
-    links: FewOf<NodeId>,
+    links: SmallSet<NodeId>,
     addresses: Vec<String>,
     wall_clock: Option<(UnixSeconds, Time)>,
     /// When a register other than a beacon last rose.
@@ -131,7 +134,7 @@ pub struct Node {
     census_since: Time,
     generator: Generator,
     started: bool,
-    rest: Rest,
+    schedule: Schedule,
     reader: Arc<dyn Reader>,
     /// From the newest census.
     members: Arc<Members>,
@@ -150,24 +153,24 @@ impl Node {
 
     /// Like [`Node::new`], with a custom reader.
     pub fn reading(config: Config, restored: Vec<Record>, entropy: Entropy, reader: Arc<dyn Reader>) -> Self {
-        let hand = Hand::Key(config.key);
-        restore::node(config.fleet, hand, &config.components, restored, &entropy, reader)
+        let source = SigningSource::Key(config.key);
+        restore::node(config.fleet, source, &config.components, restored, &entropy, reader)
     }
 
     /// A node without a key, which takes its signatures from [`Node::load_signatures`].
-    pub(crate) fn recalling(
+    pub(crate) fn for_replay(
         fleet: FleetId,
         me: NodeId,
         components: &BTreeSet<ComponentName>,
         restored: Vec<Record>,
         entropy: Entropy,
     ) -> Self {
-        restore::node(fleet, Hand::recalling(me), components, restored, &entropy, Arc::new(Strict))
+        restore::node(fleet, SigningSource::recorded(me), components, restored, &entropy, Arc::new(Strict))
     }
 
     /// Supplies the recorded signatures for the next input.
-    pub(crate) fn recall(&mut self, signatures: &[Signature]) {
-        self.hand.recall(signatures);
+    pub(crate) fn load_signatures(&mut self, signatures: &[Signature]) {
+        self.signing_source.load_signatures(signatures);
     }
 
     /// Processes one input. No input makes it panic, block or fail.
@@ -178,7 +181,7 @@ impl Node {
         }
         if !matches!(input, Input::Wake | Input::Received { .. } | Input::Probed { .. } | Input::Receiving(_))
         {
-            self.rest.stir();
+            self.schedule.mark_changed();
         }
         match input {
             Input::Wake => {}
@@ -186,7 +189,7 @@ impl Node {
             Input::Received { from, via, frame } => self.receive(now, from, via, frame, out),
             Input::LinkUp(node) => {
                 self.links.insert(node);
-                self.linked_holder();
+                self.note_possible_holder();
                 self.syncs.drop_session(&node);
                 self.begin_sync(now, node, out);
             }
@@ -194,15 +197,15 @@ impl Node {
                 self.links.remove(&node);
                 self.syncs.drop_session(&node);
             }
-            Input::Addresses(addresses) => self.addresses = bounded(addresses),
-            Input::Persisted(id) => self.persisted(now, id, out),
+            Input::Addresses(addresses) => self.addresses = valid_addresses(addresses),
+            Input::Persisted(id) => self.handle_persisted(now, id, out),
             Input::PersistFailed(id) => {
                 self.writes.failed(id, now);
                 out.report(Event::PersistFailed);
             }
             Input::Receiving(rollout) => {
                 if let Some(tracked) = self.rollouts.get_mut(rollout) {
-                    tracked.watch.received_at = Some(now);
+                    tracked.timers.received_at = Some(now);
                 }
             }
             Input::TrialsAtOnce(count) => self.trials_at_once = count.max(1),
@@ -213,53 +216,57 @@ impl Node {
                 self.with_installer(rollout, now, out, |installer| installer.handle_staged(outcome));
             }
             Input::Activated { component, tree, outcome } => {
-                self.activated(now, &component, tree, outcome, out);
+                self.handle_activated(now, &component, tree, outcome, out);
             }
-            Input::Probed { component, tree, report } => self.probed(&component, tree, &report, out),
-            Input::Submitted(signed) => self.submitted(now, &signed, out),
-            Input::PeerRuns { peer, version } => self.peer_runs(now, peer, version, out),
+            Input::Probed { component, tree, report } => self.handle_probed(&component, tree, &report, out),
+            Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
+            Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
         }
-        if self.rest.take_unread() || self.rest.is_stale() {
+        if self.schedule.take_refresh() || self.schedule.is_stale() {
             self.refresh(now, out);
         }
-        if self.rest.is_stale() {
-            self.rest_until_due(now);
+        if self.schedule.is_stale() {
+            self.reschedule(now);
         }
-        if self.rest.is_over(now) {
-            self.settle(now, out);
-            self.rest_until_due(now);
+        if self.schedule.take_pass(now) {
+            self.run_due_work(now, out);
+            self.reschedule(now);
         }
     }
 
     /// When to call `handle` with `Input::Wake`. Replaces any earlier deadline.
     pub fn next_deadline(&self) -> Option<Time> {
-        self.rest.deadline()
+        self.schedule.deadline()
     }
 
     fn start(&mut self, now: Time, out: &mut impl Outbox) {
         self.last_change = now;
         self.census_since = now;
         for tracked in self.rollouts.iter_mut() {
-            (tracked.watch.since, tracked.watch.led_since) = (now, now);
+            (tracked.timers.since, tracked.timers.term_since) = (now, now);
         }
         self.freeze.start(now);
         self.syncs.start(now);
         self.admit_members(out);
-        self.name_restored(out);
+        self.report_restored_newer(out);
         self.resume_components(now, out);
     }
 
     fn receive(&mut self, now: Time, from: NodeId, via: Via, bytes: &[u8], out: &mut impl Outbox) {
         let verdict = match self.reader.frame(self.fleet, bytes) {
             Err(BadFrame::Version(version)) if version > FRAME_VERSION => {
-                Verdict::Refused(Refusal::NewerFrame)
+                InputVerdict::Refused(Refusal::NewerFrame)
             }
-            Ok(_) if via == Via::Gossip && bytes.len() > FRAME_MAX => Verdict::Refused(Refusal::BadFrame),
-            Ok(Heard::Gossip(fact)) => self.gossiped(now, from, fact, out),
-            Ok(Heard::Direct(frame)) if via == Via::Direct => self.heard_frame(now, from, &frame, out),
-            Ok(_) | Err(_) => Verdict::Refused(Refusal::BadFrame),
+            Ok(_) if via == Via::Gossip && bytes.len() > FRAME_MAX => {
+                InputVerdict::Refused(Refusal::BadFrame)
+            }
+            Ok(DecodedFrame::Gossip(fact)) => self.handle_gossip(now, from, fact, out),
+            Ok(DecodedFrame::Direct(frame)) if via == Via::Direct => {
+                self.handle_direct(now, from, &frame, out)
+            }
+            Ok(_) | Err(_) => InputVerdict::Refused(Refusal::BadFrame),
         };
-        if let Verdict::Refused(why) = verdict {
+        if let InputVerdict::Refused(why) = verdict {
             out.report(Event::Refused { from: Some(from), why });
             if why == Refusal::NeedsAgent
                 && let Ok(Frame::Gossip(signed)) = Frame::decode(bytes)
@@ -271,68 +278,74 @@ impl Node {
     }
 
     /// Unwraps `ForAgents`, which scopes the inner frame to an agent version.
-    fn heard_frame(&mut self, now: Time, from: NodeId, frame: &Frame, out: &mut impl Outbox) -> Verdict {
+    fn handle_direct(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        frame: &Frame,
+        out: &mut impl Outbox,
+    ) -> InputVerdict {
         match frame {
             Frame::ForAgents { version, frame } if *version <= self.versions.own() => {
                 match Frame::decode(frame) {
-                    Ok(Frame::ForAgents { .. }) | Err(_) => return Verdict::Refused(Refusal::BadFrame),
-                    Ok(frame) => self.synced(now, from, &frame, *version, out),
+                    Ok(Frame::ForAgents { .. }) | Err(_) => return InputVerdict::Refused(Refusal::BadFrame),
+                    Ok(frame) => self.handle_sync_frame(now, from, &frame, *version, out),
                 }
             }
-            Frame::ForAgents { .. } => return Verdict::Refused(Refusal::NewerFrame),
-            frame => self.synced(now, from, frame, AgentVersion::FIRST, out),
+            Frame::ForAgents { .. } => return InputVerdict::Refused(Refusal::NewerFrame),
+            frame => self.handle_sync_frame(now, from, frame, AgentVersion::FIRST, out),
         }
-        Verdict::Known
+        InputVerdict::Known
     }
 
-    fn gossiped(
+    fn handle_gossip(
         &mut self,
         now: Time,
         from: NodeId,
         fact: Result<Arc<Fact>, BadFact>,
         out: &mut impl Outbox,
-    ) -> Verdict {
-        match self.judge_read(fact) {
-            Ok(None) => Verdict::Known,
+    ) -> InputVerdict {
+        match self.validate_decoded_if_new(fact) {
+            Ok(None) => InputVerdict::Known,
             Ok(Some(fact)) => {
-                self.take(now, &fact, out);
+                self.accept_foreign_fact(now, &fact, out);
                 let relayed = self.registers.relayed_mut(&fact.key);
-                if relayed.is_none_or(|relayed| self.relays.may_pass(&fact, relayed, now)) {
-                    return Verdict::Accepted;
+                if relayed.is_none_or(|relayed| self.relays.try_relay(&fact, relayed, now)) {
+                    return InputVerdict::Accepted;
                 }
                 // The relay was deferred, which sets a timer.
-                self.rest.retime();
-                Verdict::Known
+                self.schedule.mark_timers_changed();
+                InputVerdict::Known
             }
             Err(why) => {
                 if why == Refusal::MissingParent {
                     mark!(MissingParent);
                     self.begin_extra_sync(now, from, out);
                 }
-                Verdict::Refused(why)
+                InputVerdict::Refused(why)
             }
         }
     }
 
-    fn submitted(&mut self, now: Time, signed: &SignedFact, out: &mut impl Outbox) {
-        let verdict = match self.judge(signed) {
-            Ok(None) => Verdict::Known,
+    fn handle_submitted(&mut self, now: Time, signed: &SignedFact, out: &mut impl Outbox) {
+        let verdict = match self.validate_if_new(signed) {
+            Ok(None) => InputVerdict::Known,
             Ok(Some(fact)) => {
-                self.take(now, &fact, out);
+                self.accept_foreign_fact(now, &fact, out);
                 self.publish(&fact, out);
-                Verdict::Accepted
+                InputVerdict::Accepted
             }
             Err(why) => {
                 out.report(Event::Refused { from: None, why });
-                self.refuse_newer(why, signed, out);
-                Verdict::Refused(why)
+                self.note_if_newer(why, signed, out);
+                InputVerdict::Refused(why)
             }
         };
         out.verdict(verdict);
     }
 
     fn relay_if_due(&mut self, now: Time, out: &mut impl Outbox) {
-        for key in self.relays.due(now) {
+        for key in self.relays.take_due(now) {
             if let Some(fact) = self.registers.get(&key).cloned() {
                 self.publish(&fact, out);
             }
@@ -340,7 +353,7 @@ impl Node {
     }
 }
 
-fn bounded(addresses: Vec<String>) -> Vec<String> {
+fn valid_addresses(addresses: Vec<String>) -> Vec<String> {
     let fits = |a: &String| {
         (1..=ADDRESS_BYTES_MAX).contains(&a.len()) && a.bytes().all(|byte| byte.is_ascii_graphic())
     };

@@ -55,7 +55,7 @@ pub struct Work {
 
 /// The outcome for a fact or frame, for gossip scoring and for the submitter.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Verdict {
+pub enum InputVerdict {
     /// It was new: relay it.
     Accepted,
     /// Not new, or to be relayed later: neither relay it nor penalise the sender.
@@ -63,6 +63,10 @@ pub enum Verdict {
     /// Refused; the state did not change.
     Refused(Refusal),
 }
+
+/// The name in 0.1.0.
+#[doc(hidden)]
+pub use InputVerdict as Verdict;
 
 /// Performs what the core decides. Calls come in the order in which they must take effect; none may
 /// call back into the core. Results come in as later inputs.
@@ -83,7 +87,7 @@ pub trait Outbox {
         self.broadcast(frame);
     }
     /// The outcome for this input's frame or fact. Called at most once per input.
-    fn verdict(&mut self, verdict: Verdict);
+    fn verdict(&mut self, verdict: InputVerdict);
     /// Makes a record durable, then answers `Persisted(id)`.
     fn persist(&mut self, id: WriteId, record: Record);
     /// Eventually deletes the record with this key.

@@ -14,18 +14,22 @@ use crate::trust::policy::FleetId;
 use crate::wire::frame::{BadFrame, Frame};
 
 #[derive(Clone, Debug)]
-pub enum Heard {
+pub enum DecodedFrame {
     Gossip(Result<Arc<Fact>, BadFact>),
     Direct(Arc<Frame>),
 }
 
+/// The name in 0.1.0.
+#[doc(hidden)]
+pub use DecodedFrame as Heard;
+
 /// The default methods define the required results.
 pub trait Reader: Send + Sync {
     /// Reads a frame, and the fact in it if it is gossip.
-    fn frame(&self, fleet: FleetId, bytes: &[u8]) -> Result<Heard, BadFrame> {
+    fn frame(&self, fleet: FleetId, bytes: &[u8]) -> Result<DecodedFrame, BadFrame> {
         Ok(match Frame::decode(bytes)? {
-            Frame::Gossip(signed) => Heard::Gossip(self.fact(fleet, &signed)),
-            frame => Heard::Direct(Arc::new(frame)),
+            Frame::Gossip(signed) => DecodedFrame::Gossip(self.fact(fleet, &signed)),
+            frame => DecodedFrame::Direct(Arc::new(frame)),
         })
     }
 
@@ -47,7 +51,7 @@ pub trait Reader: Send + Sync {
     fn made(&self, _fact: &Arc<Fact>) {}
 
     fn members(&self, census: &Arc<Census>) -> Arc<Members> {
-        Arc::new(census.listed())
+        Arc::new(census.member_ids())
     }
 
     fn roster(&self, rollout: RolloutId, manifest: &Manifest, census: &Census) -> Arc<Roster> {

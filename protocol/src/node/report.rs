@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use super::Node;
 use super::event::Hold;
+use super::rollout::Rollout;
 use super::status::{
-    BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutStatus,
-    Standing, Status, VoteStatus,
+    BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutProgress,
+    RolloutStatus, Status, VoteStatus,
 };
-use super::tracked::Tracked;
 use crate::bounds::{COPIES_ENOUGH, SITE_SILENCE};
 use crate::digest::Digest;
 use crate::facts::health::HealthNumbers;
-use crate::facts::{BallotKind, Key, RolloutId, Say, SignedFact, Statement, Vote};
+use crate::facts::{BallotKind, BallotValue, Key, RolloutId, SignedFact, Statement, Vote};
 use crate::identity::NodeId;
-use crate::rollout::derived::{Derived, Stop, said};
+use crate::rollout::derived::{Derived, Stop, ballot_of};
 use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
@@ -67,10 +67,10 @@ impl Node {
     }
 
     /// Much cheaper than [`Node::status`]. `None` for an unknown rollout.
-    pub fn standing(&self, rollout: RolloutId) -> Option<Standing> {
+    pub fn standing(&self, rollout: RolloutId) -> Option<RolloutProgress> {
         let tracked = self.rollouts.get(rollout)?;
         let Derived { open, term, .. } = tracked.derived;
-        Some(Standing { open, term, stage: tracked.install.stage })
+        Some(RolloutProgress { open, term, stage: tracked.install.stage })
     }
 
     /// The policy chain and the newest census, which a new node needs to trust this fleet.
@@ -129,12 +129,12 @@ impl Node {
     /// Trees of live releases with fewer than [`COPIES_ENOUGH`] known holders, so local bytes may be the last copy.
     /// With a drawn jury holders are unknown, and every tree counts as scarce.
     pub fn scarce_trees(&self) -> BTreeSet<Digest> {
-        let is_scarce = |tracked: &&Tracked| {
+        let is_scarce = |tracked: &&Rollout| {
             let others = (tracked.roster.count() as usize).saturating_sub(1);
             !tracked.ended() && self.holders(tracked).len() < COPIES_ENOUGH.min(others.max(1))
         };
-        let far = |tracked: &&Tracked| tracked.is_far() && !tracked.ended();
-        let scarce = self.rollouts.iter().filter(|tracked| far(tracked) || is_scarce(tracked));
+        let holders_unknown = |tracked: &&Rollout| tracked.has_drawn_jury() && !tracked.ended();
+        let scarce = self.rollouts.iter().filter(|tracked| holders_unknown(tracked) || is_scarce(tracked));
         scarce.map(|tracked| tracked.manifest.tree).collect()
     }
 
@@ -163,7 +163,7 @@ impl Node {
     }
 
     fn rollout_statuses(&self, now: Time) -> Vec<RolloutStatus> {
-        let mut tracked: Vec<&Tracked> = self.rollouts.iter().collect();
+        let mut tracked: Vec<&Rollout> = self.rollouts.iter().collect();
         tracked.sort_by(|a, b| {
             (&a.manifest.component, a.manifest.order, a.id).cmp(&(
                 &b.manifest.component,
@@ -174,11 +174,11 @@ impl Node {
         tracked.into_iter().map(|t| self.rollout_status(t, now)).collect()
     }
 
-    fn rollout_status(&self, tracked: &Tracked, now: Time) -> RolloutStatus {
+    fn rollout_status(&self, tracked: &Rollout, now: Time) -> RolloutStatus {
         let (manifest, derived, roster) = (&tracked.manifest, &tracked.derived, &tracked.roster);
         let plan = &manifest.plan;
         let ending = tracked.ending();
-        let hold_left = plan.hold_time().0.saturating_sub(tracked.watch.still.0);
+        let hold_left = plan.hold_time().0.saturating_sub(tracked.timers.stalled_for.0);
         RolloutStatus {
             rollout: tracked.id,
             component: manifest.component.clone(),
@@ -188,7 +188,7 @@ impl Node {
             note: manifest.note.clone(),
             bytes: manifest.bytes,
             ending,
-            stopped_why: derived.stop.map(Stop::words).map(str::to_owned),
+            stopped_why: derived.stop.map(Stop::message).map(str::to_owned),
             paused: derived.paused,
             next_flow_counter: derived.flow_counter.map_or(1, |counter| counter.saturating_add(1)),
             members: roster.count(),
@@ -200,14 +200,14 @@ impl Node {
             quorum: roster.quorum,
             tally: tracked.tally,
             allowed: tracked.allowed.open,
-            hold: if ending.is_some() { Hold::Ended } else { tracked.watch.hold },
+            hold: if ending.is_some() { Hold::Ended } else { tracked.timers.hold },
             signed_by: self.release_signers(tracked),
             outside_limits: tracked
-                .review
+                .policy_check
                 .as_ref()
                 .and_then(|review| review.outside_limits.as_ref())
                 .map(OutsideLimits::to_string),
-            hold_left_ms: (ending.is_none() && tracked.view.runs()).then_some(hold_left),
+            hold_left_ms: (ending.is_none() && tracked.view.clock_runs()).then_some(hold_left),
             my_rank: tracked.my_rank,
             my_stage: tracked.install.stage,
             trial_wait: self.trial_wait(tracked),
@@ -236,38 +236,38 @@ impl Node {
         let status = |required: &Requirement| RequirementStatus {
             component: required.component.clone(),
             min_sequence: required.min_sequence,
-            done: self.missing(manifest).all(|missing| missing != required),
+            done: self.unmet_requirements(manifest).all(|missing| missing != required),
         };
         manifest.requires.iter().map(status).collect()
     }
 
     fn left_out(&self, manifest: &Manifest) -> Vec<NodeId> {
         let Some(census) = self.trust.census(manifest.census) else { return Vec::new() };
-        let members = manifest.left_out.places().filter_map(|place| census.members.get(place));
+        let members = manifest.left_out.indexes().filter_map(|index| census.members.get(index));
         members.map(|member| member.node).collect()
     }
 
-    fn vote_status(&self, tracked: &Tracked, node: NodeId, rank: u32) -> VoteStatus {
+    fn vote_status(&self, tracked: &Rollout, node: NodeId, rank: u32) -> VoteStatus {
         let vote = tracked.vote_of(&self.registers, node);
         VoteStatus {
             rank,
             node,
-            state: vote.map(Vote::standing),
+            state: vote.map(Vote::effective_state),
             attempt: vote.map_or(0, |v| v.attempt),
             numbers: vote.map_or(HealthNumbers::default(), |v| v.numbers),
             note: vote.map(|v| v.note.clone()).unwrap_or_default(),
         }
     }
 
-    fn ballot_status(&self, tracked: &Tracked, juror: NodeId, now: Time) -> BallotStatus {
+    fn ballot_status(&self, tracked: &Rollout, juror: NodeId, now: Time) -> BallotStatus {
         let number = |kind| tracked.ballot_number(&self.registers, juror, kind);
         let period = tracked.roster.juror_period(&tracked.manifest.plan);
         BallotStatus {
             juror,
             term: number(BallotKind::Term),
             open: number(BallotKind::Open),
-            stop: match said(&self.registers, tracked.id, juror, BallotKind::Stop) {
-                Some(Say::Stop(reason)) => Some(reason),
+            stop: match ballot_of(&self.registers, tracked.id, juror, BallotKind::Stop) {
+                Some(BallotValue::Stop(reason)) => Some(reason),
                 _ => None,
             },
             fresh: juror == self.me || self.freshness.is_fresh(&juror, now, period),

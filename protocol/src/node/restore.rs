@@ -6,22 +6,22 @@ use std::sync::Arc;
 use super::Node;
 use super::beacons::{Beacons, FreezeWatch};
 use super::entropy::{Entropy, Generator};
-use super::hand::Hand;
 use super::install::Component;
 use super::installed::InstalledElsewhere;
 use super::reader::Reader;
 use super::record::Record;
 use super::relays::Relays;
-use super::rest::Rest;
 use super::rollouts::Rollouts;
+use super::schedule::Schedule;
 use super::signing::Signer;
+use super::signing_source::SigningSource;
 use super::syncing::Syncs;
 use super::tombstones::{Tombstone, Tombstones};
 use super::versions::Versions;
 use super::writes::Writes;
 use crate::facts::{BadFact, Fact, Registers, SignedFact, Statement};
-use crate::few::FewOf;
 use crate::rollout::freshness::Freshness;
+use crate::small_map::SmallSet;
 use crate::time::Time;
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
@@ -29,17 +29,17 @@ use crate::trust::store::Trust;
 
 pub(super) fn node(
     fleet: FleetId,
-    hand: Hand,
+    signing_source: SigningSource,
     components: &BTreeSet<ComponentName>,
     restored: Vec<Record>,
     entropy: &Entropy,
     reader: Arc<dyn Reader>,
 ) -> Node {
-    let me = hand.node();
+    let me = signing_source.node();
     let components = components.iter().map(|name| (name.clone(), Box::<Component>::default())).collect();
     let mut node = Node {
         fleet,
-        hand,
+        signing_source,
         me,
         trust: Trust::default(),
         registers: Registers::default(),
@@ -54,7 +54,7 @@ pub(super) fn node(
         freeze: FreezeWatch::default(),
         syncs: Syncs::default(),
         relays: Relays::default(),
-        links: FewOf::default(),
+        links: SmallSet::default(),
         addresses: Vec::new(),
         trials_at_once: 1,
         installed_elsewhere: InstalledElsewhere::default(),
@@ -63,21 +63,21 @@ pub(super) fn node(
         census_since: Time(0),
         generator: Generator::new(entropy, "jitter and partners"),
         started: false,
-        rest: Rest::default(),
+        schedule: Schedule::default(),
         reader,
         members: Arc::default(),
         enrolled: false,
         versions: Versions::default(),
     };
-    let facts = node.take_records(restored);
-    node.take_facts_back(&facts);
-    node.rest.until(node.due(), Time(0));
+    let facts = node.restore_records(restored);
+    node.restore_facts(&facts);
+    node.schedule.set_deadlines(node.earliest_timer(), Time(0));
     node
 }
 
 impl Node {
     /// Restores everything except facts, which are returned.
-    fn take_records(&mut self, restored: Vec<Record>) -> Vec<SignedFact> {
+    fn restore_records(&mut self, restored: Vec<Record>) -> Vec<SignedFact> {
         let mut facts = Vec::new();
         for record in restored {
             match record {
@@ -101,7 +101,7 @@ impl Node {
     }
 
     /// Restores facts in dependency order. Each is validated again: the disk is trusted no more than a peer.
-    fn take_facts_back(&mut self, facts: &[SignedFact]) {
+    fn restore_facts(&mut self, facts: &[SignedFact]) {
         let mut readable: Vec<Arc<Fact>> = Vec::new();
         for signed in facts {
             match self.reader.fact(self.fleet, signed) {
@@ -112,14 +112,14 @@ impl Node {
         }
         readable.sort_by(|a, b| a.key.cmp(&b.key));
         for fact in readable {
-            if let Ok(Some(fact)) = self.judge_read(Ok(fact)) {
-                self.take_fact_back(&fact);
+            if let Ok(Some(fact)) = self.validate_decoded_if_new(Ok(fact)) {
+                self.restore_fact(&fact);
             }
         }
-        self.list_members();
+        self.update_members();
     }
 
-    fn take_fact_back(&mut self, fact: &Arc<Fact>) {
+    fn restore_fact(&mut self, fact: &Arc<Fact>) {
         self.note_needs(fact);
         self.registers.merge(fact);
         match &fact.statement {

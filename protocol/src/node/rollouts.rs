@@ -1,7 +1,7 @@
 //! The rollouts that a node tracks, and queries across them.
 
 use super::event::Stage;
-use super::tracked::Tracked;
+use super::rollout::Rollout;
 use crate::facts::RolloutId;
 use crate::time::Time;
 use crate::trust::manifest::Manifest;
@@ -9,7 +9,7 @@ use crate::trust::names::ComponentName;
 
 /// Sorted by id, which fixes the order of effects.
 #[derive(Default)]
-pub(super) struct Rollouts(Vec<(RolloutId, Box<Tracked>)>);
+pub(super) struct Rollouts(Vec<(RolloutId, Box<Rollout>)>);
 
 /// Where a rollout is in [`Rollouts`]. Valid until one is added or removed.
 #[derive(Clone, Copy)]
@@ -28,23 +28,23 @@ impl Rollouts {
         (0..self.0.len()).map(Position)
     }
 
-    pub(super) fn at(&self, position: Position) -> &Tracked {
+    pub(super) fn at(&self, position: Position) -> &Rollout {
         &self.0[position.0].1
     }
 
-    pub(super) fn at_mut(&mut self, position: Position) -> &mut Tracked {
+    pub(super) fn at_mut(&mut self, position: Position) -> &mut Rollout {
         &mut self.0[position.0].1
     }
 
-    pub(super) fn get(&self, id: RolloutId) -> Option<&Tracked> {
+    pub(super) fn get(&self, id: RolloutId) -> Option<&Rollout> {
         Some(self.at(self.position(id)?))
     }
 
-    pub(super) fn get_mut(&mut self, id: RolloutId) -> Option<&mut Tracked> {
+    pub(super) fn get_mut(&mut self, id: RolloutId) -> Option<&mut Rollout> {
         Some(self.at_mut(self.position(id)?))
     }
 
-    pub(super) fn insert(&mut self, rollout: Box<Tracked>) {
+    pub(super) fn insert(&mut self, rollout: Box<Rollout>) {
         match self.search(rollout.id) {
             Ok(index) => self.0[index].1 = rollout,
             Err(index) => {
@@ -55,7 +55,7 @@ impl Rollouts {
         }
     }
 
-    pub(super) fn remove(&mut self, position: Position) -> Box<Tracked> {
+    pub(super) fn remove(&mut self, position: Position) -> Box<Rollout> {
         self.0.remove(position.0).1
     }
 
@@ -63,24 +63,24 @@ impl Rollouts {
         self.0.len()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Tracked> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Rollout> {
         self.0.iter().map(|(_, rollout)| &**rollout)
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Tracked> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Rollout> {
         self.0.iter_mut().map(|(_, rollout)| &mut **rollout)
     }
 
-    pub(super) fn of_component(&self, name: &ComponentName) -> impl Iterator<Item = &Tracked> {
+    pub(super) fn of_component(&self, name: &ComponentName) -> impl Iterator<Item = &Rollout> {
         self.iter().filter(move |rollout| rollout.manifest.component == *name)
     }
 
     /// Neither done nor stopped.
-    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Tracked> {
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Rollout> {
         self.iter().filter(|rollout| !rollout.ended())
     }
 
-    pub(super) fn live(&self, now: Time) -> impl Iterator<Item = &Tracked> {
+    pub(super) fn live(&self, now: Time) -> impl Iterator<Item = &Rollout> {
         self.iter().filter(move |rollout| rollout.is_live(now))
     }
 
@@ -90,11 +90,11 @@ impl Rollouts {
 
     /// False for an unknown rollout.
     pub(super) fn is_stopped(&self, id: RolloutId) -> bool {
-        self.get(id).is_some_and(Tracked::is_stopped)
+        self.get(id).is_some_and(Rollout::is_stopped)
     }
 
-    pub(super) fn trials_of(&self, name: &ComponentName) -> impl Iterator<Item = &Tracked> {
-        self.of_component(name).filter(|rollout| rollout.install.is_under_way())
+    pub(super) fn trials_of(&self, name: &ComponentName) -> impl Iterator<Item = &Rollout> {
+        self.of_component(name).filter(|rollout| rollout.install.is_in_progress())
     }
 
     /// The rollout that is waiting for the driver to switch this component.
@@ -114,6 +114,6 @@ impl Rollouts {
     }
 
     pub(super) fn review_all_at(&mut self, now: Time) {
-        self.iter_mut().for_each(|rollout| rollout.look_at = now);
+        self.iter_mut().for_each(|rollout| rollout.review_at = now);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::tracked::Tracked;
+use super::rollout::Rollout;
 use super::{Event, Node};
 use crate::facts::{Fact, Key, Statement};
 use crate::identity::PublicKey;
@@ -34,7 +34,7 @@ impl Node {
     }
 
     /// Verified once, then cached.
-    pub(super) fn release_signers(&self, tracked: &Tracked) -> Vec<SignedBy> {
+    pub(super) fn release_signers(&self, tracked: &Rollout) -> Vec<SignedBy> {
         tracked.signed_by.get_or_init(|| self.signers(&tracked.fact)).clone()
     }
 

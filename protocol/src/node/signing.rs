@@ -8,17 +8,17 @@ use super::input::WriteId;
 use super::install::Installer;
 use super::outbox::Outbox;
 use super::record::Record;
+use super::rollout::Rollout;
 use super::status::Signing;
-use super::tracked::Tracked;
-use super::writes::Then;
+use super::writes::AfterWrite;
 use super::{Frame, Node};
 use crate::bounds::JURY_MAX;
 use crate::facts::{Beacon, Fact, Statement};
-use crate::few::{Few, FewOf};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::rollout::quorum::Quorum;
+use crate::small_map::{SmallMap, SmallSet};
 use crate::time::Time;
 use crate::version::AgentVersion;
 
@@ -30,16 +30,16 @@ pub(super) struct Signer {
     /// Random for each start.
     pub(super) incarnation: u64,
     /// Peers with a completed sync since the start.
-    heard: FewOf<NodeId>,
+    synced_with: SmallSet<NodeId>,
     /// The agent version that each elector's sync covered; older agents do not know newer rollouts. `None` once enough
     /// have covered this agent's version.
-    told_all: Option<Few<NodeId, AgentVersion>>,
+    synced_versions: Option<SmallMap<NodeId, AgentVersion>>,
     /// This start's number, once it is being written.
     boot: Option<u32>,
     durable: bool,
     cloned: bool,
     /// Recovery was repeated after an unexpected beacon under this node's key.
-    began_anew: bool,
+    recovered_again: bool,
 }
 
 impl Signer {
@@ -47,12 +47,12 @@ impl Signer {
         Self {
             last_boot,
             incarnation,
-            heard: FewOf::default(),
-            told_all: Some(Few::default()),
+            synced_with: SmallSet::default(),
+            synced_versions: Some(SmallMap::default()),
             boot: None,
             durable: false,
             cloned: false,
-            began_anew: false,
+            recovered_again: false,
         }
     }
 
@@ -61,24 +61,24 @@ impl Signer {
         self.boot.filter(|_| self.durable)
     }
 
-    fn heard(&mut self, node: NodeId) {
+    fn record_sync(&mut self, node: NodeId) {
         if self.boot.is_none() {
-            self.heard.insert(node);
+            self.synced_with.insert(node);
         }
     }
 
     /// Recovers again to get a higher boot number. Beacons are not persisted, so after a disk loss the peers asked may
     /// not have known the last one. An old beacon causes this once; a clone keeps appearing.
-    fn begin_anew(&mut self) {
-        self.began_anew = true;
+    fn restart_recovery(&mut self) {
+        self.recovered_again = true;
         self.boot = None;
         self.durable = false;
-        self.heard.clear();
-        self.told_all = Some(Few::default());
+        self.synced_with.clear();
+        self.synced_versions = Some(SmallMap::default());
     }
 
-    fn has_heard(&self, node: &NodeId) -> bool {
-        self.heard.contains(node)
+    fn has_synced_with(&self, node: &NodeId) -> bool {
+        self.synced_with.contains(node)
     }
 }
 
@@ -99,12 +99,12 @@ impl Node {
         } else if self.may_sign() {
             Signing::Yes
         } else {
-            let heard = u32::try_from(self.signer.heard.len()).unwrap_or(u32::MAX);
+            let heard = u32::try_from(self.signer.synced_with.len()).unwrap_or(u32::MAX);
             Signing::Recovering { heard, needed: self.electors().confirmers() }
         }
     }
 
-    pub(super) fn list_members(&mut self) {
+    pub(super) fn update_members(&mut self) {
         if let Some((_, census)) = self.trust.newest_census() {
             self.members = self.reader.members(census);
             self.enrolled = census.member(&self.me).is_some();
@@ -125,13 +125,13 @@ impl Node {
         let needed = self.syncs_needed_to_recover();
         let Some((_, census)) = self.trust.newest_census() else { return };
         let elector = |node: &&NodeId| **node != self.me && census.is_elector(node);
-        let heard = self.signer.heard.iter().filter(elector).count();
+        let heard = self.signer.synced_with.iter().filter(elector).count();
         if heard as u64 >= u64::from(needed) {
             let boot = self.signer.last_boot.saturating_add(1);
-            if self.writes.write(Record::Boot(boot), Then::Boot, out) {
+            if self.writes.write(Record::Boot(boot), AfterWrite::Boot, out) {
                 self.signer.boot = Some(boot);
-                self.signer.heard.clear();
-                self.beacons.hurry(now);
+                self.signer.synced_with.clear();
+                self.beacons.schedule_now(now);
             }
         }
     }
@@ -142,7 +142,7 @@ impl Node {
     }
 
     /// It comes from this boot, an earlier one, or a clone.
-    pub(super) fn saw_myself(&mut self, beacon: &Beacon, out: &mut impl Outbox) {
+    pub(super) fn handle_own_beacon(&mut self, beacon: &Beacon, out: &mut impl Outbox) {
         match self.signer.boot {
             None => {
                 mark!(RestoredDiskDetected if beacon.boot > self.signer.last_boot);
@@ -152,21 +152,22 @@ impl Node {
                 if beacon.incarnation == self.signer.incarnation || beacon.boot < boot || self.signer.cloned {
                     return;
                 }
-                if self.signer.began_anew {
+                if self.signer.recovered_again {
                     self.signer.cloned = true;
                     return out.report(Event::Cloned);
                 }
                 self.signer.last_boot = beacon.boot;
                 if self.signer.durable {
-                    self.signer.begin_anew();
+                    self.signer.restart_recovery();
                 }
             }
         }
     }
 
     /// Whether this node has recovered its facts about a rollout, from enough jurors whose agents understand it.
-    pub(super) fn may_speak_in(&self, tracked: &Tracked) -> bool {
-        let Some(told_all) = self.signer.told_all.as_ref().filter(|_| !tracked.needs.is_first()) else {
+    pub(super) fn has_recovered_for(&self, tracked: &Rollout) -> bool {
+        let Some(told_all) = self.signer.synced_versions.as_ref().filter(|_| !tracked.needs.is_first())
+        else {
             return true;
         };
         let knows = |told: &AgentVersion| *told >= tracked.needs;
@@ -175,47 +176,47 @@ impl Node {
         jurors as u64 >= u64::from(tracked.roster.quorum.confirmers())
     }
 
-    pub(super) fn is_kept_silent(&self) -> bool {
-        self.signer.told_all.is_some()
-            && self.rollouts.unfinished().any(|tracked| !self.may_speak_in(tracked))
+    pub(super) fn has_unrecovered_rollout(&self) -> bool {
+        self.signer.synced_versions.is_some()
+            && self.rollouts.unfinished().any(|tracked| !self.has_recovered_for(tracked))
     }
 
-    pub(super) fn may_be_told_more(&self) -> bool {
-        self.is_kept_silent() && self.links.iter().any(|node| self.may_tell_more(node))
+    pub(super) fn can_recover_more(&self) -> bool {
+        self.has_unrecovered_rollout() && self.links.iter().any(|node| self.helps_recovery(node))
     }
 
     /// Whether a sync with this peer could advance recovery.
-    pub(super) fn may_tell_more(&self, node: &NodeId) -> bool {
-        match &self.signer.told_all {
+    pub(super) fn helps_recovery(&self, node: &NodeId) -> bool {
+        match &self.signer.synced_versions {
             Some(told_all) if !self.is_recovering() => {
                 told_all.get(node).is_none_or(|told| *told < self.versions.shared_with(node))
             }
-            _ => !self.signer.has_heard(node),
+            _ => !self.signer.has_synced_with(node),
         }
     }
 
     /// A sync has completed that covered all that `version` understands.
-    pub(super) fn was_told(&mut self, node: NodeId, version: AgentVersion) {
-        self.signer.heard(node);
+    pub(super) fn record_recovery_sync(&mut self, node: NodeId, version: AgentVersion) {
+        self.signer.record_sync(node);
         let (elector, needed) = (self.members.electors.contains(&node), self.electors().confirmers());
         let own = self.versions.own();
-        if let Some(told_all) = self.signer.told_all.as_mut().filter(|_| elector) {
+        if let Some(told_all) = self.signer.synced_versions.as_mut().filter(|_| elector) {
             let told = told_all.get(&node).copied().unwrap_or_default().max(version);
             told_all.insert(node, told);
             if told_all.values().filter(|told| **told == own).count() as u64 >= u64::from(needed) {
-                self.signer.told_all = None;
+                self.signer.synced_versions = None;
             }
         }
     }
 
     /// Signs a statement unless an equal or greater one is stored or being written. It is merged and sent once durable.
     /// Returns whether it was queued.
-    pub(super) fn state(&mut self, statement: Statement, out: &mut impl Outbox) -> bool {
+    pub(super) fn sign_if_new(&mut self, statement: Statement, out: &mut impl Outbox) -> bool {
         if !self.may_sign() {
             return false;
         }
         // Most calls repeat an earlier statement and should cost no signature.
-        let (Some(key), rank) = (statement.key_as_said(), statement.rank()) else { return false };
+        let (Some(key), rank) = (statement.node_key(), statement.rank()) else { return false };
 
         if self.writes.pending(&key).is_some_and(|pending| pending.rank >= rank) {
             return false;
@@ -232,31 +233,31 @@ impl Node {
 
     fn publish_when_durable(&mut self, fact: Arc<Fact>, out: &mut impl Outbox) -> bool {
         swappable!(publish_when_durable(self, &fact, out));
-        self.writes.write(Record::Fact(fact.signed.clone()), Then::Publish(fact), out)
+        self.writes.write(Record::Fact(fact.signed.clone()), AfterWrite::Publish(fact), out)
     }
 
     pub(super) fn sign(&mut self, statement: Statement, out: &mut impl Outbox) -> Arc<Fact> {
-        let fact = Arc::new(self.hand.sign(self.fleet, statement, &*self.reader, out));
+        let fact = Arc::new(self.signing_source.sign(self.fleet, statement, &*self.reader, out));
         self.reader.made(&fact);
         fact
     }
 
     /// Runs the actions that waited for writes up to `id`.
-    pub(super) fn persisted(&mut self, now: Time, id: WriteId, out: &mut impl Outbox) {
+    pub(super) fn handle_persisted(&mut self, now: Time, id: WriteId, out: &mut impl Outbox) {
         for then in self.writes.persisted(id) {
             match then {
-                Then::Nothing => {}
-                Then::Boot => {
+                AfterWrite::Nothing => {}
+                AfterWrite::Boot => {
                     let boot = self.signer.boot.unwrap_or(0);
                     if self.signer.last_boot >= boot {
-                        self.signer.begin_anew();
+                        self.signer.restart_recovery();
                     } else {
                         self.signer.durable = true;
                         out.report(Event::Recovered { boot });
                     }
                 }
-                Then::Switch(rollout) => self.with_installer(rollout, now, out, Installer::activate),
-                Then::Publish(fact) => {
+                AfterWrite::Switch(rollout) => self.with_installer(rollout, now, out, Installer::activate),
+                AfterWrite::Publish(fact) => {
                     self.merge(now, &fact, out);
                     self.spread(&fact, out);
                 }

@@ -10,17 +10,21 @@ use crate::bounds::{
 use crate::trust::names::ComponentName;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Size {
+pub struct TableSize {
     pub name: &'static str,
     pub count: usize,
     /// The bound on `count`.
     pub most: usize,
 }
 
+/// The name in 0.1.0.
+#[doc(hidden)]
+pub use TableSize as Size;
+
 impl Node {
     /// Every table that peers can make grow.
-    pub fn sizes(&self) -> Vec<Size> {
-        let size = |name, count, most| Size { name, count, most };
+    pub fn sizes(&self) -> Vec<TableSize> {
+        let size = |name, count, most| TableSize { name, count, most };
         let mut of_component: BTreeMap<&ComponentName, usize> = BTreeMap::new();
         for tracked in self.rollouts.iter() {
             *of_component.entry(&tracked.manifest.component).or_default() += 1;
@@ -29,7 +33,8 @@ impl Node {
         let lead = usize::try_from(SEQUENCE_LEAD_MAX).unwrap_or(usize::MAX);
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
         let registers = self.registers_max();
-        let seen = self.rollouts.iter().map(|r| r.view.seen().saturating_sub(r.roster.members.len())).max();
+        let seen =
+            self.rollouts.iter().map(|r| r.view.member_count().saturating_sub(r.roster.members.len())).max();
         vec![
             size(
                 "rollouts of a component",
@@ -42,7 +47,7 @@ impl Node {
             size("bindings", self.bindings.len(), lead.saturating_mul(bound.len())),
             size("tombstones", self.tombstones.iter().count(), TOMBSTONES_MAX),
             size("policies", self.trust.policy_count(), POLICIES_MAX),
-            size("censuses", self.trust.census_names().len(), self.censuses_max()),
+            size("censuses", self.trust.census_ids().len(), self.censuses_max()),
             size("writes under way", self.writes.len(), PENDING_MAX),
             size("syncs", self.syncs.len(), SYNCS_MAX),
             size("members heard from", self.freshness.len(), members),

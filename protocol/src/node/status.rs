@@ -12,7 +12,7 @@ use crate::identity::NodeId;
 pub use crate::rollout::quorum::Quorum;
 pub use crate::rollout::view::Tally;
 use crate::trust::census::Enrolment;
-use crate::trust::manifest::{Kind, ReleaseOrder};
+use crate::trust::manifest::{ComponentKind, ReleaseOrder};
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
 use crate::version::AgentVersion;
@@ -51,7 +51,7 @@ pub struct Status {
 
 /// A short summary of one rollout on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct RolloutProgress {
     /// How many ranks are open.
     pub open: u32,
     pub term: u32,
@@ -104,7 +104,7 @@ pub struct ComponentStatus {
 pub struct RolloutStatus {
     pub rollout: RolloutId,
     pub component: ComponentName,
-    pub kind: Kind,
+    pub kind: ComponentKind,
     pub version: String,
     pub order: ReleaseOrder,
     pub note: String,

@@ -7,23 +7,23 @@ use std::sync::Arc;
 use super::Node;
 use super::event::{Event, Refusal};
 use super::outbox::Outbox;
-use super::tracked::Tracked;
+use super::rollout::Rollout;
 use crate::bounds::{
-    FACTS_PER_FRAME_MAX, FRAME_MAX, PAGES_MAX, SETTLED_AFTER, SYNC_EVERY_ACTIVE, SYNC_EVERY_FAR,
+    FACTS_PER_FRAME_MAX, FRAME_MAX, PAGES_MAX, SETTLED_AFTER, SYNC_EVERY_ACTIVE, SYNC_EVERY_BYSTANDER,
     SYNC_EVERY_IDLE, SYNC_EVERY_RECOVERING, SYNC_EXTRA_EVERY, SYNC_TIMEOUT, SYNCS_MAX,
 };
 use crate::facts::{Beacon, Fact, SignedFact};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
-use crate::places::first_bytes;
+use crate::search::id_prefix;
 use crate::sync::summary::{self, Page};
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::{Entry, Frame};
 
 /// Completed syncs to remember; more than a jury's confirmers.
-const ENDED_MAX: usize = 32;
+const COMPLETED_MAX: usize = 32;
 
 /// One sync that this node began.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Session {
 }
 
 impl Session {
-    fn is_over(&self) -> bool {
+    fn is_complete(&self) -> bool {
         let mut next = Some(0);
         for (first, last) in &self.pages {
             if next != Some(*first) {
@@ -58,7 +58,7 @@ pub(super) struct Syncs {
     next_at: Option<Time>,
     last_extra: Option<Time>,
     /// Recent sync partners by id prefix, oldest first; at most `COMPLETED_MAX`.
-    ended: VecDeque<(Time, u64)>,
+    completed: VecDeque<(Time, u64)>,
 }
 
 impl Syncs {
@@ -66,20 +66,20 @@ impl Syncs {
         self.next_at = Some(now);
     }
 
-    fn ended(&mut self, now: Time, peer: NodeId) {
-        let peer = first_bytes(&peer);
-        self.ended.retain(|(_, other)| *other != peer);
-        if self.ended.len() >= ENDED_MAX {
-            self.ended.pop_front();
+    fn record_completed(&mut self, now: Time, peer: NodeId) {
+        let peer = id_prefix(&peer);
+        self.completed.retain(|(_, other)| *other != peer);
+        if self.completed.len() >= COMPLETED_MAX {
+            self.completed.pop_front();
         }
-        self.ended.push_back((now, peer));
+        self.completed.push_back((now, peer));
     }
 
-    pub(super) fn ended_since(&self, now: Time, within: Span) -> usize {
-        self.ended.iter().filter(|(at, _)| now < *at + within).count()
+    pub(super) fn completed_within(&self, now: Time, within: Span) -> usize {
+        self.completed.iter().filter(|(at, _)| now < *at + within).count()
     }
 
-    pub(super) fn live(&mut self, now: Time) {
+    pub(super) fn speed_up(&mut self, now: Time) {
         let soon = now + SYNC_EVERY_ACTIVE;
         self.next_at = Some(self.next_at.map_or(soon, |at| at.min(soon)));
     }
@@ -99,8 +99,8 @@ impl Syncs {
     }
 
     fn take_session(&mut self, peer: &NodeId) -> Option<Session> {
-        let place = self.sessions.iter().position(|(with, _)| with == peer)?;
-        let (_, session) = self.sessions.swap_remove(place);
+        let index = self.sessions.iter().position(|(with, _)| with == peer)?;
+        let (_, session) = self.sessions.swap_remove(index);
         if self.sessions.is_empty() {
             self.sessions = Vec::new();
         }
@@ -135,7 +135,7 @@ impl Node {
         sessions.push((peer, session));
         let frame = Frame::Digest {
             digest: self.registers.digest_for(version),
-            beacon: self.beacon_at_hand(version),
+            beacon: self.cached_beacon(version),
             yours: None,
             equal: false,
         };
@@ -155,21 +155,21 @@ impl Node {
         let lacks = beacon.heads.policy > mine.policy || beacon.heads.census > mine.census;
         // While facts are spreading digests differ all the time; a difference that stays is a gap.
         let gap = beacon.heads.facts != mine.facts && now >= self.last_change + SETTLED_AFTER;
-        mark!(StopSeenInBeacon if self.knows_a_stop(beacon));
+        mark!(StopSeenInBeacon if self.shows_unknown_stop(beacon));
         mark!(GapFound if gap);
-        if lacks || gap || self.knows_a_stop(beacon) {
+        if lacks || gap || self.shows_unknown_stop(beacon) {
             self.begin_extra_sync(now, beacon.node, out);
         }
     }
 
-    pub(super) fn knows_a_stop(&self, beacon: &Beacon) -> bool {
+    pub(super) fn shows_unknown_stop(&self, beacon: &Beacon) -> bool {
         let news = |id| !self.rollouts.is_stopped(id) && !self.tombstones.contains(id);
         beacon.active.iter().any(|active| active.stop && news(active.rollout))
     }
 
     /// Stops of unknown rollouts must not block a trial: of three releases with one sequence, each node accepts only
     /// two.
-    pub(super) fn stops_what_goes_on_here(&self, beacon: &Beacon) -> bool {
+    pub(super) fn shows_stop_of_tracked(&self, beacon: &Beacon) -> bool {
         let goes_on = |id| self.rollouts.get(id).is_some_and(|tracked| !tracked.is_stopped());
         beacon.active.iter().any(|active| active.stop && goes_on(active.rollout))
     }
@@ -178,7 +178,7 @@ impl Node {
         let every = self.sync_every(now);
         if every == SYNC_EVERY_ACTIVE {
             // This node may just have been opened.
-            self.syncs.live(now);
+            self.syncs.speed_up(now);
         }
         if self.syncs.next_at.is_some_and(|at| now < at) {
             return;
@@ -195,10 +195,10 @@ impl Node {
             return SYNC_EVERY_RECOVERING;
         }
         let live = || self.rollouts.live(now);
-        if live().any(Tracked::takes_part) {
+        if live().any(Rollout::takes_part) {
             SYNC_EVERY_ACTIVE
         } else if live().next().is_some() {
-            SYNC_EVERY_FAR
+            SYNC_EVERY_BYSTANDER
         } else {
             SYNC_EVERY_IDLE
         }
@@ -206,7 +206,7 @@ impl Node {
 
     fn needs_recovery_syncs(&self) -> bool {
         swappable!(needs_recovery_syncs());
-        self.is_recovering() || self.may_be_told_more()
+        self.is_recovering() || self.can_recover_more()
     }
 
     /// A random member, so that an attacker cannot choose the partner. Recovery prefers linked electors not yet synced
@@ -214,12 +214,12 @@ impl Node {
     fn choose_partner(&mut self) -> Option<NodeId> {
         let (_, census) = self.trust.newest_census()?;
         let census = Arc::clone(census);
-        if self.is_recovering() || self.is_kept_silent() {
+        if self.is_recovering() || self.has_unrecovered_rollout() {
             let fresh: Vec<NodeId> = self
                 .links
                 .iter()
                 .copied()
-                .filter(|node| census.is_elector(node) && self.may_tell_more(node) && *node != self.me)
+                .filter(|node| census.is_elector(node) && self.helps_recovery(node) && *node != self.me)
                 .filter(|node| self.syncs.session(node).is_none())
                 .collect();
             if !fresh.is_empty() {
@@ -227,18 +227,18 @@ impl Node {
             }
         }
         if self.has_later_rollouts() && self.draw(2) == 0 {
-            let able = self.able_members();
+            let able = self.capable_members();
             if !able.is_empty() {
                 return able.get(self.draw(able.len())).copied();
             }
         }
-        let place = self.draw(census.members.len());
-        let chosen = census.members.get(place)?.node;
+        let index = self.draw(census.members.len());
+        let chosen = census.members.get(index)?.node;
         // A node that draws itself takes the next member.
         if chosen != self.me {
             return Some(chosen);
         }
-        census.members.get((place + 1) % census.members.len()).map(|member| member.node)
+        census.members.get((index + 1) % census.members.len()).map(|member| member.node)
     }
 
     /// A uniform random number below `count`.
@@ -247,7 +247,7 @@ impl Node {
     }
 
     /// The frame covers what agent `version` understands.
-    pub(super) fn synced(
+    pub(super) fn handle_sync_frame(
         &mut self,
         now: Time,
         from: NodeId,
@@ -258,8 +258,8 @@ impl Node {
         match frame {
             Frame::Digest { digest, beacon, yours, equal } => {
                 let shown = beacon.as_ref();
-                self.take_beacon(now, from, shown, out);
-                self.take_beacon(now, from, yours.as_ref(), out);
+                self.accept_beacon(now, from, shown, out);
+                self.accept_beacon(now, from, yours.as_ref(), out);
                 if *equal {
                     if self.syncs.session_mut(&from, version).is_some() {
                         self.end_sync(now, from, out);
@@ -276,24 +276,24 @@ impl Node {
                 }
             }
             Frame::Summary { first, last, entries, beacon, yours } => {
-                self.take_beacon(now, from, beacon.as_ref(), out);
-                self.take_beacon(now, from, yours.as_ref(), out);
+                self.accept_beacon(now, from, beacon.as_ref(), out);
+                self.accept_beacon(now, from, yours.as_ref(), out);
                 self.answer_page(now, from, version, *first..=*last, entries, out);
             }
-            Frame::Want { keys } if self.is_asked_for_news(keys) => {
-                self.answer_with_news(now, from, version, out);
+            Frame::Want { keys } if self.is_beacon_request(keys) => {
+                self.answer_beacon_request(now, from, version, out);
             }
             Frame::Want { keys } => {
                 let facts = summary::facts_of(&self.registers, version, keys);
                 send_facts_for(version, from, &facts, false, true, out);
             }
             Frame::Facts { facts, confirm, last } => {
-                self.take_facts(now, from, version, facts, *confirm, *last, out);
+                self.handle_facts(now, from, version, facts, *confirm, *last, out);
             }
             Frame::Missed { rollout, seats, ranks } => {
                 self.answer_inquiry(now, from, *rollout, *seats, ranks, out);
             }
-            Frame::Seen { entries } => self.acknowledged(from, entries),
+            Frame::Seen { entries } => self.handle_acknowledgement(from, entries),
             // Valid ones are handled earlier.
             Frame::Gossip(_) | Frame::ForAgents { .. } => {
                 out.report(Event::Refused { from: Some(from), why: Refusal::BadFrame });
@@ -351,11 +351,11 @@ impl Node {
         if !difference.wanted.is_empty() {
             out.send(from, Frame::Want { keys: difference.wanted }.encode_for(version));
         }
-        self.end_sync_if_over(now, from, out);
+        self.end_sync_if_complete(now, from, out);
     }
 
     #[expect(clippy::too_many_arguments, reason = "called once, with the fields of one frame")]
-    fn take_facts(
+    fn handle_facts(
         &mut self,
         now: Time,
         from: NodeId,
@@ -373,7 +373,7 @@ impl Node {
             if let Some(session) = self.syncs.session_mut(&from, version) {
                 session.open_pages = session.open_pages.saturating_sub(1);
             }
-            self.end_sync_if_over(now, from, out);
+            self.end_sync_if_complete(now, from, out);
         }
     }
 
@@ -392,9 +392,9 @@ impl Node {
         for signed in facts {
             let read = self.reader.fact(self.fleet, signed);
             let asked = read.as_ref().ok().filter(|_| confirm).map(Arc::clone);
-            match self.judge_read(read) {
+            match self.validate_decoded_if_new(read) {
                 Ok(Some(fact)) => {
-                    self.take(now, &fact, out);
+                    self.accept_foreign_fact(now, &fact, out);
                     if let Some(session) = self.syncs.session_mut(&from, version) {
                         session.learned = session.learned.saturating_add(1);
                     }
@@ -402,7 +402,7 @@ impl Node {
                 Ok(None) => {}
                 Err(why) => {
                     out.report(Event::Refused { from: Some(from), why });
-                    self.refuse_newer(why, signed, out);
+                    self.note_if_newer(why, signed, out);
                 }
             }
             if let Some(fact) = asked
@@ -414,29 +414,29 @@ impl Node {
         seen
     }
 
-    fn take_beacon(&mut self, now: Time, from: NodeId, beacon: Option<&SignedFact>, out: &mut impl Outbox) {
+    fn accept_beacon(&mut self, now: Time, from: NodeId, beacon: Option<&SignedFact>, out: &mut impl Outbox) {
         let watched = |signed: &&SignedFact| {
             signed.signatures.iter().all(|one| self.is_watched(&one.key) || one.key == self.me)
         };
         let beacon = beacon.filter(watched);
-        match beacon.map(|signed| self.judge(signed)) {
-            Some(Ok(Some(fact))) => self.take(now, &fact, out),
+        match beacon.map(|signed| self.validate_if_new(signed)) {
+            Some(Ok(Some(fact))) => self.accept_foreign_fact(now, &fact, out),
             Some(Err(why)) => out.report(Event::Refused { from: Some(from), why }),
             Some(Ok(None)) | None => {}
         }
     }
 
-    fn end_sync_if_over(&mut self, now: Time, peer: NodeId, out: &mut impl Outbox) {
-        if self.syncs.session(&peer).is_some_and(Session::is_over) {
+    fn end_sync_if_complete(&mut self, now: Time, peer: NodeId, out: &mut impl Outbox) {
+        if self.syncs.session(&peer).is_some_and(Session::is_complete) {
             self.end_sync(now, peer, out);
         }
     }
 
     fn end_sync(&mut self, now: Time, peer: NodeId, out: &mut impl Outbox) {
         if let Some(session) = self.syncs.take_session(&peer) {
-            self.rest.stir();
-            self.was_told(peer, session.version);
-            self.syncs.ended(now, peer);
+            self.schedule.mark_changed();
+            self.record_recovery_sync(peer, session.version);
+            self.syncs.record_completed(now, peer);
             out.report(Event::Synced { with: peer, learned: session.learned });
         }
     }
@@ -457,14 +457,14 @@ fn send_facts_for(
     out: &mut impl Outbox,
 ) {
     let mut batches: Vec<Vec<SignedFact>> = Vec::new();
-    let mut room = 0;
+    let mut space_left = 0;
     for fact in facts {
         let bytes = fact.signed.body.len() + fact.signed.signatures.len() * 96 + 16;
-        if batches.last().is_none_or(|batch| bytes > room || batch.len() >= FACTS_PER_FRAME_MAX) {
+        if batches.last().is_none_or(|batch| bytes > space_left || batch.len() >= FACTS_PER_FRAME_MAX) {
             batches.push(Vec::new());
-            room = FRAME_MAX - 64;
+            space_left = FRAME_MAX - 64;
         }
-        room = room.saturating_sub(bytes);
+        space_left = space_left.saturating_sub(bytes);
         if let Some(batch) = batches.last_mut() {
             batch.push(fact.signed.clone());
         }

@@ -39,7 +39,7 @@ use crate::time::Time;
 
 impl Node {
     /// The earliest timer that wakes the node.
-    pub(super) fn due(&self) -> Option<Time> {
+    pub(super) fn earliest_timer(&self) -> Option<Time> {
         let mut due = Time(u64::MAX);
         let mut at = |time: Option<Time>| due = time.map_or(due, |time| time.min(due));
         at(self.writes.deadline());
@@ -47,30 +47,30 @@ impl Node {
         at(self.syncs.deadline());
         at(self.relays.deadline());
         for component in self.components.values() {
-            at(component.start_again_at);
+            at(component.restart_at);
         }
         for tracked in self.rollouts.iter() {
-            at((!tracked.ended()).then_some(tracked.look_at));
+            at((!tracked.ended()).then_some(tracked.review_at));
             at(tracked.install.deadline);
         }
         Some(due).filter(|due| *due < Time(u64::MAX))
     }
 
-    pub(super) fn rest_until_due(&mut self, now: Time) {
-        let look = self.freeze.next_look().min(self.next_put_away(now));
-        self.rest.until(self.due(), look);
+    pub(super) fn reschedule(&mut self, now: Time) {
+        let passive = self.freeze.next_check().min(self.next_retirement(now));
+        self.schedule.set_deadlines(self.earliest_timer(), passive);
     }
 
     /// One pass over everything that may be due. Its order fixes the order of effects.
-    pub(super) fn settle(&mut self, now: Time, out: &mut impl Outbox) {
+    pub(super) fn run_due_work(&mut self, now: Time, out: &mut impl Outbox) {
         self.writes.retry(now, out);
-        self.keep_unsaved(out);
-        self.start_again(now, out);
+        self.persist_unsaved(out);
+        self.restart_if_due(now, out);
         self.recover(now, out);
         self.refresh(now, out);
-        self.collect(now, out);
+        self.collect_garbage(now, out);
         for position in self.rollouts.positions() {
-            self.look_as_juror(position, now, out);
+            self.review_if_due(position, now, out);
         }
         for position in self.rollouts.positions() {
             self.installer(position, now, out).advance();

@@ -55,7 +55,7 @@ impl Tombstones {
         self.kept.iter()
     }
 
-    pub(super) fn done(&self, component: &ComponentName) -> Option<ReleaseOrder> {
+    pub(super) fn newest_done(&self, component: &ComponentName) -> Option<ReleaseOrder> {
         let done = |t: &&Tombstone| t.component == *component && t.ending == Ending::Done;
         self.kept.iter().filter(done).map(|t| t.order).max()
     }

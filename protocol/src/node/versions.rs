@@ -16,8 +16,8 @@ use super::outbox::Outbox;
 use super::syncing::send_facts;
 use crate::bounds::{BEACON_IDLE, NEWER_DOCUMENTS_MAX};
 use crate::facts::{Fact, Key, RolloutId, SignedFact, Statement};
-use crate::few::Few;
 use crate::identity::NodeId;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
@@ -66,11 +66,11 @@ pub struct NewerDocument {
 pub(super) struct Versions {
     own: AgentVersion,
     /// As reported by linked peers. Others count as `AgentVersion::FIRST`.
-    peers: Few<NodeId, AgentVersion>,
+    peers: SmallMap<NodeId, AgentVersion>,
     /// Documents that this agent is too old for, the newest last.
     newer: Vec<NewerDocument>,
     /// Rollouts that need a newer agent and whose signatures cannot be checked, newest last.
-    unread: Vec<RolloutId>,
+    unverified: Vec<RolloutId>,
     /// Documents that a newer agent persisted here, to be reported at the start.
     pub(super) restored: Vec<SignedFact>,
 }
@@ -79,9 +79,9 @@ impl Default for Versions {
     fn default() -> Self {
         Self {
             own: AgentVersion::OWN,
-            peers: Few::default(),
+            peers: SmallMap::default(),
             newer: Vec::new(),
-            unread: Vec::new(),
+            unverified: Vec::new(),
             restored: Vec::new(),
         }
     }
@@ -108,16 +108,16 @@ impl Versions {
     pub(super) fn is_too_old_for(&self, rollout: RolloutId) -> bool {
         let is_it =
             |name: &DocumentName| matches!(name, DocumentName::Release { rollout: id, .. } if *id == rollout);
-        self.unread.contains(&rollout) || self.newer.iter().any(|newer| is_it(&newer.name))
+        self.unverified.contains(&rollout) || self.newer.iter().any(|newer| is_it(&newer.name))
     }
 
-    fn note_unread(&mut self, fact: &Fact) {
+    fn note_unverified(&mut self, fact: &Fact) {
         let rollout = RolloutId(fact.id);
-        if matches!(fact.statement, Statement::Manifest(_)) && !self.unread.contains(&rollout) {
-            if self.unread.len() >= NEWER_DOCUMENTS_MAX {
-                self.unread.remove(0);
+        if matches!(fact.statement, Statement::Manifest(_)) && !self.unverified.contains(&rollout) {
+            if self.unverified.len() >= NEWER_DOCUMENTS_MAX {
+                self.unverified.remove(0);
             }
-            self.unread.push(rollout);
+            self.unverified.push(rollout);
         }
     }
 }
@@ -130,7 +130,7 @@ impl Node {
         self
     }
 
-    pub(super) fn peer_runs(
+    pub(super) fn handle_peer_version(
         &mut self,
         now: Time,
         peer: NodeId,
@@ -143,11 +143,11 @@ impl Node {
             self.syncs.drop_session(&peer);
             self.begin_sync(now, peer, out);
         }
-        self.tell_what_is_newer(peer, version, out);
+        self.send_newer_documents(peer, version, out);
     }
 
     /// Sends a peer the documents that it is too old for, so that it can report them. The first agents cannot.
-    fn tell_what_is_newer(&self, peer: NodeId, version: AgentVersion, out: &mut impl Outbox) {
+    fn send_newer_documents(&self, peer: NodeId, version: AgentVersion, out: &mut impl Outbox) {
         if version < AgentVersion::EXTENSIBLE || version >= self.versions.own {
             return;
         }
@@ -170,7 +170,7 @@ impl Node {
         if !matches!(fact.statement, Statement::Policy(_) | Statement::Census(_) | Statement::Manifest(_)) {
             return;
         }
-        let needs = self.needs_with_names(fact);
+        let needs = self.needs_with_parents(fact);
         if let Statement::Policy(policy) = &fact.statement {
             self.registers.note_policy_needs(policy.version, needs);
         }
@@ -178,7 +178,7 @@ impl Node {
     }
 
     /// Minimum agent version for a document and those that it refers to.
-    pub(super) fn needs_with_names(&self, fact: &Fact) -> AgentVersion {
+    pub(super) fn needs_with_parents(&self, fact: &Fact) -> AgentVersion {
         let policy = |version| self.trust.policies(version).next().map(|(id, _)| *id);
         let names = match &fact.statement {
             Statement::Policy(policy) => [Some(policy.previous), None],
@@ -217,7 +217,7 @@ impl Node {
         let newer = NewerDocument { needs: fact.needs, name };
         let Some(policy) = self.trust.policy(policy) else {
             // The policy may need a newer agent too, so the signers cannot be checked.
-            return self.versions.note_unread(&fact);
+            return self.versions.note_unverified(&fact);
         };
         let is_signed = self.signed_by(&fact, policy, role).is_ok();
         if !is_signed || self.versions.newer.contains(&newer) || self.is_overtaken(&newer.name) {
@@ -230,7 +230,7 @@ impl Node {
         self.versions.newer.push(newer);
     }
 
-    pub(super) fn name_restored(&mut self, out: &mut impl Outbox) {
+    pub(super) fn report_restored_newer(&mut self, out: &mut impl Outbox) {
         for signed in std::mem::take(&mut self.versions.restored) {
             self.note_newer(&signed, out);
         }
@@ -298,7 +298,7 @@ impl Node {
 
     /// Members that may understand the most demanding rollout. Those linked only to older agents can learn of it only
     /// by syncing with each other.
-    pub(super) fn able_members(&self) -> Vec<NodeId> {
+    pub(super) fn capable_members(&self) -> Vec<NodeId> {
         let needs = self.later_versions().max().unwrap_or_default();
         let is_able =
             |node: &&NodeId| **node != self.me && self.versions.of(node).is_none_or(|runs| runs >= needs);
@@ -320,16 +320,16 @@ impl Node {
     pub(super) fn beacons_due(&self, now: Time) -> Vec<AgentVersion> {
         let live = self.rollouts.live(now);
         let mut due: Vec<AgentVersion> = live.map(|tracked| tracked.needs).collect();
-        if due.is_empty() || self.beacons.first_agents_heard().is_none_or(|at| now >= at + BEACON_IDLE) {
+        if due.is_empty() || self.beacons.last_compatible_at().is_none_or(|at| now >= at + BEACON_IDLE) {
             due.push(AgentVersion::FIRST);
         }
         due.sort_unstable();
         due.dedup();
-        due.retain(|version| self.is_awaited(*version, now));
+        due.retain(|version| self.is_beacon_needed(*version, now));
         due
     }
 
-    pub(super) fn refuse_newer(&mut self, why: Refusal, signed: &SignedFact, out: &mut impl Outbox) {
+    pub(super) fn note_if_newer(&mut self, why: Refusal, signed: &SignedFact, out: &mut impl Outbox) {
         if why == Refusal::NeedsAgent {
             self.note_newer(signed, out);
         }

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use super::Node;
 use super::outbox::Outbox;
 use super::record::Record;
-use super::tracked::Tracked;
+use super::rollout::Rollout;
 use crate::facts::{Fact, Key, RolloutId, Statement};
 use crate::mutations::swappable;
-use crate::rollout::derived::{Derived, Said, Stop};
+use crate::rollout::derived::{BallotBox, Derived, Stop};
 use crate::time::Time;
 use crate::trust::policy::RoleName;
 
@@ -37,7 +37,7 @@ impl Node {
     }
 
     /// A rollout that is already done is never void.
-    pub(super) fn ruling(&self, tracked: &Tracked) -> Option<Ruling> {
+    pub(super) fn ruling(&self, tracked: &Rollout) -> Option<Ruling> {
         swappable!(ruling());
         let policy = self.trust.newest_policy()?;
         match policy.ending(tracked.id.0) {
@@ -51,10 +51,10 @@ impl Node {
     }
 
     /// A rollout's state according to its registers and the newest policy.
-    pub(super) fn derive(&self, tracked: &Tracked) -> Derived {
+    pub(super) fn derive(&self, tracked: &Rollout) -> Derived {
         let ruling = self.ruling(tracked);
         let conflict = ruling != Some(Ruling::Done) && self.conflicts(tracked);
-        let mut derived = tracked.derived.after(&tracked.said, &tracked.roster, conflict);
+        let mut derived = tracked.derived.after(&tracked.ballots, &tracked.roster, conflict);
         match ruling {
             Some(Ruling::Done) => {
                 derived.open = tracked.roster.done();
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Drops commands that are now void, and marks all rollouts stale.
-    pub(super) fn heed_policy(&mut self, now: Time, out: &mut impl Outbox) {
+    pub(super) fn apply_policy(&mut self, now: Time, out: &mut impl Outbox) {
         let withdrawn: Vec<(Key, RolloutId)> = self
             .registers
             .iter()
@@ -84,12 +84,12 @@ impl Node {
             self.registers.remove(&key);
             out.forget(Record::fact_key(&key));
             if let Some(tracked) = self.rollouts.get_mut(rollout) {
-                tracked.said = Said::read(rollout, &tracked.roster, &self.registers);
+                tracked.ballots = BallotBox::read(rollout, &tracked.roster, &self.registers);
             }
         }
         for tracked in self.rollouts.iter_mut() {
             tracked.stale = true;
-            tracked.look_at = tracked.look_at.min(now);
+            tracked.review_at = tracked.review_at.min(now);
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::mutations::swappable;
 use crate::time::Time;
 
 #[derive(Clone, Debug)]
-pub(super) enum Then {
+pub(super) enum AfterWrite {
     Nothing,
     /// Merge and send this node's fact. No signature leaves before it would survive a crash (S9, S10).
     Publish(Arc<Fact>),
@@ -28,14 +28,14 @@ pub(super) enum Then {
 pub(super) struct Writes {
     last: WriteId,
     /// Sorted by id.
-    waiting: VecDeque<(WriteId, Record, Then)>,
-    failed: VecDeque<(Record, Then)>,
+    waiting: VecDeque<(WriteId, Record, AfterWrite)>,
+    failed: VecDeque<(Record, AfterWrite)>,
     retry_at: Option<Time>,
 }
 
 impl Writes {
     /// Returns whether the write was queued. With `PENDING_MAX` pending, the disk is considered stuck.
-    pub(super) fn write(&mut self, record: Record, then: Then, out: &mut impl Outbox) -> bool {
+    pub(super) fn write(&mut self, record: Record, then: AfterWrite, out: &mut impl Outbox) -> bool {
         if self.len() >= PENDING_MAX {
             return false;
         }
@@ -49,7 +49,7 @@ impl Writes {
         true
     }
 
-    fn issue(&mut self, record: Record, then: Then, out: &mut impl Outbox) {
+    fn issue(&mut self, record: Record, then: AfterWrite, out: &mut impl Outbox) {
         self.last += 1;
         out.persist(self.last, record.clone());
         if self.waiting.is_empty() {
@@ -60,10 +60,13 @@ impl Writes {
     }
 
     /// All writes up to `id` are durable; returns what waited for them, in order.
-    pub(super) fn persisted(&mut self, id: WriteId) -> Vec<Then> {
+    pub(super) fn persisted(&mut self, id: WriteId) -> Vec<AfterWrite> {
         let done = self.waiting.partition_point(|(waits, ..)| *waits <= id);
-        let next =
-            self.waiting.range_mut(..done).map(|(.., then)| std::mem::replace(then, Then::Nothing)).collect();
+        let next = self
+            .waiting
+            .range_mut(..done)
+            .map(|(.., then)| std::mem::replace(then, AfterWrite::Nothing))
+            .collect();
         self.dequeue(done);
         next
     }
@@ -119,7 +122,7 @@ impl Writes {
         waiting
             .chain(failed)
             .filter_map(|then| match then {
-                Then::Publish(fact) if fact.key == *key => Some(fact),
+                AfterWrite::Publish(fact) if fact.key == *key => Some(fact),
                 _ => None,
             })
             .max_by_key(|fact| fact.rank)

@@ -135,7 +135,7 @@ impl<'a> Recording<'a> {
             Some(&(OLDEST_VERSION..=VERSION)) => {}
             Some(&version) => return Err(Unreadable::Version(version)),
         }
-        let (body, at) = whole_block(bytes, OPENING_BYTES).ok_or(Unreadable::NoHead)?;
+        let (body, at) = complete_block(bytes, OPENING_BYTES).ok_or(Unreadable::NoHead)?;
         match codec::decode(body) {
             Ok(Block::Head(head)) => Ok(Self { head, bytes, at }),
             _ => Err(Unreadable::Strange { at: OPENING_BYTES }),
@@ -149,7 +149,7 @@ impl<'a> Recording<'a> {
     /// The next complete block.
     pub fn next_block(&mut self) -> Result<Option<Block<'a>>, Unreadable> {
         let at = self.at;
-        let Some((body, end)) = whole_block(self.bytes, at) else { return Ok(None) };
+        let Some((body, end)) = complete_block(self.bytes, at) else { return Ok(None) };
         self.at = end;
         match codec::decode(body) {
             Ok(Block::Head(_)) | Err(_) => Err(Unreadable::Strange { at }),
@@ -164,7 +164,7 @@ impl<'a> Recording<'a> {
 }
 
 /// The body of the block at `at` and the next offset, if the block is complete and intact.
-fn whole_block(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
+fn complete_block(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
     let head = bytes.get(at..at.checked_add(BLOCK_HEAD_BYTES)?)?;
     let (length, digest) = head.split_at(4);
     let length = usize::try_from(u32::from_le_bytes(length.try_into().ok()?)).ok()?;

@@ -6,11 +6,11 @@
 //! **A recording holds no secret.** It has the node's signatures instead of its key, and a replay verifies each before
 //! use. It does contain facts, addresses and the text of health reports.
 
+mod describe;
 pub mod format;
 mod replay;
-mod words;
 
 pub use crate::node::{Effect, Effects};
+pub use describe::{describe_effect, describe_input};
 pub use format::{Block, Closing, Head, Recording, Unreadable};
 pub use replay::{Difference, Replayed, replay};
-pub use words::{effect_words, input_words};

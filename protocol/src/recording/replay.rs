@@ -1,7 +1,7 @@
 //! Replays recorded inputs at their recorded times, and compares the effects byte for byte.
 
+use super::describe::{describe_effect, describe_input};
 use super::format::{Block, Closing, Recording, Unreadable};
-use super::words::{effect_words, input_words};
 use crate::node::{Effect, Effects, Entropy, Input, Node};
 use crate::time::Time;
 use crate::wire::codec;
@@ -45,7 +45,7 @@ pub struct Replayed {
 /// `observe` gets each input with its replayed effects, even if they differ.
 pub fn replay(
     bytes: &[u8],
-    mut tell: impl FnMut(Time, &Input<'_>, &Effects),
+    mut observe: impl FnMut(Time, &Input<'_>, &Effects),
 ) -> Result<Replayed, Unreadable> {
     let mut recording = Recording::open(bytes)?;
     let mut node = node_of(&recording);
@@ -75,12 +75,12 @@ pub fn replay(
             Some(_) => return Err(Unreadable::Strange { at }),
         };
         let made = recorded.as_ref().map_or(&[][..], |effects| &effects.signatures);
-        node.recall(made);
+        node.load_signatures(made);
         let mut effects = Effects::default();
         node.handle(now, input.clone(), &mut effects);
         replayed.inputs += 1;
         replayed.last = now;
-        tell(now, &input, &effects);
+        observe(now, &input, &effects);
         let Some(recorded) = recorded else {
             replayed.cut_short = true;
             break;
@@ -99,7 +99,7 @@ pub fn replay(
 fn node_of(recording: &Recording<'_>) -> Node {
     let head = recording.head();
     let components = head.components.iter().cloned().collect();
-    Node::recalling(head.fleet, head.node, &components, head.restored.clone(), Entropy(head.entropy))
+    Node::for_replay(head.fleet, head.node, &components, head.restored.clone(), Entropy(head.entropy))
 }
 
 fn difference(
@@ -110,10 +110,10 @@ fn difference(
     replayed: &Effects,
 ) -> Difference {
     let longer = recorded.list.len().max(replayed.list.len());
-    let place = (0..longer).find(|place| recorded.list.get(*place) != replayed.list.get(*place));
-    let (effect, recorded, replayed) = match place {
+    let index = (0..longer).find(|place| recorded.list.get(*place) != replayed.list.get(*place));
+    let (effect, recorded, replayed) = match index {
         Some(place) => {
-            let words = |effect: Option<&Effect>| effect.map_or("nothing more".to_owned(), effect_words);
+            let words = |effect: Option<&Effect>| effect.map_or("nothing more".to_owned(), describe_effect);
             (place, words(recorded.list.get(place)), words(replayed.list.get(place)))
         }
         None => {
@@ -126,5 +126,5 @@ fn difference(
             (longer, words(recorded), words(replayed))
         }
     };
-    Difference { input: number, now, words: input_words(input), effect: effect + 1, recorded, replayed }
+    Difference { input: number, now, words: describe_input(input), effect: effect + 1, recorded, replayed }
 }

@@ -2,7 +2,7 @@
 //! node.
 
 use super::roster::Roster;
-use crate::facts::{BallotKind, Key, Registers, RolloutId, Say, Statement, StopReason};
+use crate::facts::{BallotKind, BallotValue, Key, Registers, RolloutId, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::trust::command::{CommandKind, Instruction};
 
@@ -19,7 +19,7 @@ pub enum Stop {
 }
 
 impl Stop {
-    pub fn words(self) -> &'static str {
+    pub fn message(self) -> &'static str {
         match self {
             Self::Jury(StopReason::Evidence) => "enough nodes failed",
             Self::Jury(StopReason::Expired) => "it stood still for longer than its plan allows",
@@ -46,7 +46,7 @@ pub struct Derived {
 
 /// A rollout's ballots, by seat, and its commands. Mirrors the registers, so that a new ballot needs no scan of them.
 #[derive(Clone, Debug, Default)]
-pub struct Said {
+pub struct BallotBox {
     opens: Vec<u32>,
     terms: Vec<u32>,
     stops: Vec<Option<StopReason>>,
@@ -58,19 +58,19 @@ pub struct Said {
     stopped: bool,
 }
 
-impl Said {
+impl BallotBox {
     pub fn read(rollout: RolloutId, roster: &Roster, registers: &Registers) -> Self {
         let mut all = Self::default();
         for juror in &roster.jury {
             for kind in [BallotKind::Open, BallotKind::Term, BallotKind::Stop] {
-                if let Some(say) = said(registers, rollout, *juror, kind) {
-                    all.says(roster, juror, say);
+                if let Some(say) = ballot_of(registers, rollout, *juror, kind) {
+                    all.record_ballot(roster, juror, say);
                 }
             }
         }
         for kind in [CommandKind::Promote, CommandKind::Flow, CommandKind::Stop] {
             if let Some(instruction) = instruction(registers, rollout, kind) {
-                all.orders(instruction);
+                all.record_command(instruction);
             }
         }
         all
@@ -81,7 +81,7 @@ impl Said {
         self.promoted
     }
 
-    pub fn orders(&mut self, instruction: Instruction) {
+    pub fn record_command(&mut self, instruction: Instruction) {
         match instruction {
             Instruction::Promote(open) => self.promoted = open,
             Instruction::Flow { counter, pause } => self.flow = Some((counter, pause)),
@@ -89,7 +89,7 @@ impl Said {
         }
     }
 
-    pub fn says(&mut self, roster: &Roster, juror: &NodeId, say: Say) {
+    pub fn record_ballot(&mut self, roster: &Roster, juror: &NodeId, value: BallotValue) {
         let Some(seat) = roster.seat(juror) else { return };
         let jurors = roster.jury.len();
         if self.opens.len() < jurors {
@@ -97,10 +97,10 @@ impl Said {
             self.terms.resize(jurors, 0);
             self.stops.resize(jurors, None);
         }
-        match say {
-            Say::Open(open) => self.opens[seat] = open,
-            Say::Term(term) => self.terms[seat] = term,
-            Say::Stop(reason) => self.stops[seat] = Some(reason),
+        match value {
+            BallotValue::Open(open) => self.opens[seat] = open,
+            BallotValue::Term(term) => self.terms[seat] = term,
+            BallotValue::Stop(reason) => self.stops[seat] = Some(reason),
         }
     }
 }
@@ -108,33 +108,33 @@ impl Said {
 impl Derived {
     /// Reads a rollout's registers. `conflict`: another manifest of the same order is known.
     pub fn read(rollout: RolloutId, roster: &Roster, registers: &Registers, conflict: bool) -> Self {
-        Self::default().after(&Said::read(rollout, roster, registers), roster, conflict)
+        Self::default().after(&BallotBox::read(rollout, roster, registers), roster, conflict)
     }
 
     /// The incremental form of [`Derived::read`].
-    pub fn after(&self, said: &Said, roster: &Roster, conflict: bool) -> Self {
-        let terms = &said.terms;
-        let stops = || said.stops.iter().flatten().copied();
+    pub fn after(&self, ballots: &BallotBox, roster: &Roster, conflict: bool) -> Self {
+        let terms = &ballots.terms;
+        let stops = || ballots.stops.iter().flatten().copied();
 
         let jury_stop =
             roster.quorum.enough_to_stop(stops().count()).then(|| stops().max().map(Stop::Jury)).flatten();
-        let operator_stop = said.stopped.then_some(Stop::Operator);
+        let operator_stop = ballots.stopped.then_some(Stop::Operator);
         Self {
-            open: roster.quorum.opened_by_quorum(self.open, &said.opens).max(said.promoted),
+            open: roster.quorum.opened_by_quorum(self.open, &ballots.opens).max(ballots.promoted),
             term: roster.quorum.reached(self.term, terms),
             hinted_term: roster.quorum.hinted(self.hinted_term, terms),
             stop: operator_stop.or(jury_stop).or(conflict.then_some(Stop::Conflict)),
-            paused: said.flow.is_some_and(|(_, pause)| pause),
-            flow_counter: said.flow.map(|(counter, _)| counter),
+            paused: ballots.flow.is_some_and(|(_, pause)| pause),
+            flow_counter: ballots.flow.map(|(counter, _)| counter),
         }
     }
 
     /// Whether this ballot could change anything. Most that arrive after a quorum cannot.
-    pub fn may_rise(&self, say: Say) -> bool {
+    pub fn may_rise(&self, say: BallotValue) -> bool {
         match say {
-            Say::Open(open) => open > self.open,
-            Say::Term(term) => term > self.term.min(self.hinted_term),
-            Say::Stop(_) => true,
+            BallotValue::Open(open) => open > self.open,
+            BallotValue::Term(term) => term > self.term.min(self.hinted_term),
+            BallotValue::Stop(_) => true,
         }
     }
 
@@ -144,7 +144,12 @@ impl Derived {
     }
 }
 
-pub fn said(registers: &Registers, rollout: RolloutId, juror: NodeId, kind: BallotKind) -> Option<Say> {
+pub fn ballot_of(
+    registers: &Registers,
+    rollout: RolloutId,
+    juror: NodeId,
+    kind: BallotKind,
+) -> Option<BallotValue> {
     match &registers.get(&Key::Ballot(rollout, juror, kind))?.statement {
         Statement::Ballot(ballot) => Some(ballot.say),
         _ => None,

@@ -2,12 +2,12 @@
 
 use crate::bounds::FRESH_PERIODS;
 use crate::identity::NodeId;
-use crate::places::first_bytes;
-use crate::sorted::Sorted;
+use crate::search::id_prefix;
+use crate::sorted::SortedMultimap;
 use crate::time::{Span, Time};
 
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastBeacon {
     node: NodeId,
     /// The rank of its newest beacon.
     rank: u64,
@@ -19,19 +19,19 @@ struct Heard {
 #[derive(Debug, Default)]
 pub struct Freshness {
     /// Keyed by id prefix, which is cheap to compare.
-    heard: Sorted<u64, Heard>,
+    heard: SortedMultimap<u64, LastBeacon>,
     count: usize,
 }
 
 impl Freshness {
-    pub fn rose(&mut self, node: NodeId, rank: u64, now: Time) {
-        let heard = Heard { node, rank, at: now };
-        let before = self.heard.put(first_bytes(&node), heard, |held| held.node.cmp(&node));
+    pub fn record(&mut self, node: NodeId, rank: u64, now: Time) {
+        let heard = LastBeacon { node, rank, at: now };
+        let before = self.heard.put(id_prefix(&node), heard, |held| held.node.cmp(&node));
         self.count += usize::from(before.is_none());
     }
 
-    fn of(&self, node: &NodeId) -> Option<&Heard> {
-        self.heard.of(first_bytes(node)).find(|held| held.node == *node)
+    fn of(&self, node: &NodeId) -> Option<&LastBeacon> {
+        self.heard.of(id_prefix(node)).find(|held| held.node == *node)
     }
 
     /// When the node's beacon last rose.
@@ -77,15 +77,15 @@ impl Freshness {
 pub struct LastHeard(Vec<u64>);
 
 impl LastHeard {
-    pub fn heard(&mut self, place: usize, at: Time) {
-        if self.0.len() <= place {
-            self.0.resize(place + 1, 0);
+    pub fn record(&mut self, index: usize, at: Time) {
+        if self.0.len() <= index {
+            self.0.resize(index + 1, 0);
         }
-        self.0[place] = at.0.saturating_add(1);
+        self.0[index] = at.0.saturating_add(1);
     }
 
-    pub fn last(&self, place: usize) -> Option<Time> {
-        self.0.get(place).copied().and_then(time)
+    pub fn last(&self, index: usize) -> Option<Time> {
+        self.0.get(index).copied().and_then(time)
     }
 
     pub fn all(&self) -> impl Iterator<Item = Option<Time>> {

@@ -48,7 +48,7 @@ pub enum Hold {
 
 /// Reasons other than the tally to close the gate, as one juror sees them.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Shut {
+pub struct GateBlockers {
     /// Another release of the same order was opened by this juror.
     pub bound: bool,
     /// A later release of the component, not stopped and not out of range, is known.
@@ -66,10 +66,10 @@ pub struct Shut {
     /// Something required is not done.
     pub requirement_not_done: bool,
     /// Every unmet requirement is being rolled out.
-    pub requirement_goes_live: bool,
+    pub requirements_in_progress: bool,
 }
 
-impl Shut {
+impl GateBlockers {
     fn hold(&self) -> Option<Hold> {
         [
             (self.bound, Hold::Bound),
@@ -117,23 +117,23 @@ impl Tally {
 }
 
 /// Whether the release certainly runs somewhere. If others cannot get it, claims by up to f nodes are not enough.
-pub fn runs(roster: &Roster, tally: &Tally) -> bool {
+pub fn runs_somewhere(roster: &Roster, tally: &Tally) -> bool {
     let others_fail_to_get_it = tally.overdue + tally.blocked > 0;
     tally.good > if others_fail_to_get_it { roster.quorum.faulty } else { 0 }
 }
 
 /// When all electors are jurors, a quorum must stay off trial.
-fn most_on_trial(roster: &Roster) -> u32 {
+fn on_trial_max(roster: &Roster) -> u32 {
     roster.quorum.jurors.saturating_sub(roster.quorum.quorum).max(1)
 }
 
 /// The limit on members that have begun, not counting failed or lost ones.
-pub fn wave(roster: &Roster, tally: &Tally) -> u32 {
+pub fn wave_capacity(roster: &Roster, tally: &Tally) -> u32 {
     let size = target(roster, tally);
-    if roster.everybody_judges { size.min(tally.good.saturating_add(most_on_trial(roster))) } else { size }
+    if roster.everybody_judges { size.min(tally.good.saturating_add(on_trial_max(roster))) } else { size }
 }
 
-pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, shut: &Shut) -> Allowed {
+pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &GateBlockers) -> Allowed {
     let closed = |hold| Allowed { open: 0, hold };
     if derived.stop.is_some() || derived.done(roster) {
         return closed(Hold::Ended);
@@ -142,7 +142,7 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, shut: &Shut) -
         mark!(HeldByPause);
         return closed(Hold::Paused);
     }
-    if let Some(hold) = shut.hold() {
+    if let Some(hold) = blockers.hold() {
         mark!(HeldBySuccessor if hold == Hold::Superseded);
         return closed(hold);
     }
@@ -153,7 +153,7 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, shut: &Shut) -
     let (count, settled) = (roster.count(), tally.good.saturating_add(tally.lost));
     if derived.open >= count {
         // A live member that has not begun may still find the release bad.
-        let done = settled >= count && runs(roster, tally) && tally.overdue == 0;
+        let done = settled >= count && runs_somewhere(roster, tally) && tally.overdue == 0;
         return if done {
             Allowed { open: roster.done(), hold: Hold::None }
         } else {
@@ -162,7 +162,7 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, shut: &Shut) -
     }
     let mut open = target(roster, tally).saturating_add(tally.lost).min(count);
     if roster.everybody_judges {
-        let off_trial = most_on_trial(roster);
+        let off_trial = on_trial_max(roster);
         mark!(StepBounded if open > settled.saturating_add(off_trial));
         open = open.min(settled.saturating_add(off_trial));
     }

@@ -19,7 +19,7 @@ const GONE_PERIODS: u64 = 2;
 
 /// A machine of a zone, and when it was last heard from, on the driver's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Heard {
+pub(super) struct LastContact {
     pub zone: u16,
     pub at: Time,
 }
@@ -48,13 +48,13 @@ impl Outages {
     pub(super) fn doubted(
         &mut self,
         clocks: Clocks,
-        silent: &BTreeMap<u32, Heard>,
-        witnesses: impl Iterator<Item = Heard>,
+        silent: &BTreeMap<u32, LastContact>,
+        witnesses: impl Iterator<Item = LastContact>,
     ) -> (u32, Option<Span>) {
         self.doubted_until.retain(|rank, until| silent.contains_key(rank) && *until > clocks.juror);
         let zones = Zones::of(clocks, witnesses);
         for (rank, heard) in silent {
-            if zones.went_out_with(*heard) {
+            if zones.explains_silence(*heard) {
                 mark!(SilentWithItsZone);
                 self.doubted_until.insert(*rank, Span(clocks.juror.0.saturating_add(clocks.grace.0)));
             }
@@ -70,7 +70,7 @@ impl Outages {
 
 /// The witnesses of each zone.
 struct Zones {
-    here: BTreeMap<u16, usize>,
+    alive: BTreeMap<u16, usize>,
     /// When each silent witness was last heard from, sorted.
     gone: BTreeMap<u16, Vec<Time>>,
     /// Silences that begin within this span count as simultaneous.
@@ -78,12 +78,12 @@ struct Zones {
 }
 
 impl Zones {
-    fn of(clocks: Clocks, witnesses: impl Iterator<Item = Heard>) -> Self {
+    fn of(clocks: Clocks, witnesses: impl Iterator<Item = LastContact>) -> Self {
         let together = SILENCE.max(clocks.period.times(GONE_PERIODS));
-        let mut zones = Self { here: BTreeMap::new(), gone: BTreeMap::new(), together };
-        for Heard { zone, at } in witnesses {
+        let mut zones = Self { alive: BTreeMap::new(), gone: BTreeMap::new(), together };
+        for LastContact { zone, at } in witnesses {
             if clocks.now < at + clocks.period.times(GONE_PERIODS) {
-                *zones.here.entry(zone).or_default() += 1;
+                *zones.alive.entry(zone).or_default() += 1;
             } else {
                 zones.gone.entry(zone).or_default().push(at);
             }
@@ -93,12 +93,12 @@ impl Zones {
     }
 
     /// Whether enough witnesses fell silent with it, and more than are alive.
-    fn went_out_with(&self, silent: Heard) -> bool {
+    fn explains_silence(&self, silent: LastContact) -> bool {
         let Some(gone) = self.gone.get(&silent.zone) else { return false };
         let from = gone.partition_point(|at| *at + self.together < silent.at);
         let to = gone.partition_point(|at| *at <= silent.at + self.together);
         let with = to.saturating_sub(from);
-        with >= OUTAGE_WITNESSES && with > self.here.get(&silent.zone).copied().unwrap_or(0)
+        with >= OUTAGE_WITNESSES && with > self.alive.get(&silent.zone).copied().unwrap_or(0)
     }
 }
 
@@ -113,12 +113,12 @@ mod tests {
         Clocks { now: Time(second * 1_000), juror: Span::seconds(second), period: PERIOD, grace: GRACE }
     }
 
-    fn heard(zone: u16, second: u64) -> Heard {
-        Heard { zone, at: Time(second * 1_000) }
+    fn heard(zone: u16, second: u64) -> LastContact {
+        LastContact { zone, at: Time(second * 1_000) }
     }
 
     /// 1 if a machine of zone 1, silent since second 100, is doubtful.
-    fn doubted(now: u64, witnesses: &[Heard]) -> u32 {
+    fn doubted(now: u64, witnesses: &[LastContact]) -> u32 {
         let silent = BTreeMap::from([(0, heard(1, 100))]);
         Outages::default().doubted(clocks(now), &silent, witnesses.iter().copied()).0
     }
@@ -144,12 +144,12 @@ mod tests {
     }
 
     #[test]
-    fn machines_that_died_long_before_bear_no_witness() {
+    fn machines_that_died_long_before_are_not_witnesses() {
         assert_eq!(doubted(500, &[heard(1, 10), heard(1, 12), heard(1, 500)]), 0);
     }
 
     #[test]
-    fn the_first_moment_of_an_outage_excuses_whoever_spoke_first() {
+    fn an_outage_covers_the_machine_with_the_earliest_last_beacon() {
         // All fell silent at second 100; this machine's last beacon was a period earlier.
         let silent = BTreeMap::from([(7, heard(1, 98))]);
         let witnesses = [heard(1, 100), heard(1, 100), heard(1, 99)];
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_back_later_than_its_zone_has_as_long_as_after_a_switch() {
+    fn doubt_lasts_a_grace_period_after_the_zone_returns() {
         let silent = BTreeMap::from([(0, heard(1, 100))]);
         let mut outages = Outages::default();
         let out = [heard(1, 100), heard(1, 100), heard(1, 101)];
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_heard_from_again_has_no_doubt_left_over() {
+    fn doubt_is_cleared_once_a_machine_is_heard_from() {
         let mut outages = Outages::default();
         let out = || [heard(1, 100), heard(1, 100)].into_iter();
         assert_eq!(outages.doubted(clocks(500), &BTreeMap::from([(0, heard(1, 100))]), out()).0, 1);

@@ -35,7 +35,7 @@ impl Quorum {
 
     /// The highest number that a quorum has reached, but at least `before`.
     pub fn reached(self, before: u32, numbers: &[u32]) -> u32 {
-        risen(before, numbers, self.ballots_needed())
+        nth_largest_from(before, numbers, self.ballots_needed())
     }
 
     fn ballots_needed(self) -> u32 {
@@ -56,24 +56,24 @@ impl Quorum {
 
     /// The highest number that an honest juror must have reached, but at least `before`.
     pub fn hinted(self, before: u32, numbers: &[u32]) -> u32 {
-        risen(before, numbers, self.stoppers())
+        nth_largest_from(before, numbers, self.stoppers())
     }
 }
 
 /// The `n`-th largest number, but at least `before`. Has a fast path because most ballots change nothing.
-fn risen(before: u32, numbers: &[u32], n: u32) -> u32 {
+fn nth_largest_from(before: u32, numbers: &[u32], n: u32) -> u32 {
     let above = numbers.iter().filter(|number| **number > before).count();
     if (above as u64) < u64::from(n) { before } else { nth_largest(numbers, n) }
 }
 
 /// Counts from 1; missing numbers are 0. There are few distinct values, so scanning beats sorting.
 fn nth_largest(numbers: &[u32], n: u32) -> u32 {
-    let place = usize::try_from(n).unwrap_or(usize::MAX).max(1);
-    if place > numbers.len() {
+    let index = usize::try_from(n).unwrap_or(usize::MAX).max(1);
+    if index > numbers.len() {
         return 0;
     }
     let mut largest = numbers.iter().copied().max().unwrap_or(0);
-    while numbers.iter().filter(|number| **number >= largest).count() < place {
+    while numbers.iter().filter(|number| **number >= largest).count() < index {
         let less = numbers.iter().filter(|number| **number < largest);
         largest = less.copied().max().unwrap_or(0);
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_the_protocol_holds() {
+    fn quorum_sizes_match_known_values() {
         let table = [(1, 1), (2, 2), (3, 2), (4, 3), (5, 4), (6, 4), (7, 5), (10, 7), (12, 8), (64, 43)];
         for (n, q) in table {
             assert_eq!(Quorum::of(n).quorum, q, "n={n}");

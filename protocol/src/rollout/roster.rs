@@ -1,12 +1,12 @@
 //! A rollout's members, rank order and jury, as pure functions of manifest and census.
 
 use super::quorum::Quorum;
-use crate::bounds::{BAKE_PERIODS, BEACON_QUIET, JURY_MAX, JURY_NEWS_PER_SECOND};
+use crate::bounds::{BAKE_PERIODS, BEACON_QUIET, JURY_BEACONS_PER_SECOND, JURY_MAX};
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
 use crate::mutations::swappable;
-use crate::places::Places;
+use crate::search::NodeIndex;
 use crate::time::Span;
 use crate::trust::census::{Census, Member};
 use crate::trust::manifest::Manifest;
@@ -27,8 +27,8 @@ pub struct Roster {
     pub everybody_judges: bool,
     /// By rank, as indexes into the census' zones.
     zones: Vec<u16>,
-    ranks: Places,
-    seats: Places,
+    ranks: NodeIndex,
+    seats: NodeIndex,
 }
 
 fn order(rollout: RolloutId, purpose: &[u8], node: NodeId) -> Digest {
@@ -37,29 +37,29 @@ fn order(rollout: RolloutId, purpose: &[u8], node: NodeId) -> Digest {
 
 impl Roster {
     pub fn draw(rollout: RolloutId, manifest: &Manifest, census: &Census) -> Self {
-        let takes_part = |place: usize| !manifest.left_out.contains(place);
+        let takes_part = |index: usize| !manifest.left_out.contains(index);
         let members = || census.members.iter().enumerate().filter(|(place, _)| takes_part(*place));
         let mut jury: Vec<NodeId> =
             members().filter(|(_, member)| member.elector).map(|(_, member)| member.node).collect();
         let everybody_judges = jury.len() <= JURY_MAX;
         jury.sort_by_cached_key(|node| order(rollout, b"jury", *node));
         jury.truncate(JURY_MAX);
-        let seats = Places::of(&jury);
-        let mut line: Vec<&Member> = members()
+        let seats = NodeIndex::of(&jury);
+        let mut ranked: Vec<&Member> = members()
             .map(|(_, member)| member)
             .filter(|member| manifest.select.includes(census, member))
             .collect();
-        line.sort_by_cached_key(|member| {
+        ranked.sort_by_cached_key(|member| {
             let judges_last = !everybody_judges && seats.find(&jury, &member.node).is_some();
             (judges_last, order(rollout, b"wave", member.node))
         });
-        let members: Vec<NodeId> = line.iter().map(|member| member.node).collect();
+        let members: Vec<NodeId> = ranked.iter().map(|member| member.node).collect();
         let count = u32::try_from(members.len()).unwrap_or(u32::MAX);
         Self {
             targets: manifest.plan.targets(count),
             quorum: Quorum::of(u32::try_from(jury.len()).unwrap_or(u32::MAX)),
-            zones: line.iter().map(|member| member.zone).collect(),
-            ranks: Places::of(&members),
+            zones: ranked.iter().map(|member| member.zone).collect(),
+            ranks: NodeIndex::of(&members),
             members,
             jury,
             seats,
@@ -73,9 +73,9 @@ impl Roster {
         Self {
             targets: vec![count],
             quorum: Quorum::of(u32::try_from(jury.len()).unwrap_or(u32::MAX)),
-            ranks: Places::of(&members),
+            ranks: NodeIndex::of(&members),
             members,
-            seats: Places::of(&jury),
+            seats: NodeIndex::of(&jury),
             jury,
             everybody_judges: false,
             zones: Vec::new(),
@@ -110,7 +110,7 @@ impl Roster {
             return plan.beacon_period();
         }
         let speakers = u64::from(open.min(self.count()));
-        let bearable = Span(speakers * 1000 / JURY_NEWS_PER_SECOND);
+        let bearable = Span(speakers * 1000 / JURY_BEACONS_PER_SECOND);
         let baking = Span(Span::seconds(u64::from(plan.bake_s)).0 / BAKE_PERIODS).min(BEACON_QUIET);
         plan.beacon_period().max(bearable).max(baking)
     }
@@ -155,7 +155,7 @@ mod tests {
     use crate::identity::PublicKey;
 
     #[test]
-    fn members_speak_at_the_plans_pace_until_they_are_too_many_for_a_drawn_jury() {
+    fn beacons_slow_down_when_a_drawn_jury_would_get_too_many() {
         let members: Vec<NodeId> =
             (0..2_000_u32).map(|number| PublicKey(Digest::of(&number.to_be_bytes()).0)).collect();
         let drawn = Roster::of(members[..].to_vec(), members[..64].to_vec());
@@ -165,7 +165,7 @@ mod tests {
         for open in [501, 900, 2_000, 2_001] {
             let speakers = u64::from(open.min(2_000));
             assert!(pace(open) > plan.beacon_period());
-            assert!(speakers * 1000 <= (pace(open).0 + 1) * JURY_NEWS_PER_SECOND, "{open}");
+            assert!(speakers * 1000 <= (pace(open).0 + 1) * JURY_BEACONS_PER_SECOND, "{open}");
         }
         assert_eq!((drawn.juror_period(&plan), drawn.quiet_period(&plan, 1)), (BEACON_QUIET, BEACON_QUIET));
         let slow = Plan { beacon_ms: 60_000, ..plan.clone() };

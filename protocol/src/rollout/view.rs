@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use serde::{Deserialize, Serialize};
 
 use super::freshness::LastHeard;
-use super::outage::{Clocks, Heard, Outages};
+use super::outage::{Clocks, LastContact, Outages};
 use super::roster::Roster;
 use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, REPROBE, SILENCE, TRIAL_EXTRA};
 use crate::facts::{Failure, SkipReason, VoteState};
@@ -54,7 +54,7 @@ pub struct Tally {
     pub next: Option<Span>,
 }
 
-pub struct Scene<'a> {
+pub struct ViewContext<'a> {
     pub roster: &'a Roster,
     pub plan: &'a Plan,
     /// This node: always fresh to itself.
@@ -64,7 +64,7 @@ pub struct Scene<'a> {
     pub now: Time,
 }
 
-impl Scene<'_> {
+impl ViewContext<'_> {
     fn member_period(&self) -> Span {
         self.roster.member_period(self.plan, self.open)
     }
@@ -75,14 +75,14 @@ impl Scene<'_> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct MemberView {
     /// Its attempt and state.
-    what: Option<(u8, VoteState)>,
+    vote: Option<(u8, VoteState)>,
     /// Since when, on the juror's clock.
     since: Span,
     /// Whether it was healthy and fresh at the end of its bake.
     baked: bool,
-    counted: Counted,
+    counted: MemberClass,
     /// When `counted` next changes on the juror's clock, or `NEVER`.
     next: Span,
     /// Its silence affected the count, so its next beacon triggers a recount.
@@ -91,9 +91,9 @@ struct Seen {
     watched: bool,
 }
 
-impl Seen {
+impl MemberView {
     fn is_on_trial(&self) -> bool {
-        match self.what.map(|(_, state)| state) {
+        match self.vote.map(|(_, state)| state) {
             Some(VoteState::Trying) => true,
             Some(VoteState::Healthy) => !self.baked,
             None | Some(VoteState::Staged | VoteState::Skip(_) | VoteState::Failed(_)) => false,
@@ -104,7 +104,7 @@ impl Seen {
 const NEVER: Span = Span(u64::MAX);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Counted {
+pub(crate) enum MemberClass {
     /// Undecided.
     #[default]
     Open,
@@ -123,9 +123,9 @@ pub(crate) enum Counted {
 }
 
 /// The release may have hung the machine, so silence counts against it.
-fn silent_in_trial() -> Counted {
+fn silent_in_trial() -> MemberClass {
     swappable!(silent_in_trial());
-    Counted::Silent
+    MemberClass::Silent
 }
 
 fn has_baked(clock: Span, bake_ends: Span) -> bool {
@@ -146,17 +146,17 @@ struct Counts {
 }
 
 impl Counts {
-    fn of(&mut self, counted: Counted) -> Option<&mut u32> {
+    fn of(&mut self, counted: MemberClass) -> Option<&mut u32> {
         match counted {
-            Counted::Open => None,
-            Counted::Waiting => Some(&mut self.waiting),
-            Counted::Overdue => Some(&mut self.overdue),
-            Counted::Blocked => Some(&mut self.blocked),
-            Counted::Good => Some(&mut self.good),
-            Counted::Bad => Some(&mut self.bad),
-            Counted::Silent => Some(&mut self.silent),
-            Counted::Doubt => Some(&mut self.doubt),
-            Counted::Lost => Some(&mut self.lost),
+            MemberClass::Open => None,
+            MemberClass::Waiting => Some(&mut self.waiting),
+            MemberClass::Overdue => Some(&mut self.overdue),
+            MemberClass::Blocked => Some(&mut self.blocked),
+            MemberClass::Good => Some(&mut self.good),
+            MemberClass::Bad => Some(&mut self.bad),
+            MemberClass::Silent => Some(&mut self.silent),
+            MemberClass::Doubt => Some(&mut self.doubt),
+            MemberClass::Lost => Some(&mut self.lost),
         }
     }
 }
@@ -171,9 +171,9 @@ const SECOND: u64 = 1_000;
 pub struct View {
     clock: Span,
     last: Option<Time>,
-    runs: bool,
+    clock_runs: bool,
     /// By rank, as far as ranks were counted.
-    seen: Vec<Option<Seen>>,
+    members: Vec<Option<MemberView>>,
     /// By rank, the latest attempt and state.
     votes: Vec<Option<(u8, VoteState)>>,
     /// By rank, whether the member reports that it has baked.
@@ -193,11 +193,11 @@ pub struct View {
 }
 
 fn put<T: Clone>(list: &mut Vec<Option<T>>, rank: u32, what: T) {
-    let place = rank as usize;
-    if list.len() <= place {
-        list.resize(place + 1, None);
+    let index = rank as usize;
+    if list.len() <= index {
+        list.resize(index + 1, None);
     }
-    list[place] = Some(what);
+    list[index] = Some(what);
 }
 
 impl View {
@@ -205,36 +205,37 @@ impl View {
         self.clock
     }
 
-    pub fn seen(&self) -> usize {
-        self.seen.len().max(self.votes.len()).max(self.heard.len())
+    pub fn member_count(&self) -> usize {
+        self.members.len().max(self.votes.len()).max(self.heard.len())
     }
 
-    pub fn voted(&mut self, rank: u32, attempt: u8, state: VoteState, baked: bool) {
+    pub fn record_vote(&mut self, rank: u32, attempt: u8, state: VoteState, baked: bool) {
         put(&mut self.votes, rank, (attempt, state));
-        let place = rank as usize;
-        if baked && self.baked.len() <= place {
-            self.baked.resize(place + 1, false);
+        let index = rank as usize;
+        if baked && self.baked.len() <= index {
+            self.baked.resize(index + 1, false);
         }
-        if let Some(before) = self.baked.get_mut(place) {
+        if let Some(before) = self.baked.get_mut(index) {
             *before = baked;
         }
         self.note_changed(rank);
     }
 
     fn note_changed(&mut self, rank: u32) {
-        let place = rank as usize;
-        if self.is_changed.len() <= place {
-            self.is_changed.resize(place + 1, false);
+        let index = rank as usize;
+        if self.is_changed.len() <= index {
+            self.is_changed.resize(index + 1, false);
         }
-        if !std::mem::replace(&mut self.is_changed[place], true) {
+        if !std::mem::replace(&mut self.is_changed[index], true) {
             self.changed.push(rank);
         }
     }
 
     /// Returns whether the member's class may change.
-    pub fn heard(&mut self, rank: u32, at: Time) -> bool {
-        self.heard.heard(rank as usize, at);
-        let was_silent = matches!(self.seen.get(rank as usize), Some(Some(Seen { silent: true, .. })));
+    pub fn record_beacon(&mut self, rank: u32, at: Time) -> bool {
+        self.heard.record(rank as usize, at);
+        let was_silent =
+            matches!(self.members.get(rank as usize), Some(Some(MemberView { silent: true, .. })));
         if was_silent {
             self.note_changed(rank);
         }
@@ -245,27 +246,27 @@ impl View {
         &mut self.jurors
     }
 
-    pub fn keep_heard(&mut self, keep: impl Fn(usize) -> bool) {
+    pub fn retain_heard(&mut self, keep: impl Fn(usize) -> bool) {
         let count = self.heard.len();
         (0..).zip(0..count).filter(|(_, place)| !keep(*place)).for_each(|(rank, _)| self.note_changed(rank));
         self.heard.retain(keep);
     }
 
     /// True while a quorum of jurors is fresh.
-    pub fn runs(&self) -> bool {
-        self.runs
+    pub fn clock_runs(&self) -> bool {
+        self.clock_runs
     }
 
     /// Converts from the juror's clock, assuming that it keeps running.
-    pub fn at(&self, now: Time, clock: Span) -> Time {
+    pub fn driver_time(&self, now: Time, clock: Span) -> Time {
         now + Span(clock.0.saturating_sub(self.clock.0))
     }
 
     /// Moves the clock to now, notes what is new, and counts the ranks below `open`, which never falls.
-    pub fn tally(&mut self, scene: &Scene<'_>, open: u32) -> Tally {
-        let fresh_jurors = self.advance(scene);
-        let f_is_zero = scene.roster.quorum.faulty == 0;
-        let counted = open.min(scene.roster.count()).max(1);
+    pub fn tally(&mut self, context: &ViewContext<'_>, open: u32) -> Tally {
+        let fresh_jurors = self.advance(context);
+        let f_is_zero = context.roster.quorum.faulty == 0;
+        let counted = open.min(context.roster.count()).max(1);
         let band = |permille: u16| {
             if f_is_zero {
                 return 1;
@@ -274,29 +275,29 @@ impl View {
             u32::try_from(share).unwrap_or(u32::MAX).max(2)
         };
         let mut tally = Tally {
-            hold_at: band(scene.plan.hold_permille),
-            stop_at: band(scene.plan.stop_permille),
+            hold_at: band(context.plan.hold_permille),
+            stop_at: band(context.plan.stop_permille),
             fresh_jurors,
             ..Tally::default()
         };
-        let open = scene.roster.open_members(open);
-        let from = self.seen.len();
+        let open = context.roster.open_members(open);
+        let from = self.members.len();
         if from < open.len() {
-            self.seen.resize(open.len(), None);
+            self.members.resize(open.len(), None);
             (0..).take(open.len()).skip(from).for_each(|rank| self.note_changed(rank));
         }
-        self.note_what_time_changed(scene.now);
+        self.note_expired_deadlines(context.now);
         for rank in std::mem::take(&mut self.changed) {
             self.is_changed[rank as usize] = false;
             if let Some(node) = open.get(rank as usize) {
-                self.count(scene, rank, node);
+                self.count(context, rank, node);
             }
         }
         let Counts { waiting, overdue, blocked, good, bad, silent, doubt, lost } = self.counts;
         (tally.good, tally.lost) = (good, lost + overdue + blocked + bad + silent + doubt);
         (tally.waiting, tally.overdue, tally.blocked) = (waiting, overdue, blocked);
         let (doubted, doubt_ends) = if silent > 0 && bad + silent + doubt >= tally.hold_at {
-            self.doubted(scene)
+            self.doubted(context)
         } else {
             // Too few to hold the rollout, whatever the cause.
             self.outages.clear();
@@ -312,9 +313,9 @@ impl View {
     ///
     /// Replaced members may return or announce at the same time; the one opened last wins. `allowed` limits the members
     /// that have begun, not counting failed or lost ones.
-    pub fn has_room(&self, rank: u32, open: u32, allowed: u32) -> bool {
+    pub fn has_capacity(&self, rank: u32, open: u32, allowed: u32) -> bool {
         let mut others = 0;
-        for (other, seen) in (0..open).zip(&self.seen).filter(|(other, _)| *other != rank) {
+        for (other, seen) in (0..open).zip(&self.members).filter(|(other, _)| *other != rank) {
             let Some(seen) = seen else { continue };
             let state = self.votes.get(other as usize).copied().flatten().map(|(_, state)| state);
             others += u32::from(match (state, seen.counted) {
@@ -324,7 +325,7 @@ impl View {
                 {
                     return false;
                 }
-                (_, Counted::Lost | Counted::Bad | Counted::Silent | Counted::Doubt) => false,
+                (_, MemberClass::Lost | MemberClass::Bad | MemberClass::Silent | MemberClass::Doubt) => false,
                 // It is about to begin. Retries go first, since others may be waiting for their outcome.
                 (Some(VoteState::Staged), _) => (self.has_tried(other), other) > (self.has_tried(rank), rank),
                 (state, _) => !matches!(state, None | Some(VoteState::Skip(_))),
@@ -335,11 +336,11 @@ impl View {
 
     /// Members that are retrying after a doubtful failure, which is still undecided.
     pub fn retrying(&self) -> u32 {
-        let members = self.seen.iter().zip(&self.votes).filter_map(|(seen, vote)| seen.zip(*vote));
-        let retries = |(seen, (attempt, state)): (Seen, (u8, VoteState))| {
+        let members = self.members.iter().zip(&self.votes).filter_map(|(seen, vote)| seen.zip(*vote));
+        let retries = |(seen, (attempt, state)): (MemberView, (u8, VoteState))| {
             attempt > 1
                 && matches!(state, VoteState::Staged | VoteState::Trying)
-                && matches!(seen.counted, Counted::Open | Counted::Waiting)
+                && matches!(seen.counted, MemberClass::Open | MemberClass::Waiting)
         };
         members.map(retries).map(u32::from).sum()
     }
@@ -353,36 +354,36 @@ impl View {
 
     /// Whether another member was opened in the place of this one, which has not begun.
     pub fn is_replaced(&self, rank: u32) -> bool {
-        let seen = self.seen.get(rank as usize).copied().flatten();
+        let seen = self.members.get(rank as usize).copied().flatten();
         seen.is_some_and(|seen| {
-            phase(seen.what).0 == 0
-                && matches!(seen.counted, Counted::Lost | Counted::Overdue | Counted::Blocked)
+            phase(seen.vote).0 == 0
+                && matches!(seen.counted, MemberClass::Lost | MemberClass::Overdue | MemberClass::Blocked)
         })
     }
 
     /// How many of the silent ranks may be silent because their zone is out, and when the clock alone will change that.
-    fn doubted(&mut self, scene: &Scene<'_>) -> (u32, Option<Span>) {
+    fn doubted(&mut self, context: &ViewContext<'_>) -> (u32, Option<Span>) {
         let (mut silent, mut witnesses) = (BTreeMap::new(), Vec::new());
         for (rank, at) in (0..).zip(self.heard.all()).filter_map(|(rank, at)| Some((rank, at?))) {
-            let Some(zone) = scene.roster.zone(rank) else { continue };
-            match self.seen.get(rank as usize).and_then(Option::as_ref) {
-                Some(seen) if seen.counted == Counted::Silent => {
-                    silent.insert(rank, Heard { zone, at });
+            let Some(zone) = context.roster.zone(rank) else { continue };
+            match self.members.get(rank as usize).and_then(Option::as_ref) {
+                Some(seen) if seen.counted == MemberClass::Silent => {
+                    silent.insert(rank, LastContact { zone, at });
                 }
                 Some(seen) if seen.is_on_trial() => {}
-                _ => witnesses.push(Heard { zone, at }),
+                _ => witnesses.push(LastContact { zone, at }),
             }
         }
         let clocks = Clocks {
-            now: scene.now,
+            now: context.now,
             juror: self.clock,
-            period: scene.quiet_period(),
-            grace: Span(Span::seconds(u64::from(scene.plan.trial_s)).0.saturating_add(SILENCE.0)),
+            period: context.quiet_period(),
+            grace: Span(Span::seconds(u64::from(context.plan.trial_s)).0.saturating_add(SILENCE.0)),
         };
         self.outages.doubted(clocks, &silent, witnesses.into_iter())
     }
 
-    fn note_what_time_changed(&mut self, now: Time) {
+    fn note_expired_deadlines(&mut self, now: Time) {
         while let Some(Reverse((at, rank))) = self.by_clock.peek().copied()
             && at <= self.clock
         {
@@ -392,7 +393,7 @@ impl View {
         let second = now.0 / SECOND;
         while let Some(passed) = self.by_silence.first_entry().filter(|entry| *entry.key() <= second) {
             for rank in passed.remove() {
-                if let Some(seen) = self.seen.get_mut(rank as usize).and_then(Option::as_mut) {
+                if let Some(seen) = self.members.get_mut(rank as usize).and_then(Option::as_mut) {
                     seen.watched = false;
                 }
                 self.note_changed(rank);
@@ -403,7 +404,7 @@ impl View {
     /// When the juror's clock alone will next change what any rank is counted as.
     fn next_by_clock(&mut self) -> Option<Span> {
         while let Some(Reverse((at, rank))) = self.by_clock.peek().copied() {
-            if self.seen.get(rank as usize).copied().flatten().is_some_and(|seen| seen.next == at) {
+            if self.members.get(rank as usize).copied().flatten().is_some_and(|seen| seen.next == at) {
                 return Some(at);
             }
             self.by_clock.pop();
@@ -411,47 +412,48 @@ impl View {
         None
     }
 
-    fn advance(&mut self, scene: &Scene<'_>) -> u32 {
+    fn advance(&mut self, context: &ViewContext<'_>) -> u32 {
         if let Some(last) = self.last
-            && self.runs
+            && self.clock_runs
         {
-            self.clock.0 = self.clock.0.saturating_add(scene.now.since(last).0);
+            self.clock.0 = self.clock.0.saturating_add(context.now.since(last).0);
         }
-        self.last = Some(scene.now);
-        let period = scene.roster.juror_period(scene.plan);
-        let fresh_jurors = self.jurors.fresh(scene.now, period, scene.roster.seat(&scene.me));
-        mark!(ClockStands if self.runs && fresh_jurors < scene.roster.quorum.quorum);
-        self.runs = fresh_jurors >= scene.roster.quorum.quorum;
+        self.last = Some(context.now);
+        let period = context.roster.juror_period(context.plan);
+        let fresh_jurors = self.jurors.fresh(context.now, period, context.roster.seat(&context.me));
+        mark!(ClockStands if self.clock_runs && fresh_jurors < context.roster.quorum.quorum);
+        self.clock_runs = fresh_jurors >= context.roster.quorum.quorum;
         fresh_jurors
     }
 
-    fn count(&mut self, scene: &Scene<'_>, rank: u32, node: &NodeId) {
-        let place = rank as usize;
-        let (clock, what) = (self.clock, self.votes.get(place).copied().flatten());
-        let heard = self.heard.last(place);
+    fn count(&mut self, context: &ViewContext<'_>, rank: u32, node: &NodeId) {
+        let index = rank as usize;
+        let (clock, vote) = (self.clock, self.votes.get(index).copied().flatten());
+        let heard = self.heard.last(index);
         // Baking needs a beacon within the faster trial period. Silence is judged by the slower period of the zone's
         // witnesses.
-        let lately = |period: Span| heard.is_some_and(|at| scene.now < at + period.times(FRESH_PERIODS));
-        let is_me = *node == scene.me;
-        let (fresh, here) = (is_me || lately(scene.member_period()), is_me || lately(scene.quiet_period()));
-        let first = Seen {
-            what,
+        let lately = |period: Span| heard.is_some_and(|at| context.now < at + period.times(FRESH_PERIODS));
+        let is_me = *node == context.me;
+        let (fresh, alive) =
+            (is_me || lately(context.member_period()), is_me || lately(context.quiet_period()));
+        let first = MemberView {
+            vote,
             since: clock,
             baked: false,
-            counted: Counted::Open,
+            counted: MemberClass::Open,
             next: NEVER,
             silent: false,
             watched: false,
         };
-        let before = self.seen[place].unwrap_or(first);
+        let before = self.members[index].unwrap_or(first);
         let mut seen = before;
-        if phase(seen.what) != phase(what) {
-            seen = Seen { watched: before.watched, ..first };
+        if phase(seen.vote) != phase(vote) {
+            seen = MemberView { watched: before.watched, ..first };
         }
         let seconds = |s: u32| Span::seconds(u64::from(s));
         let since = seen.since;
         let silent_limit =
-            Span(since.0.saturating_add(seconds(scene.plan.trial_s).0).saturating_add(SILENCE.0));
+            Span(since.0.saturating_add(seconds(context.plan.trial_s).0).saturating_add(SILENCE.0));
         let mut next = NEVER;
         let mut wait_until = |limit: Span| {
             if limit > clock {
@@ -460,76 +462,76 @@ impl View {
             limit <= clock
         };
         let mut freshness_matters = false;
-        let counted = match what.map(|(_, state)| state) {
+        let counted = match vote.map(|(_, state)| state) {
             None | Some(VoteState::Staged) => {
                 freshness_matters = true;
-                let (stage, hold) = (seconds(scene.plan.stage_s), seconds(scene.plan.hold_s));
+                let (stage, hold) = (seconds(context.plan.stage_s), seconds(context.plan.hold_s));
                 let mut for_longer_than = |limit: Span| wait_until(Span(since.0.saturating_add(limit.0)));
                 let (late, overdue) = (for_longer_than(stage), for_longer_than(stage.max(hold)));
                 let absent = for_longer_than(OVERDUE_MAX);
-                if !here || absent {
+                if !alive || absent {
                     mark!(StagedTooLate if late);
-                    if late { Counted::Lost } else { Counted::Open }
-                } else if what.is_some() && !overdue {
+                    if late { MemberClass::Lost } else { MemberClass::Open }
+                } else if vote.is_some() && !overdue {
                     // It has the release, and another component is on trial there.
                     mark!(WaitsForItsTurn if late);
-                    Counted::Waiting
+                    MemberClass::Waiting
                 } else if late {
-                    Counted::Overdue
+                    MemberClass::Overdue
                 } else {
-                    Counted::Open
+                    MemberClass::Open
                 }
             }
-            Some(VoteState::Skip(SkipReason::NoSpace)) => Counted::Blocked,
-            Some(VoteState::Skip(_)) => Counted::Lost,
+            Some(VoteState::Skip(SkipReason::NoSpace)) => MemberClass::Blocked,
+            Some(VoteState::Skip(_)) => MemberClass::Lost,
             Some(VoteState::Trying) => {
                 freshness_matters = true;
-                let trials = seconds(scene.plan.trial_s).times(2).0;
+                let trials = seconds(context.plan.trial_s).times(2).0;
                 let endless = wait_until(Span(since.0.saturating_add(trials).saturating_add(TRIAL_EXTRA.0)));
-                if wait_until(silent_limit) && !here {
+                if wait_until(silent_limit) && !alive {
                     mark!(SilentWhileTrying);
                     silent_in_trial()
                 } else if endless {
                     // It cannot revert, or lies: others must not wait for it.
-                    Counted::Doubt
+                    MemberClass::Doubt
                 } else {
-                    Counted::Open
+                    MemberClass::Open
                 }
             }
             Some(VoteState::Healthy) => {
                 freshness_matters = true;
-                let bake_ends = Span(since.0.saturating_add(seconds(scene.plan.bake_s).0));
+                let bake_ends = Span(since.0.saturating_add(seconds(context.plan.bake_s).0));
                 wait_until(bake_ends);
                 let baked = has_baked(clock, bake_ends);
                 seen.baked |= baked && fresh;
                 // Trust a silent member's own claim to have baked. Otherwise a juror that started late would blame the
                 // release when others do not.
-                seen.baked |= !here && self.baked.get(place).copied().unwrap_or(false);
-                let silent = wait_until(silent_limit) && !here;
+                seen.baked |= !alive && self.baked.get(index).copied().unwrap_or(false);
+                let silent = wait_until(silent_limit) && !alive;
                 mark!(GoneAfterBake if silent && seen.baked);
                 mark!(SilentInBake if silent && !seen.baked);
                 match (seen.baked, silent) {
-                    (true, false) => Counted::Good,
+                    (true, false) => MemberClass::Good,
                     // It had baked, so it is replaced without blaming the release.
-                    (true, true) => Counted::Lost,
+                    (true, true) => MemberClass::Lost,
                     // Silent since its bake: the release may have killed it.
-                    (false, true) => Counted::Silent,
-                    (false, false) => Counted::Open,
+                    (false, true) => MemberClass::Silent,
+                    (false, false) => MemberClass::Open,
                 }
             }
-            Some(VoteState::Failed(Failure::Recovered)) => Counted::Bad,
-            Some(VoteState::Failed(Failure::Unknown | Failure::Doubt)) => Counted::Doubt,
+            Some(VoteState::Failed(Failure::Recovered)) => MemberClass::Bad,
+            Some(VoteState::Failed(Failure::Unknown | Failure::Doubt)) => MemberClass::Doubt,
         };
-        if let Some(at) = heard.filter(|_| freshness_matters && here && !is_me && !seen.watched) {
-            let silent_at = at + scene.quiet_period().times(FRESH_PERIODS);
+        if let Some(at) = heard.filter(|_| freshness_matters && alive && !is_me && !seen.watched) {
+            let silent_at = at + context.quiet_period().times(FRESH_PERIODS);
             seen.watched = true;
             self.by_silence.entry(silent_at.0 / SECOND).or_default().push(rank);
         }
-        self.keep(rank, Seen { counted, next, silent: freshness_matters && !fresh, ..seen });
+        self.store(rank, MemberView { counted, next, silent: freshness_matters && !fresh, ..seen });
     }
 
-    fn keep(&mut self, rank: u32, seen: Seen) {
-        let before = self.seen[rank as usize].replace(seen);
+    fn store(&mut self, rank: u32, seen: MemberView) {
+        let before = self.members[rank as usize].replace(seen);
         if let Some(count) = before.and_then(|before| self.counts.of(before.counted)) {
             *count -= 1;
         }

@@ -5,13 +5,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::bounds::SUMMARY_ENTRIES_MAX;
-use crate::digest::first_number;
+use crate::digest::prefix_u64;
 use crate::facts::{Fact, Registers};
 use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
 
 pub fn entry(fact: &Fact) -> Entry {
-    Entry { key: fact.short, rank: fact.rank, id: first_number(&fact.id.0) }
+    Entry { key: fact.short, rank: fact.rank, id: prefix_u64(&fact.id.0) }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Page {
 }
 
 /// Sorted by key and id. Two registers may share a short key.
-fn held<'a>(
+fn local_entries<'a>(
     registers: &'a Registers,
     agent: AgentVersion,
     keys: &RangeInclusive<u64>,
@@ -37,7 +37,7 @@ fn held<'a>(
 /// The summary of all registers that syncs with an agent of this version carry. The pages' ranges cover all keys.
 pub fn pages(registers: &Registers, agent: AgentVersion) -> Vec<Page> {
     let entries: Vec<Entry> =
-        held(registers, agent, &(0..=u64::MAX)).into_iter().map(|(entry, _)| entry).collect();
+        local_entries(registers, agent, &(0..=u64::MAX)).into_iter().map(|(entry, _)| entry).collect();
     let mut pages: Vec<Page> = entries
         .chunks(SUMMARY_ENTRIES_MAX)
         .map(|chunk| {
@@ -82,7 +82,7 @@ pub fn compare(
     if !entries.is_sorted() {
         entries.to_mut().sort_unstable();
     }
-    let mine = held(registers, agent, &keys);
+    let mine = local_entries(registers, agent, &keys);
     let mut difference = Difference::default();
     let mut from = 0;
     for theirs in entries.iter() {

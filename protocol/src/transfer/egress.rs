@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use super::pieces::PieceSet;
-use super::upload::PieceName;
+use super::upload::PieceId;
 use super::wire::PEERS_NAMED_MAX;
 use super::{BLOB_BYTES_MAX, piece_count, piece_range};
 use crate::digest::Digest;
@@ -32,10 +32,10 @@ pub const PERMILLE_MAX: u32 = 1_000_000;
 
 /// How long a requester that tried every referral is deferred while a receiver is still connected and may yet deliver.
 /// Equals the requester's own longest wait on a referral.
-pub const STRANDED_PATIENCE: Span = Span::seconds(60);
+pub const STRANDED_TIMEOUT: Span = Span::seconds(60);
 
 /// Limit on the deferred and over-budget pieces remembered.
-const VAIN_MAX: usize = 4_096;
+const DEFERRED_MAX: usize = 4_096;
 
 /// The operator gave an invalid budget. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -101,11 +101,11 @@ pub struct BlobRecord {
 
 /// Whether the budget allows sending a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purse {
+pub(super) enum BudgetState {
     /// No budget covers the blob.
-    Free,
+    Unlimited,
     /// This is a first copy, or enough budget is left.
-    Open,
+    Available,
     /// It was sent, and the budget is spent.
     Spent,
 }
@@ -141,10 +141,10 @@ pub struct Egress {
     budgets: BTreeMap<Digest, Budget>,
     order: VecDeque<Digest>,
     accounts: BTreeMap<Digest, Account>,
-    vain: BTreeMap<PieceName, Time>,
-    vain_order: VecDeque<PieceName>,
+    deferred_since: BTreeMap<PieceId, Time>,
+    deferred_order: VecDeque<PieceId>,
     /// Drained by [`Egress::take_stranded`].
-    stranded: VecDeque<(Digest, PieceName)>,
+    stranded: VecDeque<(Digest, PieceId)>,
 }
 
 impl Egress {
@@ -248,17 +248,17 @@ impl Egress {
     }
 
     /// Pops the next piece that was sent over budget, with its release.
-    pub fn take_stranded(&mut self) -> Option<(Digest, PieceName)> {
+    pub fn take_stranded(&mut self) -> Option<(Digest, PieceId)> {
         self.stranded.pop_front()
     }
 
-    pub(super) fn judge(&self, piece: PieceName, bytes: u32) -> Purse {
-        let Some((account, budget)) = self.of(&piece.0) else { return Purse::Free };
-        let Some(sent) = &account.sent else { return Purse::Open };
+    pub(super) fn budget_state(&self, piece: PieceId, bytes: u32) -> BudgetState {
+        let Some((account, budget)) = self.lookup(&piece.0) else { return BudgetState::Unlimited };
+        let Some(sent) = &account.sent else { return BudgetState::Available };
         // Reserve budget for the first copies still to be sent.
         let set_aside = budget.payload - budget.distinct;
-        let room = budget.sent.saturating_add(u64::from(bytes)).saturating_add(set_aside) <= budget.limit();
-        if !sent.contains(piece.1) || room { Purse::Open } else { Purse::Spent }
+        let fits = budget.sent.saturating_add(u64::from(bytes)).saturating_add(set_aside) <= budget.limit();
+        if !sent.contains(piece.1) || fits { BudgetState::Available } else { BudgetState::Spent }
     }
 
     /// Receivers of the blob other than `asker`, newest first.
@@ -268,7 +268,7 @@ impl Egress {
     }
 
     /// Counts a referral caused by a spent budget.
-    pub(super) fn referred(&mut self, blob: &Digest) {
+    pub(super) fn count_referral(&mut self, blob: &Digest) {
         if let Some(account) = self.accounts.get(blob)
             && let Some(budget) = self.budgets.get_mut(&account.release)
         {
@@ -277,28 +277,31 @@ impl Egress {
     }
 
     /// Whether `asker`, having tried every referral, must be served over budget.
-    pub(super) fn is_stranded(&mut self, now: Time, piece: PieceName, asker: NodeId) -> bool {
+    pub(super) fn is_stranded(&mut self, now: Time, piece: PieceId, asker: NodeId) -> bool {
         let Some(account) = self.accounts.get(&piece.0) else { return true };
         if !account.receivers.iter().any(|(peer, here)| *here && *peer != asker) {
             return true;
         }
-        while let Some(oldest) = self.vain_order.front()
-            && (self.vain_order.len() >= VAIN_MAX
-                || self.vain.get(oldest).is_none_or(|at| now.since(*at) > STRANDED_PATIENCE.times(2)))
+        while let Some(oldest) = self.deferred_order.front()
+            && (self.deferred_order.len() >= DEFERRED_MAX
+                || self
+                    .deferred_since
+                    .get(oldest)
+                    .is_none_or(|at| now.since(*at) > STRANDED_TIMEOUT.times(2)))
         {
             let oldest = *oldest;
-            self.vain_order.pop_front();
-            self.vain.remove(&oldest);
+            self.deferred_order.pop_front();
+            self.deferred_since.remove(&oldest);
         }
-        let since = *self.vain.entry(piece).or_insert_with(|| {
-            self.vain_order.push_back(piece);
+        let since = *self.deferred_since.entry(piece).or_insert_with(|| {
+            self.deferred_order.push_back(piece);
             now
         });
-        now.since(since) >= STRANDED_PATIENCE
+        now.since(since) >= STRANDED_TIMEOUT
     }
 
     /// Charges a granted piece to its budget.
-    pub(super) fn charge(&mut self, piece: PieceName, bytes: u32) {
+    pub(super) fn charge(&mut self, piece: PieceId, bytes: u32) {
         let Some(account) = self.accounts.get_mut(&piece.0) else { return };
         let Some(budget) = self.budgets.get_mut(&account.release) else { return };
         let sent = account.sent.get_or_insert_with(|| {
@@ -309,16 +312,16 @@ impl Egress {
             budget.distinct += u64::from(bytes);
         }
         budget.sent = budget.sent.saturating_add(u64::from(bytes));
-        if budget.sent > budget.limit() && self.stranded.len() < VAIN_MAX {
+        if budget.sent > budget.limit() && self.stranded.len() < DEFERRED_MAX {
             self.stranded.push_back((account.release, piece));
         }
     }
 
     /// Undoes a charge. With `maybe_sent`, some bytes may have gone out, so they stay counted.
-    pub(super) fn refund(&mut self, piece: PieceName, bytes: u32, unknown: bool, others_have_it: bool) {
+    pub(super) fn refund(&mut self, piece: PieceId, bytes: u32, maybe_sent: bool, others_have_it: bool) {
         let Some(account) = self.accounts.get_mut(&piece.0) else { return };
         let Some(budget) = self.budgets.get_mut(&account.release) else { return };
-        if !unknown {
+        if !maybe_sent {
             budget.sent = budget.sent.saturating_sub(u64::from(bytes));
         }
         if !others_have_it && account.sent.as_mut().is_some_and(|sent| sent.remove(piece.1)) {
@@ -326,7 +329,7 @@ impl Egress {
         }
     }
 
-    pub(super) fn received(&mut self, blob: &Digest, peer: NodeId) {
+    pub(super) fn add_receiver(&mut self, blob: &Digest, peer: NodeId) {
         let Some(account) = self.accounts.get_mut(blob) else { return };
         if account.receivers.back() == Some(&(peer, true)) {
             return;
@@ -339,7 +342,7 @@ impl Egress {
     }
 
     /// The stream of `peer` ended: it may be gone, or have all it needs.
-    pub(super) fn lost(&mut self, peer: NodeId) {
+    pub(super) fn on_disconnect(&mut self, peer: NodeId) {
         for account in self.accounts.values_mut() {
             account
                 .receivers
@@ -349,7 +352,7 @@ impl Egress {
         }
     }
 
-    fn of(&self, blob: &Digest) -> Option<(&Account, &Budget)> {
+    fn lookup(&self, blob: &Digest) -> Option<(&Account, &Budget)> {
         let account = self.accounts.get(blob)?;
         Some((account, self.budgets.get(&account.release)?))
     }
@@ -372,7 +375,7 @@ mod tests {
     use crate::identity::PublicKey;
     use crate::transfer::PIECE_BYTES;
     use crate::transfer::groups::{GroupSet, Share};
-    use crate::transfer::upload::{Standing, Upload, Verdict, Wanted};
+    use crate::transfer::upload::{HolderRole, PieceRequest, Upload, UploadDecision};
 
     const BLOB: Digest = Digest([7; 32]);
     const RELEASE: Digest = Digest([1; 32]);
@@ -381,18 +384,18 @@ mod tests {
         PublicKey([number; 32])
     }
 
-    fn wanted(piece: u32, tried: &[NodeId]) -> Wanted<'_> {
+    fn wanted(piece: u32, tried: &[NodeId]) -> PieceRequest<'_> {
         let insist = tried.len() >= PEERS_NAMED_MAX;
         let of = 40 * u64::from(PIECE_BYTES);
         let share = Share::of(GroupSet::all(PIECE_BYTES), GroupSet::NONE, PIECE_BYTES).unwrap();
-        Wanted {
+        PieceRequest {
             piece: (BLOB, piece),
-            of,
+            blob_bytes: of,
             share,
             bytes: PIECE_BYTES,
             tried,
             insist,
-            standing: Standing::Origin,
+            role: HolderRole::Origin,
         }
     }
 
@@ -402,55 +405,63 @@ mod tests {
         upload.egress.set(RELEASE, permille, &[(BLOB, 40 * u64::from(PIECE_BYTES))]).unwrap();
         for piece in 0..40 {
             let to = peer(u8::try_from(piece % 8).unwrap() + 1);
-            assert_eq!(upload.request(Time(0), to, wanted(piece, &[])), Verdict::Wait);
+            assert_eq!(upload.request(Time(0), to, wanted(piece, &[])), UploadDecision::Queued);
             let serve = upload.next(Time(0)).unwrap();
             upload.sent(serve, true);
-            upload.has(Time(0), to, BLOB, &[piece]);
+            upload.on_report(Time(0), to, BLOB, &[piece]);
         }
         upload
     }
 
     #[test]
-    fn within_the_budget_who_tried_in_vain_is_served_and_beyond_it_referred() {
+    fn second_copies_are_served_only_within_the_budget() {
         let mut upload = spent(1_050);
         for piece in 0..2 {
             let holder = [peer(u8::try_from(piece).unwrap() + 1)];
-            assert_eq!(upload.request(Time(1), peer(20), wanted(piece, &holder)), Verdict::Wait);
+            assert_eq!(upload.request(Time(1), peer(20), wanted(piece, &holder)), UploadDecision::Queued);
         }
         let report = upload.egress.reports()[0];
         assert_eq!((report.copies_permille(), report.left_bytes, report.beyond_bytes), (1_050, 0, 0));
         let tried = [peer(3)];
-        assert_eq!(upload.request(Time(2), peer(20), wanted(2, &[])), Verdict::Refer(vec![peer(3)]));
-        assert_eq!(upload.request(Time(2), peer(20), wanted(2, &tried)), Verdict::Busy);
+        assert_eq!(upload.request(Time(2), peer(20), wanted(2, &[])), UploadDecision::Refer(vec![peer(3)]));
+        assert_eq!(upload.request(Time(2), peer(20), wanted(2, &tried)), UploadDecision::Busy);
         assert_eq!(upload.egress.reports()[0].referred, 1);
         assert_eq!(upload.egress.take_stranded(), None);
     }
 
     #[test]
-    fn a_piece_that_nobody_else_holds_is_sent_beyond_the_budget_and_that_is_said() {
+    fn a_piece_nobody_else_holds_is_sent_over_budget_and_reported() {
         let mut upload = spent(1_000);
         let tried = [peer(3)];
-        assert_eq!(upload.request(Time(1), peer(20), wanted(2, &tried)), Verdict::Busy, "peer 3 is here");
+        assert_eq!(
+            upload.request(Time(1), peer(20), wanted(2, &tried)),
+            UploadDecision::Busy,
+            "peer 3 is here"
+        );
         for number in 1..=8 {
-            upload.lost(peer(number));
+            upload.on_disconnect(peer(number));
         }
-        assert_eq!(upload.request(Time(2), peer(20), wanted(2, &tried)), Verdict::Wait, "all are gone");
+        assert_eq!(
+            upload.request(Time(2), peer(20), wanted(2, &tried)),
+            UploadDecision::Queued,
+            "all are gone"
+        );
         let report = upload.egress.reports()[0];
         assert_eq!(report.beyond_bytes, u64::from(PIECE_BYTES));
         assert_eq!(upload.egress.take_stranded(), Some((RELEASE, (BLOB, 2))));
     }
 
     #[test]
-    fn holders_that_live_and_never_serve_hold_an_asker_back_for_a_bounded_time() {
+    fn connected_holders_that_never_serve_cause_a_bounded_delay() {
         let mut upload = spent(1_000);
         let tried = [peer(3)];
-        assert_eq!(upload.request(Time(1), peer(20), wanted(2, &tried)), Verdict::Busy);
-        let later = Time(1) + STRANDED_PATIENCE;
-        assert_eq!(upload.request(later, peer(20), wanted(2, &tried)), Verdict::Wait);
+        assert_eq!(upload.request(Time(1), peer(20), wanted(2, &tried)), UploadDecision::Busy);
+        let later = Time(1) + STRANDED_TIMEOUT;
+        assert_eq!(upload.request(later, peer(20), wanted(2, &tried)), UploadDecision::Queued);
     }
 
     #[test]
-    fn a_promise_that_was_not_kept_gives_its_budget_back() {
+    fn a_revoked_grant_is_refunded() {
         let mut upload = Upload::new(None);
         upload.egress.set(RELEASE, 1_000, &[(BLOB, 3 * u64::from(PIECE_BYTES))]).unwrap();
         upload.request(Time(0), peer(1), wanted(0, &[]));
@@ -458,10 +469,10 @@ mod tests {
         assert_eq!(upload.egress.reports()[0].sent_bytes, 0);
         upload.request(Time(0), peer(1), wanted(0, &[]));
         upload.next(Time(0)).unwrap();
-        upload.lost(peer(1));
+        upload.on_disconnect(peer(1));
         // It may have been partly sent, so it stays counted, but it can still be requested again.
         assert_eq!(upload.egress.reports()[0].sent_bytes, u64::from(PIECE_BYTES));
-        assert_eq!(upload.request(Time(1), peer(2), wanted(0, &[])), Verdict::Wait);
+        assert_eq!(upload.request(Time(1), peer(2), wanted(0, &[])), UploadDecision::Queued);
     }
 
     #[test]
@@ -473,13 +484,17 @@ mod tests {
         assert_eq!(upload.egress.records(), before.egress.records());
         assert_eq!(upload.egress.reports(), before.egress.reports());
         let insisting: Vec<NodeId> = (30..38).map(peer).collect();
-        assert_eq!(upload.request(Time(0), peer(20), wanted(0, &[])), Verdict::Wait, "there is room for two");
-        assert_eq!(upload.request(Time(0), peer(20), wanted(1, &[])), Verdict::Wait);
+        assert_eq!(
+            upload.request(Time(0), peer(20), wanted(0, &[])),
+            UploadDecision::Queued,
+            "there is room for two"
+        );
+        assert_eq!(upload.request(Time(0), peer(20), wanted(1, &[])), UploadDecision::Queued);
         let referred = upload.request(Time(0), peer(20), wanted(2, &[]));
-        assert!(matches!(referred, Verdict::Refer(peers) if peers.len() == PEERS_NAMED_MAX));
+        assert!(matches!(referred, UploadDecision::Refer(peers) if peers.len() == PEERS_NAMED_MAX));
         assert_eq!(
             upload.request(Time(0), peer(20), wanted(3, &insisting)),
-            Verdict::Wait,
+            UploadDecision::Queued,
             "none is here now"
         );
     }

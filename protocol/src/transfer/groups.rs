@@ -10,7 +10,7 @@ use std::sync::Arc;
 use blake3::hazmat::ChainingValue;
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::outline::{Outline, PIECE_BYTES, piece_range, subtree_value};
+use super::piece_hashes::{PIECE_BYTES, PieceHashes, piece_range, subtree_value};
 use super::upload::Serve;
 use super::wire::Answer;
 
@@ -20,7 +20,7 @@ pub const GROUP_BYTES: u32 = 16 * 1024;
 pub const GROUPS_MAX: u8 = 4;
 
 /// Above this many buffered pieces (4 MiB), those no longer requested are evicted.
-const PARTS_MAX: usize = 64;
+const BUFFERS_MAX: usize = 64;
 
 const _: () = assert!(PIECE_BYTES == GROUP_BYTES * GROUPS_MAX as u32);
 
@@ -87,13 +87,13 @@ impl GroupSet {
 
 /// The groups that a node holds of an incomplete piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Begun {
+pub struct PartialPiece {
     pub piece: u32,
     /// Never empty.
     pub here: GroupSet,
 }
 
-impl Begun {
+impl PartialPiece {
     /// Whether the set is non-empty and in range.
     pub(super) fn is_within_bounds(self) -> bool {
         GroupSet::from_bits(self.here.bits()).is_some_and(|here| !here.is_empty())
@@ -108,7 +108,7 @@ pub struct Share {
     /// These groups complete the requester's piece. Otherwise `NoMore` follows them.
     pub completes: bool,
     /// The requester already has a group, and hence all the chaining values.
-    pub begun: bool,
+    pub has_values: bool,
 }
 
 impl Share {
@@ -116,7 +116,7 @@ impl Share {
     pub fn of(here: GroupSet, there: GroupSet, bytes: u32) -> Option<Self> {
         let groups = here.without(there);
         let completes = groups.union(there) == GroupSet::all(bytes);
-        (!groups.is_empty()).then_some(Self { groups, completes, begun: !there.is_empty() })
+        (!groups.is_empty()).then_some(Self { groups, completes, has_values: !there.is_empty() })
     }
 }
 
@@ -148,18 +148,18 @@ pub fn answers(
 ) -> Vec<Answer> {
     let (blob, piece) = serve.piece;
     let bytes = u32::try_from(data.len()).unwrap_or(PIECE_BYTES);
-    if serve.share.groups == GroupSet::all(bytes) && !serve.apart {
+    if serve.share.groups == GroupSet::all(bytes) && !serve.as_groups {
         return vec![Answer::Piece { blob, piece, data }];
     }
-    let values = if serve.share.begun { Vec::new() } else { values(&data) };
-    in_groups(serve, values, |group| {
+    let values = if serve.share.has_values { Vec::new() } else { values(&data) };
+    group_answers(serve, values, |group| {
         let (from, length) = group_range(bytes, group)?;
         data.get(from as usize..(from + length) as usize).map(Arc::from)
     })
 }
 
 /// One answer per group, the first carrying `values`, then `NoMore` if the piece remains incomplete.
-fn in_groups(
+fn group_answers(
     serve: &Serve,
     mut values: Vec<ChainingValue>,
     data: impl Fn(u8) -> Option<Arc<[u8]>>,
@@ -178,7 +178,7 @@ fn in_groups(
 }
 
 /// Some groups of one piece, verified.
-pub(super) struct Part {
+pub(super) struct PieceBuffer {
     offset: u64,
     bytes: u32,
     values: Vec<ChainingValue>,
@@ -188,26 +188,26 @@ pub(super) struct Part {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Arrived {
+pub(super) enum GroupOutcome {
     /// Verified and stored.
     New,
-    Known,
+    Duplicate,
     /// Failed verification. The sender is at fault.
-    Wrong,
+    Corrupt,
     /// The piece's chaining values are missing.
-    Unknown,
+    Unverifiable,
 }
 
 /// The incomplete pieces of one blob.
 #[derive(Default)]
-pub(super) struct Parts(BTreeMap<u32, Part>);
+pub(super) struct PieceBuffers(BTreeMap<u32, PieceBuffer>);
 
-impl Parts {
-    pub(super) fn here(&self, piece: u32) -> GroupSet {
-        self.0.get(&piece).map_or(GroupSet::NONE, |part| part.here)
+impl PieceBuffers {
+    pub(super) fn held_groups(&self, piece: u32) -> GroupSet {
+        self.0.get(&piece).map_or(GroupSet::NONE, |buffer| buffer.here)
     }
 
-    pub(super) fn get(&self, piece: u32) -> Option<&Part> {
+    pub(super) fn get(&self, piece: u32) -> Option<&PieceBuffer> {
         self.0.get(&piece)
     }
 
@@ -223,21 +223,21 @@ impl Parts {
 
     /// Verifies and stores the chaining values of a piece's groups. Returns false if they are wrong. Pieces for which
     /// `is_wanted` is false may be evicted.
-    pub(super) fn take_values(
+    pub(super) fn insert_values(
         &mut self,
-        outline: &Outline,
+        hashes: &PieceHashes,
         piece: u32,
         values: Vec<ChainingValue>,
         is_wanted: impl Fn(u32) -> bool,
     ) -> bool {
-        if let Some(part) = self.0.get(&piece) {
-            return part.values == values;
+        if let Some(buffer) = self.0.get(&piece) {
+            return buffer.values == values;
         }
-        let Some((offset, length)) = piece_range(outline.bytes(), piece) else { return false };
-        if !outline.verify_groups(piece, &values) {
+        let Some((offset, length)) = piece_range(hashes.bytes(), piece) else { return false };
+        if !hashes.verify_groups(piece, &values) {
             return false;
         }
-        if self.0.len() >= PARTS_MAX {
+        if self.0.len() >= BUFFERS_MAX {
             let unwanted = self.0.keys().copied().find(|other| !is_wanted(*other));
             if let Some(unwanted) = unwanted {
                 self.0.remove(&unwanted);
@@ -245,46 +245,47 @@ impl Parts {
                 return true;
             }
         }
-        let part = Part { offset, bytes: length, values, here: GroupSet::NONE, groups: Default::default() };
-        self.0.insert(piece, part);
+        let buffer =
+            PieceBuffer { offset, bytes: length, values, here: GroupSet::NONE, groups: Default::default() };
+        self.0.insert(piece, buffer);
         true
     }
 
-    pub(super) fn take(&mut self, piece: u32, group: u8, data: Arc<[u8]>) -> Arrived {
-        let Some(part) = self.0.get_mut(&piece) else { return Arrived::Unknown };
-        let Some(value) = part.values.get(usize::from(group)) else { return Arrived::Wrong };
-        let range = group_range(part.bytes, group).filter(|(_, length)| *length as usize == data.len());
-        let Some((from, _)) = range else { return Arrived::Wrong };
-        if part.here.contains(group) {
-            return Arrived::Known;
+    pub(super) fn insert_group(&mut self, piece: u32, group: u8, data: Arc<[u8]>) -> GroupOutcome {
+        let Some(buffer) = self.0.get_mut(&piece) else { return GroupOutcome::Unverifiable };
+        let Some(value) = buffer.values.get(usize::from(group)) else { return GroupOutcome::Corrupt };
+        let range = group_range(buffer.bytes, group).filter(|(_, length)| *length as usize == data.len());
+        let Some((from, _)) = range else { return GroupOutcome::Corrupt };
+        if buffer.here.contains(group) {
+            return GroupOutcome::Duplicate;
         }
-        if subtree_value(part.offset + u64::from(from), &data) != *value {
-            return Arrived::Wrong;
+        if subtree_value(buffer.offset + u64::from(from), &data) != *value {
+            return GroupOutcome::Corrupt;
         }
-        let Some(place) = part.groups.get_mut(usize::from(group)) else { return Arrived::Wrong };
+        let Some(place) = buffer.groups.get_mut(usize::from(group)) else { return GroupOutcome::Corrupt };
         *place = data;
-        part.here = part.here.with(group);
-        Arrived::New
+        buffer.here = buffer.here.with(group);
+        GroupOutcome::New
     }
 
     /// Removes and returns the piece if all its groups are present.
-    pub(super) fn take_whole(&mut self, piece: u32) -> Option<Vec<u8>> {
-        let is_whole = self.0.get(&piece).is_some_and(|part| part.here == GroupSet::all(part.bytes));
-        is_whole.then(|| self.0.remove(&piece))?.map(|part| part.groups.concat())
+    pub(super) fn take_complete(&mut self, piece: u32) -> Option<Vec<u8>> {
+        let is_complete = self.0.get(&piece).is_some_and(|buffer| buffer.here == GroupSet::all(buffer.bytes));
+        is_complete.then(|| self.0.remove(&piece))?.map(|buffer| buffer.groups.concat())
     }
 
     /// Drops a piece's buffer and returns how many bytes it held.
     pub(super) fn remove(&mut self, piece: u32) -> u64 {
-        let part = self.0.remove(&piece);
-        part.map_or(0, |part| u64::from(part.here.bytes(part.bytes)))
+        let buffer = self.0.remove(&piece);
+        buffer.map_or(0, |buffer| u64::from(buffer.here.bytes(buffer.bytes)))
     }
 }
 
-impl Part {
+impl PieceBuffer {
     /// Builds the answers to a granted request for buffered groups.
     pub(super) fn answers(&self, serve: &Serve) -> Vec<Answer> {
-        let values = if serve.share.begun { Vec::new() } else { self.values.clone() };
-        in_groups(serve, values, |group| self.groups.get(usize::from(group)).cloned())
+        let values = if serve.share.has_values { Vec::new() } else { self.values.clone() };
+        group_answers(serve, values, |group| self.groups.get(usize::from(group)).cloned())
     }
 }
 
@@ -314,69 +315,72 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_nobody_is_asked_for_make_room() {
+    fn buffers_of_unrequested_pieces_are_evicted() {
         let bytes = 200 * PIECE_BYTES as usize;
         let content = content(bytes);
-        let outline = Outline::of(&content).unwrap();
-        let mut parts = Parts::default();
+        let hashes = PieceHashes::of(&content).unwrap();
+        let mut buffers = PieceBuffers::default();
         let values = |piece: usize| {
             let from = piece * PIECE_BYTES as usize;
             group_values(from as u64, &content[from..from + PIECE_BYTES as usize])
         };
         for piece in 0..150_u32 {
-            assert!(parts.take_values(&outline, piece, values(piece as usize), |other| other >= 100));
-            assert!(parts.count() <= PARTS_MAX);
+            assert!(buffers.insert_values(&hashes, piece, values(piece as usize), |other| other >= 100));
+            assert!(buffers.count() <= BUFFERS_MAX);
         }
-        assert!((100..150).all(|piece| parts.get(piece).is_some()));
+        assert!((100..150).all(|piece| buffers.get(piece).is_some()));
         (0..100).for_each(|piece| {
-            parts.remove(piece);
+            buffers.remove(piece);
         });
         (150..200).for_each(|piece| {
-            parts.take_values(&outline, piece, values(piece as usize), |_| true);
+            buffers.insert_values(&hashes, piece, values(piece as usize), |_| true);
         });
-        assert!(parts.take_values(&outline, 0, values(0), |other| other > 0) && parts.get(0).is_none());
-        assert_eq!(parts.take(0, 0, content[..GROUP_BYTES as usize].into()), Arrived::Unknown);
+        assert!(buffers.insert_values(&hashes, 0, values(0), |other| other > 0) && buffers.get(0).is_none());
+        assert_eq!(
+            buffers.insert_group(0, 0, content[..GROUP_BYTES as usize].into()),
+            GroupOutcome::Unverifiable
+        );
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
         #[test]
-        fn pieces_come_group_by_group_in_any_order_and_no_other_bytes_pass(
+        fn groups_assemble_in_any_order_and_corrupt_ones_are_rejected(
             bytes in GROUP_BYTES as usize + 1..200_000, order in Just([0_u8, 1, 2, 3]).prop_shuffle(), wrong in 0_u8..4,
         ) {
             let content = content(bytes);
-            let outline = Outline::of(&content).unwrap();
+            let hashes = PieceHashes::of(&content).unwrap();
             for (piece, data) in content.chunks(PIECE_BYTES as usize).enumerate() {
-                let mut parts = Parts::default();
+                let mut buffers = PieceBuffers::default();
                 let offset = (piece * PIECE_BYTES as usize) as u64;
                 let piece = u32::try_from(piece).unwrap();
                 let length = u32::try_from(data.len()).unwrap();
                 let values = group_values(offset, data);
                 let mut lie = values.clone();
                 lie[0][3] ^= 1;
-                prop_assert!(!parts.take_values(&outline, piece, lie.clone(), |_| true));
-                prop_assert!(!parts.take_values(&outline, piece, values[1..].to_vec(), |_| true));
-                prop_assert!(parts.take_values(&outline, piece, values.clone(), |_| true));
-                prop_assert!(!parts.take_values(&outline, piece, lie, |_| true), "other than what is here");
+                prop_assert!(!buffers.insert_values(&hashes, piece, lie.clone(), |_| true));
+                prop_assert!(!buffers.insert_values(&hashes, piece, values[1..].to_vec(), |_| true));
+                prop_assert!(buffers.insert_values(&hashes, piece, values.clone(), |_| true));
+                prop_assert!(!buffers.insert_values(&hashes, piece, lie, |_| true), "other than what is here");
                 for group in order {
                     let Some((from, length)) = group_range(length, group) else {
-                        prop_assert_eq!(parts.take(piece, group, [].into()), Arrived::Wrong);
+                        prop_assert_eq!(buffers.insert_group(piece, group, [].into()), GroupOutcome::Corrupt);
                         continue;
                     };
                     let mut group_data = data[from as usize..(from + length) as usize].to_vec();
                     if group == wrong {
                         group_data[0] ^= 1;
-                        prop_assert_eq!(parts.take(piece, group, group_data.as_slice().into()), Arrived::Wrong);
+                        prop_assert_eq!(buffers.insert_group(piece, group, group_data.as_slice().into()), GroupOutcome::Corrupt);
                         group_data[0] ^= 1;
                     }
-                    prop_assert!(parts.take_whole(piece).is_none());
-                    prop_assert_eq!(parts.take(piece, group, group_data.as_slice().into()), Arrived::New);
-                    prop_assert_eq!(parts.take(piece, group, group_data.as_slice().into()), Arrived::Known);
-                    prop_assert!(parts.here(piece).contains(group));
+                    prop_assert!(buffers.take_complete(piece).is_none());
+                    prop_assert_eq!(buffers.insert_group(piece, group, group_data.as_slice().into()), GroupOutcome::New);
+                    prop_assert_eq!(buffers.insert_group(piece, group, group_data.as_slice().into()), GroupOutcome::Duplicate);
+                    prop_assert!(buffers.held_groups(piece).contains(group));
                 }
-                prop_assert_eq!(parts.take_whole(piece), Some(data.to_vec()));
-                prop_assert_eq!(parts.here(piece), GroupSet::NONE);
+                prop_assert_eq!(buffers.take_complete(piece), Some(data.to_vec()));
+                prop_assert_eq!(buffers.held_groups(piece), GroupSet::NONE);
             }
         }
     }

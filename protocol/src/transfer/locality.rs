@@ -18,16 +18,16 @@ use crate::time::{Span, Time};
 pub const SITE_MEMBERS_MAX: usize = 1024;
 
 /// Site members that a download contacts at first. They introduce others.
-pub const SITE_ASKED_MAX: usize = 16;
+pub const INITIAL_SITE_PEERS_MAX: usize = 16;
 
 /// Minimum time without a piece before the next member fetches from outside.
-pub const SITE_PATIENCE: Span = Span::seconds(1);
+pub const SITE_TIMEOUT: Span = Span::seconds(1);
 
 /// No member waits more than this many timeouts.
-const PLACES: u8 = 4;
+const POSITION_MAX: u8 = 4;
 
 /// The timeout as a multiple of the mean gap between pieces.
-const PAUSES: u64 = 4;
+const TIMEOUT_GAPS: u64 = 4;
 
 /// One node's view of its site, for one blob.
 #[derive(Clone, Debug, Default)]
@@ -35,11 +35,11 @@ pub struct Locality {
     /// The other live members.
     near: BTreeSet<NodeId>,
     /// Hash salts of the other members, except those known not to fetch.
-    lots: BTreeMap<NodeId, u64>,
-    mine: u64,
+    salts: BTreeMap<NodeId, u64>,
+    own_salt: u64,
     /// Per piece, how many members come before this node; at most [`POSITION_MAX`].
-    places: Vec<u8>,
-    came: Option<Time>,
+    positions: Vec<u8>,
+    progress_at: Option<Time>,
     /// Eight times the mean gap between pieces, in milliseconds.
     pause_8: u64,
 }
@@ -54,25 +54,26 @@ impl Locality {
         if members.is_empty() {
             return Self::default();
         }
-        let lots = members.iter().map(|node| (*node, salt(blob, *node))).collect();
-        let places = vec![0; pieces as usize];
-        let mut locality = Self { near: members, lots, mine: salt(blob, me), places, came: None, pause_8: 0 };
-        locality.draw_lots();
+        let salts = members.iter().map(|node| (*node, salt(blob, *node))).collect();
+        let positions = vec![0; pieces as usize];
+        let mut locality =
+            Self { near: members, salts, own_salt: salt(blob, me), positions, progress_at: None, pause_8: 0 };
+        locality.compute_positions();
         locality
     }
 
-    fn draw_lots(&mut self) {
-        for (piece, place) in (0..).zip(&mut self.places) {
-            let lot = draw(self.mine, piece);
-            let before = self.lots.values().filter(|salt| draw(**salt, piece) > lot);
-            *place = u8::try_from(before.take(usize::from(PLACES)).count()).unwrap_or(PLACES);
+    fn compute_positions(&mut self) {
+        for (piece, position) in (0..).zip(&mut self.positions) {
+            let score = draw(self.own_salt, piece);
+            let before = self.salts.values().filter(|salt| draw(**salt, piece) > score);
+            *position = u8::try_from(before.take(usize::from(POSITION_MAX)).count()).unwrap_or(POSITION_MAX);
         }
     }
 
     /// Removes a peer from the ranking because it has the complete blob or is not fetching it.
-    pub fn takes_no_turn(&mut self, peer: &NodeId) {
-        if self.lots.remove(peer).is_some() {
-            self.draw_lots();
+    pub fn exclude(&mut self, peer: &NodeId) {
+        if self.salts.remove(peer).is_some() {
+            self.compute_positions();
         }
     }
 
@@ -82,35 +83,35 @@ impl Locality {
     }
 
     /// The other live members, in key order.
-    pub fn near(&self) -> impl Iterator<Item = &NodeId> {
+    pub fn members(&self) -> impl Iterator<Item = &NodeId> {
         self.near.iter()
     }
 
-    pub fn is_near(&self, peer: &NodeId) -> bool {
+    pub fn is_member(&self, peer: &NodeId) -> bool {
         self.near.contains(peer)
     }
 
     /// Records that this node fetches `piece` from outside. Members ranked before it that are not known to take part
     /// are excluded, so it does not wait for them again.
-    pub fn stepped_in(&mut self, piece: u32, takes_part: impl Fn(&NodeId) -> bool) {
-        if self.places.get(piece as usize).is_none_or(|place| *place == 0) {
+    pub fn take_over(&mut self, piece: u32, takes_part: impl Fn(&NodeId) -> bool) {
+        if self.positions.get(piece as usize).is_none_or(|position| *position == 0) {
             return;
         }
-        let (lot, before) = (draw(self.mine, piece), self.lots.len());
-        self.lots.retain(|node, salt| draw(*salt, piece) < lot || takes_part(node));
-        if self.lots.len() < before {
-            self.draw_lots();
+        let (score, before) = (draw(self.own_salt, piece), self.salts.len());
+        self.salts.retain(|node, salt| draw(*salt, piece) < score || takes_part(node));
+        if self.salts.len() < before {
+            self.compute_positions();
         }
     }
 
     /// Whether the site has more members than a download contacts at first.
     pub fn is_large(&self) -> bool {
-        self.near.len() > SITE_ASKED_MAX
+        self.near.len() > INITIAL_SITE_PEERS_MAX
     }
 
     /// Up to `most` members at distances 1, 2, 4 and so on from `me`, both ways round the ring of keys. This balances
     /// load, makes links mutual and keeps paths short.
-    pub fn to_begin_with(&self, me: NodeId, most: usize) -> Vec<NodeId> {
+    pub fn initial_peers(&self, me: NodeId, most: usize) -> Vec<NodeId> {
         let ring: Vec<NodeId> = self.near.range(me..).chain(self.near.range(..me)).copied().collect();
         let steps = std::iter::successors(Some(1_usize), |step| step.checked_mul(2));
         let steps = steps.take_while(|step| *step <= ring.len());
@@ -125,22 +126,22 @@ impl Locality {
     }
 
     /// Call when the fetch starts and whenever a piece arrives.
-    pub fn came(&mut self, now: Time) {
-        if let Some(before) = self.came {
+    pub fn record_progress(&mut self, now: Time) {
+        if let Some(before) = self.progress_at {
             // Clamp the sample, or each stall would lengthen the next timeout.
-            let pause = now.since(before).0.min(SITE_PATIENCE.0.max(self.pause_8 / 4));
+            let pause = now.since(before).0.min(SITE_TIMEOUT.0.max(self.pause_8 / 4));
             self.pause_8 = self.pause_8 - self.pause_8 / 8 + pause;
         }
-        self.came = Some(now);
+        self.progress_at = Some(now);
     }
 
-    fn patience(&self) -> u64 {
-        SITE_PATIENCE.0.max(self.pause_8 / 8 * PAUSES)
+    fn timeout_ms(&self) -> u64 {
+        SITE_TIMEOUT.0.max(self.pause_8 / 8 * TIMEOUT_GAPS)
     }
 
     /// Whether nothing has arrived for `times` timeouts.
-    pub fn starves(&self, now: Time, times: u64) -> bool {
-        self.came.is_some_and(|came| now >= came + Span(self.patience()).times(times))
+    pub fn is_starved(&self, now: Time, times: u64) -> bool {
+        self.progress_at.is_some_and(|arrivals| now >= arrivals + Span(self.timeout_ms()).times(times))
     }
 
     /// Whether `piece` may be requested from outside. `inside` says that a member already has it.
@@ -151,11 +152,11 @@ impl Locality {
         if self.near.is_empty() {
             return true;
         }
-        let place = self.places.get(piece as usize).copied().unwrap_or(0);
-        if place == 0 && !inside {
+        let position = self.positions.get(piece as usize).copied().unwrap_or(0);
+        if position == 0 && !inside {
             return true;
         }
-        self.starves(now, u64::from(place.max(1)))
+        self.is_starved(now, u64::from(position.max(1)))
     }
 }
 
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn each_piece_is_the_turn_of_exactly_one_member_and_turns_are_spread_evenly() {
+    fn pieces_are_assigned_evenly_to_exactly_one_member_each() {
         let site = site(10);
         let views: Vec<Locality> = site.iter().map(|me| Locality::new(*me, &site, BLOB, 1000)).collect();
         for piece in 0..1000 {
@@ -192,16 +193,16 @@ mod tests {
             assert_eq!(first, 1, "piece {piece}");
         }
         for view in &views {
-            let turns = view.places.iter().filter(|place| **place == 0).count();
+            let turns = view.positions.iter().filter(|position| **position == 0).count();
             assert!((60..=140).contains(&turns), "{turns} of 1000");
         }
     }
 
     #[test]
-    fn waiting_has_an_end_and_those_whose_turn_comes_later_wait_longer() {
+    fn members_take_over_in_order_after_a_bounded_wait() {
         let site = site(10);
         let mut views: Vec<Locality> = site.iter().map(|me| Locality::new(*me, &site, BLOB, 1)).collect();
-        views.iter_mut().for_each(|view| view.came(Time(1_000)));
+        views.iter_mut().for_each(|view| view.record_progress(Time(1_000)));
         let allowed = |at: u64| views.iter().filter(|view| view.allows(Time(at), 0, false)).count();
         let counts: Vec<usize> = [1_000, 1_999, 2_000, 3_000, 4_000, 5_000].map(allowed).to_vec();
         assert_eq!(counts, [1, 1, 2, 3, 4, 10]);
@@ -211,11 +212,11 @@ mod tests {
     }
 
     #[test]
-    fn where_pieces_come_seldom_a_pause_is_no_reason_to_step_in() {
+    fn timeout_grows_when_pieces_arrive_slowly() {
         let site = site(2);
         let mut view = Locality::new(site[0], &site, BLOB, 100);
         for piece in 0..60 {
-            view.came(Time(piece * 2_000));
+            view.record_progress(Time(piece * 2_000));
         }
         let later = (0..100).find(|piece| !view.allows(Time(118_000), *piece, false)).unwrap();
         assert!(!view.allows(Time(118_000) + Span::seconds(7), later, false));
@@ -223,42 +224,43 @@ mod tests {
     }
 
     #[test]
-    fn who_waited_long_once_waits_no_longer_the_next_time() {
+    fn one_long_stall_does_not_inflate_the_timeout() {
         let site = site(2);
         let mut view = Locality::new(site[0], &site, BLOB, 100);
-        (0..60).for_each(|piece| view.came(Time(piece * 100)));
-        assert!(view.starves(Time(7_000), 1));
-        view.came(Time(600_000));
-        assert!(view.starves(Time(602_000), 1));
+        (0..60).for_each(|piece| view.record_progress(Time(piece * 100)));
+        assert!(view.is_starved(Time(7_000), 1));
+        view.record_progress(Time(600_000));
+        assert!(view.is_starved(Time(602_000), 1));
     }
 
     #[test]
-    fn nobody_waits_twice_for_those_who_take_no_part() {
+    fn inactive_members_are_waited_for_only_once() {
         let site = site(10);
         let mut view = Locality::new(site[0], &site, BLOB, 1000);
-        view.came(Time(0));
+        view.record_progress(Time(0));
         let mine = |view: &Locality| (0..1000).filter(|piece| view.allows(Time(0), *piece, false)).count();
         let before = mine(&view);
         let other = (0..1000).find(|piece| !view.allows(Time(0), *piece, false)).unwrap();
-        view.stepped_in(other, |_| true);
+        view.take_over(other, |_| true);
         assert_eq!(mine(&view), before, "they take part");
-        view.stepped_in(other, |_| false);
+        view.take_over(other, |_| false);
         assert!(view.allows(Time(0), other, false) && mine(&view) > before);
-        site[1..].iter().for_each(|node| view.takes_no_turn(node));
+        site[1..].iter().for_each(|node| view.exclude(node));
         assert_eq!(mine(&view), 1000);
     }
 
     #[test]
-    fn the_members_to_begin_with_are_few_ask_each_other_and_from_all_it_is_not_far_to_all() {
+    fn initial_peers_are_few_mutual_and_connect_the_site_in_four_hops() {
         let site = site(100);
-        let named = |me: &NodeId| Locality::new(*me, &site, BLOB, 100).to_begin_with(*me, SITE_ASKED_MAX);
+        let named =
+            |me: &NodeId| Locality::new(*me, &site, BLOB, 100).initial_peers(*me, INITIAL_SITE_PEERS_MAX);
         let all: BTreeMap<NodeId, Vec<NodeId>> = site.iter().map(|me| (*me, named(me))).collect();
         for (me, named) in &all {
             let different: BTreeSet<NodeId> = named.iter().copied().collect();
-            assert_eq!((named.len(), different.len()), (SITE_ASKED_MAX, SITE_ASKED_MAX));
+            assert_eq!((named.len(), different.len()), (INITIAL_SITE_PEERS_MAX, INITIAL_SITE_PEERS_MAX));
             assert!(named.iter().all(|node| node != me && site.contains(node)));
             let back = named.iter().filter(|node| all[*node].contains(me)).count();
-            assert!(back >= SITE_ASKED_MAX - 4, "{back} ask back");
+            assert!(back >= INITIAL_SITE_PEERS_MAX - 4, "{back} ask back");
             let mut reached = different;
             for _ in 0..3 {
                 reached = reached.iter().flat_map(|node| all[node].iter().copied()).chain([*me]).collect();
@@ -269,11 +271,11 @@ mod tests {
         assert!(site.iter().all(|node| (8..=24).contains(&asked_by(node))));
         let two = Locality::new(site[0], &site[..2], BLOB, 1);
         assert!(!two.is_large() && Locality::new(site[0], &site, BLOB, 1).is_large());
-        assert_eq!(two.to_begin_with(site[0], 8), [site[1]]);
+        assert_eq!(two.initial_peers(site[0], 8), [site[1]]);
     }
 
     #[test]
-    fn who_is_alone_waits_for_nobody() {
+    fn a_sole_member_never_waits() {
         let me = PublicKey([1; 32]);
         let view = Locality::new(me, &[me], BLOB, 3);
         assert!(view.is_alone() && (0..4).all(|piece| view.allows(Time(0), piece, false)));

@@ -10,28 +10,28 @@
 //!
 //! There is no I/O here. The driver moves the bytes and supplies time and entropy.
 
-mod allowance;
 pub mod download;
 pub mod egress;
-mod flight;
+mod first_copies;
 pub mod groups;
-mod intake;
+mod in_flight;
+mod leases;
 pub mod locality;
 pub mod news;
-mod outline;
 mod pace;
+mod piece_hashes;
 mod pieces;
+mod receive_window;
 mod round_trip;
 pub mod serving;
 pub mod shortage;
-mod spread;
-mod turns;
+mod token_bucket;
 pub mod upload;
 pub mod wire;
 
-pub use allowance::Allowance;
-pub use outline::{
-    BLOB_BYTES_MAX, Outline, OutlineBuilder, OutlineError, PIECE_BYTES, piece_count, piece_range,
-};
 pub use pace::Pace;
+pub use piece_hashes::{
+    BLOB_BYTES_MAX, PIECE_BYTES, PieceHashes, PieceHashesBuilder, PieceHashesError, piece_count, piece_range,
+};
 pub use pieces::PieceSet;
+pub use token_bucket::TokenBucket;

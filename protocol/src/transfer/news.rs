@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use super::groups::{Begun, GroupSet};
+use super::groups::{GroupSet, PartialPiece};
 use super::wire::{Answer, PIECES_NAMED_MAX};
 use crate::digest::Digest;
 use crate::time::Span;
 
-pub const NEWS_EVERY: Span = Span::milliseconds(40);
+pub const NEWS_INTERVAL: Span = Span::milliseconds(40);
 
 /// Unannounced complete and partial pieces of one blob. Bounded by its piece count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,11 +24,11 @@ impl News {
         self.pieces.is_empty()
     }
 
-    pub fn gained(&mut self, piece: u32) {
+    pub fn add_complete(&mut self, piece: u32) {
         self.pieces.insert(piece, None);
     }
 
-    pub fn begun(&mut self, begun: Begun) {
+    pub fn add_partial(&mut self, begun: PartialPiece) {
         let known = self.pieces.entry(begun.piece).or_insert(Some(begun.here));
         *known = known.map(|_| begun.here);
     }
@@ -41,21 +41,21 @@ impl News {
             .map(|(piece, some)| (*piece, *some))
             .filter(|(piece, _)| !has(*piece))
             .collect();
-        let answer = |told: &[(u32, Option<GroupSet>)]| Answer::News {
+        let answer = |batch: &[(u32, Option<GroupSet>)]| Answer::News {
             blob,
-            gained: told.iter().filter(|(_, some)| some.is_none()).map(|(piece, _)| *piece).collect(),
-            begun: told
+            gained: batch.iter().filter(|(_, some)| some.is_none()).map(|(piece, _)| *piece).collect(),
+            partial: batch
                 .iter()
-                .filter_map(|(piece, some)| some.map(|here| Begun { piece: *piece, here }))
+                .filter_map(|(piece, some)| some.map(|here| PartialPiece { piece: *piece, here }))
                 .collect(),
         };
         lacking.chunks(PIECES_NAMED_MAX).map(answer).collect()
     }
 }
 
-impl FromIterator<Begun> for News {
-    fn from_iter<I: IntoIterator<Item = Begun>>(begun: I) -> Self {
-        Self { pieces: begun.into_iter().map(|begun| (begun.piece, Some(begun.here))).collect() }
+impl FromIterator<PartialPiece> for News {
+    fn from_iter<I: IntoIterator<Item = PartialPiece>>(partial: I) -> Self {
+        Self { pieces: partial.into_iter().map(|partial| (partial.piece, Some(partial.here))).collect() }
     }
 }
 
@@ -74,34 +74,34 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(128))]
 
         #[test]
-        fn each_piece_that_a_peer_lacks_is_told_of_once_as_it_stands(
-            came in prop::collection::vec((0_u32..900, 0_u8..16), 0..900), has: BTreeSet<u16>,
+        fn announces_the_latest_state_of_each_missing_piece_once(
+            arrivals in prop::collection::vec((0_u32..900, 0_u8..16), 0..900), has: BTreeSet<u16>,
         ) {
             let mut news = News::default();
-            let (mut gained, mut begun) = (BTreeSet::new(), BTreeMap::new());
-            for (piece, groups) in came {
+            let (mut gained, mut partial) = (BTreeSet::new(), BTreeMap::new());
+            for (piece, groups) in arrivals {
                 let here = GroupSet::from_bits(groups).unwrap();
                 if here.is_empty() {
-                    news.gained(piece);
+                    news.add_complete(piece);
                     gained.insert(piece);
                 } else {
-                    news.begun(Begun { piece, here });
-                    begun.insert(piece, here);
+                    news.add_partial(PartialPiece { piece, here });
+                    partial.insert(piece, here);
                 }
             }
             let has = |piece| u16::try_from(piece).is_ok_and(|piece| has.contains(&(piece * 70)));
             let expected: Vec<u32> = gained.iter().copied().filter(|piece| !has(*piece)).collect();
             let lacks = |piece: &u32| !gained.contains(piece) && !has(*piece);
-            let begun = begun.into_iter().map(|(piece, here)| Begun { piece, here });
-            let begun: Vec<Begun> = begun.filter(|begun| lacks(&begun.piece)).collect();
+            let partial = partial.into_iter().map(|(piece, here)| PartialPiece { piece, here });
+            let partial: Vec<PartialPiece> = partial.filter(|begun| lacks(&begun.piece)).collect();
             let mut told = (Vec::new(), Vec::new());
             for answer in news.answers(BLOB, has) {
                 prop_assert_eq!(Answer::decode(&answer.encode()), Ok(answer.clone()), "within its bounds");
-                let Answer::News { blob: BLOB, gained, begun } = answer else { panic!("not of that blob: {answer:?}") };
+                let Answer::News { blob: BLOB, gained, partial } = answer else { panic!("not of that blob: {answer:?}") };
                 told.0.extend(gained);
-                told.1.extend(begun);
+                told.1.extend(partial);
             }
-            prop_assert_eq!(told, (expected, begun));
+            prop_assert_eq!(told, (expected, partial));
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct Pace {
     bytes_per_second: Option<u64>,
     /// In thousandths of a byte.
     level: u64,
-    filled: Time,
+    filled_at: Time,
     sent: [u64; BUCKETS],
     sum: u64,
     /// The number of the newest bucket, counted from time zero.
@@ -40,7 +40,7 @@ impl Pace {
         let mut pace = Self {
             bytes_per_second: None,
             level: 0,
-            filled: now,
+            filled_at: now,
             sent: [0; BUCKETS],
             sum: 0,
             newest: now.0 / BUCKET.0,
@@ -51,7 +51,7 @@ impl Pace {
 
     /// Bytes sent in the last second count against the new cap.
     pub fn set_rate(&mut self, now: Time, bytes_per_second: Option<u64>) {
-        self.settle(now);
+        self.advance(now);
         self.bytes_per_second = bytes_per_second.map(|rate| rate.clamp(1, 1 << 40));
         self.level = self.level.min(self.capacity());
     }
@@ -62,9 +62,9 @@ impl Pace {
 
     /// Takes up to `wanted` bytes. Grants at least a slice (or all of `wanted`), or else zero.
     pub fn take(&mut self, now: Time, wanted: u64) -> u64 {
-        self.settle(now);
+        self.advance(now);
         let Some(rate) = self.bytes_per_second else { return wanted };
-        let room = most_in_a_second(rate).saturating_sub(self.sum);
+        let room = window_limit(rate).saturating_sub(self.sum);
         let granted = wanted.min(self.level / 1000).min(room);
         if granted < wanted.min(slice(rate)) {
             return 0;
@@ -76,7 +76,7 @@ impl Pace {
     }
 
     /// Returns unsent bytes from the last `take`.
-    pub fn give_back(&mut self, bytes: u64) {
+    pub fn refund(&mut self, bytes: u64) {
         let newest = &mut self.sent[index(self.newest)];
         let bytes = bytes.min(*newest);
         *newest -= bytes;
@@ -86,13 +86,13 @@ impl Pace {
 
     /// When to retry for `wanted` bytes, as of the last update.
     pub fn opens_at(&self, wanted: u64) -> Time {
-        let Some(rate) = self.bytes_per_second else { return self.filled };
+        let Some(rate) = self.bytes_per_second else { return self.filled_at };
         let slice = wanted.min(slice(rate));
-        if most_in_a_second(rate).saturating_sub(self.sum) < slice {
+        if window_limit(rate).saturating_sub(self.sum) < slice {
             return Time((self.newest + 1) * BUCKET.0);
         }
         let missing = (slice * 1000).saturating_sub(self.level);
-        self.filled + Span(missing.div_ceil(rate).max(1))
+        self.filled_at + Span(missing.div_ceil(rate).max(1))
     }
 
     fn capacity(&self) -> u64 {
@@ -101,11 +101,11 @@ impl Pace {
         rate.saturating_mul(CATCH_UP.0).max(slice(rate) * 1000)
     }
 
-    fn settle(&mut self, now: Time) {
-        let gained = self.bytes_per_second.unwrap_or(0).saturating_mul(now.since(self.filled).0);
+    fn advance(&mut self, now: Time) {
+        let gained = self.bytes_per_second.unwrap_or(0).saturating_mul(now.since(self.filled_at).0);
         self.level = self.level.saturating_add(gained).min(self.capacity());
-        self.filled = self.filled.max(now);
-        let bucket = self.filled.0 / BUCKET.0;
+        self.filled_at = self.filled_at.max(now);
+        let bucket = self.filled_at.0 / BUCKET.0;
         let passed = (bucket - self.newest).min(BUCKETS as u64);
         for step in 1..=passed {
             let oldest = &mut self.sent[index(bucket - passed + step)];
@@ -121,7 +121,7 @@ fn slice(rate: u64) -> u64 {
 }
 
 /// Very low caps get one extra byte of tolerance.
-fn most_in_a_second(rate: u64) -> u64 {
+fn window_limit(rate: u64) -> u64 {
     rate.saturating_mul(PERMILLE_MAX) / 1000 + u64::from(rate < 100)
 }
 
@@ -181,7 +181,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn a_cap_holds_within_two_per_cent_over_any_second_for_who_is_never_six_milliseconds_late(
+        fn rate_stays_within_two_per_cent_if_the_sender_is_at_most_six_milliseconds_late(
             rate in prop_oneof![Just(16 * 1024_u64), 16 * 1024_u64..100_000, 100_000_u64..20_000_000],
             late in prop::collection::vec(0_u64..=6, 1..50),
         ) {
@@ -192,7 +192,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_the_pauses_no_second_sees_more_than_two_per_cent_too_much(
+        fn pauses_never_cause_more_than_two_per_cent_overshoot(
             rate in 1_u64..20_000_000,
             late in prop::collection::vec(prop_oneof![4 => 0_u64..3, 1 => 0_u64..1_500], 1..50),
         ) {
@@ -202,12 +202,12 @@ mod tests {
         }
 
         #[test]
-        fn what_is_given_back_can_be_taken_again(rate in 20_000_u64..1_000_000, back in 0_u64..2_000) {
+        fn refunded_bytes_can_be_taken_again(rate in 20_000_u64..1_000_000, back in 0_u64..2_000) {
             let mut pace = Pace::new(Some(rate), Time(0));
             let first = pace.take(Time(20), 65_536);
             prop_assert!(first > 0);
             let back = back.min(first);
-            pace.give_back(back);
+            pace.refund(back);
             prop_assert_eq!(pace.take(Time(20), back.max(slice(rate))), if back >= slice(rate) { back } else { 0 });
         }
     }
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_cap_everything_may_leave() {
+    fn grants_everything_without_a_cap() {
         let mut pace = Pace::new(None, Time(5));
         assert_eq!(pace.take(Time(5), 1 << 30), 1 << 30);
         assert_eq!(pace.opens_at(1), Time(5));

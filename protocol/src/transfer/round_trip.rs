@@ -14,40 +14,44 @@ pub(super) struct RoundTrip {
 
 /// Separate timings for peers inside and outside the site, which are not comparable.
 #[derive(Default)]
-pub(super) struct Usual {
-    inside: Habits,
-    outside: Habits,
+pub(super) struct TimingsByLocality {
+    inside: Timings,
+    outside: Timings,
 }
 
-impl Usual {
-    pub(super) fn of(&self, is_outside: bool) -> &Habits {
+impl TimingsByLocality {
+    pub(super) fn of(&self, is_outside: bool) -> &Timings {
         if is_outside { &self.outside } else { &self.inside }
     }
 
-    pub(super) fn of_mut(&mut self, is_outside: bool) -> &mut Habits {
+    pub(super) fn of_mut(&mut self, is_outside: bool) -> &mut Timings {
         if is_outside { &mut self.outside } else { &mut self.inside }
     }
 }
 
 /// Timings pooled over comparable peers.
 #[derive(Default)]
-pub(super) struct Habits {
+pub(super) struct Timings {
     /// From request to answer.
     pub(super) request: RoundTrip,
     /// Between consecutive pieces from one peer.
-    pub(super) pause: RoundTrip,
+    pub(super) gap: RoundTrip,
 }
 
 /// Until the gap is known, a peer counts as silent after this multiple of the request time.
-const GUESS_TIMES: u64 = 4;
+const FALLBACK_SILENCE_FACTOR: u64 = 4;
 
-const GUESS_MIN: Span = Span::seconds(1);
+const FALLBACK_SILENCE_MIN: Span = Span::seconds(1);
 
-impl Habits {
+impl Timings {
     /// The longest expected gap between pieces. `None` without samples.
-    pub(super) fn silence(&self) -> Option<Span> {
-        let guess = || self.request.estimate().map(|request| request.times(GUESS_TIMES).max(GUESS_MIN));
-        self.pause.settled().or_else(guess)
+    pub(super) fn silence_threshold(&self) -> Option<Span> {
+        let guess = || {
+            self.request
+                .estimate()
+                .map(|request| request.times(FALLBACK_SILENCE_FACTOR).max(FALLBACK_SILENCE_MIN))
+        };
+        self.gap.reliable_estimate().or_else(guess)
     }
 }
 
@@ -72,7 +76,7 @@ impl RoundTrip {
         Span(self.mean_8 / 8)
     }
 
-    pub(super) fn settled(&self) -> Option<Span> {
+    pub(super) fn reliable_estimate(&self) -> Option<Span> {
         self.estimate().filter(|_| self.samples >= SAMPLES_MIN)
     }
 

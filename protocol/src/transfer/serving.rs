@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::groups::{GroupSet, Share};
-use super::outline::piece_range;
+use super::piece_hashes::piece_range;
 use super::pieces::PieceSet;
-use super::upload::{Serve, Standing, Upload, Verdict, Wanted};
+use super::upload::{HolderRole, PieceRequest, Serve, Upload, UploadDecision};
 use super::wire::{Answer, Ask, Have, PEERS_NAMED_MAX};
 use crate::digest::Digest;
 use crate::identity::NodeId;
@@ -27,7 +27,7 @@ pub struct Holding<'a> {
     pub pieces: &'a PieceSet,
     /// The groups held of the requested piece, if it is incomplete.
     pub part: GroupSet,
-    pub standing: Standing,
+    pub role: HolderRole,
 }
 
 /// The answering side of all blobs.
@@ -44,7 +44,7 @@ impl Serving {
 
     /// Returns the immediate answer, if any. [`Ask::Hashes`] is left to the driver. Pass `holding` for any known blob,
     /// even if no piece has arrived yet.
-    pub fn asked(
+    pub fn on_ask(
         &mut self,
         now: Time,
         peer: NodeId,
@@ -52,44 +52,44 @@ impl Serving {
         holding: Option<Holding<'_>>,
     ) -> Option<Answer> {
         match ask {
-            Ask::Ask { blob } => {
+            Ask::Subscribe { blob } => {
                 let noted = self.note_interest(peer, blob);
                 let holding = holding.filter(|_| noted);
                 Some(holding.map_or(Answer::NotHere { blob }, |holding| self.have(peer, blob, holding)))
             }
             Ask::Request { blob, piece, here, tried, insist } => {
                 let Some(holding) = holding else { return Some(Answer::NotHere { blob }) };
-                let is_whole = holding.pieces.contains(piece);
+                let is_complete = holding.pieces.contains(piece);
                 let length = piece_range(holding.bytes, piece).map_or(0, |(_, length)| length);
-                if !is_whole && holding.part.is_empty() {
+                if !is_complete && holding.part.is_empty() {
                     return Some(self.have(peer, blob, holding));
                 }
-                let of_it = if is_whole { GroupSet::all(length) } else { holding.part };
+                let of_it = if is_complete { GroupSet::all(length) } else { holding.part };
                 let Some(share) = Share::of(of_it, here, length) else {
                     return Some(Answer::NoMore { blob, piece });
                 };
-                let wanted = Wanted {
+                let wanted = PieceRequest {
                     piece: (blob, piece),
-                    of: holding.bytes,
+                    blob_bytes: holding.bytes,
                     share,
                     bytes: share.groups.bytes(length),
                     tried: &tried,
                     insist,
-                    standing: holding.standing,
+                    role: holding.role,
                 };
                 match self.upload.request(now, peer, wanted) {
-                    Verdict::Wait => None,
-                    Verdict::Refer(peers) => Some(Answer::Refer { blob, piece, peers }),
-                    Verdict::Busy if is_whole => Some(Answer::Busy { blob, piece }),
-                    Verdict::Busy => Some(Answer::NoMore { blob, piece }),
+                    UploadDecision::Queued => None,
+                    UploadDecision::Refer(peers) => Some(Answer::Refer { blob, piece, peers }),
+                    UploadDecision::Busy if is_complete => Some(Answer::Busy { blob, piece }),
+                    UploadDecision::Busy => Some(Answer::NoMore { blob, piece }),
                 }
             }
             Ask::Cancel { blob, piece } => {
                 self.upload.cancel(peer, (blob, piece));
                 None
             }
-            Ask::Came { blob, pieces } => {
-                self.upload.has(now, peer, blob, &pieces);
+            Ask::Received { blob, pieces } => {
+                self.upload.on_report(now, peer, blob, &pieces);
                 None
             }
             Ask::Forget { blob } => {
@@ -97,7 +97,10 @@ impl Serving {
                 self.forget_interest(peer, blob);
                 None
             }
-            Ask::Outline { .. } | Ask::MayBring { .. } | Ask::Wait { .. } | Ask::Brings { .. } => None,
+            Ask::Hashes { .. }
+            | Ask::RequestLease { .. }
+            | Ask::LeaseQueued { .. }
+            | Ask::LeaseHolder { .. } => None,
         }
     }
 
@@ -111,8 +114,8 @@ impl Serving {
         self.upload.sent(serve, delivered);
     }
 
-    pub fn lost(&mut self, peer: NodeId) {
-        self.upload.lost(peer);
+    pub fn on_disconnect(&mut self, peer: NodeId) {
+        self.upload.on_disconnect(peer);
         for blob in self.interests.remove(&peer).unwrap_or_default() {
             self.remove_interested(peer, blob);
         }
@@ -175,23 +178,22 @@ mod tests {
 
     fn ask(serving: &mut Serving, from: u16, blob: Digest) -> Answer {
         let pieces = PieceSet::all(1);
-        let holding =
-            Holding { bytes: 10, pieces: &pieces, part: GroupSet::NONE, standing: Standing::Origin };
-        serving.asked(Time(0), peer(from), Ask::Ask { blob }, Some(holding)).unwrap()
+        let holding = Holding { bytes: 10, pieces: &pieces, part: GroupSet::NONE, role: HolderRole::Origin };
+        serving.on_ask(Time(0), peer(from), Ask::Subscribe { blob }, Some(holding)).unwrap()
     }
 
     #[test]
-    fn those_interested_hear_of_each_other_until_they_forget() {
+    fn subscribers_are_introduced_to_each_other_until_they_unsubscribe() {
         let mut serving = Serving::new(Upload::new(None));
         let blob = Digest([1; 32]);
         ask(&mut serving, 1, blob);
         ask(&mut serving, 2, blob);
         let Answer::Have(have) = ask(&mut serving, 3, blob) else { panic!("we have it") };
         assert_eq!(have.peers, [peer(1), peer(2)]);
-        serving.asked(Time(0), peer(1), Ask::Forget { blob }, None);
-        serving.lost(peer(2));
+        serving.on_ask(Time(0), peer(1), Ask::Forget { blob }, None);
+        serving.on_disconnect(peer(2));
         assert_eq!(serving.interested(&blob).collect::<Vec<_>>(), [peer(3)]);
-        serving.lost(peer(3));
+        serving.on_disconnect(peer(3));
         assert!(serving.interested.is_empty() && serving.interests.is_empty());
     }
 

@@ -9,7 +9,7 @@ use super::piece_range;
 use crate::time::{Span, Time};
 
 /// Twice the longest retry interval for a peer that failed or had nothing.
-pub const FAIR_TIME: Span = Span::seconds(30);
+pub const SHORTAGE_GRACE: Span = Span::seconds(30);
 
 /// Only the first ranges are listed.
 pub const RANGES_MAX: usize = 16;
@@ -29,55 +29,55 @@ pub struct Shortage {
 /// Watches one download for a shortage.
 #[derive(Clone, Debug)]
 pub struct ShortageWatch {
-    fair: Span,
+    grace: Span,
     since: Option<Time>,
 }
 
 impl ShortageWatch {
-    pub fn new(fair: Span) -> Self {
-        Self { fair, since: None }
+    pub fn new(grace: Span) -> Self {
+        Self { grace, since: None }
     }
 
     /// Call every few seconds. Returns a shortage once it has lasted for the grace period.
-    pub fn look(&mut self, now: Time, download: &Download) -> Option<Shortage> {
-        let mut out_of_reach = download.out_of_reach().peekable();
-        if out_of_reach.peek().is_none() {
+    pub fn check(&mut self, now: Time, download: &Download) -> Option<Shortage> {
+        let mut unavailable = download.unavailable_pieces().peekable();
+        if unavailable.peek().is_none() {
             self.since = None;
             return None;
         }
         let since = *self.since.get_or_insert(now);
         let lasts = now.since(since);
-        if lasts < self.fair {
+        if lasts < self.grace {
             return None;
         }
         let of = download.held().pieces();
         let mut shortage = Shortage { pieces: 0, of, bytes: 0, ranges: Vec::new(), lasts_ms: lasts.0 };
         let mut range = None;
-        for piece in out_of_reach {
+        for piece in unavailable {
             shortage.pieces += 1;
             shortage.bytes += piece_range(download.bytes(), piece).map_or(0, |(_, length)| u64::from(length));
             range = match range {
                 Some((first, last)) if last + 1 == piece => Some((first, piece)),
                 earlier => {
-                    shortage.name(earlier);
+                    shortage.add_range(earlier);
                     Some((piece, piece))
                 }
             };
         }
-        shortage.name(range);
+        shortage.add_range(range);
         Some(shortage)
     }
 }
 
 impl Shortage {
-    fn name(&mut self, range: Option<(u32, u32)>) {
+    fn add_range(&mut self, range: Option<(u32, u32)>) {
         if self.ranges.len() < RANGES_MAX {
             self.ranges.extend(range);
         }
     }
 
     /// Formats the ranges, as in `0 to 3, 9 and more`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let range = |(first, last): &(u32, u32)| match first == last {
             true => first.to_string(),
             false => format!("{first} to {last}"),
@@ -111,8 +111,8 @@ mod tests {
         set
     }
 
-    fn tell(download: &mut Download, now: Time, peer: NodeId, event: impl Fn(NodeId) -> Event) {
-        download.handle(now, Event::Found { peer, hinted: true }, &mut Vec::new());
+    fn deliver(download: &mut Download, now: Time, peer: NodeId, event: impl Fn(NodeId) -> Event) {
+        download.handle(now, Event::PeerFound { peer, hinted: true }, &mut Vec::new());
         download.handle(now, event(peer), &mut Vec::new());
     }
 
@@ -124,34 +124,34 @@ mod tests {
     }
 
     #[test]
-    fn what_no_reachable_peer_has_is_named_after_a_fair_time_until_somebody_brings_it() {
+    fn reports_unavailable_pieces_after_the_grace_period_until_a_peer_has_them() {
         let held = set(0..10);
         let mut download = Download::new(PublicKey([1; 32]), BLOB, bytes(), held, None, 7);
-        let mut watch = ShortageWatch::new(FAIR_TIME);
+        let mut watch = ShortageWatch::new(SHORTAGE_GRACE);
         let (one, other) = (PublicKey([2; 32]), PublicKey([3; 32]));
-        tell(&mut download, Time(0), one, has(&set((10..100).chain(103..199))));
-        assert_eq!(watch.look(Time(0), &download), None, "not at once");
-        let shortage = watch.look(Time(0) + FAIR_TIME, &download).unwrap();
-        assert_eq!((shortage.pieces, shortage.of, shortage.lasts_ms), (4, PIECES, FAIR_TIME.0));
+        deliver(&mut download, Time(0), one, has(&set((10..100).chain(103..199))));
+        assert_eq!(watch.check(Time(0), &download), None, "not at once");
+        let shortage = watch.check(Time(0) + SHORTAGE_GRACE, &download).unwrap();
+        assert_eq!((shortage.pieces, shortage.of, shortage.lasts_ms), (4, PIECES, SHORTAGE_GRACE.0));
         assert_eq!(shortage.ranges, [(100, 102), (199, 199)]);
         assert_eq!(shortage.bytes, 4 * u64::from(PIECE_BYTES) - 36);
-        assert_eq!(shortage.words(), "100 to 102, 199");
+        assert_eq!(shortage.describe(), "100 to 102, 199");
 
-        tell(&mut download, Time(31_000), other, has(&set(10..200)));
-        assert_eq!(watch.look(Time(31_000), &download), None);
-        tell(&mut download, Time(32_000), other, |peer| Event::Lost { peer });
-        assert_eq!(watch.look(Time(32_000), &download), None, "the grace period restarts");
-        assert!(watch.look(Time(32_000) + FAIR_TIME, &download).is_some());
+        deliver(&mut download, Time(31_000), other, has(&set(10..200)));
+        assert_eq!(watch.check(Time(31_000), &download), None);
+        deliver(&mut download, Time(32_000), other, |peer| Event::Lost { peer });
+        assert_eq!(watch.check(Time(32_000), &download), None, "the grace period restarts");
+        assert!(watch.check(Time(32_000) + SHORTAGE_GRACE, &download).is_some());
     }
 
     #[test]
-    fn the_ranges_that_are_named_are_bounded_and_the_rest_is_counted() {
+    fn lists_a_bounded_number_of_ranges_but_counts_all_pieces() {
         let held = set((0..PIECES).filter(|piece| piece % 2 == 0));
         let download = Download::new(PublicKey([1; 32]), BLOB, bytes(), held, None, 7);
-        let mut watch = ShortageWatch::new(FAIR_TIME);
-        watch.look(Time(0), &download);
-        let shortage = watch.look(Time(60_000), &download).unwrap();
+        let mut watch = ShortageWatch::new(SHORTAGE_GRACE);
+        watch.check(Time(0), &download);
+        let shortage = watch.check(Time(60_000), &download).unwrap();
         assert_eq!((shortage.pieces, shortage.ranges.len()), (PIECES / 2, RANGES_MAX));
-        assert!(shortage.words().ends_with("31 and more"), "{}", shortage.words());
+        assert!(shortage.describe().ends_with("31 and more"), "{}", shortage.describe());
     }
 }

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use wincode::config::Configuration;
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::groups::{Begun, GROUP_BYTES, GROUPS_MAX, GroupSet};
-use super::outline::{BLOB_BYTES_MAX, Outline, PIECE_BYTES, piece_count};
+use super::groups::{GROUP_BYTES, GROUPS_MAX, GroupSet, PartialPiece};
+use super::piece_hashes::{BLOB_BYTES_MAX, PIECE_BYTES, PieceHashes, piece_count};
 use super::pieces::PieceSet;
 use crate::digest::Digest;
 use crate::identity::NodeId;
@@ -41,20 +41,18 @@ pub const PEERS_NAMED_MAX: usize = 8;
 /// Pieces named in one message, at most.
 pub const PIECES_NAMED_MAX: usize = 256;
 
-pub const OUTLINE_PAGE_VALUES: usize = 480;
+pub const HASHES_PER_PAGE: usize = 480;
 
-const _: () = assert!(OUTLINE_PAGE_VALUES * 32 + 64 <= MESSAGE_BYTES_MAX);
+const _: () = assert!(HASHES_PER_PAGE * 32 + 64 <= MESSAGE_BYTES_MAX);
 const _: () = assert!((BLOB_BYTES_MAX / PIECE_BYTES as u64).div_ceil(8) + 512 <= MESSAGE_BYTES_MAX as u64);
 
 /// From the asker to the holder.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Ask {
     /// Asks which pieces the holder has, and subscribes to new ones.
-    Ask {
-        blob: Digest,
-    },
+    Subscribe { blob: Digest },
     /// Requests one page of piece hashes.
-    Outline {
+    Hashes {
         blob: Digest,
         /// Each page holds [`HASHES_PER_PAGE`] values.
         page: u16,
@@ -71,49 +69,42 @@ pub enum Ask {
         insist: bool,
     },
     /// Cancels a request or returns a lease.
-    Cancel {
-        blob: Digest,
-        piece: u32,
-    },
+    Cancel { blob: Digest, piece: u32 },
     /// Unsubscribes and cancels all requests for the blob.
-    Forget {
-        blob: Digest,
-    },
+    Forget { blob: Digest },
     /// Reports pieces received from any peer, so the holder can track delivery and relaying.
-    Came {
+    Received {
         blob: Digest,
         /// The pieces, 1 to [`PIECES_NAMED_MAX`].
         pieces: Vec<u32>,
     },
     /// Asks a coordinator for the lease to fetch a piece from outside the site.
-    MayBring {
-        blob: Digest,
-        piece: u32,
-    },
+    RequestLease { blob: Digest, piece: u32 },
     /// The site's window is full. The grant will follow later.
-    Wait {
-        blob: Digest,
-        piece: u32,
-    },
+    LeaseQueued { blob: Digest, piece: u32 },
     /// Names the lease holder, which may be the recipient. [`Ask::Cancel`] returns the lease.
-    Brings {
-        blob: Digest,
-        piece: u32,
-        who: NodeId,
-    },
+    LeaseHolder { blob: Digest, piece: u32, who: NodeId },
 }
 
 impl Ask {
     /// Whether it concerns leases, and so must also be passed to the blob's download.
-    pub fn is_of_turns(&self) -> bool {
-        matches!(self, Self::MayBring { .. } | Self::Wait { .. } | Self::Brings { .. } | Self::Cancel { .. })
+    pub fn is_lease_message(&self) -> bool {
+        matches!(
+            self,
+            Self::RequestLease { .. }
+                | Self::LeaseQueued { .. }
+                | Self::LeaseHolder { .. }
+                | Self::Cancel { .. }
+        )
     }
 
     /// The reply to a lease request when `me` has the complete blob. Without it, requests to a coordinator that has
     /// finished would time out.
-    pub fn when_it_is_here(&self, me: NodeId) -> Option<Self> {
+    pub fn lease_reply_when_complete(&self, me: NodeId) -> Option<Self> {
         match self {
-            Self::MayBring { blob, piece } => Some(Self::Brings { blob: *blob, piece: *piece, who: me }),
+            Self::RequestLease { blob, piece } => {
+                Some(Self::LeaseHolder { blob: *blob, piece: *piece, who: me })
+            }
             _ => None,
         }
     }
@@ -128,7 +119,7 @@ pub enum Answer {
         blob: Digest,
     },
     /// A page of piece hashes. Only the last may be short.
-    Outline {
+    Hashes {
         blob: Digest,
         page: u16,
         /// At most [`HASHES_PER_PAGE`].
@@ -158,7 +149,7 @@ pub enum Answer {
         /// Complete pieces.
         gained: Vec<u32>,
         /// Pieces with new groups, to request if no peer offers them complete.
-        begun: Vec<Begun>,
+        partial: Vec<PartialPiece>,
     },
     /// One group of a piece.
     Group {
@@ -182,7 +173,7 @@ impl Answer {
         match self {
             Self::Have(have) => have.blob,
             Self::NotHere { blob }
-            | Self::Outline { blob, .. }
+            | Self::Hashes { blob, .. }
             | Self::Piece { blob, .. }
             | Self::Refer { blob, .. }
             | Self::Busy { blob, .. }
@@ -260,11 +251,11 @@ const fn configuration() -> Configuration<true, FRAME_BYTES_MAX> {
 
 impl Message for Ask {
     fn encode(&self) -> Vec<u8> {
-        seal(wincode::config::serialize(self, configuration()))
+        prepend_version(wincode::config::serialize(self, configuration()))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let body = unseal(bytes, MESSAGE_BYTES_MAX)?;
+        let body = strip_version(bytes, MESSAGE_BYTES_MAX)?;
         let ask: Self =
             wincode::config::deserialize_exact(body, configuration()).map_err(|_| WireError::Malformed)?;
         match &ask {
@@ -272,7 +263,7 @@ impl Message for Ask {
             Self::Request { here, .. } if GroupSet::from_bits(here.bits()).is_none() => {
                 Err(WireError::Bound("groups"))
             }
-            Self::Came { pieces, .. } if pieces.is_empty() || pieces.len() > PIECES_NAMED_MAX => {
+            Self::Received { pieces, .. } if pieces.is_empty() || pieces.len() > PIECES_NAMED_MAX => {
                 Err(WireError::Bound("pieces"))
             }
             _ => Ok(ask),
@@ -282,11 +273,11 @@ impl Message for Ask {
 
 impl Message for Answer {
     fn encode(&self) -> Vec<u8> {
-        seal(wincode::config::serialize(self, configuration()))
+        prepend_version(wincode::config::serialize(self, configuration()))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let body = unseal(bytes, FRAME_BYTES_MAX)?;
+        let body = strip_version(bytes, FRAME_BYTES_MAX)?;
         let answer: Self =
             wincode::config::deserialize_exact(body, configuration()).map_err(|_| WireError::Malformed)?;
         answer.check(bytes.len())?;
@@ -309,18 +300,18 @@ impl Answer {
             Self::Have(have) if have.bytes > BLOB_BYTES_MAX => Err(WireError::Bound("size")),
             Self::Have(have) if have.peers.len() > PEERS_NAMED_MAX => Err(WireError::Bound("peers")),
             Self::Have(have) if have.pieces().is_none() => Err(WireError::Bound("pieces")),
-            Self::Outline { values, .. } if values.is_empty() || values.len() > OUTLINE_PAGE_VALUES => {
+            Self::Hashes { values, .. } if values.is_empty() || values.len() > HASHES_PER_PAGE => {
                 Err(WireError::Bound("values"))
             }
             Self::Refer { peers, .. } if peers.is_empty() || peers.len() > PEERS_NAMED_MAX => {
                 Err(WireError::Bound("peers"))
             }
-            Self::News { gained, begun, .. }
-                if !(1..=PIECES_NAMED_MAX).contains(&(gained.len() + begun.len())) =>
+            Self::News { gained, partial, .. }
+                if !(1..=PIECES_NAMED_MAX).contains(&(gained.len() + partial.len())) =>
             {
                 Err(WireError::Bound("pieces"))
             }
-            Self::News { begun, .. } if !begun.iter().all(|begun| begun.is_within_bounds()) => {
+            Self::News { partial, .. } if !partial.iter().all(|begun| begun.is_within_bounds()) => {
                 Err(WireError::Bound("groups"))
             }
             _ => Ok(()),
@@ -328,22 +319,22 @@ impl Answer {
     }
 
     /// One page of piece hashes, or [`Answer::NotHere`] if `page` is out of range.
-    pub fn outline_page(outline: &Outline, page: u16) -> Self {
-        let blob = outline.blob();
-        match outline.values().chunks(OUTLINE_PAGE_VALUES).nth(usize::from(page)) {
-            Some(values) => Self::Outline { blob, page, values: values.to_vec() },
+    pub fn hash_page(hashes: &PieceHashes, page: u16) -> Self {
+        let blob = hashes.blob();
+        match hashes.values().chunks(HASHES_PER_PAGE).nth(usize::from(page)) {
+            Some(values) => Self::Hashes { blob, page, values: values.to_vec() },
             None => Self::NotHere { blob },
         }
     }
 }
 
-fn seal(body: Result<Vec<u8>, wincode::WriteError>) -> Vec<u8> {
+fn prepend_version(body: Result<Vec<u8>, wincode::WriteError>) -> Vec<u8> {
     let mut bytes = body.expect("BUG: a message within its bounds always encodes");
     bytes.insert(0, VERSION);
     bytes
 }
 
-fn unseal(bytes: &[u8], max: usize) -> Result<&[u8], WireError> {
+fn strip_version(bytes: &[u8], max: usize) -> Result<&[u8], WireError> {
     match bytes {
         _ if bytes.len() > max => Err(WireError::Length(bytes.len())),
         [VERSION, body @ ..] => Ok(body),
@@ -368,8 +359,8 @@ mod tests {
 
     fn asks() -> impl Strategy<Value = Ask> {
         prop_oneof![
-            digest().prop_map(|blob| Ask::Ask { blob }),
-            (digest(), any::<u16>()).prop_map(|(blob, page)| Ask::Outline { blob, page }),
+            digest().prop_map(|blob| Ask::Subscribe { blob }),
+            (digest(), any::<u16>()).prop_map(|(blob, page)| Ask::Hashes { blob, page }),
             (digest(), any::<u32>(), 0_u8..16, peers(PEERS_NAMED_MAX), any::<bool>()).prop_map(
                 |(blob, piece, here, tried, insist)| Ask::Request {
                     blob,
@@ -382,10 +373,10 @@ mod tests {
             (digest(), any::<u32>()).prop_map(|(blob, piece)| Ask::Cancel { blob, piece }),
             digest().prop_map(|blob| Ask::Forget { blob }),
             (digest(), prop::collection::vec(any::<u32>(), 1..=PIECES_NAMED_MAX))
-                .prop_map(|(blob, pieces)| Ask::Came { blob, pieces }),
-            (digest(), any::<u32>()).prop_map(|(blob, piece)| Ask::MayBring { blob, piece }),
-            (digest(), any::<u32>()).prop_map(|(blob, piece)| Ask::Wait { blob, piece }),
-            (digest(), any::<u32>(), any::<[u8; 32]>()).prop_map(|(blob, piece, who)| Ask::Brings {
+                .prop_map(|(blob, pieces)| Ask::Received { blob, pieces }),
+            (digest(), any::<u32>()).prop_map(|(blob, piece)| Ask::RequestLease { blob, piece }),
+            (digest(), any::<u32>()).prop_map(|(blob, piece)| Ask::LeaseQueued { blob, piece }),
+            (digest(), any::<u32>(), any::<[u8; 32]>()).prop_map(|(blob, piece, who)| Ask::LeaseHolder {
                 blob,
                 piece,
                 who: PublicKey(who)
@@ -409,8 +400,8 @@ mod tests {
                     Answer::Have(Have::new(blob, bytes, &pieces, peers))
                 }),
             digest().prop_map(|blob| Answer::NotHere { blob }),
-            (digest(), any::<u16>(), prop::collection::vec(any::<[u8; 32]>(), 1..=OUTLINE_PAGE_VALUES))
-                .prop_map(|(blob, page, values)| Answer::Outline { blob, page, values }),
+            (digest(), any::<u16>(), prop::collection::vec(any::<[u8; 32]>(), 1..=HASHES_PER_PAGE))
+                .prop_map(|(blob, page, values)| Answer::Hashes { blob, page, values }),
             (digest(), any::<u32>(), 0..=PIECE_BYTES as usize)
                 .prop_map(|(blob, piece, bytes)| Answer::Piece { blob, piece, data: vec![9; bytes] }),
             (digest(), any::<u32>(), peers(PEERS_NAMED_MAX - 1)).prop_map(|(blob, piece, mut peers)| {
@@ -424,10 +415,10 @@ mod tests {
                 any::<prop::sample::Index>()
             )
                 .prop_map(|(blob, mut gained, at)| {
-                    let begun = gained.split_off(at.index(gained.len())).into_iter();
+                    let partial = gained.split_off(at.index(gained.len())).into_iter();
                     let here = GroupSet::NONE.with(2);
-                    let begun = begun.map(|piece| Begun { piece, here }).collect();
-                    Answer::News { blob, gained, begun }
+                    let partial = partial.map(|piece| PartialPiece { piece, here }).collect();
+                    Answer::News { blob, gained, partial }
                 }),
             (digest(), any::<u32>()).prop_map(|(blob, piece)| Answer::NoMore { blob, piece }),
             (digest(), any::<u32>(), 0..GROUPS_MAX, any::<bool>(), 0..=GROUP_BYTES as usize).prop_map(
@@ -443,7 +434,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(128))]
 
         #[test]
-        fn messages_return_from_their_bytes(ask in asks(), answer in answers()) {
+        fn messages_round_trip(ask in asks(), answer in answers()) {
             prop_assert_eq!(Ask::decode(&ask.encode()), Ok(ask));
             let bytes = answer.encode();
             prop_assert!(bytes.len() <= FRAME_BYTES_MAX);
@@ -483,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_a_request_and_a_referral_stay_as_they_are() {
+    fn request_and_referral_encodings_are_stable() {
         let (blob, peer) = (Digest([0xab; 32]), PublicKey([0xcd; 32]));
         let here = GroupSet::NONE.with(1);
         let request = Ask::Request { blob, piece: 258, here, tried: vec![peer], insist: true };
@@ -496,33 +487,33 @@ mod tests {
     }
 
     #[test]
-    fn who_has_all_says_that_what_may_be_brought_in_is_here() {
+    fn a_complete_node_names_itself_as_lease_holder() {
         let (blob, me) = (Digest([3; 32]), PublicKey([7; 32]));
-        let brings = Ask::MayBring { blob, piece: 5 }.when_it_is_here(me);
-        assert_eq!(brings, Some(Ask::Brings { blob, piece: 5, who: me }));
-        assert_eq!(Ask::Cancel { blob, piece: 5 }.when_it_is_here(me), None);
+        let brings = Ask::RequestLease { blob, piece: 5 }.lease_reply_when_complete(me);
+        assert_eq!(brings, Some(Ask::LeaseHolder { blob, piece: 5, who: me }));
+        assert_eq!(Ask::Cancel { blob, piece: 5 }.lease_reply_when_complete(me), None);
     }
 
     #[test]
-    fn bounds_are_held() {
+    fn decoding_enforces_bounds() {
         let blob = Digest([1; 32]);
         let many = vec![PublicKey([2; 32]); PEERS_NAMED_MAX + 1];
         let request =
             Ask::Request { blob, piece: 0, here: GroupSet::NONE, tried: many.clone(), insist: false };
         assert_eq!(Ask::decode(&request.encode()), Err(WireError::Bound("peers")));
-        let came = Ask::Came { blob, pieces: vec![0; PIECES_NAMED_MAX + 1] };
-        assert_eq!(Ask::decode(&came.encode()), Err(WireError::Bound("pieces")));
+        let arrivals = Ask::Received { blob, pieces: vec![0; PIECES_NAMED_MAX + 1] };
+        assert_eq!(Ask::decode(&arrivals.encode()), Err(WireError::Bound("pieces")));
         let refer = Answer::Refer { blob, piece: 0, peers: many };
         assert_eq!(Answer::decode(&refer.encode()), Err(WireError::Bound("peers")));
         for named in [0, PIECES_NAMED_MAX + 1] {
-            let some = Begun { piece: 0, here: GroupSet::NONE.with(3) };
-            let (gained, begun) = (vec![0; named / 2], vec![some; named.div_ceil(2)]);
-            let news = Answer::News { blob, gained, begun };
+            let some = PartialPiece { piece: 0, here: GroupSet::NONE.with(3) };
+            let (gained, partial) = (vec![0; named / 2], vec![some; named.div_ceil(2)]);
+            let news = Answer::News { blob, gained, partial };
             assert_eq!(Answer::decode(&news.encode()), Err(WireError::Bound("pieces")));
         }
         for bits in [0, 16] {
-            let some = Begun { piece: 7, here: GroupSet::NONE.with(1) };
-            let mut hostile = Answer::News { blob, gained: Vec::new(), begun: vec![some] }.encode();
+            let some = PartialPiece { piece: 7, here: GroupSet::NONE.with(1) };
+            let mut hostile = Answer::News { blob, gained: Vec::new(), partial: vec![some] }.encode();
             *hostile.last_mut().unwrap() = bits;
             assert_eq!(Answer::decode(&hostile), Err(WireError::Bound("groups")));
         }

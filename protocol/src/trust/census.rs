@@ -7,7 +7,7 @@ use super::names::is_label;
 use crate::bounds::{LABELS_MAX, MEMBERS_MAX};
 use crate::digest::Digest;
 use crate::identity::NodeId;
-use crate::places::place_of;
+use crate::search::index_of;
 use crate::version::AgentVersion;
 
 /// Zone, ring and class are indexes into the census' lists, to keep 100,000 members small.
@@ -72,7 +72,7 @@ impl Census {
             labels
         };
         let (zones, rings, classes) = (list(|n| &n.zone), list(|n| &n.ring), list(|n| &n.class));
-        let place = |labels: &[String], label: &String| {
+        let index = |labels: &[String], label: &String| {
             u16::try_from(labels.binary_search(label).expect("BUG: label was listed")).unwrap_or(u16::MAX)
         };
         let by_node: std::collections::BTreeMap<_, _> = nodes.iter().map(|n| (n.node, n)).collect();
@@ -80,9 +80,9 @@ impl Census {
             .into_values()
             .map(|n| Member {
                 node: n.node,
-                zone: place(&zones, &n.zone),
-                ring: place(&rings, &n.ring),
-                class: place(&classes, &n.class),
+                zone: index(&zones, &n.zone),
+                ring: index(&rings, &n.ring),
+                class: index(&classes, &n.class),
                 elector: n.elector,
             })
             .collect();
@@ -106,14 +106,14 @@ impl Census {
     }
 
     pub fn member(&self, node: &NodeId) -> Option<&Member> {
-        self.place(node).map(|place| &self.members[place])
+        self.index_of(node).map(|index| &self.members[index])
     }
 
-    pub fn place(&self, node: &NodeId) -> Option<usize> {
-        place_of(self.members.len(), node, |place| &self.members[place].node)
+    pub fn index_of(&self, node: &NodeId) -> Option<usize> {
+        index_of(self.members.len(), node, |index| &self.members[index].node)
     }
 
-    pub fn listed(&self) -> Members {
+    pub fn member_ids(&self) -> Members {
         Members {
             nodes: self.members.iter().map(|member| member.node).collect(),
             electors: self.electors().collect(),

@@ -12,16 +12,16 @@ use crate::bounds::MEMBERS_MAX;
 pub struct LeftOut(Vec<u8>);
 
 impl LeftOut {
-    pub fn contains(&self, place: usize) -> bool {
-        self.0.get(place / 8).is_some_and(|byte| byte & (1 << (place % 8)) != 0)
+    pub fn contains(&self, index: usize) -> bool {
+        self.0.get(index / 8).is_some_and(|byte| byte & (1 << (index % 8)) != 0)
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn places(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.0.len() * 8).filter(|place| self.contains(*place))
+    pub fn indexes(&self) -> impl Iterator<Item = usize> + '_ {
+        (0..self.0.len() * 8).filter(|index| self.contains(*index))
     }
 
     /// No trailing zero byte, and no longer than the largest census.
@@ -33,11 +33,11 @@ impl LeftOut {
 impl FromIterator<usize> for LeftOut {
     fn from_iter<I: IntoIterator<Item = usize>>(places: I) -> Self {
         let mut bits = Vec::new();
-        for place in places.into_iter().filter(|place| *place < MEMBERS_MAX) {
-            if bits.len() <= place / 8 {
-                bits.resize(place / 8 + 1, 0);
+        for index in places.into_iter().filter(|place| *place < MEMBERS_MAX) {
+            if bits.len() <= index / 8 {
+                bits.resize(index / 8 + 1, 0);
             }
-            bits[place / 8] |= 1 << (place % 8);
+            bits[index / 8] |= 1 << (index % 8);
         }
         Self(bits)
     }
@@ -51,7 +51,7 @@ impl From<Vec<usize>> for LeftOut {
 
 impl From<LeftOut> for Vec<usize> {
     fn from(left_out: LeftOut) -> Self {
-        left_out.places().collect()
+        left_out.indexes().collect()
     }
 }
 
@@ -60,9 +60,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_come_back_in_order_and_take_no_more_room_than_they_must() {
+    fn indexes_round_trip_sorted_in_a_minimal_bitmap() {
         let left_out: LeftOut = [17, 3, 3, 8, MEMBERS_MAX].into_iter().collect();
-        assert_eq!(left_out.places().collect::<Vec<_>>(), [3, 8, 17]);
+        assert_eq!(left_out.indexes().collect::<Vec<_>>(), [3, 8, 17]);
         assert!(left_out.is_valid() && !left_out.is_empty() && left_out.0.len() == 3);
         assert!(left_out.contains(8) && !left_out.contains(9) && !left_out.contains(usize::MAX));
         assert!(LeftOut::default().is_valid() && LeftOut::default().is_empty());

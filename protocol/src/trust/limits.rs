@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::manifest::Kind;
+use super::manifest::ComponentKind;
 use super::names::is_label;
 use super::plan::{Plan, Rung, check_ladder};
 use super::policy::Role;
@@ -21,7 +21,7 @@ pub struct ReleaseLimits {
     /// The shortest bake, in seconds.
     pub bake_s: u32,
     /// The kinds that may be released.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<ComponentKind>,
     /// The users that released programs may run as; enforced by each machine.
     pub users: Vec<String>,
     /// Signatures that a release needs besides those of the release role.
@@ -89,7 +89,7 @@ impl ReleaseLimits {
     }
 
     /// Returns the first limit that a release to this many members breaks.
-    pub fn check(&self, kind: Kind, plan: &Plan, members: u32) -> Result<(), OutsideLimits> {
+    pub fn check(&self, kind: ComponentKind, plan: &Plan, members: u32) -> Result<(), OutsideLimits> {
         if !self.kinds.is_empty() && !self.kinds.contains(&kind) {
             return Err(OutsideLimits::Kind);
         }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn no_wave_is_larger_than_the_limits_own_after_as_many_good_machines() {
+    fn no_wave_may_exceed_the_policy_ladder() {
         let limits = ReleaseLimits { ladder: nodes(&[1, 10, 50]), ..ReleaseLimits::default() };
         let check =
             |ladder: &[u32]| limits.check_plan(&Plan { ladder: nodes(ladder), ..Plan::default() }, 100);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_a_least_length() {
+    fn times_below_the_minimum_are_refused() {
         let limits = ReleaseLimits { trial_s: 300, bake_s: 600, ..ReleaseLimits::default() };
         assert_eq!(limits.check_plan(&Plan::default(), 3), Ok(()));
         let hasty = Plan { bake_s: 599, ..Plan::default() };
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_limited_unless_it_is_said() {
+    fn default_limits_allow_everything() {
         let none = ReleaseLimits::default();
         let hasty = Plan { ladder: nodes(&[100]), trial_s: 1, bake_s: 0, ..Plan::default() };
         assert!(none.is_valid() && none.allow_user("root"));

@@ -33,7 +33,7 @@ impl std::fmt::Display for RolloutId {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum ComponentKind {
     Service,
     /// Files that something else runs.
     Application,
@@ -44,6 +44,10 @@ pub enum Kind {
     /// A fix for a vulnerability.
     SecurityPatch,
 }
+
+/// The name in 0.1.0.
+#[doc(hidden)]
+pub use ComponentKind as Kind;
 
 /// A binary patch from an earlier tree to this release's tree.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -71,8 +75,8 @@ pub struct Select {
 
 impl Select {
     pub fn includes(&self, census: &Census, member: &Member) -> bool {
-        let passes = |wanted: &[String], labels: &[String], place: u16| {
-            wanted.is_empty() || labels.get(usize::from(place)).is_some_and(|label| wanted.contains(label))
+        let passes = |wanted: &[String], labels: &[String], index: u16| {
+            wanted.is_empty() || labels.get(usize::from(index)).is_some_and(|label| wanted.contains(label))
         };
         passes(&self.zones, &census.zones, member.zone)
             && passes(&self.rings, &census.rings, member.ring)
@@ -119,7 +123,7 @@ impl ReleaseOrder {
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Manifest {
     pub component: ComponentName,
-    pub kind: Kind,
+    pub kind: ComponentKind,
     /// A display name, such as `2.4.1`.
     pub version: String,
     pub order: ReleaseOrder,

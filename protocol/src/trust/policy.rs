@@ -167,6 +167,6 @@ impl Policy {
     /// How a rollout had ended when the policy was signed, if it names it.
     pub fn ending(&self, rollout: Digest) -> Option<EndedRollout> {
         let ended = self.ended.as_deref()?;
-        ended.binary_search_by(|one| one.rollout.cmp(&rollout)).ok().map(|place| ended[place])
+        ended.binary_search_by(|one| one.rollout.cmp(&rollout)).ok().map(|index| ended[index])
     }
 }

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_numbers_are_within_their_bounds() {
+    fn the_defaults_are_valid() {
         assert_eq!(http("/health?deep=1").check(), Ok(()));
         assert_eq!(exec(&["./bin/check", "--all", ""]).check(), Ok(()));
         assert_eq!(Probe::new(ProbeAction::Process).check(), Ok(()));

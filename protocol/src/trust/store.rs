@@ -116,15 +116,15 @@ impl Trust {
     }
 
     /// Versions and ids, oldest first.
-    pub fn census_names(&self) -> Vec<(u32, Digest)> {
+    pub fn census_ids(&self) -> Vec<(u32, Digest)> {
         self.censuses.iter().map(|(name, _)| *name).collect()
     }
 
     /// Describes a version that has two policies or two censuses, if any does.
     pub fn conflict(&self) -> Option<String> {
-        let twin = |versions: Vec<u32>| versions.windows(2).find(|w| w[0] == w[1]).map(|w| w[0]);
-        let policies = twin(self.policies.iter().map(|((v, _), _)| *v).collect());
-        let censuses = twin(self.censuses.iter().map(|((v, _), _)| *v).collect());
+        let duplicate = |versions: Vec<u32>| versions.windows(2).find(|w| w[0] == w[1]).map(|w| w[0]);
+        let policies = duplicate(self.policies.iter().map(|((v, _), _)| *v).collect());
+        let censuses = duplicate(self.censuses.iter().map(|((v, _), _)| *v).collect());
         policies
             .map(|v| format!("two policies of version {v} are signed"))
             .or_else(|| censuses.map(|v| format!("two censuses of version {v} are signed")))

@@ -100,7 +100,7 @@ pub enum BadFrame {
     Malformed,
 }
 
-fn sort(frame: &[u8]) -> Option<&[u8]> {
+fn version_and_tag(frame: &[u8]) -> Option<&[u8]> {
     frame.get(..5)
 }
 
@@ -127,8 +127,7 @@ impl Frame {
         match bytes.split_first() {
             Some((&FRAME_VERSION, rest)) => {
                 let frame: Self = codec::decode(rest).map_err(|_| BadFrame::Malformed)?;
-                let is_nested =
-                    matches!(&frame, Self::ForAgents { frame: inner, .. } if sort(inner) == sort(bytes));
+                let is_nested = matches!(&frame, Self::ForAgents { frame: inner, .. } if version_and_tag(inner) == version_and_tag(bytes));
                 if frame.is_bounded() && !is_nested { Ok(frame) } else { Err(BadFrame::Malformed) }
             }
             Some((&version, _)) => Err(BadFrame::Version(version)),

@@ -17,7 +17,7 @@ fn tree(version: &str) -> Digest {
 
 fn ready(count: usize) -> Fleet {
     let mut fleet = Fleet::new(count);
-    assert!(fleet.run_until(MINUTE, Fleet::all_sign));
+    assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));
     fleet
 }
 
@@ -27,35 +27,35 @@ fn runs(fleet: &Fleet, node: usize) -> Option<Digest> {
 
 /// The checker verifies that nothing signed is sent early. This test adds that the rollout waits, then resumes.
 #[test]
-fn nothing_happens_before_the_disk_has_it() {
-    for mode in [DiskMode::Held, DiskMode::Failing] {
+fn a_rollout_waits_until_writes_are_durable() {
+    for mode in [DiskMode::Stalled, DiskMode::Failing] {
         let mut fleet = ready(4);
         for node in 0..4 {
             fleet.set_disk(node, mode);
         }
         let rollout = fleet.publish(0, 1, "1.0");
         fleet.advance(MINUTE);
-        assert_eq!(fleet.referee.switches, 0, "{mode:?}: nobody switched");
+        assert_eq!(fleet.checker.switches, 0, "{mode:?}: nobody switched");
         assert_eq!(fleet.rollout(0, rollout).unwrap().open, 0, "{mode:?}: nobody opened");
-        assert_eq!(fleet.first(|e| matches!(e, Event::Vote { .. })), None, "{mode:?}: nobody voted");
+        assert_eq!(fleet.first_event(|e| matches!(e, Event::Vote { .. })), None, "{mode:?}: nobody voted");
         for node in 0..4 {
-            fleet.set_disk(node, DiskMode::Sound);
+            fleet.set_disk(node, DiskMode::Healthy);
         }
         assert!(fleet.run_until(MINUTE, |f| f.all_at(rollout, Stage::Confirmed)), "{mode:?}");
     }
 }
 
 #[test]
-fn a_canary_whose_disk_fails_in_each_stage_goes_on_when_it_can() {
+fn a_canary_recovers_from_a_disk_failure_at_any_stage() {
     for after in 1..=8 {
         let mut fleet = ready(4);
         let rollout = fleet.publish(0, 1, "1.0");
-        let canary = fleet.line(rollout)[0];
-        let written = fleet.machines[canary].disk.asked;
-        fleet.run_until(MINUTE, |f| f.machines[canary].disk.asked >= written + after);
+        let canary = fleet.rank_order(rollout)[0];
+        let written = fleet.machines[canary].disk.write_count;
+        fleet.run_until(MINUTE, |f| f.machines[canary].disk.write_count >= written + after);
         fleet.set_disk(canary, DiskMode::Failing);
         fleet.advance(Span::seconds(5));
-        fleet.set_disk(canary, DiskMode::Sound);
+        fleet.set_disk(canary, DiskMode::Healthy);
         assert!(
             fleet.run_until(MINUTE.times(5), |f| f.all_at(rollout, Stage::Confirmed)),
             "after {after} writes: {:?}",
@@ -70,9 +70,9 @@ fn a_crash_at_any_write_of_a_good_release_ends_on_it() {
     for crash in 1..60 {
         let mut fleet = ready(4);
         let (rollout, fact) = fleet.release(1, "1.0");
-        let canary = fleet.line(rollout)[0];
+        let canary = fleet.rank_order(rollout)[0];
         let machine = &mut fleet.machines[canary];
-        machine.crash_at_write = Some(machine.disk.asked + crash);
+        machine.crash_at_write = Some(machine.disk.write_count + crash);
         fleet.submit((canary + 1) % 4, fact);
         let ended = |f: &Fleet| f.running().count() == 4 && f.all_at(rollout, Stage::Confirmed);
         assert!(
@@ -82,7 +82,7 @@ fn a_crash_at_any_write_of_a_good_release_ends_on_it() {
         );
         fleet.advance(MINUTE);
         assert_eq!(runs(&fleet, canary), Some(tree("1.0")), "write {crash}");
-        if fleet.machines[canary].crash_at_write > Some(fleet.machines[canary].disk.asked) {
+        if fleet.machines[canary].crash_at_write > Some(fleet.machines[canary].disk.write_count) {
             assert!(crash > 15, "a release takes some writes");
             return;
         }
@@ -94,12 +94,12 @@ fn a_crash_at_any_write_of_a_bad_release_ends_on_the_old_one() {
     for crash in 1..60 {
         let mut fleet = ready(4);
         for node in 0..4 {
-            fleet.set_sick(node, "1.0", true);
+            fleet.set_unhealthy(node, "1.0", true);
         }
         let (rollout, fact) = fleet.release(1, "1.0");
-        let canary = fleet.line(rollout)[0];
+        let canary = fleet.rank_order(rollout)[0];
         let machine = &mut fleet.machines[canary];
-        machine.crash_at_write = Some(machine.disk.asked + crash);
+        machine.crash_at_write = Some(machine.disk.write_count + crash);
         fleet.submit((canary + 1) % 4, fact);
         let stopped = |f: &Fleet| {
             f.running().count() == 4
@@ -115,17 +115,17 @@ fn a_crash_at_any_write_of_a_bad_release_ends_on_the_old_one() {
             assert_eq!(runs(&fleet, node), Some(tree(FIRST)), "write {crash}, node {node}");
         }
         let machine = &fleet.machines[canary];
-        if machine.crash_at_write > Some(machine.disk.asked) {
+        if machine.crash_at_write > Some(machine.disk.write_count) {
             return;
         }
     }
 }
 
 #[test]
-fn a_release_that_takes_machines_down_spends_its_starts_and_is_stopped() {
+fn a_release_that_crashes_machines_exhausts_its_start_attempts_and_is_stopped() {
     let mut fleet = ready(4);
     for node in 0..4 {
-        fleet.deadly.insert((node, tree("1.0")));
+        fleet.crashing.insert((node, tree("1.0")));
     }
     let rollout = fleet.publish(0, 1, "1.0");
     let ended = |f: &Fleet| {
@@ -137,31 +137,31 @@ fn a_release_that_takes_machines_down_spends_its_starts_and_is_stopped() {
     for node in 0..4 {
         assert_eq!(runs(&fleet, node), Some(tree(FIRST)));
     }
-    assert!(fleet.machines.iter().filter(|m| m.start > 1).count() <= 2, "at most f + 1 canaries crash");
-    let canary = fleet.line(rollout)[0];
+    assert!(fleet.machines.iter().filter(|m| m.generation > 1).count() <= 2, "at most f + 1 canaries crash");
+    let canary = fleet.rank_order(rollout)[0];
     assert!(
-        fleet.machines[canary].start <= 9,
+        fleet.machines[canary].generation <= 9,
         "restarts are bounded: {}",
-        fleet.machines[canary].start
+        fleet.machines[canary].generation
     );
 }
 
 #[test]
-fn a_crash_while_the_old_version_is_probed_ends_in_a_verdict() {
+fn a_node_that_crashes_while_probing_the_old_version_still_votes() {
     let mut fleet = ready(4);
     let rollout = fleet.publish(0, 1, "1.0");
-    let canary = fleet.line(rollout)[0];
-    fleet.set_sick(canary, "1.0", true);
-    fleet.mute.insert((canary, tree(FIRST)));
+    let canary = fleet.rank_order(rollout)[0];
+    fleet.set_unhealthy(canary, "1.0", true);
+    fleet.health_unknown.insert((canary, tree(FIRST)));
     assert!(fleet.run_until(MINUTE, |f| f.stage(canary, rollout) == Some(Stage::Reprobing)));
     fleet.advance(Span::milliseconds(50));
     fleet.crash(canary);
-    fleet.mute.clear();
+    fleet.health_unknown.clear();
     fleet.start(canary);
     let recovered = |e: &Event| matches!(e, Event::Vote { state: VoteState::Failed(Failure::Recovered), .. });
-    assert!(fleet.run_until(MINUTE, |f| f.first(recovered).is_some()));
+    assert!(fleet.run_until(MINUTE, |f| f.first_event(recovered).is_some()));
     assert_eq!(
-        fleet.count(|node, e| node == canary && matches!(e, Event::Stage { to: Stage::Trial, .. })),
+        fleet.count_events(|node, e| node == canary && matches!(e, Event::Stage { to: Stage::Trial, .. })),
         1
     );
 }
@@ -170,10 +170,10 @@ fn a_crash_while_the_old_version_is_probed_ends_in_a_verdict() {
 fn a_release_that_failed_here_is_not_tried_again_after_a_restart() {
     let mut fleet = ready(4);
     let rollout = fleet.publish(0, 1, "1.0");
-    let canary = fleet.line(rollout)[0];
-    fleet.set_sick(canary, "1.0", true);
+    let canary = fleet.rank_order(rollout)[0];
+    fleet.set_unhealthy(canary, "1.0", true);
     assert!(fleet.run_until(MINUTE, |f| f.stage(canary, rollout) == Some(Stage::Failed)));
-    fleet.set_sick(canary, "1.0", false);
+    fleet.set_unhealthy(canary, "1.0", false);
     fleet.advance(Span::seconds(1));
     fleet.crash(canary);
     fleet.start(canary);
@@ -184,16 +184,16 @@ fn a_release_that_failed_here_is_not_tried_again_after_a_restart() {
 
 /// S5 across a restart: a stopped release does not start again, even if it was active.
 #[test]
-fn a_machine_that_ends_while_it_waits_its_turn_goes_back_when_it_starts() {
+fn a_node_that_crashes_while_waiting_to_revert_reverts_on_restart() {
     let mut fleet = ready(4);
-    let mut manifest = fleet.papers.manifest(1, "1.0");
+    let mut manifest = fleet.fixtures.manifest(1, "1.0");
     manifest.plan.revert_spread_s = 600;
     let (rollout, fact) = fleet.sign(manifest);
     fleet.submit(0, fact);
     assert!(fleet.run_until(MINUTE, |f| f.rollout(0, rollout).is_some_and(|r| r.open == 4)));
-    let last = fleet.line(rollout)[2];
+    let last = fleet.rank_order(rollout)[2];
     assert!(fleet.run_until(MINUTE, |f| f.stage(last, rollout) == Some(Stage::Healthy)));
-    fleet.order(0, rollout, groundswell_protocol::trust::command::Instruction::Stop);
+    fleet.command(0, rollout, groundswell_protocol::trust::command::Instruction::Stop);
     fleet.advance(Span::seconds(1));
     assert_eq!(runs(&fleet, last), Some(tree("1.0")), "waits its turn");
     fleet.crash(last);
@@ -204,7 +204,7 @@ fn a_machine_that_ends_while_it_waits_its_turn_goes_back_when_it_starts() {
 }
 
 #[test]
-fn what_does_not_start_is_started_again() {
+fn a_service_that_fails_to_start_after_a_restart_is_retried() {
     let mut fleet = ready(3);
     fleet.crash(1);
     fleet.unstartable.insert((1, tree(FIRST)));

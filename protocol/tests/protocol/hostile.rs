@@ -4,12 +4,12 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::extension::Extension;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{
-    BadFact, Ballot, Beacon, Fact, Heads, KeySignature, RolloutId, Say, SignedFact, Statement, Vote,
+    BadFact, Ballot, BallotValue, Beacon, Fact, Heads, KeySignature, RolloutId, SignedFact, Statement, Vote,
     VoteState,
 };
 use groundswell_protocol::identity::{KeyPair, PublicKey, Signature};
 use groundswell_protocol::node::event::Blame;
-use groundswell_protocol::node::{Event, Input, Record, Refusal, Verdict, Via};
+use groundswell_protocol::node::{Event, Input, InputVerdict, Record, Refusal, Via};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::FleetId;
@@ -18,34 +18,34 @@ use groundswell_protocol::wire::codec;
 use groundswell_protocol::wire::frame::{BadFrame, Entry, Frame};
 use proptest::prelude::*;
 
-use crate::fleet::papers::{Papers, key};
+use crate::fleet::fixtures::{Fixtures, key};
 use crate::fleet::{Fleet, gossip};
 use crate::vectors::{frames, statements};
 
 /// A fleet of four with one rollout in progress.
-fn settled() -> (Fleet, RolloutId) {
+fn fleet_with_rollout() -> (Fleet, RolloutId) {
     let mut fleet = Fleet::new(4);
-    fleet.run_until(Span::seconds(60), Fleet::all_sign);
+    fleet.run_until(Span::seconds(60), Fleet::all_can_sign);
     let rollout = fleet.publish(0, 1, "1.0");
     fleet.run_until(Span::seconds(60), |f| f.rollout(3, rollout).is_some());
     (fleet, rollout)
 }
 
-fn verdict(fleet: &mut Fleet, frame: &[u8]) -> Verdict {
+fn verdict(fleet: &mut Fleet, frame: &[u8]) -> InputVerdict {
     let from = fleet.machines[1].id;
     let effects = fleet.input(0, Input::Received { from, via: Via::Gossip, frame }).unwrap();
     let verdict = effects.verdict().expect("every frame gets a verdict");
     let refused = effects.events().any(|e| matches!(e, Event::Refused { .. }));
-    assert_eq!(refused, matches!(verdict, Verdict::Refused(_)), "a refusal is an event");
+    assert_eq!(refused, matches!(verdict, InputVerdict::Refused(_)), "a refusal is an event");
     verdict
 }
 
 fn refusal(fleet: &mut Fleet, signed: SignedFact) -> Refusal {
-    let before = fleet.holds(0);
+    let before = fleet.summary_entries(0);
     let found = verdict(fleet, &Frame::Gossip(signed).encode());
-    assert_eq!(fleet.holds(0), before, "a refusal changes nothing");
+    assert_eq!(fleet.summary_entries(0), before, "a refusal changes nothing");
     match found {
-        Verdict::Refused(why) => why,
+        InputVerdict::Refused(why) => why,
         other => panic!("expected a refusal, got {other:?}"),
     }
 }
@@ -92,19 +92,19 @@ proptest! {
     }
 
     #[test]
-    fn mutated_frames_decode_to_what_they_say_or_not_at_all(
+    fn mutated_frames_round_trip_or_fail_to_decode(
         which in any::<prop::sample::Index>(),
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         cut in any::<prop::sample::Index>(),
         cuts in any::<bool>(),
     ) {
-        let papers = Papers::new(3);
-        let all = frames(&papers);
+        let fixtures = Fixtures::new(3);
+        let all = frames(&fixtures);
         let (_, frame) = &all[which.index(all.len())];
         let mut bytes = frame.encode();
-        for (place, value) in changes {
-            let place = place.index(bytes.len());
-            bytes[place] = value;
+        for (position, value) in changes {
+            let position = position.index(bytes.len());
+            bytes[position] = value;
         }
         if cuts {
             bytes.truncate(cut.index(bytes.len()));
@@ -118,24 +118,24 @@ proptest! {
 /// Sends intact, truncated and mutated frames of every type to a node during a rollout.
 #[test]
 fn a_node_survives_whatever_a_peer_sends() {
-    let (mut fleet, rollout) = settled();
-    let papers = fleet.papers.clone();
+    let (mut fleet, rollout) = fleet_with_rollout();
+    let fixtures = fleet.fixtures.clone();
     let mut generator = groundswell_protocol::node::entropy::Generator::new(
         &groundswell_protocol::node::Entropy([3; 32]),
         "hostile",
     );
-    let mut seeds: Vec<Vec<u8>> = frames(&papers).into_iter().map(|(_, frame)| frame.encode()).collect();
-    seeds.push(gossip(&papers.release(1, "1.0").1));
+    let mut seeds: Vec<Vec<u8>> = frames(&fixtures).into_iter().map(|(_, frame)| frame.encode()).collect();
+    seeds.push(gossip(&fixtures.release(1, "1.0").1));
     let resume = Instruction::Flow { counter: 1, pause: false };
-    seeds.push(Frame::Gossip(papers.command(rollout, resume)).encode());
+    seeds.push(Frame::Gossip(fixtures.command(rollout, resume)).encode());
     let below = |generator: &mut groundswell_protocol::node::entropy::Generator, bound: usize| {
         usize::try_from(generator.below(bound as u64)).unwrap()
     };
     for round in 0..4000 {
         let mut bytes = seeds[below(&mut generator, seeds.len())].clone();
         for _ in 0..below(&mut generator, 4) {
-            let place = below(&mut generator, bytes.len());
-            bytes[place] = u8::try_from(generator.below(256)).unwrap();
+            let position = below(&mut generator, bytes.len());
+            bytes[position] = u8::try_from(generator.below(256)).unwrap();
         }
         if round % 3 == 0 {
             bytes.truncate(below(&mut generator, bytes.len() + 1));
@@ -145,17 +145,17 @@ fn a_node_survives_whatever_a_peer_sends() {
         fleet.input(0, Input::Received { from, via, frame: &bytes });
     }
     fleet.advance(Span::seconds(120));
-    assert!(fleet.agrees(), "and the fleet still agrees");
+    assert!(fleet.has_converged(), "and the fleet still agrees");
 }
 
 #[test]
-fn every_fault_gets_its_refusal_and_its_blame() {
-    let (mut fleet, rollout) = settled();
-    let papers = fleet.papers.clone();
-    let id = papers.nodes[1].public();
-    let good = papers.by(1, vote(rollout, id)).signed;
+fn invalid_facts_are_refused_with_the_right_reason_and_blame() {
+    let (mut fleet, rollout) = fleet_with_rollout();
+    let fixtures = fleet.fixtures.clone();
+    let id = fixtures.nodes[1].public();
+    let good = fixtures.sign_as_node(1, vote(rollout, id)).signed;
 
-    let other = Fact::sign(FleetId(Digest([9; 32])), vote(rollout, id), &[&papers.nodes[1]]).signed;
+    let other = Fact::sign(FleetId(Digest([9; 32])), vote(rollout, id), &[&fixtures.nodes[1]]).signed;
     assert_eq!(refusal(&mut fleet, other), Refusal::OtherFleet);
 
     let mut tag = good.clone();
@@ -168,9 +168,9 @@ fn every_fault_gets_its_refusal_and_its_blame() {
     padded.body.push(0);
     assert_eq!(refusal(&mut fleet, padded), Refusal::BadFact);
 
-    let mut bent = good.clone();
-    bent.signatures[0].signature.0[40] ^= 1;
-    assert_eq!(refusal(&mut fleet, bent), Refusal::Unsigned);
+    let mut corrupted = good.clone();
+    corrupted.signatures[0].signature.0[40] ^= 1;
+    assert_eq!(refusal(&mut fleet, corrupted), Refusal::Unsigned);
     let mut unsigned = good.clone();
     unsigned.signatures.clear();
     assert_eq!(refusal(&mut fleet, unsigned), Refusal::Unsigned);
@@ -178,16 +178,16 @@ fn every_fault_gets_its_refusal_and_its_blame() {
     let again = doubled.signatures[0];
     doubled.signatures.push(again);
     assert_eq!(refusal(&mut fleet, doubled), Refusal::Unsigned);
-    let stranger = Fact::sign(papers.fleet, vote(rollout, id), &[&papers.nodes[2]]).signed;
+    let stranger = Fact::sign(fixtures.fleet, vote(rollout, id), &[&fixtures.nodes[2]]).signed;
     assert_eq!(refusal(&mut fleet, stranger), Refusal::Unsigned);
 
     let outsider = key("outsider");
-    let seat = Fact::sign(papers.fleet, vote(rollout, outsider.public()), &[&outsider]).signed;
+    let seat = Fact::sign(fixtures.fleet, vote(rollout, outsider.public()), &[&outsider]).signed;
     assert_eq!(refusal(&mut fleet, seat), Refusal::NoSeat);
-    let say = Say::Open(6);
-    let high = papers.by(1, Statement::Ballot(Ballot { rollout, juror: id, say })).signed;
+    let say = BallotValue::Open(6);
+    let high = fixtures.sign_as_node(1, Statement::Ballot(Ballot { rollout, juror: id, say })).signed;
     assert_eq!(refusal(&mut fleet, high), Refusal::OutOfRange);
-    let nobody = papers.by(1, vote(RolloutId(Digest([5; 32])), id)).signed;
+    let nobody = fixtures.sign_as_node(1, vote(RolloutId(Digest([5; 32])), id)).signed;
     assert_eq!(refusal(&mut fleet, nobody), Refusal::MissingParent);
     let beacon = Beacon {
         node: outsider.public(),
@@ -200,7 +200,7 @@ fn every_fault_gets_its_refusal_and_its_blame() {
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
     };
-    let beacon = Fact::sign(papers.fleet, Statement::Beacon(beacon), &[&outsider]).signed;
+    let beacon = Fact::sign(fixtures.fleet, Statement::Beacon(beacon), &[&outsider]).signed;
     assert_eq!(refusal(&mut fleet, beacon), Refusal::NotAMember);
 
     for why in
@@ -211,32 +211,43 @@ fn every_fault_gets_its_refusal_and_its_blame() {
     for why in [Refusal::MissingParent, Refusal::NotAMember, Refusal::Collected] {
         assert_eq!(why.blame(), Blame::Nobody);
     }
-    assert_eq!(verdict(&mut fleet, &gossip(&papers.by(1, vote(rollout, id)))), Verdict::Accepted);
-    assert_eq!(verdict(&mut fleet, &gossip(&papers.by(1, vote(rollout, id)))), Verdict::Known);
+    assert_eq!(
+        verdict(&mut fleet, &gossip(&fixtures.sign_as_node(1, vote(rollout, id)))),
+        InputVerdict::Accepted
+    );
+    assert_eq!(
+        verdict(&mut fleet, &gossip(&fixtures.sign_as_node(1, vote(rollout, id)))),
+        InputVerdict::Known
+    );
 }
 
 #[test]
 fn documents_need_their_thresholds_and_sorted_signatures() {
-    let (mut fleet, _) = settled();
-    let papers = fleet.papers.clone();
-    let (_, good) = papers.release(2, "2.0");
-    let wrong = Fact::sign(papers.fleet, good.statement.clone(), &[&papers.operator]);
+    let (mut fleet, _) = fleet_with_rollout();
+    let fixtures = fleet.fixtures.clone();
+    let (_, good) = fixtures.release(2, "2.0");
+    let wrong = Fact::sign(fixtures.fleet, good.statement.clone(), &[&fixtures.operator]);
     assert_eq!(refusal(&mut fleet, wrong.signed), Refusal::Unsigned);
-    let both = Fact::sign(papers.fleet, good.statement.clone(), &[&papers.operator, &papers.release]);
+    let both = Fact::sign(fixtures.fleet, good.statement.clone(), &[&fixtures.operator, &fixtures.release]);
     let mut unsorted = both.signed.clone();
     unsorted.signatures.reverse();
     assert_eq!(refusal(&mut fleet, unsorted), Refusal::Unsigned);
     let many: Vec<KeyPair> = (0..17).map(|n| key(&format!("signer {n}"))).collect();
     let many: Vec<&KeyPair> = many.iter().collect();
     assert_eq!(
-        Fact::read(papers.fleet, Fact::sign(papers.fleet, good.statement.clone(), &many).signed).unwrap_err(),
+        Fact::read(fixtures.fleet, Fact::sign(fixtures.fleet, good.statement.clone(), &many).signed)
+            .unwrap_err(),
         BadFact::Signatures
     );
     // Signatures do not carry over to another body.
     let mut moved = good.signed.clone();
-    moved.body = papers.release(3, "3.0").1.signed.body;
+    moved.body = fixtures.release(3, "3.0").1.signed.body;
     assert_eq!(refusal(&mut fleet, moved), Refusal::Unsigned);
-    assert_eq!(verdict(&mut fleet, &gossip(&both)), Verdict::Accepted, "other keys' signatures do no harm");
+    assert_eq!(
+        verdict(&mut fleet, &gossip(&both)),
+        InputVerdict::Accepted,
+        "other keys' signatures do no harm"
+    );
     assert_eq!(good.id, both.id, "a fact's id excludes its signatures");
 }
 
@@ -272,11 +283,11 @@ fn frames_are_bounded() {
 
 #[test]
 fn a_census_too_large_for_gossip_is_refused_there() {
-    let (mut fleet, _) = settled();
+    let (mut fleet, _) = fleet_with_rollout();
     let nodes: Vec<PublicKey> = (0..500).map(|n| key(&format!("many {n}")).public()).collect();
-    let papers = fleet.papers.clone();
-    let (census, _) = papers.next_census(2, 1, &nodes, &papers.enrol);
-    assert_eq!(verdict(&mut fleet, &gossip(&census)), Verdict::Refused(Refusal::BadFrame));
+    let fixtures = fleet.fixtures.clone();
+    let (census, _) = fixtures.next_census(2, 1, &nodes, &fixtures.enrol);
+    assert_eq!(verdict(&mut fleet, &gossip(&census)), InputVerdict::Refused(Refusal::BadFrame));
 }
 
 fn bytes<const N: usize>(text: &str) -> [u8; N] {
@@ -285,7 +296,7 @@ fn bytes<const N: usize>(text: &str) -> [u8; N] {
 
 /// RFC 8032, section 7.1: tests 1 to 3.
 #[test]
-fn signatures_are_those_of_rfc_8032() {
+fn signatures_match_the_rfc_8032_vectors() {
     let vectors = [
         (
             "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60",
@@ -312,16 +323,16 @@ fn signatures_are_those_of_rfc_8032() {
         assert_eq!(pair.public(), PublicKey(bytes(public)));
         assert_eq!(pair.sign(&message), Signature(bytes(signature)));
         assert!(pair.public().verify(&message, &Signature(bytes(signature))));
-        let mut bent = Signature(bytes(signature));
-        bent.0[0] ^= 1;
-        assert!(!pair.public().verify(&message, &bent));
+        let mut corrupted = Signature(bytes(signature));
+        corrupted.0[0] ^= 1;
+        assert!(!pair.public().verify(&message, &corrupted));
     }
 }
 
 /// The points of small order, and encodings that are not canonical (Chalkias, Garillot, Nikolaenko,
 /// "Taming the many EdDSAs", 2020, appendix C): under such keys a signature of zeros fits any message.
 #[test]
-fn keys_of_small_order_sign_nothing() {
+fn small_order_keys_never_verify() {
     let points = [
         "0100000000000000000000000000000000000000000000000000000000000000",
         "0000000000000000000000000000000000000000000000000000000000000000",
@@ -349,10 +360,10 @@ fn keys_of_small_order_sign_nothing() {
 }
 
 #[test]
-fn every_statement_reads_back_as_it_was() {
-    let papers = Papers::new(3);
-    for (name, fact) in statements(&papers) {
-        let read = Fact::read(papers.fleet, fact.signed.clone()).unwrap();
+fn every_statement_round_trips() {
+    let fixtures = Fixtures::new(3);
+    for (name, fact) in statements(&fixtures) {
+        let read = Fact::read(fixtures.fleet, fact.signed.clone()).unwrap();
         assert_eq!((read.id, read.rank, &read.key), (fact.id, fact.rank, &fact.key), "{name}");
         assert_eq!(read.statement, fact.statement, "{name}");
         let record = Record::Fact(fact.signed);

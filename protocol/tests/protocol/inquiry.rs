@@ -12,38 +12,38 @@ use groundswell_protocol::wire::frame::Frame;
 use crate::fleet::Fleet;
 
 /// Jurors behind NAT: enough that the rest of a drawn jury of 64 falls short of the quorum of 43.
-const BEHIND: usize = 26;
+const NAT_JURORS: usize = 26;
 
 /// A fleet with a drawn jury, in which the canary and many jurors are behind NAT.
-fn behind_routers() -> Fleet {
+fn fleet_behind_nat() -> Fleet {
     let mut fleet = Fleet::new(66);
-    assert!(fleet.run_until(Span::seconds(60), Fleet::all_sign));
+    assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, _) = fleet.release(1, "1.0");
-    let line = fleet.line(rollout);
+    let ranked = fleet.rank_order(rollout);
     // Jurors are ranked last, so the first two ranks are not jurors.
-    fleet.put_behind_routers(line[..1].iter().chain(&line[2..2 + BEHIND]).copied());
+    fleet.put_behind_nat(ranked[..1].iter().chain(&ranked[2..2 + NAT_JURORS]).copied());
     fleet
 }
 
 #[test]
-fn a_drawn_jury_of_which_many_are_behind_routers_opens_all_the_same() {
-    let mut fleet = behind_routers();
+fn a_drawn_jury_opens_waves_with_many_jurors_behind_nat() {
+    let mut fleet = fleet_behind_nat();
     let rollout = fleet.publish(0, 1, "1.0");
-    let canary = fleet.line(rollout)[0];
+    let canary = fleet.rank_order(rollout)[0];
     let open = |fleet: &Fleet| fleet.rollout(canary, rollout).map_or(0, |status| status.open);
     assert!(
         fleet.run_until(Span::seconds(60), |fleet| open(fleet) > 1),
         "the first wave is judged by a quorum"
     );
-    assert_eq!(fleet.count(|_, event| matches!(event, Event::StopBallot { .. })), 0);
+    assert_eq!(fleet.count_events(|_, event| matches!(event, Event::StopBallot { .. })), 0);
 }
 
 #[test]
-fn a_bad_release_is_stopped_though_its_canary_and_jurors_are_behind_routers() {
-    let mut fleet = behind_routers();
+fn a_bad_release_is_stopped_with_its_canary_and_jurors_behind_nat() {
+    let mut fleet = fleet_behind_nat();
     let all: Vec<usize> = fleet.running().collect();
     for node in all {
-        fleet.set_sick(node, "1.0", true);
+        fleet.set_unhealthy(node, "1.0", true);
     }
     let rollout = fleet.publish(0, 1, "1.0");
     let stopped = |fleet: &Fleet| {
@@ -53,11 +53,11 @@ fn a_bad_release_is_stopped_though_its_canary_and_jurors_are_behind_routers() {
 }
 
 #[test]
-fn without_gossip_a_quorum_that_speaks_rarely_is_heard() {
+fn a_rollout_completes_without_gossip_and_with_slow_beacons() {
     let mut fleet = Fleet::new(24);
     fleet.network.gossip = false;
-    assert!(fleet.run_until(Span::seconds(120), Fleet::all_sign));
-    let mut manifest = fleet.papers.manifest(1, "1.0");
+    assert!(fleet.run_until(Span::seconds(120), Fleet::all_can_sign));
+    let mut manifest = fleet.fixtures.manifest(1, "1.0");
     manifest.plan.beacon_ms = 20_000;
     let (rollout, fact) = fleet.sign(manifest);
     fleet.submit(0, fact);
@@ -67,14 +67,14 @@ fn without_gossip_a_quorum_that_speaks_rarely_is_heard() {
 
 /// Answering is costly, so only jurors get answers. Requests about a dead juror back off.
 #[test]
-fn jurors_alone_are_told_what_they_miss_and_the_dead_are_missed_rarely() {
+fn missed_requests_are_for_jurors_only_and_back_off_for_dead_nodes() {
     let mut fleet = Fleet::new(66);
-    assert!(fleet.run_until(Span::seconds(60), Fleet::all_sign));
+    assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
-    let line = fleet.line(rollout);
-    let (member, asked, juror, dead) = (line[0], line[10], line[11], line[12]);
+    let ranked = fleet.rank_order(rollout);
+    let (member, asked, juror, dead) = (ranked[0], ranked[10], ranked[11], ranked[12]);
     fleet.submit(asked, manifest);
-    fleet.order(asked, rollout, Instruction::Flow { counter: 1, pause: true });
+    fleet.command(asked, rollout, Instruction::Flow { counter: 1, pause: true });
     fleet.advance(Span::seconds(20));
     let ask = |fleet: &mut Fleet, from: usize| {
         let frame = Frame::Missed { rollout, seats: u64::MAX, ranks: vec![0, 1, 70_000] }.encode();
@@ -87,20 +87,20 @@ fn jurors_alone_are_told_what_they_miss_and_the_dead_are_missed_rarely() {
                 Frame::Facts { facts, confirm: false, last: false } => facts,
                 other => panic!("{other:?}"),
             })
-            .map(|signed| Fact::read(fleet.papers.fleet, signed).expect("a fact").key)
+            .map(|signed| Fact::read(fleet.fixtures.fleet, signed).expect("a fact").key)
             .collect::<BTreeSet<Key>>()
     };
     assert_eq!(ask(&mut fleet, member), BTreeSet::new());
-    let told = ask(&mut fleet, juror);
-    assert!(told.contains(&Key::Beacon(fleet.machines[dead].id)), "{told:?}");
-    assert_eq!(told.len(), 63, "all jurors but the one that answers");
+    let answer = ask(&mut fleet, juror);
+    assert!(answer.contains(&Key::Beacon(fleet.machines[dead].id)), "{answer:?}");
+    assert_eq!(answer.len(), 63, "all jurors but the one that answers");
     assert_eq!(ask(&mut fleet, juror), BTreeSet::new(), "an immediate repeat is not answered");
-    assert_eq!(ask(&mut fleet, line[13]).len(), 63, "the rate limit is per juror");
+    assert_eq!(ask(&mut fleet, ranked[13]).len(), 63, "the rate limit is per juror");
     fleet.advance(Span::seconds(2));
     assert!(!ask(&mut fleet, juror).is_empty());
     fleet.crash(dead);
     fleet.advance(Span::seconds(100));
-    let questions = |fleet: &Fleet| fleet.referee.questions;
+    let questions = |fleet: &Fleet| fleet.checker.missed_requests;
     let before = questions(&fleet);
     fleet.advance(Span::seconds(120));
     let asked = questions(&fleet) - before;

@@ -6,14 +6,14 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Failure, SkipReason, VoteState};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::{Event, Input, Recipe, Verdict};
+use groundswell_protocol::node::{Event, Input, InputVerdict, Recipe};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::manifest::{DeltaOffer, Manifest, Requirement};
 use groundswell_protocol::trust::names::ComponentName;
 
 use crate::fleet::effects::Effect;
-use crate::fleet::papers::web;
+use crate::fleet::fixtures::web;
 use crate::fleet::{FIRST, Fleet};
 
 const MINUTE: Span = Span::seconds(60);
@@ -24,7 +24,7 @@ fn tree(version: &str) -> Digest {
 
 fn ready(count: usize) -> Fleet {
     let mut fleet = Fleet::new(count);
-    assert!(fleet.run_until(MINUTE, Fleet::all_sign));
+    assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));
     fleet
 }
 
@@ -35,21 +35,21 @@ fn runs(fleet: &Fleet, node: usize) -> Option<Digest> {
 fn voted(fleet: &Fleet, of: usize, wanted: VoteState) -> usize {
     let id = fleet.machines[of].id;
     let says = |e: &Event| matches!(e, Event::Vote { node, state, .. } if *node == id && *state == wanted);
-    fleet.count(|node, e| node == of && says(e))
+    fleet.count_events(|node, e| node == of && says(e))
 }
 
 #[test]
-fn a_bad_day_is_told_from_a_bad_release_and_tried_again_three_times() {
+fn a_trial_is_attempted_three_times_if_the_old_version_is_also_unhealthy() {
     let mut fleet = ready(4);
     let rollout = fleet.publish(0, 1, "1.0");
-    let canary = fleet.line(rollout)[0];
-    fleet.set_sick(canary, "1.0", true);
-    fleet.set_sick(canary, FIRST, true);
+    let canary = fleet.rank_order(rollout)[0];
+    fleet.set_unhealthy(canary, "1.0", true);
+    fleet.set_unhealthy(canary, FIRST, true);
     fleet.advance(MINUTE.times(10));
     assert_eq!(voted(&fleet, canary, VoteState::Failed(Failure::Doubt)), 3);
     assert_eq!(voted(&fleet, canary, VoteState::Failed(Failure::Recovered)), 0);
     assert_eq!(runs(&fleet, canary), Some(tree(FIRST)));
-    let others = fleet.line(rollout).into_iter().skip(1);
+    let others = fleet.rank_order(rollout).into_iter().skip(1);
     for node in others.collect::<Vec<_>>() {
         assert_eq!(fleet.stage(node, rollout), Some(Stage::Confirmed), "the others go on without it");
     }
@@ -75,31 +75,31 @@ fn a_release_is_scarce_until_three_others_hold_it_or_it_has_ended() {
 }
 
 #[test]
-fn a_day_that_turns_good_ends_on_the_release() {
+fn a_canary_confirms_the_release_after_a_transient_failure() {
     let mut fleet = ready(4);
     let rollout = fleet.publish(0, 1, "1.0");
-    let canary = fleet.line(rollout)[0];
-    fleet.set_sick(canary, "1.0", true);
-    fleet.set_sick(canary, FIRST, true);
+    let canary = fleet.rank_order(rollout)[0];
+    fleet.set_unhealthy(canary, "1.0", true);
+    fleet.set_unhealthy(canary, FIRST, true);
     fleet.run_until(MINUTE, |f| voted(f, canary, VoteState::Failed(Failure::Doubt)) > 0);
-    fleet.set_sick(canary, "1.0", false);
-    fleet.set_sick(canary, FIRST, false);
+    fleet.set_unhealthy(canary, "1.0", false);
+    fleet.set_unhealthy(canary, FIRST, false);
     assert!(fleet.run_until(MINUTE.times(5), |f| f.all_at(rollout, Stage::Confirmed)));
 }
 
 #[test]
-fn deltas_of_the_release_before_lead_on_unless_it_was_stopped() {
+fn deltas_chain_through_the_previous_release_unless_it_was_stopped() {
     let mut fleet = ready(4);
     let offer = |from: &str, to: &str, bytes| DeltaOffer {
         from: tree(from),
         blob: tree(&format!("{from} to {to}")),
         bytes,
     };
-    let first = Manifest { deltas: vec![offer(FIRST, "1.0", 100)], ..fleet.papers.manifest(1, "1.0") };
-    let second = Manifest { deltas: vec![offer("1.0", "2.0", 200)], ..fleet.papers.manifest(2, "2.0") };
-    let third = Manifest { deltas: vec![offer("1.0", "3.0", 300)], ..fleet.papers.manifest(3, "3.0") };
+    let first = Manifest { deltas: vec![offer(FIRST, "1.0", 100)], ..fleet.fixtures.manifest(1, "1.0") };
+    let second = Manifest { deltas: vec![offer("1.0", "2.0", 200)], ..fleet.fixtures.manifest(2, "2.0") };
+    let third = Manifest { deltas: vec![offer("1.0", "3.0", 300)], ..fleet.fixtures.manifest(3, "3.0") };
     let (rollout, fact) = fleet.sign(first);
-    assert_eq!(fleet.submit(0, fact), Verdict::Accepted);
+    assert_eq!(fleet.submit(0, fact), InputVerdict::Accepted);
     let recipe = |fleet: &mut Fleet, manifest: Manifest| {
         let (_, fact) = fleet.sign(manifest);
         let effects = fleet.input(0, Input::Submitted(fact)).unwrap();
@@ -111,18 +111,18 @@ fn deltas_of_the_release_before_lead_on_unless_it_was_stopped() {
     let Some(Recipe::Deltas { from, steps }) = recipe(&mut fleet, second) else { panic!("by deltas") };
     let over: Vec<_> = steps.iter().map(|step| (step.tree, step.bytes)).collect();
     assert_eq!((from, over), (tree(FIRST), vec![(tree("1.0"), 100), (tree("2.0"), 200)]));
-    fleet.order(0, rollout, Instruction::Stop);
+    fleet.command(0, rollout, Instruction::Stop);
     assert_eq!(recipe(&mut fleet, third), Some(Recipe::Chunks));
 }
 
 #[test]
-fn a_stop_in_a_trial_goes_back_at_once_and_healthy_nodes_in_turn() {
+fn a_stop_reverts_trials_at_once_and_healthy_nodes_in_rank_order() {
     let mut fleet = ready(5);
     let rollout = fleet.publish(0, 1, "1.0");
-    let line = fleet.line(rollout);
-    assert!(fleet.run_until(MINUTE, |f| f.stage(line[2], rollout) == Some(Stage::Trial)));
-    assert_eq!(fleet.stage(line[0], rollout), Some(Stage::Healthy));
-    fleet.order(line[0], rollout, Instruction::Stop);
+    let ranked = fleet.rank_order(rollout);
+    assert!(fleet.run_until(MINUTE, |f| f.stage(ranked[2], rollout) == Some(Stage::Trial)));
+    assert_eq!(fleet.stage(ranked[0], rollout), Some(Stage::Healthy));
+    fleet.command(ranked[0], rollout, Instruction::Stop);
     let at = fleet.now;
     fleet.advance(Span::seconds(10));
     let back = |node: usize| {
@@ -130,8 +130,8 @@ fn a_stop_in_a_trial_goes_back_at_once_and_healthy_nodes_in_turn() {
         let found = fleet.events.iter().rfind(|(_, of, e)| *of == node && reverted(e));
         found.map(|(when, _, _)| when.since(at)).unwrap()
     };
-    assert!(back(line[2]) < Span::milliseconds(200));
-    assert!(back(line[0]) < Span::milliseconds(200), "rank 0 reverts first");
+    assert!(back(ranked[2]) < Span::milliseconds(200));
+    assert!(back(ranked[0]) < Span::milliseconds(200), "rank 0 reverts first");
     for node in 0..5 {
         assert_eq!(runs(&fleet, node), Some(tree(FIRST)));
     }
@@ -141,12 +141,12 @@ fn a_stop_in_a_trial_goes_back_at_once_and_healthy_nodes_in_turn() {
 fn a_first_install_that_fails_leaves_nothing_running() {
     let mut fleet = Fleet::bare(3);
     fleet.start_all();
-    fleet.run_until(MINUTE, Fleet::all_sign);
+    fleet.run_until(MINUTE, Fleet::all_can_sign);
     for node in 0..3 {
-        fleet.set_sick(node, "1.0", true);
+        fleet.set_unhealthy(node, "1.0", true);
     }
     let rollout = fleet.publish(0, 1, "1.0");
-    let canary = fleet.line(rollout)[0];
+    let canary = fleet.rank_order(rollout)[0];
     assert!(fleet.run_until(MINUTE, |f| f.stage(canary, rollout) == Some(Stage::Failed)));
     assert_eq!(runs(&fleet, canary), None);
     fleet.advance(MINUTE.times(5));
@@ -156,12 +156,12 @@ fn a_first_install_that_fails_leaves_nothing_running() {
 }
 
 #[test]
-fn nodes_that_take_no_part_say_why_and_are_replaced() {
+fn nodes_that_skip_a_release_report_why_and_are_replaced() {
     let mut fleet = Fleet::bare(4);
     fleet.machines[1].components = BTreeSet::new();
-    fleet.full.insert(2);
+    fleet.disk_full.insert(2);
     fleet.start_all();
-    fleet.run_until(MINUTE, Fleet::all_sign);
+    fleet.run_until(MINUTE, Fleet::all_can_sign);
     let rollout = fleet.publish(0, 1, "1.0");
     let ends = |f: &Fleet| [0, 3].iter().all(|node| f.stage(*node, rollout) == Some(Stage::Confirmed));
     assert!(fleet.run_until(MINUTE.times(2), ends));
@@ -170,7 +170,7 @@ fn nodes_that_take_no_part_say_why_and_are_replaced() {
     let error = fleet.rollout(2, rollout).unwrap().local_error.unwrap();
     assert!(error.what == "the disk is full" && error.retry_in_ms.is_some(), "{error:?}");
     assert_eq!(fleet.rollout(1, rollout).unwrap().local_error, None);
-    fleet.full.clear();
+    fleet.disk_full.clear();
     assert!(
         fleet.run_until(MINUTE.times(6), |f| f.stage(2, rollout) == Some(Stage::Confirmed)),
         "the node installs the release once it has space"
@@ -179,7 +179,7 @@ fn nodes_that_take_no_part_say_why_and_are_replaced() {
 }
 
 #[test]
-fn a_machine_that_runs_newer_skips() {
+fn a_release_older_than_the_newest_done_one_is_refused() {
     let mut fleet = ready(3);
     let newer = fleet.publish(0, 5, "5.0");
     assert!(
@@ -190,17 +190,17 @@ fn a_machine_that_runs_newer_skips() {
     let verdict = fleet.submit(0, old);
     assert_eq!(
         verdict,
-        Verdict::Refused(groundswell_protocol::node::Refusal::Collected),
+        InputVerdict::Refused(groundswell_protocol::node::Refusal::Collected),
         "below the newest done"
     );
 }
 
 #[test]
-fn a_later_release_supersedes_and_everybody_ends_on_it() {
+fn a_later_release_supersedes_an_earlier_one_on_all_nodes() {
     for count in [1, 2, 4, 6] {
         let mut fleet = ready(count);
         let first = fleet.publish(0, 1, "1.0");
-        let canary = fleet.line(first)[0];
+        let canary = fleet.rank_order(first)[0];
         fleet.run_until(MINUTE, |f| f.stage(canary, first) == Some(Stage::Trial));
         let second = fleet.publish(0, 2, "2.0");
         assert!(fleet.run_until(MINUTE.times(2), |f| f.all_at(second, Stage::Confirmed)), "n={count}");
@@ -210,13 +210,13 @@ fn a_later_release_supersedes_and_everybody_ends_on_it() {
 }
 
 #[test]
-fn when_the_later_release_is_stopped_the_earlier_goes_on() {
+fn the_earlier_release_resumes_when_the_later_one_is_stopped() {
     let mut fleet = ready(5);
     let first = fleet.publish(0, 1, "1.0");
-    let line = fleet.line(first);
-    fleet.run_until(MINUTE, |f| f.stage(line[0], first) == Some(Stage::Healthy));
+    let ranked = fleet.rank_order(first);
+    fleet.run_until(MINUTE, |f| f.stage(ranked[0], first) == Some(Stage::Healthy));
     for node in 0..5 {
-        fleet.set_sick(node, "2.0", true);
+        fleet.set_unhealthy(node, "2.0", true);
     }
     let second = fleet.publish(0, 2, "2.0");
     assert!(fleet.run_until(MINUTE.times(5), |f| f.all_at(first, Stage::Confirmed)));
@@ -234,15 +234,15 @@ fn a_release_waits_for_what_it_requires() {
         machine.components.insert(base.clone());
     }
     fleet.start_all();
-    fleet.run_until(MINUTE, Fleet::all_sign);
-    let mut top = fleet.papers.manifest(1, "1.0");
+    fleet.run_until(MINUTE, Fleet::all_can_sign);
+    let mut top = fleet.fixtures.manifest(1, "1.0");
     top.requires = vec![Requirement { component: base.clone(), min_sequence: 2 }];
     let (top, fact) = fleet.sign(top);
     fleet.submit(0, fact);
     fleet.advance(Span::seconds(20));
-    let seen = fleet.rollout(0, top).unwrap();
-    assert_eq!((seen.open, seen.hold), (0, Hold::RequirementNotDone));
-    let mut below = fleet.papers.manifest(2, "base 2");
+    let status = fleet.rollout(0, top).unwrap();
+    assert_eq!((status.open, status.hold), (0, Hold::RequirementNotDone));
+    let mut below = fleet.fixtures.manifest(2, "base 2");
     below.version = "2".into();
     below.component = base;
     let (below, fact) = fleet.sign(below);
@@ -256,17 +256,17 @@ fn a_release_waits_for_what_it_requires() {
 }
 
 #[test]
-fn the_same_bytes_come_back_as_a_new_release() {
+fn republishing_a_local_tree_needs_no_fetch() {
     let mut fleet = ready(3);
     let one = fleet.publish(0, 1, "1.0");
     assert!(fleet.run_until(MINUTE, |f| f.all_at(one, Stage::Confirmed)));
-    let mut manifest = fleet.papers.manifest(2, "0.9-again");
+    let mut manifest = fleet.fixtures.manifest(2, "0.9-again");
     manifest.tree = tree(FIRST);
     let (again, fact) = fleet.sign(manifest);
     fleet.submit(0, fact);
     assert!(fleet.run_until(MINUTE, |f| f.all_at(again, Stage::Confirmed)));
     assert_eq!(
-        fleet.count(
+        fleet.count_events(
             |_, e| matches!(e, Event::Stage { rollout, to: Stage::Fetching, .. } if *rollout == again)
         ),
         0
@@ -275,7 +275,7 @@ fn the_same_bytes_come_back_as_a_new_release() {
 }
 
 #[test]
-fn a_switch_that_does_not_begin_counts_against_the_release() {
+fn a_failed_activation_counts_against_the_release() {
     let mut fleet = ready(4);
     for node in 0..4 {
         fleet.unstartable.insert((node, tree("1.0")));
@@ -295,7 +295,7 @@ fn a_stopped_release_is_neither_fetched_nor_staged() {
     let mut fleet = ready(3);
     let rollout = fleet.publish(0, 1, "1.0");
     assert!(fleet.run_until(MINUTE, |f| f.stage(0, rollout) == Some(Stage::Fetching)));
-    fleet.order(0, rollout, Instruction::Stop);
+    fleet.command(0, rollout, Instruction::Stop);
     fleet.advance(MINUTE);
     for node in 0..3 {
         assert!(
@@ -308,13 +308,13 @@ fn a_stopped_release_is_neither_fetched_nor_staged() {
 
 /// Missing probe results hold the trial until it times out.
 #[test]
-fn probes_that_say_nothing_pass_nothing() {
+fn a_trial_without_probe_results_fails() {
     let mut fleet = ready(3);
     for node in 0..3 {
-        fleet.mute.insert((node, tree("1.0")));
+        fleet.health_unknown.insert((node, tree("1.0")));
     }
     let rollout = fleet.publish(0, 1, "1.0");
-    let canary = fleet.line(rollout)[0];
+    let canary = fleet.rank_order(rollout)[0];
     assert!(fleet.run_until(MINUTE, |f| f.stage(canary, rollout) == Some(Stage::Failed)));
     assert_eq!(voted(&fleet, canary, VoteState::Healthy), 0);
 }
@@ -325,21 +325,21 @@ fn a_bad_successor_leaves_the_release_before_it_alone() {
     for count in [1, 4] {
         let mut fleet = Fleet::bare(count);
         fleet.start_all();
-        fleet.run_until(MINUTE, Fleet::all_sign);
-        let mut manifest = fleet.papers.manifest(1, "1.0");
+        fleet.run_until(MINUTE, Fleet::all_can_sign);
+        let mut manifest = fleet.fixtures.manifest(1, "1.0");
         manifest.plan.bake_s = 60;
         let (first, fact) = fleet.sign(manifest);
         fleet.submit(0, fact);
-        let canary = fleet.line(first)[0];
+        let canary = fleet.rank_order(first)[0];
         assert!(fleet.run_until(MINUTE, |f| f.stage(canary, first) == Some(Stage::Healthy)), "n={count}");
         for node in 0..count {
-            fleet.set_sick(node, "2.0", true);
+            fleet.set_unhealthy(node, "2.0", true);
         }
         let mut sequence = 2;
         // Find a sequence number that gives both releases the same canary.
         let second = loop {
             let (second, fact) = fleet.release(sequence, "2.0");
-            if fleet.line(second)[0] == canary {
+            if fleet.rank_order(second)[0] == canary {
                 fleet.submit(0, fact);
                 break second;
             }
@@ -349,35 +349,35 @@ fn a_bad_successor_leaves_the_release_before_it_alone() {
         assert_eq!(runs(&fleet, canary), Some(tree("1.0")), "n={count}");
         assert!(fleet.run_until(MINUTE.times(10), |f| f.all_at(first, Stage::Confirmed)), "n={count}");
         let left = |e: &Event| matches!(e, Event::Stage { rollout, to: Stage::Reverting | Stage::Stuck | Stage::Failed, .. } if *rollout == first);
-        assert_eq!(fleet.first(left), None, "n={count}");
+        assert_eq!(fleet.first_event(left), None, "n={count}");
     }
 }
 
 /// With nothing to revert to, an unhealthy service is better than none.
 #[test]
-fn a_release_that_fails_late_with_nothing_older_stays() {
+fn a_first_release_that_fails_after_its_trial_keeps_running() {
     let mut fleet = Fleet::bare(3);
     fleet.start_all();
-    fleet.run_until(MINUTE, Fleet::all_sign);
-    let mut manifest = fleet.papers.manifest(1, "1.0");
+    fleet.run_until(MINUTE, Fleet::all_can_sign);
+    let mut manifest = fleet.fixtures.manifest(1, "1.0");
     manifest.plan.bake_s = 60;
     let (rollout, fact) = fleet.sign(manifest);
     fleet.submit(0, fact);
-    let canary = fleet.line(rollout)[0];
+    let canary = fleet.rank_order(rollout)[0];
     assert!(fleet.run_until(MINUTE, |f| f.stage(canary, rollout) == Some(Stage::Healthy)));
-    fleet.set_sick(canary, "1.0", true);
+    fleet.set_unhealthy(canary, "1.0", true);
     assert!(fleet.run_until(MINUTE, |f| f.stage(canary, rollout) == Some(Stage::Stuck)));
     fleet.advance(MINUTE.times(5));
     assert_eq!(runs(&fleet, canary), Some(tree("1.0")));
-    let others = fleet.line(rollout).into_iter().skip(1).collect::<Vec<_>>();
+    let others = fleet.rank_order(rollout).into_iter().skip(1).collect::<Vec<_>>();
     assert!(others.iter().all(|node| runs(&fleet, *node).is_none()), "one failure stops a fleet of three");
 }
 
 #[test]
-fn a_node_that_tells_jurors_of_what_they_have_put_away_goes_on_with_what_is_done() {
+fn a_node_announcing_a_retired_rollout_moves_on_to_the_done_release() {
     let mut fleet = ready(5);
     let first = fleet.publish(0, 1, "1.0");
-    let slow = fleet.line(first)[0];
+    let slow = fleet.rank_order(first)[0];
     assert!(fleet.run_until(MINUTE, |f| f.stage(slow, first) == Some(Stage::Announcing)));
     let others: Vec<usize> = (0..5).filter(|node| *node != slow).collect();
     fleet.partition(&[&[slow], &others]);
@@ -396,7 +396,7 @@ fn a_node_that_tells_jurors_of_what_they_have_put_away_goes_on_with_what_is_done
 fn a_node_that_nobody_acknowledges_does_not_stay_announcing() {
     let mut fleet = ready(4);
     let rollout = fleet.publish(0, 1, "1.0");
-    let alone = fleet.line(rollout)[0];
+    let alone = fleet.rank_order(rollout)[0];
     assert!(fleet.run_until(MINUTE, |f| f.stage(alone, rollout) == Some(Stage::Announcing)));
     let others: Vec<usize> = (0..4).filter(|node| *node != alone).collect();
     fleet.partition(&[&[alone], &others]);

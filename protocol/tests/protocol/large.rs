@@ -1,6 +1,6 @@
 //! Fleets with more electors than jury seats, where the jury is drawn and most nodes exchange little.
 
-use groundswell_protocol::facts::{Ballot, Beacon, Fact, Heads, Key, Say, Statement};
+use groundswell_protocol::facts::{Ballot, BallotValue, Beacon, Fact, Heads, Key, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::{Event, Stage};
 use groundswell_protocol::node::{Input, Via};
@@ -16,53 +16,53 @@ const SECOND: Span = Span::seconds(1);
 /// A node cannot tell whether its first beacon from a juror is a replay. Only a later one with a higher count proves
 /// freshness.
 #[test]
-fn beacons_of_strangers_are_news_only_when_they_rise() {
+fn beacons_of_unknown_jurors_are_fresh_only_once_their_count_rises() {
     let mut fleet = Fleet::new(65);
-    assert!(fleet.run_until(Span::seconds(60), Fleet::all_sign));
+    assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
-    let line = fleet.line(rollout);
-    let (jurors, node, liar) = (line[1..].to_vec(), line[0], line[1]);
+    let ranked = fleet.rank_order(rollout);
+    let (jurors, node, liar) = (ranked[1..].to_vec(), ranked[0], ranked[1]);
     let others: Vec<usize> = (0..65).filter(|other| *other != node).collect();
     fleet.partition(&[&[node], &others]);
     fleet.submit(node, manifest);
     let from = fleet.machines[liar].id;
-    let hear = |fleet: &mut Fleet, fact: &Fact| {
+    let deliver = |fleet: &mut Fleet, fact: &Fact| {
         let frame = gossip(fact);
         fleet.input(node, Input::Received { from, via: Via::Gossip, frame: &frame });
     };
     for juror in &jurors {
-        let say = Say::Open(1);
+        let say = BallotValue::Open(1);
         let ballot = Ballot { rollout, juror: fleet.machines[*juror].id, say };
-        let ballot = fleet.papers.by(*juror, Statement::Ballot(ballot));
-        hear(&mut fleet, &ballot);
+        let ballot = fleet.fixtures.sign_as_node(*juror, Statement::Ballot(ballot));
+        deliver(&mut fleet, &ballot);
     }
     let reached = |stage| move |fleet: &Fleet| fleet.stage(node, rollout) == Some(stage);
     assert!(fleet.run_until(Span::seconds(60), reached(Stage::Freshening)));
 
-    let speak = |fleet: &mut Fleet, count| {
+    let send_beacons = |fleet: &mut Fleet, count| {
         for juror in &jurors {
             let beacon = beacon(fleet.machines[*juror].id, count);
-            let beacon = fleet.papers.by(*juror, Statement::Beacon(beacon));
-            hear(fleet, &beacon);
+            let beacon = fleet.fixtures.sign_as_node(*juror, Statement::Beacon(beacon));
+            deliver(fleet, &beacon);
         }
     };
     for _ in 0..30 {
-        speak(&mut fleet, 1);
+        send_beacons(&mut fleet, 1);
         fleet.advance(SECOND);
         assert_eq!(fleet.stage(node, rollout), Some(Stage::Freshening));
     }
-    speak(&mut fleet, 2);
+    send_beacons(&mut fleet, 2);
     assert!(fleet.run_until(SECOND, reached(Stage::Announcing)));
 }
 
 /// Half of a large fleet may ask one juror at once, so a request must cost one beacon rather than a full sync.
 #[test]
-fn who_wants_news_of_a_juror_gets_its_beacon_and_nothing_else() {
+fn a_freshness_request_returns_only_the_jurors_beacon() {
     let mut fleet = Fleet::new(65);
-    assert!(fleet.run_until(Span::seconds(60), Fleet::all_sign));
+    assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
-    let line = fleet.line(rollout);
-    let (juror, node) = (line[1], line[0]);
+    let ranked = fleet.rank_order(rollout);
+    let (juror, node) = (ranked[1], ranked[0]);
     fleet.submit(juror, manifest);
     fleet.advance(SECOND);
     let (from, me) = (fleet.machines[node].id, fleet.machines[juror].id);
@@ -75,7 +75,7 @@ fn who_wants_news_of_a_juror_gets_its_beacon_and_nothing_else() {
     let answers = ask(&mut fleet, me);
     let [Frame::Facts { facts, confirm: false, last: false }] = &answers[..] else { panic!("{answers:?}") };
     let [signed] = &facts[..] else { panic!("{facts:?}") };
-    let fact = Fact::read(fleet.papers.fleet, signed.clone()).expect("a fact");
+    let fact = Fact::read(fleet.fixtures.fleet, signed.clone()).expect("a fact");
     assert_eq!(fact.key, Key::Beacon(me));
     let others = ask(&mut fleet, from);
     assert_eq!(
@@ -86,42 +86,42 @@ fn who_wants_news_of_a_juror_gets_its_beacon_and_nothing_else() {
 }
 
 /// Requests a node's beacon and returns its count. The request itself causes a new beacon to be signed.
-fn count_of(fleet: &mut Fleet, node: usize) -> u32 {
+fn beacon_count(fleet: &mut Fleet, node: usize) -> u32 {
     let (me, from) = (fleet.machines[node].id, fleet.machines[(node + 1) % 65].id);
     let frame = Frame::Want { keys: vec![Key::Beacon(me).short()] }.encode();
     let input = Input::Received { from, via: Via::Direct, frame: &frame };
     let effects = fleet.input(node, input).expect("it runs");
     let frames: Vec<_> = effects.frames().map(|bytes| Frame::decode(bytes).expect("a frame")).collect();
     let [Frame::Facts { facts, .. }] = &frames[..] else { panic!("{frames:?}") };
-    let fact = Fact::read(fleet.papers.fleet, facts[0].clone()).expect("a fact");
+    let fact = Fact::read(fleet.fixtures.fleet, facts[0].clone()).expect("a fact");
     let Statement::Beacon(beacon) = fact.statement else { panic!("{fact:?}") };
     beacon.count
 }
 
 /// The leader is replaced as soon as it misses beacons at the plan's rate. A new leader gets time to speed up.
 #[test]
-fn of_a_drawn_jury_who_leads_speaks_at_the_plans_pace_and_the_others_rarely() {
+fn in_a_drawn_jury_only_the_leader_sends_beacons_at_the_plans_rate() {
     let mut fleet = Fleet::new(65);
-    assert!(fleet.run_until(Span::seconds(60), Fleet::all_sign));
+    assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let rollout = fleet.publish(0, 1, "1.0");
-    fleet.order(0, rollout, Instruction::Flow { counter: 1, pause: true });
+    fleet.command(0, rollout, Instruction::Flow { counter: 1, pause: true });
     fleet.advance(Span::seconds(15));
     let leader = fleet.leader(rollout, 0);
     let others = [1, 2].map(|term| fleet.leader(rollout, term));
-    let spoken = |fleet: &mut Fleet, nodes: [usize; 3], seconds| {
-        let before = nodes.map(|node| count_of(fleet, node));
+    let beacons_sent = |fleet: &mut Fleet, nodes: [usize; 3], seconds| {
+        let before = nodes.map(|node| beacon_count(fleet, node));
         fleet.advance(Span::seconds(seconds));
-        let after = nodes.map(|node| count_of(fleet, node));
-        [0, 1, 2].map(|place| after[place] - before[place] - 1)
+        let after = nodes.map(|node| beacon_count(fleet, node));
+        [0, 1, 2].map(|index| after[index] - before[index] - 1)
     };
-    let [much, rarely @ ..] = spoken(&mut fleet, [leader, others[0], others[1]], 60);
+    let [much, rarely @ ..] = beacons_sent(&mut fleet, [leader, others[0], others[1]], 60);
     assert!(much >= 110 && rarely.iter().all(|said| (5..=8).contains(said)), "{much}, {rarely:?}");
     fleet.crash(leader);
     let term = |fleet: &Fleet| fleet.rollout(others[0], rollout).map(|status| status.term);
     assert!(fleet.run_until(Span::seconds(5), |fleet| term(fleet) == Some(1)));
-    let before = count_of(&mut fleet, others[0]);
+    let before = beacon_count(&mut fleet, others[0]);
     fleet.advance(Span::seconds(20));
-    assert!(count_of(&mut fleet, others[0]) - before >= 36);
+    assert!(beacon_count(&mut fleet, others[0]) - before >= 36);
     assert_eq!(term(&fleet), Some(1), "the new leader keeps its term");
     // A juror that crashed before its term is replaced as quickly.
     fleet.crash(others[1]);
@@ -135,25 +135,25 @@ fn of_a_drawn_jury_who_leads_speaks_at_the_plans_pace_and_the_others_rarely() {
 /// Nodes that are neither jurors nor open lose nothing by syncing rarely. At the active rate their syncs made up half
 /// the traffic of a fleet of 10,000.
 #[test]
-fn onlookers_sync_rarely_until_they_are_open() {
+fn non_jurors_sync_rarely_until_they_are_open() {
     let mut fleet = Fleet::new(66);
-    assert!(fleet.run_until(Span::seconds(60), Fleet::all_sign));
+    assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let rollout = fleet.publish(0, 1, "1.0");
-    fleet.order(0, rollout, Instruction::Flow { counter: 1, pause: true });
+    fleet.command(0, rollout, Instruction::Flow { counter: 1, pause: true });
     fleet.advance(Span::seconds(20));
     let jurors: Vec<usize> = (0..64).map(|term| fleet.leader(rollout, term)).collect();
-    let onlooker = (0..66).find(|node| !jurors.contains(node)).expect("64 of 66 judge");
+    let non_juror = (0..66).find(|node| !jurors.contains(node)).expect("64 of 66 judge");
     let synced = |fleet: &mut Fleet, seconds| {
         let of = |fleet: &Fleet, one| {
-            fleet.count(|node, event| node == one && matches!(event, Event::Synced { .. }))
+            fleet.count_events(|node, event| node == one && matches!(event, Event::Synced { .. }))
         };
-        let before = [of(fleet, jurors[0]), of(fleet, onlooker)];
+        let before = [of(fleet, jurors[0]), of(fleet, non_juror)];
         fleet.advance(Span::seconds(seconds));
-        [of(fleet, jurors[0]) - before[0], of(fleet, onlooker) - before[1]]
+        [of(fleet, jurors[0]) - before[0], of(fleet, non_juror) - before[1]]
     };
     let [juror, rarely] = synced(&mut fleet, 120);
     assert!((11..=19).contains(&juror) && (3..=7).contains(&rarely), "{juror}, {rarely}");
-    fleet.order(0, rollout, Instruction::Promote(66));
+    fleet.command(0, rollout, Instruction::Promote(66));
     fleet.advance(SECOND);
     let [_, often] = synced(&mut fleet, 60);
     assert!(often >= 5, "{often}");

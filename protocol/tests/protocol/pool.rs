@@ -5,51 +5,55 @@ use std::sync::Arc;
 
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{
-    Ballot, Fact, Failure, Propose, RolloutId, Say, SkipReason, Statement, StopReason, Vote, VoteState,
+    Ballot, BallotValue, Fact, Failure, Propose, RolloutId, SkipReason, Statement, StopReason, Vote,
+    VoteState,
 };
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::trust::command::Instruction;
 
-use crate::fleet::papers::Papers;
+use crate::fleet::fixtures::Fixtures;
 
 pub(crate) const NODES: usize = 7;
 
 /// `facts` is in dependency order, so each can be accepted in turn.
-pub(crate) struct Pool {
-    pub(crate) papers: Papers,
+pub(crate) struct FactPool {
+    pub(crate) fixtures: Fixtures,
     pub(crate) rollout: RolloutId,
     pub(crate) roster: Roster,
     pub(crate) facts: Vec<Arc<Fact>>,
 }
 
-pub(crate) fn pool() -> Pool {
-    let papers = Papers::new(NODES);
-    let manifest = papers.manifest(1, "1.0");
-    let Statement::Census(census) = papers.census.statement.clone() else { unreachable!() };
-    let (rollout, fact) = papers.sign(manifest.clone());
+pub(crate) fn pool() -> FactPool {
+    let fixtures = Fixtures::new(NODES);
+    let manifest = fixtures.manifest(1, "1.0");
+    let Statement::Census(census) = fixtures.census.statement.clone() else { unreachable!() };
+    let (rollout, fact) = fixtures.sign(manifest.clone());
     let roster = Roster::draw(rollout, &manifest, &census);
-    let members: Vec<_> = papers.nodes.iter().map(KeyPair::public).collect();
-    let (policy, _) = papers.next_policy((&papers.policy_fact, &papers.policy), &[&papers.root], |_| {});
-    let (newer, _) = papers.next_census(2, 1, &members[..5], &papers.enrol);
-    let mut facts = vec![papers.policy_fact.clone(), policy, papers.census.clone(), newer, fact];
-    facts.push(papers.release(2, "2.0").1);
+    let members: Vec<_> = fixtures.nodes.iter().map(KeyPair::public).collect();
+    let (policy, _) =
+        fixtures.next_policy((&fixtures.policy_fact, &fixtures.policy), &[&fixtures.root], |_| {});
+    let (newer, _) = fixtures.next_census(2, 1, &members[..5], &fixtures.enrol);
+    let mut facts = vec![fixtures.policy_fact.clone(), policy, fixtures.census.clone(), newer, fact];
+    facts.push(fixtures.release(2, "2.0").1);
     for (node, id) in members.iter().copied().enumerate() {
         let says = [
-            Say::Term(1),
-            Say::Term(3),
-            Say::Open(1),
-            Say::Open(5),
-            Say::Open(8),
-            Say::Stop(StopReason::Expired),
-            Say::Stop(StopReason::Evidence),
+            BallotValue::Term(1),
+            BallotValue::Term(3),
+            BallotValue::Open(1),
+            BallotValue::Open(5),
+            BallotValue::Open(8),
+            BallotValue::Stop(StopReason::Expired),
+            BallotValue::Stop(StopReason::Evidence),
         ];
         for say in says {
-            facts.push(papers.by(node, Statement::Ballot(Ballot { rollout, juror: id, say })));
+            facts.push(fixtures.sign_as_node(node, Statement::Ballot(Ballot { rollout, juror: id, say })));
         }
         let seat = u32::try_from(roster.jury.iter().position(|juror| *juror == id).unwrap()).unwrap();
         for (term, open) in [(seat, 1), (seat, 3), (seat + 7, 2)] {
-            facts.push(papers.by(node, Statement::Propose(Propose { rollout, term, leader: id, open })));
+            facts.push(
+                fixtures.sign_as_node(node, Statement::Propose(Propose { rollout, term, leader: id, open })),
+            );
         }
         let states = [
             VoteState::Staged,
@@ -63,14 +67,14 @@ pub(crate) fn pool() -> Pool {
         for (state, attempt) in states.into_iter().zip([1, 1, 2, 2, 1, 3, 1]) {
             let numbers = HealthNumbers::default();
             let vote = Vote { rollout, node: id, state, attempt, beat: 0, numbers, note: String::new() };
-            facts.push(papers.by(node, Statement::Vote(vote)));
+            facts.push(fixtures.sign_as_node(node, Statement::Vote(vote)));
         }
     }
     let flow = |counter, pause| Instruction::Flow { counter, pause };
     let orders = [flow(1, true), flow(1, false), flow(2, false), Instruction::Promote(4), Instruction::Stop];
     for order in orders {
-        let signed = papers.command(rollout, order);
-        facts.push(Fact::read(papers.fleet, signed).unwrap());
+        let signed = fixtures.command(rollout, order);
+        facts.push(Fact::read(fixtures.fleet, signed).unwrap());
     }
-    Pool { rollout, roster, facts: facts.into_iter().map(Arc::new).collect(), papers }
+    FactPool { rollout, roster, facts: facts.into_iter().map(Arc::new).collect(), fixtures }
 }

@@ -10,23 +10,23 @@ use groundswell_protocol::recording::{
 };
 use groundswell_protocol::time::{Span, Time};
 
-use crate::fleet::papers::{Papers, web};
+use crate::fleet::fixtures::{Fixtures, web};
 
 /// A single node with a synchronous driver that records its inputs and effects.
-struct Recorded {
+struct RecordedNode {
     node: Node,
     now: Time,
     bytes: Vec<u8>,
     done: bool,
 }
 
-impl Recorded {
-    fn new(papers: &Papers) -> Self {
-        let (key, components) = (papers.nodes[0].clone(), BTreeSet::from([web()]));
+impl RecordedNode {
+    fn new(fixtures: &Fixtures) -> Self {
+        let (key, components) = (fixtures.nodes[0].clone(), BTreeSet::from([web()]));
         let restored: Vec<Record> =
-            [&papers.policy_fact, &papers.census].map(|fact| Record::Fact(fact.signed.clone())).into();
+            [&fixtures.policy_fact, &fixtures.census].map(|fact| Record::Fact(fact.signed.clone())).into();
         let head = Head {
-            fleet: papers.fleet,
+            fleet: fixtures.fleet,
             node: key.public(),
             components: components.iter().cloned().collect(),
             program: "test".to_owned(),
@@ -34,12 +34,12 @@ impl Recorded {
             entropy: [5; 32],
             restored: restored.clone(),
         };
-        let config = Config { fleet: papers.fleet, key, components };
+        let config = Config { fleet: fixtures.fleet, key, components };
         let node = Node::new(config, restored, Entropy([5; 32]));
         Self { node, now: Time(1), bytes: opening(head), done: false }
     }
 
-    fn take(&mut self, input: Input<'_>) {
+    fn handle(&mut self, input: Input<'_>) {
         let mut effects = Effects::default();
         append(&mut self.bytes, &Block::Input { now: self.now, input: input.clone() });
         self.node.handle(self.now, input, &mut effects);
@@ -47,18 +47,18 @@ impl Recorded {
         self.now = self.now + Span::milliseconds(1);
         for effect in effects.list {
             match effect {
-                Effect::Persist { id, .. } => self.take(Input::Persisted(id)),
+                Effect::Persist { id, .. } => self.handle(Input::Persisted(id)),
                 Effect::Fetch { work, .. } => {
-                    self.take(Input::Stored { rollout: work.rollout, outcome: Ok(()) });
+                    self.handle(Input::Stored { rollout: work.rollout, outcome: Ok(()) });
                 }
-                Effect::Stage(work) => self.take(Input::Staged { rollout: work.rollout, outcome: Ok(()) }),
+                Effect::Stage(work) => self.handle(Input::Staged { rollout: work.rollout, outcome: Ok(()) }),
                 Effect::Activate { component, tree } => {
-                    self.take(Input::Activated { component, tree: Some(tree), outcome: Ok(()) });
+                    self.handle(Input::Activated { component, tree: Some(tree), outcome: Ok(()) });
                 }
                 Effect::Probe { component, tree, .. } => {
                     let numbers = HealthNumbers::default();
                     let report = HealthReport { health: Health::Healthy, numbers, note: String::new() };
-                    self.take(Input::Probed { component, tree, report });
+                    self.handle(Input::Probed { component, tree, report });
                 }
                 Effect::Report(Event::Done { .. }) => self.done = true,
                 _ => {}
@@ -67,17 +67,21 @@ impl Recorded {
     }
 
     /// Records one complete rollout.
-    fn release(papers: &Papers) -> Vec<u8> {
-        let mut recorded = Self::new(papers);
-        recorded.take(Input::WallClock(1_000_000));
-        recorded.take(Input::Received { from: papers.nodes[0].public(), via: Via::Gossip, frame: &[7; 40] });
-        recorded.take(Input::Submitted(papers.release(1, "1.0").1.signed));
+    fn release(fixtures: &Fixtures) -> Vec<u8> {
+        let mut recorded = Self::new(fixtures);
+        recorded.handle(Input::WallClock(1_000_000));
+        recorded.handle(Input::Received {
+            from: fixtures.nodes[0].public(),
+            via: Via::Gossip,
+            frame: &[7; 40],
+        });
+        recorded.handle(Input::Submitted(fixtures.release(1, "1.0").1.signed));
         for _ in 0..1_000 {
             if recorded.done {
                 break;
             }
             recorded.now = recorded.node.next_deadline().unwrap_or(recorded.now).max(recorded.now);
-            recorded.take(Input::Wake);
+            recorded.handle(Input::Wake);
         }
         assert!(recorded.done, "the release is done");
         append(&mut recorded.bytes, &Block::Closing(Closing::Ended));
@@ -85,11 +89,11 @@ impl Recorded {
     }
 }
 
-fn played(bytes: &[u8]) -> Replayed {
+fn replay_ok(bytes: &[u8]) -> Replayed {
     replay(bytes, |_, _, _| {}).expect("a recording")
 }
 
-fn blocks(bytes: &[u8]) -> Vec<usize> {
+fn block_offsets(bytes: &[u8]) -> Vec<usize> {
     let mut recording = Recording::open(bytes).expect("a recording");
     let mut begins = vec![bytes.len() - recording.unread_bytes()];
     while recording.next_block().expect("known blocks").is_some() {
@@ -99,32 +103,32 @@ fn blocks(bytes: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn a_recording_played_again_has_the_same_effects_and_no_secret() {
-    let papers = Papers::new(1);
-    let bytes = Recorded::release(&papers);
-    let replayed = played(&bytes);
+fn a_recording_replays_identically_and_contains_no_secret_key() {
+    let fixtures = Fixtures::new(1);
+    let bytes = RecordedNode::release(&fixtures);
+    let replayed = replay_ok(&bytes);
     assert_eq!(replayed.difference, None);
     assert_eq!(
         (replayed.closing, replayed.cut_short, replayed.unread_bytes),
         (Some(Closing::Ended), false, 0)
     );
     assert!(replayed.inputs > 20 && replayed.effects > 20 && replayed.signatures > 5, "{replayed:?}");
-    let seed = papers.nodes[0].seed();
+    let seed = fixtures.nodes[0].seed();
     assert!(!bytes.windows(seed.len()).any(|window| window == seed), "the secret key is in no recording");
 }
 
 #[test]
-fn a_torn_recording_is_played_up_to_its_last_whole_block() {
-    let bytes = Recorded::release(&Papers::new(1));
-    let begins = blocks(&bytes);
+fn a_truncated_recording_replays_up_to_its_last_complete_block() {
+    let bytes = RecordedNode::release(&Fixtures::new(1));
+    let begins = block_offsets(&bytes);
     let whole = begins.len();
-    for (place, begin) in
-        begins.into_iter().enumerate().filter(|(place, _)| place % 7 == 0 || place + 9 > whole)
+    for (position, begin) in
+        begins.into_iter().enumerate().filter(|(position, _)| position % 7 == 0 || position + 9 > whole)
     {
         for torn in [0, 1, 11, 12, 20] {
             let Some(part) = bytes.get(..begin + torn) else { continue };
-            let replayed = played(part);
-            assert_eq!(replayed.difference, None, "{place}, {torn}");
+            let replayed = replay_ok(part);
+            assert_eq!(replayed.difference, None, "{position}, {torn}");
         }
     }
     for length in 0..200 {
@@ -133,24 +137,27 @@ fn a_torn_recording_is_played_up_to_its_last_whole_block() {
 }
 
 #[test]
-fn a_changed_byte_ends_the_reading_and_is_never_played() {
-    let bytes = Recorded::release(&Papers::new(1));
-    for place in (10..bytes.len()).step_by(97) {
+fn replay_stops_before_a_corrupted_block() {
+    let bytes = RecordedNode::release(&Fixtures::new(1));
+    for position in (10..bytes.len()).step_by(97) {
         let mut damaged = bytes.clone();
-        damaged[place] ^= 0x20;
+        damaged[position] ^= 0x20;
         match replay(&damaged, |_, _, _| {}) {
             Ok(replayed) => {
-                assert!(replayed.unread_bytes > 0 && replayed.difference.is_none(), "{place}: {replayed:?}");
+                assert!(
+                    replayed.unread_bytes > 0 && replayed.difference.is_none(),
+                    "{position}: {replayed:?}"
+                );
             }
-            Err(error) => assert_eq!(error, Unreadable::NoHead, "{place}"),
+            Err(error) => assert_eq!(error, Unreadable::NoHead, "{position}"),
         }
     }
 }
 
 #[test]
-fn the_first_input_that_ends_otherwise_is_named_with_both_effects() {
-    let papers = Papers::new(1);
-    let bytes = Recorded::release(&papers);
+fn replay_reports_the_first_diverging_input_with_both_effects() {
+    let fixtures = Fixtures::new(1);
+    let bytes = RecordedNode::release(&fixtures);
     let mut recording = Recording::open(&bytes).expect("a recording");
     let mut changed = opening(recording.head().clone());
     let (mut inputs, mut expected) = (0, None);
@@ -171,7 +178,7 @@ fn the_first_input_that_ends_otherwise_is_named_with_both_effects() {
         };
         append(&mut changed, &block);
     }
-    let Difference { input, recorded, replayed, .. } = played(&changed).difference.expect("it differs");
+    let Difference { input, recorded, replayed, .. } = replay_ok(&changed).difference.expect("it differs");
     assert_eq!(Some(input), expected, "an invalid recorded signature is rejected");
     assert_ne!(recorded, replayed);
 }
@@ -179,9 +186,9 @@ fn the_first_input_that_ends_otherwise_is_named_with_both_effects() {
 /// `agent-80d997b.rec` was recorded at that commit, in a fleet of three during one rollout. It replays identically up
 /// to the end of the bake, where nodes now send an additional vote.
 #[test]
-fn a_recording_of_the_first_released_agent_plays_the_same_until_a_rule_is_new() {
+fn a_recording_of_the_first_released_agent_replays_up_to_the_first_rule_change() {
     let recording = include_bytes!("../released/agent-80d997b.rec");
-    let first = played(recording).difference.expect("the vote after the bake is new");
+    let first = replay_ok(recording).difference.expect("the vote after the bake is new");
     assert_eq!((first.input, first.recorded.as_str()), (87, "nothing more"));
     let mut blocks = Recording::open(recording).expect("a recording");
     let mut inputs = 0;
@@ -192,13 +199,13 @@ fn a_recording_of_the_first_released_agent_plays_the_same_until_a_rule_is_new() 
 }
 
 #[test]
-fn what_is_no_recording_is_refused_in_words() {
+fn invalid_recordings_are_refused_with_a_specific_error() {
     let error = |bytes: &[u8]| replay(bytes, |_, _, _| {}).expect_err("no recording");
     assert_eq!(error(b"title = \"a scenario\""), Unreadable::NoRecording);
     assert_eq!(error(b"swell-rec"), Unreadable::NoHead);
     assert_eq!(error(b"swell-rec\x03"), Unreadable::Version(3));
     let mut bytes =
-        opening(Recording::open(&Recorded::release(&Papers::new(1))).expect("one").head().clone());
+        opening(Recording::open(&RecordedNode::release(&Fixtures::new(1))).expect("one").head().clone());
     let at = bytes.len();
     append(&mut bytes, &Block::Effects(Effects::default()));
     assert!(matches!(error(&bytes), Unreadable::Strange { at: found } if found >= at));

@@ -8,8 +8,8 @@ use bincode::Encode;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{
-    Ballot, Beacon, BeaconActive, BeaconInstalled, Fact, Failure, Heads, Propose, RolloutId, Say, SkipReason,
-    Statement, Vote, VoteState,
+    Ballot, BallotValue, Beacon, BeaconActive, BeaconInstalled, Fact, Failure, Heads, Propose, RolloutId,
+    SkipReason, Statement, Vote, VoteState,
 };
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::manifest::{DeltaOffer, Manifest, Requirement, Select};
@@ -19,11 +19,11 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 use groundswell_protocol::wire::frame::{Entry, Frame};
 
-use crate::fleet::papers::{Papers, plan};
+use crate::fleet::fixtures::{Fixtures, plan};
 
 /// One fact of each type, with every field set.
-pub(crate) fn statements(papers: &Papers) -> Vec<(&'static str, Fact)> {
-    let mut manifest = papers.manifest(7, "2.4.1");
+pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
+    let mut manifest = fixtures.manifest(7, "2.4.1");
     let digest = |text: &str| Digest::of(text.as_bytes());
     manifest.deltas = vec![DeltaOffer { from: digest("from"), blob: digest("blob"), bytes: 99 }];
     manifest.requires = vec![Requirement { component: ComponentName::new("base").unwrap(), min_sequence: 3 }];
@@ -38,9 +38,9 @@ pub(crate) fn statements(papers: &Papers) -> Vec<(&'static str, Fact)> {
         left_out: [0, 2].into_iter().collect(),
         ..manifest.clone()
     };
-    let (_, later) = papers.sign(later);
-    let (rollout, manifest) = papers.sign(manifest);
-    let node = papers.nodes[0].public();
+    let (_, later) = fixtures.sign(later);
+    let (rollout, manifest) = fixtures.sign(manifest);
+    let node = fixtures.nodes[0].public();
     let vote = Vote {
         rollout,
         node,
@@ -75,27 +75,33 @@ pub(crate) fn statements(papers: &Papers) -> Vec<(&'static str, Fact)> {
         instruction: Instruction::Flow { counter: 2, pause: true },
         note: "lunch".into(),
     };
-    let command = Fact::sign(papers.fleet, Statement::Command(command), &[&papers.operator]);
+    let command = Fact::sign(fixtures.fleet, Statement::Command(command), &[&fixtures.operator]);
     let skip = Vote { state: VoteState::Skip(SkipReason::NoSpace), ..vote.clone() };
     let propose = Propose { rollout, term: 3, leader: node, open: 4 };
     vec![
-        ("policy", papers.policy_fact.clone()),
-        ("census", papers.census.clone()),
+        ("policy", fixtures.policy_fact.clone()),
+        ("census", fixtures.census.clone()),
         ("manifest", manifest),
         ("manifest-extended", later),
-        ("vote", papers.by(0, Statement::Vote(vote))),
-        ("vote-skip", papers.by(0, Statement::Vote(skip))),
-        ("ballot", papers.by(0, Statement::Ballot(Ballot { rollout, juror: node, say: Say::Open(5) }))),
-        ("propose", papers.by(0, Statement::Propose(propose))),
+        ("vote", fixtures.sign_as_node(0, Statement::Vote(vote))),
+        ("vote-skip", fixtures.sign_as_node(0, Statement::Vote(skip))),
+        (
+            "ballot",
+            fixtures.sign_as_node(
+                0,
+                Statement::Ballot(Ballot { rollout, juror: node, say: BallotValue::Open(5) }),
+            ),
+        ),
+        ("propose", fixtures.sign_as_node(0, Statement::Propose(propose))),
         ("command", command),
-        ("beacon", papers.by(0, Statement::Beacon(beacon))),
-        ("beacon-extended", papers.by(0, Statement::Beacon(later_beacon))),
+        ("beacon", fixtures.sign_as_node(0, Statement::Beacon(beacon))),
+        ("beacon-extended", fixtures.sign_as_node(0, Statement::Beacon(later_beacon))),
     ]
 }
 
 /// One frame of each type.
-pub(crate) fn frames(papers: &Papers) -> Vec<(&'static str, Frame)> {
-    let facts = statements(papers);
+pub(crate) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
+    let facts = statements(fixtures);
     let signed = |name: &str| {
         let found = facts.iter().find(|(of, _)| *of == name);
         found.map(|(_, fact)| fact.signed.clone()).unwrap()
@@ -126,11 +132,11 @@ fn folder() -> PathBuf {
 }
 
 /// Whether to regenerate the golden files.
-pub(crate) fn rewrites() -> bool {
+pub(crate) fn should_rewrite() -> bool {
     std::env::var_os("GROUNDSWELL_REWRITE").is_some_and(|value| value == "1")
 }
 
-fn wrapped(bytes: &[u8]) -> String {
+fn wrapped_hex(bytes: &[u8]) -> String {
     let text = hex::encode(bytes);
     let lines: Vec<&str> =
         text.as_bytes().chunks(96).map(|line| std::str::from_utf8(line).unwrap()).collect();
@@ -138,18 +144,18 @@ fn wrapped(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn bytes_on_the_wire_are_as_checked_in() {
-    let papers = Papers::new(3);
-    let bodies = statements(&papers).into_iter();
+fn wire_bytes_match_the_golden_vectors() {
+    let fixtures = Fixtures::new(3);
+    let bodies = statements(&fixtures).into_iter();
     let bodies = bodies.map(|(name, fact)| (format!("fact-{name}"), codec::encode(&fact.signed)));
-    let frames = frames(&papers).into_iter().map(|(name, frame)| (format!("frame-{name}"), frame.encode()));
+    let frames = frames(&fixtures).into_iter().map(|(name, frame)| (format!("frame-{name}"), frame.encode()));
     for (name, bytes) in bodies.chain(frames) {
         let path = folder().join(format!("{name}.hex"));
-        if rewrites() {
-            std::fs::write(&path, wrapped(&bytes)).unwrap();
+        if should_rewrite() {
+            std::fs::write(&path, wrapped_hex(&bytes)).unwrap();
         }
         let kept = std::fs::read_to_string(&path).unwrap_or_else(|_| panic!("{name}: no vector checked in"));
-        assert_eq!(kept, wrapped(&bytes), "{name}: the bytes on the wire changed");
+        assert_eq!(kept, wrapped_hex(&bytes), "{name}: the bytes on the wire changed");
         if name.starts_with("frame-") {
             assert_eq!(Frame::decode(&bytes).unwrap().encode(), bytes);
         }
@@ -210,9 +216,9 @@ fn bincode_bytes(value: &impl Encode) -> Vec<u8> {
 }
 
 #[test]
-fn the_codec_writes_the_bytes_of_bincode() {
-    let papers = Papers::new(3);
-    let facts = statements(&papers);
+fn the_codec_is_byte_compatible_with_bincode() {
+    let fixtures = Fixtures::new(3);
+    let facts = statements(&fixtures);
     let fact = &facts.iter().find(|(name, _)| *name == "ballot").unwrap().1;
     let Statement::Ballot(ballot) = &fact.statement else { unreachable!() };
     let mirrored =
@@ -246,16 +252,16 @@ fn the_codec_writes_the_bytes_of_bincode() {
         mirror::Frame::Missed { rollout: Digest::of(b"rollout").0, seats: 5, ranks: vec![1, 7] },
         mirror::Frame::ForAgents { version: [0, 2, 0], frame: Frame::Want { keys: vec![1, 2] }.encode() },
     ];
-    for ((name, frame), mirror) in frames(&papers).into_iter().zip(mirrors) {
+    for ((name, frame), mirror) in frames(&fixtures).into_iter().zip(mirrors) {
         assert_eq!(frame.encode()[1..], bincode_bytes(&mirror), "{name}");
     }
 }
 
 #[test]
-fn a_fleet_is_named_by_its_first_policy() {
-    let papers = Papers::new(1);
-    let mut other = papers.policy.clone();
-    assert_eq!(Arc::new(other.clone()).founds(), papers.fleet);
+fn the_fleet_id_derives_from_the_first_policy() {
+    let fixtures = Fixtures::new(1);
+    let mut other = fixtures.policy.clone();
+    assert_eq!(Arc::new(other.clone()).founds(), fixtures.fleet);
     other.name = "another".into();
-    assert_ne!(other.founds(), papers.fleet);
+    assert_ne!(other.founds(), fixtures.fleet);
 }

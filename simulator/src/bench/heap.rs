@@ -16,12 +16,12 @@ pub(super) struct Heap {
 
 impl Heap {
     pub(super) fn push(&mut self, at: Moment, source: Source, what: [u64; 3]) {
-        let place = source as usize;
-        if self.counters.len() <= place {
-            self.counters.resize(place + 1, 0);
+        let index = source as usize;
+        if self.counters.len() <= index {
+            self.counters.resize(index + 1, 0);
         }
-        self.counters[place] += 1;
-        self.heap.push(Reverse((at, source, self.counters[place], what)));
+        self.counters[index] += 1;
+        self.heap.push(Reverse((at, source, self.counters[index], what)));
     }
 
     pub(super) fn pop(&mut self) -> Option<(Moment, [u64; 3])> {

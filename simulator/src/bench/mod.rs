@@ -6,8 +6,8 @@
 
 mod heap;
 mod queues;
+mod scenarios;
 mod spreads;
-mod stories;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,13 +15,13 @@ use std::time::Instant;
 use serde::Serialize;
 
 use crate::checkers::{Property, Violation};
-use crate::machine::notary::Notary;
+use crate::machine::signature_cache::SignatureCache;
 use crate::report::Outcome;
-use crate::report::kinds::Kinds;
+use crate::report::kinds::EventCounts;
 use crate::scenario::{Scenario, random};
-use crate::swarm::crew;
+use crate::swarm::pool;
 use crate::world::World;
-use crate::world::fingerprint::Keep;
+use crate::world::fingerprint::RunOptions;
 
 /// The result of one benchmark.
 #[derive(Clone, Debug, Serialize)]
@@ -35,14 +35,14 @@ pub struct Row {
     pub ok: bool,
     /// Further details.
     pub beside: String,
-    pub kinds: Kinds,
+    pub kinds: EventCounts,
 }
 
 /// The rows by name, in the table's order.
 pub const ROWS: [&str; 6] = ["seven", "ci", "ten-thousand", "hundred-thousand", "queue", "swarm"];
 
 #[derive(Clone, Copy, Debug)]
-pub struct Means {
+pub struct BenchOptions {
     /// Cores for rows of many seeds.
     pub cores: usize,
     /// Overrides a row's number of seeds.
@@ -54,37 +54,37 @@ pub struct Means {
 }
 
 /// Runs the named benchmark and reports each row as it completes. Returns false if the name is unknown.
-pub fn measure(name: &str, means: Means, found: &mut dyn FnMut(Row)) -> bool {
+pub fn measure(name: &str, options: BenchOptions, on_row: &mut dyn FnMut(Row)) -> bool {
     match name {
-        "seven" => found(seven(means)),
-        "ci" => found(ci(means)),
-        "ten-thousand" => found(ten_thousand(means.nodes.unwrap_or(10_000), means)),
-        "hundred-thousand" => found(hundred_thousand(means.nodes.unwrap_or(100_000), means)),
-        "queue" => found(queues::row()),
-        "swarm" => spreads::rows(means, found),
+        "seven" => on_row(seven(options)),
+        "ci" => on_row(ci(options)),
+        "ten-thousand" => on_row(ten_thousand(options.nodes.unwrap_or(10_000), options)),
+        "hundred-thousand" => on_row(hundred_thousand(options.nodes.unwrap_or(100_000), options)),
+        "queue" => on_row(queues::row()),
+        "swarm" => spreads::rows(options, on_row),
         _ => return false,
     }
     true
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Sum {
+struct Totals {
     runs: u64,
     virtual_ms: u64,
     events: u64,
-    kinds: Kinds,
-    breached: u64,
+    kinds: EventCounts,
+    violated: u64,
     unsettled: u64,
     differ: u64,
 }
 
-impl Sum {
+impl Totals {
     fn add(&mut self, outcome: &Outcome) {
         self.runs += 1;
         self.virtual_ms += outcome.virtual_ms;
         self.events += outcome.counters.happenings;
         self.kinds.add(&outcome.counters.kinds);
-        self.breached += u64::from(!outcome.violations.is_empty());
+        self.violated += u64::from(!outcome.violations.is_empty());
     }
 
     /// Adds a run whose time limit was lowered. Failing to settle (L1) then does not count as a violation.
@@ -92,15 +92,15 @@ impl Sum {
         self.add(outcome);
         let is_unsettled = |violation: &Violation| violation.property == Property::L1;
         if !outcome.violations.is_empty() && outcome.violations.iter().all(is_unsettled) {
-            self.breached -= 1;
+            self.violated -= 1;
             self.unsettled += 1;
         }
     }
 
-    fn beside(&self) -> String {
+    fn details(&self) -> String {
         let mut text = format!("{} runs, {} events", self.runs, self.events);
         let odd = [
-            (self.breached, "violated a property"),
+            (self.violated, "violated a property"),
             (self.differ, "differed"),
             (self.unsettled, "had not settled by then"),
         ];
@@ -114,11 +114,11 @@ impl Sum {
 }
 
 fn play(scenario: Scenario, seed: u64, until_seconds: u64) -> Outcome {
-    play_keeping(scenario, seed, Keep { until_seconds, ..Keep::default() })
+    play_with(scenario, seed, RunOptions { until_seconds, ..RunOptions::default() })
 }
 
-fn play_keeping(scenario: Scenario, seed: u64, keep: Keep) -> Outcome {
-    World::play_keeping(scenario, seed, Box::new(|_| {}), keep).0
+fn play_with(scenario: Scenario, seed: u64, keep: RunOptions) -> Outcome {
+    World::play_with(scenario, seed, Box::new(|_| {}), keep).0
 }
 
 /// Elapsed real time in hundredths of a second; at least 1.
@@ -134,16 +134,16 @@ const SEVEN_SEEDS: u64 = 200;
 const SEVEN_SECONDS: u64 = 3_600;
 const SEVEN_GOAL: u64 = 20_000;
 
-fn seven(means: Means) -> Row {
-    let seeds = means.seeds.unwrap_or(SEVEN_SEEDS);
-    let begun = Instant::now();
-    let mut sum = Sum::default();
-    let one = |turn| play(random::story(turn + 1, &(7..=7)), turn + 1, SEVEN_SECONDS);
-    crew::share(means.cores, seeds, one, |_, outcome| {
+fn seven(options: BenchOptions) -> Row {
+    let seeds = options.seeds.unwrap_or(SEVEN_SEEDS);
+    let started = Instant::now();
+    let mut sum = Totals::default();
+    let one = |turn| play(random::generate(turn + 1, &(7..=7)), turn + 1, SEVEN_SECONDS);
+    pool::run_parallel(options.cores, seeds, one, |_, outcome| {
         sum.add(&outcome);
         true
     });
-    let took = hundredths(begun);
+    let took = hundredths(started);
     let pace = sum.virtual_ms / 10 / took;
     Row {
         name: "seven",
@@ -151,7 +151,7 @@ fn seven(means: Means) -> Row {
         goal: "at least 20,000 simulated seconds a second",
         reached: format!("{pace} simulated seconds a second"),
         ok: pace >= SEVEN_GOAL,
-        beside: sum.beside(),
+        beside: sum.details(),
         kinds: sum.kinds,
     }
 }
@@ -159,31 +159,34 @@ fn seven(means: Means) -> Row {
 const CI_SEEDS: u64 = 300;
 const CI_SECONDS: u64 = 600;
 
-fn ci(means: Means) -> Row {
-    let seeds = means.seeds.unwrap_or(CI_SEEDS);
-    let begun = Instant::now();
-    let mut sum = Sum::default();
+fn ci(options: BenchOptions) -> Row {
+    let seeds = options.seeds.unwrap_or(CI_SEEDS);
+    let started = Instant::now();
+    let mut sum = Totals::default();
     let one = |turn| {
         let seed = turn + 1;
-        let mut story = random::story(seed, &(100..=100));
+        let mut story = random::generate(seed, &(100..=100));
         story.limit_seconds = CI_SECONDS;
-        let notary = Arc::new(Notary::default());
-        let keep =
-            || Keep { until_seconds: CI_SECONDS, notary: Some(Arc::clone(&notary)), ..Keep::default() };
-        let runs = [story.clone(), story].map(|story| play_keeping(story, seed, keep()));
-        (runs, notary.asked())
+        let notary = Arc::new(SignatureCache::default());
+        let keep = || RunOptions {
+            until_seconds: CI_SECONDS,
+            signature_cache: Some(Arc::clone(&notary)),
+            ..RunOptions::default()
+        };
+        let runs = [story.clone(), story].map(|scenario| play_with(scenario, seed, keep()));
+        (runs, notary.stats())
     };
     let mut asked = [(0, 0); 2];
-    crew::share(means.cores, seeds, one, |_, ([first, second], of_seed)| {
+    pool::run_parallel(options.cores, seeds, one, |_, ([first, second], of_seed)| {
         for (sum, of_seed) in asked.iter_mut().zip(of_seed) {
-            *sum = (sum.0 + of_seed.times, sum.1 + of_seed.worked_out);
+            *sum = (sum.0 + of_seed.lookups, sum.1 + of_seed.computed);
         }
         sum.differ += u64::from(first.fingerprint != second.fingerprint);
         sum.add_cut_short(&first);
         sum.add_cut_short(&second);
         true
     });
-    let took = hundredths(begun);
+    let took = hundredths(started);
     Row {
         name: "ci",
         run: format!("{seeds} seeds of 100 nodes for {CI_SECONDS} simulated s, each twice"),
@@ -192,7 +195,7 @@ fn ci(means: Means) -> Row {
         ok: took <= 12_000 && sum.differ == 0,
         beside: format!(
             "{}, {} of {} signatures made, {} of {} checked; the rest as in the first run",
-            sum.beside(),
+            sum.details(),
             asked[0].1,
             asked[0].0,
             asked[1].1,
@@ -203,12 +206,12 @@ fn ci(means: Means) -> Row {
 }
 
 /// Runs the benchmark rollout until at least `until_seconds`, unless the options cut it short.
-fn rollout(nodes: u32, means: Means, until_seconds: u64) -> (Sum, Outcome) {
-    let whole = stories::rollout(nodes);
-    let limit_seconds = means.seconds.unwrap_or(whole.limit_seconds).min(whole.limit_seconds);
+fn rollout(nodes: u32, options: BenchOptions, until_seconds: u64) -> (Totals, Outcome) {
+    let whole = scenarios::rollout(nodes);
+    let limit_seconds = options.seconds.unwrap_or(whole.limit_seconds).min(whole.limit_seconds);
     let is_cut_short = limit_seconds < whole.limit_seconds;
     let outcome = play(Scenario { limit_seconds, ..whole }, 1, until_seconds);
-    let mut sum = Sum::default();
+    let mut sum = Totals::default();
     if is_cut_short {
         sum.add_cut_short(&outcome);
     } else {
@@ -217,10 +220,10 @@ fn rollout(nodes: u32, means: Means, until_seconds: u64) -> (Sum, Outcome) {
     (sum, outcome)
 }
 
-fn ten_thousand(nodes: u32, means: Means) -> Row {
-    let begun = Instant::now();
-    let (sum, outcome) = rollout(nodes, means, 0);
-    let took = hundredths(begun);
+fn ten_thousand(nodes: u32, options: BenchOptions) -> Row {
+    let started = Instant::now();
+    let (sum, outcome) = rollout(nodes, options, 0);
+    let took = hundredths(started);
     let pace = outcome.virtual_ms / 10 / took;
     Row {
         name: "ten-thousand",
@@ -228,15 +231,15 @@ fn ten_thousand(nodes: u32, means: Means) -> Row {
         goal: "at least 60 simulated seconds a second",
         reached: format!("{pace} simulated seconds a second"),
         ok: pace >= 60,
-        beside: format!("{}, {}, {}", sum.beside(), seconds(took), ended(&outcome)),
+        beside: format!("{}, {}, {}", sum.details(), seconds(took), describe_ending(&outcome)),
         kinds: sum.kinds,
     }
 }
 
-fn hundred_thousand(nodes: u32, means: Means) -> Row {
-    let begun = Instant::now();
-    let (sum, outcome) = rollout(nodes, means, 3_600);
-    let took = hundredths(begun);
+fn hundred_thousand(nodes: u32, options: BenchOptions) -> Row {
+    let started = Instant::now();
+    let (sum, outcome) = rollout(nodes, options, 3_600);
+    let took = hundredths(started);
     let pace = sum.events.saturating_mul(100) / took;
     let memory = peak_memory_kib();
     Row {
@@ -249,12 +252,12 @@ fn hundred_thousand(nodes: u32, means: Means) -> Row {
             memory.map_or("memory unknown".to_owned(), |kib| format!("{} MiB", kib / 1024))
         ),
         ok: pace >= 2_000_000 && took <= 60_000 && memory.is_some_and(|kib| kib <= 3 << 20),
-        beside: format!("{}, {}", sum.beside(), ended(&outcome)),
+        beside: format!("{}, {}", sum.details(), describe_ending(&outcome)),
         kinds: sum.kinds,
     }
 }
 
-fn ended(outcome: &Outcome) -> String {
+fn describe_ending(outcome: &Outcome) -> String {
     let ending = outcome.ending.as_deref().unwrap_or("not ended");
     format!("{ending}, {} ran it, fingerprint {}", outcome.exposed, outcome.fingerprint)
 }
@@ -271,28 +274,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rollout_of_few_machines_goes_as_the_large_ones() {
-        let outcome = play(stories::rollout(12), 1, 0);
+    fn benchmark_rollout_completes_on_a_small_fleet() {
+        let outcome = play(scenarios::rollout(12), 1, 0);
         assert!(outcome.violations.is_empty(), "{:?}", outcome.violations);
         assert_eq!(outcome.ending.as_deref(), Some("done"));
     }
 
     #[test]
-    fn a_rollout_that_is_cut_short_has_broken_nothing() {
-        let cut = Means { cores: 1, seeds: None, nodes: None, seconds: Some(62) };
+    fn cutting_a_rollout_short_is_not_a_violation() {
+        let cut = BenchOptions { cores: 1, seeds: None, nodes: None, seconds: Some(62) };
         let (sum, outcome) = rollout(70, cut, 0);
         assert!(outcome.settled_ms.is_none() && outcome.ending.is_none(), "it ends in the middle");
-        assert_eq!((sum.breached, sum.unsettled), (0, 1), "{:?}", outcome.violations);
+        assert_eq!((sum.violated, sum.unsettled), (0, 1), "{:?}", outcome.violations);
         let mut late = outcome;
         late.violations[0].property = Property::L4;
-        let mut sum = Sum::default();
+        let mut sum = Totals::default();
         sum.add_cut_short(&late);
-        assert_eq!((sum.breached, sum.unsettled), (1, 0), "a missed deadline still counts");
+        assert_eq!((sum.violated, sum.unsettled), (1, 0), "a missed deadline still counts");
     }
 
     #[test]
-    fn there_is_no_row_of_another_name() {
-        let means = Means { cores: 1, seeds: None, nodes: None, seconds: None };
-        assert!(!measure("shrink", means, &mut |_| panic!("it has a row")));
+    fn unknown_benchmark_name_is_rejected() {
+        let options = BenchOptions { cores: 1, seeds: None, nodes: None, seconds: None };
+        assert!(!measure("shrink", options, &mut |_| panic!("it has a row")));
     }
 }

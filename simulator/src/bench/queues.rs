@@ -5,19 +5,19 @@ use std::time::Instant;
 use super::heap::Heap;
 use super::{Row, hundredths};
 use crate::generator::{Generator, mix};
-use crate::report::kinds::Kinds;
+use crate::report::kinds::EventCounts;
 use crate::world::queue::{Moment, Queue, Source};
 
-const WAITING: u64 = 800_000;
-const TURNS: u64 = 8_000_000;
+const PENDING: u64 = 800_000;
+const ITERATIONS: u64 = 8_000_000;
 const SOURCES: u64 = 100_000;
 
-trait Line {
+trait EventQueue {
     fn put(&mut self, at: Moment, source: Source, what: [u64; 3]);
     fn take(&mut self) -> Option<(Moment, [u64; 3])>;
 }
 
-impl Line for Heap {
+impl EventQueue for Heap {
     fn put(&mut self, at: Moment, source: Source, what: [u64; 3]) {
         self.push(at, source, what);
     }
@@ -26,7 +26,7 @@ impl Line for Heap {
     }
 }
 
-impl Line for Queue<[u64; 3]> {
+impl EventQueue for Queue<[u64; 3]> {
     fn put(&mut self, at: Moment, source: Source, what: [u64; 3]) {
         self.push(at, source, what);
     }
@@ -36,43 +36,43 @@ impl Line for Queue<[u64; 3]> {
 }
 
 /// Microseconds until the next event: usually a frame's latency, sometimes a timer.
-fn ahead(luck: &mut Generator) -> u64 {
-    match luck.below(8) {
-        0 => luck.below(60_000_000),
-        1 => luck.below(2_000_000),
-        _ => luck.between(1_000, 45_000),
+fn random_delay(rng: &mut Generator) -> u64 {
+    match rng.below(8) {
+        0 => rng.below(60_000_000),
+        1 => rng.below(2_000_000),
+        _ => rng.between(1_000, 45_000),
     }
 }
 
 /// Fills the queue, then pops and pushes. Returns events per second and a digest of their order.
-fn turn(line: &mut impl Line) -> (u64, u64) {
-    let mut luck = Generator::new(1);
-    let source = |luck: &mut Generator| u32::try_from(luck.below(SOURCES)).unwrap_or(0);
-    for number in 0..WAITING {
-        let (at, source) = (Moment(luck.below(60_000_000)), source(&mut luck));
-        line.put(at, source, [number, 0, 0]);
+fn measure_queue(queue: &mut impl EventQueue) -> (u64, u64) {
+    let mut rng = Generator::new(1);
+    let source = |rng: &mut Generator| u32::try_from(rng.below(SOURCES)).unwrap_or(0);
+    for number in 0..PENDING {
+        let (at, source) = (Moment(rng.below(60_000_000)), source(&mut rng));
+        queue.put(at, source, [number, 0, 0]);
     }
     let mut order = 0;
-    let begun = Instant::now();
-    for number in 0..TURNS {
-        let Some((now, what)) = line.take() else { break };
+    let started = Instant::now();
+    for number in 0..ITERATIONS {
+        let Some((now, what)) = queue.take() else { break };
         order = mix(order ^ now.0 ^ what[0].rotate_left(32));
-        let (at, source) = (now.after_micros(ahead(&mut luck)), source(&mut luck));
-        line.put(at, source, [WAITING + number, 0, 0]);
+        let (at, source) = (now.after_micros(random_delay(&mut rng)), source(&mut rng));
+        queue.put(at, source, [PENDING + number, 0, 0]);
     }
-    (TURNS * 100 / hundredths(begun), order)
+    (ITERATIONS * 100 / hundredths(started), order)
 }
 
 pub(super) fn row() -> Row {
-    let (slow, one) = turn(&mut Heap::default());
-    let (fast, other) = turn(&mut Queue::default());
+    let (slow, one) = measure_queue(&mut Heap::default());
+    let (fast, other) = measure_queue(&mut Queue::default());
     Row {
         name: "queue",
-        run: format!("{WAITING} entries pending, one push for each pop"),
+        run: format!("{PENDING} entries pending, one push for each pop"),
         goal: "a calendar faster than a heap, in the same order",
         reached: format!("{fast} entries a second; a heap {slow}"),
         ok: fast > slow && one == other,
-        beside: format!("{TURNS} turns, order {}", if one == other { "the same" } else { "DIFFERS" }),
-        kinds: Kinds::default(),
+        beside: format!("{ITERATIONS} turns, order {}", if one == other { "the same" } else { "DIFFERS" }),
+        kinds: EventCounts::default(),
     }
 }

@@ -3,29 +3,29 @@
 //! Blobs are sized so that a run ends within minutes. The smaller the blob, the more fixed costs weigh, such as getting
 //! the first piece to every node.
 
-use super::{Means, Row};
-use crate::report::kinds::Kinds;
+use super::{BenchOptions, Row};
+use crate::report::kinds::EventCounts;
 use crate::spread::{Outcome, Plan, play};
 
 /// Blob size for 1,000 machines: 16 s at 4 MiB/s.
 const BYTES: u64 = 64 << 20;
 /// Blob size for 10,000 machines: 4 s.
-const BYTES_OF_MANY: u64 = 16 << 20;
+const LARGE_FLEET_BYTES: u64 = 16 << 20;
 /// Share of machines that leave per minute.
 const CHURN_PERMILLE: u32 = 100;
 /// One-way latency between sites.
 const BETWEEN_MICROS: u64 = 25_000;
 
 /// Runs the benchmarks and reports each row as it completes.
-pub(super) fn rows(means: Means, found: &mut dyn FnMut(Row)) {
-    let nodes = means.nodes.unwrap_or(1_000);
+pub(super) fn rows(options: BenchOptions, on_row: &mut dyn FnMut(Row)) {
+    let nodes = options.nodes.unwrap_or(1_000);
     let plan = Plan { nodes, bytes: BYTES, ..Plan::default() };
-    let Some(calm) = run(&plan, found) else { return };
-    found(ratio("swarm", &plan, &calm, "all finish within 1.10 of the bound", 1_100));
+    let Some(calm) = run(&plan, on_row) else { return };
+    on_row(ratio_row("swarm", &plan, &calm, "all finish within 1.10 of the bound", 1_100));
     let one = Plan { nodes: 1, ..plan.clone() };
-    if let Some(alone) = run(&one, found) {
-        let permille = over(calm.micros, alone.micros);
-        found(row(
+    if let Some(alone) = run(&one, on_row) {
+        let permille = permille_of(calm.micros, alone.micros);
+        on_row(row(
             "swarm-one",
             &plan,
             "at most 1.15 of the time for one machine",
@@ -35,25 +35,26 @@ pub(super) fn rows(means: Means, found: &mut dyn FnMut(Row)) {
         ));
     }
     let churned = Plan { churn_permille: CHURN_PERMILLE, ..plan.clone() };
-    if let Some(churn) = run(&churned, found) {
-        let permille = over(churn.micros, calm.micros);
+    if let Some(churn) = run(&churned, on_row) {
+        let permille = permille_of(churn.micros, calm.micros);
         let goal = "10 % churn a minute: at most 1.10 of the time without";
-        found(row("swarm-churn", &churned, goal, permille, permille <= 1_100, &churn));
+        on_row(row("swarm-churn", &churned, goal, permille, permille <= 1_100, &churn));
     }
-    sites(&plan, found);
-    let many = Plan { nodes: means.nodes.map_or(10_000, |nodes| nodes * 10), bytes: BYTES_OF_MANY, ..plan };
-    if let Some(outcome) = run(&many, found) {
-        found(ratio("swarm-many", &many, &outcome, "all finish within 1.15 of the bound", 1_150));
+    sites(&plan, on_row);
+    let many =
+        Plan { nodes: options.nodes.map_or(10_000, |nodes| nodes * 10), bytes: LARGE_FLEET_BYTES, ..plan };
+    if let Some(outcome) = run(&many, on_row) {
+        on_row(ratio_row("swarm-many", &many, &outcome, "all finish within 1.15 of the bound", 1_150));
     }
 }
 
-fn sites(plan: &Plan, found: &mut dyn FnMut(Row)) {
+fn sites(plan: &Plan, on_row: &mut dyn FnMut(Row)) {
     let plan = Plan { sites: 10, latency_micros: BETWEEN_MICROS, ..plan.clone() };
-    if let Some(outcome) = run(&plan, found) {
+    if let Some(outcome) = run(&plan, on_row) {
         let copies = outcome.copies_permille(plan.bytes);
         let goal = "at most 1.05 copies enter each of ten sites";
-        found(row("swarm-copies", &plan, goal, copies, copies <= 1_050, &outcome));
-        found(ratio(
+        on_row(row("swarm-copies", &plan, goal, copies, copies <= 1_050, &outcome));
+        on_row(ratio_row(
             "swarm-sites",
             &plan,
             &outcome,
@@ -64,28 +65,28 @@ fn sites(plan: &Plan, found: &mut dyn FnMut(Row)) {
 }
 
 /// Runs a plan. A stalled run is reported as a failed row.
-fn run(plan: &Plan, found: &mut dyn FnMut(Row)) -> Option<Outcome> {
+fn run(plan: &Plan, on_row: &mut dyn FnMut(Row)) -> Option<Outcome> {
     let stuck = match play(plan, &mut |_| {}) {
         Ok(outcome) => return Some(outcome),
         Err(stuck) => stuck,
     };
-    found(Row {
+    on_row(Row {
         name: "swarm-stuck",
         run: plan.command(),
         goal: "every machine has the blob",
         reached: stuck.to_string(),
         ok: false,
         beside: String::new(),
-        kinds: Kinds::default(),
+        kinds: EventCounts::default(),
     });
     None
 }
 
-fn over(micros: u64, other: u64) -> u64 {
+fn permille_of(micros: u64, other: u64) -> u64 {
     micros.saturating_mul(1000) / other.max(1)
 }
 
-fn ratio(name: &'static str, plan: &Plan, outcome: &Outcome, goal: &'static str, most: u64) -> Row {
+fn ratio_row(name: &'static str, plan: &Plan, outcome: &Outcome, goal: &'static str, most: u64) -> Row {
     let permille = outcome.ratio_permille();
     row(name, plan, goal, permille, permille <= most, outcome)
 }
@@ -110,9 +111,9 @@ fn row(
             seconds(outcome.micros),
             seconds(outcome.median_micros),
             seconds(outcome.bound_micros),
-            over(outcome.publisher_bytes, plan.bytes),
+            permille_of(outcome.publisher_bytes, plan.bytes),
             outcome.copies_permille(plan.bytes),
         ),
-        kinds: Kinds::default(),
+        kinds: EventCounts::default(),
     }
 }

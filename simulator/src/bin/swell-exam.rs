@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use groundswell_protocol::mutations::Mutation;
-use groundswell_simulator::exam::survey::{survey, unreached};
-use groundswell_simulator::exam::{Finding, SEEDS_MAX, Thoroughness, faults, sit, stories, table};
+use groundswell_simulator::exam::coverage::{measure_coverage, unreached};
+use groundswell_simulator::exam::{ExamOptions, Finding, SEEDS_MAX, fault_count, run_exam, scenarios, table};
 use groundswell_simulator::world::World;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/EXAM.md");
+const TABLE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/EXAM.md");
 
 #[derive(Parser)]
 #[command(name = "swell-exam", about = "Plants bugs in the core and checks that the simulator catches them")]
@@ -30,7 +30,7 @@ struct Cli {
     #[arg(long)]
     shrink: Option<u64>,
     /// Minimum and maximum machines per scenario.
-    #[arg(long, num_args = 2, default_values_t = [stories::SIZES.0, stories::SIZES.1])]
+    #[arg(long, num_args = 2, default_values_t = [scenarios::SIZES.0, scenarios::SIZES.1])]
     nodes: Vec<u32>,
     /// Writes the table to the simulator's `EXAM.md`.
     #[arg(long)]
@@ -40,56 +40,63 @@ struct Cli {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     if !cli.honest.is_empty() {
-        return tell_honest(&cli.honest);
+        return run_unmodified(&cli.honest);
     }
     if let Some(seeds) = cli.marks {
-        return tell_marks(seeds);
+        return print_marks(seeds);
     }
     let wanted = |m: &&Mutation| cli.only.is_empty() || cli.only.iter().any(|name| name == m.name());
     let mutations: Vec<Mutation> = Mutation::ALL.iter().filter(wanted).copied().collect();
     let nodes = (cli.nodes[0].max(1), cli.nodes[1].max(cli.nodes[0]));
-    let how = Thoroughness { seeds: cli.seeds, shrink: cli.shrink.map(Duration::from_secs), nodes };
-    let findings = sit(&mutations, how, &mut tell);
+    let options = ExamOptions { seeds: cli.seeds, shrink: cli.shrink.map(Duration::from_secs), nodes };
+    let findings = run_exam(&mutations, options, &mut print_finding);
     println!("{}", table(&findings));
     if cli.write
-        && let Err(error) = std::fs::write(PAGE, table(&findings))
+        && let Err(error) = std::fs::write(TABLE_PATH, table(&findings))
     {
-        eprintln!("error: {PAGE} cannot be written: {error}");
+        eprintln!("error: {TABLE_PATH} cannot be written: {error}");
         return ExitCode::from(2);
     }
-    if findings.iter().all(|finding| finding.found.is_some()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if findings.iter().all(|finding| finding.detection.is_some()) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
-fn tell_marks(seeds: u64) -> ExitCode {
-    let reached = survey(1..=seeds);
-    for (mark, (story, seed)) in &reached {
-        println!("{:<24} {story} {seed}", mark.name());
+fn print_marks(seeds: u64) -> ExitCode {
+    let reached = measure_coverage(1..=seeds);
+    for (mark, (scenario, seed)) in &reached {
+        println!("{:<24} {scenario} {seed}", mark.name());
     }
     let missing = unreached(&reached);
     missing.iter().for_each(|mark| println!("not reached: {mark}"));
     if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn tell_honest(seeds: &[u64]) -> ExitCode {
-    let tell = |line: &str| println!("{line}");
-    let outcomes = seeds.iter().map(|seed| World::play(stories::story(*seed), *seed, Box::new(tell)));
-    let mut breached = 0;
+fn run_unmodified(seeds: &[u64]) -> ExitCode {
+    let on_line = |line: &str| println!("{line}");
+    let outcomes = seeds.iter().map(|seed| World::play(scenarios::generate(*seed), *seed, Box::new(on_line)));
+    let mut violated = 0;
     for outcome in outcomes {
         println!("{}", outcome.summary());
-        breached += usize::from(!outcome.violations.is_empty());
+        violated += usize::from(!outcome.violations.is_empty());
     }
-    if breached == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if violated == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn tell(finding: &Finding) {
+fn print_finding(finding: &Finding) {
     let name = finding.mutation.name();
-    match &finding.found {
-        Some(found) => {
-            eprintln!("{name}: seed {}: {:?}: {}", found.seed, found.breach.property, found.breach.what);
+    match &finding.detection {
+        Some(detection) => {
+            eprintln!(
+                "{name}: seed {}: {:?}: {}",
+                detection.seed, detection.violation.property, detection.violation.what
+            );
             if let Some(small) = &finding.smallest {
-                let (nodes, from) = (small.story.nodes, found.story.nodes);
-                let (left, faults) = (faults(&small.story), faults(&found.story));
-                let after = small.after.as_secs();
+                let (nodes, from) = (small.scenario.nodes, detection.scenario.nodes);
+                let (left, faults) = (fault_count(&small.scenario), fault_count(&detection.scenario));
+                let after = small.elapsed.as_secs();
                 eprintln!(
                     "  {from} machines, {faults} faults; after {after} s: {nodes} machines, {left} faults"
                 );

@@ -3,23 +3,23 @@
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::{Fact, Statement};
 
-use super::Referees;
+use super::Checkers;
 
-impl Referees {
+impl Checkers {
     /// Whether the peers asked during recovery may all have missed or lost the earlier beacon. Beacons are held only in
     /// memory, so a restart loses them.
-    pub(super) fn is_forgotten_beacon(&self, place: u32, fact: &Fact) -> bool {
-        let Some(last) = self.beacons.get(&(place, fact.needs)) else { return false };
+    pub(super) fn is_forgotten_beacon(&self, machine: u32, fact: &Fact) -> bool {
+        let Some(last) = self.beacons.get(&(machine, fact.needs)) else { return false };
         if !matches!(fact.statement, Statement::Beacon(_)) {
             return false;
         }
         // A sync delivers a beacon to a single peer, so the others may never have seen it.
-        if !self.gossip || self.links_bad > *last {
+        if !self.gossip || self.links_faulty_until > *last {
             return true;
         }
         let others = self.nodes.len().min(JURY_MAX).saturating_sub(1);
         let asked = (others / 3 + 1).min(others);
-        let forgot = self.started.iter().filter(|(other, at)| **other != place && *at > last).count();
+        let forgot = self.started.iter().filter(|(other, at)| **other != machine && *at > last).count();
         forgot >= asked
     }
 }

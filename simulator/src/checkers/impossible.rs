@@ -22,18 +22,11 @@ pub enum Impossible {
         piece: Option<u32>,
     },
     /// An operator paused the rollout and never resumed it.
-    Paused {
-        version: String,
-    },
+    Paused { version: String },
     /// The condition of the publish step was never met.
-    NeverPublished {
-        version: String,
-    },
+    NeverPublished { version: String },
     /// A machine cannot reach enough electors to recover its signed facts.
-    CannotRecover {
-        machine: u32,
-        needed: usize,
-    },
+    CannotRecover { machine: u32, needed: usize },
 }
 
 impl fmt::Display for Impossible {

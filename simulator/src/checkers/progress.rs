@@ -4,23 +4,23 @@
 //! go.
 
 use groundswell_protocol::bounds::{
-    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESH_PERIODS, FRESHEN_EVERY, PATIENCE, PATIENCE_MAX, REPROBE,
-    REVERT_RETRY, SILENCE, STAGE_RETRY_MAX, SWITCH_TIMEOUT, SYNC_TIMEOUT,
+    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESH_PERIODS, FRESHEN_EVERY, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX,
+    REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX, SWITCH_TIMEOUT, SYNC_TIMEOUT,
 };
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::plan::Plan;
 
-use super::release::{Known, places};
-use super::{Property, Referees};
+use super::release::{ReleaseModel, juror_indices};
+use super::{Checkers, Property};
 use crate::world::queue::Moment;
 
 /// Allowance for frames and commits in flight.
 const SLACK: Span = Span::seconds(10);
 
 /// The state of the world that the liveness checks need.
-pub struct Sight<'a> {
+pub struct WorldView<'a> {
     pub now: Moment,
     /// When a machine or a link last changed.
     pub calm_since: Moment,
@@ -31,26 +31,26 @@ pub struct Sight<'a> {
     /// Whether facts may travel despite different frame versions: a replaying liar bridges the two.
     pub overheard: &'a dyn Fn(u32, u32) -> bool,
     /// Whether a request from one machine to the other is answered.
-    pub meet: &'a dyn Fn(u32, u32) -> bool,
+    pub can_query: &'a dyn Fn(u32, u32) -> bool,
     /// Multiplies deadlines, because facts spread more slowly without gossip.
-    pub patience: u64,
+    pub timeout_factor: u64,
 }
 
-impl Sight<'_> {
-    fn waits(&self, since: Moment) -> Span {
+impl WorldView<'_> {
+    fn calm_time_since(&self, since: Moment) -> Span {
         Span(self.now.milliseconds_since(since.max(self.calm_since)))
     }
 
-    fn is_on(&self, place: u32) -> bool {
-        self.on.get(place as usize).copied().unwrap_or(false)
+    fn is_on(&self, machine: u32) -> bool {
+        self.on.get(machine as usize).copied().unwrap_or(false)
     }
 
     fn reaches(&self, one: u32, other: u32) -> bool {
         self.is_on(other) && (one == other || (self.linked)(one, other) && (self.linked)(other, one))
     }
 
-    fn meets(&self, one: u32, other: u32) -> bool {
-        self.reaches(one, other) && (self.meet)(one, other)
+    fn gets_answers(&self, one: u32, other: u32) -> bool {
+        self.reaches(one, other) && (self.can_query)(one, other)
     }
 }
 
@@ -80,132 +80,145 @@ pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
 }
 
 /// How long a juror may wait for a proposal, allowing `fruitless` further terms to time out.
-fn leader_bound(known: &Known, fruitless: usize) -> Span {
-    let plan = &known.plan;
-    let patience = (0..=fruitless.min(8)).map(|term| (PATIENCE.0 << term).min(PATIENCE_MAX.0));
+fn leader_bound(model: &ReleaseModel, fruitless: usize) -> Span {
+    let plan = &model.plan;
+    let timeouts = (0..=fruitless.min(8)).map(|term| (LEADER_TIMEOUT.0 << term).min(LEADER_TIMEOUT_MAX.0));
     // A restarted leader starts its silence and bake timers again.
     let counts_again = SILENCE.0 + Span::seconds(u64::from(plan.trial_s) + u64::from(plan.bake_s)).0;
-    let silent = known.juror_period.times(FRESH_PERIODS + 1).0;
-    Span(patience.sum::<u64>() + counts_again + silent + SLACK.0)
+    let silent = model.juror_period.times(FRESH_PERIODS + 1).0;
+    Span(timeouts.sum::<u64>() + counts_again + silent + SLACK.0)
 }
 
-impl Referees {
+impl Checkers {
     /// Whether the machine's last reported stage is `Trial`.
-    pub fn is_on_trial(&self, place: u32, rollout: RolloutId) -> bool {
-        matches!(self.moving.get(&(place, rollout)), Some((Stage::Trial, _)))
+    pub fn is_on_trial(&self, machine: u32, rollout: RolloutId) -> bool {
+        matches!(self.timed_stages.get(&(machine, rollout)), Some((Stage::Trial, _)))
     }
 
-    pub fn look(&mut self, sight: &Sight<'_>) {
-        self.look_at_stages(sight);
-        let mut breaches = Vec::new();
-        for known in self.releases.values_mut() {
-            let jurors: Vec<u32> = places(&self.nodes, &known.jury).into_iter().collect();
-            let honest = |place: &u32| !self.liars.contains(place);
-            for juror in jurors.iter().filter(|place| sight.is_on(**place) && honest(place)) {
-                let Some(part) = self.parts.get(&(*juror, known.rollout)) else { continue };
-                if !part.met || part.gone || part.stopped || part.done {
+    pub fn check_progress(&mut self, view: &WorldView<'_>) {
+        self.check_stage_deadlines(view);
+        let mut violations = Vec::new();
+        for model in self.releases.values_mut() {
+            let jurors: Vec<u32> = juror_indices(&self.nodes, &model.jury).into_iter().collect();
+            let honest = |machine: &u32| !self.liars.contains(machine);
+            for juror in jurors.iter().filter(|machine| view.is_on(**machine) && honest(machine)) {
+                let Some(state) = self.node_rollouts.get(&(*juror, model.rollout)) else { continue };
+                if !state.knows_manifest || state.cancelled || state.stopped || state.done {
                     continue;
                 }
                 // No need to count beyond the quorum.
-                let there = jurors.iter().filter(|other| sight.reaches(*juror, **other));
-                let there = there.take(known.quorum).count();
+                let reachable = jurors.iter().filter(|other| view.reaches(*juror, **other));
+                let reachable = reachable.take(model.quorum).count();
                 // Jurors may disagree on whether a node failed or was lost. Opening needs a quorum that does not hold.
                 let holds = |o: &u32| {
-                    self.parts.get(&(*o, known.rollout)).is_some_and(|part| part.hold.0 == Hold::Failures)
+                    self.node_rollouts
+                        .get(&(*o, model.rollout))
+                        .is_some_and(|state| state.hold.0 == Hold::Failures)
                 };
-                let willing = |o: &&u32| honest(o) && !known.stop_sayers.contains(o) && !holds(o);
-                let truthful = || jurors.iter().filter(|o| sight.reaches(*juror, **o) && willing(o)).count();
-                let (hold, since) = part.hold;
-                if there < known.quorum {
+                let willing = |o: &&u32| honest(o) && !model.stop_voters.contains(o) && !holds(o);
+                let truthful = || jurors.iter().filter(|o| view.reaches(*juror, **o) && willing(o)).count();
+                let (hold, since) = state.hold;
+                if reachable < model.quorum {
                     let overheard =
-                        jurors.iter().filter(|o| sight.is_on(**o) && (sight.overheard)(*juror, **o));
-                    if overheard.count() < known.quorum {
-                        breaches.extend(unsaid(known, sight, *juror, hold, part.since, there));
+                        jurors.iter().filter(|o| view.is_on(**o) && (view.overheard)(*juror, **o));
+                    if overheard.count() < model.quorum {
+                        violations.extend(check_hold_reported(
+                            model,
+                            view,
+                            *juror,
+                            hold,
+                            state.since,
+                            reachable,
+                        ));
                     }
                 } else if hold == Hold::WaitingForLeader {
                     let truthful = truthful();
-                    if truthful < known.quorum {
+                    if truthful < model.quorum {
                         continue;
                     }
                     let fruitless = jurors.len() - truthful;
-                    let bound = leader_bound(known, fruitless).times(sight.patience);
-                    if sight.waits(since) > bound {
-                        let what = format!("no leader has proposed for {} s", sight.waits(since).0 / 1000);
-                        breaches.push((Property::L2, Some(*juror), what));
+                    let bound = leader_bound(model, fruitless).times(view.timeout_factor);
+                    if view.calm_time_since(since) > bound {
+                        let what =
+                            format!("no leader has proposed for {} s", view.calm_time_since(since).0 / 1000);
+                        violations.push((Property::L2, Some(*juror), what));
                     }
                 }
             }
-            let of_release = |part: &RolloutId| *part == known.rollout;
-            let ended =
-                || self.parts.iter().any(|((_, r), part)| of_release(r) && (part.stopped || part.done));
-            let able: Vec<u32> = jurors.iter().copied().filter(|p| sight.is_on(*p) && honest(p)).collect();
+            let of_release = |state: &RolloutId| *state == model.rollout;
+            let ended = || {
+                self.node_rollouts
+                    .iter()
+                    .any(|((_, r), state)| of_release(r) && (state.stopped || state.done))
+            };
+            let able: Vec<u32> = jurors.iter().copied().filter(|p| view.is_on(*p) && honest(p)).collect();
             let counts = |node: &groundswell_protocol::identity::NodeId| {
-                let place = self.nodes.binary_search(node).ok().and_then(|p| u32::try_from(p).ok());
+                let machine = self.nodes.binary_search(node).ok().and_then(|p| u32::try_from(p).ok());
                 // A liar may retract its vote or send it to only some jurors.
-                place.is_some_and(|place| {
-                    honest(&place)
-                        && sight.is_on(place)
-                        && able.iter().all(|juror| sight.reaches(*juror, place))
+                machine.is_some_and(|machine| {
+                    honest(&machine)
+                        && view.is_on(machine)
+                        && able.iter().all(|juror| view.reaches(*juror, machine))
                 })
             };
             // Nodes ignore a release with too few signatures, so votes on it stop nothing.
-            let can = known.signed && able.len() >= known.stoppers;
-            if !can || !known.must_stop(counts) || ended() {
-                known.evidence_since = None;
+            let can = model.signed && able.len() >= model.stoppers;
+            if !can || !model.must_stop(counts) || ended() {
+                model.evidence_since = None;
             } else {
-                let since = *known.evidence_since.get_or_insert(sight.now);
-                let bound = Span::seconds(60).times(sight.patience);
-                if sight.waits(since) > bound {
+                let since = *model.evidence_since.get_or_insert(view.now);
+                let bound = Span::seconds(60).times(view.timeout_factor);
+                if view.calm_time_since(since) > bound {
                     let what = "the rollout continues despite enough failures to stop it".to_owned();
-                    breaches.push((Property::L3, None, what));
+                    violations.push((Property::L3, None, what));
                 }
             }
         }
-        for (property, place, what) in breaches {
-            self.breach_once(sight.now, property, place, what);
+        for (property, machine, what) in violations {
+            self.record_violation_once(view.now, property, machine, what);
         }
     }
 
-    fn look_at_stages(&mut self, sight: &Sight<'_>) {
+    fn check_stage_deadlines(&mut self, view: &WorldView<'_>) {
         let mut late = Vec::new();
-        for ((place, rollout), (stage, since)) in &self.moving {
-            let Some(known) = self.releases.get(rollout) else { continue };
-            let Some(bound) = stage_bound(*stage, &known.plan) else { continue };
-            if sight.is_on(*place) && sight.waits(*since) > bound.times(sight.patience) {
-                late.push((*place, *rollout, *stage, sight.waits(*since)));
+        for ((machine, rollout), (stage, since)) in &self.timed_stages {
+            let Some(model) = self.releases.get(rollout) else { continue };
+            let Some(bound) = stage_bound(*stage, &model.plan) else { continue };
+            if view.is_on(*machine) && view.calm_time_since(*since) > bound.times(view.timeout_factor) {
+                late.push((*machine, *rollout, *stage, view.calm_time_since(*since)));
             }
         }
-        for (place, rollout, stage, waits) in late {
-            self.moving.remove(&(place, rollout));
+        for (machine, rollout, stage, waits) in late {
+            self.timed_stages.remove(&(machine, rollout));
             // Waiting for unreachable jurors is a hold, which L6 covers.
             let waits_for_jurors = stage == Stage::Freshening;
-            let known = &self.releases[&rollout];
-            let jurors = places(&self.nodes, &known.jury);
-            let others = jurors.iter().filter(|o| **o != place && sight.meets(place, **o)).count();
-            if !waits_for_jurors || others >= known.confirmers() {
+            let model = &self.releases[&rollout];
+            let jurors = juror_indices(&self.nodes, &model.jury);
+            let others = jurors.iter().filter(|o| **o != machine && view.gets_answers(machine, **o)).count();
+            if !waits_for_jurors || others >= model.confirmers() {
                 let what = format!("has been {stage:?} for {} s", waits.0 / 1000);
-                self.breach_once(sight.now, Property::L4, Some(place), what);
+                self.record_violation_once(view.now, Property::L4, Some(machine), what);
             }
         }
     }
 }
 
 /// L6: a juror that has long been without a quorum must report that, or another specific hold reason.
-fn unsaid(
-    known: &Known,
-    sight: &Sight<'_>,
+fn check_hold_reported(
+    model: &ReleaseModel,
+    view: &WorldView<'_>,
     juror: u32,
     hold: Hold,
     since: Moment,
-    there: usize,
+    reachable: usize,
 ) -> Option<(Property, Option<u32>, String)> {
-    let bound = Span(known.juror_period.times(FRESH_PERIODS + 2).0 + SLACK.0 * 2);
-    let unsaid = matches!(hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader);
-    (unsaid && sight.waits(since) > bound).then(|| {
+    let bound = Span(model.juror_period.times(FRESH_PERIODS + 2).0 + SLACK.0 * 2);
+    let unreported = matches!(hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader);
+    (unreported && view.calm_time_since(since) > bound).then(|| {
         let what = format!(
-            "reaches {there} of {} jurors, needs {}, but reports {hold:?}",
-            known.jury.len(),
-            known.quorum
+            "reaches {reachable} of {} jurors, needs {}, but reports {hold:?}",
+            model.jury.len(),
+            model.quorum
         );
         (Property::L6, Some(juror), what)
     })

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_protocol::facts::{RolloutId, Say, Statement};
+use groundswell_protocol::facts::{BallotValue, RolloutId, Statement};
 use groundswell_protocol::node::Record;
 use groundswell_protocol::node::reader::Reader as _;
 use groundswell_protocol::node::record::{Ending, Installed};
@@ -10,36 +10,36 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 
-use super::{Part, Property, Referees, of_machine};
+use super::{Checkers, NodeRollout, Property, machine_range};
 use crate::world::queue::Moment;
 
 /// A rollout's state according to one disk.
 #[derive(Clone, Copy, Default)]
-struct Shown {
+struct StoredRollout {
     manifest: bool,
     stops: usize,
     stopped: bool,
     flow: (u32, bool),
 }
 
-impl Referees {
-    pub fn durable(&mut self, now: Moment, place: u32, record: &Record) {
+impl Checkers {
+    pub fn on_durable(&mut self, now: Moment, machine: u32, record: &Record) {
         match record {
             Record::Fact(signed) => {
-                if self.is_own(place, signed)
+                if self.is_own(machine, signed)
                     && let Ok(fact) = self.reader.fact(self.fleet, signed)
-                    && self.shadow.durable(place, &fact)
+                    && self.shadow.record_durable(machine, &fact)
                 {
-                    self.said(now, place, &fact);
+                    self.check_statement(now, machine, &fact);
                 }
             }
-            Record::Installed { component, installed } => self.keep_trial(place, component, installed),
+            Record::Installed { component, installed } => self.update_trial(machine, component, installed),
             Record::Boot(_) | Record::Binding { .. } | Record::Tombstone { .. } => {}
         }
     }
 
-    fn keep_trial(&mut self, place: u32, component: &ComponentName, installed: &Installed) {
-        let trial = (place, component.clone());
+    fn update_trial(&mut self, machine: u32, component: &ComponentName, installed: &Installed) {
+        let trial = (machine, component.clone());
         match &installed.trial {
             Some(of) => self.trials.insert(trial, (of.tree, installed.trial_boots)),
             None => self.trials.remove(&trial),
@@ -47,29 +47,29 @@ impl Referees {
     }
 
     /// S5: once the disk is idle, every known stop must be on it. `records` is called only when needed.
-    pub fn at_rest(&mut self, now: Moment, place: u32, records: impl FnOnce() -> Vec<Record>) {
-        if !self.unsaved.remove(&place) {
+    pub fn on_disk_idle(&mut self, now: Moment, machine: u32, records: impl FnOnce() -> Vec<Record>) {
+        if !self.unsaved_stops.remove(&machine) {
             return;
         }
-        let shown = self.read(&records());
+        let stored = self.stored_rollouts(&records());
         let mut forgotten = Vec::new();
-        for ((_, rollout), part) in self.parts.range_mut(of_machine(place)) {
-            if std::mem::take(&mut part.unsaved) {
-                let known = shown.get(rollout).is_some_and(|shown| shown.stopped);
-                if !known && !self.liars.contains(&place) {
+        for ((_, rollout), state) in self.node_rollouts.range_mut(machine_range(machine)) {
+            if std::mem::take(&mut state.stop_unsaved) {
+                let model = stored.get(rollout).is_some_and(|stored| stored.stopped);
+                if !model && !self.liars.contains(&machine) {
                     forgotten.push(*rollout);
                 }
             }
         }
         for rollout in forgotten {
             let what = format!("knows that {rollout:?} is stopped, and a restart would forget it");
-            self.breach(now, Property::S5, Some(place), what);
+            self.record_violation(now, Property::S5, Some(machine), what);
         }
     }
 
-    fn read(&self, records: &[Record]) -> BTreeMap<RolloutId, Shown> {
-        let mut shown: BTreeMap<RolloutId, Shown> = BTreeMap::new();
-        let mut places: BTreeMap<(ComponentName, ReleaseOrder), BTreeSet<RolloutId>> = BTreeMap::new();
+    fn stored_rollouts(&self, records: &[Record]) -> BTreeMap<RolloutId, StoredRollout> {
+        let mut stored: BTreeMap<RolloutId, StoredRollout> = BTreeMap::new();
+        let mut by_order: BTreeMap<(ComponentName, ReleaseOrder), BTreeSet<RolloutId>> = BTreeMap::new();
         for record in records {
             match record {
                 // Manifests, ballots, commands: see the table of `facts::fact`.
@@ -77,81 +77,82 @@ impl Referees {
                     let read = self.reader.fact(self.fleet, signed).ok();
                     match read.as_ref().map(|fact| (&fact.statement, fact.id)) {
                         Some((Statement::Ballot(ballot), _)) => {
-                            let stop = matches!(ballot.say, Say::Stop(_));
-                            shown.entry(ballot.rollout).or_default().stops += usize::from(stop);
+                            let stop = matches!(ballot.say, BallotValue::Stop(_));
+                            stored.entry(ballot.rollout).or_default().stops += usize::from(stop);
                         }
                         Some((Statement::Command(command), _)) => {
-                            let shown = shown.entry(command.rollout).or_default();
+                            let stored = stored.entry(command.rollout).or_default();
                             match command.instruction {
-                                Instruction::Stop => shown.stopped = true,
+                                Instruction::Stop => stored.stopped = true,
                                 Instruction::Flow { counter, pause } => {
-                                    shown.flow = shown.flow.max((counter, pause));
+                                    stored.flow = stored.flow.max((counter, pause));
                                 }
                                 Instruction::Promote(_) => {}
                             }
                         }
                         Some((Statement::Manifest(manifest), id)) => {
-                            shown.entry(RolloutId(id)).or_default().manifest = true;
-                            let place = (manifest.component.clone(), manifest.order);
-                            places.entry(place).or_default().insert(RolloutId(id));
+                            stored.entry(RolloutId(id)).or_default().manifest = true;
+                            let key = (manifest.component.clone(), manifest.order);
+                            by_order.entry(key).or_default().insert(RolloutId(id));
                         }
                         _ => {}
                     }
                 }
                 Record::Tombstone { component, rollout, ending, order } => {
-                    shown.entry(*rollout).or_default().stopped |= *ending == Ending::Stopped;
-                    places.entry((component.clone(), *order)).or_default().insert(*rollout);
+                    stored.entry(*rollout).or_default().stopped |= *ending == Ending::Stopped;
+                    by_order.entry((component.clone(), *order)).or_default().insert(*rollout);
                 }
                 _ => {}
             }
         }
-        for twins in places.values().filter(|twins| twins.len() > 1) {
-            for twin in twins {
-                shown.entry(*twin).or_default().stopped = true;
+        for duplicates in by_order.values().filter(|twins| twins.len() > 1) {
+            for duplicate in duplicates {
+                stored.entry(*duplicate).or_default().stopped = true;
             }
         }
-        for (rollout, shown) in &mut shown {
-            shown.stopped |= self.releases.get(rollout).is_some_and(|known| shown.stops >= known.stoppers);
+        for (rollout, stored) in &mut stored {
+            stored.stopped |= self.releases.get(rollout).is_some_and(|model| stored.stops >= model.stoppers);
         }
-        shown
+        stored
     }
 
-    pub fn crashed(&mut self, place: u32) {
-        self.off.insert(place);
+    pub fn on_crash(&mut self, machine: u32) {
+        self.off.insert(machine);
     }
 
     /// Resets a machine's tracked state to what its records contain.
-    pub fn restarted(&mut self, now: Moment, place: u32, records: &[Record]) {
-        self.off.remove(&place);
-        self.started.insert(place, now);
-        self.listening[place as usize] = false;
-        self.unsaved.remove(&place);
-        self.rotated.knowing.remove(&place);
-        let moving: Vec<_> = self.moving.range(of_machine(place)).map(|(key, _)| *key).collect();
+    pub fn on_restart(&mut self, now: Moment, machine: u32, records: &[Record]) {
+        self.off.remove(&machine);
+        self.started.insert(machine, now);
+        self.listening[machine as usize] = false;
+        self.unsaved_stops.remove(&machine);
+        self.rotation.informed.remove(&machine);
+        let moving: Vec<_> = self.timed_stages.range(machine_range(machine)).map(|(key, _)| *key).collect();
         for key in moving {
-            self.moving.remove(&key);
+            self.timed_stages.remove(&key);
         }
-        for (_, part) in self.parts.range_mut(of_machine(place)) {
-            *part = Part { tried: part.tried, ..Part::new(now) };
+        for (_, state) in self.node_rollouts.range_mut(machine_range(machine)) {
+            *state = NodeRollout { tried: state.tried, ..NodeRollout::new(now) };
         }
         for record in records {
             // An interrupted trial resumes without contacting jurors again.
             if let Record::Installed { installed, .. } = record
                 && let Some(trial) = &installed.trial
             {
-                self.part(now, place, trial.rollout).tried = true;
+                self.node_rollout(now, machine, trial.rollout).tried = true;
             }
         }
-        for (rollout, shown) in self.read(records) {
-            let part = self.part(now, place, rollout);
-            (part.met, part.stopped, part.flow) = (shown.manifest, shown.stopped, shown.flow);
+        for (rollout, stored) in self.stored_rollouts(records) {
+            let state = self.node_rollout(now, machine, rollout);
+            (state.knows_manifest, state.stopped, state.flow) =
+                (stored.manifest, stored.stopped, stored.flow);
         }
-        self.trials.retain(|(of, _), _| *of != place);
+        self.trials.retain(|(of, _), _| *of != machine);
         for record in records {
             if let Record::Installed { component, installed } = record {
-                self.keep_trial(place, component, installed);
+                self.update_trial(machine, component, installed);
             }
         }
-        self.count_starts(now, place);
+        self.check_trial_boots(now, machine);
     }
 }

@@ -7,7 +7,7 @@ use groundswell_protocol::bounds::SILENCE;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Failure, RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::places::Places;
+use groundswell_protocol::search::NodeIndex;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
@@ -21,14 +21,14 @@ const CLOCK_FAST_PERMILLE: u64 = 20;
 
 /// A summary of all votes by one node on one release.
 #[derive(Clone, Copy, Debug, Default)]
-struct Word {
+struct VoteHistory {
     tried: Option<Moment>,
     healthy: Option<Moment>,
     failed: bool,
     skipped: bool,
 }
 
-pub(super) struct Known {
+pub(super) struct ReleaseModel {
     pub(super) rollout: RolloutId,
     pub(super) component: ComponentName,
     pub(super) order: ReleaseOrder,
@@ -38,73 +38,73 @@ pub(super) struct Known {
     /// Interval between a juror's beacons.
     pub(super) juror_period: Span,
     pub(super) jury: Vec<NodeId>,
-    seats: Places,
+    seats: NodeIndex,
     pub(super) quorum: usize,
     pub(super) stoppers: usize,
     pub(super) faulty: usize,
     pub(super) promoted: u32,
     /// Members that have activated the release.
     begun: BTreeSet<NodeId>,
-    line: Vec<NodeId>,
+    by_rank: Vec<NodeId>,
     ranks: BTreeMap<NodeId, u32>,
     targets: Vec<u32>,
     everybody_judges: bool,
     opens: BTreeMap<NodeId, u32>,
     /// Each increase in open ranks, with its time.
     opened: Vec<(u32, Moment)>,
-    words: BTreeMap<NodeId, Word>,
+    votes: BTreeMap<NodeId, VoteHistory>,
     /// Nodes where the release failed and the previous version is healthy.
     recovered: BTreeSet<NodeId>,
     /// Indices of jurors that voted to stop. They open no further ranks.
-    pub(super) stop_sayers: BTreeSet<u32>,
+    pub(super) stop_voters: BTreeSet<u32>,
     /// Since when there have been enough failures to require a stop.
     pub(super) evidence_since: Option<Moment>,
 }
 
-impl Known {
+impl ReleaseModel {
     pub(super) fn new(release: &Release) -> Self {
         let roster = &release.roster;
         let jurors = roster.jury.len().max(1);
         let faulty = (jurors - 1) / 3;
         Self {
             rollout: release.rollout,
-            component: release.law.component.clone(),
+            component: release.spec.component.clone(),
             order: release.order,
             tree: release.tree,
-            signed: release.law.signed,
+            signed: release.spec.signed,
             plan: release.plan.clone(),
             juror_period: roster.juror_period(&release.plan),
             jury: roster.jury.clone(),
-            seats: Places::of(&roster.jury),
+            seats: NodeIndex::of(&roster.jury),
             quorum: (jurors + faulty + 1).div_ceil(2),
             stoppers: faulty + 1,
             faulty,
             promoted: 0,
             begun: BTreeSet::new(),
             ranks: (0..).zip(&roster.members).map(|(rank, node)| (*node, rank)).collect(),
-            line: roster.members.clone(),
+            by_rank: roster.members.clone(),
             targets: release.plan.targets(roster.count()),
             everybody_judges: roster.everybody_judges,
             opens: BTreeMap::new(),
             opened: Vec::new(),
-            words: BTreeMap::new(),
+            votes: BTreeMap::new(),
             recovered: BTreeSet::new(),
-            stop_sayers: BTreeSet::new(),
+            stop_voters: BTreeSet::new(),
             evidence_since: None,
         }
     }
 
     /// Two releases with the same key conflict (S8).
-    pub(super) fn place(&self) -> (ComponentName, ReleaseOrder) {
+    pub(super) fn order_key(&self) -> (ComponentName, ReleaseOrder) {
         (self.component.clone(), self.order)
     }
 
     pub(super) fn members(&self) -> u32 {
-        u32::try_from(self.line.len()).unwrap_or(u32::MAX)
+        u32::try_from(self.by_rank.len()).unwrap_or(u32::MAX)
     }
 
     /// The `open` value at which this node may activate: its rank plus one, or "done" for a non-member.
-    pub(super) fn needed(&self, node: &NodeId) -> u32 {
+    pub(super) fn required_open(&self, node: &NodeId) -> u32 {
         self.ranks.get(node).map_or(self.members() + 1, |rank| rank + 1)
     }
 
@@ -122,15 +122,15 @@ impl Known {
         self.jury.get(seat).copied()
     }
 
-    pub(super) fn voted(&mut self, now: Moment, node: NodeId, state: VoteState) {
-        let word = self.words.entry(node).or_default();
+    pub(super) fn record_vote(&mut self, now: Moment, node: NodeId, state: VoteState) {
+        let history = self.votes.entry(node).or_default();
         match state {
             VoteState::Staged => {}
-            VoteState::Skip(_) => word.skipped = true,
-            VoteState::Trying => word.tried = word.tried.or(Some(now)),
-            VoteState::Healthy => word.healthy = word.healthy.or(Some(now)),
+            VoteState::Skip(_) => history.skipped = true,
+            VoteState::Trying => history.tried = history.tried.or(Some(now)),
+            VoteState::Healthy => history.healthy = history.healthy.or(Some(now)),
             VoteState::Failed(failure) => {
-                word.failed = true;
+                history.failed = true;
                 if failure == Failure::Recovered {
                     self.recovered.insert(node);
                 }
@@ -138,13 +138,13 @@ impl Known {
         }
     }
 
-    pub(super) fn opens(&mut self, now: Moment, juror: NodeId, open: u32) {
+    pub(super) fn record_open(&mut self, now: Moment, juror: NodeId, open: u32) {
         let opened = self.opens.entry(juror).or_default();
         *opened = open.max(*opened);
         self.note_opening(now);
     }
 
-    pub(super) fn promotes(&mut self, now: Moment, open: u32) {
+    pub(super) fn record_promotion(&mut self, now: Moment, open: u32) {
         self.promoted = self.promoted.max(open);
         self.note_opening(now);
     }
@@ -168,7 +168,7 @@ impl Known {
         self.jury.iter().filter(|juror| self.opens.get(*juror).is_some_and(|open| *open >= needed)).count()
     }
 
-    fn band(&self, open: u32, permille: u16) -> usize {
+    fn failure_threshold(&self, open: u32, permille: u16) -> usize {
         if self.faulty == 0 {
             return 1;
         }
@@ -179,28 +179,28 @@ impl Known {
     /// Whether the failures of nodes selected by `counts` reach the stop threshold.
     pub(super) fn must_stop(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         let bad = self.recovered.iter().filter(|node| counts(node)).count();
-        bad >= self.band(self.open().min(self.members()), self.plan.stop_permille)
+        bad >= self.failure_threshold(self.open().min(self.members()), self.plan.stop_permille)
     }
 
     /// An upper bound on the ranks an honest juror may have opened by now. Any doubt about what it saw is resolved in
     /// its favour.
-    pub(super) fn most_allowed(&self, now: Moment, lies: impl Fn(&NodeId) -> bool) -> u32 {
+    pub(super) fn max_open(&self, now: Moment, lies: impl Fn(&NodeId) -> bool) -> u32 {
         let count = self.members();
         let open = self.open().min(count);
-        let counted = self.count(now, open, false, lies);
-        let either = counted.good_alone + counted.both + counted.lost_alone;
+        let counted = self.classify(now, open, false, lies);
+        let either = counted.good_only + counted.good_or_lost + counted.lost_only;
         if self.open() >= count {
-            let done = either >= u64::from(count) && counted.good_alone + counted.both >= 1;
+            let done = either >= u64::from(count) && counted.good_only + counted.good_or_lost >= 1;
             return if done { count + 1 } else { count };
         }
-        let most = self.most_in_wave(&counted);
-        let most = if self.everybody_judges { most.min(either + self.most_on_trial()) } else { most };
+        let most = self.max_in_wave(&counted);
+        let most = if self.everybody_judges { most.min(either + self.max_on_trial()) } else { most };
         u32::try_from(most).unwrap_or(u32::MAX).min(count)
     }
 
     /// Records a member's first activation. Returns the number of activated members if it exceeds the current wave plus
     /// replacements for failed or lost nodes.
-    pub(super) fn begins(
+    pub(super) fn record_activation(
         &mut self,
         now: Moment,
         node: NodeId,
@@ -216,28 +216,30 @@ impl Known {
             return None;
         }
         let forgotten = |node: &&NodeId| {
-            let word = self.words.get(*node).copied().unwrap_or_default();
-            !word.failed && word.healthy.is_none() && word.tried.is_some_and(|at| at < last_off(node))
+            let history = self.votes.get(*node).copied().unwrap_or_default();
+            !history.failed
+                && history.healthy.is_none()
+                && history.tried.is_some_and(|at| at < last_off(node))
         };
         let forgotten = self.begun.iter().filter(forgotten).count() as u64;
-        let most = forgotten + self.most_in_wave(&self.count(now, count, true, lies));
+        let most = forgotten + self.max_in_wave(&self.classify(now, count, true, lies));
         let most = most.max(u64::from(self.promoted));
         (self.begun.len() as u64 > most).then_some(self.begun.len())
     }
 
     /// When all members are jurors, a quorum of them must stay off trial.
-    fn most_on_trial(&self) -> u64 {
+    fn max_on_trial(&self) -> u64 {
         self.jury.len().saturating_sub(self.quorum).max(1) as u64
     }
 
-    fn most_in_wave(&self, counted: &Counted) -> u64 {
-        let good = counted.good_alone + counted.both;
+    fn max_in_wave(&self, counted: &MemberCounts) -> u64 {
+        let good = counted.good_only + counted.good_or_lost;
         let mut most = 0;
         for reached in 0..=self.targets.iter().filter(|target| u64::from(**target) <= good).count() {
             // Reaching this target means counting some of the ambiguous nodes as good.
             let needed = reached.checked_sub(1).map_or(0, |before| u64::from(self.targets[before]));
-            let spent = needed.saturating_sub(counted.good_alone);
-            let lost = counted.lost_alone + counted.both.saturating_sub(spent);
+            let spent = needed.saturating_sub(counted.good_only);
+            let lost = counted.lost_only + counted.good_or_lost.saturating_sub(spent);
             let target = u64::from(self.targets.get(reached).copied().unwrap_or_else(|| self.members()));
             most = most.max(target + lost);
         }
@@ -245,52 +247,53 @@ impl Known {
     }
 
     /// Classifies the open members; with `begun`, only those that have activated.
-    fn count(&self, now: Moment, open: u32, begun: bool, lies: impl Fn(&NodeId) -> bool) -> Counted {
+    fn classify(&self, now: Moment, open: u32, begun: bool, lies: impl Fn(&NodeId) -> bool) -> MemberCounts {
         let passed = |since: Moment, seconds: u64| {
             now.milliseconds_since(since) + 10 >= seconds * (1000 - CLOCK_FAST_PERMILLE)
         };
         let silent = u64::from(self.plan.trial_s) + SILENCE.0 / 1000;
-        let mut counted = Counted::default();
+        let mut counted = MemberCounts::default();
         let (mut failed_alone, mut failed_or_good) = (0, 0);
         let is_counted = |node: &NodeId| !begun || self.begun.contains(node) || lies(node);
-        for (rank, node) in (0..open).zip(&self.line).filter(|(_, node)| is_counted(node)) {
-            let word = self.words.get(node).copied().unwrap_or_default();
+        for (rank, node) in (0..open).zip(&self.by_rank).filter(|(_, node)| is_counted(node)) {
+            let history = self.votes.get(node).copied().unwrap_or_default();
             let since = self.opened.iter().find(|(open, _)| *open > rank).map(|(_, at)| *at);
             let late = !begun && since.is_some_and(|since| passed(since, u64::from(self.plan.stage_s)));
             let gone = |since: Option<Moment>| since.is_some_and(|since| passed(since, silent));
-            let good = word.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s))) || lies(node);
-            let lost = word.skipped && !begun || late || gone(word.healthy) || lies(node);
-            let failed = word.failed || gone(word.tried);
+            let good =
+                history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s))) || lies(node);
+            let lost = history.skipped && !begun || late || gone(history.healthy) || lies(node);
+            let failed = history.failed || gone(history.tried);
             match (good, lost, failed) {
-                (true, true, _) => counted.both += 1,
+                (true, true, _) => counted.good_or_lost += 1,
                 (true, false, true) => failed_or_good += 1,
-                (true, false, false) => counted.good_alone += 1,
-                (false, true, _) => counted.lost_alone += 1,
+                (true, false, false) => counted.good_only += 1,
+                (false, true, _) => counted.lost_only += 1,
                 (false, false, true) => failed_alone += 1,
                 (false, false, false) => {}
             }
         }
         // Nothing opens at the hold threshold, which limits how many failed nodes can have been replaced.
-        let mut room = (self.band(open, self.plan.hold_permille) - 1) as u64;
-        let replaced = room.min(failed_alone);
-        counted.lost_alone += replaced;
-        room -= replaced;
-        let either = room.min(failed_or_good);
-        counted.both += either;
-        counted.good_alone += failed_or_good - either;
+        let mut replaceable = (self.failure_threshold(open, self.plan.hold_permille) - 1) as u64;
+        let replaced = replaceable.min(failed_alone);
+        counted.lost_only += replaced;
+        replaceable -= replaced;
+        let either = replaceable.min(failed_or_good);
+        counted.good_or_lost += either;
+        counted.good_only += failed_or_good - either;
         counted
     }
 }
 
 /// Open members, by how a juror may have classified them.
 #[derive(Default)]
-struct Counted {
-    good_alone: u64,
-    both: u64,
-    lost_alone: u64,
+struct MemberCounts {
+    good_only: u64,
+    good_or_lost: u64,
+    lost_only: u64,
 }
 
-pub(super) fn places(nodes: &[NodeId], jury: &[NodeId]) -> BTreeSet<u32> {
-    let place = |node: &NodeId| nodes.binary_search(node).ok().and_then(|place| u32::try_from(place).ok());
-    jury.iter().filter_map(place).collect()
+pub(super) fn juror_indices(nodes: &[NodeId], jury: &[NodeId]) -> BTreeSet<u32> {
+    let machine = |node: &NodeId| nodes.binary_search(node).ok().and_then(|place| u32::try_from(place).ok());
+    jury.iter().filter_map(machine).collect()
 }

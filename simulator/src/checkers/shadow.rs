@@ -2,7 +2,7 @@
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, Key};
-use groundswell_protocol::few::FewOf;
+use groundswell_protocol::small_map::SmallSet;
 
 use super::Property;
 
@@ -11,44 +11,44 @@ struct Register {
     rank: u64,
     top: Digest,
     /// All facts sent for this register. Empty for beacons, whose history would grow without bound.
-    said: FewOf<Digest>,
+    history: SmallSet<Digest>,
 }
 
 #[derive(Default)]
-struct Said {
+struct NodeLog {
     /// A short list: the node's own registers for each rollout, plus its beacon.
     registers: Vec<Register>,
-    durable: FewOf<Digest>,
+    durable: SmallSet<Digest>,
 }
 
 #[derive(Default)]
-pub struct Shadow {
-    nodes: Vec<Said>,
+pub struct ShadowLog {
+    nodes: Vec<NodeLog>,
 }
 
-impl Shadow {
-    fn node(&mut self, place: u32) -> &mut Said {
-        let place = place as usize;
-        if self.nodes.len() <= place {
-            self.nodes.resize_with(place + 1, Said::default);
+impl ShadowLog {
+    fn node(&mut self, machine: u32) -> &mut NodeLog {
+        let machine = machine as usize;
+        if self.nodes.len() <= machine {
+            self.nodes.resize_with(machine + 1, NodeLog::default);
         }
-        &mut self.nodes[place]
+        &mut self.nodes[machine]
     }
 
     /// Records that a node sent its own statement. Returns whether it is new, or the violated property.
-    pub fn sent(&mut self, place: u32, fact: &Fact) -> Result<bool, (Property, String)> {
-        let node = self.node(place);
+    pub fn record_sent(&mut self, machine: u32, fact: &Fact) -> Result<bool, (Property, String)> {
+        let node = self.node(machine);
         let beacon = fact.key.is_beacon();
         if !beacon && !node.durable.contains(&fact.id) {
             return Err((Property::S9, format!("sends {:?} before it is durable", fact.statement)));
         }
         let Some(register) = node.registers.iter_mut().find(|register| register.key == fact.key) else {
-            let said = if beacon { FewOf::default() } else { FewOf::from_iter([fact.id]) };
+            let history = if beacon { SmallSet::default() } else { SmallSet::from_iter([fact.id]) };
             node.registers.reserve_exact(1);
-            node.registers.push(Register { key: fact.key.clone(), rank: fact.rank, top: fact.id, said });
+            node.registers.push(Register { key: fact.key.clone(), rank: fact.rank, top: fact.id, history });
             return Ok(true);
         };
-        if register.top == fact.id || register.said.contains(&fact.id) {
+        if register.top == fact.id || register.history.contains(&fact.id) {
             register.rank = register.rank.max(fact.rank);
             return Ok(false);
         }
@@ -62,18 +62,18 @@ impl Shadow {
         register.rank = fact.rank;
         register.top = fact.id;
         if !beacon {
-            register.said.insert(fact.id);
+            register.history.insert(fact.id);
         }
         Ok(true)
     }
 
     /// Records that a node persisted its own statement. Returns whether it is new.
-    pub fn durable(&mut self, place: u32, fact: &Fact) -> bool {
-        let durable = &mut self.node(place).durable;
-        let new = !durable.contains(&fact.id);
-        if new {
+    pub fn record_durable(&mut self, machine: u32, fact: &Fact) -> bool {
+        let durable = &mut self.node(machine).durable;
+        let is_new = !durable.contains(&fact.id);
+        if is_new {
             durable.insert(fact.id);
         }
-        new
+        is_new
     }
 }

@@ -3,7 +3,8 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{
-    Ballot, Beacon, Fact, Failure, Heads, Propose, Say, SignedFact, Statement, StopReason, Vote, VoteState,
+    Ballot, BallotValue, Beacon, Fact, Failure, Heads, Propose, SignedFact, Statement, StopReason, Vote,
+    VoteState,
 };
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::{Installed, SlotRecord};
@@ -12,12 +13,12 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::Frame;
 
-use super::progress::Sight;
+use super::progress::WorldView;
 use super::*;
 use crate::fleet::{Fleet, Release, usual_component};
 use crate::generator::Generator;
 use crate::machine::message::Message;
-use crate::machine::reader::Remembering;
+use crate::machine::reader::CachingReader;
 use crate::scenario::catalogue::release;
 use crate::scenario::plan;
 
@@ -25,71 +26,71 @@ const NOW: Moment = Moment(1);
 /// Long after every bake.
 const LATER: Moment = Moment::seconds(30);
 
-struct Bench {
+struct Fixture {
     fleet: Fleet,
     releases: Vec<Release>,
-    referees: Referees,
+    checkers: Checkers,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
-        let fleet = Fleet::found(4, &Generator::new(1));
-        let mut laws =
+        let fleet = Fleet::new(4, &Generator::new(1));
+        let mut specs =
             [release("1.0.0", 1), release("2.0.0", 2), release("3.0.0", 3), release("2.0.0-twin", 2)];
-        laws[2].signed = false;
-        let releases: Vec<Release> = laws.iter().map(|law| fleet.release(law, &plan(), &[])).collect();
-        let referees = Referees::new(&fleet, &releases, BTreeSet::new(), Remembering::new(8, None));
-        Self { fleet, releases, referees }
+        specs[2].signed = false;
+        let releases: Vec<Release> = specs.iter().map(|spec| fleet.release(spec, &plan(), &[])).collect();
+        let checkers = Checkers::new(&fleet, &releases, BTreeSet::new(), CachingReader::new(8, None));
+        Self { fleet, releases, checkers }
     }
 
-    fn sign(&self, place: u32, statement: Statement) -> SignedFact {
-        Fact::sign(self.fleet.id, statement, &[&self.fleet.keys[place as usize]]).signed
+    fn sign(&self, machine: u32, statement: Statement) -> SignedFact {
+        Fact::sign(self.fleet.id, statement, &[&self.fleet.keys[machine as usize]]).signed
     }
 
-    fn ballot(&self, place: u32, release: usize, say: Say) -> SignedFact {
-        let juror = self.fleet.nodes[place as usize];
+    fn ballot(&self, machine: u32, release: usize, say: BallotValue) -> SignedFact {
+        let juror = self.fleet.nodes[machine as usize];
         let rollout = self.releases[release].rollout;
-        self.sign(place, Statement::Ballot(Ballot { rollout, juror, say }))
+        self.sign(machine, Statement::Ballot(Ballot { rollout, juror, say }))
     }
 
-    fn keep(&mut self, place: u32, fact: &SignedFact) {
-        self.referees.durable(NOW, place, &Record::Fact(fact.clone()));
+    fn persist(&mut self, machine: u32, fact: &SignedFact) {
+        self.checkers.on_durable(NOW, machine, &Record::Fact(fact.clone()));
     }
 
-    fn send(&mut self, place: u32, fact: &SignedFact) {
-        self.referees.sent(NOW, place, &Message::new(Frame::Gossip(fact.clone()).encode()));
+    fn send(&mut self, machine: u32, fact: &SignedFact) {
+        self.checkers.on_send(NOW, machine, &Message::new(Frame::Gossip(fact.clone()).encode()));
     }
 
     /// All machines vote healthy; after the bake, three of four jurors open every rank.
     fn open(&mut self, release: usize) {
-        for place in 0..4 {
-            let fact = self.vote(place, release, VoteState::Healthy, 1);
-            self.keep(place, &fact);
+        for machine in 0..4 {
+            let fact = self.vote(machine, release, VoteState::Healthy, 1);
+            self.persist(machine, &fact);
         }
         for ranks in [1, 2, 3, 4] {
-            for place in 0..3 {
-                let fact = self.ballot(place, release, Say::Open(ranks));
-                self.referees.durable(LATER, place, &Record::Fact(fact));
+            for machine in 0..3 {
+                let fact = self.ballot(machine, release, BallotValue::Open(ranks));
+                self.checkers.on_durable(LATER, machine, &Record::Fact(fact));
             }
         }
     }
 
-    fn vote(&self, place: u32, release: usize, state: VoteState, beat: u32) -> SignedFact {
-        let (rollout, node) = (self.releases[release].rollout, self.fleet.nodes[place as usize]);
+    fn vote(&self, machine: u32, release: usize, state: VoteState, beat: u32) -> SignedFact {
+        let (rollout, node) = (self.releases[release].rollout, self.fleet.nodes[machine as usize]);
         let numbers = HealthNumbers::default();
         let vote = Vote { rollout, node, state, attempt: 1, beat, numbers, note: String::new() };
-        self.sign(place, Statement::Vote(vote))
+        self.sign(machine, Statement::Vote(vote))
     }
 
-    fn place_of_rank(&self, release: usize, rank: usize) -> u32 {
-        self.fleet.place(self.releases[release].roster.members[rank]).expect("BUG: a member has a place")
+    fn machine_at_rank(&self, release: usize, rank: usize) -> u32 {
+        self.fleet.index_of(self.releases[release].roster.members[rank]).expect("BUG: a member has a place")
     }
 
     /// Satisfies a machine's preconditions for activating.
-    fn prepare(&mut self, place: u32, release: usize) {
+    fn prepare(&mut self, machine: u32, release: usize) {
         let rollout = self.releases[release].rollout;
-        self.referees.reported(NOW, place, &Event::Opened { rollout, from: 0, to: 4 });
-        for other in (0..4).filter(|other| *other != place) {
+        self.checkers.on_event(NOW, machine, &Event::Opened { rollout, from: 0, to: 4 });
+        for other in (0..4).filter(|other| *other != machine) {
             let beacon = Statement::Beacon(Beacon {
                 node: self.fleet.nodes[other as usize],
                 boot: 1,
@@ -102,16 +103,16 @@ impl Bench {
                 needs_agent: AgentVersion::FIRST,
             });
             let frame = Frame::Gossip(self.sign(other, beacon));
-            self.referees.received(place, self.fleet.nodes[0], &Message::new(frame.encode()));
+            self.checkers.on_receive(machine, self.fleet.nodes[0], &Message::new(frame.encode()));
             let seen = Frame::Seen { entries: Vec::new() };
-            self.referees.received(place, self.fleet.nodes[other as usize], &Message::new(seen.encode()));
+            self.checkers.on_receive(machine, self.fleet.nodes[other as usize], &Message::new(seen.encode()));
         }
-        self.keep_trial(place, release, 1);
+        self.persist_trial(machine, release, 1);
     }
 
-    fn keep_trial(&mut self, place: u32, release: usize, boots: u8) {
+    fn persist_trial(&mut self, machine: u32, release: usize, boots: u8) {
         let record = self.trial(release, boots);
-        self.referees.durable(NOW, place, &record);
+        self.checkers.on_durable(NOW, machine, &record);
     }
 
     fn trial(&self, release: usize, boots: u8) -> Record {
@@ -119,7 +120,7 @@ impl Bench {
         let slot = SlotRecord {
             rollout: release.rollout,
             order: release.order,
-            version: release.law.version.to_owned(),
+            version: release.spec.version.to_owned(),
             tree: release.tree,
             probes: Vec::new(),
         };
@@ -128,411 +129,414 @@ impl Bench {
     }
 
     /// Runs the liveness checks with all machines running and connected since time zero.
-    fn look(&mut self, seconds: u64) {
-        self.look_at(seconds, &[true; 4]);
+    fn check_progress(&mut self, seconds: u64) {
+        self.check_progress_with(seconds, &[true; 4]);
     }
 
-    fn look_at(&mut self, seconds: u64, on: &[bool]) {
-        self.referees.look(&Sight {
+    fn check_progress_with(&mut self, seconds: u64, on: &[bool]) {
+        self.checkers.check_progress(&WorldView {
             now: Moment::seconds(seconds),
             calm_since: Moment(0),
             on,
             linked: &|_, _| true,
             overheard: &|_, _| false,
-            meet: &|_, _| true,
-            patience: 1,
+            can_query: &|_, _| true,
+            timeout_factor: 1,
         });
     }
 
-    fn meet(&mut self, place: u32, release: usize) {
+    fn learn_release(&mut self, machine: u32, release: usize) {
         let release = &self.releases[release];
         let event = Event::Rollout {
             rollout: release.rollout,
             component: self.fleet.component.clone(),
-            version: release.law.version.to_owned(),
+            version: release.spec.version.to_owned(),
             order: release.order,
             members: 4,
         };
-        self.referees.reported(NOW, place, &event);
+        self.checkers.on_event(NOW, machine, &event);
     }
 
-    fn stop(&mut self, place: u32, release: usize) {
+    fn stop(&mut self, machine: u32, release: usize) {
         let rollout = self.releases[release].rollout;
-        self.referees.reported(NOW, place, &Event::Stopped { rollout, why: String::new() });
+        self.checkers.on_event(NOW, machine, &Event::Stopped { rollout, why: String::new() });
     }
 
-    fn stage(&mut self, place: u32, to: Stage) {
+    fn stage(&mut self, machine: u32, to: Stage) {
         let rollout = self.releases[1].rollout;
         let event = Event::Stage { rollout, from: Stage::Known, to, note: String::new() };
-        self.referees.reported(NOW, place, &event);
+        self.checkers.on_event(NOW, machine, &event);
     }
 
-    fn hold(&mut self, place: u32, hold: Hold) {
+    fn hold(&mut self, machine: u32, hold: Hold) {
         let rollout = self.releases[1].rollout;
-        self.referees.reported(NOW, place, &Event::Holding { rollout, hold });
+        self.checkers.on_event(NOW, machine, &Event::Holding { rollout, hold });
     }
 
-    fn activate(&mut self, place: u32, from: Option<usize>, to: usize) {
+    fn activate(&mut self, machine: u32, from: Option<usize>, to: usize) {
         let current = from.map(|release| self.releases[release].tree);
-        self.referees.activating(LATER, place, current, self.releases[to].tree);
+        self.checkers.check_activation(LATER, machine, current, self.releases[to].tree);
     }
 
-    fn breached(&self) -> Vec<Property> {
-        self.referees.violations().iter().map(|v| v.property).collect()
+    fn violated(&self) -> Vec<Property> {
+        self.checkers.violations().iter().map(|v| v.property).collect()
     }
 }
 
 #[test]
 fn an_opened_release_may_activate() {
-    let mut bench = Bench::new();
-    bench.open(1);
-    bench.prepare(0, 1);
-    bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached(), []);
+    let mut fixture = Fixture::new();
+    fixture.open(1);
+    fixture.prepare(0, 1);
+    fixture.activate(0, Some(0), 1);
+    assert_eq!(fixture.violated(), []);
 }
 
 #[test]
-fn unsigned_and_unknown_trees_breach_s1() {
-    let mut bench = Bench::new();
-    bench.open(2);
-    bench.prepare(0, 2);
-    bench.activate(0, Some(0), 2);
-    bench.referees.activating(LATER, 1, None, Digest::of(b"nobody's"));
-    assert_eq!(bench.breached(), [Property::S1, Property::S1]);
+fn unsigned_and_unknown_trees_violate_s1() {
+    let mut fixture = Fixture::new();
+    fixture.open(2);
+    fixture.prepare(0, 2);
+    fixture.activate(0, Some(0), 2);
+    fixture.checkers.check_activation(LATER, 1, None, Digest::of(b"nobody's"));
+    assert_eq!(fixture.violated(), [Property::S1, Property::S1]);
 }
 
 #[test]
-fn going_down_breaches_s2_and_going_back_does_not() {
-    let mut bench = Bench::new();
-    bench.open(0);
-    bench.open(1);
-    bench.prepare(0, 1);
-    bench.activate(0, Some(0), 1);
-    let (old, new) = (bench.releases[0].tree, bench.releases[1].tree);
-    bench.referees.reverting(LATER, 0, &usual_component(), (Some(new), Some(old)), true);
-    assert_eq!(bench.breached(), []);
-    bench.prepare(0, 0);
-    bench.activate(0, Some(1), 0);
-    bench.referees.reverting(LATER, 1, &usual_component(), (Some(new), Some(old)), true);
-    assert_eq!(bench.breached(), [Property::S2, Property::S2]);
+fn a_downgrade_violates_s2_but_a_revert_does_not() {
+    let mut fixture = Fixture::new();
+    fixture.open(0);
+    fixture.open(1);
+    fixture.prepare(0, 1);
+    fixture.activate(0, Some(0), 1);
+    let (old, is_new) = (fixture.releases[0].tree, fixture.releases[1].tree);
+    fixture.checkers.check_revert(LATER, 0, &usual_component(), (Some(is_new), Some(old)), true);
+    assert_eq!(fixture.violated(), []);
+    fixture.prepare(0, 0);
+    fixture.activate(0, Some(1), 0);
+    fixture.checkers.check_revert(LATER, 1, &usual_component(), (Some(is_new), Some(old)), true);
+    assert_eq!(fixture.violated(), [Property::S2, Property::S2]);
 }
 
 #[test]
-fn proposing_in_a_term_that_another_leads_breaches_s3() {
-    let mut bench = Bench::new();
-    for place in 0..2 {
-        let (leader, rollout) = (bench.fleet.nodes[place as usize], bench.releases[1].rollout);
-        let seat = bench.releases[1].roster.jury.iter().position(|juror| *juror == leader);
-        let term = u32::try_from(seat.expect("BUG: everybody judges")).expect("BUG: few seats") + place;
-        let proposal = bench.sign(place, Statement::Propose(Propose { rollout, term, leader, open: 1 }));
-        bench.keep(place, &proposal);
+fn proposing_in_another_leaders_term_violates_s3() {
+    let mut fixture = Fixture::new();
+    for machine in 0..2 {
+        let (leader, rollout) = (fixture.fleet.nodes[machine as usize], fixture.releases[1].rollout);
+        let seat = fixture.releases[1].roster.jury.iter().position(|juror| *juror == leader);
+        let term = u32::try_from(seat.expect("BUG: everybody judges")).expect("BUG: few seats") + machine;
+        let proposal = fixture.sign(machine, Statement::Propose(Propose { rollout, term, leader, open: 1 }));
+        fixture.persist(machine, &proposal);
     }
-    assert_eq!(bench.breached(), [Property::S3]);
+    assert_eq!(fixture.violated(), [Property::S3]);
 }
 
 #[test]
-fn activating_before_a_quorum_opened_breaches_s4() {
-    let mut bench = Bench::new();
-    for place in 0..2 {
-        let fact = bench.ballot(place, 1, Say::Open(1));
-        bench.keep(place, &fact);
+fn activating_before_a_quorum_opened_violates_s4() {
+    let mut fixture = Fixture::new();
+    for machine in 0..2 {
+        let fact = fixture.ballot(machine, 1, BallotValue::Open(1));
+        fixture.persist(machine, &fact);
     }
-    let first = bench.place_of_rank(1, 0);
-    bench.prepare(first, 1);
-    bench.activate(first, Some(0), 1);
-    assert_eq!(bench.breached(), [Property::S4]);
+    let first = fixture.machine_at_rank(1, 0);
+    fixture.prepare(first, 1);
+    fixture.activate(first, Some(0), 1);
+    assert_eq!(fixture.violated(), [Property::S4]);
 }
 
 #[test]
-fn beginning_after_another_was_opened_instead_breaches_s4() {
-    let mut bench = Bench::new();
+fn activating_after_being_replaced_violates_s4() {
+    let mut fixture = Fixture::new();
     for (ranks, at) in [(1, NOW), (2, Moment::seconds(70))] {
-        for place in 0..3 {
-            let fact = bench.ballot(place, 1, Say::Open(ranks));
-            bench.referees.durable(at, place, &Record::Fact(fact));
+        for machine in 0..3 {
+            let fact = fixture.ballot(machine, 1, BallotValue::Open(ranks));
+            fixture.checkers.on_durable(at, machine, &Record::Fact(fact));
         }
     }
-    assert_eq!(bench.breached(), [], "the first one was silent for longer than the plan allows");
-    let (first, instead) = (bench.place_of_rank(1, 0), bench.place_of_rank(1, 1));
-    bench.prepare(instead, 1);
-    bench.activate(instead, Some(0), 1);
-    assert_eq!(bench.breached(), []);
-    bench.prepare(first, 1);
-    bench.activate(first, Some(0), 1);
-    assert_eq!(bench.breached(), [Property::S4]);
+    assert_eq!(fixture.violated(), [], "the first one was silent for longer than the plan allows");
+    let (first, instead) = (fixture.machine_at_rank(1, 0), fixture.machine_at_rank(1, 1));
+    fixture.prepare(instead, 1);
+    fixture.activate(instead, Some(0), 1);
+    assert_eq!(fixture.violated(), []);
+    fixture.prepare(first, 1);
+    fixture.activate(first, Some(0), 1);
+    assert_eq!(fixture.violated(), [Property::S4]);
 }
 
 #[test]
-fn opening_more_than_the_votes_allow_breaches_s4() {
-    let mut bench = Bench::new();
-    let opens = |bench: &mut Bench, at: Moment, ranks| {
-        for place in 0..3 {
-            let fact = bench.ballot(place, 1, Say::Open(ranks));
-            bench.referees.durable(at, place, &Record::Fact(fact));
+fn opening_more_than_the_votes_allow_violates_s4() {
+    let mut fixture = Fixture::new();
+    let opens = |fixture: &mut Fixture, at: Moment, ranks| {
+        for machine in 0..3 {
+            let fact = fixture.ballot(machine, 1, BallotValue::Open(ranks));
+            fixture.checkers.on_durable(at, machine, &Record::Fact(fact));
         }
     };
-    opens(&mut bench, NOW, 1);
-    let first = bench.place_of_rank(1, 0);
-    let vote = bench.vote(first, 1, VoteState::Healthy, 0);
-    bench.keep(first, &vote);
-    assert_eq!(bench.breached(), []);
-    opens(&mut bench, Moment::seconds(3), 2);
-    assert_eq!(bench.breached(), [Property::S4; 3], "it has not baked for 4 s");
-    opens(&mut bench, Moment::seconds(5), 2);
-    assert_eq!(bench.breached().len(), 3, "it has");
-    opens(&mut bench, Moment::seconds(5), 3);
-    assert_eq!(bench.breached().len(), 6, "a quorum must stay off trial");
+    opens(&mut fixture, NOW, 1);
+    let first = fixture.machine_at_rank(1, 0);
+    let vote = fixture.vote(first, 1, VoteState::Healthy, 0);
+    fixture.persist(first, &vote);
+    assert_eq!(fixture.violated(), []);
+    opens(&mut fixture, Moment::seconds(3), 2);
+    assert_eq!(fixture.violated(), [Property::S4; 3], "it has not baked for 4 s");
+    opens(&mut fixture, Moment::seconds(5), 2);
+    assert_eq!(fixture.violated().len(), 3, "it has");
+    opens(&mut fixture, Moment::seconds(5), 3);
+    assert_eq!(fixture.violated().len(), 6, "a quorum must stay off trial");
 }
 
 #[test]
-fn a_failed_node_is_replaced_until_the_hold_band_and_not_beyond() {
-    let mut bench = Bench::new();
-    let opens = |bench: &mut Bench, ranks| {
-        let fact = bench.ballot(0, 1, Say::Open(ranks));
-        bench.keep(0, &fact);
-        let fact = bench.ballot(1, 1, Say::Open(ranks));
-        bench.keep(1, &fact);
-        let fact = bench.ballot(2, 1, Say::Open(ranks));
-        bench.keep(2, &fact);
+fn failed_nodes_are_replaced_only_below_the_hold_threshold() {
+    let mut fixture = Fixture::new();
+    let opens = |fixture: &mut Fixture, ranks| {
+        let fact = fixture.ballot(0, 1, BallotValue::Open(ranks));
+        fixture.persist(0, &fact);
+        let fact = fixture.ballot(1, 1, BallotValue::Open(ranks));
+        fixture.persist(1, &fact);
+        let fact = fixture.ballot(2, 1, BallotValue::Open(ranks));
+        fixture.persist(2, &fact);
     };
-    opens(&mut bench, 1);
+    opens(&mut fixture, 1);
     for (rank, next) in [(0, 2), (1, 3)] {
-        let place = bench.place_of_rank(1, rank);
-        let vote = bench.vote(place, 1, VoteState::Failed(Failure::Recovered), 0);
-        bench.keep(place, &vote);
-        opens(&mut bench, next);
+        let machine = fixture.machine_at_rank(1, rank);
+        let vote = fixture.vote(machine, 1, VoteState::Failed(Failure::Recovered), 0);
+        fixture.persist(machine, &vote);
+        opens(&mut fixture, next);
     }
-    assert_eq!(bench.breached(), [Property::S4; 3], "two failures reach the hold threshold");
+    assert_eq!(fixture.violated(), [Property::S4; 3], "two failures reach the hold threshold");
 }
 
 #[test]
-fn activating_what_is_known_to_be_stopped_breaches_s5_also_after_a_restart_that_kept_it() {
-    let mut bench = Bench::new();
-    bench.open(1);
-    bench.stop(0, 1);
-    bench.referees.restarted(NOW, 0, &[]);
-    bench.prepare(0, 1);
-    bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached(), [], "it forgot what was not durable");
-    bench.stop(1, 1);
+fn activating_after_a_durable_stop_violates_s5() {
+    let mut fixture = Fixture::new();
+    fixture.open(1);
+    fixture.stop(0, 1);
+    fixture.checkers.on_restart(NOW, 0, &[]);
+    fixture.prepare(0, 1);
+    fixture.activate(0, Some(0), 1);
+    assert_eq!(fixture.violated(), [], "it forgot what was not durable");
+    fixture.stop(1, 1);
     let ballots: Vec<Record> =
-        (0..2).map(|n| Record::Fact(bench.ballot(n, 1, Say::Stop(StopReason::Evidence)))).collect();
-    bench.referees.restarted(NOW, 1, &ballots);
-    bench.prepare(1, 1);
-    bench.activate(1, Some(0), 1);
-    assert_eq!(bench.breached(), [Property::S5]);
+        (0..2).map(|n| Record::Fact(fixture.ballot(n, 1, BallotValue::Stop(StopReason::Evidence)))).collect();
+    fixture.checkers.on_restart(NOW, 1, &ballots);
+    fixture.prepare(1, 1);
+    fixture.activate(1, Some(0), 1);
+    assert_eq!(fixture.violated(), [Property::S5]);
 }
 
 #[test]
-fn a_stop_that_the_disk_does_not_show_breaches_s5() {
-    let mut bench = Bench::new();
-    bench.stop(0, 1);
+fn an_unpersisted_stop_violates_s5() {
+    let mut fixture = Fixture::new();
+    fixture.stop(0, 1);
     let ballots: Vec<Record> =
-        (0..2).map(|n| Record::Fact(bench.ballot(n, 1, Say::Stop(StopReason::Evidence)))).collect();
-    bench.referees.at_rest(NOW, 0, || ballots.clone());
-    bench.stop(1, 1);
-    bench.referees.at_rest(NOW, 1, || ballots[..1].to_vec());
-    bench.referees.at_rest(NOW, 1, || unreachable!("asked once"));
-    assert_eq!(bench.breached(), [Property::S5]);
+        (0..2).map(|n| Record::Fact(fixture.ballot(n, 1, BallotValue::Stop(StopReason::Evidence)))).collect();
+    fixture.checkers.on_disk_idle(NOW, 0, || ballots.clone());
+    fixture.stop(1, 1);
+    fixture.checkers.on_disk_idle(NOW, 1, || ballots[..1].to_vec());
+    fixture.checkers.on_disk_idle(NOW, 1, || unreachable!("asked once"));
+    assert_eq!(fixture.violated(), [Property::S5]);
 }
 
 #[test]
-fn activating_without_fresh_news_or_while_paused_breaches_s5() {
-    let mut bench = Bench::new();
-    bench.open(1);
-    let rollout = bench.releases[1].rollout;
-    bench.keep_trial(0, 1, 1);
-    bench.referees.reported(NOW, 0, &Event::Opened { rollout, from: 0, to: 4 });
-    bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached(), [Property::S5, Property::L3], "no beacons and no acknowledgements");
-    bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached().len(), 2, "a resumed trial needs no new contact");
+fn activating_without_fresh_beacons_or_while_paused_violates_s5() {
+    let mut fixture = Fixture::new();
+    fixture.open(1);
+    let rollout = fixture.releases[1].rollout;
+    fixture.persist_trial(0, 1, 1);
+    fixture.checkers.on_event(NOW, 0, &Event::Opened { rollout, from: 0, to: 4 });
+    fixture.activate(0, Some(0), 1);
+    assert_eq!(fixture.violated(), [Property::S5, Property::L3], "no beacons and no acknowledgements");
+    fixture.activate(0, Some(0), 1);
+    assert_eq!(fixture.violated().len(), 2, "a resumed trial needs no new contact");
     let flow = |counter, pause| Event::Commanded {
         rollout,
         instruction: Instruction::Flow { counter, pause },
         note: String::new(),
     };
-    for (place, last) in [(1, flow(2, false)), (2, flow(2, true))] {
-        bench.referees.reported(NOW, place, &flow(1, true));
-        bench.referees.reported(NOW, place, &last);
-        bench.prepare(place, 1);
-        bench.activate(place, Some(0), 1);
+    for (machine, last) in [(1, flow(2, false)), (2, flow(2, true))] {
+        fixture.checkers.on_event(NOW, machine, &flow(1, true));
+        fixture.checkers.on_event(NOW, machine, &last);
+        fixture.prepare(machine, 1);
+        fixture.activate(machine, Some(0), 1);
     }
-    assert_eq!(bench.breached(), [Property::S5, Property::L3, Property::S5]);
+    assert_eq!(fixture.violated(), [Property::S5, Property::L3, Property::S5]);
 }
 
 #[test]
-fn letting_go_of_what_runs_or_has_nothing_to_run_breaches_s6() {
-    let mut bench = Bench::new();
-    let (old, new) = (bench.releases[0].tree, bench.releases[1].tree);
-    bench.referees.confirming(NOW, 0, &usual_component(), Some(new), (new, &[new, old]));
-    bench.referees.starting(NOW, 0, Some(new), &std::iter::once(new).collect());
-    assert_eq!(bench.breached(), []);
-    bench.referees.confirming(NOW, 0, &usual_component(), Some(new), (new, &[old]));
-    bench.referees.starting(NOW, 0, Some(new), &std::iter::once(old).collect());
-    assert_eq!(bench.breached(), [Property::S6, Property::S6]);
-    bench.referees.confirming(NOW, 0, &usual_component(), Some(new), (old, &[old, new]));
-    bench.referees.reverting(NOW, 0, &usual_component(), (Some(new), Some(old)), false);
-    assert_eq!(bench.breached().last(), Some(&Property::S6));
+fn dropping_or_missing_a_needed_tree_violates_s6() {
+    let mut fixture = Fixture::new();
+    let (old, is_new) = (fixture.releases[0].tree, fixture.releases[1].tree);
+    fixture.checkers.check_confirm(NOW, 0, &usual_component(), Some(is_new), (is_new, &[is_new, old]));
+    fixture.checkers.check_boot(NOW, 0, Some(is_new), &std::iter::once(is_new).collect());
+    assert_eq!(fixture.violated(), []);
+    fixture.checkers.check_confirm(NOW, 0, &usual_component(), Some(is_new), (is_new, &[old]));
+    fixture.checkers.check_boot(NOW, 0, Some(is_new), &std::iter::once(old).collect());
+    assert_eq!(fixture.violated(), [Property::S6, Property::S6]);
+    fixture.checkers.check_confirm(NOW, 0, &usual_component(), Some(is_new), (old, &[old, is_new]));
+    fixture.checkers.check_revert(NOW, 0, &usual_component(), (Some(is_new), Some(old)), false);
+    assert_eq!(fixture.violated().last(), Some(&Property::S6));
 }
 
 #[test]
-fn a_table_beyond_its_bound_and_a_write_that_nobody_owes_breach_s7_once() {
-    let mut bench = Bench::new();
-    let size = |count| [Size { name: "syncs", count, most: 64 }];
-    bench.referees.measured(NOW, 0, &size(64), 3, 3);
-    assert_eq!(bench.breached(), []);
-    bench.referees.measured(NOW, 0, &size(65), 3, 3);
-    bench.referees.measured(NOW, 0, &size(66), 3, 3);
-    bench.referees.measured(NOW, 1, &size(1), 4, 3);
-    assert_eq!(bench.breached(), [Property::S7, Property::S7]);
+fn oversized_tables_and_leaked_writes_violate_s7_once() {
+    let mut fixture = Fixture::new();
+    let size = |count| [TableSize { name: "syncs", count, most: 64 }];
+    fixture.checkers.check_sizes(NOW, 0, &size(64), 3, 3);
+    assert_eq!(fixture.violated(), []);
+    fixture.checkers.check_sizes(NOW, 0, &size(65), 3, 3);
+    fixture.checkers.check_sizes(NOW, 0, &size(66), 3, 3);
+    fixture.checkers.check_sizes(NOW, 1, &size(1), 4, 3);
+    assert_eq!(fixture.violated(), [Property::S7, Property::S7]);
 }
 
 #[test]
-fn opening_both_of_two_twins_and_running_either_knowingly_breaches_s8() {
-    let mut bench = Bench::new();
-    let (one, other) = (bench.ballot(0, 1, Say::Open(1)), bench.ballot(0, 3, Say::Open(1)));
-    bench.keep(0, &one);
-    bench.keep(0, &other);
-    assert_eq!(bench.breached(), [Property::S8], "a juror opens both");
-    let mut bench = Bench::new();
-    bench.open(1);
-    bench.meet(0, 1);
-    bench.meet(0, 3);
-    bench.prepare(0, 1);
-    bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached(), [Property::S8], "it knows both");
+fn opening_or_activating_duplicate_sequences_violates_s8() {
+    let mut fixture = Fixture::new();
+    let (one, other) =
+        (fixture.ballot(0, 1, BallotValue::Open(1)), fixture.ballot(0, 3, BallotValue::Open(1)));
+    fixture.persist(0, &one);
+    fixture.persist(0, &other);
+    assert_eq!(fixture.violated(), [Property::S8], "a juror opens both");
+    let mut fixture = Fixture::new();
+    fixture.open(1);
+    fixture.learn_release(0, 1);
+    fixture.learn_release(0, 3);
+    fixture.prepare(0, 1);
+    fixture.activate(0, Some(0), 1);
+    assert_eq!(fixture.violated(), [Property::S8], "it knows both");
 }
 
 #[test]
-fn sending_what_is_not_durable_breaches_s9() {
-    let mut bench = Bench::new();
-    let fact = bench.ballot(0, 1, Say::Open(1));
-    bench.send(0, &fact);
-    assert_eq!(bench.breached(), [Property::S9]);
+fn sending_before_persisting_violates_s9() {
+    let mut fixture = Fixture::new();
+    let fact = fixture.ballot(0, 1, BallotValue::Open(1));
+    fixture.send(0, &fact);
+    assert_eq!(fixture.violated(), [Property::S9]);
 }
 
 #[test]
-fn switching_before_the_trial_is_on_record_breaches_s9() {
-    let mut bench = Bench::new();
-    bench.open(1);
-    bench.prepare(0, 1);
-    bench.keep_trial(0, 1, 0);
-    bench.activate(0, Some(0), 1);
-    assert_eq!(bench.breached(), [Property::S9]);
+fn switching_before_the_trial_is_durable_violates_s9() {
+    let mut fixture = Fixture::new();
+    fixture.open(1);
+    fixture.prepare(0, 1);
+    fixture.persist_trial(0, 1, 0);
+    fixture.activate(0, Some(0), 1);
+    assert_eq!(fixture.violated(), [Property::S9]);
 }
 
 #[test]
-fn taking_up_again_what_was_put_away_breaches_s9_but_not_in_another_life() {
-    let mut bench = Bench::new();
-    bench.meet(0, 1);
-    bench.referees.restarted(NOW, 0, &[]);
-    bench.meet(0, 1);
-    assert_eq!(bench.breached(), []);
-    bench.meet(0, 1);
-    assert_eq!(bench.breached(), [Property::S9]);
+fn reviving_a_retired_rollout_within_one_boot_violates_s9() {
+    let mut fixture = Fixture::new();
+    fixture.learn_release(0, 1);
+    fixture.checkers.on_restart(NOW, 0, &[]);
+    fixture.learn_release(0, 1);
+    assert_eq!(fixture.violated(), []);
+    fixture.learn_release(0, 1);
+    assert_eq!(fixture.violated(), [Property::S9]);
 }
 
 #[test]
-fn signing_lower_breaches_s10_and_repeating_does_not() {
-    let mut bench = Bench::new();
-    bench.open(1);
-    let (one, four) = (bench.ballot(0, 1, Say::Open(1)), bench.ballot(0, 1, Say::Open(4)));
+fn signing_a_lower_rank_violates_s10_but_repeating_does_not() {
+    let mut fixture = Fixture::new();
+    fixture.open(1);
+    let (one, four) =
+        (fixture.ballot(0, 1, BallotValue::Open(1)), fixture.ballot(0, 1, BallotValue::Open(4)));
     for fact in [&one, &four] {
-        bench.keep(0, fact);
-        bench.send(0, fact);
-        bench.send(0, fact);
+        fixture.persist(0, fact);
+        fixture.send(0, fact);
+        fixture.send(0, fact);
     }
-    bench.send(0, &one);
-    assert_eq!(bench.breached(), [], "an old statement may be repeated");
-    let late = bench.ballot(0, 0, Say::Open(1));
-    let later = bench.ballot(0, 0, Say::Open(0));
+    fixture.send(0, &one);
+    assert_eq!(fixture.violated(), [], "an old statement may be repeated");
+    let late = fixture.ballot(0, 0, BallotValue::Open(1));
+    let later = fixture.ballot(0, 0, BallotValue::Open(0));
     for fact in [&late, &later] {
-        bench.keep(0, fact);
-        bench.send(0, fact);
+        fixture.persist(0, fact);
+        fixture.send(0, fact);
     }
-    assert_eq!(bench.breached(), [Property::S10]);
-    let (second, first) = (bench.vote(0, 2, VoteState::Trying, 2), bench.vote(0, 2, VoteState::Trying, 1));
+    assert_eq!(fixture.violated(), [Property::S10]);
+    let (second, first) =
+        (fixture.vote(0, 2, VoteState::Trying, 2), fixture.vote(0, 2, VoteState::Trying, 1));
     for fact in [&second, &first] {
-        bench.keep(0, fact);
-        bench.send(0, fact);
+        fixture.persist(0, fact);
+        fixture.send(0, fact);
     }
-    assert_eq!(bench.breached(), [Property::S10, Property::S10]);
+    assert_eq!(fixture.violated(), [Property::S10, Property::S10]);
 }
 
 #[test]
-fn a_leader_that_stays_without_proposing_breaches_l2() {
-    let mut bench = Bench::new();
-    (0..4).for_each(|place| bench.meet(place, 1));
-    bench.hold(0, Hold::WaitingForLeader);
-    bench.look(60);
-    assert_eq!(bench.breached(), [], "the timeout has not expired");
-    bench.look(300);
-    assert_eq!(bench.breached(), [Property::L2]);
+fn keeping_a_leader_that_never_proposes_violates_l2() {
+    let mut fixture = Fixture::new();
+    (0..4).for_each(|machine| fixture.learn_release(machine, 1));
+    fixture.hold(0, Hold::WaitingForLeader);
+    fixture.check_progress(60);
+    assert_eq!(fixture.violated(), [], "the timeout has not expired");
+    fixture.check_progress(300);
+    assert_eq!(fixture.violated(), [Property::L2]);
 }
 
 #[test]
-fn a_leader_is_not_replaced_where_too_few_jurors_are_on() {
-    let mut bench = Bench::new();
-    (0..4).for_each(|place| bench.meet(place, 1));
-    bench.hold(0, Hold::TooFewJurors);
-    bench.hold(1, Hold::TooFewJurors);
-    bench.look_at(600, &[true, true, false, false]);
-    assert_eq!(bench.breached(), []);
+fn l2_does_not_apply_without_a_quorum() {
+    let mut fixture = Fixture::new();
+    (0..4).for_each(|machine| fixture.learn_release(machine, 1));
+    fixture.hold(0, Hold::TooFewJurors);
+    fixture.hold(1, Hold::TooFewJurors);
+    fixture.check_progress_with(600, &[true, true, false, false]);
+    assert_eq!(fixture.violated(), []);
 }
 
 #[test]
-fn a_release_that_enough_nodes_found_bad_and_that_goes_on_breaches_l3() {
-    let mut bench = Bench::new();
-    for place in 0..2 {
-        let vote = bench.vote(place, 1, VoteState::Failed(Failure::Recovered), 0);
-        bench.keep(place, &vote);
+fn continuing_past_the_stop_threshold_violates_l3() {
+    let mut fixture = Fixture::new();
+    for machine in 0..2 {
+        let vote = fixture.vote(machine, 1, VoteState::Failed(Failure::Recovered), 0);
+        fixture.persist(machine, &vote);
     }
-    bench.look(100);
-    bench.look(159);
-    assert_eq!(bench.breached(), []);
-    bench.look(161);
-    assert_eq!(bench.breached(), [Property::L3]);
-    let mut bench = Bench::new();
-    for place in 0..2 {
-        let vote = bench.vote(place, 1, VoteState::Failed(Failure::Recovered), 0);
-        bench.keep(place, &vote);
+    fixture.check_progress(100);
+    fixture.check_progress(159);
+    assert_eq!(fixture.violated(), []);
+    fixture.check_progress(161);
+    assert_eq!(fixture.violated(), [Property::L3]);
+    let mut fixture = Fixture::new();
+    for machine in 0..2 {
+        let vote = fixture.vote(machine, 1, VoteState::Failed(Failure::Recovered), 0);
+        fixture.persist(machine, &vote);
     }
-    bench.look(100);
-    bench.stop(3, 1);
-    bench.look(400);
-    assert_eq!(bench.breached(), [], "it was stopped");
+    fixture.check_progress(100);
+    fixture.stop(3, 1);
+    fixture.check_progress(400);
+    assert_eq!(fixture.violated(), [], "it was stopped");
 }
 
 #[test]
-fn a_stage_without_end_breaches_l4_and_a_resting_place_does_not() {
-    let mut bench = Bench::new();
-    bench.stage(0, Stage::Staged);
-    bench.stage(1, Stage::Trial);
-    bench.look(15);
-    bench.look(3_600);
-    assert_eq!(bench.breached(), [Property::L4]);
-    assert_eq!(bench.referees.violations()[0].machine, Some(1));
+fn only_stages_with_a_deadline_can_violate_l4() {
+    let mut fixture = Fixture::new();
+    fixture.stage(0, Stage::Staged);
+    fixture.stage(1, Stage::Trial);
+    fixture.check_progress(15);
+    fixture.check_progress(3_600);
+    assert_eq!(fixture.violated(), [Property::L4]);
+    assert_eq!(fixture.checkers.violations()[0].machine, Some(1));
 }
 
 #[test]
-fn a_trial_that_no_number_of_starts_ends_breaches_l4() {
-    let mut bench = Bench::new();
-    let (third, fourth) = (bench.trial(1, 3), bench.trial(1, 4));
-    bench.referees.restarted(NOW, 0, &[third]);
-    assert_eq!(bench.breached(), []);
-    bench.referees.restarted(NOW, 0, &[fourth]);
-    assert_eq!(bench.breached(), [Property::L4]);
+fn too_many_boots_in_a_trial_violate_l4() {
+    let mut fixture = Fixture::new();
+    let (third, fourth) = (fixture.trial(1, 3), fixture.trial(1, 4));
+    fixture.checkers.on_restart(NOW, 0, &[third]);
+    assert_eq!(fixture.violated(), []);
+    fixture.checkers.on_restart(NOW, 0, &[fourth]);
+    assert_eq!(fixture.violated(), [Property::L4]);
 }
 
 #[test]
-fn holding_for_want_of_jurors_without_saying_so_breaches_l6() {
-    let mut bench = Bench::new();
-    (0..4).for_each(|place| bench.meet(place, 1));
-    bench.hold(0, Hold::TooFewJurors);
-    bench.look_at(20, &[true, true, false, false]);
-    assert_eq!(bench.breached(), [], "silence is noticed after a while");
-    bench.look_at(60, &[true, true, false, false]);
-    assert_eq!(bench.breached(), [Property::L6]);
-    assert_eq!(bench.referees.violations()[0].machine, Some(1));
+fn not_reporting_a_lost_quorum_violates_l6() {
+    let mut fixture = Fixture::new();
+    (0..4).for_each(|machine| fixture.learn_release(machine, 1));
+    fixture.hold(0, Hold::TooFewJurors);
+    fixture.check_progress_with(20, &[true, true, false, false]);
+    assert_eq!(fixture.violated(), [], "silence is noticed after a while");
+    fixture.check_progress_with(60, &[true, true, false, false]);
+    assert_eq!(fixture.violated(), [Property::L6]);
+    assert_eq!(fixture.checkers.violations()[0].machine, Some(1));
 }

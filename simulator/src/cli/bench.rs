@@ -1,10 +1,10 @@
 //! `swell-sim bench`: runs the benchmarks and prints them beside their goals.
 
 use clap::Args;
-use groundswell_simulator::bench::{Means, ROWS, Row, measure};
+use groundswell_simulator::bench::{BenchOptions, ROWS, Row, measure};
 use groundswell_simulator::report::EXIT_OK;
 
-use super::{Failure, say, say_json};
+use super::{Failure, print_json, print_line};
 
 /// Exit code for a missed goal; shared with liveness violations.
 const EXIT_MISSED: u8 = groundswell_simulator::report::EXIT_STUCK;
@@ -43,10 +43,10 @@ impl Bench {
             Some(name) => vec![name],
             None => ROWS.to_vec(),
         };
-        let means = Means { cores, seeds: self.seeds, nodes: self.nodes, seconds: self.seconds };
+        let options = BenchOptions { cores, seeds: self.seeds, nodes: self.nodes, seconds: self.seconds };
         let mut rows: Vec<Row> = Vec::new();
         for name in names {
-            measure(name, means, &mut |row| {
+            measure(name, options, &mut |row| {
                 if !self.json {
                     print(&row);
                 }
@@ -55,15 +55,15 @@ impl Bench {
         }
         let ok = rows.iter().all(|row| row.ok);
         if self.json {
-            say_json(&serde_json::json!({ "ok": ok, "cores": cores, "rows": rows }));
+            print_json(&serde_json::json!({ "ok": ok, "cores": cores, "rows": rows }));
         }
         Ok(if ok { EXIT_OK } else { EXIT_MISSED })
     }
 }
 
 fn print(row: &Row) {
-    say(&format!("{:<18}{}", row.name, row.run));
-    say(&format!("  goal            {}", row.goal));
-    say(&format!("  reached         {}  {}", row.reached, if row.ok { "ok" } else { "MISSED" }));
-    say(&format!("  details         {}", row.beside));
+    print_line(&format!("{:<18}{}", row.name, row.run));
+    print_line(&format!("  goal            {}", row.goal));
+    print_line(&format!("  reached         {}  {}", row.reached, if row.ok { "ok" } else { "MISSED" }));
+    print_line(&format!("  details         {}", row.beside));
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use groundswell_simulator::scenario::catalogue;
 
-use super::{Failure, say, say_json};
+use super::{Failure, print_json, print_line};
 
 #[derive(Args)]
 pub(crate) struct List {
@@ -14,19 +14,19 @@ pub(crate) struct List {
 
 impl List {
     pub(crate) fn print(&self) -> Result<u8, Failure> {
-        let stories: Vec<_> =
+        let scenarios: Vec<_> =
             catalogue::names().into_iter().filter_map(|name| catalogue::find(name, None)?.ok()).collect();
         if self.json {
-            let list: Vec<_> = stories
+            let list: Vec<_> = scenarios
                 .iter()
-                .map(|story| serde_json::json!({ "name": story.name, "about": story.about, "nodes": story.nodes }))
+                .map(|scenario| serde_json::json!({ "name": scenario.name, "about": scenario.about, "nodes": scenario.nodes }))
                 .collect();
-            say_json(&serde_json::json!({ "scenarios": list }));
+            print_json(&serde_json::json!({ "scenarios": list }));
             return Ok(0);
         }
-        let width = stories.iter().map(|story| story.name.len()).max().unwrap_or(0);
-        for story in stories {
-            say(&format!("{:<width$}  {}", story.name, story.about));
+        let width = scenarios.iter().map(|scenario| scenario.name.len()).max().unwrap_or(0);
+        for scenario in scenarios {
+            print_line(&format!("{:<width$}  {}", scenario.name, scenario.about));
         }
         Ok(0)
     }

@@ -7,9 +7,9 @@ pub(crate) mod replay;
 pub(crate) mod report;
 mod roster;
 pub(crate) mod run;
+mod runner;
 pub(crate) mod shrink;
 pub(crate) mod spread;
-mod story;
 pub(crate) mod swarm;
 pub(crate) mod whatif;
 
@@ -42,19 +42,19 @@ EXAMPLES
 
 /// A usage or file error, with a hint on how to fix it.
 pub(crate) struct Failure {
-    what: String,
+    message: String,
     hint: String,
 }
 
 impl Failure {
     /// An empty `hint` is not printed.
     pub(crate) fn new(what: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { what: what.into(), hint: hint.into() }
+        Self { message: what.into(), hint: hint.into() }
     }
 
     /// Prints to stderr and returns the usage exit code.
     pub(crate) fn print(&self) -> u8 {
-        let mut text = format!("error: {}\n", self.what);
+        let mut text = format!("error: {}\n", self.message);
         if !self.hint.is_empty() {
             text.push_str(&format!("  hint: {}\n", self.hint));
         }
@@ -64,12 +64,12 @@ impl Failure {
 }
 
 /// Ignores a closed stdout, since the exit code still carries the result.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
 }
 
-fn say_json(object: &serde_json::Value) {
-    say(&format!("{object:#}"));
+fn print_json(object: &serde_json::Value) {
+    print_line(&format!("{object:#}"));
 }
 
 /// Parses an inclusive range such as `4..12`, or a single number.

@@ -7,11 +7,11 @@ use std::path::Path;
 use groundswell_protocol::node::{Event, Input};
 use groundswell_protocol::recording::format::MAGIC;
 use groundswell_protocol::recording::{Closing, Effect, Effects, Head, Recording, Replayed};
-use groundswell_protocol::recording::{input_words, replay};
+use groundswell_protocol::recording::{describe_input, replay};
 use groundswell_protocol::time::Time;
 use groundswell_simulator::report::{EXIT_DIFFERS, EXIT_OK};
 
-use super::{Failure, say, say_json, story::Telling};
+use super::{Failure, print_json, print_line, runner::OutputMode};
 
 /// No agent writes a larger recording.
 const BYTES_MAX: u64 = 1 << 30;
@@ -37,32 +37,32 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
 }
 
 /// Replays a recording and prints what the node did.
-pub(super) fn play(bytes: &[u8], telling: Telling, inputs: bool) -> Result<u8, Failure> {
-    let tells = matches!(telling, Telling::Whole);
+pub(super) fn play(bytes: &[u8], mode: OutputMode, inputs: bool) -> Result<u8, Failure> {
+    let verbose = matches!(mode, OutputMode::Full);
     let unreadable = |error: groundswell_protocol::recording::Unreadable| Failure::new(error.to_string(), "");
     let head = Recording::open(bytes).map_err(unreadable)?.head().clone();
-    if tells {
-        say(&format!("node {} with {} records", head.node.short(), head.restored.len()));
+    if verbose {
+        print_line(&format!("node {} with {} records", head.node.short(), head.restored.len()));
     }
-    let tell = |now: Time, input: &Input<'_>, effects: &Effects| {
-        if !tells {
+    let print_step = |now: Time, input: &Input<'_>, effects: &Effects| {
+        if !verbose {
             return;
         }
         if inputs {
-            say(&format!("{}  < {}", seconds(now), input_words(input)));
+            print_line(&format!("{}  < {}", seconds(now), describe_input(input)));
         }
         for effect in &effects.list {
             if let Effect::Report(event) = effect
-                && let Some(words) = event_words(event)
+                && let Some(text) = describe_event(event)
             {
-                say(&format!("{}  {words}", seconds(now)));
+                print_line(&format!("{}  {text}", seconds(now)));
             }
         }
     };
-    let replayed = replay(bytes, tell).map_err(unreadable)?;
-    match telling {
-        Telling::Json => say_json(&in_json(&head, &replayed)),
-        Telling::Whole | Telling::Summary => say(summary(&head, &replayed).trim_end()),
+    let replayed = replay(bytes, print_step).map_err(unreadable)?;
+    match mode {
+        OutputMode::Json => print_json(&to_json(&head, &replayed)),
+        OutputMode::Full | OutputMode::Summary => print_line(summary(&head, &replayed).trim_end()),
     }
     Ok(if replayed.difference.is_none() { EXIT_OK } else { EXIT_DIFFERS })
 }
@@ -110,7 +110,7 @@ fn summary(head: &Head, replayed: &Replayed) -> String {
     text
 }
 
-fn in_json(head: &Head, replayed: &Replayed) -> serde_json::Value {
+fn to_json(head: &Head, replayed: &Replayed) -> serde_json::Value {
     let difference = replayed.difference.as_ref().map(|difference| {
         serde_json::json!({
             "input": difference.input,
@@ -141,7 +141,7 @@ fn in_json(head: &Head, replayed: &Replayed) -> serde_json::Value {
 }
 
 /// `None` for events that are too frequent to print.
-fn event_words(event: &Event) -> Option<String> {
+fn describe_event(event: &Event) -> Option<String> {
     Some(match event {
         Event::Recovered { boot } => format!("may sign; this is boot {boot}"),
         Event::Policy { version } => format!("policy {version} is in force"),

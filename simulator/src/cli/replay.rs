@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::Args;
 use groundswell_simulator::swarm;
 
-use super::{Failure, recording, sizes, story};
+use super::{Failure, recording, runner, sizes};
 
 #[derive(Args)]
 pub(crate) struct Replay {
@@ -33,9 +33,9 @@ pub(crate) struct Replay {
 impl Replay {
     pub(crate) fn play(&self) -> Result<u8, Failure> {
         if let Some(bytes) = recording::read(Path::new(&self.what))? {
-            return recording::play(&bytes, story::Telling::new(self.json, self.quiet), self.inputs);
+            return recording::play(&bytes, runner::OutputMode::new(self.json, self.quiet), self.inputs);
         }
-        let (scenario, seed) = story::drawn_or_named(&self.what, &self.nodes)?;
+        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes)?;
         let again = match self.what.parse() {
             Ok(seed) => swarm::command(seed, &self.nodes),
             Err(_) => format!("swell-sim replay {}", self.what),
@@ -43,10 +43,10 @@ impl Replay {
         if self.toml {
             let mut scenario = scenario;
             scenario.seed = Some(seed);
-            super::say(groundswell_simulator::scenario::file::write(&scenario).trim_end());
+            super::print_line(groundswell_simulator::scenario::file::write(&scenario).trim_end());
             return Ok(0);
         }
-        let outcome = story::play(scenario, seed, again, story::Telling::new(self.json, self.quiet));
+        let outcome = runner::play(scenario, seed, again, runner::OutputMode::new(self.json, self.quiet));
         Ok(outcome.exit_code())
     }
 }

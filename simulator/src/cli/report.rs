@@ -8,7 +8,7 @@ use groundswell_simulator::report::{EXIT_USAGE, page};
 use groundswell_simulator::scenario::Scenario;
 use groundswell_simulator::swarm;
 
-use super::{Failure, sizes, story};
+use super::{Failure, runner, sizes};
 
 #[derive(Args)]
 pub(crate) struct Report {
@@ -32,14 +32,14 @@ impl Report {
         if self.what.parse::<u64>().is_ok() {
             let drawn = sizes(swarm::SIZES).map_err(|what| Failure::new(what, ""))?;
             let sizes = self.nodes.clone().unwrap_or(drawn);
-            let (scenario, seed) = story::drawn_or_named(&self.what, &sizes)?;
+            let (scenario, seed) = runner::generate_or_load(&self.what, &sizes)?;
             let again = swarm::command(seed, &sizes);
-            return play(scenario, seed, again, story::Telling::Summary, &self.out);
+            return play(scenario, seed, again, runner::OutputMode::Summary, &self.out);
         }
-        let scenario = story::named(&self.what, self.nodes.as_ref().map(|nodes| *nodes.end()))?;
+        let scenario = runner::load(&self.what, self.nodes.as_ref().map(|nodes| *nodes.end()))?;
         let seed = self.seed.or(scenario.seed).unwrap_or(1);
         let again = format!("swell-sim run {} --nodes {} --seed {seed}", self.what, scenario.nodes);
-        play(scenario, seed, again, story::Telling::Summary, &self.out)
+        play(scenario, seed, again, runner::OutputMode::Summary, &self.out)
     }
 }
 
@@ -58,10 +58,10 @@ pub(super) fn play(
     scenario: Scenario,
     seed: u64,
     again: String,
-    telling: story::Telling,
+    mode: runner::OutputMode,
     path: &Path,
 ) -> Result<u8, Failure> {
-    let (outcome, trace) = story::play_recorded(scenario, seed, again, telling);
+    let (outcome, trace) = runner::play_recorded(scenario, seed, again, mode);
     let Some(trace) = trace else { return Ok(outcome.exit_code()) };
     match page::write(path, &outcome, &trace) {
         Ok(()) => Ok(outcome.exit_code()),

@@ -1,7 +1,7 @@
 //! Validates a roster file field by field, so that errors name the node and the field.
 
 use groundswell_protocol::trust::names::is_label;
-use groundswell_simulator::scenario::words::nearest;
+use groundswell_simulator::scenario::notation::nearest;
 use serde_json::{Map, Value};
 
 /// Labels that every node has.
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_with_its_place_and_the_word_that_was_meant() {
+    fn errors_name_the_node_and_the_likely_typo() {
         for (from, to, why) in [
             ("zone", "zoen", "node 2 of its list: `zone` is missing; is `zoen` meant for it?"),
             ("\"a\"", "\"rack 7\"", "`zone` is \"rack 7\": a label"),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{Failure, report, story};
+use super::{Failure, report, runner};
 
 #[derive(Args)]
 pub(crate) struct Run {
@@ -29,16 +29,16 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn play(&self) -> Result<u8, Failure> {
-        let scenario = story::named(&self.scenario, self.nodes)?;
+        let scenario = runner::load(&self.scenario, self.nodes)?;
         if let Some(path) = &self.report {
             report::check(path)?;
         }
         let seed = self.seed.or(scenario.seed).unwrap_or(1);
         let again = format!("swell-sim run {} --nodes {} --seed {seed}", self.scenario, scenario.nodes);
-        let telling = story::Telling::new(self.json, self.quiet);
+        let mode = runner::OutputMode::new(self.json, self.quiet);
         match &self.report {
-            Some(path) => report::play(scenario, seed, again, telling, path),
-            None => Ok(story::play(scenario, seed, again, telling).exit_code()),
+            Some(path) => report::play(scenario, seed, again, mode, path),
+            None => Ok(runner::play(scenario, seed, again, mode).exit_code()),
         }
     }
 }

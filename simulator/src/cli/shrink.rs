@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use groundswell_simulator::scenario::file;
 use groundswell_simulator::shrink::{Failing, Progress, Settings, shrink};
-use groundswell_simulator::swarm::{self, End};
+use groundswell_simulator::swarm::{self, RunResult};
 use groundswell_simulator::world::World;
 
-use super::{Failure, say, sizes, story};
+use super::{Failure, print_line, runner, sizes};
 
 #[derive(Args)]
 pub(crate) struct Shrink {
@@ -37,80 +37,83 @@ fn budget(text: &str) -> Result<Duration, String> {
         Some(minutes) => (minutes, 60),
         None => (text.strip_suffix('s').unwrap_or(text), 1),
     };
-    let seconds = number.parse::<u64>().map_err(|_| format!("{text:?} is not a duration: write 90s or 5m"))?;
+    let seconds =
+        number.parse::<u64>().map_err(|_| format!("{text:?} is not a duration: write 90s or 5m"))?;
     Ok(Duration::from_secs(seconds.saturating_mul(factor)))
 }
 
 impl Shrink {
     pub(crate) fn shrink(&self) -> Result<u8, Failure> {
-        let (scenario, seed) = story::drawn_or_named(&self.what, &self.nodes)?;
+        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes)?;
         let (mut end, _) = swarm::play(&scenario, seed, false);
-        if end == End::Held {
+        if end == RunResult::Held {
             end = swarm::play(&scenario, seed, true).0;
         }
-        if end == End::Held {
+        if end == RunResult::Held {
             let hint = "name a scenario that fails: a failing seed of `swell-sim swarm`, or its file";
             return Err(Failure::new("there is nothing to shrink: every property held", hint));
         }
         let mut failing = Failing { scenario, seed };
         failing.scenario.seed = Some(seed);
-        let mut log = format!("{}\n{}\n", told(&failing), end);
-        say(log.trim_end());
-        self.keep(&failing, &log)?;
+        let mut log = format!("{}\n{}\n", describe(&failing), end);
+        print_line(log.trim_end());
+        self.save(&failing, &log)?;
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let settings = Settings { budget: self.budget, threads: self.threads.unwrap_or(cores) };
-        let mut trouble = None;
+        let mut save_error = None;
         let smallest = shrink(failing, &end, settings, &mut |failing, progress| {
-            let line = line(failing, progress);
-            say(&line);
+            let line = progress_line(failing, progress);
+            print_line(&line);
             let _ = writeln!(log, "{line}");
-            trouble = self.keep(failing, &log).err();
+            save_error = self.save(failing, &log).err();
         });
-        let _ = writeln!(log, "\nThe smallest scenario:\n\n{}", tale(&smallest, &end));
-        self.keep(&smallest, &log)?;
-        say(&format!("{}\n  again: swell-sim replay {}", told(&smallest), self.out.display()));
-        trouble.map_or(Ok(0), Err)
+        let _ = writeln!(log, "\nThe smallest scenario:\n\n{}", transcript(&smallest, &end));
+        self.save(&smallest, &log)?;
+        print_line(&format!("{}\n  again: swell-sim replay {}", describe(&smallest), self.out.display()));
+        save_error.map_or(Ok(0), Err)
     }
 
     /// Saves the best scenario so far and the log, so that an interruption loses nothing.
-    fn keep(&self, failing: &Failing, log: &str) -> Result<(), Failure> {
+    fn save(&self, failing: &Failing, log: &str) -> Result<(), Failure> {
         let text =
             format!("# Shrunk by `swell-sim shrink {}`.\n{}", self.what, file::write(&failing.scenario));
-        put(&self.out, &text).and_then(|()| put(&self.out.with_extension("log"), log)).map_err(|error| {
-            let what = format!("{} cannot be written: {error}", self.out.display());
-            Failure::new(what, "name a file in a folder that exists and that you may write to")
-        })
+        write_atomically(&self.out, &text)
+            .and_then(|()| write_atomically(&self.out.with_extension("log"), log))
+            .map_err(|error| {
+                let what = format!("{} cannot be written: {error}", self.out.display());
+                Failure::new(what, "name a file in a folder that exists and that you may write to")
+            })
     }
 }
 
-fn put(path: &Path, text: &str) -> std::io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    std::fs::write(&beside, text)?;
-    std::fs::rename(&beside, path)
+fn write_atomically(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    std::fs::write(&temporary, text)?;
+    std::fs::rename(&temporary, path)
 }
 
-fn told(failing: &Failing) -> String {
+fn describe(failing: &Failing) -> String {
     let (scenario, seed) = (&failing.scenario, failing.seed);
     let (steps, liars, limit) = (scenario.steps.len(), scenario.liars.len(), scenario.limit_seconds);
     format!("{} machines, {steps} steps, {liars} liars, {limit} s at most, seed {seed}", scenario.nodes)
 }
 
-fn line(failing: &Failing, progress: &Progress) -> String {
+fn progress_line(failing: &Failing, progress: &Progress) -> String {
     let (seconds, tenth) = (progress.elapsed.as_secs(), progress.elapsed.subsec_millis() / 100);
-    format!("{seconds:>5}.{tenth} s {:>6} played  {}: {}", progress.played, progress.what, told(failing))
+    format!("{seconds:>5}.{tenth} s {:>6} played  {}: {}", progress.played, progress.what, describe(failing))
 }
 
 /// Reruns the scenario and returns its event log and summary.
-fn tale(failing: &Failing, end: &End) -> String {
-    if matches!(end, End::Crashed { .. }) {
+fn transcript(failing: &Failing, end: &RunResult) -> String {
+    if matches!(end, RunResult::Crashed { .. }) {
         return swarm::play(&failing.scenario, failing.seed, false).0.to_string();
     }
     let (send, lines) = std::sync::mpsc::channel();
-    let tell = move |line: &str| {
+    let on_line = move |line: &str| {
         let _ = send.send(line.to_owned());
     };
-    let outcome = World::play(failing.scenario.clone(), failing.seed, Box::new(tell));
+    let outcome = World::play(failing.scenario.clone(), failing.seed, Box::new(on_line));
     let mut lines: Vec<String> = lines.iter().collect();
     lines.push(outcome.summary());
     lines.join("\n")

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_simulator::report::{EXIT_OK, EXIT_STUCK};
-use groundswell_simulator::scenario::words;
-use groundswell_simulator::spread::{self, NODES_MAX, Outcome, Plan, Stuck};
+use groundswell_simulator::scenario::notation;
+use groundswell_simulator::spread::{self, NODES_MAX, Outcome, Plan, SpreadError};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{Failure, say, say_json};
+use super::{Failure, print_json, print_line};
 
 /// The progress bar appears after this long.
-const QUIET: Duration = Duration::from_secs(1);
+const PROGRESS_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 #[command(after_help = "\
@@ -31,16 +31,16 @@ pub(crate) struct Spread {
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     nodes: u32,
     /// Size of the blob.
-    #[arg(long, default_value = "16MiB", value_parser = words::size)]
+    #[arg(long, default_value = "16MiB", value_parser = notation::size)]
     bytes: u64,
     /// Upload bandwidth of each machine, per second.
-    #[arg(long, value_name = "BYTES", default_value = "4MiB", value_parser = words::size)]
+    #[arg(long, value_name = "BYTES", default_value = "4MiB", value_parser = notation::size)]
     upload: u64,
     /// Mean one-way latency; each pair of machines gets 0.5 to 1.5 times this.
-    #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = words::quantity::<words::Micros>)]
+    #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = notation::quantity::<notation::Micros>)]
     latency: u64,
     /// Mean one-way latency within a site.
-    #[arg(long, value_name = "TIME", default_value = "1ms", value_parser = words::quantity::<words::Micros>)]
+    #[arg(long, value_name = "TIME", default_value = "1ms", value_parser = notation::quantity::<notation::Micros>)]
     inside: u64,
     /// Number of equal-sized sites; the publisher is outside them. [default: none]
     #[arg(long, default_value_t = 0, hide_default_value = true)]
@@ -49,10 +49,10 @@ pub(crate) struct Spread {
     #[arg(long)]
     unlabelled: bool,
     /// Bandwidth into each site, per second. [default: unlimited]
-    #[arg(long, value_name = "BYTES", value_parser = words::size)]
+    #[arg(long, value_name = "BYTES", value_parser = notation::size)]
     site_line: Option<u64>,
     /// Share of machines that leave per minute, for ten seconds each.
-    #[arg(long, value_name = "SHARE", default_value = "0%", value_parser = words::quantity::<words::Permille>)]
+    #[arg(long, value_name = "SHARE", default_value = "0%", value_parser = notation::quantity::<notation::Permille>)]
     churn: u64,
     /// Random seed.
     #[arg(long, default_value_t = 1)]
@@ -76,35 +76,35 @@ impl Spread {
             churn_permille: u32::try_from(self.churn).unwrap_or(u32::MAX),
             seed: self.seed,
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         let bar = bar(self.json);
         let played = spread::play(&plan, &mut |permille| {
-            if begun.elapsed() > QUIET {
+            if started.elapsed() > PROGRESS_DELAY {
                 bar.set_position(permille);
             }
         });
         bar.finish_and_clear();
-        let real_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let real_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         match played {
             Ok(outcome) => {
                 if self.json {
-                    say_json(&as_json(&plan, &outcome, real_ms));
+                    print_json(&as_json(&plan, &outcome, real_ms));
                 } else {
-                    say(&told(&plan, &outcome, real_ms));
+                    print_line(&describe(&plan, &outcome, real_ms));
                 }
                 Ok(EXIT_OK)
             }
-            Err(why @ Stuck::Standstill { .. }) => {
+            Err(why @ SpreadError::Stalled { .. }) => {
                 if self.json {
-                    say_json(
+                    print_json(
                         &serde_json::json!({ "ok": false, "why": why.to_string(), "again": plan.command() }),
                     );
                 } else {
-                    say(&format!("{why}\n  again      {}", plan.command()));
+                    print_line(&format!("{why}\n  again      {}", plan.command()));
                 }
                 Ok(EXIT_STUCK)
             }
-            Err(why @ Stuck::Plan(_)) => Err(Failure::new(why.to_string(), "")),
+            Err(why @ SpreadError::InvalidPlan(_)) => Err(Failure::new(why.to_string(), "")),
         }
     }
 }
@@ -127,7 +127,7 @@ fn as_json(plan: &Plan, outcome: &Outcome, real_ms: u64) -> serde_json::Value {
     })
 }
 
-fn told(plan: &Plan, outcome: &Outcome, real_ms: u64) -> String {
+fn describe(plan: &Plan, outcome: &Outcome, real_ms: u64) -> String {
     let seconds = |micros: u64| format!("{}.{:03} s", micros / 1_000_000, micros / 1000 % 1000);
     let payload = u128::from(plan.bytes) * u128::from(plan.nodes);
     let of_payload = |bytes: u64| {

@@ -6,13 +6,13 @@ use std::process::Command;
 use std::time::Instant;
 
 use clap::Args;
-use groundswell_simulator::swarm::{self, Flight, Flock};
+use groundswell_simulator::swarm::{self, SeedBatch, SeedRun};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{Failure, say, say_json, sizes};
+use super::{Failure, print_json, print_line, sizes};
 
 /// Hex digits of a commit hash used for the first seed: 48 bits, short enough to type.
-const COMMIT_LETTERS: usize = 12;
+const COMMIT_DIGITS: usize = 12;
 
 #[derive(Args)]
 pub(crate) struct Swarm {
@@ -43,13 +43,13 @@ pub(crate) struct Swarm {
 }
 
 impl Swarm {
-    pub(crate) fn fly(&self) -> Result<u8, Failure> {
+    pub(crate) fn run(&self) -> Result<u8, Failure> {
         let first = match &self.from {
             Some(commit) => first_seed(commit)?,
             None => self.first,
         };
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let flock = Flock {
+        let batch = SeedBatch {
             first,
             seeds: self.seeds,
             sizes: self.nodes.clone(),
@@ -57,50 +57,50 @@ impl Swarm {
             keep_going: self.keep_going,
             threads: self.threads.unwrap_or(cores),
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         let bar = bar(self.seeds, self.json);
         let mut failed = 0_u64;
-        let flights = flock.fly(&mut |flight| {
-            if flight.end.code() != 0 {
+        let runs = batch.run(&mut |run| {
+            if run.end.exit_code() != 0 {
                 failed += 1;
                 if !self.json {
-                    bar.suspend(|| say(&told(flight, &self.nodes)));
+                    bar.suspend(|| print_line(&describe_failure(run, &self.nodes)));
                 }
                 bar.set_message(format!("{failed} failed"));
             }
             bar.inc(1);
         });
         bar.finish_and_clear();
-        let real_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let code = swarm::worst(&flights);
+        let real_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let code = swarm::worst_exit_code(&runs);
         if self.json {
-            say_json(&self.as_json(first, &flights, real_ms));
+            print_json(&self.as_json(first, &runs, real_ms));
         } else {
-            say(&summary(&flights, real_ms, first));
+            print_line(&summary(&runs, real_ms, first));
         }
         Ok(code)
     }
 
-    fn as_json(&self, first: u64, flights: &[Flight], real_ms: u64) -> serde_json::Value {
-        let failures: Vec<_> = flights
+    fn as_json(&self, first: u64, runs: &[SeedRun], real_ms: u64) -> serde_json::Value {
+        let failures: Vec<_> = runs
             .iter()
-            .filter(|flight| flight.end.code() != 0)
-            .map(|flight| {
+            .filter(|run| run.end.exit_code() != 0)
+            .map(|run| {
                 serde_json::json!({
-                    "seed": flight.seed, "nodes": flight.nodes, "end": flight.end,
-                    "again": swarm::command(flight.seed, &self.nodes),
+                    "seed": run.seed, "nodes": run.nodes, "end": run.end,
+                    "again": swarm::command(run.seed, &self.nodes),
                 })
             })
             .collect();
         serde_json::json!({
             "ok": failures.is_empty(),
             "first": first,
-            "played": flights.len(),
+            "played": runs.len(),
             "failures": failures,
-            "events": flights.iter().map(|flight| flight.events).sum::<u64>(),
-            "virtual_ms": flights.iter().map(|flight| flight.virtual_ms).sum::<u64>(),
+            "events": runs.iter().map(|run| run.events).sum::<u64>(),
+            "virtual_ms": runs.iter().map(|run| run.virtual_ms).sum::<u64>(),
             "real_ms": real_ms,
-            "code": swarm::worst(flights),
+            "code": swarm::worst_exit_code(runs),
         })
     }
 }
@@ -115,18 +115,18 @@ fn bar(seeds: u64, json: bool) -> ProgressBar {
     ProgressBar::with_draw_target(Some(seeds), ProgressDrawTarget::stderr()).with_style(style)
 }
 
-fn told(flight: &Flight, sizes: &RangeInclusive<u32>) -> String {
-    let again = swarm::command(flight.seed, sizes);
-    format!("seed {} ({} machines): {}\n  again: {again}", flight.seed, flight.nodes, flight.end)
+fn describe_failure(run: &SeedRun, sizes: &RangeInclusive<u32>) -> String {
+    let again = swarm::command(run.seed, sizes);
+    format!("seed {} ({} machines): {}\n  again: {again}", run.seed, run.nodes, run.end)
 }
 
-fn summary(flights: &[Flight], real_ms: u64, first: u64) -> String {
-    let sum = |of: fn(&Flight) -> u64| flights.iter().map(of).sum::<u64>();
-    let (events, virtual_s) = (sum(|flight| flight.events), sum(|flight| flight.virtual_ms) / 1000);
-    let failed = flights.iter().filter(|flight| flight.end.code() != 0).count();
+fn summary(runs: &[SeedRun], real_ms: u64, first: u64) -> String {
+    let sum = |of: fn(&SeedRun) -> u64| runs.iter().map(of).sum::<u64>();
+    let (events, virtual_s) = (sum(|run| run.events), sum(|flight| flight.virtual_ms) / 1000);
+    let failed = runs.iter().filter(|run| run.end.exit_code() != 0).count();
     let verdict = if failed == 0 { "every property held".to_owned() } else { format!("{failed} failed") };
     let rate = events.saturating_mul(1000) / real_ms.max(1);
-    let (count, s, tenth) = (flights.len(), real_ms / 1000, real_ms % 1000 / 100);
+    let (count, s, tenth) = (runs.len(), real_ms / 1000, real_ms % 1000 / 100);
     format!(
         "{count} scenarios from seed {first}: {verdict}\n  \
          {virtual_s} s virtual in {s}.{tenth} s, {events} events ({rate}/s)"
@@ -135,19 +135,19 @@ fn summary(flights: &[Flight], real_ms: u64, first: u64) -> String {
 
 /// The leading digits of the commit's hash, as a number.
 fn first_seed(commit: &str) -> Result<u64, Failure> {
-    let asked = Command::new("git")
+    let output = Command::new("git")
         .args(["rev-parse", "--verify", "--quiet", "--end-of-options"])
         .arg(format!("{commit}^{{commit}}"))
         .output();
-    let name = match asked {
+    let name = match output {
         Ok(answer) if answer.status.success() => String::from_utf8_lossy(&answer.stdout).trim().to_owned(),
         _ => commit.to_owned(),
     };
-    let letters = name.get(..COMMIT_LETTERS).unwrap_or_default();
+    let letters = name.get(..COMMIT_DIGITS).unwrap_or_default();
     u64::from_str_radix(letters, 16).map_err(|_| {
         Failure::new(
             format!("{commit:?} is not a commit"),
-            format!("name one that git knows here, or write at least {COMMIT_LETTERS} digits of its hash"),
+            format!("name one that git knows here, or write at least {COMMIT_DIGITS} digits of its hash"),
         )
     })
 }

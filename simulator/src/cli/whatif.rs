@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_protocol::trust::plan::Plan;
-use groundswell_simulator::scenario::{file, words};
-use groundswell_simulator::whatif::{Answer, Question, Spread, ask, read_roster};
+use groundswell_simulator::scenario::{file, notation};
+use groundswell_simulator::whatif::{Answer, Percentiles, Question, predict, read_roster};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{Failure, roster, say, say_json};
+use super::{Failure, print_json, print_line, roster};
 
 /// Size limit for a plan or roster file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -26,10 +26,10 @@ pub(crate) struct WhatIf {
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds: u64,
     /// Size of the new version.
-    #[arg(long, default_value = "20MB", value_parser = words::size)]
+    #[arg(long, default_value = "20MB", value_parser = notation::size)]
     bytes: u64,
     /// Size of the delta. Without it, machines fetch the whole version.
-    #[arg(long, value_parser = words::size)]
+    #[arg(long, value_parser = notation::size)]
     delta: Option<u64>,
     /// Parallel runs. [default: one for each core]
     #[arg(long)]
@@ -59,16 +59,16 @@ impl WhatIf {
             threads: self.threads.unwrap_or(cores),
         };
         let bar = self.bar();
-        let answers = ask(&question, &mut || bar.inc(1));
+        let answers = predict(&question, &mut || bar.inc(1));
         bar.finish_and_clear();
         let nodes: u32 = question.groups.iter().map(|group| group.nodes).sum();
         if self.json {
-            say_json(&serde_json::json!({
+            print_json(&serde_json::json!({
                 "nodes": nodes, "seeds": self.seeds, "targets": question.plan.targets(nodes),
                 "interval": "5th to 95th percentile of the runs, by nearest rank", "answers": answers,
             }));
         } else {
-            say(&told(&question.plan, nodes, &answers));
+            print_line(&describe(&question.plan, nodes, &answers));
         }
         // A violation is a bug in the core or the simulator, not a flaw of the plan, so it must not pass unnoticed.
         Ok(if answers.iter().any(|answer| answer.breached > 0) { 3 } else { 0 })
@@ -105,14 +105,14 @@ fn read_plan(path: &Path) -> Result<Plan, Failure> {
     Ok(plan)
 }
 
-fn told(plan: &Plan, nodes: u32, answers: &[Answer]) -> String {
+fn describe(plan: &Plan, nodes: u32, answers: &[Answer]) -> String {
     let targets: Vec<String> = plan.targets(nodes).iter().map(u32::to_string).collect();
     let mut text = format!("{nodes} machines, waves up to {}\n", targets.join(", "));
     for answer in answers {
         let Answer { runs, completed, stopped, .. } = *answer;
         text.push_str(&format!(
             "\n{}\n  ends       {runs} runs: {completed} completed, {stopped} stopped{}\n",
-            answer.situation.words(),
+            answer.situation.describe(),
             if answer.breached > 0 {
                 format!(", {} VIOLATED a property", answer.breached)
             } else {
@@ -125,14 +125,14 @@ fn told(plan: &Plan, nodes: u32, answers: &[Answer]) -> String {
             ("payload", &answer.payload_bytes, bytes),
             ("talk", &answer.talk_bytes, bytes),
         ] {
-            text.push_str(&format!("  {name:<10} {}\n", spread_in_words(spread, unit)));
+            text.push_str(&format!("  {name:<10} {}\n", format_percentiles(spread, unit)));
         }
     }
     text.push_str("\nmedian, [5th to 95th percentile of the runs] by nearest rank, worst of all runs");
     text
 }
 
-fn spread_in_words(spread: &Spread, unit: fn(u64) -> String) -> String {
+fn format_percentiles(spread: &Percentiles, unit: fn(u64) -> String) -> String {
     format!(
         "{} [{} to {}], worst {}",
         unit(spread.median),

@@ -5,8 +5,8 @@
 //!
 //! Built only with the `exam` feature, which no shipped build enables.
 
-pub mod stories;
-pub mod survey;
+pub mod coverage;
+pub mod scenarios;
 mod table;
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::checkers::Violation;
 use crate::report::Outcome;
 use crate::scenario::{Act, Scenario};
 use crate::shrink::{Failing, Settings, shrink_with};
-use crate::swarm::{self, End, crew};
+use crate::swarm::{self, RunResult, pool};
 
 pub use table::table;
 
@@ -31,30 +31,30 @@ pub struct Finding {
     /// The first seed with any violation or panic.
     pub first_sign: Option<u64>,
     /// The first violation of an expected property; `None` if the mutation was missed.
-    pub found: Option<Found>,
+    pub detection: Option<Detection>,
     /// Present if shrinking was requested.
-    pub smallest: Option<Smallest>,
+    pub smallest: Option<ShrunkScenario>,
 }
 
 /// The smallest scenario found that still catches a mutation.
 #[derive(Clone, Debug)]
-pub struct Smallest {
-    pub story: Scenario,
+pub struct ShrunkScenario {
+    pub scenario: Scenario,
     /// Time taken to find it.
-    pub after: Duration,
+    pub elapsed: Duration,
 }
 
 /// The run that caught a mutation.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct Detection {
     /// Also the number of seeds tried.
     pub seed: u64,
-    pub story: Scenario,
-    pub breach: Violation,
+    pub scenario: Scenario,
+    pub violation: Violation,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Thoroughness {
+pub struct ExamOptions {
     /// Seeds to try before a mutation counts as missed.
     pub seeds: u64,
     /// Time budget for shrinking each scenario; `None` disables shrinking.
@@ -64,58 +64,62 @@ pub struct Thoroughness {
 }
 
 /// Runs a scenario with `mutation` applied to the core.
-pub fn play(mutation: Option<Mutation>, story: &Scenario, seed: u64) -> (End, Option<Outcome>) {
-    mutations::with(mutation, || swarm::play(story, seed, false))
+pub fn play(mutation: Option<Mutation>, scenario: &Scenario, seed: u64) -> (RunResult, Option<Outcome>) {
+    mutations::with(mutation, || swarm::play(scenario, seed, false))
 }
 
 /// Counts liars and all steps other than publishing.
-pub fn faults(story: &Scenario) -> usize {
-    let handed_in = |act: &Act| matches!(act, Act::Publish { .. });
-    story.steps.iter().filter(|step| !handed_in(&step.act)).count() + story.liars.len()
+pub fn fault_count(scenario: &Scenario) -> usize {
+    let is_publish = |act: &Act| matches!(act, Act::Publish { .. });
+    scenario.steps.iter().filter(|step| !is_publish(&step.act)).count() + scenario.liars.len()
 }
 
 /// Tries seeds in order until an expected property is violated.
-fn examine(mutation: Mutation, how: Thoroughness, threads: usize) -> Finding {
-    let must =
-        |breach: &&Violation| mutation.caught_by().contains(&format!("{:?}", breach.property).as_str());
+fn examine(mutation: Mutation, options: ExamOptions, threads: usize) -> Finding {
+    let is_expected =
+        |violation: &&Violation| mutation.caught_by().contains(&format!("{:?}", violation.property).as_str());
     let mut first_sign = None;
-    let found = (1..=how.seeds).find_map(|seed| {
-        let story = stories::sized(seed, &(how.nodes.0..=how.nodes.1));
-        let (end, outcome) = play(Some(mutation), &story, seed);
-        if end != End::Held {
+    let detection = (1..=options.seeds).find_map(|seed| {
+        let scenario = scenarios::generate_sized(seed, &(options.nodes.0..=options.nodes.1));
+        let (end, outcome) = play(Some(mutation), &scenario, seed);
+        if end != RunResult::Held {
             first_sign.get_or_insert(seed);
         }
-        let breach = outcome?.violations.iter().find(must)?.clone();
-        Some(Found { seed, story, breach })
+        let violation = outcome?.violations.iter().find(is_expected)?.clone();
+        Some(Detection { seed, scenario, violation })
     });
-    let shrunk = |(found, budget)| smallest(mutation, found, Settings { budget, threads });
-    let smallest = found.as_ref().zip(how.shrink).map(shrunk);
-    Finding { mutation, first_sign, found, smallest }
+    let shrunk = |(detection, budget)| shrink_detection(mutation, detection, Settings { budget, threads });
+    let smallest = detection.as_ref().zip(options.shrink).map(shrunk);
+    Finding { mutation, first_sign, detection, smallest }
 }
 
-fn smallest(mutation: Mutation, found: &Found, settings: Settings) -> Smallest {
-    let Violation { property, at_ms, what, .. } = found.breach.clone();
-    let failing = Failing { scenario: found.story.clone(), seed: found.seed };
+fn shrink_detection(mutation: Mutation, detection: &Detection, settings: Settings) -> ShrunkScenario {
+    let Violation { property, at_ms, what, .. } = detection.violation.clone();
+    let failing = Failing { scenario: detection.scenario.clone(), seed: detection.seed };
     let plays = |one: &Failing| play(Some(mutation), &one.scenario, one.seed);
-    let end = End::Breached { property, at_ms, what };
+    let end = RunResult::Breached { property, at_ms, what };
     let mut after = Duration::ZERO;
-    let story =
+    let scenario =
         shrink_with(failing, &end, settings, &plays, &mut |_, progress| after = progress.elapsed).scenario;
-    Smallest { story, after }
+    ShrunkScenario { scenario, elapsed: after }
 }
 
 /// Examines the mutations on all CPU cores, calling `on_finding` as each finishes.
-pub fn sit(mutations: &[Mutation], how: Thoroughness, tell: &mut dyn FnMut(&Finding)) -> Vec<Finding> {
+pub fn run_exam(
+    mutations: &[Mutation],
+    options: ExamOptions,
+    on_finding: &mut dyn FnMut(&Finding),
+) -> Vec<Finding> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut findings = Vec::new();
     let each = (threads / mutations.len().max(1)).max(1);
     let one = |turn: u64| {
-        let place = usize::try_from(turn).unwrap_or(usize::MAX);
-        mutations.get(place).map(|mutation| examine(*mutation, how, each))
+        let index = usize::try_from(turn).unwrap_or(usize::MAX);
+        mutations.get(index).map(|mutation| examine(*mutation, options, each))
     };
-    crew::share(threads, mutations.len() as u64, one, |_, finding| {
+    pool::run_parallel(threads, mutations.len() as u64, one, |_, finding| {
         if let Some(finding) = finding {
-            tell(&finding);
+            on_finding(&finding);
             findings.push(finding);
         }
         true

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{Finding, SEEDS_MAX, faults};
+use super::{Finding, SEEDS_MAX, fault_count};
 use crate::scenario::Scenario;
 
 pub fn table(findings: &[Finding]) -> String {
@@ -18,24 +18,25 @@ pub fn table(findings: &[Finding]) -> String {
     );
     for finding in findings {
         let mutation = finding.mutation;
-        let (by, seeds) = match &finding.found {
-            Some(found) => (format!("{:?}", found.breach.property), found.seed.to_string()),
+        let (by, seeds) = match &finding.detection {
+            Some(detection) => (format!("{:?}", detection.violation.property), detection.seed.to_string()),
             None => ("**nothing**".to_owned(), format!("> {SEEDS_MAX}")),
         };
         let first = finding.first_sign.map_or(String::new(), |seed| seed.to_string());
-        let smallest = finding.smallest.iter().map(|smallest| &smallest.story);
-        let stories = || finding.found.iter().map(|found| &found.story).chain(smallest.clone());
+        let smallest = finding.smallest.iter().map(|smallest| &smallest.scenario);
+        let scenarios =
+            || finding.detection.iter().map(|detection| &detection.scenario).chain(smallest.clone());
         let numbers = |of: fn(&Scenario) -> usize| {
-            stories().map(|story| of(story).to_string()).collect::<Vec<_>>().join(" → ")
+            scenarios().map(|scenario| of(scenario).to_string()).collect::<Vec<_>>().join(" → ")
         };
-        let nodes = numbers(|story| usize::try_from(story.nodes).unwrap_or(usize::MAX));
+        let nodes = numbers(|scenario| usize::try_from(scenario.nodes).unwrap_or(usize::MAX));
         let _ = writeln!(
             text,
             "| {} | {} | {} | {by} | {seeds} | {first} | {nodes} | {} |",
             mutation.name(),
             mutation.breaks(),
             mutation.caught_by().join(" "),
-            numbers(faults)
+            numbers(fault_count)
         );
     }
     text

@@ -12,7 +12,7 @@ const MILLION: u64 = 1_000_000;
 pub struct Clock {
     /// The moment at which the monotonic clock read `anchor_ms`.
     anchor: Moment,
-    shown: u64,
+    anchor_ms: u64,
     /// Microseconds that it counts in a second of virtual time.
     rate: u64,
     /// Wall clock offset in milliseconds.
@@ -21,7 +21,7 @@ pub struct Clock {
 
 impl Default for Clock {
     fn default() -> Self {
-        Self { anchor: Moment::default(), shown: 0, rate: MILLION, wall_ahead: 0 }
+        Self { anchor: Moment::default(), anchor_ms: 0, rate: MILLION, wall_ahead: 0 }
     }
 }
 
@@ -29,32 +29,32 @@ impl Clock {
     /// Gives the monotonic clock a new origin, in milliseconds.
     pub fn restart(&mut self, origin: u64) {
         self.anchor = Moment::default();
-        self.shown = origin;
+        self.anchor_ms = origin;
     }
 
-    pub fn shows(&self, now: Moment) -> u64 {
+    pub fn monotonic_ms(&self, now: Moment) -> u64 {
         let micros = u128::from(now.0.saturating_sub(self.anchor.0)) * u128::from(self.rate);
         let milliseconds = u64::try_from(micros / u128::from(MILLION * 1000)).unwrap_or(u64::MAX);
-        self.shown.saturating_add(milliseconds)
+        self.anchor_ms.saturating_add(milliseconds)
     }
 
     /// The first moment at which the monotonic clock reads `milliseconds`.
     pub fn reaches(&self, milliseconds: u64) -> Moment {
-        let missing = u128::from(milliseconds.saturating_sub(self.shown)) * u128::from(MILLION * 1000);
+        let missing = u128::from(milliseconds.saturating_sub(self.anchor_ms)) * u128::from(MILLION * 1000);
         let micros = u64::try_from(missing.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX);
         self.anchor.after_micros(micros)
     }
 
     /// Sets the monotonic clock's drift in microseconds per second; negative is slow.
     pub fn drift(&mut self, now: Moment, gained: i32) {
-        self.shown = self.shows(now);
+        self.anchor_ms = self.monotonic_ms(now);
         self.anchor = now;
         self.rate = MILLION.saturating_add_signed(i64::from(gained)).max(1);
     }
 
     /// The monotonic clock leaps forward.
     pub fn leap(&mut self, milliseconds: u64) {
-        self.shown = self.shown.saturating_add(milliseconds);
+        self.anchor_ms = self.anchor_ms.saturating_add(milliseconds);
     }
 
     /// Sets the wall clock's offset in milliseconds; negative is behind.
@@ -74,38 +74,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_reaches_what_it_shows_and_never_goes_back() {
+    fn the_clock_is_monotonic_and_invertible_under_drift() {
         let mut clock = Clock::default();
         clock.restart(1_000);
-        assert_eq!(clock.shows(Moment::seconds(5)), 6_000);
+        assert_eq!(clock.monotonic_ms(Moment::seconds(5)), 6_000);
         assert_eq!(clock.reaches(6_000), Moment::seconds(5));
         let mut last = 0;
         for (second, drift) in [(10, 50_000), (20, -50_000), (30, 333), (40, -100_000), (50, 0)] {
             let now = Moment(second * 1_000_000 + 777);
             clock.drift(now, drift);
             for ahead in [0, 1, 999, 1_000, 123_457, 9_000_000] {
-                let shows = clock.shows(now.after_micros(ahead));
+                let shows = clock.monotonic_ms(now.after_micros(ahead));
                 assert!(shows >= last);
                 let at = clock.reaches(shows + 3);
-                assert!(clock.shows(at) >= shows + 3 && clock.shows(Moment(at.0 - 1)) < shows + 3);
+                assert!(
+                    clock.monotonic_ms(at) >= shows + 3 && clock.monotonic_ms(Moment(at.0 - 1)) < shows + 3
+                );
             }
-            last = clock.shows(now.after_micros(9_000_000));
+            last = clock.monotonic_ms(now.after_micros(9_000_000));
         }
         clock.leap(3_600_000);
-        assert!(clock.shows(Moment::seconds(60)) >= last + 3_600_000);
+        assert!(clock.monotonic_ms(Moment::seconds(60)) >= last + 3_600_000);
     }
 
     #[test]
-    fn a_drift_is_what_it_says() {
+    fn drift_accumulates_at_the_given_rate() {
         let mut clock = Clock::default();
         clock.drift(Moment::default(), 100);
-        assert_eq!(clock.shows(Moment::seconds(10_000)), 10_001_000);
+        assert_eq!(clock.monotonic_ms(Moment::seconds(10_000)), 10_001_000);
         clock.drift(Moment::seconds(10_000), -100);
-        assert_eq!(clock.shows(Moment::seconds(20_000)), 20_000_000);
+        assert_eq!(clock.monotonic_ms(Moment::seconds(20_000)), 20_000_000);
     }
 
     #[test]
-    fn the_wall_shows_what_it_was_set_to() {
+    fn the_wall_clock_applies_its_offset() {
         let mut clock = Clock::default();
         clock.set_wall(-3_000);
         assert_eq!(clock.wall(Moment::seconds(10)), WALL_START + 7);

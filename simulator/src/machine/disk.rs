@@ -7,38 +7,34 @@
 use groundswell_protocol::node::Record;
 use groundswell_protocol::node::input::WriteId;
 
-use super::records::{Kept, Name, Records};
+use super::records::{RecordKey, Records, StoredRecord};
 use crate::generator::Generator;
 use crate::scenario::DiskFault;
 
 #[derive(Clone, Debug)]
 pub enum Write {
-    Keep {
-        id: WriteId,
-        key: Name,
-        record: Record,
-    },
-    Forget(Name),
+    Put { id: WriteId, key: RecordKey, record: Record },
+    Delete(RecordKey),
 }
 
 impl Write {
     fn id(&self) -> Option<WriteId> {
         match self {
-            Self::Keep { id, .. } => Some(*id),
-            Self::Forget(_) => None,
+            Self::Put { id, .. } => Some(*id),
+            Self::Delete(_) => None,
         }
     }
 }
 
 #[derive(Default)]
 pub struct Disk {
-    kept: Records,
+    stored: Records,
     committing: Option<Vec<Write>>,
     waiting: Vec<Write>,
     broken: bool,
     faults: Vec<DiskFault>,
     /// Values overwritten during a `Forgets` fault, oldest first. A crash restores them.
-    undo: Vec<(Name, Option<Kept>)>,
+    undo: Vec<(RecordKey, Option<StoredRecord>)>,
 }
 
 /// How a commit ended.
@@ -51,8 +47,8 @@ pub enum Commit {
 
 impl Disk {
     /// Stores a record immediately, to set up a machine before the run.
-    pub fn install(&mut self, key: Name, record: Record) {
-        self.kept.keep(key, record.into());
+    pub fn install(&mut self, key: RecordKey, record: Record) {
+        self.stored.insert(key, record.into());
     }
 
     /// Queues a write. Returns true if this began a commit, which the caller must schedule.
@@ -73,7 +69,7 @@ impl Disk {
     /// Finishes the commit in progress.
     pub fn commit(&mut self) -> Option<Commit> {
         let writes = self.committing.take()?;
-        if self.refuses()
+        if self.rejects_writes()
             && let Some(first) = writes.iter().chain(&self.waiting).find_map(Write::id)
         {
             self.waiting.clear();
@@ -88,13 +84,13 @@ impl Disk {
         let mut durable = Vec::new();
         for write in writes {
             let (undone, before) = match write {
-                Write::Keep { key, record, .. } => {
+                Write::Put { key, record, .. } => {
                     durable.push(record.clone());
                     let undone = forgets.then(|| key.clone());
-                    (undone, self.kept.keep(key, record.into()))
+                    (undone, self.stored.insert(key, record.into()))
                 }
-                Write::Forget(key) => {
-                    let before = self.kept.forget(&key);
+                Write::Delete(key) => {
+                    let before = self.stored.remove(&key);
                     (forgets.then_some(key), before)
                 }
             };
@@ -108,12 +104,12 @@ impl Disk {
     /// Simulates a power failure. Returns the records that became durable without being acknowledged.
     pub fn crash(&mut self, generator: &mut Generator) -> Vec<Record> {
         self.waiting.clear();
-        let (die, place) = (generator.below(3), generator.draw());
-        let writes = self.committing.take().filter(|_| !self.refuses()).unwrap_or_default();
-        let survive = match die {
+        let (mode, draw) = (generator.below(3), generator.draw());
+        let writes = self.committing.take().filter(|_| !self.rejects_writes()).unwrap_or_default();
+        let survive = match mode {
             0 => 0,
             1 => writes.len(),
-            _ => usize::try_from(place % (writes.len() as u64 + 1)).unwrap_or(0),
+            _ => usize::try_from(draw % (writes.len() as u64 + 1)).unwrap_or(0),
         };
         let durable = self.apply(writes.into_iter().take(survive));
         if self.undo.is_empty() {
@@ -121,19 +117,19 @@ impl Disk {
         }
         while let Some((key, before)) = self.undo.pop() {
             match before {
-                Some(record) => self.kept.keep(key, record),
-                None => self.kept.forget(&key),
+                Some(record) => self.stored.insert(key, record),
+                None => self.stored.remove(&key),
             };
         }
         Vec::new()
     }
 
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.committing.is_none() && self.waiting.is_empty()
     }
 
     /// The number of records submitted but not yet acknowledged.
-    pub fn owes(&self) -> usize {
+    pub fn pending_writes(&self) -> usize {
         let writes = self.committing.iter().flatten().chain(&self.waiting);
         writes.filter(|write| write.id().is_some()).count()
     }
@@ -143,31 +139,31 @@ impl Disk {
         self.broken = broken;
     }
 
-    pub fn ail(&mut self, fault: DiskFault) {
+    pub fn inject_fault(&mut self, fault: DiskFault) {
         self.faults.push(fault);
     }
 
     /// Ending the last `Forgets` fault makes the writes since its start durable.
-    pub fn mend(&mut self, fault: DiskFault) {
-        if let Some(place) = self.faults.iter().position(|one| *one == fault) {
-            self.faults.remove(place);
+    pub fn clear_fault(&mut self, fault: DiskFault) {
+        if let Some(index) = self.faults.iter().position(|one| *one == fault) {
+            self.faults.remove(index);
         }
         if !self.faults.contains(&DiskFault::Forgets) {
             self.undo.clear();
         }
     }
 
-    pub fn mend_all(&mut self) {
+    pub fn clear_all_faults(&mut self) {
         self.faults.clear();
         self.undo.clear();
     }
 
     /// Whether a crash would lose acknowledged writes.
-    pub fn forgets(&self) -> bool {
+    pub fn loses_writes(&self) -> bool {
         self.faults.contains(&DiskFault::Forgets)
     }
 
-    pub fn refuses(&self) -> bool {
+    pub fn rejects_writes(&self) -> bool {
         self.broken || self.is_full() || self.faults.contains(&DiskFault::Refuses)
     }
 
@@ -176,7 +172,7 @@ impl Disk {
     }
 
     /// The factor by which every operation is slowed.
-    pub fn slowness(&self) -> u64 {
+    pub fn slowdown(&self) -> u64 {
         let slow = |fault: &DiskFault| match fault {
             DiskFault::Slow(times) => u64::from(*times),
             _ => 1,
@@ -186,16 +182,16 @@ impl Disk {
 
     /// All committed records.
     pub fn records(&self) -> Vec<Record> {
-        self.kept.all()
+        self.stored.all()
     }
 
     /// Replaces the disk's contents. Injected faults stay.
-    pub fn replace(&mut self, records: impl IntoIterator<Item = (Name, Record)>) {
+    pub fn replace(&mut self, records: impl IntoIterator<Item = (RecordKey, Record)>) {
         (self.committing, self.undo) = (None, Vec::new());
         self.waiting.clear();
-        self.kept = Records::default();
+        self.stored = Records::default();
         for (key, record) in records {
-            self.kept.keep(key, record.into());
+            self.stored.insert(key, record.into());
         }
     }
 }
@@ -205,11 +201,11 @@ mod tests {
     use super::*;
 
     fn boot(id: WriteId, number: u32) -> Write {
-        Write::Keep { id, key: b"boot".to_vec().into(), record: Record::Boot(number) }
+        Write::Put { id, key: b"boot".to_vec().into(), record: Record::Boot(number) }
     }
 
     #[test]
-    fn what_waits_is_lost_and_what_was_told_durable_stays() {
+    fn a_crash_loses_queued_writes_and_keeps_acknowledged_ones() {
         let mut generator = Generator::new(1);
         for _ in 0..32 {
             let mut disk = Disk::default();
@@ -225,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_disk_fails_all_that_it_holds() {
+    fn a_broken_disk_fails_all_pending_writes() {
         let mut disk = Disk::default();
         disk.set_broken(true);
         disk.write(boot(1, 1));
@@ -236,19 +232,19 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_keeps_any_first_part_of_a_commit() {
+    fn a_crash_keeps_a_prefix_of_the_commit() {
         let mut seen = [0; 4];
         for seed in 0..400 {
             let mut disk = Disk::default();
             disk.write(boot(1, 1));
-            let key = |n: u64| Name::from(format!("key {n}").into_bytes());
+            let key = |n: u64| RecordKey::from(format!("key {n}").into_bytes());
             for id in 2..5 {
-                disk.write(Write::Keep { id, key: key(id), record: Record::Boot(0) });
+                disk.write(Write::Put { id, key: key(id), record: Record::Boot(0) });
             }
             disk.commit();
             disk.begin();
             let durable = disk.crash(&mut Generator::new(seed));
-            let kept: Vec<bool> = (2..5).map(|n| disk.kept.has(&key(n))).collect();
+            let kept: Vec<bool> = (2..5).map(|n| disk.stored.contains(&key(n))).collect();
             assert!(kept.is_sorted_by(|before, after| before >= after), "never a hole: {kept:?}");
             assert_eq!(durable.len(), kept.iter().filter(|k| **k).count());
             seen[durable.len()] += 1;
@@ -257,11 +253,11 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_forgets_undoes_what_it_called_durable() {
+    fn a_forgetful_disk_loses_acknowledged_writes_in_a_crash() {
         let mut disk = Disk::default();
         disk.write(boot(1, 1));
         disk.commit();
-        disk.ail(DiskFault::Forgets);
+        disk.inject_fault(DiskFault::Forgets);
         for (id, number) in [(2, 2), (3, 3)] {
             disk.write(boot(id, number));
             assert!(matches!(disk.commit(), Some(Commit::Done(..))));
@@ -271,21 +267,21 @@ mod tests {
         assert_eq!(disk.records(), [Record::Boot(1)]);
         disk.write(boot(4, 4));
         disk.commit();
-        disk.mend(DiskFault::Forgets);
+        disk.clear_fault(DiskFault::Forgets);
         disk.crash(&mut Generator::new(1));
         assert_eq!(disk.records(), [Record::Boot(4)]);
     }
 
     #[test]
-    fn a_full_disk_fails_and_a_slow_one_takes_its_time() {
+    fn full_and_slow_faults_apply_until_cleared() {
         let mut disk = Disk::default();
-        disk.ail(DiskFault::Full);
-        disk.ail(DiskFault::Slow(50));
+        disk.inject_fault(DiskFault::Full);
+        disk.inject_fault(DiskFault::Slow(50));
         disk.write(boot(1, 1));
         assert!(matches!(disk.commit(), Some(Commit::Failed(1))));
-        assert_eq!((disk.is_full(), disk.slowness()), (true, 50));
-        disk.mend(DiskFault::Full);
-        disk.mend(DiskFault::Slow(50));
-        assert_eq!((disk.refuses(), disk.slowness()), (false, 1));
+        assert_eq!((disk.is_full(), disk.slowdown()), (true, 50));
+        disk.clear_fault(DiskFault::Full);
+        disk.clear_fault(DiskFault::Slow(50));
+        assert_eq!((disk.rejects_writes(), disk.slowdown()), (false, 1));
     }
 }

@@ -4,7 +4,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::input::WriteId;
-use groundswell_protocol::node::{Event, Outbox, Record, Verdict, Work};
+use groundswell_protocol::node::{Event, InputVerdict, Outbox, Record, Work};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 
@@ -17,7 +17,7 @@ pub type Effect = groundswell_protocol::node::Effect<Payload>;
 pub struct Effects {
     pub all: Vec<Effect>,
     /// The verdict on the input, and how many effects preceded it.
-    pub verdict: Option<(Verdict, usize)>,
+    pub verdict: Option<(InputVerdict, usize)>,
     /// Recently sent frames by id. The payload is cached only when an id repeats, so unique frames are freed on
     /// delivery.
     sent: Vec<(u64, Option<Payload>)>,
@@ -25,33 +25,33 @@ pub struct Effects {
 
 /// A power of two. A starting or idle fleet sends few distinct frames. When half a fleet opens at once, each juror
 /// queues a second's worth of identical frames for thousands of machines.
-const SENT_REMEMBERED: usize = 1024;
+const SENT_CACHE_SIZE: usize = 1024;
 /// Larger frames are not cached.
 const SENT_BYTES_MAX: usize = 1024;
 
 impl Default for Effects {
     fn default() -> Self {
-        Self { all: Vec::new(), verdict: None, sent: vec![(0, None); SENT_REMEMBERED] }
+        Self { all: Vec::new(), verdict: None, sent: vec![(0, None); SENT_CACHE_SIZE] }
     }
 }
 
 impl Effects {
     /// Shares identical small frames, so that they are stored and decoded once.
-    fn direct(&mut self, frame: Vec<u8>) -> Payload {
+    fn intern(&mut self, frame: Vec<u8>) -> Payload {
         let message = Message::new(frame);
         if message.bytes().len() > SENT_BYTES_MAX {
             return message;
         }
-        let place = usize::try_from(message.id() % SENT_REMEMBERED as u64).unwrap_or(0);
-        let (name, known) = &mut self.sent[place];
-        if *name != message.id() {
-            (*name, *known) = (message.id(), None);
+        let index = usize::try_from(message.id() % SENT_CACHE_SIZE as u64).unwrap_or(0);
+        let (id, cached) = &mut self.sent[index];
+        if *id != message.id() {
+            (*id, *cached) = (message.id(), None);
             return message;
         }
-        match known {
-            Some(known) if known.bytes() == message.bytes() => Payload::clone(known),
+        match cached {
+            Some(cached) if cached.bytes() == message.bytes() => Payload::clone(cached),
             _ => {
-                *known = Some(Payload::clone(&message));
+                *cached = Some(Payload::clone(&message));
                 message
             }
         }
@@ -63,7 +63,7 @@ impl Outbox for Effects {
         // Share a frame that goes to several peers in a row.
         let frame = match self.all.last() {
             Some(Effect::Send { frame: last, .. }) if last.bytes() == frame => Payload::clone(last),
-            _ => self.direct(frame),
+            _ => self.intern(frame),
         };
         self.all.push(Effect::Send { to, frame });
     }
@@ -77,7 +77,7 @@ impl Outbox for Effects {
         self.all.push(Effect::Broadcast(Message::new(frame)));
     }
 
-    fn verdict(&mut self, verdict: Verdict) {
+    fn verdict(&mut self, verdict: InputVerdict) {
         self.verdict = Some((verdict, self.all.len()));
     }
 

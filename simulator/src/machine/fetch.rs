@@ -17,13 +17,13 @@ pub struct Fetch {
     pub locality: Locality,
     /// Incoming flows and the part each carries.
     pub flows: BTreeMap<FlowId, u32>,
-    pub next: Option<Moment>,
+    pub retry_at: Option<Moment>,
     /// Consecutive attempts that found no holder.
     pub tries: u32,
     /// When progress was last reported to the core.
-    pub said: Moment,
+    pub reported_at: Moment,
     /// Consecutive attempts that found all holders busy.
-    pub busy: u32,
+    pub busy_tries: u32,
 }
 
 impl Fetch {
@@ -33,10 +33,10 @@ impl Fetch {
             holders,
             locality,
             flows: BTreeMap::new(),
-            next: None,
+            retry_at: None,
             tries: 0,
-            said: Moment::default(),
-            busy: 0,
+            reported_at: Moment::default(),
+            busy_tries: 0,
         }
     }
 }

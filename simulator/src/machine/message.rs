@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use groundswell_protocol::facts::{BadFact, Fact, SignedFact};
-use groundswell_protocol::node::reader::Heard;
+use groundswell_protocol::node::reader::DecodedFrame;
 use groundswell_protocol::wire::frame::{BadFrame, Frame};
 
 use crate::generator::digest;
@@ -14,12 +14,12 @@ pub type Payload = Arc<Message>;
 pub struct Message {
     bytes: Box<[u8]>,
     id: u64,
-    heard: OnceLock<Result<Heard, BadFrame>>,
+    decoded: OnceLock<Result<DecodedFrame, BadFrame>>,
     /// Parsed facts, cached only for frames with few of them, which go to a whole jury.
-    facts: OnceLock<Box<[OnceLock<ReadFact>]>>,
+    facts: OnceLock<Box<[OnceLock<ParsedFact>]>>,
 }
 
-pub type ReadFact = Result<Arc<Fact>, BadFact>;
+pub type ParsedFact = Result<Arc<Fact>, BadFact>;
 
 /// Frames with more facts do not cache them.
 const FACTS_MAX: usize = 2;
@@ -27,7 +27,7 @@ const FACTS_MAX: usize = 2;
 impl Message {
     pub fn new(bytes: Vec<u8>) -> Payload {
         let id = digest(&bytes);
-        Arc::new(Self { bytes: bytes.into(), id, heard: OnceLock::new(), facts: OnceLock::new() })
+        Arc::new(Self { bytes: bytes.into(), id, decoded: OnceLock::new(), facts: OnceLock::new() })
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -44,24 +44,27 @@ impl Message {
     }
 
     /// `None` until the frame is first decoded.
-    pub fn read(&self) -> Option<&Result<Heard, BadFrame>> {
-        self.heard.get()
+    pub fn decoded(&self) -> Option<&Result<DecodedFrame, BadFrame>> {
+        self.decoded.get()
     }
 
     /// The cache cell for `signed`. `None` if it is not borrowed from this frame, or the frame has too many facts.
-    pub fn fact(&self, signed: &SignedFact) -> Option<&OnceLock<ReadFact>> {
-        let Some(Ok(Heard::Direct(frame))) = self.heard.get() else { return None };
+    pub fn fact_cell(&self, signed: &SignedFact) -> Option<&OnceLock<ParsedFact>> {
+        let Some(Ok(DecodedFrame::Direct(frame))) = self.decoded.get() else { return None };
         let Frame::Facts { facts, .. } = &**frame else { return None };
         if facts.len() > FACTS_MAX {
             return None;
         }
-        let place = facts.iter().position(|fact| std::ptr::eq(fact, signed))?;
+        let index = facts.iter().position(|fact| std::ptr::eq(fact, signed))?;
         let cells = self.facts.get_or_init(|| facts.iter().map(|_| OnceLock::new()).collect());
-        cells.get(place)
+        cells.get(index)
     }
 
     /// Decodes the frame on first use.
-    pub fn heard(&self, read: impl FnOnce(&[u8]) -> Result<Heard, BadFrame>) -> &Result<Heard, BadFrame> {
-        self.heard.get_or_init(|| read(&self.bytes))
+    pub fn decode_with(
+        &self,
+        read: impl FnOnce(&[u8]) -> Result<DecodedFrame, BadFrame>,
+    ) -> &Result<DecodedFrame, BadFrame> {
+        self.decoded.get_or_init(|| read(&self.bytes))
     }
 }

@@ -8,11 +8,11 @@ pub mod disk;
 pub mod effects;
 pub mod fetch;
 pub mod message;
-pub mod notary;
 pub mod parts;
 pub mod reader;
 pub mod records;
 pub mod service;
+pub mod signature_cache;
 pub mod slots;
 
 use std::collections::BTreeSet;
@@ -20,10 +20,10 @@ use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::few::Few;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::Standing;
-use groundswell_protocol::node::{Config, Input, Node, Record, Size, Status};
+use groundswell_protocol::node::status::RolloutProgress;
+use groundswell_protocol::node::{Config, Input, Node, Record, Status, TableSize};
+use groundswell_protocol::small_map::SmallMap;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -35,69 +35,69 @@ use clock::Clock;
 use disk::Disk;
 use effects::Effects;
 use fetch::Fetch;
-use reader::Remembering;
-use service::Probing;
+use reader::CachingReader;
+use service::Prober;
 use slots::Slots;
 
 /// Upper bound of the random clock origin, which exposes any comparison of clocks across machines.
 const CLOCK_ORIGIN_MILLISECONDS: u64 = 1_000_000_000;
 
 pub struct Machine {
-    pub place: u32,
+    pub index: u32,
     pub id: NodeId,
     pub disk: Disk,
     pub clock: Clock,
-    pub slots: Few<ComponentName, Slots>,
-    pub probing: Few<ComponentName, Probing>,
+    pub slots: SmallMap<ComponentName, Slots>,
+    pub probing: SmallMap<ComponentName, Prober>,
     /// When each component's service was started.
-    pub running_since: Few<ComponentName, Moment>,
+    pub running_since: SmallMap<ComponentName, Moment>,
     /// When the last requested switch finishes. Switches run in request order.
     pub switches_end: Moment,
-    pub fetching: Few<RolloutId, Fetch>,
+    pub fetching: SmallMap<RolloutId, Fetch>,
     pub staging: BTreeSet<RolloutId>,
     /// Boot generation, incremented on every start and crash. Events from an earlier one are ignored.
-    pub life: u32,
+    pub boot: u32,
     /// Time and serial number of the one valid wake-up in the queue.
     pub armed: Option<(Moment, u64)>,
     /// When the core was last woken, and how many times at that moment.
     pub woken: (Moment, u32),
     /// The machine is off with no restart scheduled; only a scenario step can bring it back.
-    pub buried: bool,
+    pub awaits_power_on: bool,
     /// Whether it has lost state that older versions need.
-    pub spoiled: bool,
+    pub state_corrupted: bool,
     /// The slots at the start of a `Forgets` fault. A crash restores them.
-    forgotten: Option<Few<ComponentName, Slots>>,
+    slots_before_fault: Option<SmallMap<ComponentName, Slots>>,
     /// Records and slots saved by `take_snapshot`.
-    image: Option<(Vec<Record>, Few<ComponentName, Slots>)>,
+    snapshot: Option<(Vec<Record>, SmallMap<ComponentName, Slots>)>,
     config: Config,
-    reader: Arc<Remembering>,
+    reader: Arc<CachingReader>,
     node: Option<Node>,
     generator: Generator,
 }
 
 impl Machine {
     /// Creates a machine that is powered off.
-    pub fn new(place: u32, config: Config, reader: Arc<Remembering>, root: &Generator) -> Self {
-        let generator = root.split("machine", u64::from(place));
+    pub fn new(index: u32, config: Config, reader: Arc<CachingReader>, root: &Generator) -> Self {
+        let generator = root.split("machine", u64::from(index));
         let slots = config.components.iter().map(|c| (c.clone(), Slots::default())).collect();
         Self {
-            place,
+            index,
             id: config.key.public(),
             disk: Disk::default(),
             clock: Clock::default(),
             slots,
-            probing: Few::default(),
-            running_since: Few::default(),
+            probing: SmallMap::default(),
+            running_since: SmallMap::default(),
             switches_end: Moment::default(),
-            fetching: Few::default(),
+            fetching: SmallMap::default(),
             staging: BTreeSet::new(),
-            life: 0,
+            boot: 0,
             armed: None,
             woken: (Moment::default(), 0),
-            buried: false,
-            spoiled: false,
-            forgotten: None,
-            image: None,
+            awaits_power_on: false,
+            state_corrupted: false,
+            slots_before_fault: None,
+            snapshot: None,
             config,
             reader,
             node: None,
@@ -112,7 +112,7 @@ impl Machine {
 
     /// Starts the agent from the records on disk.
     pub fn start(&mut self) {
-        self.life += 1;
+        self.boot += 1;
         self.clock.restart(self.generator.below(CLOCK_ORIGIN_MILLISECONDS));
         let entropy = groundswell_protocol::node::Entropy(self.generator.bytes32());
         let reader = Arc::clone(&self.reader);
@@ -122,43 +122,43 @@ impl Machine {
 
     /// Simulates a power failure. Returns the records that became durable without being acknowledged.
     pub fn crash(&mut self) -> Vec<Record> {
-        self.life += 1;
+        self.boot += 1;
         self.node = None;
         self.probing.clear();
         self.fetching.clear();
         self.staging.clear();
         self.switches_end = Moment::default();
         self.armed = None;
-        if let Some(slots) = &self.forgotten {
+        if let Some(slots) = &self.slots_before_fault {
             self.slots = slots.clone();
         }
         self.disk.crash(&mut self.generator)
     }
 
-    pub fn ail(&mut self, fault: DiskFault) {
-        self.disk.ail(fault);
-        if self.disk.forgets() && self.forgotten.is_none() {
-            self.forgotten = Some(self.slots.clone());
+    pub fn inject_disk_fault(&mut self, fault: DiskFault) {
+        self.disk.inject_fault(fault);
+        if self.disk.loses_writes() && self.slots_before_fault.is_none() {
+            self.slots_before_fault = Some(self.slots.clone());
         }
     }
 
-    pub fn mend_disk(&mut self, fault: DiskFault) {
-        self.disk.mend(fault);
-        if !self.disk.forgets() {
-            self.forgotten = None;
+    pub fn clear_disk_fault(&mut self, fault: DiskFault) {
+        self.disk.clear_fault(fault);
+        if !self.disk.loses_writes() {
+            self.slots_before_fault = None;
         }
     }
 
-    pub fn take_image(&mut self) {
-        self.image = Some((self.disk.records(), self.slots.clone()));
+    pub fn take_snapshot(&mut self) {
+        self.snapshot = Some((self.disk.records(), self.slots.clone()));
     }
 
     /// The machine must be off.
-    pub fn put_image_back(&mut self, fleet: FleetId) {
-        if let Some((records, slots)) = self.image.clone() {
+    pub fn restore_snapshot(&mut self, fleet: FleetId) {
+        if let Some((records, slots)) = self.snapshot.clone() {
             self.disk.replace(records.into_iter().map(|record| (record.key(fleet).into(), record)));
             self.slots = slots;
-            self.forgotten = None;
+            self.slots_before_fault = None;
         }
     }
 
@@ -171,10 +171,10 @@ impl Machine {
         tree: Option<Digest>,
     ) {
         self.disk.replace(records.into_iter().map(|record| (record.key(fleet).into(), record)));
-        self.spoiled = false;
+        self.state_corrupted = false;
         let slots = Slots { active: tree, trees: tree.into_iter().collect(), ..Slots::default() };
         self.slots = std::iter::once((component.clone(), slots)).collect();
-        self.forgotten = None;
+        self.slots_before_fault = None;
     }
 
     /// Passes an input to the core. Does nothing while the machine is off.
@@ -197,12 +197,12 @@ impl Machine {
     }
 
     /// `None` if the machine is off or does not track the rollout.
-    pub fn standing(&self, rollout: RolloutId) -> Option<Standing> {
+    pub fn progress(&self, rollout: RolloutId) -> Option<RolloutProgress> {
         self.node.as_ref()?.standing(rollout)
     }
 
     /// The core's table sizes and number of pending writes; empty while the machine is off.
-    pub fn sizes(&self) -> (Vec<Size>, usize) {
+    pub fn sizes(&self) -> (Vec<TableSize>, usize) {
         self.node.as_ref().map_or((Vec::new(), 0), |node| (node.sizes(), node.writes_under_way()))
     }
 
@@ -211,7 +211,7 @@ impl Machine {
         self.node.as_ref().map_or_else(Vec::new, |node| node.site(self.core_time(now)).1)
     }
 
-    pub fn luck(&mut self) -> &mut Generator {
+    pub fn rng(&mut self) -> &mut Generator {
         &mut self.generator
     }
 
@@ -221,6 +221,6 @@ impl Machine {
     }
 
     fn core_time(&self, now: Moment) -> Time {
-        Time(self.clock.shows(now))
+        Time(self.clock.monotonic_ms(now))
     }
 }

@@ -10,7 +10,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BadFact, Fact, KeySignature, RolloutId, SignedFact};
 use groundswell_protocol::identity::{KeyPair, Signature};
 use groundswell_protocol::node::Record;
-use groundswell_protocol::node::reader::{Heard, Reader, Strict};
+use groundswell_protocol::node::reader::{DecodedFrame, Reader, Strict};
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::trust::census::{Census, Members};
 use groundswell_protocol::trust::manifest::Manifest;
@@ -18,53 +18,53 @@ use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::frame::BadFrame;
 
 use super::message::Payload;
-use super::notary::Notary;
-use super::records::Name;
+use super::records::RecordKey;
+use super::signature_cache::SignatureCache;
 
 /// Cache entries per machine, clamped to the bounds below. A fact takes about 1 KB and is mostly needed while in
 /// flight.
-const REMEMBERED_PER_MACHINE: usize = 64;
-const REMEMBERED_MIN: usize = 1 << 10;
+const ENTRIES_PER_MACHINE: usize = 64;
+const ENTRIES_MIN: usize = 1 << 10;
 const FACTS_MAX: usize = 1 << 16;
 const SIGNATURES_MAX: usize = 1 << 18;
 /// Larger direct frames do not keep their decoded form while in flight.
-const KEPT_BYTES_MAX: u64 = 1 << 10;
+const DECODED_BYTES_MAX: u64 = 1 << 10;
 /// Sampling rate for verifying signatures that the run's own nodes made.
-const MADE_VERIFIED: u64 = 64;
+const VERIFY_ONE_IN: u64 = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Checks {
-    pub asked: u64,
+pub struct VerifyCounts {
+    pub requested: u64,
     /// Cache misses: verified in this run or in an earlier run of the same seed.
     pub verified: u64,
 }
 
-struct Checked {
+struct Verification {
     body: Digest,
-    one: KeySignature,
-    holds: bool,
+    signature: KeySignature,
+    is_valid: bool,
 }
 
-struct Memory {
+struct Caches {
     /// The frame that is being delivered.
-    at_hand: Option<Payload>,
+    current_frame: Option<Payload>,
     facts: Vec<Option<Arc<Fact>>>,
     /// Facts signed by people. They are few and large, and never evicted.
     documents: BTreeMap<u64, Arc<Fact>>,
-    checked: Vec<Option<Checked>>,
+    checked: Vec<Option<Verification>>,
     rosters: BTreeMap<RolloutId, Arc<Roster>>,
     members: Vec<(Arc<Census>, Arc<Members>)>,
-    checks: Checks,
+    checks: VerifyCounts,
 }
 
-pub struct Remembering {
-    memory: Mutex<Memory>,
+pub struct CachingReader {
+    caches: Mutex<Caches>,
     /// Shared with other runs of the same seed.
-    notary: Option<Arc<Notary>>,
+    signature_cache: Option<Arc<SignatureCache>>,
 }
 
 /// The first bytes of the signature: uniformly distributed, and equal for equal facts.
-fn mark(signed: &SignedFact) -> Option<u64> {
+fn cache_key(signed: &SignedFact) -> Option<u64> {
     signed.signatures.first().map(first_bytes)
 }
 
@@ -79,152 +79,155 @@ fn first_bytes(one: &KeySignature) -> u64 {
     u64::from_le_bytes(first)
 }
 
-impl Remembering {
+impl CachingReader {
     /// Sizes the caches for `machines` machines.
-    pub fn new(machines: usize, notary: Option<Arc<Notary>>) -> Arc<Self> {
-        let size = machines.saturating_mul(REMEMBERED_PER_MACHINE).next_power_of_two();
-        let size = |most: usize| size.clamp(REMEMBERED_MIN, most);
-        let memory = Memory {
-            at_hand: None,
+    pub fn new(machines: usize, signature_cache: Option<Arc<SignatureCache>>) -> Arc<Self> {
+        let size = machines.saturating_mul(ENTRIES_PER_MACHINE).next_power_of_two();
+        let size = |most: usize| size.clamp(ENTRIES_MIN, most);
+        let caches = Caches {
+            current_frame: None,
             facts: (0..size(FACTS_MAX)).map(|_| None).collect(),
             documents: BTreeMap::new(),
             checked: (0..size(SIGNATURES_MAX)).map(|_| None).collect(),
             rosters: BTreeMap::new(),
             members: Vec::new(),
-            checks: Checks::default(),
+            checks: VerifyCounts::default(),
         };
-        Arc::new(Self { memory: Mutex::new(memory), notary })
+        Arc::new(Self { caches: Mutex::new(caches), signature_cache })
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    fn caches(&self) -> MutexGuard<'_, Caches> {
+        self.caches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the frame being delivered, so that decoding its bytes reuses the shared result.
-    pub fn hand(&self, message: &Payload) {
-        self.memory().at_hand = Some(Arc::clone(message));
+    pub fn set_current_frame(&self, message: &Payload) {
+        self.caches().current_frame = Some(Arc::clone(message));
     }
 
-    pub fn heard(&self, fleet: FleetId, message: &Payload) -> Result<Heard, BadFrame> {
-        message.heard(|bytes| self.read(fleet, bytes)).clone()
+    pub fn decode(&self, fleet: FleetId, message: &Payload) -> Result<DecodedFrame, BadFrame> {
+        message.decode_with(|bytes| self.decode_bytes(fleet, bytes)).clone()
     }
 
     /// Decodes a frame that is still in flight. Large direct frames are not cached, because the decoded form is larger
     /// still.
-    pub fn glance(&self, fleet: FleetId, message: &Payload) -> Result<Heard, BadFrame> {
-        if message.length() <= KEPT_BYTES_MAX || message.read().is_some() {
-            return self.heard(fleet, message);
+    pub fn peek(&self, fleet: FleetId, message: &Payload) -> Result<DecodedFrame, BadFrame> {
+        if message.length() <= DECODED_BYTES_MAX || message.decoded().is_some() {
+            return self.decode(fleet, message);
         }
-        match self.read(fleet, message.bytes()) {
-            gossip @ Ok(Heard::Gossip(_)) => message.heard(|_| gossip).clone(),
+        match self.decode_bytes(fleet, message.bytes()) {
+            gossip @ Ok(DecodedFrame::Gossip(_)) => message.decode_with(|_| gossip).clone(),
             direct => direct,
         }
     }
 
     /// The key of a record on disk: see `Record::key`.
-    pub fn record_key(&self, fleet: FleetId, record: &Record) -> Name {
+    pub fn record_key(&self, fleet: FleetId, record: &Record) -> RecordKey {
         match record {
             Record::Fact(signed) => match self.fact(fleet, signed) {
-                Ok(fact) => Name::Fact(fact.short),
+                Ok(fact) => RecordKey::Fact(fact.short),
                 Err(_) => record.key(fleet).into(),
             },
             _ => record.key(fleet).into(),
         }
     }
 
-    pub fn checks(&self) -> Checks {
-        self.memory().checks
+    pub fn verify_counts(&self) -> VerifyCounts {
+        self.caches().checks
     }
 
     /// `Reader::fact`, cached by the fact's bytes.
-    fn remember(&self, fleet: FleetId, signed: &SignedFact) -> Result<Arc<Fact>, BadFact> {
-        let Some(mark) = mark(signed) else { return Strict.fact(fleet, signed) };
-        let mut memory = self.memory();
-        let place = slot(&memory.facts, mark);
-        let known = memory.facts[place].as_ref();
+    fn cached_fact(&self, fleet: FleetId, signed: &SignedFact) -> Result<Arc<Fact>, BadFact> {
+        let Some(key) = cache_key(signed) else { return Strict.fact(fleet, signed) };
+        let mut caches = self.caches();
+        let index = slot(&caches.facts, key);
+        let known = caches.facts[index].as_ref();
         let same = |fact: &&Arc<Fact>| fact.signed == *signed && of_fleet(fleet, signed);
-        if let Some(fact) = known.filter(same).or_else(|| memory.documents.get(&mark).filter(same)) {
+        if let Some(fact) = known.filter(same).or_else(|| caches.documents.get(&key).filter(same)) {
             return Ok(Arc::clone(fact));
         }
         let fact = Strict.fact(fleet, signed)?;
         if fact.statement.author().is_none() {
-            memory.documents.insert(mark, Arc::clone(&fact));
+            caches.documents.insert(key, Arc::clone(&fact));
         } else {
-            memory.facts[place] = Some(Arc::clone(&fact));
+            caches.facts[index] = Some(Arc::clone(&fact));
         }
         Ok(fact)
     }
 
-    fn read(&self, fleet: FleetId, bytes: &[u8]) -> Result<Heard, BadFrame> {
+    fn decode_bytes(&self, fleet: FleetId, bytes: &[u8]) -> Result<DecodedFrame, BadFrame> {
         use groundswell_protocol::wire::frame::Frame;
         Ok(match Frame::decode(bytes)? {
-            Frame::Gossip(signed) => Heard::Gossip(self.fact(fleet, &signed)),
-            frame => Heard::Direct(Arc::new(frame)),
+            Frame::Gossip(signed) => DecodedFrame::Gossip(self.fact(fleet, &signed)),
+            frame => DecodedFrame::Direct(Arc::new(frame)),
         })
     }
 }
 
-fn slot<T>(table: &[T], mark: u64) -> usize {
-    usize::try_from(mark & (table.len() as u64 - 1)).expect("BUG: a table index fits into usize")
+fn slot<T>(table: &[T], key: u64) -> usize {
+    usize::try_from(key & (table.len() as u64 - 1)).expect("BUG: a table index fits into usize")
 }
 
-impl Reader for Remembering {
-    fn frame(&self, fleet: FleetId, bytes: &[u8]) -> Result<Heard, BadFrame> {
-        let memory = self.memory();
-        let at_hand = memory.at_hand.as_ref().filter(|message| std::ptr::eq(message.bytes(), bytes));
-        if let Some(heard) = at_hand.and_then(|message| message.read()) {
-            return heard.clone();
+impl Reader for CachingReader {
+    fn frame(&self, fleet: FleetId, bytes: &[u8]) -> Result<DecodedFrame, BadFrame> {
+        let caches = self.caches();
+        let current_frame =
+            caches.current_frame.as_ref().filter(|message| std::ptr::eq(message.bytes(), bytes));
+        if let Some(decoded) = current_frame.and_then(|message| message.decoded()) {
+            return decoded.clone();
         }
-        let at_hand = at_hand.cloned();
-        drop(memory);
-        match at_hand {
-            Some(message) => self.heard(fleet, &message),
-            None => self.read(fleet, bytes),
+        let current_frame = current_frame.cloned();
+        drop(caches);
+        match current_frame {
+            Some(message) => self.decode(fleet, &message),
+            None => self.decode_bytes(fleet, bytes),
         }
     }
 
     fn fact(&self, fleet: FleetId, signed: &SignedFact) -> Result<Arc<Fact>, BadFact> {
-        let memory = self.memory();
-        let at_hand = memory.at_hand.as_ref().filter(|_| of_fleet(fleet, signed));
-        let Some((message, cell)) = at_hand.and_then(|message| Some((message, message.fact(signed)?))) else {
-            drop(memory);
-            return self.remember(fleet, signed);
+        let caches = self.caches();
+        let current_frame = caches.current_frame.as_ref().filter(|_| of_fleet(fleet, signed));
+        let Some((message, cell)) =
+            current_frame.and_then(|message| Some((message, message.fact_cell(signed)?)))
+        else {
+            drop(caches);
+            return self.cached_fact(fleet, signed);
         };
         if let Some(read) = cell.get() {
             return read.clone();
         }
         let message = Payload::clone(message);
-        drop(memory);
-        let read = self.remember(fleet, signed);
-        if let Some(cell) = message.fact(signed) {
+        drop(caches);
+        let read = self.cached_fact(fleet, signed);
+        if let Some(cell) = message.fact_cell(signed) {
             cell.get_or_init(|| read.clone());
         }
         read
     }
 
     fn is_signed(&self, fact: &Arc<Fact>, one: &KeySignature) -> bool {
-        let mut memory = self.memory();
-        memory.checks.asked += 1;
-        let place = slot(&memory.checked, first_bytes(one));
-        if let Some(known) = &memory.checked[place]
+        let mut caches = self.caches();
+        caches.checks.requested += 1;
+        let index = slot(&caches.checked, first_bytes(one));
+        if let Some(known) = &caches.checked[index]
             && known.body == fact.id
-            && known.one == *one
+            && known.signature == *one
         {
-            return known.holds;
+            return known.is_valid;
         }
         let verify = || Strict.is_signed(fact, one);
-        let holds = match &self.notary {
-            Some(notary) => notary.holds(fact.id, one, verify),
+        let is_valid = match &self.signature_cache {
+            Some(signature_cache) => signature_cache.is_valid(fact.id, one, verify),
             None => verify(),
         };
-        memory.checks.verified += 1;
-        memory.checked[place] = Some(Checked { body: fact.id, one: *one, holds });
-        holds
+        caches.checks.verified += 1;
+        caches.checked[index] = Some(Verification { body: fact.id, signature: *one, is_valid });
+        is_valid
     }
 
     fn sign(&self, key: &KeyPair, message: &[u8]) -> Signature {
-        match &self.notary {
-            Some(notary) => notary.sign(key, message),
+        match &self.signature_cache {
+            Some(signature_cache) => signature_cache.sign(key, message),
             None => Strict.sign(key, message),
         }
     }
@@ -233,29 +236,29 @@ impl Reader for Remembering {
     fn made(&self, fact: &Arc<Fact>) {
         let [one] = fact.signed.signatures.as_slice() else { return };
         let first = first_bytes(one);
-        if first.is_multiple_of(MADE_VERIFIED) {
+        if first.is_multiple_of(VERIFY_ONE_IN) {
             assert!(Strict.is_signed(fact, one), "BUG: a key's own signature is invalid");
         }
-        let mut memory = self.memory();
-        let place = slot(&memory.facts, first);
-        memory.facts[place] = Some(Arc::clone(fact));
-        memory.checked[place] = Some(Checked { body: fact.id, one: *one, holds: true });
+        let mut caches = self.caches();
+        let index = slot(&caches.facts, first);
+        caches.facts[index] = Some(Arc::clone(fact));
+        caches.checked[index] = Some(Verification { body: fact.id, signature: *one, is_valid: true });
     }
 
     fn members(&self, census: &Arc<Census>) -> Arc<Members> {
-        let mut memory = self.memory();
-        if let Some((_, members)) = memory.members.iter().find(|(known, _)| Arc::ptr_eq(known, census)) {
+        let mut caches = self.caches();
+        if let Some((_, members)) = caches.members.iter().find(|(known, _)| Arc::ptr_eq(known, census)) {
             return Arc::clone(members);
         }
         let members = Strict.members(census);
-        memory.members.push((Arc::clone(census), Arc::clone(&members)));
+        caches.members.push((Arc::clone(census), Arc::clone(&members)));
         members
     }
 
     fn roster(&self, rollout: RolloutId, manifest: &Manifest, census: &Census) -> Arc<Roster> {
-        let mut memory = self.memory();
+        let mut caches = self.caches();
         // The rollout id is a sufficient key: it is the digest of the manifest, which names the census.
-        let roster = memory.rosters.entry(rollout);
+        let roster = caches.rosters.entry(rollout);
         Arc::clone(roster.or_insert_with(|| Strict.roster(rollout, manifest, census)))
     }
 }
@@ -265,21 +268,24 @@ mod tests {
     use super::*;
     use crate::fleet::Fleet;
     use crate::generator::Generator;
-    use groundswell_protocol::facts::{Ballot, Say, Statement};
+    use groundswell_protocol::facts::{Ballot, BallotValue, Statement};
 
     #[test]
-    fn it_answers_as_production_does_and_verifies_each_signature_once() {
-        let fleet = Fleet::found(4, &Generator::new(1));
-        let reader = Remembering::new(4, None);
+    fn matches_the_production_reader_and_verifies_each_signature_once() {
+        let fleet = Fleet::new(4, &Generator::new(1));
+        let reader = CachingReader::new(4, None);
         let ballot = |open| {
-            let ballot =
-                Ballot { rollout: RolloutId(Digest([7; 32])), juror: fleet.nodes[0], say: Say::Open(open) };
+            let ballot = Ballot {
+                rollout: RolloutId(Digest([7; 32])),
+                juror: fleet.nodes[0],
+                say: BallotValue::Open(open),
+            };
             Fact::sign(fleet.id, Statement::Ballot(ballot), &[&fleet.keys[0]]).signed
         };
         let mut forged = ballot(9);
         forged.body = ballot(8).body;
         for open in 10..200 {
-            let say = Say::Open(open);
+            let say = BallotValue::Open(open);
             let ballot = Ballot { rollout: RolloutId(Digest([7; 32])), juror: fleet.nodes[0], say };
             let made = Arc::new(Fact::sign(fleet.id, Statement::Ballot(ballot), &[&fleet.keys[0]]));
             reader.made(&made);
@@ -290,7 +296,7 @@ mod tests {
             let strict = Strict.fact(fleet.id, &made.signed).expect("BUG: the test states well-formed facts");
             assert_eq!((read.id, read.rank, &read.statement), (strict.id, strict.rank, &strict.statement));
         }
-        let (asked, verified) = (reader.checks().asked, reader.checks().verified);
+        let (asked, verified) = (reader.verify_counts().requested, reader.verify_counts().verified);
         assert_eq!((asked, verified), (190, 0));
         for signed in [ballot(1), ballot(2), forged] {
             let strict = Strict.fact(fleet.id, &signed).expect("BUG: the test states well-formed facts");
@@ -301,7 +307,7 @@ mod tests {
                 assert_eq!(reader.is_signed(&fact, one), Strict.is_signed(&strict, one));
             }
         }
-        assert_eq!(reader.checks(), Checks { asked: asked + 9, verified: 3 });
+        assert_eq!(reader.verify_counts(), VerifyCounts { requested: asked + 9, verified: 3 });
         let other = FleetId(Digest([1; 32]));
         for open in [1, 3] {
             assert!(reader.fact(other, &ballot(open)).is_err(), "another fleet's");

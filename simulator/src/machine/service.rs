@@ -6,14 +6,14 @@ use groundswell_protocol::trust::probe::Probe;
 use serde::{Deserialize, Serialize};
 
 use crate::generator::mix;
-use crate::scenario::words::{Milliseconds, Permille, Written};
+use crate::scenario::notation::{Milliseconds, Permille, Written};
 use crate::world::links::ClassName;
 use crate::world::queue::Moment;
 
 /// How a release behaves on the machines that run it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum HealthLaw {
+pub enum HealthModel {
     #[default]
     Good,
     /// Fails this many milliseconds after each activation.
@@ -35,14 +35,14 @@ pub enum HealthLaw {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Condition {
+pub struct ServiceCondition {
     pub works: bool,
-    pub shows_healthy: bool,
+    pub passes_probes: bool,
 }
 
-impl HealthLaw {
+impl HealthModel {
     /// The service's condition on a machine, `milliseconds` after it started.
-    pub fn condition(self, machine: u32, class: &str, milliseconds: u64) -> Condition {
+    pub fn condition(self, machine: u32, class: &str, milliseconds: u64) -> ServiceCondition {
         let works = match self {
             Self::Good | Self::CrashesHost(_) => true,
             Self::FailsAfter(after) => milliseconds < after,
@@ -51,13 +51,13 @@ impl HealthLaw {
             Self::FailsOnClass(bad) => class != bad.as_str(),
             Self::SpoilsState | Self::FailsAtBoot | Self::Lies => false,
         };
-        Condition { works, shows_healthy: works || self == Self::Lies }
+        ServiceCondition { works, passes_probes: works || self == Self::Lies }
     }
 }
 
 /// The probe state of one component. Lost in a crash.
 #[derive(Debug)]
-pub struct Probing {
+pub struct Prober {
     /// Distinguishes this prober's events from those of earlier ones.
     pub serial: u64,
     /// The slot's tree when the probing began.
@@ -79,7 +79,7 @@ const REPORT_AGAIN_MILLISECONDS: u64 = 10_000;
 /// Period for a component without probes: it is healthy when it runs.
 const NO_PROBE_PERIOD: u64 = 1_000;
 
-impl Probing {
+impl Prober {
     pub fn new(serial: u64, now: Moment, tree: Digest, probes: Vec<Probe>) -> Self {
         let period = probes.iter().map(|p| u64::from(p.period_ms)).min().unwrap_or(NO_PROBE_PERIOD);
         Self {
@@ -97,13 +97,13 @@ impl Probing {
         }
     }
 
-    pub fn first_try(&self) -> Moment {
+    pub fn first_probe_at(&self) -> Moment {
         let delay = self.probes.iter().map(|p| u64::from(p.initial_delay_ms)).max().unwrap_or(0);
         self.since.after_milliseconds(delay.max(50))
     }
 
     /// Records one probe result. Returns a report if one is due.
-    pub fn try_once(&mut self, now: Moment, works: bool) -> Option<HealthReport> {
+    pub fn record_result(&mut self, now: Moment, works: bool) -> Option<HealthReport> {
         if works {
             self.passed += 1;
             self.passed_in_a_row += 1;
@@ -151,26 +151,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_is_bad_on_the_machines_and_at_the_times_that_it_says() {
-        let works = |law: HealthLaw, machine, at| law.condition(machine, "edge", at).works;
-        assert!(works(HealthLaw::Good, 1, u64::MAX));
-        assert!(works(HealthLaw::FailsAfter(5), 1, 4) && !works(HealthLaw::FailsAfter(5), 1, 5));
-        let class = |name| HealthLaw::FailsOnClass(ClassName::new(name).expect("a good name"));
+    fn a_release_fails_where_and_when_its_model_specifies() {
+        let works = |spec: HealthModel, machine, at| spec.condition(machine, "edge", at).works;
+        assert!(works(HealthModel::Good, 1, u64::MAX));
+        assert!(works(HealthModel::FailsAfter(5), 1, 4) && !works(HealthModel::FailsAfter(5), 1, 5));
+        let class = |name| HealthModel::FailsOnClass(ClassName::new(name).expect("a good name"));
         assert!(!works(class("edge"), 1, 0) && works(class("server"), 1, 0));
-        let bad = (0..1000).filter(|machine| !works(HealthLaw::FailsOn(200), *machine, 0)).count();
+        let bad = (0..1000).filter(|machine| !works(HealthModel::FailsOn(200), *machine, 0)).count();
         assert!((150..250).contains(&bad), "{bad}");
         let fails_at =
-            |machine| (0..).find(|at| !works(HealthLaw::Leaks(100), machine, *at)).expect("it leaks");
+            |machine| (0..).find(|at| !works(HealthModel::Leaks(100), machine, *at)).expect("it leaks");
         let times: Vec<u64> = (0..50).map(fails_at).collect();
         assert!(times.iter().all(|at| (100..200).contains(at)) && times.iter().any(|at| *at != times[0]));
     }
 
     #[test]
-    fn only_a_liar_shows_other_than_it_is() {
-        assert_eq!(HealthLaw::Lies.condition(1, "", 0), Condition { works: false, shows_healthy: true });
-        for law in [HealthLaw::Good, HealthLaw::SpoilsState, HealthLaw::FailsAfter(3), HealthLaw::Leaks(9)] {
+    fn probes_match_real_health_unless_the_service_lies() {
+        assert_eq!(
+            HealthModel::Lies.condition(1, "", 0),
+            ServiceCondition { works: false, passes_probes: true }
+        );
+        for spec in
+            [HealthModel::Good, HealthModel::SpoilsState, HealthModel::FailsAfter(3), HealthModel::Leaks(9)]
+        {
             for at in [0, 5, 50] {
-                let Condition { works, shows_healthy } = law.condition(3, "", at);
+                let ServiceCondition { works, passes_probes: shows_healthy } = spec.condition(3, "", at);
                 assert_eq!(works, shows_healthy);
             }
         }

@@ -2,19 +2,19 @@
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::few::{Few, FewOf};
+use groundswell_protocol::small_map::{SmallMap, SmallSet};
 
-use super::parts::Parts;
+use super::parts::BlobParts;
 
 #[derive(Clone, Debug, Default)]
 pub struct Slots {
     pub active: Option<Digest>,
     /// Complete and verified trees.
-    pub trees: FewOf<Digest>,
+    pub trees: SmallSet<Digest>,
     /// Completely downloaded releases, staged or not.
-    pub blobs: FewOf<RolloutId>,
+    pub blobs: SmallSet<RolloutId>,
     /// Partly downloaded releases.
-    pub parts: Few<RolloutId, Parts>,
+    pub parts: SmallMap<RolloutId, BlobParts>,
 }
 
 impl Slots {
@@ -33,7 +33,7 @@ impl Slots {
     }
 
     /// Drops every tree except the active one and those in `keep`.
-    pub fn collect(&mut self, keep: &[Digest]) {
+    pub fn collect_garbage(&mut self, keep: &[Digest]) {
         let active = self.active;
         self.trees.retain(|tree| keep.contains(tree) || Some(*tree) == active);
     }

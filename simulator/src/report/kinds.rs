@@ -1,7 +1,7 @@
 //! Counts a run's events by kind, to show where simulation time goes.
 
 use groundswell_protocol::facts::{Key, SignedFact};
-use groundswell_protocol::node::reader::Heard;
+use groundswell_protocol::node::reader::DecodedFrame;
 use groundswell_protocol::wire::frame::{BadFrame, Frame};
 use serde::{Serialize, Serializer};
 
@@ -35,7 +35,7 @@ const NAMES: [&str; 24] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
-pub enum Kind {
+pub enum EventKind {
     PowerOn,
     Wake,
     EarlyWake,
@@ -76,7 +76,7 @@ pub enum Kind {
     /// Digests, summaries and the requests that follow them.
     Sync,
     /// Facts that start with a beacon: a heartbeat sent to a jury.
-    Life,
+    JuryBeacon,
     /// Other facts.
     Facts,
     /// An acknowledgement of facts.
@@ -86,13 +86,13 @@ pub enum Kind {
 /// The tag of a beacon's body: see the table of `facts::fact`.
 const BEACON_TAG: u8 = 8;
 
-impl Kind {
+impl EventKind {
     /// Classifies a decoded frame; `None` means that it was not delivered.
-    pub fn of(heard: Option<&Result<Heard, BadFrame>>) -> Self {
+    pub fn of(decoded: Option<&Result<DecodedFrame, BadFrame>>) -> Self {
         let is_beacon = |fact: &SignedFact| fact.body.first() == Some(&BEACON_TAG);
-        match heard {
+        match decoded {
             None => Self::Lost,
-            Some(Ok(Heard::Gossip(Ok(fact)))) => match &fact.key {
+            Some(Ok(DecodedFrame::Gossip(Ok(fact)))) => match &fact.key {
                 Key::Policy(..) | Key::Census(..) | Key::Manifest(..) => Self::Document,
                 Key::Vote(..) => Self::Vote,
                 Key::Ballot(..) => Self::Ballot,
@@ -100,22 +100,22 @@ impl Kind {
                 Key::Command(..) => Self::Command,
                 Key::Beacon(_) | Key::LaterBeacon(..) => Self::Beacon,
             },
-            Some(Ok(Heard::Direct(frame))) => match &**frame {
-                Frame::Facts { facts, .. } if facts.first().is_some_and(is_beacon) => Self::Life,
+            Some(Ok(DecodedFrame::Direct(frame))) => match &**frame {
+                Frame::Facts { facts, .. } if facts.first().is_some_and(is_beacon) => Self::JuryBeacon,
                 Frame::Facts { .. } => Self::Facts,
                 Frame::Seen { .. } => Self::Seen,
                 _ => Self::Sync,
             },
-            Some(Ok(Heard::Gossip(Err(_))) | Err(_)) => Self::Damaged,
+            Some(Ok(DecodedFrame::Gossip(Err(_))) | Err(_)) => Self::Damaged,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Kinds([u64; NAMES.len()]);
+pub struct EventCounts([u64; NAMES.len()]);
 
-impl Kinds {
-    pub fn count(&mut self, kind: Kind) {
+impl EventCounts {
+    pub fn count(&mut self, kind: EventKind) {
         self.0[kind as usize] += 1;
     }
 
@@ -126,16 +126,16 @@ impl Kinds {
     }
 
     /// The non-zero counts, largest first.
-    pub fn most(&self) -> Vec<(&'static str, u64)> {
+    pub fn by_frequency(&self) -> Vec<(&'static str, u64)> {
         let mut all: Vec<_> = NAMES.into_iter().zip(self.0).filter(|(_, count)| *count > 0).collect();
         all.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         all
     }
 }
 
-impl Serialize for Kinds {
+impl Serialize for EventCounts {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.most())
+        serializer.collect_map(self.by_frequency())
     }
 }
 
@@ -144,14 +144,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_has_a_name_and_the_most_come_first() {
-        let mut kinds = Kinds::default();
-        assert_eq!(Kind::Seen as usize + 1, NAMES.len());
-        kinds.count(Kind::Seen);
-        kinds.count(Kind::Wake);
-        kinds.count(Kind::Wake);
+    fn kinds_are_named_and_sorted_by_frequency() {
+        let mut kinds = EventCounts::default();
+        assert_eq!(EventKind::Seen as usize + 1, NAMES.len());
+        kinds.count(EventKind::Seen);
+        kinds.count(EventKind::Wake);
+        kinds.count(EventKind::Wake);
         let mut twice = kinds;
         twice.add(&kinds);
-        assert_eq!(twice.most(), [("wake", 4), ("seen", 2)]);
+        assert_eq!(twice.by_frequency(), [("wake", 4), ("seen", 2)]);
     }
 }

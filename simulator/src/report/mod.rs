@@ -1,8 +1,8 @@
 //! The outcome of a run: counters, violations, exit code and text summary.
 
 pub mod kinds;
+pub mod narrator;
 pub mod page;
-pub mod story;
 pub mod trace;
 
 use std::fmt::Write as _;
@@ -12,15 +12,15 @@ use serde::Serialize;
 use crate::checkers::impossible::Impossible;
 use crate::checkers::{Property, Violation};
 use crate::world::fetch::Traffic;
-use crate::world::links::Tally;
-use kinds::Kinds;
+use crate::world::links::LinkStats;
+use kinds::EventCounts;
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Counters {
     /// Events taken from the queue.
     pub happenings: u64,
     /// Events by kind.
-    pub kinds: Kinds,
+    pub kinds: EventCounts,
     /// Inputs that cores handled.
     pub inputs: u64,
     /// Frames sent, including gossip copies.
@@ -35,7 +35,7 @@ pub struct Counters {
     /// Payload bytes sent by the busiest machine.
     pub most_sent_bytes: u64,
     /// Frames by their fate in transit.
-    pub way: Tally,
+    pub way: LinkStats,
     /// Gossiped frames that were new to their recipient.
     pub first_copies: u64,
     /// Total hops of all first copies.
@@ -176,7 +176,7 @@ impl Outcome {
             self.counters.commits / nodes,
             self.counters.idle_bytes_per_second
         );
-        let _ = writeln!(text, "  checks     {}", self.verdicts());
+        let _ = writeln!(text, "  checks     {}", self.check_results());
         if let Some(why) = &self.impossible {
             let _ = writeln!(text, "  impossible {why}");
         }
@@ -190,12 +190,12 @@ impl Outcome {
         text
     }
 
-    fn verdicts(&self) -> String {
-        let breached = |p: &Property| self.violations.iter().any(|v| v.property == *p);
-        let words: Vec<String> = Property::ALL
+    fn check_results(&self) -> String {
+        let violated = |p: &Property| self.violations.iter().any(|v| v.property == *p);
+        let text: Vec<String> = Property::ALL
             .iter()
-            .map(|p| if breached(p) { format!("{p:?} VIOLATED") } else { format!("{p:?} ok") })
+            .map(|p| if violated(p) { format!("{p:?} VIOLATED") } else { format!("{p:?} ok") })
             .collect();
-        words.join(", ")
+        text.join(", ")
     }
 }

@@ -2,10 +2,10 @@
 
 use groundswell_protocol::version::AgentVersion;
 
-use super::words::nearest;
+use super::notation::nearest;
 use super::{Scenario, file};
-use crate::fleet::{ReleaseLaw, Thief, usual_component};
-use crate::machine::service::HealthLaw;
+use crate::fleet::{ReleaseSpec, Thief, usual_component};
+use crate::machine::service::HealthModel;
 
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => {
@@ -56,7 +56,7 @@ pub fn names() -> Vec<&'static str> {
 
 /// Parses a shipped scenario, optionally overriding its fleet size. Returns `None` for an unknown name and an error for
 /// a size that the scenario does not support.
-pub fn find(name: &str, nodes: Option<u32>) -> Option<Result<Scenario, Box<file::Fault>>> {
+pub fn find(name: &str, nodes: Option<u32>) -> Option<Result<Scenario, Box<file::FileError>>> {
     let (name, text) = SHIPPED.iter().find(|(known, _)| *known == name)?;
     Some(file::parse(text, &format!("{name}.toml"), nodes))
 }
@@ -72,13 +72,13 @@ pub fn nearest_name(written: &str) -> Option<&'static str> {
 }
 
 /// A healthy, correctly signed release.
-pub fn release(version: &str, sequence: u64) -> ReleaseLaw {
-    ReleaseLaw {
+pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
+    ReleaseSpec {
         version: version.to_owned(),
         sequence,
         bytes: 20_000_000,
         delta_bytes: Some(800_000),
-        health: HealthLaw::Good,
+        health: HealthModel::Good,
         signed: true,
         thief: Thief::default(),
         component: usual_component(),

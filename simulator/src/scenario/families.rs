@@ -4,7 +4,7 @@
 //! [`FAULTS_END_MILLISECONDS`].
 
 use super::fault::{ClockFault, CrashPoint, DiskFault, Fault, Whom};
-use super::{Act, Count, Liar, Lie, Step, When, Who};
+use super::{Act, Count, Liar, Lie, Selector, Step, When};
 use crate::fleet::Thief;
 use crate::generator::Generator;
 use crate::world::links::Bursts;
@@ -14,12 +14,12 @@ pub const FAULTS_END_MILLISECONDS: u64 = 120_000;
 pub struct Family {
     pub name: &'static str,
     /// Draws one fault; returns no steps if the fleet is too small for it.
-    pub draw: fn(&mut Generator, &Ground) -> Vec<Step>,
+    pub draw: fn(&mut Generator, &FleetShape) -> Vec<Step>,
 }
 
 /// The fleet for which faults are drawn.
 #[derive(Clone, Debug)]
-pub struct Ground {
+pub struct FleetShape {
     pub nodes: u32,
     pub zones: u32,
     /// Machines that may lose signed state or otherwise count as faulty. Together with the liars they are fewer than a
@@ -53,109 +53,109 @@ pub const FAMILIES: [Family; 23] = [
     Family { name: "other version", draw: other_version },
 ];
 
-fn number(wide: u64) -> u32 {
+fn to_u32(wide: u64) -> u32 {
     u32::try_from(wide).unwrap_or(u32::MAX)
 }
 
-fn node(draw: &mut Generator, nodes: u32) -> Who {
-    Who::Node(number(draw.below(u64::from(nodes))))
+fn node(draw: &mut Generator, nodes: u32) -> Selector {
+    Selector::Node(to_u32(draw.below(u64::from(nodes))))
 }
 
 /// Picks a machine other than the publisher, so that losing its disk loses no release.
-fn not_the_publisher(draw: &mut Generator, nodes: u32) -> Option<Who> {
-    (nodes > 1).then(|| Who::Node(1 + number(draw.below(u64::from(nodes - 1)))))
+fn not_the_publisher(draw: &mut Generator, nodes: u32) -> Option<Selector> {
+    (nodes > 1).then(|| Selector::Node(1 + to_u32(draw.below(u64::from(nodes - 1)))))
 }
 
 /// Picks up to `most` distinct machines, sorted by index.
-fn some(draw: &mut Generator, nodes: u32, most: u64) -> Whom {
+fn some_nodes(draw: &mut Generator, nodes: u32, most: u64) -> Whom {
     let count = draw.between(1, most.min(u64::from(nodes)));
-    let mut places: Vec<u32> = (0..count).map(|_| number(draw.below(u64::from(nodes)))).collect();
-    places.sort_unstable();
-    places.dedup();
-    Whom(places.into_iter().map(Who::Node).collect())
+    let mut positions: Vec<u32> = (0..count).map(|_| to_u32(draw.below(u64::from(nodes)))).collect();
+    positions.sort_unstable();
+    positions.dedup();
+    Whom(positions.into_iter().map(Selector::Node).collect())
 }
 
-fn zone(draw: &mut Generator, ground: &Ground) -> Who {
-    Who::Zone(number(draw.below(u64::from(ground.zones))))
+fn zone(draw: &mut Generator, fleet: &FleetShape) -> Selector {
+    Selector::Zone(to_u32(draw.below(u64::from(fleet.zones))))
 }
 
 /// Picks a machine that may lose signed state.
-fn forgetful(draw: &mut Generator, ground: &Ground) -> Option<Who> {
-    let place = draw.place(ground.forgetful.len());
-    ground.forgetful.get(place).copied().map(Who::Node)
+fn forgetful(draw: &mut Generator, fleet: &FleetShape) -> Option<Selector> {
+    let place = draw.index(fleet.forgetful.len());
+    fleet.forgetful.get(place).copied().map(Selector::Node)
 }
 
-fn begins(draw: &mut Generator) -> When {
+fn start_time(draw: &mut Generator) -> When {
     When::At(draw.between(1_000, FAULTS_END_MILLISECONDS / 2))
 }
 
-fn lasts(draw: &mut Generator, most: u64) -> u64 {
+fn duration(draw: &mut Generator, most: u64) -> u64 {
     draw.between(100, most.min(FAULTS_END_MILLISECONDS / 2))
 }
 
-fn one(when: When, act: Act) -> Vec<Step> {
+fn single_step(when: When, act: Act) -> Vec<Step> {
     vec![Step { when, act }]
 }
 
 fn fault(draw: &mut Generator, fault: Fault) -> Vec<Step> {
-    one(begins(draw), Act::Fault(fault))
+    single_step(start_time(draw), Act::Fault(fault))
 }
 
-fn crash(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let act = Act::Crash { who: node(draw, ground.nodes), back_after: Some(lasts(draw, 30_000)) };
-    one(begins(draw), act)
+fn crash(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let act = Act::Crash { who: node(draw, fleet.nodes), back_after: Some(duration(draw, 30_000)) };
+    single_step(start_time(draw), act)
 }
 
-fn crash_on_trial(draw: &mut Generator, _: &Ground) -> Vec<Step> {
-    let act = Act::Crash { who: Who::OnTrial, back_after: Some(lasts(draw, 20_000)) };
-    one(When::Running { release: 1, nodes: Count::Number(1 + number(draw.below(3))) }, act)
+fn crash_on_trial(draw: &mut Generator, _: &FleetShape) -> Vec<Step> {
+    let act = Act::Crash { who: Selector::OnTrial, back_after: Some(duration(draw, 20_000)) };
+    single_step(When::Running { release: 1, nodes: Count::Number(1 + to_u32(draw.below(3))) }, act)
 }
 
-fn leader_lost(draw: &mut Generator, _: &Ground) -> Vec<Step> {
-    let act = Act::Crash { who: Who::Leader, back_after: Some(lasts(draw, 60_000)) };
-    one(When::Opened { release: 1, ranks: Count::Number(1 + number(draw.below(3))) }, act)
+fn leader_lost(draw: &mut Generator, _: &FleetShape) -> Vec<Step> {
+    let act = Act::Crash { who: Selector::Leader, back_after: Some(duration(draw, 60_000)) };
+    single_step(When::Opened { release: 1, ranks: Count::Number(1 + to_u32(draw.below(3))) }, act)
 }
 
-fn zone_outage(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let act = Act::Crash { who: zone(draw, ground), back_after: Some(lasts(draw, 20_000)) };
-    one(begins(draw), act)
+fn zone_outage(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let act = Act::Crash { who: zone(draw, fleet), back_after: Some(duration(draw, 20_000)) };
+    single_step(start_time(draw), act)
 }
 
-fn flash_crowd(draw: &mut Generator, _: &Ground) -> Vec<Step> {
-    let who = Who::OfFleet(number(draw.between(60, 100) * 10));
-    let act = Act::Crash { who, back_after: Some(lasts(draw, 20_000)) };
-    one(begins(draw), act)
+fn flash_crowd(draw: &mut Generator, _: &FleetShape) -> Vec<Step> {
+    let who = Selector::OfFleet(to_u32(draw.between(60, 100) * 10));
+    let act = Act::Crash { who, back_after: Some(duration(draw, 20_000)) };
+    single_step(start_time(draw), act)
 }
 
-fn churn(draw: &mut Generator, _: &Ground) -> Vec<Step> {
+fn churn(draw: &mut Generator, _: &FleetShape) -> Vec<Step> {
     let (every, away) = (draw.between(500, 5_000), draw.between(500, 8_000));
-    let lasts = lasts(draw, 40_000);
-    fault(draw, Fault::Churn { who: Who::OfFleet(1000).into(), every, away, lasts })
+    let lasts = duration(draw, 40_000);
+    fault(draw, Fault::Churn { who: Selector::OfFleet(1000).into(), every, away, lasts })
 }
 
 /// Removes machines permanently, but always leaves a quorum and the publisher.
-fn attrition(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let nodes = ground.nodes;
+fn attrition(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let nodes = fleet.nodes;
     let faulty = nodes.saturating_sub(1) / 3;
     let quorum = (nodes + faulty + 1).div_ceil(2);
     let permille = nodes.saturating_sub(quorum) * 1000 / nodes.max(1);
-    let mut places: Vec<Who> = Vec::new();
+    let mut positions: Vec<Selector> = Vec::new();
     for _ in 0..draw.between(1, 6) {
-        places.extend(not_the_publisher(draw, nodes).filter(|who| !places.contains(who)));
+        positions.extend(not_the_publisher(draw, nodes).filter(|who| !positions.contains(who)));
     }
-    if permille == 0 || places.is_empty() {
+    if permille == 0 || positions.is_empty() {
         return Vec::new();
     }
-    let (every, lasts) = (draw.between(2_000, 15_000), lasts(draw, 60_000));
-    fault(draw, Fault::Attrition { who: Whom(places), every, permille, lasts })
+    let (every, lasts) = (draw.between(2_000, 15_000), duration(draw, 60_000));
+    fault(draw, Fault::Attrition { who: Whom(positions), every, permille, lasts })
 }
 
-fn freeze(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let (who, lasts) = (some(draw, ground.nodes, 3), lasts(draw, 30_000));
+fn freeze(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let (who, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 30_000));
     fault(draw, Fault::Freeze { who, lasts })
 }
 
-fn crash_point(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
+fn crash_point(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     const POINTS: [CrashPoint; 5] = [
         CrashPoint::BeforePersist,
         CrashPoint::InCommit,
@@ -163,137 +163,138 @@ fn crash_point(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
         CrashPoint::BeforeSwitch,
         CrashPoint::AfterSwitch,
     ];
-    let point = POINTS[draw.place(POINTS.len())];
-    let (nth, who) = (number(draw.between(1, 8)), some(draw, ground.nodes, 3));
-    let (back_after, lasts) = (lasts(draw, 10_000), lasts(draw, 60_000));
+    let point = POINTS[draw.index(POINTS.len())];
+    let (nth, who) = (to_u32(draw.between(1, 8)), some_nodes(draw, fleet.nodes, 3));
+    let (back_after, lasts) = (duration(draw, 10_000), duration(draw, 60_000));
     fault(draw, Fault::CrashPoint { who, point, nth, back_after, lasts })
 }
 
-fn split(draw: &mut Generator, _: &Ground) -> Vec<Step> {
-    let act = Act::Split { permille: number(draw.between(100, 500)) };
-    let healed = Step { when: When::After(lasts(draw, 60_000)), act: Act::Heal };
-    vec![Step { when: begins(draw), act }, healed]
+fn split(draw: &mut Generator, _: &FleetShape) -> Vec<Step> {
+    let act = Act::Split { permille: to_u32(draw.between(100, 500)) };
+    let healed = Step { when: When::After(duration(draw, 60_000)), act: Act::Heal };
+    vec![Step { when: start_time(draw), act }, healed]
 }
 
 fn cut(draw: &mut Generator, from: Whom, to: Whom, one_way: bool) -> Vec<Step> {
-    let lasts = lasts(draw, 60_000);
+    let lasts = duration(draw, 60_000);
     fault(draw, Fault::Cut { from, to, one_way, lasts })
 }
 
-fn cut_zone(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let from = zone(draw, ground).into();
+fn cut_zone(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let from = zone(draw, fleet).into();
     cut(draw, from, Whom::default(), false)
 }
 
-fn cut_list(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let (from, to) = (some(draw, ground.nodes, 4), some(draw, ground.nodes, 4));
+fn cut_list(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let (from, to) = (some_nodes(draw, fleet.nodes, 4), some_nodes(draw, fleet.nodes, 4));
     let to = if draw.chance(500) { to } else { Whom::default() };
     cut(draw, from, to, false)
 }
 
-fn cut_one_way(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let from = some(draw, ground.nodes, 4);
+fn cut_one_way(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let from = some_nodes(draw, fleet.nodes, 4);
     cut(draw, from, Whom::default(), true)
 }
 
-fn clog(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let (who, to) = (some(draw, ground.nodes, 4), some(draw, ground.nodes, 4));
+fn clog(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let (who, to) = (some_nodes(draw, fleet.nodes, 4), some_nodes(draw, fleet.nodes, 4));
     let to = if draw.chance(300) { to } else { Whom::default() };
-    let lasts = lasts(draw, 30_000);
+    let lasts = duration(draw, 30_000);
     fault(draw, Fault::Clog { who, to, lasts })
 }
 
 /// Every kind of link degradation except corruption.
-fn weather(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let who = if draw.chance(500) { Who::OfFleet(1000).into() } else { some(draw, ground.nodes, 4) };
+fn weather(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let who =
+        if draw.chance(500) { Selector::OfFleet(1000).into() } else { some_nodes(draw, fleet.nodes, 4) };
     let bursts = Bursts {
-        begin: number(draw.between(1, 50)),
-        end: number(draw.between(20, 300)),
-        loss: number(draw.between(500, 1000)),
+        begin: to_u32(draw.between(1, 50)),
+        end: to_u32(draw.between(20, 300)),
+        loss: to_u32(draw.between(500, 1000)),
     };
     let weather = Fault::Weather {
         who,
-        loss: number(draw.below(400)),
+        loss: to_u32(draw.below(400)),
         bursts: draw.chance(500).then_some(bursts),
-        duplicates: number(draw.below(300)),
-        reordered: number(draw.below(500)),
+        duplicates: to_u32(draw.below(300)),
+        reordered: to_u32(draw.below(500)),
         damage: 0,
         delay: draw.below(500) * 1_000,
-        lasts: lasts(draw, 60_000),
+        lasts: duration(draw, 60_000),
     };
     fault(draw, weather)
 }
 
-fn damage(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let who = some(draw, ground.nodes, 4);
-    let damage = number(draw.between(10, 300));
-    let lasts = lasts(draw, 60_000);
+fn damage(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let who = some_nodes(draw, fleet.nodes, 4);
+    let damage = to_u32(draw.between(10, 300));
+    let lasts = duration(draw, 60_000);
     let (loss, bursts, duplicates, reordered, delay) = (0, None, 0, 0, 0);
     fault(draw, Fault::Weather { who, loss, bursts, duplicates, reordered, damage, delay, lasts })
 }
 
-fn other_version(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let who = if draw.chance(500) { zone(draw, ground).into() } else { some(draw, ground.nodes, 4) };
-    let lasts = lasts(draw, 60_000);
+fn other_version(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let who = if draw.chance(500) { zone(draw, fleet).into() } else { some_nodes(draw, fleet.nodes, 4) };
+    let lasts = duration(draw, 60_000);
     fault(draw, Fault::OtherVersion { who, lasts })
 }
 
-fn eclipse(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let (who, lasts) = (node(draw, ground.nodes).into(), lasts(draw, 60_000));
+fn eclipse(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let (who, lasts) = (node(draw, fleet.nodes).into(), duration(draw, 60_000));
     fault(draw, Fault::Eclipse { who, lasts })
 }
 
-fn bad_disk(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
+fn bad_disk(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     let how = match draw.below(4) {
         0 => DiskFault::Refuses,
         1 => DiskFault::Full,
-        2 => DiskFault::Slow(number(draw.between(2, 500))),
+        2 => DiskFault::Slow(to_u32(draw.between(2, 500))),
         _ => DiskFault::Forgets,
     };
-    let (who, lasts) = (some(draw, ground.nodes, 3), lasts(draw, 20_000));
+    let (who, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 20_000));
     if how != DiskFault::Forgets {
         return fault(draw, Fault::BadDisk { who, how, lasts });
     }
     // Lost writes only show after a crash.
-    let Some(who) = forgetful(draw, ground) else { return Vec::new() };
+    let Some(who) = forgetful(draw, fleet) else { return Vec::new() };
     let mut steps = fault(draw, Fault::BadDisk { who: who.into(), how, lasts });
     let crash = Act::Crash { who, back_after: Some(draw.between(500, 5_000)) };
     steps.push(Step { when: When::After(draw.below(lasts)), act: crash });
     steps
 }
 
-fn wipe(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let Some(who) = forgetful(draw, ground) else { return Vec::new() };
-    let lasts = lasts(draw, 20_000);
+fn wipe(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let Some(who) = forgetful(draw, fleet) else { return Vec::new() };
+    let lasts = duration(draw, 20_000);
     fault(draw, Fault::Wipe { who: who.into(), lasts })
 }
 
-fn old_image(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
-    let Some(who) = forgetful(draw, ground) else { return Vec::new() };
-    let restored = Step { when: When::After(lasts(draw, 60_000)), act: Act::Restore { who } };
-    vec![Step { when: begins(draw), act: Act::Snapshot { who } }, restored]
+fn old_image(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
+    let Some(who) = forgetful(draw, fleet) else { return Vec::new() };
+    let restored = Step { when: When::After(duration(draw, 60_000)), act: Act::Restore { who } };
+    vec![Step { when: start_time(draw), act: Act::Snapshot { who } }, restored]
 }
 
 /// Shifts the wall clocks of a few machines by up to ten years.
-fn wall_clock(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
+fn wall_clock(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     const TEN_YEARS: u64 = 10 * 365 * 24 * 3600 * 1000;
     let by = draw.between(1_000, TEN_YEARS);
     let how = if draw.chance(500) { ClockFault::WallAhead(by) } else { ClockFault::WallBehind(by) };
-    let (who, lasts) = (some(draw, ground.nodes, 3), lasts(draw, 60_000));
+    let (who, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 60_000));
     fault(draw, Fault::BadClock { who, how, lasts })
 }
 
 /// Makes a few monotonic clocks drift by up to 5 %, or one jump ahead by up to a minute. A machine whose clock jumps
 /// sees its peers as silent, so it counts as faulty.
-fn monotonic_clock(draw: &mut Generator, ground: &Ground) -> Vec<Step> {
+fn monotonic_clock(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     let drift = i32::try_from(draw.below(100_000)).unwrap_or(0) - 50_000;
     let leap = draw.between(100, 60_000);
     let leaps = draw.chance(500);
-    let (some, lasts) = (some(draw, ground.nodes, 3), lasts(draw, 60_000));
+    let (some, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 60_000));
     if !leaps {
         return fault(draw, Fault::BadClock { who: some, how: ClockFault::Drift(drift), lasts });
     }
-    let Some(who) = forgetful(draw, ground) else { return Vec::new() };
+    let Some(who) = forgetful(draw, fleet) else { return Vec::new() };
     fault(draw, Fault::BadClock { who: who.into(), how: ClockFault::Leap(leap), lasts })
 }
 
@@ -315,13 +316,13 @@ const LIES: [Lie; 13] = [
 
 /// Draws a liar. Never the publisher, which could block the release by withholding the only copy.
 pub fn liar(draw: &mut Generator, nodes: u32) -> Option<Liar> {
-    let lie = LIES[draw.place(LIES.len())];
+    let lie = LIES[draw.index(LIES.len())];
     not_the_publisher(draw, nodes).map(|who| Liar { who, lie })
 }
 
 /// Draws the keys with which an unauthorised release is signed.
 pub fn thief(draw: &mut Generator) -> Thief {
-    [Thief::OneKey, Thief::OneKeyTwice, Thief::OtherRoles, Thief::Machines][draw.place(4)]
+    [Thief::OneKey, Thief::OneKeyTwice, Thief::OtherRoles, Thief::Machines][draw.index(4)]
 }
 
 #[cfg(test)]
@@ -330,21 +331,22 @@ mod tests {
     use crate::scenario::{catalogue, file};
 
     #[test]
-    fn every_fault_of_every_family_is_sound_and_ends_in_time() {
+    fn every_generated_fault_is_valid_and_ends_in_time() {
         for family in &FAMILIES {
             let mut drawn = 0;
             for seed in 0..60 {
                 for nodes in [1, 2, 7, 100] {
-                    let mut story = catalogue::named("calm-day", nodes).expect("BUG: the catalogue has it");
-                    let ground = Ground { nodes, zones: 4, forgetful: (1..nodes.div_ceil(3)).collect() };
-                    let steps = (family.draw)(&mut Generator::new(seed), &ground);
+                    let mut scenario =
+                        catalogue::named("calm-day", nodes).expect("BUG: the catalogue has it");
+                    let fleet = FleetShape { nodes, zones: 4, forgetful: (1..nodes.div_ceil(3)).collect() };
+                    let steps = (family.draw)(&mut Generator::new(seed), &fleet);
                     drawn += steps.len();
-                    story.steps.extend(steps);
-                    assert_eq!(story.check(), Ok(()), "{} {seed} {nodes}", family.name);
-                    let read = file::parse(&file::write(&story), family.name, None);
-                    assert_eq!(read.as_ref().map_err(ToString::to_string), Ok(&story), "{}", family.name);
+                    scenario.steps.extend(steps);
+                    assert_eq!(scenario.check(), Ok(()), "{} {seed} {nodes}", family.name);
+                    let read = file::parse(&file::write(&scenario), family.name, None);
+                    assert_eq!(read.as_ref().map_err(ToString::to_string), Ok(&scenario), "{}", family.name);
                     let mut at = 0;
-                    for step in &story.steps {
+                    for step in &scenario.steps {
                         match step.when {
                             When::At(milliseconds) => at = milliseconds,
                             When::After(milliseconds) => at += milliseconds,

@@ -6,8 +6,8 @@
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::words::{Micros, Milliseconds, Permille, Who, Written};
-use crate::world::links::{Bursts, Weather};
+use super::notation::{Micros, Milliseconds, Permille, Selector, Written};
+use crate::world::links::{Bursts, Impairment};
 
 /// A fault that ends after `lasts` milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -241,7 +241,7 @@ impl Fault {
         }
     }
 
-    pub fn named(&self) -> impl Iterator<Item = Who> {
+    pub fn selectors(&self) -> impl Iterator<Item = Selector> {
         let (one, other) = match self {
             Self::Cut { from, to, .. } => (from, Some(to)),
             Self::Clog { who, to, .. } => (who, Some(to)),
@@ -260,7 +260,7 @@ impl Fault {
     }
 
     /// Whether the fault can keep frames from arriving.
-    pub fn is_of_links(&self) -> bool {
+    pub fn affects_links(&self) -> bool {
         matches!(
             self,
             Self::Cut { .. }
@@ -272,21 +272,22 @@ impl Fault {
     }
 
     /// Whether the fault removes machines permanently.
-    pub fn takes_for_good(&self) -> bool {
+    pub fn removes_machines(&self) -> bool {
         matches!(self, Self::Attrition { .. })
     }
 
     /// The link degradation, for a [`Fault::Weather`].
-    pub fn weather(&self) -> Option<Weather> {
+    pub fn weather(&self) -> Option<Impairment> {
         let Self::Weather { loss, bursts, duplicates, reordered, damage, delay, .. } = *self else {
             return None;
         };
-        Some(Weather { loss, bursts, duplicates, late: reordered, damage, delay_micros: delay })
+        Some(Impairment { loss, bursts, duplicates, late: reordered, damage, delay_micros: delay })
     }
 
     /// The first invalid field and its error message.
-    pub(super) fn wrong(&self) -> Option<(&'static str, String)> {
-        let share = |word, permille| (permille > 1000).then(|| (word, "a share cannot exceed 100%".to_owned()));
+    pub(super) fn invalid_field(&self) -> Option<(&'static str, String)> {
+        let share =
+            |word, permille| (permille > 1000).then(|| (word, "a share cannot exceed 100%".to_owned()));
         if self.lasts() == 0 {
             return Some(("lasts", "the duration must be above zero".to_owned()));
         }
@@ -317,7 +318,7 @@ const DRIFT_MAX: u32 = 100_000;
 
 /// A list of machine selectors. A single one is written without brackets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Whom(pub Vec<Who>);
+pub struct Whom(pub Vec<Selector>);
 
 impl Whom {
     pub fn is_empty(&self) -> bool {
@@ -325,16 +326,16 @@ impl Whom {
     }
 }
 
-impl From<Who> for Whom {
-    fn from(who: Who) -> Self {
+impl From<Selector> for Whom {
+    fn from(who: Selector) -> Self {
         Self(vec![who])
     }
 }
 
 impl std::fmt::Display for Whom {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let word = |who: &Who| match who {
-            Who::Node(place) => format!("machine {place}"),
+        let word = |who: &Selector| match who {
+            Selector::Node(index) => format!("machine {index}"),
             other => other.to_string(),
         };
         f.write_str(&self.0.iter().map(word).collect::<Vec<_>>().join(", "))
@@ -352,20 +353,20 @@ impl Serialize for Whom {
 
 impl<'de> Deserialize<'de> for Whom {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Listed;
-        impl<'de> Visitor<'de> for Listed {
+        struct SelectionVisitor;
+        impl<'de> Visitor<'de> for SelectionVisitor {
             type Value = Whom;
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 write!(f, "machines: an index, a word such as \"leader\", or a list of them")
             }
-            fn visit_i64<E: Error>(self, place: i64) -> Result<Whom, E> {
-                Who::deserialize(serde::de::value::I64Deserializer::new(place)).map(Whom::from)
+            fn visit_i64<E: Error>(self, index: i64) -> Result<Whom, E> {
+                Selector::deserialize(serde::de::value::I64Deserializer::new(index)).map(Whom::from)
             }
-            fn visit_u64<E: Error>(self, place: u64) -> Result<Whom, E> {
-                Who::deserialize(serde::de::value::U64Deserializer::new(place)).map(Whom::from)
+            fn visit_u64<E: Error>(self, index: u64) -> Result<Whom, E> {
+                Selector::deserialize(serde::de::value::U64Deserializer::new(index)).map(Whom::from)
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Whom, E> {
-                Who::deserialize(serde::de::value::StrDeserializer::new(text)).map(Whom::from)
+                Selector::deserialize(serde::de::value::StrDeserializer::new(text)).map(Whom::from)
             }
             fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Whom, A::Error> {
                 let mut list = Vec::new();
@@ -375,6 +376,6 @@ impl<'de> Deserialize<'de> for Whom {
                 Ok(Whom(list))
             }
         }
-        deserializer.deserialize_any(Listed)
+        deserializer.deserialize_any(SelectionVisitor)
     }
 }

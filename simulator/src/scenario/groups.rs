@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::Scenario;
 
 /// Without groups, machines are assigned round-robin to this many zones.
-const USUAL_ZONES: u32 = 4;
+const DEFAULT_ZONES: u32 = 4;
 pub(super) const GROUPS_MAX: usize = 4_096;
 
 /// Machines with the same labels.
@@ -42,10 +42,10 @@ fn usual_class() -> String {
 
 impl Group {
     /// The labels of a machine in a fleet without groups.
-    pub fn usual(place: u32) -> Self {
+    pub fn default_for(index: u32) -> Self {
         Self {
             nodes: 1,
-            zone: format!("zone-{}", place % USUAL_ZONES),
+            zone: format!("zone-{}", index % DEFAULT_ZONES),
             ring: usual_ring(),
             class: usual_class(),
             elector: true,
@@ -58,14 +58,14 @@ impl Scenario {
     pub fn labels(&self) -> Vec<Group> {
         let total: u64 = self.groups.iter().map(|group| u64::from(group.nodes)).sum();
         (0..self.nodes)
-            .map(|place| {
-                let along = u64::from(place) * total / u64::from(self.nodes);
+            .map(|index| {
+                let along = u64::from(index) * total / u64::from(self.nodes);
                 let mut before = 0;
                 let group = self.groups.iter().find(|group| {
                     before += u64::from(group.nodes);
                     along < before
                 });
-                group.cloned().unwrap_or_else(|| Group::usual(place))
+                group.cloned().unwrap_or_else(|| Group::default_for(index))
             })
             .collect()
     }
@@ -73,7 +73,7 @@ impl Scenario {
     /// Zone names, in order of first appearance.
     pub fn zones(&self) -> Vec<String> {
         if self.groups.is_empty() {
-            return (0..USUAL_ZONES).map(|zone| format!("zone-{zone}")).collect();
+            return (0..DEFAULT_ZONES).map(|zone| format!("zone-{zone}")).collect();
         }
         let mut zones: Vec<String> = Vec::new();
         for group in &self.groups {

@@ -12,24 +12,24 @@ pub mod families;
 pub mod fault;
 pub mod file;
 mod groups;
+pub mod notation;
 mod pace;
 pub mod random;
 #[cfg(test)]
 mod tests;
-pub mod words;
 
 use groundswell_protocol::trust::plan::Plan;
 use serde::{Deserialize, Serialize};
 
-pub use check::{NODES_MAX, STEPS_MAX, Unfit};
+pub use check::{InvalidScenario, NODES_MAX, STEPS_MAX};
 pub use fault::{ClockFault, CrashPoint, DiskFault, Fault, Whom};
 pub use groups::Group;
+pub use notation::{Count, Selector};
 pub use pace::plan;
-pub use words::{Count, Who};
 
-use crate::fleet::ReleaseLaw;
-use crate::world::links::{ClassLaw, LinkLaw};
-use words::{Maybe, Milliseconds, Permille, Seconds, Written};
+use crate::fleet::ReleaseSpec;
+use crate::world::links::{ClassSpec, LinkSpec};
+use notation::{Maybe, Milliseconds, Permille, Seconds, Written};
 
 /// Releases are referred to by index in memory and by version in files.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -63,10 +63,10 @@ pub struct Scenario {
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub trials_at_once: u32,
     #[serde(default)]
-    pub links: LinkLaw,
+    pub links: LinkSpec,
     /// Settings per machine class; `groups` assigns the classes.
     #[serde(rename = "class", default, skip_serializing_if = "Vec::is_empty")]
-    pub classes: Vec<ClassLaw>,
+    pub classes: Vec<ClassSpec>,
     /// The plan of every release.
     #[serde(default = "plan", with = "pace")]
     pub plan: Plan,
@@ -74,7 +74,7 @@ pub struct Scenario {
     #[serde(rename = "group", default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<Group>,
     #[serde(rename = "release")]
-    pub releases: Vec<ReleaseLaw>,
+    pub releases: Vec<ReleaseSpec>,
     #[serde(rename = "liar", default, skip_serializing_if = "Vec::is_empty")]
     pub liars: Vec<Liar>,
     #[serde(rename = "step", default)]
@@ -115,15 +115,9 @@ pub enum When {
     /// Milliseconds after the previous step in the list.
     After(#[serde(with = "Written::<Milliseconds>")] u64),
     /// Some machine has seen at least this many ranks of the release open.
-    Opened {
-        release: usize,
-        ranks: Count,
-    },
+    Opened { release: usize, ranks: Count },
     /// At least this many machines have switched to the release.
-    Running {
-        release: usize,
-        nodes: Count,
-    },
+    Running { release: usize, nodes: Count },
 }
 
 /// The action of a step.
@@ -131,13 +125,10 @@ pub enum When {
 #[serde(rename_all = "kebab-case", rename_all_fields = "kebab-case", deny_unknown_fields)]
 pub enum Act {
     /// Publishes a release's data and manifest on a machine, or on another if that one is off.
-    Publish {
-        release: usize,
-        on: Who,
-    },
+    Publish { release: usize, on: Selector },
     /// Cuts power, and restores it after `back_after` milliseconds if given.
     Crash {
-        who: Who,
+        who: Selector,
         #[serde(default, with = "Maybe::<Milliseconds>", skip_serializing_if = "Option::is_none")]
         back_after: Option<u64>,
     },
@@ -149,22 +140,15 @@ pub enum Act {
     /// Ends the partition.
     Heal,
     /// Makes disk writes fail, or succeed again.
-    Disk {
-        who: Who,
-        broken: bool,
-    },
+    Disk { who: Selector, broken: bool },
     /// Saves an image of the machines' disks and slots.
-    Snapshot {
-        who: Who,
-    },
+    Snapshot { who: Selector },
     /// Cuts power and restarts the machines from their saved image.
-    Restore {
-        who: Who,
-    },
+    Restore { who: Selector },
     /// Enrols machines left out of the first census. Until then they run but are not members.
     Enrol {
         /// Resolved at the start of the scenario.
-        who: Who,
+        who: Selector,
     },
     /// An operator revokes the release keys, as after a theft. Finished rollouts keep their result; anything else
     /// signed with those keys becomes invalid.
@@ -173,10 +157,7 @@ pub enum Act {
     /// the last step of a scenario.
     Core,
     /// An operator signs a command.
-    Command {
-        release: usize,
-        order: Order,
-    },
+    Command { release: usize, order: Order },
     /// A temporary fault. Files use the fault's own name as the key.
     Fault(Fault),
 }
@@ -197,7 +178,7 @@ pub enum Order {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Liar {
     /// Resolved at the start of the scenario.
-    pub who: Who,
+    pub who: Selector,
     pub lie: Lie,
 }
 

@@ -4,7 +4,7 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::words::{Count, Milliseconds, Permille, Seconds, Written};
+use super::notation::{Count, Milliseconds, Permille, Seconds, Written};
 
 /// The default plan for scenarios: short, demo-speed waves, and otherwise the protocol's defaults.
 pub fn plan() -> Plan {
@@ -40,7 +40,7 @@ fn probe() -> Probe {
 /// Omitted fields default to [`plan`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
-struct Pace {
+struct PlanTable {
     ladder: Vec<Count>,
     #[serde(with = "Written::<Seconds>")]
     bake: u32,
@@ -58,12 +58,12 @@ struct Pace {
     revert_spread: u32,
     #[serde(with = "Written::<Milliseconds>")]
     beacon: u32,
-    probe: Option<Probing>,
+    probe: Option<ProbeTable>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
-struct Probing {
+struct ProbeTable {
     #[serde(with = "Written::<Milliseconds>")]
     delay: u32,
     #[serde(with = "Written::<Milliseconds>")]
@@ -74,19 +74,19 @@ struct Probing {
     failures: u32,
 }
 
-impl Default for Pace {
+impl Default for PlanTable {
     fn default() -> Self {
         Self::from(&plan())
     }
 }
 
-impl Default for Probing {
+impl Default for ProbeTable {
     fn default() -> Self {
         Self::from(&probe())
     }
 }
 
-impl From<&Probe> for Probing {
+impl From<&Probe> for ProbeTable {
     fn from(probe: &Probe) -> Self {
         Self {
             delay: probe.initial_delay_ms,
@@ -98,7 +98,7 @@ impl From<&Probe> for Probing {
     }
 }
 
-impl From<&Plan> for Pace {
+impl From<&Plan> for PlanTable {
     fn from(plan: &Plan) -> Self {
         let rung = |rung: &Rung| match *rung {
             Rung::Nodes(nodes) => Count::Number(nodes),
@@ -114,18 +114,18 @@ impl From<&Plan> for Pace {
             stop_share: plan.stop_permille,
             revert_spread: plan.revert_spread_s,
             beacon: plan.beacon_ms,
-            probe: plan.probes.first().map(Probing::from),
+            probe: plan.probes.first().map(ProbeTable::from),
         }
     }
 }
 
-impl From<Pace> for Plan {
-    fn from(pace: Pace) -> Self {
+impl From<PlanTable> for Plan {
+    fn from(table: PlanTable) -> Self {
         let rung = |count: Count| match count {
             Count::Number(nodes) => Rung::Nodes(nodes),
             Count::Permille(permille) => Rung::Permille(u16::try_from(permille).unwrap_or(u16::MAX)),
         };
-        let probed = |probing: Probing| Probe {
+        let probed = |probing: ProbeTable| Probe {
             initial_delay_ms: probing.delay,
             period_ms: probing.every,
             timeout_ms: probing.timeout,
@@ -134,25 +134,25 @@ impl From<Pace> for Plan {
             ..probe()
         };
         Self {
-            ladder: pace.ladder.into_iter().map(rung).collect(),
-            bake_s: pace.bake,
-            stage_s: pace.stage,
-            trial_s: pace.trial,
-            hold_s: pace.hold,
-            hold_permille: pace.hold_share,
-            stop_permille: pace.stop_share,
-            revert_spread_s: pace.revert_spread,
-            beacon_ms: pace.beacon,
-            probes: pace.probe.into_iter().map(probed).collect(),
+            ladder: table.ladder.into_iter().map(rung).collect(),
+            bake_s: table.bake,
+            stage_s: table.stage,
+            trial_s: table.trial,
+            hold_s: table.hold,
+            hold_permille: table.hold_share,
+            stop_permille: table.stop_share,
+            revert_spread_s: table.revert_spread,
+            beacon_ms: table.beacon,
+            probes: table.probe.into_iter().map(probed).collect(),
             ..plan()
         }
     }
 }
 
 pub(super) fn serialize<S: Serializer>(plan: &Plan, serializer: S) -> Result<S::Ok, S::Error> {
-    Pace::from(plan).serialize(serializer)
+    PlanTable::from(plan).serialize(serializer)
 }
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Plan, D::Error> {
-    Pace::deserialize(deserializer).map(Plan::from)
+    PlanTable::deserialize(deserializer).map(Plan::from)
 }

@@ -11,12 +11,12 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::version::AgentVersion;
 
 use super::catalogue::release;
-use super::families::{self, FAMILIES, Ground};
-use super::{Act, Goal, Group, Liar, Lie, Order, Scenario, Step, When, Who, plan};
-use crate::fleet::{ReleaseLaw, Required};
+use super::families::{self, FAMILIES, FleetShape};
+use super::{Act, Goal, Group, Liar, Lie, Order, Scenario, Selector, Step, When, plan};
+use crate::fleet::{ReleaseSpec, RequiredRelease};
 use crate::generator::Generator;
-use crate::machine::service::HealthLaw;
-use crate::world::links::{Bursts, ClassLaw, ClassName, Distance, LinkLaw, Reach};
+use crate::machine::service::HealthModel;
+use crate::world::links::{Bursts, ClassName, ClassSpec, Distance, LinkSpec, Reach};
 
 /// The class of small machines.
 const EDGE: &str = "edge";
@@ -25,9 +25,9 @@ const PUBLISHED_MILLISECONDS: u64 = 4_000;
 const FAULTS_MAX: u64 = 8;
 
 /// Generates the scenario for `seed`, with a fleet size drawn from `sizes`.
-pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
+pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     let root = Generator::new(seed).split("story", 0);
-    let nodes = number(root.split("size", 0).between(u64::from(*sizes.start()), u64::from(*sizes.end())));
+    let nodes = to_u32(root.split("size", 0).between(u64::from(*sizes.start()), u64::from(*sizes.end())));
     let gossip = !root.split("gossip", 0).chance(100);
     let mut scenario = Scenario {
         name: "random".to_owned(),
@@ -44,25 +44,25 @@ pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
         links: links(root.split("links", 0)),
         groups: Vec::new(),
         classes: Vec::new(),
-        plan: paced(root.split("plan", 0), gossip),
+        plan: random_plan(root.split("plan", 0), gossip),
         releases: vec![release("1.0.0", 1), release("2.0.0", 2)],
         liars: liars(&root, nodes),
-        steps: vec![step(PUBLISHED_MILLISECONDS, Act::Publish { release: 1, on: Who::Node(0) })],
+        steps: vec![step(PUBLISHED_MILLISECONDS, Act::Publish { release: 1, on: Selector::Node(0) })],
     };
     lay_out(&mut scenario, root.split("layout", 0));
     let health = health(root.split("health", 0), &scenario);
     scenario.releases[1].health = health;
     scenario.goal = match health {
         // A release that lies about its health looks good to everyone.
-        HealthLaw::Good | HealthLaw::Lies => Goal::Completes(1),
-        HealthLaw::FailsOn(_) | HealthLaw::FailsOnClass(_) => Goal::Ends(1),
+        HealthModel::Good | HealthModel::Lies => Goal::Completes(1),
+        HealthModel::FailsOn(_) | HealthModel::FailsOnClass(_) => Goal::Ends(1),
         _ => Goal::Stops(1),
     };
     let most = FAULTS_MAX + u64::from((nodes / 8).checked_ilog2().unwrap_or(0));
     let zones = u32::try_from(scenario.zones().len()).unwrap_or(1);
-    let ground = Ground { nodes, zones, forgetful: forgetful(&root, &scenario) };
+    let fleet = FleetShape { nodes, zones, forgetful: forgetful(&root, &scenario) };
     for fault in 0..root.split("faults", 0).below(most) {
-        scenario.steps.extend(draw_fault(&ground, root.split("fault", fault)));
+        scenario.steps.extend(draw_fault(&fleet, root.split("fault", fault)));
     }
     match root.split("turn", 0).below(8) {
         0 => add_successor(&mut scenario, root.split("successor", 0)),
@@ -73,9 +73,9 @@ pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     if root.split("other component", 0).chance(300) {
         add_component(&mut scenario, root.split("component", 0));
     }
-    let for_good = |step: &Step| matches!(&step.act, Act::Fault(fault) if fault.takes_for_good());
-    let cries = |liar: &Liar| matches!(liar.lie, Lie::Equivocates | Lie::DoubleVotes);
-    let may_stop = scenario.steps.iter().any(for_good) || scenario.liars.iter().any(cries);
+    let removes_machines = |step: &Step| matches!(&step.act, Act::Fault(fault) if fault.removes_machines());
+    let votes_failed = |liar: &Liar| matches!(liar.lie, Lie::Equivocates | Lie::DoubleVotes);
+    let may_stop = scenario.steps.iter().any(removes_machines) || scenario.liars.iter().any(votes_failed);
     if let (Goal::Completes(release), true) = (scenario.goal, may_stop) {
         // A machine that vanishes on trial or falsely votes "failed" still counts against the release.
         scenario.goal = Goal::Ends(release);
@@ -88,7 +88,7 @@ pub fn story(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     scenario
 }
 
-fn number(wide: u64) -> u32 {
+fn to_u32(wide: u64) -> u32 {
     u32::try_from(wide).unwrap_or(u32::MAX)
 }
 
@@ -96,20 +96,20 @@ fn step(milliseconds: u64, act: Act) -> Step {
     Step { when: When::At(milliseconds), act }
 }
 
-fn links(mut draw: Generator) -> LinkLaw {
-    let (lossy, loss) = (draw.chance(500), number(draw.below(150)));
+fn links(mut draw: Generator) -> LinkSpec {
+    let (lossy, loss) = (draw.chance(500), to_u32(draw.below(150)));
     let (latency_max_micros, jitter_micros) = (draw.between(1_000, 300_000), draw.between(0, 50_000));
     let (bursting, begin, end) = (draw.chance(200), draw.between(1, 20), draw.between(50, 300));
-    let (damaging, damage) = (draw.chance(150), number(draw.between(1, 50)));
-    let (reordering, reordered) = (draw.chance(300), number(draw.below(300)));
-    LinkLaw {
+    let (damaging, damage) = (draw.chance(150), to_u32(draw.between(1, 50)));
+    let (reordering, reordered) = (draw.chance(300), to_u32(draw.below(300)));
+    LinkSpec {
         loss_permille: if lossy { loss } else { 0 },
         latency_max_micros,
         jitter_micros,
-        bursts: bursting.then(|| Bursts { begin: number(begin), end: number(end), loss: 900 }),
+        bursts: bursting.then(|| Bursts { begin: to_u32(begin), end: to_u32(end), loss: 900 }),
         damage_permille: if damaging { damage } else { 0 },
         late_permille: if reordering { reordered } else { 0 },
-        ..LinkLaw::default()
+        ..LinkSpec::default()
     }
 }
 
@@ -124,7 +124,7 @@ fn lay_out(scenario: &mut Scenario, mut draw: Generator) {
     }
     let group = |nodes, zone: &str, class: &str| {
         let (zone, class) = (zone.to_owned(), class.to_owned());
-        Group { nodes, zone, class, ..Group::usual(0) }
+        Group { nodes, zone, class, ..Group::default_for(0) }
     };
     let second = if small { EDGE } else { "server" };
     scenario.groups = vec![
@@ -138,12 +138,12 @@ fn lay_out(scenario: &mut Scenario, mut draw: Generator) {
     }
     if small {
         let name = ClassName::new(EDGE).expect("BUG: a constant name is valid");
-        scenario.classes = vec![ClassLaw { name, up_bytes: Some(up), down_bytes: Some(4 * up), reach }];
+        scenario.classes = vec![ClassSpec { name, up_bytes: Some(up), down_bytes: Some(4 * up), reach }];
     }
 }
 
 /// A demo-speed plan with a random ladder and timing.
-fn paced(mut draw: Generator, gossip: bool) -> Plan {
+fn random_plan(mut draw: Generator, gossip: bool) -> Plan {
     let ladders: [&[Rung]; 5] = [
         &[Rung::Nodes(1), Rung::Nodes(4), Rung::Nodes(16), Rung::Permille(500)],
         &[Rung::Nodes(1), Rung::Permille(250), Rung::Permille(500)],
@@ -152,11 +152,11 @@ fn paced(mut draw: Generator, gossip: bool) -> Plan {
         &[Rung::Permille(1000)],
     ];
     // Favour the first ladder, which is the default.
-    let ladder = if draw.chance(500) { 0 } else { draw.place(ladders.len()) };
+    let ladder = if draw.chance(500) { 0 } else { draw.index(ladders.len()) };
     let mut plan = Plan {
         ladder: ladders[ladder].to_vec(),
-        trial_s: number(draw.between(3, 10)),
-        bake_s: number(draw.between(0, 8)),
+        trial_s: to_u32(draw.between(3, 10)),
+        bake_s: to_u32(draw.between(0, 8)),
         ..plan()
     };
     if !gossip {
@@ -166,19 +166,21 @@ fn paced(mut draw: Generator, gossip: bool) -> Plan {
     plan
 }
 
-fn health(mut draw: Generator, scenario: &Scenario) -> HealthLaw {
+fn health(mut draw: Generator, scenario: &Scenario) -> HealthModel {
     let plan = &scenario.plan;
     let (trial, bake) = (u64::from(plan.trial_s) * 1000, u64::from(plan.bake_s) * 1000);
     match draw.below(20) {
-        0 | 1 => HealthLaw::FailsAfter(draw.between(0, trial - 1_000)),
-        2 if bake >= 2_000 => HealthLaw::FailsAfter(draw.between(trial + 500, trial + bake - 500)),
-        3 | 4 => HealthLaw::CrashesHost(draw.between(500, trial - 500)),
-        5 => HealthLaw::FailsOn(number(draw.between(10, 400))),
-        6 => HealthLaw::FailsAtBoot,
-        7 => HealthLaw::Leaks(draw.between(500, trial / 2)),
-        8 => scenario.classes.first().map_or(HealthLaw::Good, |class| HealthLaw::FailsOnClass(class.name)),
-        9 => HealthLaw::Lies,
-        _ => HealthLaw::Good,
+        0 | 1 => HealthModel::FailsAfter(draw.between(0, trial - 1_000)),
+        2 if bake >= 2_000 => HealthModel::FailsAfter(draw.between(trial + 500, trial + bake - 500)),
+        3 | 4 => HealthModel::CrashesHost(draw.between(500, trial - 500)),
+        5 => HealthModel::FailsOn(to_u32(draw.between(10, 400))),
+        6 => HealthModel::FailsAtBoot,
+        7 => HealthModel::Leaks(draw.between(500, trial / 2)),
+        8 => {
+            scenario.classes.first().map_or(HealthModel::Good, |class| HealthModel::FailsOnClass(class.name))
+        }
+        9 => HealthModel::Lies,
+        _ => HealthModel::Good,
     }
 }
 
@@ -209,16 +211,16 @@ fn liars(root: &Generator, nodes: u32) -> Vec<Liar> {
 /// of the release. They count towards the liar limit, because recovering what one signed relies on a third of the
 /// electors.
 fn forgetful(root: &Generator, scenario: &Scenario) -> Vec<u32> {
-    let mut places: Vec<u32> = (1..scenario.nodes).collect();
-    root.split("forgetful", 0).shuffle(&mut places);
+    let mut positions: Vec<u32> = (1..scenario.nodes).collect();
+    root.split("forgetful", 0).shuffle(&mut positions);
     let most = liars_max(scenario.nodes).saturating_sub(scenario.liars.len() as u64);
-    places.truncate(usize::try_from(most).unwrap_or(usize::MAX));
-    places
+    positions.truncate(usize::try_from(most).unwrap_or(usize::MAX));
+    positions
 }
 
-fn draw_fault(ground: &Ground, mut draw: Generator) -> Vec<Step> {
-    let family = &FAMILIES[draw.place(FAMILIES.len())];
-    (family.draw)(&mut draw, ground)
+fn draw_fault(fleet: &FleetShape, mut draw: Generator) -> Vec<Step> {
+    let family = &FAMILIES[draw.index(FAMILIES.len())];
+    (family.draw)(&mut draw, fleet)
 }
 
 /// Publishes a third release at a random time and makes it the goal.
@@ -226,30 +228,30 @@ fn add_successor(scenario: &mut Scenario, mut draw: Generator) {
     scenario.releases.push(release("3.0.0", 3));
     let at = draw.between(PUBLISHED_MILLISECONDS + 100, 90_000);
     let on = 1.min(scenario.nodes - 1);
-    scenario.steps.push(step(at, Act::Publish { release: 2, on: Who::Node(on) }));
+    scenario.steps.push(step(at, Act::Publish { release: 2, on: Selector::Node(on) }));
     // A liar may withhold the only copy.
-    let keeps_it = scenario.liars.iter().any(|liar| liar.who == Who::Node(on));
-    scenario.goal = if keeps_it { Goal::Ends(2) } else { Goal::Completes(2) };
+    let may_withhold = scenario.liars.iter().any(|liar| liar.who == Selector::Node(on));
+    scenario.goal = if may_withhold { Goal::Ends(2) } else { Goal::Completes(2) };
 }
 
 /// Releases a second component at about the same time, to be trialled in parallel or in turn. It may be required by the
 /// main release, or be unhealthy.
 fn add_component(scenario: &mut Scenario, mut draw: Generator) {
     let at = draw.between(1_000, 3 * PUBLISHED_MILLISECONDS);
-    let (trial_s, required, bad) = (number(draw.between(1, 90)), draw.chance(300), draw.chance(300));
-    let place = scenario.releases.len();
+    let (trial_s, required, bad) = (to_u32(draw.between(1, 90)), draw.chance(300), draw.chance(300));
+    let index = scenario.releases.len();
     let health =
-        if bad && !required { HealthLaw::FailsAfter(draw.between(0, 10_000)) } else { HealthLaw::Good };
+        if bad && !required { HealthModel::FailsAfter(draw.between(0, 10_000)) } else { HealthModel::Good };
     let component = ComponentName::new("data").expect("BUG: a constant name is valid");
-    scenario.releases.push(ReleaseLaw {
+    scenario.releases.push(ReleaseSpec {
         component: component.clone(),
         trial_s: Some(trial_s),
         health,
         ..release("data-1", 1)
     });
-    scenario.steps.push(step(at, Act::Publish { release: place, on: Who::Node(0) }));
+    scenario.steps.push(step(at, Act::Publish { release: index, on: Selector::Node(0) }));
     if required {
-        scenario.releases[1].requires = Some(Required { component, sequence: 1 });
+        scenario.releases[1].requires = Some(RequiredRelease { component, sequence: 1 });
     }
     if draw.chance(500) {
         scenario.trials_at_once = 2;
@@ -260,7 +262,7 @@ fn add_component(scenario: &mut Scenario, mut draw: Generator) {
 fn add_thief(scenario: &mut Scenario, mut draw: Generator) {
     let mut forged = release("9.9.9", 9);
     (forged.signed, forged.thief) = (false, families::thief(&mut draw));
-    let on = Who::Node(number(draw.below(u64::from(scenario.nodes))));
+    let on = Selector::Node(to_u32(draw.below(u64::from(scenario.nodes))));
     let at = draw.between(PUBLISHED_MILLISECONDS + 500, 60_000);
     scenario.steps.push(step(at, Act::Publish { release: scenario.releases.len(), on }));
     scenario.releases.push(forged);
@@ -269,13 +271,13 @@ fn add_thief(scenario: &mut Scenario, mut draw: Generator) {
 /// Adds a pause and resume, or a stop, at a random time.
 fn add_operator(scenario: &mut Scenario, mut draw: Generator) {
     let at = draw.between(PUBLISHED_MILLISECONDS + 100, 60_000);
-    let say = |order| Act::Command { release: 1, order };
+    let command = |order| Act::Command { release: 1, order };
     if draw.chance(500) {
         let pause = draw.between(1_000, 60_000);
-        scenario.steps.push(step(at, say(Order::Pause)));
-        scenario.steps.push(Step { when: When::After(pause), act: say(Order::Resume) });
+        scenario.steps.push(step(at, command(Order::Pause)));
+        scenario.steps.push(Step { when: When::After(pause), act: command(Order::Resume) });
     } else {
-        scenario.steps.push(step(at, say(Order::Stop)));
+        scenario.steps.push(step(at, command(Order::Stop)));
         // The rollout may already have ended by then.
         scenario.goal = Goal::Ends(1);
     }
@@ -286,10 +288,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_story_is_sound_whatever_the_size() {
+    fn generated_scenarios_are_valid_at_every_size() {
         for seed in 0..300 {
             for sizes in [1..=1, 4..=12, 50..=100] {
-                let story = story(seed, &sizes);
+                let story = generate(seed, &sizes);
                 assert_eq!(story.check(), Ok(()), "seed {seed}");
                 assert!(sizes.contains(&story.nodes));
             }
@@ -299,16 +301,16 @@ mod tests {
     #[test]
     fn liars_are_fewer_than_a_third_of_the_jury() {
         for seed in 0..300 {
-            let story = story(seed, &(1..=40));
+            let story = generate(seed, &(1..=40));
             assert!(story.liars.len() * 3 < story.nodes as usize, "seed {seed}");
         }
     }
 
     #[test]
-    fn a_fault_less_moves_no_other_draw() {
+    fn dropping_a_fault_changes_no_other_draw() {
         let root = Generator::new(9).split("story", 0);
-        let ground = Ground { nodes: 9, zones: 4, forgetful: vec![3, 4] };
-        let drawn = |fault| draw_fault(&ground, root.split("fault", fault));
+        let fleet = FleetShape { nodes: 9, zones: 4, forgetful: vec![3, 4] };
+        let drawn = |fault| draw_fault(&fleet, root.split("fault", fault));
         let all: Vec<Step> = (0..12).flat_map(drawn).collect();
         for gone in 0..12 {
             let fewer: Vec<Step> = (0..12).filter(|fault| *fault != gone).flat_map(drawn).collect();
@@ -318,9 +320,9 @@ mod tests {
     }
 
     #[test]
-    fn seeds_bring_every_family_every_lie_and_every_sort_of_release() {
-        let stories: Vec<Scenario> = (0..2_000).map(|seed| story(seed, &(7..=12))).collect();
-        let words: String = stories.iter().map(crate::scenario::file::write).collect();
+    fn seeds_cover_every_kind_of_fault_lie_and_release() {
+        let scenarios: Vec<Scenario> = (0..2_000).map(|seed| generate(seed, &(7..=12))).collect();
+        let text: String = scenarios.iter().map(crate::scenario::file::write).collect();
         for word in [
             "cut = ",
             "clog = ",
@@ -361,7 +363,7 @@ mod tests {
             "leads-too-far",
             "leads-nowhere",
         ] {
-            assert!(words.contains(word), "no seed generates {word}");
+            assert!(text.contains(word), "no seed generates {word}");
         }
     }
 }

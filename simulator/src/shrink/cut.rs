@@ -1,41 +1,41 @@
 //! Shrinking pass that removes steps, liars and releases: halves first, then quarters, down to single items.
 
-use super::{Candidate, Failing, Shrinking};
+use super::{Candidate, Failing, Shrinker};
 use crate::scenario::{Act, Goal, Scenario, Step, When};
 
-pub(super) fn all(shrinking: &mut Shrinking<'_>) {
+pub(super) fn all(shrinker: &mut Shrinker<'_>) {
     // Remove groups first, so that a fault goes together with the step that ends it.
-    chunks(shrinking, "step", &|scenario| groups(&scenario.steps), &|scenario, kept| {
+    remove_chunks(shrinker, "step", &|scenario| groups(&scenario.steps), &|scenario, kept| {
         let groups = groups(&scenario.steps);
         let steps = groups.iter().zip(kept).filter(|(_, kept)| **kept).flat_map(|(group, _)| group.clone());
-        scenario.steps = steps.map(|place| scenario.steps[place].clone()).collect();
+        scenario.steps = steps.map(|index| scenario.steps[index].clone()).collect();
     });
-    chunks(shrinking, "single step", &|scenario| single(scenario.steps.len()), &|scenario, kept| {
+    remove_chunks(shrinker, "single step", &|scenario| single(scenario.steps.len()), &|scenario, kept| {
         scenario.steps = keep(&scenario.steps, kept);
     });
-    chunks(shrinking, "liar", &|scenario| single(scenario.liars.len()), &|scenario, kept| {
+    remove_chunks(shrinker, "liar", &|scenario| single(scenario.liars.len()), &|scenario, kept| {
         scenario.liars = keep(&scenario.liars, kept);
     });
-    releases(shrinking);
-    in_order(shrinking);
+    remove_releases(shrinker);
+    sort_steps(shrinker);
 }
 
 /// Sorts steps by time, where known, so that the scenario reads top down.
-fn in_order(shrinking: &mut Shrinking<'_>) {
-    let mut failing = shrinking.best.clone();
+fn sort_steps(shrinker: &mut Shrinker<'_>) {
+    let mut failing = shrinker.best.clone();
     let steps = &mut failing.scenario.steps;
     let mut sorted: Vec<Vec<Step>> =
-        groups(steps).iter().map(|group| group.iter().map(|place| steps[*place].clone()).collect()).collect();
+        groups(steps).iter().map(|group| group.iter().map(|index| steps[*index].clone()).collect()).collect();
     sorted.sort_by_key(|group| match group.first().map(|step| step.when) {
         Some(When::At(milliseconds)) => milliseconds,
         _ => u64::MAX,
     });
     *steps = sorted.concat();
-    shrinking.take_first(vec![Candidate { failing, what: "steps in order".to_owned() }]);
+    shrinker.try_candidates(vec![Candidate { failing, what: "steps in order".to_owned() }]);
 }
 
 fn single(count: usize) -> Vec<Vec<usize>> {
-    (0..count).map(|place| vec![place]).collect()
+    (0..count).map(|index| vec![index]).collect()
 }
 
 fn keep<T: Clone>(list: &[T], kept: &[bool]) -> Vec<T> {
@@ -45,25 +45,25 @@ fn keep<T: Clone>(list: &[T], kept: &[bool]) -> Vec<T> {
 /// Groups the index of each step with those of the `After` steps that follow it.
 fn groups(steps: &[Step]) -> Vec<Vec<usize>> {
     let mut groups: Vec<Vec<usize>> = Vec::new();
-    for (place, step) in steps.iter().enumerate() {
+    for (index, step) in steps.iter().enumerate() {
         match groups.last_mut() {
-            Some(group) if matches!(step.when, When::After(_)) => group.push(place),
-            _ => groups.push(vec![place]),
+            Some(group) if matches!(step.when, When::After(_)) => group.push(index),
+            _ => groups.push(vec![index]),
         }
     }
     groups
 }
 
 /// Tries removing ever smaller chunks of a list.
-fn chunks(
-    shrinking: &mut Shrinking<'_>,
+fn remove_chunks(
+    shrinker: &mut Shrinker<'_>,
     what: &str,
     parts: &dyn Fn(&Scenario) -> Vec<Vec<usize>>,
-    leave: &dyn Fn(&mut Scenario, &[bool]),
+    retain: &dyn Fn(&mut Scenario, &[bool]),
 ) {
-    let mut length = parts(&shrinking.best.scenario).len();
+    let mut length = parts(&shrinker.best.scenario).len();
     while length > 0 {
-        let count = parts(&shrinking.best.scenario).len();
+        let count = parts(&shrinker.best.scenario).len();
         if count == 0 {
             return;
         }
@@ -72,27 +72,27 @@ fn chunks(
             .step_by(length_now)
             .map(|begin| {
                 let end = (begin + length_now).min(count);
-                let kept: Vec<bool> = (0..count).map(|place| !(begin..end).contains(&place)).collect();
-                let mut failing = shrinking.best.clone();
-                leave(&mut failing.scenario, &kept);
-                mend_first(&mut failing.scenario);
+                let kept: Vec<bool> = (0..count).map(|index| !(begin..end).contains(&index)).collect();
+                let mut failing = shrinker.best.clone();
+                retain(&mut failing.scenario, &kept);
+                fix_first_step(&mut failing.scenario);
                 let count = end - begin;
                 let many = if count == 1 { "" } else { "s" };
                 Candidate { failing, what: format!("{count} {what}{many} removed") }
             })
             .collect();
         // After a success, retry the same size: one removal can enable another.
-        if !shrinking.take_first(candidates) {
+        if !shrinker.try_candidates(candidates) {
             length = if length_now == 1 { 0 } else { length_now / 2 };
         }
-        if shrinking.hunt.is_over() {
+        if shrinker.search.timed_out() {
             return;
         }
     }
 }
 
 /// Turns a leading `After` step, whose predecessor was removed, into an `At` step.
-fn mend_first(scenario: &mut Scenario) {
+fn fix_first_step(scenario: &mut Scenario) {
     if let Some(Step { when, .. }) = scenario.steps.first_mut()
         && let When::After(milliseconds) = *when
     {
@@ -101,19 +101,19 @@ fn mend_first(scenario: &mut Scenario) {
 }
 
 /// Tries removing each release together with the steps that refer to it.
-fn releases(shrinking: &mut Shrinking<'_>) {
+fn remove_releases(shrinker: &mut Shrinker<'_>) {
     loop {
-        let scenario = &shrinking.best.scenario;
+        let scenario = &shrinker.best.scenario;
         let needed =
             [scenario.goal.release(), if scenario.installed { 0 } else { usize::MAX }, scenario.back_to];
         let candidates = (0..scenario.releases.len())
             .filter(|release| !needed.contains(release))
             .map(|release| Candidate {
                 what: format!("without release {}", scenario.releases[release].version),
-                failing: Failing { scenario: without_release(scenario, release), seed: shrinking.best.seed },
+                failing: Failing { scenario: without_release(scenario, release), seed: shrinker.best.seed },
             })
             .collect();
-        if !shrinking.take_first(candidates) {
+        if !shrinker.try_candidates(candidates) {
             return;
         }
     }
@@ -135,7 +135,7 @@ fn without_release(scenario: &Scenario, gone: usize) -> Scenario {
             *release = moved(*release);
         }
     }
-    mend_first(&mut smaller);
+    fix_first_step(&mut smaller);
     smaller
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::scenario::{Act, DiskFault, Fault, Order, Scenario, When};
 
 /// Obstacles to progress that remain at the end of the scenario.
-fn open_wounds(scenario: &Scenario) -> BTreeSet<String> {
+fn lasting_obstacles(scenario: &Scenario) -> BTreeSet<String> {
     let mut open = BTreeSet::from(["the goal's release is not published".to_owned()]);
     let mut steps: Vec<(u64, &Act)> = Vec::new();
     let mut last = 0;
@@ -62,22 +62,22 @@ fn open_wounds(scenario: &Scenario) -> BTreeSet<String> {
 }
 
 /// Whether fewer than a third of the machines lie, leave permanently or lose signed state.
-fn bears(scenario: &Scenario) -> bool {
-    let heavy = |act: &Act| match act {
+fn within_fault_budget(scenario: &Scenario) -> bool {
+    let makes_faulty = |act: &Act| match act {
         Act::Crash { back_after, .. } => back_after.is_none(),
         Act::Restore { .. } => true,
         Act::Fault(fault) => {
-            fault.takes_for_good()
+            fault.removes_machines()
                 || matches!(fault, Fault::Wipe { .. } | Fault::BadDisk { how: DiskFault::Forgets, .. })
         }
         _ => false,
     };
-    let burden = scenario.steps.iter().filter(|step| heavy(&step.act)).count() + scenario.liars.len();
-    burden * 3 < scenario.nodes as usize
+    let faulty = scenario.steps.iter().filter(|step| makes_faulty(&step.act)).count() + scenario.liars.len();
+    faulty * 3 < scenario.nodes as usize
 }
 
 /// Whether `scenario` demands no more of the fleet than `original`.
 pub(super) fn is_as_fair_as(scenario: &Scenario, original: &Scenario, liveness: bool) -> bool {
-    (bears(scenario) || !bears(original))
-        && (!liveness || open_wounds(scenario).is_subset(&open_wounds(original)))
+    (within_fault_budget(scenario) || !within_fault_budget(original))
+        && (!liveness || lasting_obstacles(scenario).is_subset(&lasting_obstacles(original)))
 }

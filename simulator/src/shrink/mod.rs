@@ -11,8 +11,8 @@
 
 mod cut;
 mod fair;
-mod hunt;
-mod plain;
+mod search;
+mod simplify;
 mod size;
 #[cfg(test)]
 mod tests;
@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 
 use crate::report::Outcome;
 use crate::scenario::{Act, Scenario, When};
-use crate::swarm::{self, End};
-use hunt::Hunt;
+use crate::swarm::{self, RunResult};
+use search::Search;
 
 /// A scenario and the seed with which it fails.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,79 +49,79 @@ pub struct Settings {
     pub threads: usize,
 }
 
-type Breaks<'a> = dyn Fn(&Failing) -> bool + Sync + 'a;
+type Reproduces<'a> = dyn Fn(&Failing) -> bool + Sync + 'a;
 
-pub type Plays<'a> = dyn Fn(&Failing) -> (End, Option<Outcome>) + Sync + 'a;
+pub type Runner<'a> = dyn Fn(&Failing) -> (RunResult, Option<Outcome>) + Sync + 'a;
 
 /// Whether a run reproduces the failure `end`.
-pub fn is_like(end: &End, played: &(End, Option<Outcome>)) -> bool {
+pub fn has_same_failure(end: &RunResult, played: &(RunResult, Option<Outcome>)) -> bool {
     match (end, played) {
         // It may violate other properties too, even more severe ones.
-        (End::Breached { property, .. }, (_, Some(outcome))) => {
+        (RunResult::Breached { property, .. }, (_, Some(outcome))) => {
             outcome.violations.iter().any(|violation| violation.property == *property)
         }
-        (_, (found, _)) => found.is_like(end),
+        (_, (found, _)) => found.is_same_kind(end),
     }
 }
 
 /// Shrinks a scenario that fails with `end`, reporting each smaller one as it is found.
 pub fn shrink(
     failing: Failing,
-    end: &End,
+    end: &RunResult,
     settings: Settings,
-    tell: &mut dyn FnMut(&Failing, &Progress),
+    on_progress: &mut dyn FnMut(&Failing, &Progress),
 ) -> Failing {
-    let twice = matches!(end, End::Differs { .. });
-    shrink_with(failing, end, settings, &|one| swarm::play(&one.scenario, one.seed, twice), tell)
+    let twice = matches!(end, RunResult::Differs { .. });
+    shrink_with(failing, end, settings, &|one| swarm::play(&one.scenario, one.seed, twice), on_progress)
 }
 
 /// Like [`shrink`] with a custom runner, for example one with a planted bug.
 pub fn shrink_with(
     failing: Failing,
-    end: &End,
+    end: &RunResult,
     settings: Settings,
-    plays: &Plays<'_>,
-    tell: &mut dyn FnMut(&Failing, &Progress),
+    runner: &Runner<'_>,
+    on_progress: &mut dyn FnMut(&Failing, &Progress),
 ) -> Failing {
-    let breaks = |candidate: &Failing| is_like(end, &plays(candidate));
-    let mut shrinking = Shrinking::new(failing, is_of_liveness(end), settings, &breaks, tell);
+    let reproduces = |candidate: &Failing| has_same_failure(end, &runner(candidate));
+    let mut shrinker = Shrinker::new(failing, is_liveness_failure(end), settings, &reproduces, on_progress);
     // Reduce the fleet first, which makes all later runs fast.
-    shrinking.make_small();
+    shrinker.reduce_fleet();
     match end {
-        End::Breached { property, .. } if property.is_safety() => {
-            if let (End::Breached { at_ms, .. }, _) = plays(&shrinking.best) {
-                shrinking.end_within(at_ms / 1000 + 2);
+        RunResult::Breached { property, .. } if property.is_safety() => {
+            if let (RunResult::Breached { at_ms, .. }, _) = runner(&shrinker.best) {
+                shrinker.end_within(at_ms / 1000 + 2);
             }
         }
-        End::Breached { .. } => {
-            if let Some(seconds) = ample_seconds(&shrinking.best, plays) {
-                shrinking.end_within(seconds);
+        RunResult::Breached { .. } => {
+            if let Some(seconds) = ample_seconds(&shrinker.best, runner) {
+                shrinker.end_within(seconds);
             }
         }
         _ => {}
     }
-    shrinking.run()
+    shrinker.run()
 }
 
-fn is_of_liveness(end: &End) -> bool {
-    matches!(end, End::Breached { property, .. } if !property.is_safety())
+fn is_liveness_failure(end: &RunResult) -> bool {
+    matches!(end, RunResult::Breached { property, .. } if !property.is_safety())
 }
 
 /// A time limit that a correct fleet always meets: the steps' delays, plus four times the fault-free duration, plus the
 /// time a stalled rollout takes to expire. `None` if even the fault-free run does not settle.
-fn ample_seconds(failing: &Failing, plays: &Plays<'_>) -> Option<u64> {
+fn ample_seconds(failing: &Failing, runner: &Runner<'_>) -> Option<u64> {
     let mut calm = failing.clone();
     calm.scenario.liars.clear();
     calm.scenario
         .steps
         .retain(|step| matches!(step.act, Act::Publish { .. }) && matches!(step.when, When::At(_)));
-    let (_, outcome) = plays(&calm);
+    let (_, outcome) = runner(&calm);
     let waits = failing.scenario.steps.iter().map(|step| match step.when {
         When::At(milliseconds) | When::After(milliseconds) => milliseconds,
         When::Opened { .. } | When::Running { .. } => 0,
     });
-    let stands_still = u64::from(failing.scenario.plan.hold_s) * 1_000;
-    let needed = waits.sum::<u64>() + stands_still + 4 * outcome?.settled_ms?;
+    let expiry_ms = u64::from(failing.scenario.plan.hold_s) * 1_000;
+    let needed = waits.sum::<u64>() + expiry_ms + 4 * outcome?.settled_ms?;
     Some(needed.div_ceil(60_000) * 60)
 }
 
@@ -131,32 +131,32 @@ struct Candidate {
     what: String,
 }
 
-struct Shrinking<'a> {
+struct Shrinker<'a> {
     best: Failing,
     original: Scenario,
     liveness: bool,
-    hunt: Hunt<'a>,
+    search: Search<'a>,
     begun: Instant,
-    tell: &'a mut dyn FnMut(&Failing, &Progress),
+    on_progress: &'a mut dyn FnMut(&Failing, &Progress),
 }
 
-impl<'a> Shrinking<'a> {
+impl<'a> Shrinker<'a> {
     fn new(
         mut failing: Failing,
         liveness: bool,
         settings: Settings,
-        breaks: &'a Breaks<'a>,
-        tell: &'a mut dyn FnMut(&Failing, &Progress),
+        reproduces: &'a Reproduces<'a>,
+        on_progress: &'a mut dyn FnMut(&Failing, &Progress),
     ) -> Self {
         failing.scenario.nodes_min = 1;
-        let begun = Instant::now();
+        let started = Instant::now();
         Self {
             original: failing.scenario.clone(),
             best: failing,
             liveness,
-            hunt: Hunt::new(breaks, settings.threads, begun.checked_add(settings.budget)),
-            begun,
-            tell,
+            search: Search::new(reproduces, settings.threads, started.checked_add(settings.budget)),
+            begun: started,
+            on_progress,
         }
     }
 
@@ -165,28 +165,28 @@ impl<'a> Shrinking<'a> {
         let mut shorter = self.best.clone();
         shorter.scenario.limit_seconds = self.best.scenario.limit_seconds.min(seconds);
         let what = format!("the limit is {} s", shorter.scenario.limit_seconds);
-        self.take_first(vec![Candidate { failing: shorter, what }]);
+        self.try_candidates(vec![Candidate { failing: shorter, what }]);
     }
 
-    fn make_small(&mut self) {
+    fn reduce_fleet(&mut self) {
         while size::coarse(self) {}
     }
 
     fn run(mut self) -> Failing {
-        self.make_small();
+        self.reduce_fleet();
         loop {
             let before = self.best.clone();
             cut::all(&mut self);
             while size::coarse(&mut self) || size::fine(&mut self) {}
-            plain::all(&mut self);
-            if self.best == before || self.hunt.is_over() {
+            simplify::all(&mut self);
+            if self.best == before || self.search.timed_out() {
                 return self.best;
             }
         }
     }
 
     /// Adopts the first valid, fair candidate that still fails. Returns whether there was one.
-    fn take_first(&mut self, candidates: Vec<Candidate>) -> bool {
+    fn try_candidates(&mut self, candidates: Vec<Candidate>) -> bool {
         let fair = |candidate: &Candidate| {
             let scenario = &candidate.failing.scenario;
             *scenario != self.best.scenario
@@ -194,14 +194,14 @@ impl<'a> Shrinking<'a> {
                 && fair::is_as_fair_as(scenario, &self.original, self.liveness)
         };
         let candidates: Vec<Candidate> = candidates.into_iter().filter(fair).collect();
-        let stories: Vec<&Failing> = candidates.iter().map(|candidate| &candidate.failing).collect();
-        let Some(place) = self.hunt.first(&stories) else { return false };
-        let Some(taken) = candidates.into_iter().nth(place) else { return false };
+        let scenarios: Vec<&Failing> = candidates.iter().map(|candidate| &candidate.failing).collect();
+        let Some(index) = self.search.first_failing(&scenarios) else { return false };
+        let Some(taken) = candidates.into_iter().nth(index) else { return false };
         self.best = taken.failing;
         self.best.scenario.seed = Some(self.best.seed);
         let progress =
-            Progress { elapsed: self.begun.elapsed(), played: self.hunt.played(), what: taken.what };
-        (self.tell)(&self.best, &progress);
+            Progress { elapsed: self.begun.elapsed(), played: self.search.played(), what: taken.what };
+        (self.on_progress)(&self.best, &progress);
         true
     }
 }

@@ -1,7 +1,7 @@
 //! Shrinking pass that reduces the fleet and remaps machine indices to fit.
 
-use super::{Candidate, Failing, Shrinking};
-use crate::scenario::{Act, Count, Scenario, Step, When, Who};
+use super::{Candidate, Failing, Shrinker};
+use crate::scenario::{Act, Count, Scenario, Selector, Step, When};
 
 /// Sizes to try before stepping down one machine at a time.
 const SMALL: [u32; 8] = [4, 7, 10, 16, 32, 64, 128, 256];
@@ -9,66 +9,66 @@ const SMALL: [u32; 8] = [4, 7, 10, 16, 32, 64, 128, 256];
 const OTHER_SEEDS: u64 = 6;
 
 /// Tries fleets that are much smaller.
-pub(super) fn coarse(shrinking: &mut Shrinking<'_>) -> bool {
-    let nodes = shrinking.best.scenario.nodes;
+pub(super) fn coarse(shrinker: &mut Shrinker<'_>) -> bool {
+    let nodes = shrinker.best.scenario.nodes;
     let mut sizes: Vec<u32> = SMALL.into_iter().filter(|size| *size < nodes).collect();
     sizes.extend([nodes / 2, nodes - nodes / 4].into_iter().filter(|size| *size > 16 && *size < nodes));
     sizes.sort_unstable();
     sizes.dedup();
-    sizes.into_iter().any(|size| try_size(shrinking, size, OTHER_SEEDS))
+    sizes.into_iter().any(|size| try_size(shrinker, size, OTHER_SEEDS))
 }
 
 /// Tries each smaller size of a small fleet, and the next smaller of a large one.
-pub(super) fn fine(shrinking: &mut Shrinking<'_>) -> bool {
-    let nodes = shrinking.best.scenario.nodes;
+pub(super) fn fine(shrinker: &mut Shrinker<'_>) -> bool {
+    let nodes = shrinker.best.scenario.nodes;
     let sizes = if nodes <= 12 { 1..nodes } else { nodes - 1..nodes };
-    sizes.into_iter().any(|size| try_size(shrinking, size, 2 * OTHER_SEEDS))
+    sizes.into_iter().any(|size| try_size(shrinker, size, 2 * OTHER_SEEDS))
 }
 
-fn try_size(shrinking: &mut Shrinking<'_>, size: u32, seeds: u64) -> bool {
-    if size == 0 || shrinking.hunt.is_over() {
+fn try_size(shrinker: &mut Shrinker<'_>, size: u32, seeds: u64) -> bool {
+    if size == 0 || shrinker.search.timed_out() {
         return false;
     }
-    let best = &shrinking.best;
-    let ways: [fn(u32, u32, u32) -> u32; 2] = [scaled, folded];
-    let mut stories: Vec<Scenario> = Vec::new();
-    for way in ways {
-        let story = resized(&best.scenario, size, way);
-        if !stories.contains(&story) {
-            stories.push(story);
+    let best = &shrinker.best;
+    let mappings: [fn(u32, u32, u32) -> u32; 2] = [scaled, wrapped];
+    let mut scenarios: Vec<Scenario> = Vec::new();
+    for remap in mappings {
+        let story = resized(&best.scenario, size, remap);
+        if !scenarios.contains(&story) {
+            scenarios.push(story);
         }
     }
     let seeds = std::iter::once(best.seed).chain((1..=seeds).filter(|seed| *seed != best.seed));
     let candidates = seeds
-        .flat_map(|seed| stories.iter().map(move |story| (seed, story.clone())))
+        .flat_map(|seed| scenarios.iter().map(move |story| (seed, story.clone())))
         .map(|(seed, scenario)| Candidate {
             failing: Failing { scenario, seed },
             what: format!("{size} machines, seed {seed}"),
         })
         .collect();
-    shrinking.take_first(candidates)
+    shrinker.try_candidates(candidates)
 }
 
 /// Keeps the relative position in the fleet.
-fn scaled(place: u32, from: u32, to: u32) -> u32 {
-    let along = u64::from(place) * u64::from(to) / u64::from(from.max(1));
+fn scaled(index: u32, from: u32, to: u32) -> u32 {
+    let along = u64::from(index) * u64::from(to) / u64::from(from.max(1));
     u32::try_from(along).unwrap_or(0).min(to - 1)
 }
 
-fn folded(place: u32, _: u32, to: u32) -> u32 {
-    place % to
+fn wrapped(index: u32, _: u32, to: u32) -> u32 {
+    index % to
 }
 
-fn resized(scenario: &Scenario, size: u32, way: fn(u32, u32, u32) -> u32) -> Scenario {
+fn resized(scenario: &Scenario, size: u32, remap: fn(u32, u32, u32) -> u32) -> Scenario {
     let mut smaller = scenario.clone();
     let from = std::mem::replace(&mut smaller.nodes, size);
-    let place = |who: &mut Who| {
-        if let Who::Node(place) = who {
-            *place = way(*place, from, size);
+    let remap_selector = |who: &mut Selector| {
+        if let Selector::Node(place) = who {
+            *place = remap(*place, from, size);
         }
     };
     for liar in &mut smaller.liars {
-        place(&mut liar.who);
+        remap_selector(&mut liar.who);
     }
     let mut liars = Vec::new();
     for liar in std::mem::take(&mut smaller.liars) {
@@ -78,7 +78,7 @@ fn resized(scenario: &Scenario, size: u32, way: fn(u32, u32, u32) -> u32) -> Sce
     }
     smaller.liars = liars;
     for step in &mut smaller.steps {
-        whom(step).into_iter().for_each(place);
+        selectors_mut(step).into_iter().for_each(remap_selector);
         if let When::Opened { ranks: Count::Number(number), .. }
         | When::Running { nodes: Count::Number(number), .. } = &mut step.when
         {
@@ -88,7 +88,7 @@ fn resized(scenario: &Scenario, size: u32, way: fn(u32, u32, u32) -> u32) -> Sce
     smaller
 }
 
-fn whom(step: &mut Step) -> Vec<&mut Who> {
+fn selectors_mut(step: &mut Step) -> Vec<&mut Selector> {
     match &mut step.act {
         Act::Publish { on: who, .. }
         | Act::Crash { who, .. }

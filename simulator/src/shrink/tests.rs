@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-use super::{Breaks, Failing, Settings, Shrinking, is_like, shrink};
+use super::{Failing, Reproduces, Settings, Shrinker, has_same_failure, shrink};
 use crate::checkers::Property;
-use crate::scenario::{Act, Goal, Lie, Scenario, When, Who, random};
-use crate::swarm::{self, End};
+use crate::scenario::{Act, Goal, Lie, Scenario, Selector, When, random};
+use crate::swarm::{self, RunResult};
 
 const SETTINGS: Settings = Settings { budget: Duration::from_secs(3600), threads: 2 };
 
-fn shrunk(scenario: Scenario, liveness: bool, breaks: &Breaks<'_>) -> Failing {
+fn shrunk(scenario: Scenario, liveness: bool, reproduces: &Reproduces<'_>) -> Failing {
     let failing = Failing { scenario, seed: 77 };
-    assert!(breaks(&failing), "the planted failure is there");
-    Shrinking::new(failing, liveness, SETTINGS, breaks, &mut |_, _| {}).run()
+    assert!(reproduces(&failing), "the planted failure is there");
+    Shrinker::new(failing, liveness, SETTINGS, reproduces, &mut |_, _| {}).run()
 }
 
 /// A large scenario with every kind of fault.
 fn big() -> Scenario {
     let sizes = 1000..=1000;
-    let mut story = random::story(1, &sizes);
+    let mut story = random::generate(1, &sizes);
     for seed in 2..40 {
-        story.steps.extend(random::story(seed, &sizes).steps.into_iter().skip(1));
-        story.liars.extend(random::story(seed, &sizes).liars);
+        story.steps.extend(random::generate(seed, &sizes).steps.into_iter().skip(1));
+        story.liars.extend(random::generate(seed, &sizes).liars);
     }
     // The merged steps come from scenarios with different zones, so use the default ones.
     story.groups.clear();
@@ -36,7 +36,7 @@ fn releases(act: &Act, of: usize) -> bool {
 }
 
 fn crashes(scenario: &Scenario) -> usize {
-    scenario.steps.iter().filter(|s| matches!(s.act, Act::Crash { who: Who::Node(_), .. })).count()
+    scenario.steps.iter().filter(|s| matches!(s.act, Act::Crash { who: Selector::Node(_), .. })).count()
 }
 
 fn floods(scenario: &Scenario) -> bool {
@@ -45,14 +45,14 @@ fn floods(scenario: &Scenario) -> bool {
 
 #[test]
 fn a_failure_of_two_crashes_a_liar_and_five_machines_shrinks_to_just_that() {
-    let breaks = |f: &Failing| crashes(&f.scenario) >= 2 && floods(&f.scenario) && f.scenario.nodes >= 5;
-    let small = shrunk(big(), false, &breaks).scenario;
+    let reproduces = |f: &Failing| crashes(&f.scenario) >= 2 && floods(&f.scenario) && f.scenario.nodes >= 5;
+    let small = shrunk(big(), false, &reproduces).scenario;
     assert_eq!((small.nodes, small.steps.len(), small.liars.len()), (5, 2, 1), "{small:?}");
     assert!(small.steps.iter().all(|step| matches!(step.when, When::At(0) | When::After(0))), "{small:?}");
 }
 
 #[test]
-fn a_failure_of_liveness_keeps_what_heals_and_what_publishes() {
+fn liveness_failure_keeps_its_heal_and_publish_steps() {
     let splits = |s: &Scenario| s.steps.iter().any(|step| matches!(step.act, Act::Split { .. }));
     let small = shrunk(big(), true, &|f| splits(&f.scenario)).scenario;
     let acts: Vec<&Act> = small.steps.iter().map(|step| &step.act).collect();
@@ -64,54 +64,57 @@ fn a_failure_of_liveness_keeps_what_heals_and_what_publishes() {
 }
 
 #[test]
-fn what_is_smallest_does_not_depend_on_the_number_of_cores() {
-    let breaks = |f: &Failing| crashes(&f.scenario) >= 3 && f.scenario.nodes % 3 == 1;
+fn result_does_not_depend_on_thread_count() {
+    let reproduces = |f: &Failing| crashes(&f.scenario) >= 3 && f.scenario.nodes % 3 == 1;
     let by = |threads| {
         let settings = Settings { threads, ..SETTINGS };
-        Shrinking::new(Failing { scenario: big(), seed: 1 }, false, settings, &breaks, &mut |_, _| {}).run()
+        Shrinker::new(Failing { scenario: big(), seed: 1 }, false, settings, &reproduces, &mut |_, _| {})
+            .run()
     };
     assert_eq!(by(1), by(2));
 }
 
 #[test]
-fn every_smaller_story_is_told_and_breaks_the_rule() {
-    let breaks = |f: &Failing| crashes(&f.scenario) >= 2;
-    let mut told = 0;
-    let mut tell = |failing: &Failing, _: &super::Progress| {
-        assert!(breaks(failing));
-        told += 1;
+fn every_reported_reduction_still_fails() {
+    let reproduces = |f: &Failing| crashes(&f.scenario) >= 2;
+    let mut reports = 0;
+    let mut on_progress = |failing: &Failing, _: &super::Progress| {
+        assert!(reproduces(failing));
+        reports += 1;
     };
-    let _ = Shrinking::new(Failing { scenario: big(), seed: 1 }, false, SETTINGS, &breaks, &mut tell).run();
-    assert!(told > 3);
+    let _ =
+        Shrinker::new(Failing { scenario: big(), seed: 1 }, false, SETTINGS, &reproduces, &mut on_progress)
+            .run();
+    assert!(reports > 3);
 }
 
 #[test]
-fn without_time_the_story_stays_as_it_is() {
+fn zero_budget_leaves_the_scenario_unchanged() {
     let settings = Settings { budget: Duration::ZERO, ..SETTINGS };
-    let failing = Failing { scenario: random::story(1, &(4..=12)), seed: 1 };
+    let failing = Failing { scenario: random::generate(1, &(4..=12)), seed: 1 };
     let mut expected = failing.clone();
     expected.scenario.nodes_min = 1;
-    let small = Shrinking::new(failing, false, settings, &|_| true, &mut |_, _| {}).run();
+    let small = Shrinker::new(failing, false, settings, &|_| true, &mut |_, _| {}).run();
     assert_eq!(small, expected);
 }
 
 #[test]
 fn an_impossible_goal_shrinks_to_one_machine_and_the_release() {
-    let mut scenario = random::story(3, &(9..=9));
-    scenario.releases[1].health = crate::machine::service::HealthLaw::Good;
+    let mut scenario = random::generate(3, &(9..=9));
+    scenario.releases[1].health = crate::machine::service::HealthModel::Good;
     scenario.goal = Goal::Stops(1);
     let (end, _) = swarm::play(&scenario, 3, false);
-    assert!(matches!(end, End::Breached { property: Property::L3, .. }), "{end}");
+    assert!(matches!(end, RunResult::Breached { property: Property::L3, .. }), "{end}");
     let small = shrink(Failing { scenario, seed: 3 }, &end, SETTINGS, &mut |_, _| {});
-    assert!(is_like(&end, &swarm::play(&small.scenario, small.seed, false)));
+    assert!(has_same_failure(&end, &swarm::play(&small.scenario, small.seed, false)));
     assert_eq!((small.scenario.nodes, small.scenario.steps.len()), (1, 1), "{:?}", small.scenario);
     assert_eq!(small.scenario.liars, []);
 }
 
 /// A stalled rollout expires after its plan's `hold`; until then liveness is not violated.
 #[test]
-fn the_limit_of_a_failure_of_liveness_leaves_time_to_expire() {
-    let scenario = random::story(1, &(4..=4));
+fn liveness_time_limit_lets_a_stalled_rollout_expire() {
+    let scenario = random::generate(1, &(4..=4));
     let hold_s = u64::from(scenario.plan.hold_s);
     let plays = |one: &Failing| swarm::play(&one.scenario, one.seed, false);
     let seconds = super::ample_seconds(&Failing { scenario, seed: 1 }, &plays).expect("it settles");

@@ -7,7 +7,7 @@ use groundswell_protocol::transfer::PieceSet;
 use groundswell_protocol::transfer::download::Event;
 
 use super::machine::Machine;
-use super::run::{Happening, Run};
+use super::run::{Run, SimEvent};
 
 const AWAY_MICROS: u64 = 10_000_000;
 
@@ -16,26 +16,26 @@ const SILENCE_MICROS: u64 = 18_000_000;
 
 impl Run<'_> {
     /// Takes a random machine offline. The publisher is exempt, since at first it has the only copy.
-    pub(super) fn somebody_leaves(&mut self) {
-        let lot = 1 + u32::try_from(self.luck.below(u64::from(self.plan.nodes))).unwrap_or(0);
-        let says_goodbye = self.luck.chance(500);
-        if self.is_here(lot) {
-            self.leaves(lot, says_goodbye);
+    pub(super) fn depart_random(&mut self) {
+        let node = 1 + u32::try_from(self.rng.below(u64::from(self.plan.nodes))).unwrap_or(0);
+        let is_clean = self.rng.chance(500);
+        if self.is_online(node) {
+            self.depart(node, is_clean);
         }
         self.plan_departure();
     }
 
-    fn leaves(&mut self, node: u32, says_goodbye: bool) {
+    fn depart(&mut self, node: u32, is_clean: bool) {
         self.departures += 1;
         for peer in 0..=self.plan.nodes {
             let has_stream = [false, true]
                 .iter()
-                .any(|answers| self.machines[peer as usize].line.lives((node, *answers)).is_some());
+                .any(|answers| self.machines[peer as usize].uplink.epoch((node, *answers)).is_some());
             if has_stream {
-                let lives = self.lives(node, peer);
-                let latency = self.places.latency(node, peer);
-                let noticed = self.now + if says_goodbye { latency } else { SILENCE_MICROS };
-                self.push(noticed, node, Happening::Lost { at: peer, peer: node, lives });
+                let epoch = self.epoch(node, peer);
+                let latency = self.topology.latency(node, peer);
+                let noticed = self.now + if is_clean { latency } else { SILENCE_MICROS };
+                self.push(noticed, node, SimEvent::Lost { at: peer, peer: node, epoch });
             }
         }
         let nothing = Machine::new(PieceSet::none(1));
@@ -45,50 +45,50 @@ impl Run<'_> {
         machine.took = before.took;
         machine.payload_sent = before.payload_sent;
         machine.away = before.away;
-        machine.life = before.life + 1;
+        machine.boot = before.boot + 1;
         // The event that ends a burst in flight is still queued.
-        machine.line.is_busy = before.line.is_busy;
+        machine.uplink.is_busy = before.uplink.is_busy;
         machine.news_at = before.news_at;
-        machine.is_here = false;
+        machine.is_online = false;
         machine.left_at = self.now;
-        self.push(self.now + AWAY_MICROS, node, Happening::Returns(node));
+        self.push(self.now + AWAY_MICROS, node, SimEvent::Returns(node));
     }
 
-    pub(super) fn returns(&mut self, node: u32) {
+    pub(super) fn rejoin(&mut self, node: u32) {
         let machine = &mut self.machines[node as usize];
-        machine.is_here = true;
+        machine.is_online = true;
         machine.away += self.now - machine.left_at;
-        self.begin(node);
+        self.start_download(node);
         // Its neighbours see the link come up and contact it.
-        let me = self.places.name(node);
-        for other in self.places.links(node).to_vec() {
-            if self.is_here(other) {
-                self.event(other, Event::Found { peer: me, hinted: true });
+        let me = self.topology.node_id(node);
+        for other in self.topology.links(node).to_vec() {
+            if self.is_online(other) {
+                self.drive_download(other, Event::PeerFound { peer: me, hinted: true });
             }
         }
     }
 
     /// Machine `at` closes its streams with `peer`, if they still belong to `epoch`.
-    pub(super) fn notice_lost(&mut self, at: u32, peer: u32, lives: u32) {
-        let name = self.places.name(peer);
+    pub(super) fn on_disconnect(&mut self, at: u32, peer: u32, epoch: u32) {
+        let name = self.topology.node_id(peer);
         let machine = &mut self.machines[at as usize];
         let mut lost = [false; 2];
         for answers in [false, true] {
             let stream = (peer, answers);
-            if machine.line.lives(stream) == Some(lives) {
-                machine.line.close(stream);
+            if machine.uplink.epoch(stream) == Some(epoch) {
+                machine.uplink.close(stream);
                 lost[usize::from(answers)] = true;
             }
         }
         let [asked, answered] = lost;
         if answered {
             machine.answered.remove(&peer);
-            machine.serving.lost(name);
+            machine.serving.on_disconnect(name);
             self.serve(at);
             self.send(at);
         }
         if asked {
-            self.event(at, Event::Lost { peer: name });
+            self.drive_download(at, Event::Lost { peer: name });
         }
     }
 }

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use groundswell_protocol::transfer::groups::{GROUP_BYTES, group_range, group_values};
-use groundswell_protocol::transfer::{Outline, OutlineBuilder, PIECE_BYTES, piece_count, piece_range};
+use groundswell_protocol::transfer::{
+    PIECE_BYTES, PieceHashes, PieceHashesBuilder, piece_count, piece_range,
+};
 
 use crate::generator::mix;
 
@@ -48,8 +50,8 @@ impl Content {
         }
     }
 
-    pub(super) fn outline(&self) -> Outline {
-        let mut builder = OutlineBuilder::new(self.bytes).expect("BUG: the plan's blob is within bounds");
+    pub(super) fn piece_hashes(&self) -> PieceHashes {
+        let mut builder = PieceHashesBuilder::new(self.bytes).expect("BUG: the plan's blob is within bounds");
         for piece in 0..piece_count(self.bytes) {
             builder.push(self.piece(piece)).expect("BUG: pieces have their lengths");
         }

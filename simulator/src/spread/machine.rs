@@ -8,19 +8,19 @@ use groundswell_protocol::transfer::news::News;
 use groundswell_protocol::transfer::serving::Serving;
 use groundswell_protocol::transfer::upload::Upload;
 
-use super::line::Line;
+use super::uplink::Uplink;
 
 pub(super) struct Machine {
     /// `None` for the publisher and once complete.
     pub(super) download: Option<Download>,
     pub(super) held: PieceSet,
     pub(super) serving: Serving,
-    pub(super) line: Line,
+    pub(super) uplink: Uplink,
     /// Peers with an incoming stream, and when each last asked.
     pub(super) answered: BTreeMap<u32, u64>,
-    pub(super) is_here: bool,
+    pub(super) is_online: bool,
     /// Incremented on each departure.
-    pub(super) life: u32,
+    pub(super) boot: u32,
     /// The download's next wake-up. `u64::MAX` for none.
     pub(super) wakes_at: u64,
     /// When the download last got `Alive` for each peer.
@@ -43,10 +43,10 @@ impl Machine {
             download: None,
             held,
             serving: Serving::new(Upload::new(None)),
-            line: Line::default(),
+            uplink: Uplink::default(),
             answered: BTreeMap::new(),
-            is_here: true,
-            life: 0,
+            is_online: true,
+            boot: 0,
             wakes_at: u64::MAX,
             alive_at: BTreeMap::new(),
             news: News::default(),

@@ -8,12 +8,12 @@
 
 mod churn;
 mod content;
-mod line;
 mod machine;
-mod places;
 mod run;
 #[cfg(test)]
 mod tests;
+mod topology;
+mod uplink;
 
 use serde::Serialize;
 
@@ -133,12 +133,12 @@ impl Outcome {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Stuck {
+pub enum SpreadError {
     #[error("invalid plan: {0}")]
-    Plan(String),
+    InvalidPlan(String),
     /// The run hit its time limit or ran out of events.
     #[error("{left} machines lack some of the blob after {milliseconds} ms")]
-    Standstill {
+    Stalled {
         /// Incomplete machines.
         left: u32,
         milliseconds: u64,
@@ -146,8 +146,8 @@ pub enum Stuck {
 }
 
 /// Runs a plan to completion. `watch` is called periodically with the progress in thousandths.
-pub fn play(plan: &Plan, watch: &mut dyn FnMut(u64)) -> Result<Outcome, Stuck> {
-    let refuse = |what: &str| Err(Stuck::Plan(what.to_owned()));
+pub fn play(plan: &Plan, watch: &mut dyn FnMut(u64)) -> Result<Outcome, SpreadError> {
+    let refuse = |what: &str| Err(SpreadError::InvalidPlan(what.to_owned()));
     if plan.nodes == 0 || plan.nodes > NODES_MAX {
         return refuse("there must be 1 to 100,000 machines");
     }

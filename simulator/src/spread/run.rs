@@ -6,18 +6,18 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::transfer::download::{Action, Download, Event};
 use groundswell_protocol::transfer::groups::{GroupSet, group_range};
-use groundswell_protocol::transfer::locality::SITE_ASKED_MAX;
-use groundswell_protocol::transfer::news::{NEWS_EVERY, News};
+use groundswell_protocol::transfer::locality::INITIAL_SITE_PEERS_MAX;
+use groundswell_protocol::transfer::news::{NEWS_INTERVAL, News};
 use groundswell_protocol::transfer::serving::Holding;
-use groundswell_protocol::transfer::upload::{Serve, Standing};
+use groundswell_protocol::transfer::upload::{HolderRole, Serve};
 use groundswell_protocol::transfer::wire::{Answer, Ask};
-use groundswell_protocol::transfer::{Outline, PieceSet};
+use groundswell_protocol::transfer::{PieceHashes, PieceSet};
 
 use super::content::Content;
-use super::line::{Burst, StreamName, What};
 use super::machine::Machine;
-use super::places::{PUBLISHER, Places, place};
-use super::{Outcome, Plan, Stuck};
+use super::topology::{PUBLISHER, Topology, index_of};
+use super::uplink::{Burst, Frame, StreamId};
+use super::{Outcome, Plan, SpreadError};
 use crate::generator::{Generator, mix};
 use crate::world::queue::{Moment, Queue, WORLD};
 
@@ -31,13 +31,13 @@ const ANSWERED_MAX: usize = 128;
 const OPENING_MICROS: u64 = 10_000_000;
 
 /// A run counts as stalled after this multiple of the lower bound, plus [`GRACE_MICROS`].
-const BOUNDS_MAX: u64 = 50;
+const TIME_LIMIT_FACTOR: u64 = 50;
 const GRACE_MICROS: u64 = 60_000_000;
 
-const WATCHED_EVERY: u64 = 1 << 16;
+const EVENTS_PER_REPORT: u64 = 1 << 16;
 
-pub(super) enum Happening {
-    Free(u32),
+pub(super) enum SimEvent {
+    UplinkFree(u32),
     Wake(u32),
     News(u32),
     Arrives(Box<Arrival>),
@@ -45,35 +45,35 @@ pub(super) enum Happening {
     Lost {
         at: u32,
         peer: u32,
-        lives: u32,
+        epoch: u32,
     },
     /// A random machine goes offline.
-    Leaves,
+    Departure,
     Returns(u32),
 }
 
 pub(super) struct Arrival {
     from: u32,
     to: u32,
-    lives: u32,
-    what: Vec<What>,
+    epoch: u32,
+    frames: Vec<Frame>,
 }
 
 pub(super) struct Run<'a> {
     pub(super) plan: &'a Plan,
-    pub(super) places: Places,
+    pub(super) topology: Topology,
     pub(super) machines: Vec<Machine>,
     pub(super) now: u64,
     /// Machines that still lack pieces.
-    pub(super) left: u32,
+    pub(super) incomplete: u32,
     pub(super) departures: u64,
-    pub(super) luck: Generator,
-    queue: Queue<Happening>,
+    pub(super) rng: Generator,
+    queue: Queue<SimEvent>,
     content: Content,
-    outline: Arc<Outline>,
-    came: u64,
+    hashes: Arc<PieceHashes>,
+    pieces_received: u64,
     wasted: u64,
-    messages: u64,
+    message_bytes: u64,
     entered: Vec<u64>,
     /// When the link into each site becomes free.
     sites_free: Vec<u64>,
@@ -84,27 +84,27 @@ pub(super) struct Run<'a> {
 impl<'a> Run<'a> {
     pub(super) fn new(plan: &'a Plan) -> Self {
         let content = Content::new(plan.bytes);
-        let outline = Arc::new(content.outline());
-        let pieces = outline.pieces();
-        let places = Places::new(plan);
-        let held = |place| if place == PUBLISHER { PieceSet::all(pieces) } else { PieceSet::none(pieces) };
-        let machines = (0..=plan.nodes).map(|place| Machine::new(held(place))).collect();
-        let luck = Generator::new(plan.seed).split("churn", 0);
+        let hashes = Arc::new(content.piece_hashes());
+        let pieces = hashes.pieces();
+        let topology = Topology::new(plan);
+        let held = |node| if node == PUBLISHER { PieceSet::all(pieces) } else { PieceSet::none(pieces) };
+        let machines = (0..=plan.nodes).map(|node| Machine::new(held(node))).collect();
+        let rng = Generator::new(plan.seed).split("churn", 0);
         let sites = vec![0; plan.sites as usize];
         Self {
             plan,
-            places,
+            topology,
             machines,
             now: 0,
-            left: plan.nodes,
+            incomplete: plan.nodes,
             departures: 0,
-            luck,
+            rng,
             queue: Queue::default(),
             content,
-            outline,
-            came: 0,
+            hashes,
+            pieces_received: 0,
             wasted: 0,
-            messages: 0,
+            message_bytes: 0,
             entered: sites.clone(),
             sites_free: sites,
             events: 0,
@@ -112,31 +112,31 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub(super) fn play(mut self, watch: &mut dyn FnMut(u64)) -> Result<Outcome, Stuck> {
+    pub(super) fn play(mut self, watch: &mut dyn FnMut(u64)) -> Result<Outcome, SpreadError> {
         if self.plan.sites > 0 && self.plan.labelled {
-            for place in 1..=self.plan.nodes {
-                let site = self.places.site_of(place);
-                self.machines[place as usize].serving.upload.set_site(&site);
+            for node in 1..=self.plan.nodes {
+                let site = self.topology.site_members(node);
+                self.machines[node as usize].serving.upload.set_site(&site);
             }
         }
-        for place in 1..=self.plan.nodes {
-            self.begin(place);
+        for node in 1..=self.plan.nodes {
+            self.start_download(node);
         }
         self.plan_departure();
         let bound = self.plan.bound_micros();
-        let limit = bound.saturating_mul(BOUNDS_MAX).saturating_add(GRACE_MICROS);
-        let wanted = u64::from(self.plan.nodes) * u64::from(self.outline.pieces());
-        while self.left > 0 {
+        let limit = bound.saturating_mul(TIME_LIMIT_FACTOR).saturating_add(GRACE_MICROS);
+        let wanted = u64::from(self.plan.nodes) * u64::from(self.hashes.pieces());
+        while self.incomplete > 0 {
             let next = self.queue.pop().filter(|(at, _)| at.0 <= limit);
-            let Some((at, happening)) = next else {
-                return Err(Stuck::Standstill { left: self.left, milliseconds: self.now / 1000 });
+            let Some((at, event)) = next else {
+                return Err(SpreadError::Stalled { left: self.incomplete, milliseconds: self.now / 1000 });
             };
             self.now = at.0;
             self.events += 1;
-            if self.events.is_multiple_of(WATCHED_EVERY) {
-                watch(self.came * 1000 / wanted.max(1));
+            if self.events.is_multiple_of(EVENTS_PER_REPORT) {
+                watch(self.pieces_received * 1000 / wanted.max(1));
             }
-            self.happen(happening);
+            self.dispatch(event);
         }
         let mut took: Vec<u64> = self.machines.iter().filter_map(|machine| machine.took).collect();
         took.sort_unstable();
@@ -146,7 +146,7 @@ impl<'a> Run<'a> {
             bound_micros: bound,
             publisher_bytes: self.machines[PUBLISHER as usize].payload_sent,
             wasted_bytes: self.wasted,
-            message_bytes: self.messages,
+            message_bytes: self.message_bytes,
             entered: self.entered,
             departures: self.departures,
             events: self.events,
@@ -155,101 +155,101 @@ impl<'a> Run<'a> {
     }
 
     /// Starts a machine's download from its linked peers and some site members.
-    pub(super) fn begin(&mut self, node: u32) {
-        let (outline, me) = (self.outline.clone(), self.places.name(node));
+    pub(super) fn start_download(&mut self, node: u32) {
+        let (hashes, me) = (self.hashes.clone(), self.topology.node_id(node));
         let machine = &mut self.machines[node as usize];
         if machine.held.is_full() {
             return;
         }
-        let seed = mix(self.plan.seed ^ mix(u64::from(node) << 32 | u64::from(machine.life)));
-        let (blob, bytes) = (outline.blob(), outline.bytes());
+        let seed = mix(self.plan.seed ^ mix(u64::from(node) << 32 | u64::from(machine.boot)));
+        let (blob, bytes) = (hashes.blob(), hashes.bytes());
         // A returning machine has the piece hashes on disk with its pieces.
-        let outline = (machine.held.held() > 0).then_some(outline);
-        let mut download = Download::new(me, blob, bytes, machine.held.clone(), outline, seed);
+        let hashes = (machine.held.held() > 0).then_some(hashes);
+        let mut download = Download::new(me, blob, bytes, machine.held.clone(), hashes, seed);
         if self.plan.sites > 0 && self.plan.labelled {
-            download = download.with_site(Time(self.now / 1000), &self.places.site_of(node));
+            download = download.with_site(Time(self.now / 1000), &self.topology.site_members(node));
         }
-        let near = download.site_to_begin_with(SITE_ASKED_MAX);
+        let near = download.initial_site_peers(INITIAL_SITE_PEERS_MAX);
         self.machines[node as usize].download = Some(download);
         let linked: Vec<NodeId> = self
-            .places
+            .topology
             .links(node)
             .iter()
-            .filter(|other| self.is_here(**other))
-            .map(|other| self.places.name(*other))
+            .filter(|other| self.is_online(**other))
+            .map(|other| self.topology.node_id(*other))
             .collect();
         for peer in linked.into_iter().chain(near) {
-            self.event(node, Event::Found { peer, hinted: true });
+            self.drive_download(node, Event::PeerFound { peer, hinted: true });
         }
     }
 
-    pub(super) fn is_here(&self, node: u32) -> bool {
-        self.machines[node as usize].is_here
+    pub(super) fn is_online(&self, node: u32) -> bool {
+        self.machines[node as usize].is_online
     }
 
-    pub(super) fn push(&mut self, at: u64, source: u32, happening: Happening) {
-        self.queue.push(Moment(at), source, happening);
+    pub(super) fn push(&mut self, at: u64, source: u32, event: SimEvent) {
+        self.queue.push(Moment(at), source, event);
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Free(node) => {
-                self.machines[node as usize].line.is_busy = false;
+    fn dispatch(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::UplinkFree(node) => {
+                self.machines[node as usize].uplink.is_busy = false;
                 self.send(node);
             }
-            Happening::Wake(node) => {
+            SimEvent::Wake(node) => {
                 let machine = &mut self.machines[node as usize];
                 if machine.wakes_at <= self.now {
                     machine.wakes_at = u64::MAX;
-                    self.event(node, Event::Wake);
+                    self.drive_download(node, Event::Wake);
                 }
             }
-            Happening::News(node) => self.tell_news(node),
-            Happening::Arrives(arrival) => self.arrives(*arrival),
-            Happening::Lost { at, peer, lives } => self.notice_lost(at, peer, lives),
-            Happening::Leaves => self.somebody_leaves(),
-            Happening::Returns(node) => self.returns(node),
+            SimEvent::News(node) => self.send_news(node),
+            SimEvent::Arrives(arrival) => self.on_arrival(*arrival),
+            SimEvent::Lost { at, peer, epoch } => self.on_disconnect(at, peer, epoch),
+            SimEvent::Departure => self.depart_random(),
+            SimEvent::Returns(node) => self.rejoin(node),
         }
     }
 
-    fn arrives(&mut self, arrival: Arrival) {
-        let Arrival { from, to, lives, what } = arrival;
-        if !self.is_here(to) || lives != self.lives(from, to) {
+    fn on_arrival(&mut self, arrival: Arrival) {
+        let Arrival { from, to, epoch, frames: what } = arrival;
+        if !self.is_online(to) || epoch != self.epoch(from, to) {
             return;
         }
         // First close any streams left from an earlier boot.
         for answers in [false, true] {
             if let Some(earlier) =
-                self.machines[to as usize].line.lives((from, answers)).filter(|at| *at != lives)
+                self.machines[to as usize].uplink.epoch((from, answers)).filter(|at| *at != epoch)
             {
-                self.notice_lost(to, from, earlier);
+                self.on_disconnect(to, from, earlier);
             }
         }
-        let peer = self.places.name(from);
+        let peer = self.topology.node_id(from);
         if what.is_empty() {
-            return self.part_came(from, to);
+            return self.on_fragment(from, to);
         }
         for what in what {
             match what {
-                What::Ask(ask) => self.asked(from, to, ask),
-                What::Answer(answer) => self.event(to, Event::Answered { peer, answer }),
-                What::Payload { serve, group, is_first, .. } => {
-                    self.payload_came(from, to, &serve, group, is_first);
+                Frame::Ask(ask) => self.on_ask(from, to, ask),
+                Frame::Answer(answer) => self.drive_download(to, Event::Answered { peer, answer }),
+                Frame::Payload { serve, group, is_first, .. } => {
+                    self.on_payload(from, to, &serve, group, is_first);
                 }
             }
         }
     }
 
     /// Part of a long message arrived, which shows that its sender is alive.
-    fn part_came(&mut self, from: u32, to: u32) {
-        let told_at = self.machines[to as usize].alive_at.entry(from).or_default();
-        if self.now >= *told_at + ALIVE_MICROS {
-            *told_at = self.now;
-            self.event(to, Event::Alive { peer: self.places.name(from) });
+    fn on_fragment(&mut self, from: u32, to: u32) {
+        let notified_at = self.machines[to as usize].alive_at.entry(from).or_default();
+        if self.now >= *notified_at + ALIVE_MICROS {
+            *notified_at = self.now;
+            self.drive_download(to, Event::Alive { peer: self.topology.node_id(from) });
         }
     }
 
-    fn payload_came(&mut self, from: u32, to: u32, serve: &Serve, group: Option<u8>, is_first: bool) {
+    fn on_payload(&mut self, from: u32, to: u32, serve: &Serve, group: Option<u8>, is_first: bool) {
         let (blob, piece) = serve.piece;
         let answer = match group {
             None => Answer::Piece { blob, piece, data: self.content.piece(piece).to_vec() },
@@ -258,21 +258,21 @@ impl<'a> Run<'a> {
                 Answer::Group { blob, piece, group, values, data: self.content.group(piece, group) }
             }
         };
-        if let Some(site) = self.places.site(to).filter(|_| !self.places.is_inside(from, to)) {
+        if let Some(site) = self.topology.site(to).filter(|_| !self.topology.same_site(from, to)) {
             self.entered[site as usize] += answer.payload_bytes();
         }
-        let peer = self.places.name(from);
+        let peer = self.topology.node_id(from);
         self.fingerprint = mix(self.fingerprint
             ^ mix(self.now)
             ^ (u64::from(from) << 40 ^ u64::from(to) << 20 ^ u64::from(piece)));
         if self.machines[to as usize].download.is_none() {
             self.wasted += answer.payload_bytes();
         }
-        self.event(to, Event::Answered { peer, answer });
+        self.drive_download(to, Event::Answered { peer, answer });
     }
 
     /// Passes an event to a machine's download and carries out the actions.
-    pub(super) fn event(&mut self, node: u32, event: Event) {
+    pub(super) fn drive_download(&mut self, node: u32, event: Event) {
         let now = Time(self.now / 1000);
         let Some(download) = &mut self.machines[node as usize].download else { return };
         let mut actions = Vec::new();
@@ -280,12 +280,14 @@ impl<'a> Run<'a> {
         let deadline = download.next_deadline();
         for action in actions {
             match action {
-                Action::Send { peer, ask } => self.say(node, (place(&peer), false), What::Ask(ask)),
-                Action::Keep { piece, .. } => self.keep(node, piece),
-                Action::Begun(begun) => self.note_news(node, |news| news.begun(begun)),
+                Action::Send { peer, ask } => {
+                    self.send_frame(node, (index_of(&peer), false), Frame::Ask(ask));
+                }
+                Action::StorePiece { piece, .. } => self.store_piece(node, piece),
+                Action::AdvertisePartial(partial) => self.note_news(node, |news| news.add_partial(partial)),
                 Action::Wasted { bytes, .. } => self.wasted += bytes,
                 Action::Complete => self.complete(node),
-                Action::Outlined(_) | Action::Corrupt { .. } => {}
+                Action::StoreHashes(_) | Action::Corrupt { .. } => {}
             }
         }
         let machine = &mut self.machines[node as usize];
@@ -293,7 +295,7 @@ impl<'a> Run<'a> {
             && at < machine.wakes_at
         {
             machine.wakes_at = at;
-            self.push(at, node, Happening::Wake(node));
+            self.push(at, node, SimEvent::Wake(node));
         }
     }
 
@@ -301,14 +303,14 @@ impl<'a> Run<'a> {
         let machine = &mut self.machines[node as usize];
         machine.download = None;
         machine.took = Some(self.now - machine.away);
-        self.left -= 1;
+        self.incomplete -= 1;
     }
 
-    fn keep(&mut self, node: u32, piece: u32) {
-        self.came += 1;
+    fn store_piece(&mut self, node: u32, piece: u32) {
+        self.pieces_received += 1;
         let machine = &mut self.machines[node as usize];
         machine.held.insert(piece);
-        self.note_news(node, |news| news.gained(piece));
+        self.note_news(node, |news| news.add_complete(piece));
     }
 
     fn note_news(&mut self, node: u32, note: impl FnOnce(&mut News)) {
@@ -317,77 +319,79 @@ impl<'a> Run<'a> {
         note(&mut machine.news);
         if is_first {
             let at = machine.news_at.max(self.now);
-            self.push(at, node, Happening::News(node));
+            self.push(at, node, SimEvent::News(node));
         }
     }
 
     /// Announces new pieces to the subscribers that lack them.
-    fn tell_news(&mut self, node: u32) {
+    fn send_news(&mut self, node: u32) {
         let machine = &mut self.machines[node as usize];
-        machine.news_at = self.now + NEWS_EVERY.0 * 1000;
+        machine.news_at = self.now + NEWS_INTERVAL.0 * 1000;
         let news = std::mem::take(&mut machine.news);
-        if !machine.is_here {
+        if !machine.is_online {
             return;
         }
-        let blob = self.outline.blob();
+        let blob = self.hashes.blob();
         let interested: Vec<NodeId> = machine.serving.interested(&blob).collect();
         for peer in interested {
             let download = self.machines[node as usize].download.as_ref();
-            let has = |piece| download.is_some_and(|download| download.knows_to_have(&peer, piece));
+            let has = |piece| download.is_some_and(|download| download.peer_has_piece(&peer, piece));
             for answer in news.answers(blob, has) {
-                self.put(node, (place(&peer), true), What::Answer(answer));
+                self.enqueue(node, (index_of(&peer), true), Frame::Answer(answer));
             }
         }
         self.send(node);
     }
 
-    fn asked(&mut self, from: u32, at: u32, ask: Ask) {
-        let peer = self.places.name(from);
-        if let Ask::Ask { .. } = ask {
-            self.event(at, Event::Found { peer, hinted: false });
+    fn on_ask(&mut self, from: u32, at: u32, ask: Ask) {
+        let peer = self.topology.node_id(from);
+        if let Ask::Subscribe { .. } = ask {
+            self.drive_download(at, Event::PeerFound { peer, hinted: false });
         }
-        self.note_asked(from, at);
-        let is_whole = self.machines[at as usize].held.is_full() && self.places.is_inside(from, at);
-        if let Some(brings) = ask.when_it_is_here(self.places.name(at)).filter(|_| is_whole) {
-            self.say(at, (from, false), What::Ask(brings));
-        } else if ask.is_of_turns() {
-            self.event(at, Event::Said { peer, ask: ask.clone() });
+        self.touch_stream(from, at);
+        let is_complete = self.machines[at as usize].held.is_full() && self.topology.same_site(from, at);
+        if let Some(brings) = ask.lease_reply_when_complete(self.topology.node_id(at)).filter(|_| is_complete)
+        {
+            self.send_frame(at, (from, false), Frame::Ask(brings));
+        } else if ask.is_lease_message() {
+            self.drive_download(at, Event::LeaseMessage { peer, ask: ask.clone() });
         }
         let now = Time(self.now / 1000);
         let machine = &mut self.machines[at as usize];
-        let standing = if at == PUBLISHER { Standing::Origin } else { Standing::Relay };
+        let role = if at == PUBLISHER { HolderRole::Origin } else { HolderRole::Relay };
         let answer = match ask {
-            Ask::Outline { page, blob } => {
-                Some(if machine.download.as_ref().is_none_or(|download| download.outline().is_some()) {
-                    Answer::outline_page(&self.outline, page)
+            Ask::Hashes { page, blob } => {
+                Some(if machine.download.as_ref().is_none_or(|download| download.piece_hashes().is_some()) {
+                    Answer::hash_page(&self.hashes, page)
                 } else {
                     Answer::NotHere { blob }
                 })
             }
             ask => {
                 let part = match (&ask, &machine.download) {
-                    (Ask::Request { piece, .. }, Some(download)) => download.part(*piece),
+                    (Ask::Request { piece, .. }, Some(download)) => download.held_groups(*piece),
                     _ => GroupSet::NONE,
                 };
-                let holding = Holding { bytes: self.outline.bytes(), pieces: &machine.held, part, standing };
-                machine.serving.asked(now, peer, ask, Some(holding))
+                let holding = Holding { bytes: self.hashes.bytes(), pieces: &machine.held, part, role };
+                machine.serving.on_ask(now, peer, ask, Some(holding))
             }
         };
         let has = matches!(answer, Some(Answer::Have(_)));
         if let Some(answer) = answer {
-            self.put(at, (from, true), What::Answer(answer));
+            self.enqueue(at, (from, true), Frame::Answer(answer));
         }
-        let blob = self.outline.blob();
-        let begun = self.machines[at as usize].download.as_ref().filter(|_| has).map(Download::begun_pieces);
-        for answer in begun.unwrap_or_default().answers(blob, |_| false) {
-            self.put(at, (from, true), What::Answer(answer));
+        let blob = self.hashes.blob();
+        let partial =
+            self.machines[at as usize].download.as_ref().filter(|_| has).map(Download::rare_partial_pieces);
+        for answer in partial.unwrap_or_default().answers(blob, |_| false) {
+            self.enqueue(at, (from, true), Frame::Answer(answer));
         }
         self.serve(at);
         self.send(at);
     }
 
     /// Marks an incoming stream as used, and evicts the idlest if there are too many.
-    fn note_asked(&mut self, from: u32, at: u32) {
+    fn touch_stream(&mut self, from: u32, at: u32) {
         let machine = &mut self.machines[at as usize];
         if machine.answered.insert(from, self.now).is_some() || machine.answered.len() <= ANSWERED_MAX {
             return;
@@ -396,43 +400,43 @@ impl<'a> Run<'a> {
             machine.answered.iter().filter(|(peer, _)| **peer != from).min_by_key(|(_, used)| **used);
         let Some(idlest) = idlest.map(|(peer, _)| *peer) else { return };
         machine.answered.remove(&idlest);
-        machine.line.close((idlest, true));
-        machine.serving.lost(self.places.name(idlest));
-        let lives = self.lives(at, idlest);
-        let noticed = self.now + self.places.latency(at, idlest);
-        self.push(noticed, at, Happening::Lost { at: idlest, peer: at, lives });
+        machine.uplink.close((idlest, true));
+        machine.serving.on_disconnect(self.topology.node_id(idlest));
+        let epoch = self.epoch(at, idlest);
+        let noticed = self.now + self.topology.latency(at, idlest);
+        self.push(noticed, at, SimEvent::Lost { at: idlest, peer: at, epoch });
     }
 
     /// Queues the pieces that are due on their streams.
     pub(super) fn serve(&mut self, node: u32) {
         let now = Time(self.now / 1000);
         while let Some(serve) = self.machines[node as usize].serving.upload.next(now) {
-            let to = (place(&serve.peer), true);
-            self.put_payload(node, to, serve);
+            let to = (index_of(&serve.peer), true);
+            self.enqueue_payload(node, to, serve);
             self.count_sent(node, to);
         }
     }
 
-    fn put_payload(&mut self, node: u32, to: StreamName, serve: Serve) {
+    fn enqueue_payload(&mut self, node: u32, to: StreamId, serve: Serve) {
         let (blob, piece) = serve.piece;
-        if serve.share.groups == GroupSet::all(self.content.length(piece)) && !serve.apart {
-            let what = What::Payload { serve, group: None, is_first: true, is_last: true };
-            return self.put(node, to, what);
+        if serve.share.groups == GroupSet::all(self.content.length(piece)) && !serve.as_groups {
+            let frame = Frame::Payload { serve, group: None, is_first: true, is_last: true };
+            return self.enqueue(node, to, frame);
         }
         let groups: Vec<u8> = serve.share.groups.iter().collect();
         for (number, group) in (1..).zip(&groups) {
-            let (is_first, is_last) = (number == 1 && !serve.share.begun, number == groups.len());
-            self.put(node, to, What::Payload { serve, group: Some(*group), is_first, is_last });
+            let (is_first, is_last) = (number == 1 && !serve.share.has_values, number == groups.len());
+            self.enqueue(node, to, Frame::Payload { serve, group: Some(*group), is_first, is_last });
         }
         if !serve.share.completes {
-            self.put(node, to, What::Answer(Answer::NoMore { blob, piece }));
+            self.enqueue(node, to, Frame::Answer(Answer::NoMore { blob, piece }));
         }
     }
 
-    fn count_sent(&mut self, node: u32, to: StreamName) -> bool {
+    fn count_sent(&mut self, node: u32, to: StreamId) -> bool {
         let machine = &mut self.machines[node as usize];
         let mut any = false;
-        while let Some(serve) = machine.line.take_sent(to) {
+        while let Some(serve) = machine.uplink.take_sent(to) {
             let length = self.content.length(serve.piece.1);
             machine.payload_sent += u64::from(serve.share.groups.bytes(length));
             machine.serving.sent(serve, true);
@@ -441,65 +445,65 @@ impl<'a> Run<'a> {
         any
     }
 
-    fn say(&mut self, node: u32, to: StreamName, what: What) {
-        self.put(node, to, what);
+    fn send_frame(&mut self, node: u32, to: StreamId, frame: Frame) {
+        self.enqueue(node, to, frame);
         self.send(node);
     }
 
     /// Queues a frame, opening the stream if necessary.
-    fn put(&mut self, node: u32, to: StreamName, what: What) {
-        let lives = self.lives(node, to.0);
-        if self.machines[node as usize].line.lives(to).is_none() {
-            let linked = to.1 || self.places.are_linked(node, to.0);
-            let trips = if linked { 0 } else { 2 * self.places.latency(node, to.0) };
-            self.machines[node as usize].line.open(to, self.now + trips, lives);
-            if !self.is_here(to.0) {
+    fn enqueue(&mut self, node: u32, to: StreamId, frame: Frame) {
+        let epoch = self.epoch(node, to.0);
+        if self.machines[node as usize].uplink.epoch(to).is_none() {
+            let linked = to.1 || self.topology.are_linked(node, to.0);
+            let trips = if linked { 0 } else { 2 * self.topology.latency(node, to.0) };
+            self.machines[node as usize].uplink.open(to, self.now + trips, epoch);
+            if !self.is_online(to.0) {
                 let noticed = self.now + OPENING_MICROS;
-                self.push(noticed, node, Happening::Lost { at: node, peer: to.0, lives });
+                self.push(noticed, node, SimEvent::Lost { at: node, peer: to.0, epoch });
             }
         }
-        let payload = match &what {
-            What::Payload { serve, group, .. } => {
+        let payload = match &frame {
+            Frame::Payload { serve, group, .. } => {
                 let length = self.content.length(serve.piece.1);
                 group.and_then(|group| group_range(length, group)).map_or(length, |(_, length)| length)
             }
-            What::Ask(_) | What::Answer(_) => 0,
+            Frame::Ask(_) | Frame::Answer(_) => 0,
         };
-        let weight = what.weight();
-        self.messages += weight;
-        self.machines[node as usize].line.push(to, u64::from(payload) + weight, what);
+        let weight = frame.overhead_bytes();
+        self.message_bytes += weight;
+        self.machines[node as usize].uplink.push(to, u64::from(payload) + weight, frame);
     }
 
     /// The sum of both machines' boot counts. A stream is valid only within one epoch.
-    pub(super) fn lives(&self, one: u32, other: u32) -> u32 {
-        self.machines[one as usize].life + self.machines[other as usize].life
+    pub(super) fn epoch(&self, one: u32, other: u32) -> u32 {
+        self.machines[one as usize].boot + self.machines[other as usize].boot
     }
 
     /// Sends a burst if the uplink is free.
     pub(super) fn send(&mut self, node: u32) {
         let machines = &mut self.machines;
-        if machines[node as usize].line.is_busy || !machines[node as usize].is_here {
+        if machines[node as usize].uplink.is_busy || !machines[node as usize].is_online {
             return;
         }
-        let mut line = std::mem::take(&mut machines[node as usize].line);
-        let mine = machines[node as usize].life;
-        let burst = line
-            .burst(|to, lives| machines[to as usize].is_here && machines[to as usize].life + mine == lives);
-        line.is_busy = burst.is_some();
-        machines[node as usize].line = line;
-        let Some(Burst { to, bytes, opens_at, lives, ended }) = burst else { return };
+        let mut uplink = std::mem::take(&mut machines[node as usize].uplink);
+        let mine = machines[node as usize].boot;
+        let burst = uplink
+            .burst(|to, epoch| machines[to as usize].is_online && machines[to as usize].boot + mine == epoch);
+        uplink.is_busy = burst.is_some();
+        machines[node as usize].uplink = uplink;
+        let Some(Burst { to, bytes, opens_at, epoch, completed: ended }) = burst else { return };
         let free = self.now + (bytes * 1_000_000).div_ceil(self.plan.upload);
-        self.push(free, node, Happening::Free(node));
-        let mut at = free.max(opens_at) + self.places.latency(node, to.0);
-        if let Some(line) = self.plan.site_line
-            && let Some(site) = self.places.site(to.0).filter(|_| !self.places.is_inside(node, to.0))
+        self.push(free, node, SimEvent::UplinkFree(node));
+        let mut at = free.max(opens_at) + self.topology.latency(node, to.0);
+        if let Some(rate) = self.plan.site_line
+            && let Some(site) = self.topology.site(to.0).filter(|_| !self.topology.same_site(node, to.0))
         {
             let free = &mut self.sites_free[site as usize];
-            at = at.max(*free) + (bytes * 1_000_000).div_ceil(line);
+            at = at.max(*free) + (bytes * 1_000_000).div_ceil(rate);
             *free = at;
         }
-        let arrival = Arrival { from: node, to: to.0, lives, what: ended };
-        self.push(at, node, Happening::Arrives(Box::new(arrival)));
+        let arrival = Arrival { from: node, to: to.0, epoch, frames: ended };
+        self.push(at, node, SimEvent::Arrives(Box::new(arrival)));
         if self.count_sent(node, to) {
             self.serve(node);
         }
@@ -508,7 +512,7 @@ impl<'a> Run<'a> {
     pub(super) fn plan_departure(&mut self) {
         let in_a_minute = u64::from(self.plan.nodes) * u64::from(self.plan.churn_permille);
         if let Some(pause) = 60_000_000_000_u64.checked_div(in_a_minute) {
-            self.push(self.now + pause, WORLD, Happening::Leaves);
+            self.push(self.now + pause, WORLD, SimEvent::Departure);
         }
     }
 }

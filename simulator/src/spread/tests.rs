@@ -11,7 +11,7 @@ fn outcome(plan: &Plan) -> Outcome {
 }
 
 #[test]
-fn the_same_plan_gives_the_same_run_to_the_last_piece_and_another_seed_another() {
+fn runs_are_deterministic_and_differ_by_seed() {
     let plan = Plan { nodes: 21, sites: 3, churn_permille: 1000, upload: 512 << 10, ..small() };
     let first = outcome(&plan);
     assert!(first.departures > 0, "{first:?}");
@@ -28,7 +28,7 @@ fn nobody_is_quicker_than_the_bound_and_a_single_receiver_is_hardly_slower() {
 }
 
 #[test]
-fn the_publisher_sends_about_one_copy_also_in_a_fleet_where_nobody_knows_everybody() {
+fn the_publisher_sends_about_one_copy_in_a_partial_mesh() {
     let many = outcome(&Plan { nodes: 90, ..small() });
     assert!(many.publisher_bytes * 1000 / (2 << 20) <= 1_150, "{many:?}");
 }
@@ -43,7 +43,7 @@ fn about_one_copy_enters_a_site_that_is_known_by_its_label() {
 }
 
 #[test]
-fn in_a_fleet_where_nobody_knows_everybody_sites_cost_little_time() {
+fn sites_cost_little_time_in_a_partial_mesh() {
     let (mut sites_micros, mut blind_micros) = (0, 0);
     for seed in 1..=3 {
         let plan = Plan { nodes: 54, sites: 6, bytes: 1 << 20, seed, ..small() };
@@ -56,14 +56,14 @@ fn in_a_fleet_where_nobody_knows_everybody_sites_cost_little_time() {
 }
 
 #[test]
-fn a_line_into_a_site_bounds_how_soon_the_site_is_done() {
+fn site_bandwidth_bounds_the_completion_time() {
     let plan = Plan { nodes: 12, sites: 3, site_line: Some(1 << 20), ..small() };
     assert_eq!(plan.bound_micros(), Plan { upload: 1 << 20, sites: 0, ..small() }.bound_micros());
     assert!(outcome(&plan).ratio_permille() >= 1000);
 }
 
 #[test]
-fn over_narrow_lines_little_comes_in_twice_and_nothing_stands_still() {
+fn slow_site_links_cause_few_duplicates_and_no_stalls() {
     for (nodes, sites, line) in [(12, 3, 64 << 10), (8, 8, 64 << 10), (12, 3, 256 << 10), (40, 4, 128 << 10)]
     {
         // Average two seeds, since one piece is 6 % of this blob.
@@ -79,7 +79,7 @@ fn over_narrow_lines_little_comes_in_twice_and_nothing_stands_still() {
 }
 
 #[test]
-fn who_leaves_comes_back_with_what_it_had_and_everybody_is_done() {
+fn returning_machines_resume_and_all_complete() {
     let plan = Plan { nodes: 20, churn_permille: 1000, upload: 256 << 10, ..small() };
     let churned = outcome(&plan);
     assert!(churned.departures > 0, "{churned:?}");
@@ -88,7 +88,7 @@ fn who_leaves_comes_back_with_what_it_had_and_everybody_is_done() {
 }
 
 #[test]
-fn what_cannot_be_played_is_refused_and_said() {
+fn invalid_plans_are_rejected() {
     for plan in [
         Plan { nodes: 0, ..small() },
         Plan { nodes: NODES_MAX + 1, ..small() },
@@ -97,12 +97,12 @@ fn what_cannot_be_played_is_refused_and_said() {
         Plan { sites: 9, ..small() },
         Plan { site_line: Some(0), ..small() },
     ] {
-        assert!(matches!(play(&plan, &mut |_| {}), Err(Stuck::Plan(_))), "{plan:?}");
+        assert!(matches!(play(&plan, &mut |_| {}), Err(SpreadError::InvalidPlan(_))), "{plan:?}");
     }
 }
 
 #[test]
-fn the_command_says_the_whole_plan() {
+fn the_command_includes_the_whole_plan() {
     let plan = Plan { sites: 2, labelled: false, site_line: Some(7), churn_permille: 100, ..small() };
     let command = plan.command();
     for part in

@@ -6,33 +6,33 @@ use std::sync::Once;
 
 thread_local! {
     /// This thread's last panic message; `Some` only while panics are being captured.
-    static HEARD: RefCell<Option<String>> = const { RefCell::new(None) };
+    static PANIC_MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-static LISTENING: Once = Once::new();
+static INSTALL_HOOK: Once = Once::new();
 
 /// Calls `run`, returning a panic's message as the error instead of printing it.
-pub(super) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
-    LISTENING.call_once(|| {
-        let usual = take_hook();
+pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    INSTALL_HOOK.call_once(|| {
+        let previous_hook = take_hook();
         set_hook(Box::new(move |info| {
-            let listens = HEARD.with_borrow_mut(|heard| match heard {
-                Some(words) => {
-                    *words = info.to_string().replace('\n', " ");
+            let captured = PANIC_MESSAGE.with_borrow_mut(|slot| match slot {
+                Some(message) => {
+                    *message = info.to_string().replace('\n', " ");
                     true
                 }
                 None => false,
             });
-            if !listens {
-                usual(info);
+            if !captured {
+                previous_hook(info);
             }
         }));
     });
-    HEARD.set(Some(String::new()));
+    PANIC_MESSAGE.set(Some(String::new()));
     // Unwind-safe: the panicking run's world is dropped, so its partial state is never seen.
     let end = catch_unwind(AssertUnwindSafe(run));
-    let words = HEARD.take().unwrap_or_default();
-    end.map_err(|_| words)
+    let message = PANIC_MESSAGE.take().unwrap_or_default();
+    end.map_err(|_| message)
 }
 
 #[cfg(test)]
@@ -40,9 +40,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_its_words_and_where_it_was() {
-        let words = caught(|| panic!("the planted one")).expect_err("it panicked");
-        assert!(words.contains("the planted one") && words.contains("crash.rs"), "{words}");
-        assert_eq!(caught(|| 7), Ok(7));
+    fn panic_is_returned_with_message_and_location() {
+        let text = catch_panic(|| panic!("the planted one")).expect_err("it panicked");
+        assert!(text.contains("the planted one") && text.contains("crash.rs"), "{text}");
+        assert_eq!(catch_panic(|| 7), Ok(7));
     }
 }

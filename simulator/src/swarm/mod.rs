@@ -3,26 +3,26 @@
 //! Each run is single-threaded. A panic in the core ends only that run and is reported as its result.
 
 mod crash;
-pub(crate) mod crew;
-mod end;
+pub(crate) mod pool;
+mod result;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::determinism;
 use crate::report::Outcome;
 use crate::scenario::{Scenario, random};
-use crate::twice;
 use crate::world::World;
-use crate::world::fingerprint::{Described, Keep};
+use crate::world::fingerprint::{DescribedEvent, RunOptions};
 
-pub use end::{End, worst};
+pub use result::{RunResult, worst_exit_code};
 
 /// The default range of fleet sizes.
 pub const SIZES: &str = "4..12";
 
 /// A range of seeds to run.
 #[derive(Clone, Debug)]
-pub struct Flock {
+pub struct SeedBatch {
     /// The first seed.
     pub first: u64,
     /// How many seeds.
@@ -39,10 +39,10 @@ pub struct Flock {
 
 /// Summary of one seed's run.
 #[derive(Clone, Debug)]
-pub struct Flight {
+pub struct SeedRun {
     pub seed: u64,
     pub nodes: u32,
-    pub end: End,
+    pub end: RunResult,
     pub events: u64,
     pub virtual_ms: u64,
 }
@@ -58,64 +58,68 @@ pub fn command(seed: u64, sizes: &RangeInclusive<u32>) -> String {
 }
 
 /// Runs a scenario, optionally twice to check determinism. The outcome is `None` if the first run panicked.
-pub fn play(scenario: &Scenario, seed: u64, twice: bool) -> (End, Option<Outcome>) {
-    let keep = Keep { notary: twice.then(Arc::default), ..Keep::default() };
+pub fn play(scenario: &Scenario, seed: u64, twice: bool) -> (RunResult, Option<Outcome>) {
+    let keep = RunOptions { signature_cache: twice.then(Arc::default), ..RunOptions::default() };
     let run = || {
         let keep = keep.clone();
-        crash::caught(|| World::play_keeping(scenario.clone(), seed, Box::new(|_| {}), keep).0)
+        crash::catch_panic(|| World::play_with(scenario.clone(), seed, Box::new(|_| {}), keep).0)
     };
     let first = match run() {
         Ok(outcome) => outcome,
-        Err(what) => return (End::Crashed { what }, None),
+        Err(what) => return (RunResult::Crashed { what }, None),
     };
     if twice {
         match run() {
             Ok(second) if second.fingerprint != first.fingerprint => {
-                return (differs(scenario, seed, &first, &second), Some(first));
+                return (find_divergence(scenario, seed, &first, &second), Some(first));
             }
             Ok(_) => {}
-            Err(what) => return (End::Crashed { what: format!("the second time: {what}") }, Some(first)),
+            Err(what) => {
+                return (RunResult::Crashed { what: format!("the second time: {what}") }, Some(first));
+            }
         }
     }
-    (End::of(&first), Some(first))
+    (RunResult::of(&first), Some(first))
 }
 
 /// Reruns a non-deterministic scenario to find the first event that differs.
-fn differs(scenario: &Scenario, seed: u64, first: &Outcome, second: &Outcome) -> End {
-    let parted = crash::caught(|| twice::twice(scenario, seed));
+fn find_divergence(scenario: &Scenario, seed: u64, first: &Outcome, second: &Outcome) -> RunResult {
+    let parted = crash::catch_panic(|| determinism::run_twice(scenario, seed));
     let (one, other) = match &parted {
         Ok(Err(parting)) => (parting.events.0.as_ref(), parting.events.1.as_ref()),
         _ => (None, None),
     };
-    let word = |outcome: &Outcome, event: Option<&Described>| match event {
-        Some(event) => format!("{} (event {}: {})", outcome.fingerprint, event.after.event, event.what),
+    let describe = |outcome: &Outcome, event: Option<&DescribedEvent>| match event {
+        Some(event) => {
+            format!("{} (event {}: {})", outcome.fingerprint, event.after.event, event.description)
+        }
         None => outcome.fingerprint.clone(),
     };
-    End::Differs { one: word(first, one), other: word(second, other) }
+    RunResult::Differs { one: describe(first, one), other: describe(second, other) }
 }
 
-impl Flock {
+impl SeedBatch {
     /// Runs all seeds and reports each as it finishes. The result is sorted by seed.
-    pub fn fly(&self, tell: &mut dyn FnMut(&Flight)) -> Vec<Flight> {
-        let mut flights = Vec::new();
-        let work = |turn| self.one(self.first.wrapping_add(turn));
-        crew::share(self.threads, self.seeds, work, |_, flight: Flight| {
-            let good = flight.end.code() == 0;
-            tell(&flight);
-            flights.push(flight);
+    pub fn run(&self, on_finish: &mut dyn FnMut(&SeedRun)) -> Vec<SeedRun> {
+        let mut runs = Vec::new();
+        let work = |turn| self.run_seed(self.first.wrapping_add(turn));
+        pool::run_parallel(self.threads, self.seeds, work, |_, run: SeedRun| {
+            let good = run.end.exit_code() == 0;
+            on_finish(&run);
+            runs.push(run);
             good || self.keep_going
         });
-        flights.sort_by_key(|flight| flight.seed);
-        flights
+        runs.sort_by_key(|run| run.seed);
+        runs
     }
 
-    fn one(&self, seed: u64) -> Flight {
-        let scenario = random::story(seed, &self.sizes);
+    fn run_seed(&self, seed: u64) -> SeedRun {
+        let scenario = random::generate(seed, &self.sizes);
         let nodes = scenario.nodes;
         let (end, outcome) = play(&scenario, seed, self.twice);
         let (events, virtual_ms) =
             outcome.map_or((0, 0), |outcome| (outcome.counters.happenings, outcome.virtual_ms));
-        Flight { seed, nodes, end, events, virtual_ms }
+        SeedRun { seed, nodes, end, events, virtual_ms }
     }
 }
 
@@ -123,23 +127,23 @@ impl Flock {
 mod tests {
     use super::*;
 
-    fn flock(threads: usize) -> Flock {
-        Flock { first: 1, seeds: 4, sizes: 4..=5, twice: true, keep_going: true, threads }
+    fn batch(threads: usize) -> SeedBatch {
+        SeedBatch { first: 1, seeds: 4, sizes: 4..=5, twice: true, keep_going: true, threads }
     }
 
     #[test]
-    fn any_number_of_threads_plays_the_same_stories() {
-        let fly = |threads| {
-            let mut told = 0;
-            let flights = flock(threads).fly(&mut |_| told += 1);
-            assert_eq!(told, 4);
-            flights.iter().map(|f| (f.seed, f.nodes, f.events, f.end.clone())).collect::<Vec<_>>()
+    fn results_do_not_depend_on_thread_count() {
+        let run_with = |threads| {
+            let mut reports = 0;
+            let runs = batch(threads).run(&mut |_| reports += 1);
+            assert_eq!(reports, 4);
+            runs.iter().map(|f| (f.seed, f.nodes, f.events, f.end.clone())).collect::<Vec<_>>()
         };
-        assert_eq!(fly(1), fly(2));
+        assert_eq!(run_with(1), run_with(2));
     }
 
     #[test]
-    fn the_command_names_sizes_only_where_they_are_not_the_usual_ones() {
+    fn replay_command_omits_default_sizes() {
         assert_eq!(command(7, &(4..=12)), "swell-sim replay 7");
         assert_eq!(command(7, &(4..=50)), "swell-sim replay 7 --nodes 4..50");
     }

@@ -3,23 +3,23 @@
 //! The plan runs in each [`Situation`] with many seeds. Every figure is reported as its median, middle 90 % and maximum
 //! ([`Percentiles`]).
 
+mod percentiles;
 mod roster;
-mod spread;
 #[cfg(test)]
 mod tests;
 
 use groundswell_protocol::trust::plan::Plan;
 use serde::Serialize;
 
-use crate::fleet::ReleaseLaw;
-use crate::machine::service::HealthLaw;
+use crate::fleet::ReleaseSpec;
+use crate::machine::service::HealthModel;
 use crate::scenario::catalogue::release;
-use crate::scenario::{Act, Goal, Group, Scenario, Step, When, Who};
-use crate::swarm::{self, crew};
-use crate::world::links::LinkLaw;
+use crate::scenario::{Act, Goal, Group, Scenario, Selector, Step, When};
+use crate::swarm::{self, pool};
+use crate::world::links::LinkSpec;
 
+pub use percentiles::Percentiles;
 pub use roster::{BadRoster, read_roster};
-pub use spread::Spread;
 
 const PUBLISHED_MILLISECONDS: u64 = 5_000;
 /// Frame loss in [`Situation::GoodOnARoughDay`].
@@ -61,7 +61,7 @@ impl Situation {
     pub const ALL: [Self; 5] =
         [Self::Good, Self::GoodOnARoughDay, Self::FailsAtOnce, Self::FailsLate, Self::FailsOnSome];
 
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             Self::Good => "a good release on a calm day",
             Self::GoodOnARoughDay => "a good release on a rough day",
@@ -88,19 +88,19 @@ pub struct Answer {
     /// Runs that violated a property. This indicates a bug in the simulator or the core and should be reported.
     pub breached: u64,
     /// Milliseconds from the publication until every machine had settled.
-    pub milliseconds: Spread,
+    pub milliseconds: Percentiles,
     /// Machines that ran the release.
-    pub exposed: Spread,
+    pub exposed: Percentiles,
     /// Bytes of the release that were transferred, over the whole fleet.
-    pub payload_bytes: Spread,
+    pub payload_bytes: Percentiles,
     /// Bytes of all other traffic.
-    pub talk_bytes: Spread,
+    pub talk_bytes: Percentiles,
 }
 
 /// One run of a situation.
 struct Run {
     ending: Option<String>,
-    breached: bool,
+    violated: bool,
     milliseconds: u64,
     exposed: u64,
     payload_bytes: u64,
@@ -108,15 +108,15 @@ struct Run {
 }
 
 /// Simulates every situation, calling `on_finish` after each run.
-pub fn ask(question: &Question, tell: &mut dyn FnMut()) -> Vec<Answer> {
+pub fn predict(question: &Question, on_finish: &mut dyn FnMut()) -> Vec<Answer> {
     let count = Situation::ALL.len() as u64 * question.seeds;
     let mut runs: Vec<(u64, Run)> = Vec::new();
     // Interleave the situations so that they all progress evenly.
     let situation = |number: u64| Situation::ALL[usize::try_from(number).unwrap_or(0) % Situation::ALL.len()];
     let seed = |number: u64| 1 + number / Situation::ALL.len() as u64;
     let work = |number| play(question, situation(number), seed(number));
-    crew::share(question.threads, count, work, |number, run| {
-        tell();
+    pool::run_parallel(question.threads, count, work, |number, run| {
+        on_finish();
         runs.push((number, run));
         true
     });
@@ -131,13 +131,13 @@ pub fn ask(question: &Question, tell: &mut dyn FnMut()) -> Vec<Answer> {
 
 fn answer(situation: Situation, runs: &[&Run]) -> Answer {
     let ended = |how: &str| runs.iter().filter(|run| run.ending.as_deref() == Some(how)).count() as u64;
-    let spread = |of: fn(&Run) -> u64| Spread::of(runs.iter().map(|run| of(run)).collect());
+    let spread = |of: fn(&Run) -> u64| Percentiles::of(runs.iter().map(|run| of(run)).collect());
     Answer {
         situation,
         runs: runs.len() as u64,
         completed: ended("done"),
         stopped: ended("stopped"),
-        breached: runs.iter().filter(|run| run.breached).count() as u64,
+        breached: runs.iter().filter(|run| run.violated).count() as u64,
         milliseconds: spread(|run| run.milliseconds),
         exposed: spread(|run| run.exposed),
         payload_bytes: spread(|run| run.payload_bytes),
@@ -146,13 +146,13 @@ fn answer(situation: Situation, runs: &[&Run]) -> Answer {
 }
 
 fn play(question: &Question, situation: Situation, seed: u64) -> Run {
-    let scenario = story(question, situation);
+    let scenario = scenario_for(question, situation);
     let (end, outcome) = swarm::play(&scenario, seed, false);
     let settled = outcome.as_ref().and_then(|outcome| outcome.settled_ms);
     let until = settled.unwrap_or(scenario.limit_seconds * 1000);
     Run {
         ending: outcome.as_ref().and_then(|outcome| outcome.ending.clone()),
-        breached: end.code() != 0,
+        violated: end.exit_code() != 0,
         milliseconds: until.saturating_sub(PUBLISHED_MILLISECONDS),
         exposed: outcome.as_ref().map_or(0, |outcome| u64::from(outcome.exposed)),
         payload_bytes: outcome.as_ref().map_or(0, |outcome| outcome.counters.payload_bytes),
@@ -160,39 +160,39 @@ fn play(question: &Question, situation: Situation, seed: u64) -> Run {
     }
 }
 
-fn story(question: &Question, situation: Situation) -> Scenario {
+fn scenario_for(question: &Question, situation: Situation) -> Scenario {
     let plan = &question.plan;
     let nodes = question.groups.iter().map(|group| group.nodes).sum();
     let (trial, bake) = (u64::from(plan.trial_s) * 1000, u64::from(plan.bake_s) * 1000);
     let health = match situation {
-        Situation::Good | Situation::GoodOnARoughDay => HealthLaw::Good,
-        Situation::FailsAtOnce => HealthLaw::FailsAfter(trial / 4),
-        Situation::FailsLate => HealthLaw::FailsAfter(trial + bake / 2),
-        Situation::FailsOnSome => HealthLaw::FailsOn(200),
+        Situation::Good | Situation::GoodOnARoughDay => HealthModel::Good,
+        Situation::FailsAtOnce => HealthModel::FailsAfter(trial / 4),
+        Situation::FailsLate => HealthModel::FailsAfter(trial + bake / 2),
+        Situation::FailsOnSome => HealthModel::FailsOn(200),
     };
-    let law = |version: &str, sequence, health| ReleaseLaw {
+    let spec = |version: &str, sequence, health| ReleaseSpec {
         bytes: question.bytes,
         delta_bytes: question.delta_bytes,
         health,
         ..release(version, sequence)
     };
     let waves = plan.targets(nodes).len() as u64;
-    let a_wave = u64::from(plan.trial_s) + u64::from(plan.bake_s) + u64::from(plan.stage_s);
+    let wave_seconds = u64::from(plan.trial_s) + u64::from(plan.bake_s) + u64::from(plan.stage_s);
     let at = |milliseconds, act| Step { when: When::At(milliseconds), act };
-    let mut steps = vec![at(PUBLISHED_MILLISECONDS, Act::Publish { release: 1, on: Who::Node(0) })];
-    let mut links = LinkLaw::default();
+    let mut steps = vec![at(PUBLISHED_MILLISECONDS, Act::Publish { release: 1, on: Selector::Node(0) })];
+    let mut links = LinkSpec::default();
     if situation == Situation::GoodOnARoughDay {
         links.loss_permille = ROUGH_LOSS_PERMILLE;
         steps.extend(outages(nodes, waves * (trial + bake)));
     }
     Scenario {
         name: "what-if".to_owned(),
-        about: situation.words().to_owned(),
+        about: situation.describe().to_owned(),
         nodes,
         nodes_min: 1,
         trials_at_once: 1,
         seed: None,
-        limit_seconds: waves * a_wave + u64::from(plan.hold_s) + 3_600,
+        limit_seconds: waves * wave_seconds + u64::from(plan.hold_s) + 3_600,
         goal: if situation.is_good() { Goal::Completes(1) } else { Goal::Ends(1) },
         back_to: 0,
         installed: true,
@@ -201,7 +201,7 @@ fn story(question: &Question, situation: Situation) -> Scenario {
         plan: plan.clone(),
         groups: question.groups.clone(),
         classes: Vec::new(),
-        releases: vec![law("before", 1, HealthLaw::Good), law("after", 2, health)],
+        releases: vec![spec("before", 1, HealthModel::Good), spec("after", 2, health)],
         liars: Vec::new(),
         steps,
     }
@@ -212,6 +212,6 @@ fn outages(nodes: u32, milliseconds: u64) -> impl Iterator<Item = Step> {
     let count = u64::from(nodes.div_ceil(20)).min(1_000);
     (0..count).map(move |number| Step {
         when: When::At(PUBLISHED_MILLISECONDS + (number + 1) * milliseconds / (count + 1)),
-        act: Act::Crash { who: Who::Any, back_after: Some(30_000) },
+        act: Act::Crash { who: Selector::Any, back_after: Some(30_000) },
     })
 }

@@ -1,6 +1,6 @@
 //! Tests roster parsing and predictions for a small fleet.
 
-use super::{Question, Situation, ask, read_roster, story};
+use super::{Question, Situation, predict, read_roster, scenario_for};
 use crate::scenario::plan;
 
 const ROSTER: &str = r#"{ "fleet": "f", "nodes": [
@@ -19,10 +19,10 @@ fn question() -> Question {
 #[test]
 fn nodes_with_the_same_labels_are_one_group() {
     let groups = read_roster(ROSTER).expect("a roster");
-    let told: Vec<_> =
+    let labels: Vec<_> =
         groups.iter().map(|g| (g.zone.as_str(), g.class.as_str(), g.elector, g.nodes)).collect();
     assert_eq!(
-        told,
+        labels,
         [
             ("east", "arm", true, 2),
             ("west", "amd", false, 1),
@@ -33,7 +33,7 @@ fn nodes_with_the_same_labels_are_one_group() {
 }
 
 #[test]
-fn what_is_no_roster_is_refused_with_the_reason() {
+fn invalid_roster_is_rejected_with_a_reason() {
     for (text, why) in [
         ("{", "swell fleet show"),
         ("{}", "swell fleet show"),
@@ -46,15 +46,15 @@ fn what_is_no_roster_is_refused_with_the_reason() {
 }
 
 #[test]
-fn every_situation_is_a_sound_story() {
+fn every_situation_gives_a_valid_scenario() {
     for situation in Situation::ALL {
-        assert_eq!(story(&question(), situation).check(), Ok(()));
+        assert_eq!(scenario_for(&question(), situation).check(), Ok(()));
     }
 }
 
 #[test]
 fn a_good_release_completes_and_a_bad_one_is_contained() {
-    let answers = ask(&question(), &mut || {});
+    let answers = predict(&question(), &mut || {});
     let of = |situation| answers.iter().find(|a| a.situation == situation).expect("all were asked");
     assert!(answers.iter().all(|a| a.runs == 2 && a.breached == 0), "{answers:?}");
     let good = of(Situation::Good);

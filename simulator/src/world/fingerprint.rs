@@ -10,21 +10,21 @@ use serde::Serialize;
 
 use super::queue::Moment;
 use crate::generator::mix;
-use crate::machine::notary::Notary;
+use crate::machine::signature_cache::SignatureCache;
 
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Options for runs that are compared or measured.
 #[derive(Clone, Debug, Default)]
-pub struct Keep {
+pub struct RunOptions {
     /// Events between checkpoints; 0 disables them.
-    pub every: u64,
+    pub checkpoint_every: u64,
     /// The numbers of the events to describe.
     pub describe: Range<u64>,
     /// Minimum virtual duration, even if the fleet settles earlier.
     pub until_seconds: u64,
     /// Shared with other runs of the same seed.
-    pub notary: Option<Arc<Notary>>,
+    pub signature_cache: Option<Arc<SignatureCache>>,
     /// The event at which a test injects a difference.
     #[cfg(test)]
     pub planted: Option<u64>,
@@ -41,25 +41,25 @@ pub struct Checkpoint {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described {
+pub struct DescribedEvent {
     pub after: Checkpoint,
-    pub what: String,
+    pub description: String,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Fingerprint {
     value: u64,
     events: u64,
-    keep: Keep,
-    what: String,
+    options: RunOptions,
+    description: String,
     pub checkpoints: Vec<Checkpoint>,
     /// The events in `RunOptions::describe`.
-    pub described: Vec<Described>,
+    pub described: Vec<DescribedEvent>,
 }
 
 impl Fingerprint {
-    pub fn new(keep: Keep) -> Self {
-        Self { keep, ..Self::default() }
+    pub fn new(options: RunOptions) -> Self {
+        Self { options, ..Self::default() }
     }
 
     pub fn value(&self) -> u64 {
@@ -76,32 +76,32 @@ impl Fingerprint {
     }
 
     pub(super) fn until_seconds(&self) -> u64 {
-        self.keep.until_seconds
+        self.options.until_seconds
     }
 
     /// Whether a test injects a difference at the current event.
     #[cfg(test)]
     pub(super) fn is_planted(&self) -> bool {
-        self.keep.planted == Some(self.events)
+        self.options.planted == Some(self.events)
     }
 
     /// Starts an event. `describe` is called only within the requested range.
     pub(super) fn begin(&mut self, now: Moment, tag: u64, describe: impl FnOnce() -> String) {
         self.mix(now.0);
         self.mix(tag);
-        if self.keep.describe.contains(&self.events) {
-            self.what = describe();
+        if self.options.describe.contains(&self.events) {
+            self.description = describe();
         }
     }
 
     /// Finishes an event, after its immediate effects have been mixed in.
     pub(super) fn end(&mut self, now: Moment) {
         let after = Checkpoint { event: self.events, micros: now.0, fingerprint: self.value };
-        if self.keep.describe.contains(&self.events) {
-            self.described.push(Described { after, what: std::mem::take(&mut self.what) });
+        if self.options.describe.contains(&self.events) {
+            self.described.push(DescribedEvent { after, description: std::mem::take(&mut self.description) });
         }
         self.events += 1;
-        if self.keep.every > 0 && self.events.is_multiple_of(self.keep.every) {
+        if self.options.checkpoint_every > 0 && self.events.is_multiple_of(self.options.checkpoint_every) {
             self.checkpoints.push(after);
         }
     }

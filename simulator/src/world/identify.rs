@@ -10,11 +10,11 @@ use super::World;
 /// Pairs of (node, peer) identified since the node started. `None` if the scenario needs only the first agent version,
 /// in which case identification changes nothing.
 #[derive(Default)]
-pub(super) struct Met(Option<BTreeSet<(u32, u32)>>);
+pub(super) struct IdentifiedPeers(Option<BTreeSet<(u32, u32)>>);
 
-impl Met {
-    pub(super) fn new(matters: bool) -> Self {
-        Self(matters.then(BTreeSet::new))
+impl IdentifiedPeers {
+    pub(super) fn new(enabled: bool) -> Self {
+        Self(enabled.then(BTreeSet::new))
     }
 
     /// Called when a machine starts.
@@ -24,15 +24,15 @@ impl Met {
         }
     }
 
-    fn first_time(&mut self, node: u32, peer: u32) -> bool {
+    fn insert(&mut self, node: u32, peer: u32) -> bool {
         self.0.as_mut().is_some_and(|met| met.insert((node, peer)))
     }
 }
 
 impl World {
     /// Called when a link comes up or a direct frame arrives.
-    pub(super) fn meet(&mut self, node: u32, peer: u32) {
-        if self.met.first_time(node, peer) {
+    pub(super) fn identify_peer(&mut self, node: u32, peer: u32) {
+        if self.identified.insert(node, peer) {
             let peer = self.fleet.nodes[peer as usize];
             self.deliver(node, Input::PeerRuns { peer, version: AgentVersion::OWN });
         }

@@ -7,23 +7,24 @@
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
 //! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
 
-mod carry;
-mod core;
+mod event;
 mod faults;
 pub mod fetch;
 pub mod fingerprint;
 pub mod flows;
 mod identify;
+mod install;
 mod lies;
 pub mod links;
+mod liveness;
 mod operator;
 pub mod overlay;
 mod perform;
 mod power;
 pub mod queue;
 mod script;
-mod transfer;
-mod whom;
+mod select;
+mod transmit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,32 +32,29 @@ use std::sync::Arc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::{Input, Verdict, Work};
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::node::{Input, InputVerdict};
 
 use crate::checkers::impossible::Impossible;
-use crate::checkers::{Property, Referees};
+use crate::checkers::{Checkers, Property};
 use crate::fleet::{Fleet, Release};
 use crate::generator::Generator;
 use crate::machine::Machine;
 use crate::machine::effects::Effects;
-use crate::machine::message::Payload;
-use crate::machine::reader::Remembering;
-use crate::machine::records::Name;
-use crate::report::kinds::Kind;
-use crate::report::story::Story;
+use crate::machine::reader::CachingReader;
+use crate::machine::records::RecordKey;
+use crate::report::kinds::EventKind;
+use crate::report::narrator::Narrator;
 use crate::report::trace::{Recorder, Trace};
 use crate::report::{Counters, Outcome};
 use crate::scenario::{Act, Group, Lie, Scenario, Step};
+use event::SimEvent;
 use faults::Faults;
-use fetch::{Bulk, Coming};
-use fingerprint::{Fingerprint, Keep};
-use flows::FlowId;
-use identify::Met;
-use lies::Lying;
+use fetch::Transfers;
+use fingerprint::{Fingerprint, RunOptions};
+use identify::IdentifiedPeers;
+use lies::LiarState;
 use links::Links;
-use operator::Handed;
-use overlay::flight::Flight;
+use operator::Submission;
 use overlay::{HEARTBEAT_MILLISECONDS, Overlay};
 use queue::{Moment, Queue, Source, WORLD};
 
@@ -65,144 +63,38 @@ const WAKES_AT_ONCE_MAX: u32 = 1_000;
 /// How often a machine reads its wall clock.
 const WALL_CLOCK_MILLISECONDS: u64 = 60_000;
 
-/// A queued event. Millions may be pending, so large fields are boxed.
-#[derive(Debug)]
-enum Happening {
-    PowerOn { node: u32 },
-    /// The core asked to be woken.
-    Wake { node: u32, life: u32, serial: u64 },
-    /// A frame arrives.
-    Direct { to: u32, from: u32, frame: Payload },
-    /// A gossip frame arrives.
-    Gossip { to: u32, from: u32, hops: u8, flight: Flight },
-    /// A corrupted frame arrives.
-    Damaged { to: u32, from: u32, frame: Payload, gossip: bool },
-    /// A link of a machine came up or went down.
-    Link { node: u32, peer: u32, up: bool },
-    /// Several `Link` events for one machine, batched because all links come up together when a fleet starts.
-    Links { node: u32, changes: Box<[(u32, bool)]> },
-    /// A commit ends.
-    Commit { node: u32, life: u32 },
-    /// A download searches for holders.
-    Seek { node: u32, life: u32, rollout: Box<RolloutId> },
-    /// A flow may have finished.
-    Flow { flow: FlowId },
-    /// Release data arrives.
-    Part { node: u32, life: u32, part: Box<Coming> },
-    /// A download is complete.
-    Fetched { node: u32, life: u32, rollout: Box<RolloutId> },
-    /// Staging ends.
-    Built { node: u32, life: u32, work: Box<Work> },
-    /// A switch ends.
-    Switched { node: u32, life: u32, switch: Box<(ComponentName, Option<Digest>)> },
-    /// A probe is due for the prober with this serial number.
-    Probe { node: u32, life: u32, probing: Box<(u64, ComponentName)> },
-    /// The running service crashes the machine.
-    HostDies { node: u32, life: u32 },
-    /// The wall clock is read.
-    WallClock { node: u32, life: u32 },
-    /// The overlay repairs its meshes and announces messages.
-    Heartbeat,
-    /// A step of the scenario is due.
-    Step { step: usize },
-    /// A recurring fault fires.
-    FaultTurn { step: usize },
-    FaultEnds { step: usize },
-    /// Once a second: runs the periodic checks and decides whether the run is over.
-    Look,
-    /// A liar's next round.
-    Lie { node: u32 },
-}
-
-impl Happening {
-    /// Encodes the variant and machine for the fingerprint.
-    fn tag(&self) -> u64 {
-        let (sort, node) = match self {
-            Self::PowerOn { node } => (1, *node),
-            Self::Wake { node, .. } => (2, *node),
-            Self::Direct { to, .. } => (3, *to),
-            Self::Gossip { to, .. } => (4, *to),
-            Self::Link { node, .. } | Self::Links { node, .. } => (5, *node),
-            Self::Commit { node, .. } => (6, *node),
-            Self::Seek { node, .. } => (7, *node),
-            Self::Fetched { node, .. } => (8, *node),
-            Self::Built { node, .. } => (9, *node),
-            Self::Switched { node, .. } => (10, *node),
-            Self::Probe { node, .. } => (11, *node),
-            Self::HostDies { node, .. } => (12, *node),
-            Self::WallClock { node, .. } => (13, *node),
-            Self::Heartbeat => (14, WORLD),
-            Self::Step { .. } => (15, WORLD),
-            Self::Look => (16, WORLD),
-            Self::Lie { node } => (17, *node),
-            Self::Damaged { to, .. } => (18, *to),
-            Self::Flow { .. } => (19, WORLD),
-            Self::Part { node, .. } => (20, *node),
-            Self::FaultTurn { .. } => (21, WORLD),
-            Self::FaultEnds { .. } => (22, WORLD),
-        };
-        sort << 32 | u64::from(node)
-    }
-
-    /// The category for statistics. `None` for wake-ups and frames, which are classified on delivery.
-    fn kind(&self) -> Option<Kind> {
-        Some(match self {
-            Self::Wake { .. } | Self::Direct { .. } | Self::Gossip { .. } => return None,
-            Self::PowerOn { .. } => Kind::PowerOn,
-            Self::Damaged { .. } => Kind::Damaged,
-            Self::Link { .. } | Self::Links { .. } => Kind::Link,
-            Self::Commit { .. } => Kind::Commit,
-            Self::Seek { .. }
-            | Self::Flow { .. }
-            | Self::Part { .. }
-            | Self::Fetched { .. }
-            | Self::Built { .. } => Kind::Fetch,
-            Self::Switched { .. } => Kind::Switch,
-            Self::Probe { .. } => Kind::Probe,
-            Self::WallClock { .. } => Kind::WallClock,
-            Self::Lie { .. } => Kind::Lie,
-            Self::HostDies { .. }
-            | Self::Heartbeat
-            | Self::Step { .. }
-            | Self::FaultTurn { .. }
-            | Self::FaultEnds { .. }
-            | Self::Look => Kind::World,
-        })
-    }
-}
-
 /// The complete state of a run.
 pub struct World {
     now: Moment,
-    queue: Queue<Happening>,
+    queue: Queue<SimEvent>,
     scenario: Scenario,
     fleet: Fleet,
     releases: Vec<Release>,
     machines: Vec<Machine>,
     links: Links,
     faults: Faults,
-    bulk: Bulk,
+    transfers: Transfers,
     overlay: Overlay,
-    referees: Referees,
-    story: Story,
+    checkers: Checkers,
+    narrator: Narrator,
     recorder: Recorder,
     counters: Counters,
     fingerprint: Fingerprint,
-    reader: Arc<Remembering>,
+    reader: Arc<CachingReader>,
     /// Reused for every input.
     effects: Effects,
     /// Root of the per-step random streams that select machines.
-    lots: Generator,
+    selection_rng: Generator,
     liars: Vec<(u32, Lie)>,
     /// The number of pause and resume commands signed so far.
-    flows: u32,
+    pause_counter: u32,
     /// Rollouts that an operator has paused and not resumed.
     paused: BTreeSet<RolloutId>,
-    met: Met,
+    identified: IdentifiedPeers,
     /// Operator submissions that are not yet acknowledged.
-    handed: Vec<Handed>,
+    submissions: Vec<Submission>,
     serial: u64,
-    lying: Lying,
+    liar_state: LiarState,
     steps_done: Vec<bool>,
     /// The highest `open` that any machine reported.
     opened: BTreeMap<RolloutId, u32>,
@@ -212,11 +104,11 @@ pub struct World {
     last_switched: Option<u32>,
     endings: BTreeMap<(u32, RolloutId), Ending>,
     settled_at: Option<Moment>,
-    last_motion: Moment,
+    last_activity: Moment,
     /// When a machine, a disk or a link last changed.
     calm_since: Moment,
     /// The isolated machines that must finish on their own; `None` means all.
-    core: Option<BTreeSet<u32>>,
+    healthy_subset: Option<BTreeSet<u32>>,
     impossible: Option<Impossible>,
     bytes_when_idle: Option<(Moment, u64)>,
     over: bool,
@@ -231,18 +123,18 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
 
 impl World {
     /// Runs `scenario` with `seed` to its end, passing each log line to `on_line`.
-    pub fn play(scenario: Scenario, seed: u64, tell: Box<dyn FnMut(&str)>) -> Outcome {
-        Self::new(scenario, seed, tell, Keep::default()).run(seed).0
+    pub fn play(scenario: Scenario, seed: u64, on_line: Box<dyn FnMut(&str)>) -> Outcome {
+        Self::new(scenario, seed, on_line, RunOptions::default()).run(seed).0
     }
 
     /// Like [`World::play`], with options; also returns the fingerprint.
-    pub fn play_keeping(
+    pub fn play_with(
         scenario: Scenario,
         seed: u64,
-        tell: Box<dyn FnMut(&str)>,
-        keep: Keep,
+        on_line: Box<dyn FnMut(&str)>,
+        options: RunOptions,
     ) -> (Outcome, Fingerprint) {
-        let (outcome, _, fingerprint) = Self::new(scenario, seed, tell, keep).run(seed);
+        let (outcome, _, fingerprint) = Self::new(scenario, seed, on_line, options).run(seed);
         (outcome, fingerprint)
     }
 
@@ -250,9 +142,9 @@ impl World {
     pub fn play_recorded(
         scenario: Scenario,
         seed: u64,
-        tell: Box<dyn FnMut(&str)>,
+        on_line: Box<dyn FnMut(&str)>,
     ) -> (Outcome, Option<Trace>) {
-        let mut world = Self::new(scenario, seed, tell, Keep::default());
+        let mut world = Self::new(scenario, seed, on_line, RunOptions::default());
         world.recorder = Recorder::of(Trace::new(&world.scenario, &world.fleet, &world.releases));
         let (outcome, trace, _) = world.run(seed);
         (outcome, trace)
@@ -262,15 +154,15 @@ impl World {
         let mut world = self;
         world.begin();
         while !world.over {
-            let Some((now, what)) = world.queue.pop() else { break };
+            let Some((now, event)) = world.queue.pop() else { break };
             world.now = now;
-            match what {
-                Happening::Links { node, changes } => {
+            match event {
+                SimEvent::Links { node, changes } => {
                     for &(peer, up) in &changes {
-                        world.take_turn(Happening::Link { node, peer, up });
+                        world.process_event(SimEvent::Link { node, peer, up });
                     }
                 }
-                what => world.take_turn(what),
+                event => world.process_event(event),
             }
         }
         let trace = std::mem::take(&mut world.recorder).finish(world.now);
@@ -278,65 +170,67 @@ impl World {
         (world.outcome(seed, &fingerprint), trace, fingerprint)
     }
 
-    fn take_turn(&mut self, what: Happening) {
+    fn process_event(&mut self, event: SimEvent) {
         let now = self.now;
         self.counters.happenings += 1;
-        if let Some(what) = self.unless_frozen(what) {
-            self.fingerprint.begin(now, what.tag(), || format!("{what:?}"));
-            self.happen(what);
+        if let Some(event) = self.defer_if_frozen(event) {
+            self.fingerprint.begin(now, event.tag(), || format!("{event:?}"));
+            self.dispatch(event);
             #[cfg(test)]
             if self.fingerprint.is_planted() {
                 self.deliver(0, Input::Wake);
             }
             self.fingerprint.end(now);
         }
-        self.recorder.judged(self.referees.violations());
+        self.recorder.update_violations(self.checkers.violations());
     }
 
-    fn new(scenario: Scenario, seed: u64, tell: Box<dyn FnMut(&str)>, keep: Keep) -> Self {
+    fn new(scenario: Scenario, seed: u64, on_line: Box<dyn FnMut(&str)>, options: RunOptions) -> Self {
         let root = Generator::new(seed);
         let nodes = scenario.nodes;
         let enrolled_later = scenario.steps.iter().filter_map(|step| match step.act {
-            Act::Enrol { who } => who.place(nodes),
+            Act::Enrol { who } => who.fixed_index(nodes),
             _ => None,
         });
         let labels = scenario.labels();
-        let mut fleet = Fleet::labelled(labels.clone(), &enrolled_later.collect(), &root);
-        fleet.components.extend(scenario.releases.iter().map(|law| law.component.clone()));
+        let mut fleet = Fleet::with_labels(labels.clone(), &enrolled_later.collect(), &root);
+        fleet.components.extend(scenario.releases.iter().map(|spec| spec.component.clone()));
         let mut releases: Vec<Release> = Vec::new();
-        for law in &scenario.releases {
-            let release = fleet.release(law, &scenario.plan, &releases);
+        for spec in &scenario.releases {
+            let release = fleet.release(spec, &scenario.plan, &releases);
             releases.push(release);
         }
         let nodes = fleet.nodes.len();
-        let reader = Remembering::new(nodes, keep.notary.clone());
+        let reader = CachingReader::new(nodes, options.signature_cache.clone());
         let machine = |n| Machine::new(n, fleet.config(n), Arc::clone(&reader), &root);
         let machines = (0..scenario.nodes).map(machine).collect();
         let links = Self::links(&scenario, &labels, &root);
-        let bulk = Bulk::new((0..scenario.nodes).map(|node| links.rates(node)).collect());
-        let lots = root.split("lots", 0);
-        let liars = whom::liars(&scenario, &fleet, &releases, &lots);
+        let transfers = Transfers::new((0..scenario.nodes).map(|node| links.rates(node)).collect());
+        let selection_rng = root.split("lots", 0);
+        let liars = select::liars(&scenario, &fleet, &releases, &selection_rng);
         let lying = liars.iter().map(|(node, _)| *node).collect();
         Self {
             now: Moment::default(),
             queue: Queue::default(),
             links,
             faults: Faults::default(),
-            bulk,
-            overlay: Overlay::new(scenario.gossip, nodes, &root).judging(scenario.links.judging_micros),
-            referees: Referees::new(&fleet, &releases, lying, Arc::clone(&reader)).gossiping(scenario.gossip),
-            story: Story::new(tell, &releases),
+            transfers,
+            overlay: Overlay::new(scenario.gossip, nodes, &root)
+                .with_validation_delay(scenario.links.judging_micros),
+            checkers: Checkers::new(&fleet, &releases, lying, Arc::clone(&reader))
+                .with_gossip(scenario.gossip),
+            narrator: Narrator::new(on_line, &releases),
             recorder: Recorder::default(),
             counters: Counters::default(),
-            fingerprint: Fingerprint::new(keep),
+            fingerprint: Fingerprint::new(options),
             effects: Effects::default(),
-            lots,
-            lying: Lying::new(&liars, &root),
+            selection_rng,
+            liar_state: LiarState::new(&liars, &root),
             liars,
-            flows: 0,
+            pause_counter: 0,
             paused: BTreeSet::new(),
-            met: Met::new(needs_later_agents(&scenario)),
-            handed: Vec::new(),
+            identified: IdentifiedPeers::new(needs_later_agents(&scenario)),
+            submissions: Vec::new(),
             serial: 0,
             steps_done: vec![false; scenario.steps.len()],
             opened: BTreeMap::new(),
@@ -345,9 +239,9 @@ impl World {
             last_switched: None,
             endings: BTreeMap::new(),
             settled_at: None,
-            last_motion: Moment::default(),
+            last_activity: Moment::default(),
             calm_since: Moment::default(),
-            core: None,
+            healthy_subset: None,
             impossible: None,
             bytes_when_idle: None,
             over: false,
@@ -374,8 +268,8 @@ impl World {
     /// Sets up the disks and queues the initial events.
     fn begin(&mut self) {
         let running = self.scenario.installed.then(|| (&self.releases[0], &self.scenario.plan));
-        let records = self.fleet.first_records(running);
-        let keys: Vec<Name> = records.iter().map(|record| record.key(self.fleet.id).into()).collect();
+        let records = self.fleet.initial_records(running);
+        let keys: Vec<RecordKey> = records.iter().map(|record| record.key(self.fleet.id).into()).collect();
         for machine in &mut self.machines {
             for (key, record) in keys.iter().zip(&records) {
                 machine.disk.install(key.clone(), record.clone());
@@ -385,11 +279,11 @@ impl World {
                 slots.trees.insert(self.releases[0].tree);
                 slots.active = Some(self.releases[0].tree);
             }
-            let at = Moment(machine.luck().below(500_000));
-            self.queue.push(at, machine.place, Happening::PowerOn { node: machine.place });
+            let at = Moment(machine.rng().below(500_000));
+            self.queue.push(at, machine.index, SimEvent::PowerOn { node: machine.index });
         }
-        self.queue.push(Moment::milliseconds(600), WORLD, Happening::Heartbeat);
-        self.queue.push(Moment::seconds(1), WORLD, Happening::Look);
+        self.queue.push(Moment::milliseconds(600), WORLD, SimEvent::Heartbeat);
+        self.queue.push(Moment::seconds(1), WORLD, SimEvent::Look);
         for (node, lie) in &self.liars {
             self.recorder.began(self.now, "lies", Some(*node), format_args!("machine {node} lies: {lie:?}"));
         }
@@ -397,60 +291,62 @@ impl World {
         self.arm_timed_steps();
     }
 
-    fn happen(&mut self, what: Happening) {
-        if let Some(kind) = what.kind() {
+    fn dispatch(&mut self, event: SimEvent) {
+        if let Some(kind) = event.kind() {
             self.counters.kinds.count(kind);
         }
-        match what {
-            Happening::PowerOn { node } => self.power_on(node),
-            Happening::Wake { node, life, serial } => self.wake(node, life, serial),
-            Happening::Direct { to, from, frame } => self.arrive(to, from, &frame),
-            Happening::Gossip { to, from, hops, flight } => self.arrive_gossip(to, from, hops, &flight),
-            Happening::Damaged { to, from, frame, gossip } => self.arrive_damaged(to, from, &frame, gossip),
-            Happening::Link { node, peer, up } => {
+        match event {
+            SimEvent::PowerOn { node } => self.power_on(node),
+            SimEvent::Wake { node, boot: life, serial } => self.wake(node, life, serial),
+            SimEvent::Direct { to, from, frame } => self.arrive(to, from, &frame),
+            SimEvent::Gossip { to, from, hops, flight } => self.arrive_gossip(to, from, hops, &flight),
+            SimEvent::Damaged { to, from, frame, gossip } => self.arrive_damaged(to, from, &frame, gossip),
+            SimEvent::Link { node, peer, up } => {
                 let id = self.fleet.nodes[peer as usize];
                 self.deliver(node, if up { Input::LinkUp(id) } else { Input::LinkDown(id) });
                 if up {
-                    self.meet(node, peer);
+                    self.identify_peer(node, peer);
                 }
             }
-            Happening::Links { node, changes } => {
-                changes.into_iter().for_each(|(peer, up)| self.happen(Happening::Link { node, peer, up }));
+            SimEvent::Links { node, changes } => {
+                changes.into_iter().for_each(|(peer, up)| self.dispatch(SimEvent::Link { node, peer, up }));
             }
-            Happening::Commit { node, life } => self.commit(node, life),
-            Happening::Seek { node, life, rollout } => self.seek(node, life, *rollout),
-            Happening::Flow { flow } => self.look_at_flow(flow),
-            Happening::Part { node, life, part } => self.part_came(node, life, *part),
-            Happening::Fetched { node, life, rollout } => self.fetched(node, life, *rollout),
-            Happening::Built { node, life, work } => self.built(node, life, &work),
-            Happening::Switched { node, life, switch } => self.switched(node, life, switch.0, switch.1),
-            Happening::Probe { node, life, probing } => self.probe(node, life, probing),
-            Happening::HostDies { node, life } => {
-                if self.lives(node, life) {
+            SimEvent::Commit { node, boot: life } => self.commit(node, life),
+            SimEvent::Seek { node, boot: life, rollout } => self.retry_fetch(node, life, *rollout),
+            SimEvent::Flow { flow } => self.poll_flow(flow),
+            SimEvent::Part { node, boot: life, part } => self.on_part_delivery(node, life, *part),
+            SimEvent::Fetched { node, boot: life, rollout } => self.finish_fetch(node, life, *rollout),
+            SimEvent::Built { node, boot: life, work } => self.finish_staging(node, life, &work),
+            SimEvent::Switched { node, boot: life, switch } => {
+                self.finish_switch(node, life, switch.0, switch.1);
+            }
+            SimEvent::Probe { node, boot: life, probing } => self.probe(node, life, probing),
+            SimEvent::HostDies { node, boot: life } => {
+                if self.is_same_boot(node, life) {
                     self.crash(node, Some(10_000));
                 }
             }
-            Happening::WallClock { node, life } => self.wall_clock(node, life),
-            Happening::Heartbeat => self.heartbeat(),
-            Happening::Step { step } => self.perform_step(step),
-            Happening::FaultTurn { step } => self.fault_turn(step),
-            Happening::FaultEnds { step } => self.end_fault(step),
-            Happening::Look => self.look(),
-            Happening::Lie { node } => self.lie(node),
+            SimEvent::WallClock { node, boot: life } => self.wall_clock(node, life),
+            SimEvent::Heartbeat => self.heartbeat(),
+            SimEvent::Step { step } => self.perform_step(step),
+            SimEvent::FaultTurn { step } => self.repeat_fault(step),
+            SimEvent::FaultEnds { step } => self.end_fault(step),
+            SimEvent::Look => self.tick(),
+            SimEvent::Lie { node } => self.lie(node),
         }
     }
 
     /// Whether the machine has kept running since an event was scheduled.
-    fn lives(&self, node: u32, life: u32) -> bool {
+    fn is_same_boot(&self, node: u32, boot: u32) -> bool {
         let machine = &self.machines[node as usize];
-        machine.is_on() && machine.life == life
+        machine.is_on() && machine.boot == boot
     }
 
     /// Passes an input to a machine's core and performs the effects.
-    fn deliver(&mut self, node: u32, input: Input<'_>) -> Option<Verdict> {
+    fn deliver(&mut self, node: u32, input: Input<'_>) -> Option<InputVerdict> {
         self.counters.inputs += 1;
         self.recorder.input(self.now, node, &input);
-        let life = self.machines[node as usize].life;
+        let boot = self.machines[node as usize].boot;
         self.machines[node as usize].handle(self.now, input, &mut self.effects);
         let mut effects = std::mem::take(&mut self.effects.all);
         let mut verdict = self.effects.verdict.take();
@@ -458,20 +354,20 @@ impl World {
         for (index, effect) in effects.drain(..).enumerate() {
             self.recorder.effect(self.now, node, &effect);
             self.perform(node, effect);
-            if self.machines[node as usize].life != life {
+            if self.machines[node as usize].boot != boot {
                 // It lost power midway: later effects, and a later verdict, never happen.
                 verdict.take_if(|(_, preceding)| index < *preceding);
                 break;
             }
         }
         self.effects.all = effects;
-        self.recorder.dealt(self.now, node);
+        self.recorder.finish_input(self.now, node);
         self.rearm(node);
         verdict.map(|(verdict, _)| verdict)
     }
 
-    fn push(&mut self, at: Moment, source: Source, what: Happening) {
-        self.queue.push(at, source, what);
+    fn push(&mut self, at: Moment, source: Source, event: SimEvent) {
+        self.queue.push(at, source, event);
     }
 
     fn rearm(&mut self, node: u32) {
@@ -484,28 +380,28 @@ impl World {
         }
         self.serial += 1;
         machine.armed = Some((deadline, self.serial));
-        let what = Happening::Wake { node, life: machine.life, serial: self.serial };
-        self.queue.push(deadline, node, what);
+        let event = SimEvent::Wake { node, boot: machine.boot, serial: self.serial };
+        self.queue.push(deadline, node, event);
     }
 
-    fn wake(&mut self, node: u32, life: u32, serial: u64) {
+    fn wake(&mut self, node: u32, boot: u32, serial: u64) {
         let armed = self.machines[node as usize].armed;
-        if !self.lives(node, life) || armed.is_none_or(|(_, last)| last != serial) {
-            self.counters.kinds.count(Kind::EarlyWake);
+        if !self.is_same_boot(node, boot) || armed.is_none_or(|(_, last)| last != serial) {
+            self.counters.kinds.count(EventKind::EarlyWake);
             return;
         }
         let machine = &mut self.machines[node as usize];
         machine.armed = None;
         if machine.deadline().is_none_or(|deadline| deadline > self.now) {
-            self.counters.kinds.count(Kind::EarlyWake);
+            self.counters.kinds.count(EventKind::EarlyWake);
             return self.rearm(node);
         }
-        self.counters.kinds.count(Kind::Wake);
+        self.counters.kinds.count(EventKind::Wake);
         let times = if machine.woken.0 == self.now { machine.woken.1 + 1 } else { 1 };
         machine.woken = (self.now, times);
         if times > WAKES_AT_ONCE_MAX {
             let what = "keeps requesting wake-ups at the same moment".to_owned();
-            self.referees.breach(self.now, Property::S7, Some(node), what);
+            self.checkers.record_violation(self.now, Property::S7, Some(node), what);
             self.over = true;
             return;
         }
@@ -514,29 +410,29 @@ impl World {
 
     /// Call after any change in connectivity.
     fn links_changed(&mut self) {
-        self.tear_cut_flows();
-        self.disturb();
+        self.abort_cut_flows();
+        self.invalidate_overlay();
     }
 
     /// Restarts the liveness deadlines and has the overlay repaired at the next heartbeat.
-    fn disturb(&mut self) {
+    fn invalidate_overlay(&mut self) {
         self.calm_since = self.now;
-        self.overlay.touch_all();
+        self.overlay.mark_all_dirty();
     }
 
     fn heartbeat(&mut self) {
-        self.push(self.now.after_milliseconds(HEARTBEAT_MILLISECONDS), WORLD, Happening::Heartbeat);
-        self.mend_overlay();
+        self.push(self.now.after_milliseconds(HEARTBEAT_MILLISECONDS), WORLD, SimEvent::Heartbeat);
+        self.repair_overlay();
         self.announce();
         self.overlay.expire(self.now);
     }
 
-    fn mend_overlay(&mut self) {
-        if self.overlay.is_mended() {
+    fn repair_overlay(&mut self) {
+        if self.overlay.is_clean() {
             return;
         }
         let alive: Vec<bool> = self.machines.iter().map(Machine::is_on).collect();
-        let change = self.overlay.mend(&alive, &self.links);
+        let change = self.overlay.repair(&alive, &self.links);
         let mut by_node: BTreeMap<u32, Vec<(u32, bool)>> = BTreeMap::new();
         for (links, up) in [(change.down, false), (change.up, true)] {
             for (node, peer) in links {
@@ -545,20 +441,20 @@ impl World {
         }
         for (node, changes) in by_node {
             let changes = changes.into_boxed_slice();
-            self.push(self.now.after_milliseconds(1), node, Happening::Links { node, changes });
+            self.push(self.now.after_milliseconds(1), node, SimEvent::Links { node, changes });
         }
     }
 
     fn read_wall_clock(&mut self, node: u32) {
-        let shows = self.machines[node as usize].clock.wall(self.now);
-        self.deliver(node, Input::WallClock(shows));
+        let unix_seconds = self.machines[node as usize].clock.wall(self.now);
+        self.deliver(node, Input::WallClock(unix_seconds));
     }
 
-    fn wall_clock(&mut self, node: u32, life: u32) {
-        if self.lives(node, life) {
+    fn wall_clock(&mut self, node: u32, boot: u32) {
+        if self.is_same_boot(node, boot) {
             self.read_wall_clock(node);
             let at = self.now.after_milliseconds(WALL_CLOCK_MILLISECONDS);
-            self.push(at, node, Happening::WallClock { node, life });
+            self.push(at, node, SimEvent::WallClock { node, boot });
         }
     }
 }

@@ -2,21 +2,21 @@
 
 use groundswell_protocol::node::Input;
 
-use super::{Happening, WALL_CLOCK_MILLISECONDS, World};
+use super::{SimEvent, WALL_CLOCK_MILLISECONDS, World};
 
 impl World {
     pub(super) fn power_on(&mut self, node: u32) {
         let machine = &mut self.machines[node as usize];
-        if machine.is_on() || machine.buried {
+        if machine.is_on() || machine.awaits_power_on {
             return;
         }
-        self.referees.restarted(self.now, node, &machine.disk.records());
+        self.checkers.on_restart(self.now, node, &machine.disk.records());
         if let Some(slots) = machine.slots.get(&self.fleet.component) {
-            self.referees.starting(self.now, node, slots.active, &slots.trees);
+            self.checkers.check_boot(self.now, node, slots.active, &slots.trees);
         }
         machine.start();
-        let life = machine.life;
-        self.met.forget(node);
+        let boot = machine.boot;
+        self.identified.forget(node);
         self.recorder.power(self.now, node, true);
         self.recorder.ended(self.now, "power", Some(node));
         self.deliver(node, Input::Wake);
@@ -27,11 +27,11 @@ impl World {
         self.read_wall_clock(node);
         self.deliver(node, Input::Addresses(vec![format!("/sim/{node}")]));
         let at = self.now.after_milliseconds(WALL_CLOCK_MILLISECONDS);
-        self.push(at, node, Happening::WallClock { node, life });
+        self.push(at, node, SimEvent::WallClock { node, boot });
         for component in self.fleet.components.clone() {
-            self.service_starts(node, &component);
+            self.start_service(node, &component);
         }
-        self.overlay.touch(node);
+        self.overlay.mark_dirty(node);
         self.calm_since = self.now;
     }
 
@@ -41,22 +41,22 @@ impl World {
         if !machine.is_on() {
             return;
         }
-        machine.buried = back_after.is_none();
+        machine.awaits_power_on = back_after.is_none();
         let durable = machine.crash();
         for record in &durable {
-            self.referees.durable(self.now, node, record);
+            self.checkers.on_durable(self.now, node, record);
         }
         self.overlay.forget(node);
-        self.forget_what_waits(node);
-        self.tear_flows_of(node);
-        self.referees.crashed(node);
-        self.story.crashed(self.now, node, back_after);
+        self.drop_backlog(node);
+        self.abort_flows_of(node);
+        self.checkers.on_crash(node);
+        self.narrator.crashed(self.now, node, back_after);
         self.recorder.power(self.now, node, false);
         self.recorder.began(self.now, "power", Some(node), format_args!("machine {node} loses its power"));
         if let Some(back_after) = back_after {
-            self.push(self.now.after_milliseconds(back_after), node, Happening::PowerOn { node });
+            self.push(self.now.after_milliseconds(back_after), node, SimEvent::PowerOn { node });
         }
-        self.overlay.touch(node);
+        self.overlay.mark_dirty(node);
         self.calm_since = self.now;
     }
 }

@@ -50,24 +50,24 @@ pub type Source = u32;
 pub const WORLD: Source = u32::MAX;
 
 /// Unique within a run.
-type Place = (Moment, Source, u64);
+type SortKey = (Moment, Source, u64);
 
 struct Entry<T> {
     at: Moment,
     counter: u64,
     source: Source,
-    what: T,
+    event: T,
 }
 
 impl<T> Entry<T> {
-    fn place(&self) -> Place {
+    fn sort_key(&self) -> SortKey {
         (self.at, self.source, self.counter)
     }
 }
 
 impl<T> PartialEq for Entry<T> {
     fn eq(&self, other: &Self) -> bool {
-        self.place() == other.place()
+        self.sort_key() == other.sort_key()
     }
 }
 impl<T> Eq for Entry<T> {}
@@ -78,20 +78,20 @@ impl<T> PartialOrd for Entry<T> {
 }
 impl<T> Ord for Entry<T> {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.place().cmp(&other.place())
+        self.sort_key().cmp(&other.sort_key())
     }
 }
 
 /// A fine bucket spans 2^8 µs. At two million events per second of real time it holds a few dozen.
-const DAY_BITS: u32 = 8;
-pub const DAY_MICROS: u64 = 1 << DAY_BITS;
+const BUCKET_BITS: u32 = 8;
+pub const BUCKET_MICROS: u64 = 1 << BUCKET_BITS;
 /// A wheel has 2^12 buckets. The fine wheel spans one coarse bucket (about a second), and the coarse wheel one epoch
 /// (about 71 minutes).
-const LEAF_BITS: u32 = 12;
-const DAYS: usize = 1 << LEAF_BITS;
+const WHEEL_BITS: u32 = 12;
+const BUCKETS: usize = 1 << WHEEL_BITS;
 
 /// A larger buffer for the current bucket is freed instead of reused.
-const TODAY_KEPT: usize = 1 << 14;
+const CURRENT_CAPACITY_MAX: usize = 1 << 14;
 
 /// Ends a list of cells.
 const NONE: u32 = u32::MAX;
@@ -107,21 +107,21 @@ struct Cells<T> {
     free: u32,
 }
 
-const PIECE: usize = 1 << 12;
+const BLOCK_CELLS: usize = 1 << 12;
 
 impl<T> Cells<T> {
     fn entry(&mut self, cell: u32) -> &mut Option<Entry<T>> {
-        &mut self.entries[cell as usize / PIECE][cell as usize % PIECE]
+        &mut self.entries[cell as usize / BLOCK_CELLS][cell as usize % BLOCK_CELLS]
     }
 
     /// Stores an entry and returns its cell.
     fn put(&mut self, entry: Entry<T>) -> u32 {
         if self.free == NONE {
             let cell = self.next.len();
-            if cell.is_multiple_of(PIECE) {
-                self.entries.push(Vec::with_capacity(PIECE));
+            if cell.is_multiple_of(BLOCK_CELLS) {
+                self.entries.push(Vec::with_capacity(BLOCK_CELLS));
             }
-            self.entries[cell / PIECE].push(Some(entry));
+            self.entries[cell / BLOCK_CELLS].push(Some(entry));
             self.next.push(NONE);
             return u32::try_from(cell).expect("BUG: the queue exceeds 2^32 entries");
         }
@@ -144,56 +144,56 @@ impl<T> Cells<T> {
 }
 
 /// `BUCKETS` linked lists, with a bitmap of the non-empty ones.
-struct Leaf {
+struct Wheel {
     /// The first cell of each bucket.
-    days: Vec<u32>,
-    marks: Vec<u64>,
+    heads: Vec<u32>,
+    occupied: Vec<u64>,
 }
 
-impl Leaf {
+impl Wheel {
     fn new() -> Self {
-        Self { days: vec![NONE; DAYS], marks: vec![0; DAYS / 64] }
+        Self { heads: vec![NONE; BUCKETS], occupied: vec![0; BUCKETS / 64] }
     }
 
     /// Makes `cell` the head of a bucket and returns the previous head.
-    fn put(&mut self, day: usize, cell: u32) -> u32 {
-        self.marks[day / 64] |= 1 << (day % 64);
-        std::mem::replace(&mut self.days[day], cell)
+    fn put(&mut self, bucket: usize, cell: u32) -> u32 {
+        self.occupied[bucket / 64] |= 1 << (bucket % 64);
+        std::mem::replace(&mut self.heads[bucket], cell)
     }
 
     /// The first non-empty bucket at or after `from`, without wrapping around.
-    fn next_marked(&self, from: usize) -> Option<usize> {
+    fn next_occupied(&self, from: usize) -> Option<usize> {
         let mut word = from / 64;
-        let mut bits = self.marks.get(word)? & (u64::MAX << (from % 64));
+        let mut bits = self.occupied.get(word)? & (u64::MAX << (from % 64));
         while bits == 0 {
             word += 1;
-            bits = *self.marks.get(word)?;
+            bits = *self.occupied.get(word)?;
         }
         Some(word * 64 + bits.trailing_zeros() as usize)
     }
 
     /// Empties a bucket and returns its head.
-    fn take(&mut self, day: usize) -> u32 {
-        self.marks[day / 64] &= !(1 << (day % 64));
-        std::mem::replace(&mut self.days[day], NONE)
+    fn take(&mut self, bucket: usize) -> u32 {
+        self.occupied[bucket / 64] &= !(1 << (bucket % 64));
+        std::mem::replace(&mut self.heads[bucket], NONE)
     }
 }
 
 pub struct Queue<T> {
     /// The current bucket's entries, in reverse order.
-    today: Vec<Entry<T>>,
+    current: Vec<Entry<T>>,
     /// Entries pushed for the current bucket, or the past, after it was sorted.
     late: BinaryHeap<Reverse<Entry<T>>>,
     /// Subdivides the current coarse bucket.
-    short: Leaf,
+    fine: Wheel,
     /// Subdivides the current epoch.
-    long: Leaf,
+    coarse: Wheel,
     /// Storage for both wheels.
     cells: Cells<T>,
     /// Entries beyond the current epoch.
-    far: BinaryHeap<Reverse<Entry<T>>>,
+    overflow: BinaryHeap<Reverse<Entry<T>>>,
     /// The current fine bucket, counted from the start of the run.
-    day: u64,
+    bucket: u64,
     length: usize,
     counters: Vec<u64>,
     world_counter: u64,
@@ -202,13 +202,13 @@ pub struct Queue<T> {
 impl<T> Default for Queue<T> {
     fn default() -> Self {
         Self {
-            today: Vec::new(),
+            current: Vec::new(),
             late: BinaryHeap::new(),
-            short: Leaf::new(),
-            long: Leaf::new(),
+            fine: Wheel::new(),
+            coarse: Wheel::new(),
             cells: Cells { entries: Vec::new(), next: Vec::new(), free: NONE },
-            far: BinaryHeap::new(),
-            day: 0,
+            overflow: BinaryHeap::new(),
+            bucket: 0,
             length: 0,
             counters: Vec::new(),
             world_counter: 0,
@@ -216,33 +216,33 @@ impl<T> Default for Queue<T> {
     }
 }
 
-fn put<T>(cells: &mut Cells<T>, leaf: &mut Leaf, day: usize, entry: Entry<T>) {
+fn put<T>(cells: &mut Cells<T>, wheel: &mut Wheel, bucket: usize, entry: Entry<T>) {
     let cell = cells.put(entry);
-    cells.next[cell as usize] = leaf.put(day, cell);
+    cells.next[cell as usize] = wheel.put(bucket, cell);
 }
 
-fn on_leaf(day: u64) -> usize {
-    usize::try_from(day % DAYS as u64).expect("BUG: a wheel index fits into usize")
+fn wheel_index(bucket: u64) -> usize {
+    usize::try_from(bucket % BUCKETS as u64).expect("BUG: a wheel index fits into usize")
 }
 
 impl<T> Queue<T> {
-    pub fn push(&mut self, at: Moment, source: Source, what: T) {
-        let counter = self.count(source);
+    pub fn push(&mut self, at: Moment, source: Source, event: T) {
+        let counter = self.next_counter(source);
         self.length += 1;
-        self.file(Entry { at, counter, source, what });
+        self.insert(Entry { at, counter, source, event });
     }
 
     pub fn pop(&mut self) -> Option<(Moment, T)> {
-        if self.today.is_empty() && self.late.is_empty() {
-            self.next_day()?;
+        if self.current.is_empty() && self.late.is_empty() {
+            self.advance()?;
         }
-        let late = match (self.today.last(), self.late.peek()) {
+        let late = match (self.current.last(), self.late.peek()) {
             (Some(next), Some(Reverse(late))) => late < next,
             (next, _) => next.is_none(),
         };
-        let entry = if late { self.late.pop().map(|Reverse(entry)| entry) } else { self.today.pop() }?;
+        let entry = if late { self.late.pop().map(|Reverse(entry)| entry) } else { self.current.pop() }?;
         self.length -= 1;
-        Some((entry.at, entry.what))
+        Some((entry.at, entry.event))
     }
 
     pub fn len(&self) -> usize {
@@ -253,78 +253,78 @@ impl<T> Queue<T> {
         self.length == 0
     }
 
-    fn count(&mut self, source: Source) -> u64 {
+    fn next_counter(&mut self, source: Source) -> u64 {
         let counter = if source == WORLD {
             &mut self.world_counter
         } else {
-            let place = source as usize;
-            if self.counters.len() <= place {
-                self.counters.resize(place + 1, 0);
+            let index = source as usize;
+            if self.counters.len() <= index {
+                self.counters.resize(index + 1, 0);
             }
-            &mut self.counters[place]
+            &mut self.counters[index]
         };
         *counter += 1;
         *counter
     }
 
-    fn file(&mut self, entry: Entry<T>) {
-        let day = entry.at.0 >> DAY_BITS;
-        let (long, present) = (day >> LEAF_BITS, self.day >> LEAF_BITS);
-        if day <= self.day {
+    fn insert(&mut self, entry: Entry<T>) {
+        let bucket = entry.at.0 >> BUCKET_BITS;
+        let (coarse, present) = (bucket >> WHEEL_BITS, self.bucket >> WHEEL_BITS);
+        if bucket <= self.bucket {
             self.late.push(Reverse(entry));
-        } else if long == present {
-            put(&mut self.cells, &mut self.short, on_leaf(day), entry);
-        } else if long >> LEAF_BITS == present >> LEAF_BITS {
-            put(&mut self.cells, &mut self.long, on_leaf(long), entry);
+        } else if coarse == present {
+            put(&mut self.cells, &mut self.fine, wheel_index(bucket), entry);
+        } else if coarse >> WHEEL_BITS == present >> WHEEL_BITS {
+            put(&mut self.cells, &mut self.coarse, wheel_index(coarse), entry);
         } else {
-            self.far.push(Reverse(entry));
+            self.overflow.push(Reverse(entry));
         }
     }
 
     /// Advances to the next non-empty bucket; `None` if the queue is empty.
-    fn next_day(&mut self) -> Option<()> {
+    fn advance(&mut self) -> Option<()> {
         loop {
-            if let Some(place) = self.short.next_marked(on_leaf(self.day)) {
-                self.day = (self.day >> LEAF_BITS << LEAF_BITS) + place as u64;
-                if self.today.capacity() > TODAY_KEPT {
-                    self.today = Vec::new();
+            if let Some(index) = self.fine.next_occupied(wheel_index(self.bucket)) {
+                self.bucket = (self.bucket >> WHEEL_BITS << WHEEL_BITS) + index as u64;
+                if self.current.capacity() > CURRENT_CAPACITY_MAX {
+                    self.current = Vec::new();
                 }
-                let first = self.short.take(place);
-                self.cells.take_all(first, &mut self.today);
-                self.today.sort_unstable_by(|one, other| other.cmp(one));
+                let first = self.fine.take(index);
+                self.cells.take_all(first, &mut self.current);
+                self.current.sort_unstable_by(|one, other| other.cmp(one));
                 return Some(());
             }
-            let present = self.day >> LEAF_BITS;
-            if let Some(place) = self.long.next_marked(on_leaf(present)) {
-                let long = (present >> LEAF_BITS << LEAF_BITS) + place as u64;
-                self.begin_long_day(long, place);
+            let present = self.bucket >> WHEEL_BITS;
+            if let Some(index) = self.coarse.next_occupied(wheel_index(present)) {
+                let coarse = (present >> WHEEL_BITS << WHEEL_BITS) + index as u64;
+                self.cascade(coarse, index);
             } else {
-                self.begin_age()?;
+                self.begin_epoch()?;
             }
         }
     }
 
     /// Distributes a coarse bucket's entries over the fine wheel.
-    fn begin_long_day(&mut self, long: u64, place: usize) {
-        self.day = long << LEAF_BITS;
-        let mut cell = self.long.take(place);
+    fn cascade(&mut self, coarse: u64, index: usize) {
+        self.bucket = coarse << WHEEL_BITS;
+        let mut cell = self.coarse.take(index);
         while cell != NONE {
             let at = self.cells.entry(cell).as_ref().map_or(0, |entry| entry.at.0);
             let next = &mut self.cells.next[cell as usize];
             let here = std::mem::replace(&mut cell, *next);
-            *next = self.short.put(on_leaf(at >> DAY_BITS), here);
+            *next = self.fine.put(wheel_index(at >> BUCKET_BITS), here);
         }
     }
 
     /// Advances to the epoch of the earliest overflow entry.
-    fn begin_age(&mut self) -> Option<()> {
-        let age = |entry: &Entry<T>| entry.at.0 >> (DAY_BITS + 2 * LEAF_BITS);
-        let next = age(&self.far.peek()?.0);
-        self.day = next << (2 * LEAF_BITS);
-        while self.far.peek().is_some_and(|Reverse(entry)| age(entry) == next) {
-            if let Some(Reverse(entry)) = self.far.pop() {
-                let day = on_leaf(entry.at.0 >> (DAY_BITS + LEAF_BITS));
-                put(&mut self.cells, &mut self.long, day, entry);
+    fn begin_epoch(&mut self) -> Option<()> {
+        let epoch = |entry: &Entry<T>| entry.at.0 >> (BUCKET_BITS + 2 * WHEEL_BITS);
+        let next = epoch(&self.overflow.peek()?.0);
+        self.bucket = next << (2 * WHEEL_BITS);
+        while self.overflow.peek().is_some_and(|Reverse(entry)| epoch(entry) == next) {
+            if let Some(Reverse(entry)) = self.overflow.pop() {
+                let bucket = wheel_index(entry.at.0 >> (BUCKET_BITS + WHEEL_BITS));
+                put(&mut self.cells, &mut self.coarse, bucket, entry);
             }
         }
         Some(())
@@ -345,57 +345,57 @@ mod tests {
         one.push(Moment(5), 1, "a");
         one.push(Moment(1), WORLD, "first");
         one.push(Moment(5), 1, "b");
-        let order: Vec<_> = std::iter::from_fn(|| one.pop()).map(|(_, what)| what).collect();
+        let order: Vec<_> = std::iter::from_fn(|| one.pop()).map(|(_, event)| event).collect();
         assert_eq!(order, ["first", "a", "b", "c"]);
     }
 
     /// The reference model: a sorted map.
-    struct Plain {
-        list: BTreeMap<Place, u32>,
+    struct ReferenceQueue {
+        list: BTreeMap<SortKey, u32>,
         counters: BTreeMap<Source, u64>,
     }
 
-    impl Plain {
-        fn push(&mut self, at: Moment, source: Source, what: u32) {
+    impl ReferenceQueue {
+        fn push(&mut self, at: Moment, source: Source, event: u32) {
             let counter = self.counters.entry(source).or_default();
             *counter += 1;
-            self.list.insert((at, source, *counter), what);
+            self.list.insert((at, source, *counter), event);
         }
     }
 
     #[test]
-    fn whatever_is_put_in_comes_out_as_from_an_ordered_list() {
+    fn the_queue_matches_a_sorted_map() {
         for seed in 0..40 {
-            let mut luck = Generator::new(seed).split("queue", 0);
+            let mut rng = Generator::new(seed).split("queue", 0);
             let mut queue = Queue::default();
-            let mut plain = Plain { list: BTreeMap::new(), counters: BTreeMap::new() };
+            let mut plain = ReferenceQueue { list: BTreeMap::new(), counters: BTreeMap::new() };
             let mut now = Moment::default();
-            for what in 0..3_000 {
-                if luck.chance(550) {
+            for event in 0..3_000 {
+                if rng.chance(550) {
                     // Cover the present, both wheels, the overflow heap and the past.
-                    let ahead = match luck.below(40) {
+                    let ahead = match rng.below(40) {
                         0 => u64::MAX - now.0,
-                        1 => luck.below(1 << 45),
-                        2 => luck.below(1 << 33),
-                        3..8 => luck.below(1 << 27),
-                        8..16 => luck.below(DAY_MICROS * 3),
+                        1 => rng.below(1 << 45),
+                        2 => rng.below(1 << 33),
+                        3..8 => rng.below(1 << 27),
+                        8..16 => rng.below(BUCKET_MICROS * 3),
                         16 => 0,
-                        _ => luck.below(1 << 18),
+                        _ => rng.below(1 << 18),
                     };
-                    let at = if luck.chance(10) { Moment(now.0 / 2) } else { now.after_micros(ahead) };
+                    let at = if rng.chance(10) { Moment(now.0 / 2) } else { now.after_micros(ahead) };
                     let source =
-                        if luck.chance(50) { WORLD } else { u32::try_from(luck.below(9)).unwrap_or(0) };
-                    queue.push(at, source, what);
-                    plain.push(at, source, what);
+                        if rng.chance(50) { WORLD } else { u32::try_from(rng.below(9)).unwrap_or(0) };
+                    queue.push(at, source, event);
+                    plain.push(at, source, event);
                 } else {
-                    let wanted = plain.list.pop_first().map(|((at, _, _), what)| (at, what));
+                    let wanted = plain.list.pop_first().map(|((at, _, _), event)| (at, event));
                     assert_eq!(queue.pop(), wanted, "seed {seed}");
                     now = wanted.map_or(now, |(at, _)| at.min(Moment(1 << 46)));
                 }
                 assert_eq!(queue.len(), plain.list.len());
             }
-            while let Some(((at, _, _), what)) = plain.list.pop_first() {
-                assert_eq!(queue.pop(), Some((at, what)), "seed {seed}");
+            while let Some(((at, _, _), event)) = plain.list.pop_first() {
+                assert_eq!(queue.pop(), Some((at, event)), "seed {seed}");
             }
             assert!(queue.is_empty() && queue.pop().is_none());
         }

@@ -7,11 +7,11 @@ use groundswell_protocol::trust::manifest::ReleaseOrder;
 
 use super::fingerprint::Fingerprint;
 use super::queue::{Moment, WORLD};
-use super::{Happening, World};
+use super::{SimEvent, World};
 use crate::checkers::Property;
 use crate::fleet::Release;
 use crate::machine::Machine;
-use crate::machine::service::HealthLaw;
+use crate::machine::service::HealthModel;
 use crate::report::trace::PARTITION;
 use crate::report::{Counters, Outcome};
 use crate::scenario::{Act, Goal, Step, When};
@@ -27,13 +27,13 @@ impl World {
     pub(super) fn arm_timed_steps(&mut self) {
         for step in 0..self.scenario.steps.len() {
             if let When::At(milliseconds) = self.scenario.steps[step].when {
-                self.push(Moment::milliseconds(milliseconds), WORLD, Happening::Step { step });
+                self.push(Moment::milliseconds(milliseconds), WORLD, SimEvent::Step { step });
             }
         }
     }
 
     /// Queues the steps whose condition now holds. They run as separate events, never inside the current one.
-    pub(super) fn due_steps(&mut self) {
+    pub(super) fn queue_due_steps(&mut self) {
         for step in 0..self.scenario.steps.len() {
             if self.steps_done[step] {
                 continue;
@@ -51,7 +51,7 @@ impl World {
             };
             if due {
                 self.steps_done[step] = true;
-                self.push(self.now, WORLD, Happening::Step { step });
+                self.push(self.now, WORLD, SimEvent::Step { step });
             }
         }
     }
@@ -60,9 +60,11 @@ impl World {
         self.steps_done[step] = true;
         let act = self.scenario.steps[step].act.clone();
         match act {
-            Act::Publish { release, on } => self.publish(release, self.whom(step, on).first().copied()),
+            Act::Publish { release, on } => {
+                self.publish(release, self.select_machines(step, on).first().copied());
+            }
             Act::Crash { who, back_after } => {
-                for node in self.whom(step, who) {
+                for node in self.select_machines(step, who) {
                     self.crash(node, back_after);
                 }
             }
@@ -71,16 +73,16 @@ impl World {
             Act::Heal => {
                 self.links.heal();
                 self.recorder.ended(self.now, PARTITION, None);
-                self.referees.links_were_bad(self.now);
-                self.story.tell(self.now, "the network heals");
+                self.checkers.on_link_fault_end(self.now);
+                self.narrator.log(self.now, "the network heals");
                 self.links_changed();
             }
             Act::Disk { who, broken } => {
-                for node in self.whom(step, who) {
+                for node in self.select_machines(step, who) {
                     self.machines[node as usize].disk.set_broken(broken);
                     let what = if broken { "refuses writes" } else { "takes writes again" };
                     let what = format!("the disk of machine {node} {what}");
-                    self.story.tell(self.now, &what);
+                    self.narrator.log(self.now, &what);
                     if broken {
                         self.recorder.began(self.now, "disk", Some(node), &what);
                     } else {
@@ -90,48 +92,48 @@ impl World {
                 }
             }
             Act::Snapshot { who } => {
-                for node in self.whom(step, who) {
-                    self.machines[node as usize].take_image();
+                for node in self.select_machines(step, who) {
+                    self.machines[node as usize].take_snapshot();
                     let what = format_args!("an image of machine {node} is taken");
                     self.recorder.marked(self.now, "disk", Some(node), what);
                 }
             }
             Act::Restore { who } => {
-                for node in self.whom(step, who) {
+                for node in self.select_machines(step, who) {
                     self.crash(node, Some(2_000));
-                    self.machines[node as usize].put_image_back(self.fleet.id);
+                    self.machines[node as usize].restore_snapshot(self.fleet.id);
                     let what = format!("machine {node} will come back on an old image");
-                    self.story.tell(self.now, &what);
+                    self.narrator.log(self.now, &what);
                     self.recorder.marked(self.now, "disk", Some(node), &what);
                 }
             }
             Act::Enrol { who } => {
-                for place in self.whom(step, who) {
-                    let census = self.fleet.enrol(place);
-                    self.story.tell(self.now, &format!("machine {place} is enrolled"));
-                    self.hand_over(0, census, None);
+                for index in self.select_machines(step, who) {
+                    let census = self.fleet.enrol(index);
+                    self.narrator.log(self.now, &format!("machine {index} is enrolled"));
+                    self.submit(0, census, None);
                 }
             }
-            Act::Core => self.heal_core(step),
+            Act::Core => self.isolate_healthy_subset(step),
             Act::Rotate => self.rotate(),
             Act::Command { release, order } => self.command(release, order),
         }
         if let Some(Step { when: When::After(milliseconds), .. }) = self.scenario.steps.get(step + 1) {
             let at = self.now.after_milliseconds(*milliseconds);
-            self.push(at, WORLD, Happening::Step { step: step + 1 });
+            self.push(at, WORLD, SimEvent::Step { step: step + 1 });
         }
     }
 
     fn split(&mut self, step: usize, permille: u32) {
         let mut order: Vec<u32> = (0..self.scenario.nodes).collect();
-        self.lot(step).shuffle(&mut order);
+        self.step_rng(step).shuffle(&mut order);
         let away = u64::from(self.scenario.nodes) * u64::from(permille) / 1000;
         let away = usize::try_from(away).unwrap_or(0);
         for node in &order[..away] {
             self.links.set_side(*node, 1);
         }
         let what = format!("the network splits: {away} machines here, {} there", order.len() - away);
-        self.story.tell(self.now, &what);
+        self.narrator.log(self.now, &what);
         self.recorder.began(self.now, PARTITION, None, &what);
         self.links_changed();
     }
@@ -144,31 +146,32 @@ impl World {
     pub(super) fn ending(&self) -> Option<Ending> {
         let rollout = self.releases[self.scenario.goal.release()].rollout;
         let mut known = (0..self.scenario.nodes)
-            .filter(|node| self.counts(*node))
+            .filter(|node| self.must_settle(*node))
             .filter_map(|node| self.endings.get(&(node, rollout)));
         let first = *known.next()?;
         Some(if known.any(|e| *e == Ending::Stopped) { Ending::Stopped } else { first })
     }
 
     /// The tree that every machine should run after this ending.
-    fn wanted(&self, ending: Ending) -> Option<Digest> {
+    fn expected_tree(&self, ending: Ending) -> Option<Digest> {
         match ending {
             Ending::Done => Some(self.releases[self.scenario.goal.release()].tree),
-            Ending::Stopped | Ending::Superseded => {
-                self.scenario.installed.then(|| self.back_to(self.releases[self.scenario.back_to].order).tree)
-            }
+            Ending::Stopped | Ending::Superseded => self
+                .scenario
+                .installed
+                .then(|| self.revert_target(self.releases[self.scenario.back_to].order).tree),
         }
     }
 
     /// The release with this order, or a later completed one: a release superseded by the goal's resumes when that is
     /// stopped.
-    fn back_to(&self, order: ReleaseOrder) -> &Release {
+    fn revert_target(&self, order: ReleaseOrder) -> &Release {
         let goal = self.scenario.goal.release();
         let done = |release: &&Release| {
-            let mut those = (0..self.scenario.nodes).filter(|node| self.counts(*node));
+            let mut those = (0..self.scenario.nodes).filter(|node| self.must_settle(*node));
             those.any(|node| self.endings.get(&(node, release.rollout)) == Some(&Ending::Done))
         };
-        let others = self.releases.iter().enumerate().filter(|(place, _)| *place != goal).map(|(_, one)| one);
+        let others = self.releases.iter().enumerate().filter(|(index, _)| *index != goal).map(|(_, one)| one);
         let later = others.filter(|release| release.order > order).filter(done).max_by_key(|one| one.order);
         later.unwrap_or(&self.releases[self.scenario.back_to])
     }
@@ -176,75 +179,75 @@ impl World {
     /// Machines that must settle but are off, run the wrong tree or do not know the ending.
     pub(super) fn unsettled(&self) -> Vec<u32> {
         match self.ending() {
-            Some(ending) => self.not_at(ending).collect(),
+            Some(ending) => self.unsettled_for(ending).collect(),
             None => (0..self.scenario.nodes).collect(),
         }
     }
 
     fn is_settled(&self) -> bool {
-        self.ending().is_some_and(|ending| self.not_at(ending).next().is_none())
+        self.ending().is_some_and(|ending| self.unsettled_for(ending).next().is_none())
     }
 
     /// Whether the releases of all other components have ended on every machine that knows them.
     fn others_ended(&self) -> bool {
-        let others = || self.releases.iter().filter(|release| release.law.component != self.fleet.component);
-        let goes_on = |machine: &Machine, release: &Release| {
+        let others = || self.releases.iter().filter(|release| release.spec.component != self.fleet.component);
+        let in_progress = |machine: &Machine, release: &Release| {
             // An operator may have promoted it while machines were trying it.
-            self.referees.is_on_trial(machine.place, release.rollout)
-                || machine.standing(release.rollout).is_some()
-                    && !self.endings.contains_key(&(machine.place, release.rollout))
+            self.checkers.is_on_trial(machine.index, release.rollout)
+                || machine.progress(release.rollout).is_some()
+                    && !self.endings.contains_key(&(machine.index, release.rollout))
         };
         let machines = self.machines.iter().filter(|machine| machine.is_on());
         machines
-            .filter(|m| self.counts(m.place))
-            .all(|machine| others().all(|other| !goes_on(machine, other)))
+            .filter(|m| self.must_settle(m.index))
+            .all(|machine| others().all(|other| !in_progress(machine, other)))
     }
 
     /// Whether the goal's release was stopped and one that it superseded is still in progress.
-    fn superseded_goes_on(&self) -> bool {
+    fn superseded_in_progress(&self) -> bool {
         let goal = &self.releases[self.scenario.goal.release()];
-        let older = |one: &&Release| one.law.component == goal.law.component && one.order < goal.order;
-        let goes_on = |release: &Release| {
-            self.machines.iter().filter(|machine| self.counts(machine.place)).any(|machine| {
-                machine.standing(release.rollout).is_some()
-                    && !self.endings.contains_key(&(machine.place, release.rollout))
+        let older = |one: &&Release| one.spec.component == goal.spec.component && one.order < goal.order;
+        let in_progress = |release: &Release| {
+            self.machines.iter().filter(|machine| self.must_settle(machine.index)).any(|machine| {
+                machine.progress(release.rollout).is_some()
+                    && !self.endings.contains_key(&(machine.index, release.rollout))
             })
         };
-        self.ending() == Some(Ending::Stopped) && self.releases.iter().skip(1).filter(older).any(goes_on)
+        self.ending() == Some(Ending::Stopped) && self.releases.iter().skip(1).filter(older).any(in_progress)
     }
 
     /// Machines whose state does not match this ending.
-    fn not_at(&self, ending: Ending) -> impl Iterator<Item = u32> {
-        let wanted = self.wanted(ending);
+    fn unsettled_for(&self, ending: Ending) -> impl Iterator<Item = u32> {
+        let wanted = self.expected_tree(ending);
         let rollout = self.releases[self.scenario.goal.release()].rollout;
         self.machines
             .iter()
-            .filter(|machine| !machine.buried && self.counts(machine.place))
+            .filter(|machine| !machine.awaits_power_on && self.must_settle(machine.index))
             .filter(move |machine| {
                 let active = machine.slots.get(&self.fleet.component).and_then(|slots| slots.active);
-                let knows = self.endings.get(&(machine.place, rollout)) == Some(&ending);
+                let knows = self.endings.get(&(machine.index, rollout)) == Some(&ending);
                 !machine.is_on()
                     || !knows
                     || (active != wanted
-                        && !self.failed_by_itself(machine, ending)
+                        && !self.failed_locally(machine, ending)
                         && !self.has_nothing_older(machine, ending))
             })
-            .map(|machine| machine.place)
+            .map(|machine| machine.index)
     }
 
     /// Whether the release completed but failed on this machine, which correctly reverted.
-    fn failed_by_itself(&self, machine: &Machine, ending: Ending) -> bool {
+    fn failed_locally(&self, machine: &Machine, ending: Ending) -> bool {
         let active = machine.slots.get(&self.fleet.component).and_then(|slots| slots.active);
         let rollout = self.releases[self.scenario.goal.release()].rollout;
         ending == Ending::Done
-            && (active == self.wanted(Ending::Stopped)
-                || active.is_some_and(|tree| self.gave_way(machine.place, tree)))
-            && machine.standing(rollout).is_some_and(|standing| standing.stage == Stage::Failed)
+            && (active == self.expected_tree(Ending::Stopped)
+                || active.is_some_and(|tree| self.is_valid_fallback(machine.index, tree)))
+            && machine.progress(rollout).is_some_and(|standing| standing.stage == Stage::Failed)
     }
 
     /// Whether `tree` belongs to an older release that the machine does not know to be stopped, even one that was
     /// superseded before it completed.
-    fn gave_way(&self, node: u32, tree: Digest) -> bool {
+    fn is_valid_fallback(&self, node: u32, tree: Digest) -> bool {
         let stopped =
             |release: &Release| self.endings.get(&(node, release.rollout)) == Some(&Ending::Stopped);
         let goal = &self.releases[self.scenario.goal.release()];
@@ -256,34 +259,36 @@ impl World {
     fn has_nothing_older(&self, machine: &Machine, ending: Ending) -> bool {
         let rollout = self.releases[self.scenario.goal.release()].rollout;
         ending == Ending::Stopped
-            && self.wanted(ending).is_none()
-            && machine.standing(rollout).is_some_and(|standing| standing.stage == Stage::Stuck)
+            && self.expected_tree(ending).is_none()
+            && machine.progress(rollout).is_some_and(|standing| standing.stage == Stage::Stuck)
     }
 
     /// The number of machines that reverted from a completed release.
     fn left_behind(&self) -> usize {
         let Some(ending) = self.ending() else { return 0 };
-        self.machines.iter().filter(|machine| self.failed_by_itself(machine, ending)).count()
+        self.machines.iter().filter(|machine| self.failed_locally(machine, ending)).count()
     }
 
     /// The number of machines whose service is broken but passes its probes.
     fn unnoticed(&self) -> u32 {
         let lies = |machine: &&Machine| {
             let slots = machine.slots.get(&self.fleet.component);
-            slots.and_then(|slots| slots.active).is_some_and(|tree| self.law(tree) == HealthLaw::Lies)
+            slots
+                .and_then(|slots| slots.active)
+                .is_some_and(|tree| self.health_model(tree) == HealthModel::Lies)
         };
         u32::try_from(self.machines.iter().filter(|machine| machine.is_on()).filter(lies).count())
             .unwrap_or(u32::MAX)
     }
 
-    pub(super) fn look(&mut self) {
-        self.look_around();
-        self.hand_over_again();
+    pub(super) fn tick(&mut self) {
+        self.run_periodic_checks();
+        self.retry_submissions();
         let settled = self.steps_over()
             && self.faults.are_over()
             && self.is_settled()
             && self.others_ended()
-            && !self.superseded_goes_on();
+            && !self.superseded_in_progress();
         match self.settled_at {
             None if settled => self.settled_at = Some(self.now),
             Some(_) if !settled => self.settled_at = None,
@@ -302,12 +307,12 @@ impl World {
             }
         }
         if self.now >= Moment::seconds(self.scenario.limit_seconds)
-            || self.has_safety_breach()
+            || self.has_safety_violation()
             || (!settled && self.cannot_end())
         {
             return self.end();
         }
-        self.push(self.now.after_milliseconds(1_000), WORLD, Happening::Look);
+        self.push(self.now.after_milliseconds(1_000), WORLD, SimEvent::Look);
     }
 
     /// Whether no step is pending. Steps with an unmet condition do not count, since they may never run.
@@ -325,43 +330,43 @@ impl World {
         })
     }
 
-    fn has_safety_breach(&self) -> bool {
-        self.referees.violations().iter().any(|v| v.property.is_safety())
+    fn has_safety_violation(&self) -> bool {
+        self.checkers.violations().iter().any(|v| v.property.is_safety())
     }
 
     fn end(&mut self) {
         self.over = true;
-        self.judge_ending();
+        self.check_ending();
         if self.settled_at.is_some() {
-            self.judge_quiet();
-        } else if !self.has_safety_breach() {
+            self.check_idle();
+        } else if !self.has_safety_violation() {
             self.impossible = self.why_impossible();
             if self.impossible.is_none() {
-                self.judge_unsettled();
+                self.report_unsettled();
             }
         }
     }
 
-    fn judge_ending(&mut self) {
+    fn check_ending(&mut self) {
         let Some(ending) = self.ending() else { return };
         let matches = match self.scenario.goal {
-            Goal::Completes(_) => ending == Ending::Done || self.referees.power_may_stop(),
+            Goal::Completes(_) => ending == Ending::Done || self.checkers.power_may_stop(),
             Goal::Stops(_) => ending == Ending::Stopped,
             Goal::Ends(_) => true,
         };
         if !matches {
             let what = format!("the release ended {ending:?}; the scenario expects {:?}", self.scenario.goal);
-            self.referees.breach(self.now, Property::L3, None, what);
+            self.checkers.record_violation(self.now, Property::L3, None, what);
         }
     }
 
-    fn judge_quiet(&mut self) {
-        let moved = self.last_motion();
+    fn check_idle(&mut self) {
+        let moved = self.last_activity();
         // L5 does not apply with liars, which cause activity, or without gossip, where syncs take minutes to converge.
-        let honest = self.liars.is_empty() && self.scenario.gossip;
-        if self.now.milliseconds_since(moved) < STILL_MILLISECONDS && honest {
+        let must_be_idle = self.liars.is_empty() && self.scenario.gossip;
+        if self.now.milliseconds_since(moved) < STILL_MILLISECONDS && must_be_idle {
             let what = format!("a rollout was still active at {moved}");
-            self.referees.breach(self.now, Property::L5, None, what);
+            self.checkers.record_violation(self.now, Property::L5, None, what);
         }
         let Some((since, bytes)) = self.bytes_when_idle else { return };
         let seconds = (self.now.milliseconds_since(since) / 1000).max(1);
@@ -369,13 +374,13 @@ impl World {
         let idle = (self.counters.frame_bytes - bytes) / seconds / nodes;
         self.counters.idle_bytes_per_second = idle;
         let budget = IDLE_BYTES_PER_SECOND_OF_12 * nodes.max(12) / 12;
-        if idle > budget && honest {
+        if idle > budget && must_be_idle {
             let what = format!("an idle machine sends {idle} bytes a second; the budget is {budget}");
-            self.referees.breach(self.now, Property::L5, None, what);
+            self.checkers.record_violation(self.now, Property::L5, None, what);
         }
     }
 
-    fn judge_unsettled(&mut self) {
+    fn report_unsettled(&mut self) {
         let unsettled = self.unsettled();
         let rollout = self.releases[self.scenario.goal.release()].rollout;
         let why: Vec<String> = unsettled
@@ -401,21 +406,21 @@ impl World {
             })
             .collect();
         let what = format!("{} machines have not settled in time: {}", unsettled.len(), why.join("; "));
-        self.referees.breach(self.now, Property::L1, None, what);
+        self.checkers.record_violation(self.now, Property::L1, None, what);
     }
 
     pub(super) fn outcome(self, seed: u64, fingerprint: &Fingerprint) -> Outcome {
         let goal = &self.releases[self.scenario.goal.release()];
         let exposed = self.ran.get(&goal.tree).map_or(0, std::collections::BTreeSet::len);
         let ending = self.ending();
-        let traffic = self.bulk.traffic().clone();
-        let checks = self.reader.checks();
+        let traffic = self.transfers.traffic().clone();
+        let checks = self.reader.verify_counts();
         let counters = Counters {
-            signatures_asked: checks.asked,
+            signatures_asked: checks.requested,
             signatures_verified: checks.verified,
-            way: self.links.tally(),
+            way: self.links.stats(),
             mesh_neighbours: (0..self.scenario.nodes).map(|node| self.overlay.mesh(node).len() as u64).sum(),
-            crossed_bytes: traffic.crossed(),
+            crossed_bytes: traffic.cross_zone_bytes(),
             most_sent_bytes: traffic.sent.iter().copied().max().unwrap_or(0),
             ..self.counters
         };
@@ -430,12 +435,12 @@ impl World {
             unnoticed: self.unnoticed(),
             left_behind: u32::try_from(self.left_behind()).unwrap_or(u32::MAX),
             exposed: u32::try_from(exposed).unwrap_or(u32::MAX),
-            waves: self.story.waves(goal.rollout),
+            waves: self.narrator.waves(goal.rollout),
             counters,
             traffic,
             fingerprint: format!("{:016x}", fingerprint.value()),
             impossible: self.impossible,
-            violations: self.referees.violations().to_vec(),
+            violations: self.checkers.violations().to_vec(),
             again: format!(
                 "swell-sim run {} --nodes {} --seed {seed}",
                 self.scenario.name, self.scenario.nodes

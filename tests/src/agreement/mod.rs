@@ -20,7 +20,7 @@ use crate::trees;
 
 /// The progress of one rollout, in milliseconds since the first node learned of it. Lists are sorted by time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Course {
+pub struct Timeline {
     /// (time, open ranks) when any node first saw each opening.
     pub opened: Vec<(u64, u32)>,
     /// (time, ranks) when a leader first made each proposal.
@@ -43,57 +43,57 @@ pub enum Milestone {
     Done,
 }
 
-impl Course {
+impl Timeline {
     /// The milestones of the waves that end at `targets`, sorted by time, then by wave and variant.
     pub fn milestones(&self, targets: &[u32]) -> Vec<Milestone> {
-        let mut told = Vec::new();
+        let mut timed = Vec::new();
         for target in targets {
             let of = |list: &[(u64, u32)]| list.iter().find(|(_, open)| open == target).map(|(at, _)| *at);
-            let place = *target as usize - 1;
+            let index = *target as usize - 1;
             let all = [
                 (of(&self.proposed), Milestone::Proposed(*target)),
                 (of(&self.opened), Milestone::Opened(*target)),
-                (self.switched.get(place).copied(), Milestone::Switched(*target)),
-                (self.healthy.get(place).copied(), Milestone::Healthy(*target)),
+                (self.switched.get(index).copied(), Milestone::Switched(*target)),
+                (self.healthy.get(index).copied(), Milestone::Healthy(*target)),
             ];
-            told.extend(all.into_iter().filter_map(|(at, what)| Some((at?, *target, what))));
+            timed.extend(all.into_iter().filter_map(|(at, what)| Some((at?, *target, what))));
         }
-        told.extend(self.done.map(|at| (at, u32::MAX, Milestone::Done)));
-        told.sort();
-        told.into_iter().map(|(_, _, what)| what).collect()
+        timed.extend(self.done.map(|at| (at, u32::MAX, Milestone::Done)));
+        timed.sort();
+        timed.into_iter().map(|(_, _, what)| what).collect()
     }
 }
 
 /// Gossip counters summed over all nodes, for one rollout and the idle time around it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Overlay {
+pub struct GossipStats {
     /// Gossiped messages that a node got for the first time.
     pub first_copies: u64,
     /// Gossiped messages that a node had already.
     pub duplicates: u64,
     /// Messages that a node asked for after they were announced to it.
-    pub asked: u64,
+    pub requested: u64,
     /// First copies whose path is known.
-    pub ways: u64,
+    pub paths: u64,
     /// Total hops of those paths.
     pub hops: u64,
     pub hops_max: u64,
     /// First copies that came straight from their author.
-    pub straight: u64,
+    pub direct: u64,
     /// Mesh neighbours, summed over `mesh_nodes` nodes.
     pub mesh: u64,
     pub mesh_nodes: u64,
 }
 
-impl Overlay {
+impl GossipStats {
     pub fn add(&mut self, other: &Self) {
         self.first_copies += other.first_copies;
         self.duplicates += other.duplicates;
-        self.asked += other.asked;
-        self.ways += other.ways;
+        self.requested += other.requested;
+        self.paths += other.paths;
         self.hops += other.hops;
         self.hops_max = self.hops_max.max(other.hops_max);
-        self.straight += other.straight;
+        self.direct += other.direct;
         self.mesh += other.mesh;
         self.mesh_nodes += other.mesh_nodes;
     }
@@ -119,8 +119,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn milestones_are_told_in_the_order_of_time() {
-        let course = Course {
+    fn milestones_are_sorted_by_time() {
+        let timeline = Timeline {
             opened: vec![(10, 1), (900, 2)],
             proposed: vec![(5, 1), (880, 2)],
             switched: vec![50, 950],
@@ -129,7 +129,7 @@ mod tests {
         };
         use Milestone::{Done, Healthy, Opened, Proposed, Switched};
         assert_eq!(
-            course.milestones(&[1, 2]),
+            timeline.milestones(&[1, 2]),
             [
                 Proposed(1),
                 Opened(1),

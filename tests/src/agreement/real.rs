@@ -14,19 +14,19 @@ use groundswell_protocol::node::{Input, Via};
 use groundswell_protocol::recording::{Block, Effect, Recording};
 use tokio::time::sleep;
 
-use super::{Course, Overlay, plan};
-use crate::field::Field;
+use super::{GossipStats, Timeline, plan};
+use crate::cluster::Cluster;
 use crate::recordings;
 
 /// Long, because polling takes CPU time from the agents.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after each rollout. Beacons slow down only ten seconds after its end, and they count towards its cost.
-const REST: Duration = Duration::from_secs(15);
-const REST_MS: u64 = 15_000;
-const PATIENCE: Duration = Duration::from_secs(240);
+const COOLDOWN: Duration = Duration::from_secs(15);
+const COOLDOWN_MS: u64 = 15_000;
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(240);
 
-pub struct Measured {
-    pub rollouts: Vec<(Course, Overlay)>,
+pub struct Measurements {
+    pub rollouts: Vec<(Timeline, GossipStats)>,
     /// The sizes of the waves.
     pub targets: Vec<u32>,
     pub tree_bytes: u64,
@@ -37,9 +37,9 @@ pub struct Measured {
     pub cpu_ms_per_second: u64,
 }
 
-impl Measured {
+impl Measurements {
     /// Placeholder values for simulator-only runs.
-    pub fn nothing(nodes: u32) -> Self {
+    pub fn placeholder(nodes: u32) -> Self {
         Self {
             rollouts: Vec::new(),
             targets: plan().targets(nodes),
@@ -55,26 +55,26 @@ impl Measured {
 ///
 /// # Panics
 /// If an agent misbehaves or a recording replays differently.
-pub async fn measure(nodes: usize, rollouts: usize, mut tell: impl FnMut(&str)) -> Measured {
-    let mut field = Field::start(nodes).await;
-    tell(&format!("{nodes} agents run and sign"));
-    let first = field.release("1.0", 1, &[], plan()).await;
-    ended(&field, first.rollout()).await;
+pub async fn measure(nodes: usize, rollouts: usize, mut progress: impl FnMut(&str)) -> Measurements {
+    let mut cluster = Cluster::start(nodes).await;
+    progress(&format!("{nodes} agents run and sign"));
+    let first = cluster.release("1.0", 1, &[], plan()).await;
+    wait_done(&cluster, first.rollout()).await;
     let mut before = first;
     let mut windows = Vec::new();
     let (mut cpu_ms, mut lasted_ms) = (0, 0);
     let (mut tree_bytes, mut delta_bytes) = (0, 0);
-    sleep(REST).await;
+    sleep(COOLDOWN).await;
     for number in 1..=rollouts {
         let sequence = number as u64 + 1;
-        let begin = counters(&field).await;
+        let begin = counters(&cluster).await;
         let begun = tokio::time::Instant::now();
-        let release = field.release(&format!("{sequence}.0"), sequence, &[&before], plan()).await;
-        ended(&field, release.rollout()).await;
+        let release = cluster.release(&format!("{sequence}.0"), sequence, &[&before], plan()).await;
+        wait_done(&cluster, release.rollout()).await;
         let lasted = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        sleep(REST).await;
-        let end = counters(&field).await;
-        tell(&format!("rollout {number} of {rollouts} is done"));
+        sleep(COOLDOWN).await;
+        let end = counters(&cluster).await;
+        progress(&format!("rollout {number} of {rollouts} is done"));
         cpu_ms += sum(&end, |counters| counters.cpu_ms) - sum(&begin, |counters| counters.cpu_ms);
         lasted_ms += lasted;
         let manifest = release.manifest();
@@ -83,55 +83,55 @@ pub async fn measure(nodes: usize, rollouts: usize, mut tell: impl FnMut(&str)) 
         windows.push((release.rollout(), begin, end));
         before = release;
     }
-    field.fleet.end();
-    let lives: Vec<Life> = field
+    cluster.fleet.shut_down();
+    let logs: Vec<AgentLog> = cluster
         .fleet
         .machines()
         .iter()
-        .flat_map(|machine| recordings::of(machine).into_iter().map(|path| (machine.node(), path)))
-        .map(|(node, path)| Life::read(node, &path))
+        .flat_map(|machine| recordings::list(machine).into_iter().map(|path| (machine.node(), path)))
+        .map(|(node, path)| AgentLog::read(node, &path))
         .collect();
     let targets = plan().targets(u32::try_from(nodes).unwrap_or(u32::MAX));
     let mut latencies = [Vec::new(), Vec::new()];
     let rollouts = windows.iter().map(|(rollout, begin, end)| {
-        let (course, from, until) = course(&lives, *rollout);
+        let (times, from, until) = timeline(&logs, *rollout);
         let received = sum(end, |c| c.gossip_received) - sum(begin, |c| c.gossip_received);
         let copies = sum(end, |c| c.gossip_copies) - sum(begin, |c| c.gossip_copies);
-        let mut overlay = Overlay {
+        let mut gossip = GossipStats {
             first_copies: received,
             duplicates: copies.saturating_sub(received),
-            asked: sum(end, |c| c.gossip_asked) - sum(begin, |c| c.gossip_asked),
+            requested: sum(end, |c| c.gossip_asked) - sum(begin, |c| c.gossip_asked),
             mesh: sum(end, |c| c.gossip_mesh),
             mesh_nodes: end.len() as u64,
-            ..Overlay::default()
+            ..GossipStats::default()
         };
-        ways(&lives, (from, until + REST_MS), &mut overlay, &mut latencies);
-        (course, overlay)
+        trace_gossip_paths(&logs, (from, until + COOLDOWN_MS), &mut gossip, &mut latencies);
+        (times, gossip)
     });
     let rollouts = rollouts.collect();
     latencies.iter_mut().for_each(|of| of.sort_unstable());
     let cpu_ms_per_second = cpu_ms * 1_000 / lasted_ms.max(1);
-    Measured { rollouts, targets, tree_bytes, delta_bytes, latencies, cpu_ms_per_second }
+    Measurements { rollouts, targets, tree_bytes, delta_bytes, latencies, cpu_ms_per_second }
 }
 
 /// Waits until every agent knows that a rollout is done.
-async fn ended(field: &Field, rollout: RolloutId) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    for place in field.everybody() {
-        while !field.rollout(place, rollout).await.is_some_and(|known| known.ending == Some(Ending::Done)) {
+async fn wait_done(cluster: &Cluster, rollout: RolloutId) {
+    let deadline = tokio::time::Instant::now() + ROLLOUT_TIMEOUT;
+    for index in cluster.all_nodes() {
+        while !cluster.rollout(index, rollout).await.is_some_and(|known| known.ending == Some(Ending::Done)) {
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "agent {place} did not report the rollout as done"
+                "agent {index} did not report the rollout as done"
             );
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-async fn counters(field: &Field) -> Vec<Counters> {
+async fn counters(cluster: &Cluster) -> Vec<Counters> {
     let mut all = Vec::new();
-    for place in field.everybody() {
-        all.push(field.status(place).await.expect("an agent that answers").counters);
+    for index in cluster.all_nodes() {
+        all.push(cluster.status(index).await.expect("an agent that answers").counters);
     }
     all
 }
@@ -141,37 +141,37 @@ fn sum(all: &[Counters], of: impl Fn(&Counters) -> u64) -> u64 {
 }
 
 /// Gossip and events from one recording. Times are Unix milliseconds.
-struct Life {
+struct AgentLog {
     node: NodeId,
     /// Received gossip: (time, frame digest, neighbour).
-    heard: Vec<(u64, Digest, NodeId)>,
+    received: Vec<(u64, Digest, NodeId)>,
     /// Frames that the node gossiped itself.
-    said: Vec<(u64, Digest)>,
+    sent: Vec<(u64, Digest)>,
     events: Vec<(u64, Event)>,
 }
 
-impl Life {
+impl AgentLog {
     fn read(node: NodeId, path: &Path) -> Self {
         let bytes = std::fs::read(path).expect("a recording that can be read");
         let mut recording = Recording::open(&bytes).expect("a recording");
         let origin = recording.head().origin_unix_ms;
-        let mut life = Self { node, heard: Vec::new(), said: Vec::new(), events: Vec::new() };
+        let mut log = Self { node, received: Vec::new(), sent: Vec::new(), events: Vec::new() };
         let mut at = origin;
         while let Some(block) = recording.next_block().expect("blocks of this version") {
             match block {
                 Block::Input { now, input } => {
                     at = origin + now.0;
                     if let Input::Received { from, via: Via::Gossip, frame } = input {
-                        life.heard.push((at, Digest::of(frame), from));
+                        log.received.push((at, Digest::of(frame), from));
                     }
                 }
                 Block::Effects(effects) => {
                     for effect in effects.list {
                         match effect {
                             Effect::Broadcast(frame) | Effect::BroadcastTo { frame, .. } => {
-                                life.said.push((at, Digest::of(&frame)));
+                                log.sent.push((at, Digest::of(&frame)));
                             }
-                            Effect::Report(event) => life.events.push((at, event)),
+                            Effect::Report(event) => log.events.push((at, event)),
                             _ => {}
                         }
                     }
@@ -179,18 +179,18 @@ impl Life {
                 Block::Head(_) | Block::Closing(_) => {}
             }
         }
-        life
+        log
     }
 }
 
 /// A rollout's timeline, its start time, and when the last node saw it done.
-fn course(lives: &[Life], rollout: RolloutId) -> (Course, u64, u64) {
+fn timeline(logs: &[AgentLog], rollout: RolloutId) -> (Timeline, u64, u64) {
     let mut begun = u64::MAX;
     let (mut opened, mut proposed) = (BTreeMap::<u32, u64>::new(), BTreeMap::<u32, u64>::new());
     let (mut switched, mut healthy) = (Vec::new(), Vec::new());
     let (mut done, mut last) = (None::<u64>, 0);
     let earlier = |known: &mut u64, at: u64| *known = at.min(*known);
-    for (at, event) in lives.iter().flat_map(|life| &life.events) {
+    for (at, event) in logs.iter().flat_map(|log| &log.events) {
         let at = *at;
         match event {
             Event::Rollout { rollout: of, .. } if *of == rollout => earlier(&mut begun, at),
@@ -220,53 +220,58 @@ fn course(lives: &[Life], rollout: RolloutId) -> (Course, u64, u64) {
         all.sort_unstable();
         all.into_iter().map(since).collect()
     };
-    let course = Course {
+    let times = Timeline {
         opened: rising(opened),
         proposed: rising(proposed),
         switched: sorted(switched),
         healthy: sorted(healthy),
         done: done.map(since),
     };
-    (course, begun, last)
+    (times, begun, last)
 }
 
 /// Follows each message gossiped during `span` back to its author to count hops. Gossip deduplicates messages for a
 /// minute, so only the first send counts.
-fn ways(lives: &[Life], span: (u64, u64), overlay: &mut Overlay, latencies: &mut [Vec<u64>; 2]) {
+fn trace_gossip_paths(
+    logs: &[AgentLog],
+    span: (u64, u64),
+    gossip: &mut GossipStats,
+    latencies: &mut [Vec<u64>; 2],
+) {
     let within = |at: u64| (span.0..=span.1).contains(&at);
     let mut authors = BTreeMap::<Digest, (NodeId, u64)>::new();
-    for life in lives {
-        for (at, message) in life.said.iter().filter(|(at, _)| within(*at)) {
-            let first = authors.entry(*message).or_insert((life.node, *at));
+    for log in logs {
+        for (at, message) in log.sent.iter().filter(|(at, _)| within(*at)) {
+            let first = authors.entry(*message).or_insert((log.node, *at));
             if *at < first.1 {
-                *first = (life.node, *at);
+                *first = (log.node, *at);
             }
         }
     }
     let mut copies = BTreeMap::<Digest, BTreeMap<NodeId, (u64, NodeId)>>::new();
-    for life in lives {
-        for (at, message, from) in &life.heard {
+    for log in logs {
+        for (at, message, from) in &log.received {
             if authors.contains_key(message) {
-                copies.entry(*message).or_default().entry(life.node).or_insert((*at, *from));
+                copies.entry(*message).or_default().entry(log.node).or_insert((*at, *from));
             }
         }
     }
     for (message, copies) in &copies {
-        let (author, said) = authors[message];
+        let (author, sent_at) = authors[message];
         for (node, (at, _)) in copies.iter().filter(|(node, _)| **node != author) {
-            let (mut hops, mut place, mut met) = (0, *node, BTreeSet::new());
-            while place != author && met.insert(place) {
-                let Some((_, from)) = copies.get(&place) else { break };
-                (hops, place) = (hops + 1, *from);
+            let (mut hops, mut current, mut visited) = (0, *node, BTreeSet::new());
+            while current != author && visited.insert(current) {
+                let Some((_, from)) = copies.get(&current) else { break };
+                (hops, current) = (hops + 1, *from);
             }
-            if place == author {
-                overlay.ways += 1;
-                overlay.hops += hops;
-                overlay.hops_max = overlay.hops_max.max(hops);
-                overlay.straight += u64::from(hops == 1);
+            if current == author {
+                gossip.paths += 1;
+                gossip.hops += hops;
+                gossip.hops_max = gossip.hops_max.max(hops);
+                gossip.direct += u64::from(hops == 1);
                 match hops {
-                    1 => latencies[0].push(at.saturating_sub(said)),
-                    2 => latencies[1].push(at.saturating_sub(said)),
+                    1 => latencies[0].push(at.saturating_sub(sent_at)),
+                    2 => latencies[1].push(at.saturating_sub(sent_at)),
                     _ => {}
                 }
             }

@@ -1,22 +1,22 @@
 //! The simulated side of the comparison.
 
-use groundswell_simulator::fleet::ReleaseLaw;
-use groundswell_simulator::report::trace::{HEALTHY, Journey, Trace};
+use groundswell_simulator::fleet::ReleaseSpec;
+use groundswell_simulator::report::trace::{HEALTHY, RolloutHistory, Trace};
 use groundswell_simulator::scenario::catalogue::release;
-use groundswell_simulator::scenario::words::Who;
+use groundswell_simulator::scenario::notation::Selector;
 use groundswell_simulator::scenario::{Act, Goal, Scenario, Step, When};
 use groundswell_simulator::world::World;
-use groundswell_simulator::world::links::LinkLaw;
+use groundswell_simulator::world::links::LinkSpec;
 use groundswell_simulator::world::queue::Moment;
 
-use super::{Course, Overlay, plan};
+use super::{GossipStats, Timeline, plan};
 
 /// Late enough for all nodes to be linked and able to sign.
 const PUBLISHED_MILLISECONDS: u64 = 20_000;
 
 /// `nodes` machines on loopback that update from one release to the next by a delta.
 pub fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenario {
-    let release = |version: &str, sequence, delta_bytes| ReleaseLaw {
+    let release = |version: &str, sequence, delta_bytes| ReleaseSpec {
         bytes: tree_bytes,
         delta_bytes,
         ..release(version, sequence)
@@ -41,15 +41,15 @@ pub fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenario {
         liars: Vec::new(),
         steps: vec![Step {
             when: When::At(PUBLISHED_MILLISECONDS),
-            act: Act::Publish { release: 1, on: Who::Node(0) },
+            act: Act::Publish { release: 1, on: Selector::Node(0) },
         }],
     }
 }
 
 /// Loopback shared by thirty agents: delays come from waiting for a CPU before sending and validating. Jitter and
 /// validation time are calibrated to match real hop and duplicate counts.
-fn loopback() -> LinkLaw {
-    LinkLaw {
+fn loopback() -> LinkSpec {
+    LinkSpec {
         latency_min_micros: 300,
         latency_max_micros: 600,
         jitter_micros: 6_000,
@@ -57,32 +57,32 @@ fn loopback() -> LinkLaw {
         duplicate_permille: 0,
         up_bytes: 100_000_000,
         down_bytes: 100_000_000,
-        ..LinkLaw::default()
+        ..LinkSpec::default()
     }
 }
 
 /// Runs the scenario with one seed. Panics on an invariant violation.
-pub fn play(scenario: &Scenario, seed: u64) -> (Course, Overlay) {
+pub fn run(scenario: &Scenario, seed: u64) -> (Timeline, GossipStats) {
     let (outcome, trace) = World::play_recorded(scenario.clone(), seed, Box::new(|_| {}));
     assert!(outcome.violations.is_empty(), "seed {seed}: {:?}", outcome.violations);
     let trace = trace.expect("a run that was recorded has its trace");
     let counters = outcome.counters;
-    let overlay = Overlay {
+    let gossip = GossipStats {
         first_copies: counters.first_copies,
         duplicates: counters.duplicates,
-        asked: counters.asked_for,
-        ways: counters.first_copies,
+        requested: counters.asked_for,
+        paths: counters.first_copies,
         hops: counters.hops,
         hops_max: counters.hops_max,
-        straight: counters.straight,
+        direct: counters.straight,
         mesh: counters.mesh_neighbours,
         mesh_nodes: u64::from(outcome.nodes),
     };
-    (course(&trace, &trace.journeys[1]), overlay)
+    (timeline(&trace, &trace.rollouts[1]), gossip)
 }
 
-fn course(trace: &Trace, journey: &Journey) -> Course {
-    let Some((begun, _)) = journey.published else { return Course::default() };
+fn timeline(trace: &Trace, journey: &RolloutHistory) -> Timeline {
+    let Some((begun, _)) = journey.published else { return Timeline::default() };
     let since = |at: Moment| at.milliseconds_since(begun);
     let mut opened: Vec<(u64, u32)> = Vec::new();
     for gate in &journey.gates {
@@ -105,9 +105,9 @@ fn course(trace: &Trace, journey: &Journey) -> Course {
         }
     }
     let mut healthy = Vec::new();
-    for (bucket, sums) in (0..).zip(journey.verdicts.buckets()) {
+    for (bucket, sums) in (0..).zip(journey.trial_results.buckets()) {
         healthy.extend((0..sums[HEALTHY]).map(|_| middle(bucket)));
     }
     let done = journey.end.as_ref().filter(|end| end.stopped.is_none()).map(|end| since(end.at));
-    Course { opened, proposed, switched, healthy, done }
+    Timeline { opened, proposed, switched, healthy, done }
 }

@@ -2,16 +2,16 @@
 
 use std::fmt::Write as _;
 
-use super::{Course, Milestone, Overlay};
+use super::{GossipStats, Milestone, Timeline};
 
 /// Nearest-rank quantile of a sorted slice; 0 if it is empty.
-pub fn quantile(rising: &[u64], permille: usize) -> u64 {
-    let place = (rising.len() * permille).div_ceil(1_000).max(1) - 1;
-    rising.get(place).or(rising.last()).copied().unwrap_or(0)
+pub fn quantile(sorted: &[u64], permille: usize) -> u64 {
+    let index = (sorted.len() * permille).div_ceil(1_000).max(1) - 1;
+    sorted.get(index).or(sorted.last()).copied().unwrap_or(0)
 }
 
 /// The simulator's deviation as a percentage of the real value.
-fn apart(real: u64, simulated: u64) -> String {
+fn deviation(real: u64, simulated: u64) -> String {
     if real == 0 {
         return "–".to_owned();
     }
@@ -30,84 +30,85 @@ fn ratio(part: u64, whole: u64) -> String {
 }
 
 /// All real, or all simulated, rollouts.
-pub struct Side {
-    pub courses: Vec<Course>,
+pub struct Samples {
+    pub timelines: Vec<Timeline>,
     /// Summed over all rollouts.
-    pub overlay: Overlay,
+    pub gossip: GossipStats,
 }
 
-impl Side {
-    pub fn of(rollouts: Vec<(Course, Overlay)>) -> Self {
-        let mut overlay = Overlay::default();
-        let mut courses = Vec::new();
-        for (course, cost) in rollouts {
-            overlay.add(&cost);
-            courses.push(course);
+impl Samples {
+    pub fn of(rollouts: Vec<(Timeline, GossipStats)>) -> Self {
+        let mut gossip = GossipStats::default();
+        let mut timelines = Vec::new();
+        for (timeline, cost) in rollouts {
+            gossip.add(&cost);
+            timelines.push(timeline);
         }
-        Self { courses, overlay }
+        Self { timelines, gossip }
     }
 
-    fn times(&self, of: impl Fn(&Course) -> Vec<u64>) -> Vec<u64> {
-        let mut all: Vec<u64> = self.courses.iter().flat_map(of).collect();
+    fn times(&self, of: impl Fn(&Timeline) -> Vec<u64>) -> Vec<u64> {
+        let mut all: Vec<u64> = self.timelines.iter().flat_map(of).collect();
         all.sort_unstable();
         all
     }
 }
 
 /// Returns how many of `side`'s rollouts follow the most common real milestone order, and that order.
-fn order(real: &Side, side: &Side, targets: &[u32]) -> (usize, Vec<Milestone>) {
-    let orders: Vec<Vec<Milestone>> = real.courses.iter().map(|course| course.milestones(targets)).collect();
+fn count_in_usual_order(real: &Samples, side: &Samples, targets: &[u32]) -> (usize, Vec<Milestone>) {
+    let orders: Vec<Vec<Milestone>> =
+        real.timelines.iter().map(|timeline| timeline.milestones(targets)).collect();
     let count = |order: &Vec<Milestone>| orders.iter().filter(|other| *other == order).count();
     let Some(usual) = orders.iter().max_by_key(|order| count(order)) else { return (0, Vec::new()) };
-    let same = side.courses.iter().filter(|course| course.milestones(targets) == *usual).count();
+    let same = side.timelines.iter().filter(|timeline| timeline.milestones(targets) == *usual).count();
     (same, usual.clone())
 }
 
-pub fn table(real: &Side, simulated: &Side, targets: &[u32]) -> String {
+pub fn table(real: &Samples, simulated: &Samples, targets: &[u32]) -> String {
     let mut text = String::from("| | real agents | simulated | deviation |\n|---|---|---|---|\n");
     let mut row = |what: &str, real: String, simulated: String, apart: String| {
         // Writing to a string does not fail.
         let _ = writeln!(text, "| {what} | {real} | {simulated} | {apart} |");
     };
-    let (same, usual) = order(real, real, targets);
-    let (also, _) = order(real, simulated, targets);
-    let of = |same: usize, side: &Side| format!("{same} of {}", side.courses.len());
+    let (same, usual) = count_in_usual_order(real, real, targets);
+    let (also, _) = count_in_usual_order(real, simulated, targets);
+    let of = |same: usize, side: &Samples| format!("{same} of {}", side.timelines.len());
     row("rollouts in the same order of events", of(same, real), of(also, simulated), String::new());
-    let mut times = |what: &str, of: &dyn Fn(&Course) -> Vec<u64>| {
+    let mut times = |what: &str, of: &dyn Fn(&Timeline) -> Vec<u64>| {
         let (ours, theirs) = (real.times(of), simulated.times(of));
         for (name, permille) in [("median", 500), ("p95", 950)] {
             let (ours, theirs) = (quantile(&ours, permille), quantile(&theirs, permille));
-            row(&format!("{what}, {name}"), seconds(ours), seconds(theirs), apart(ours, theirs));
+            row(&format!("{what}, {name}"), seconds(ours), seconds(theirs), deviation(ours, theirs));
         }
     };
-    times("rollout, from publication to done", &|course| course.done.into_iter().collect());
+    times("rollout, from publication to done", &|timeline| timeline.done.into_iter().collect());
     for target in targets {
-        times(&format!("until {target} ranks are open"), &|course| {
-            course.opened.iter().filter(|(_, open)| open == target).map(|(at, _)| *at).collect()
+        times(&format!("until {target} ranks are open"), &|timeline| {
+            timeline.opened.iter().filter(|(_, open)| open == target).map(|(at, _)| *at).collect()
         });
     }
-    times("a node's healthy vote, all nodes", &|course| course.healthy.clone());
-    let (ours, theirs) = (&real.overlay, &simulated.overlay);
+    times("a node's healthy vote, all nodes", &|timeline| timeline.healthy.clone());
+    let (ours, theirs) = (&real.gossip, &simulated.gossip);
     let per_mille = |part: u64, whole: u64| part * 1_000 / whole.max(1);
-    let mut ratios = |what: &str, of: &dyn Fn(&Overlay) -> (u64, u64)| {
+    let mut ratios = |what: &str, of: &dyn Fn(&GossipStats) -> (u64, u64)| {
         let (ours, theirs) = (of(ours), of(theirs));
-        let difference = apart(per_mille(ours.0, ours.1), per_mille(theirs.0, theirs.1));
+        let difference = deviation(per_mille(ours.0, ours.1), per_mille(theirs.0, theirs.1));
         row(what, ratio(ours.0, ours.1), ratio(theirs.0, theirs.1), difference);
     };
     ratios("gossip: duplicates per first copy", &|overlay| (overlay.duplicates, overlay.first_copies));
-    ratios("gossip: hops per first copy", &|overlay| (overlay.hops, overlay.ways));
-    ratios("gossip: share received directly from the author", &|overlay| (overlay.straight, overlay.ways));
+    ratios("gossip: hops per first copy", &|gossip| (gossip.hops, gossip.paths));
+    ratios("gossip: share received directly from the author", &|overlay| (overlay.direct, overlay.paths));
     ratios("gossip: mesh neighbours per node", &|overlay| (overlay.mesh, overlay.mesh_nodes));
     ratios("gossip: requested after an announcement, per 1,000 first copies", &|overlay| {
-        (overlay.asked * 1_000, overlay.first_copies)
+        (overlay.requested * 1_000, overlay.first_copies)
     });
     row("gossip: most hops", ours.hops_max.to_string(), theirs.hops_max.to_string(), String::new());
-    let (count, other) = (real.courses.len() as u64, simulated.courses.len() as u64);
+    let (count, other) = (real.timelines.len() as u64, simulated.timelines.len() as u64);
     row(
         "gossip: first copies in a rollout, all nodes",
         (ours.first_copies / count.max(1)).to_string(),
         (theirs.first_copies / other.max(1)).to_string(),
-        apart(ours.first_copies / count.max(1), theirs.first_copies / other.max(1)),
+        deviation(ours.first_copies / count.max(1), theirs.first_copies / other.max(1)),
     );
     let _ = writeln!(text, "\nThe order: {usual:?}");
     text
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_of_the_numbers_themselves() {
+    fn quantiles_use_the_nearest_rank() {
         let numbers: Vec<u64> = (1..=20).collect();
         assert_eq!(
             (quantile(&numbers, 500), quantile(&numbers, 950), quantile(&numbers, 1_000)),
@@ -128,9 +129,9 @@ mod tests {
     }
 
     #[test]
-    fn distances_are_of_reality() {
-        assert_eq!(apart(1_000, 1_150), "+15.0 %");
-        assert_eq!(apart(1_000, 899), "−10.1 %");
-        assert_eq!(apart(0, 5), "–");
+    fn deviation_is_relative_to_the_real_value() {
+        assert_eq!(deviation(1_000, 1_150), "+15.0 %");
+        assert_eq!(deviation(1_000, 899), "−10.1 %");
+        assert_eq!(deviation(0, 5), "–");
     }
 }

@@ -5,30 +5,30 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use groundswell_tests::binary::swell;
-use groundswell_tests::turn::Turn;
+use groundswell_tests::permit::FleetPermit;
 use serde_json::Value;
 
-fn demo(place: &Path, arguments: &[&str]) -> Output {
+fn demo(directory: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(swell());
-    command.arg("demo").args(arguments).env("TMPDIR", place);
+    command.arg("demo").args(arguments).env("TMPDIR", directory);
     command.output().expect("swell runs")
 }
 
 #[test]
-fn the_demo_tells_its_story_in_json_and_leaves_nothing() {
-    let _turn = Turn::take();
-    let place = tempfile::Builder::new().prefix("gsw-").tempdir().expect("a directory");
-    let output = demo(place.path(), &["--nodes", "3", "--json"]);
+fn the_demo_reports_in_json_and_cleans_up() {
+    let _permit = FleetPermit::acquire();
+    let directory = tempfile::Builder::new().prefix("gsw-").tempdir().expect("a directory");
+    let output = demo(directory.path(), &["--nodes", "3", "--json"]);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| {
         panic!("{error}\n{}", String::from_utf8_lossy(&output.stderr));
     });
     assert_eq!(output.status.success(), report["ok"] == true, "{report:#}");
     assert_eq!(report["trouble"], Value::Null, "{report:#}");
     assert_eq!(report["nodes"], 3);
-    let stories = [("2.0", "completed"), ("3.0", "rolled_back"), ("4.0", "completed")];
+    let expected = [("2.0", "completed"), ("3.0", "rolled_back"), ("4.0", "completed")];
     let releases = report["releases"].as_array().expect("releases");
-    assert_eq!(releases.len(), stories.len());
-    for (release, (version, outcome)) in releases.iter().zip(stories) {
+    assert_eq!(releases.len(), expected.len());
+    for (release, (version, outcome)) in releases.iter().zip(expected) {
         assert_eq!(
             (&release["version"], &release["outcome"]),
             (&version.into(), &outcome.into()),
@@ -41,9 +41,9 @@ fn the_demo_tells_its_story_in_json_and_leaves_nothing() {
     assert_eq!(releases[1]["nodes_exposed"], 1, "with three nodes f = 0, so one failure stops it");
     assert!(releases[1]["rollback_seconds"].is_number() && report["leader_failover_seconds"].is_number());
     assert!(report["requests_total"].as_u64() > Some(0) && report["agent_rss_bytes_max"].as_u64() > Some(0));
-    let left: Vec<_> = std::fs::read_dir(place.path()).expect("the directory").collect();
+    let left: Vec<_> = std::fs::read_dir(directory.path()).expect("the directory").collect();
     assert!(left.is_empty(), "{left:?}");
-    assert!(!is_named_by_a_process(place.path()), "a demo process is still running");
+    assert!(!is_named_by_a_process(directory.path()), "a demo process is still running");
 }
 
 /// Whether any process has `path` in its command line. Agents do, through their configuration file.
@@ -52,13 +52,13 @@ fn is_named_by_a_process(path: &Path) -> bool {
     let processes = std::fs::read_dir("/proc").expect("/proc").flatten();
     processes
         .filter_map(|process| std::fs::read(process.path().join("cmdline")).ok())
-        .any(|words| String::from_utf8_lossy(&words).contains(&path))
+        .any(|cmdline| String::from_utf8_lossy(&cmdline).contains(&path))
 }
 
 #[test]
-fn what_cannot_be_shown_is_refused_before_anything_is_made() {
-    let place = tempfile::tempdir().expect("a directory");
-    let deep = place.path().join("d".repeat(100)).display().to_string();
+fn invalid_arguments_are_refused_before_anything_is_created() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let deep = directory.path().join("d".repeat(100)).display().to_string();
     let cases: [(&[&str], i32, &str); 4] = [
         (&["--nodes", "0"], 2, "0"),
         (&["--keep", "/"], 2, "exists"),
@@ -66,10 +66,10 @@ fn what_cannot_be_shown_is_refused_before_anything_is_made() {
         (&["--old", "/nowhere", "--new", "/tmp", "--trial", "true"], 4, "/nowhere"),
     ];
     for (arguments, code, word) in cases {
-        let output = demo(place.path(), arguments);
-        let words = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {words}");
-        assert!(words.contains(word), "{arguments:?}: {words}");
-        assert_eq!(std::fs::read_dir(place.path()).expect("the directory").count(), 0);
+        let output = demo(directory.path(), arguments);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {stderr}");
+        assert!(stderr.contains(word), "{arguments:?}: {stderr}");
+        assert_eq!(std::fs::read_dir(directory.path()).expect("the directory").count(), 0);
     }
 }

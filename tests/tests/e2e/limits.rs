@@ -13,27 +13,27 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::keys;
 use groundswell_tests::binary::swell;
-use groundswell_tests::field::Field;
+use groundswell_tests::cluster::Cluster;
 use groundswell_tests::trees;
 
 /// Makes the next policy with these limits, and waits until every agent has it.
-async fn limit(field: &Field, limits: &str) {
-    let file = field.path().join("limits.toml");
+async fn set_limits(cluster: &Cluster, limits: &str) {
+    let file = cluster.path().join("limits.toml");
     fs::write(&file, limits).expect("written");
     let output = Command::new(swell())
         .args(["fleet", "rotate", "--limits"])
         .arg(file)
         .arg("--dir")
-        .arg(field.fleet.directory().path())
+        .arg(cluster.fleet.directory().path())
         .arg("--socket")
-        .arg(field.fleet.machines()[0].socket())
+        .arg(cluster.fleet.machines()[0].socket())
         .output()
         .expect("swell runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    field
-        .until("everybody has the new policy", async || {
-            for place in field.everybody() {
-                if field.status(place).await.is_none_or(|status| status.node.policy != 2) {
+    cluster
+        .wait_until("everybody has the new policy", async || {
+            for index in cluster.all_nodes() {
+                if cluster.status(index).await.is_none_or(|status| status.node.policy != 2) {
                     return false;
                 }
             }
@@ -44,29 +44,29 @@ async fn limit(field: &Field, limits: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_outside_the_limits_is_not_built_and_starts_nowhere() {
-    let field = Field::start(3).await;
-    let done = field.release("1.0", 1, &[], trees::plan()).await;
-    field.confirmed("1.0", &field.everybody()).await;
-    limit(&field, "ladder = [{ nodes = 1 }]\ntrial_s = 1\n").await;
+    let cluster = Cluster::start(3).await;
+    let done = cluster.release("1.0", 1, &[], trees::plan()).await;
+    cluster.wait_confirmed("1.0", &cluster.all_nodes()).await;
+    set_limits(&cluster, "ladder = [{ nodes = 1 }]\ntrial_s = 1\n").await;
 
     let hasty = Plan { ladder: vec![Rung::Permille(1_000)], ..trees::plan() };
-    let mut draft = field.draft("2.0", 2);
+    let mut draft = cluster.draft("2.0", 2);
     draft.plan = hasty.clone();
-    let why = build_unsigned(field.fleet.directory(), &draft).expect_err("a wave that is too large").why;
+    let why = build_unsigned(cluster.fleet.directory(), &draft).expect_err("a wave that is too large").why;
     assert!(why.contains("policy 2") && why.contains("opens 3, and the policy allows 1"), "{why}");
 
     // Sign directly, as someone with a stolen key would, skipping the checks of `swell release build`.
-    let key = keys::read(&field.fleet.directory().key_path(RoleName::Release, 1)).expect("a key");
+    let key = keys::read(&cluster.fleet.directory().key_path(RoleName::Release, 1)).expect("a key");
     let order = ReleaseOrder { epoch: 0, sequence: 2 };
     let manifest =
         Manifest { order, version: "hasty".to_owned(), plan: hasty, ..done.manifest().as_ref().clone() };
     let fact = Fact::sign(done.fleet(), Statement::Manifest(Arc::new(manifest)), &[&key]);
     let rollout = RolloutId(fact.id);
-    field.client(0).submit(&fact.signed).await.expect("a valid release");
-    field
-        .until("everybody holds it back", async || {
-            for place in field.everybody() {
-                let known = field.rollout(place, rollout).await;
+    cluster.client(0).submit(&fact.signed).await.expect("a valid release");
+    cluster
+        .wait_until("everybody holds it back", async || {
+            for index in cluster.all_nodes() {
+                let known = cluster.rollout(index, rollout).await;
                 if known.is_none_or(|known| known.hold != Hold::OutsideLimits) {
                     return false;
                 }
@@ -74,29 +74,29 @@ async fn a_release_outside_the_limits_is_not_built_and_starts_nowhere() {
             true
         })
         .await;
-    field
-        .throughout(Duration::from_secs(2), "nobody opens it", async || {
-            let known = field.rollout(0, rollout).await;
-            known.is_some_and(|known| known.open == 0) && field.active(0).as_deref() == Some("1.0")
+    cluster
+        .assert_holds_for(Duration::from_secs(2), "nobody opens it", async || {
+            let known = cluster.rollout(0, rollout).await;
+            known.is_some_and(|known| known.open == 0) && cluster.active_version(0).as_deref() == Some("1.0")
         })
         .await;
 
     // The held release does not block later ones.
-    field.release("3.0", 3, &[], trees::plan()).await;
-    field.confirmed("3.0", &field.everybody()).await;
+    cluster.release("3.0", 3, &[], trees::plan()).await;
+    cluster.wait_confirmed("3.0", &cluster.all_nodes()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_component_whose_user_is_not_allowed_takes_nothing_new() {
-    let field = Field::start(3).await;
-    field.release("1.0", 1, &[], trees::plan()).await;
-    field.confirmed("1.0", &field.everybody()).await;
-    limit(&field, "users = [\"somebody-else\"]\n").await;
-    field.release("2.0", 2, &[], trees::plan()).await;
-    field
-        .until("the canary reports why it waits", async || {
-            for place in field.everybody() {
-                let Some(status) = field.status(place).await else { continue };
+async fn a_component_whose_user_is_not_allowed_is_not_updated() {
+    let cluster = Cluster::start(3).await;
+    cluster.release("1.0", 1, &[], trees::plan()).await;
+    cluster.wait_confirmed("1.0", &cluster.all_nodes()).await;
+    set_limits(&cluster, "users = [\"somebody-else\"]\n").await;
+    cluster.release("2.0", 2, &[], trees::plan()).await;
+    cluster
+        .wait_until("the canary reports why it waits", async || {
+            for index in cluster.all_nodes() {
+                let Some(status) = cluster.status(index).await else { continue };
                 let mut waits = status.services.iter().filter_map(|service| service.waits.as_deref());
                 if waits.any(|why| why.contains("policy allows somebody-else")) {
                     return true;
@@ -105,5 +105,7 @@ async fn a_component_whose_user_is_not_allowed_takes_nothing_new() {
             false
         })
         .await;
-    assert!(field.everybody().into_iter().all(|place| field.active(place).as_deref() == Some("1.0")));
+    assert!(
+        cluster.all_nodes().into_iter().all(|index| cluster.active_version(index).as_deref() == Some("1.0"))
+    );
 }

@@ -1,16 +1,16 @@
 //! End-to-end tests with real agent processes. They share one test binary so that concurrent fleets can be limited.
 
-mod bases;
+mod base_versions;
+mod corrupt_pieces;
 mod crashes;
+mod data_directories;
 mod demo;
-mod folders;
-mod halves;
-mod lies;
+mod disk_space;
+mod history;
 mod limits;
-mod orders;
-mod released;
+mod operator_commands;
+mod partitions;
 mod releases;
-mod remembering;
-mod room;
-mod stolen;
+mod stolen_keys;
 mod trust;
+mod upgrade;

@@ -15,28 +15,28 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::keys;
-use groundswell_tests::field::Field;
+use groundswell_tests::cluster::Cluster;
 use groundswell_tests::trees;
 
 /// How long to watch for something that must not happen.
-const LONG_ENOUGH: Duration = Duration::from_secs(3);
+const OBSERVATION_TIME: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn manifests_that_must_not_act_do_not_act() {
-    let field = Field::start(3).await;
-    field.release("1.0", 1, &[], trees::plan()).await;
-    let done = field.release("2.0", 2, &[], trees::plan()).await;
-    field.confirmed("2.0", &field.everybody()).await;
+async fn unsigned_expired_and_older_manifests_have_no_effect() {
+    let cluster = Cluster::start(3).await;
+    cluster.release("1.0", 1, &[], trees::plan()).await;
+    let done = cluster.release("2.0", 2, &[], trees::plan()).await;
+    cluster.wait_confirmed("2.0", &cluster.all_nodes()).await;
     let fleet = done.fleet();
 
     // Signed by nobody, and by a key of another role.
-    let directory = field.fleet.directory();
-    let unsigned = build_unsigned(directory, &field.draft("3.0", 3)).expect("a release");
+    let directory = cluster.fleet.directory();
+    let unsigned = build_unsigned(directory, &cluster.draft("3.0", 3)).expect("a release");
     let operator = keys::read(&directory.key_path(RoleName::Operator, 1)).expect("a key");
     let body = unsigned.signed().body.clone();
     for signatures in [Vec::new(), vec![sign_body(&body, &operator)]] {
         let error =
-            field.client(0).submit(&SignedFact { body: body.clone(), signatures: signatures.into() }).await;
+            cluster.client(0).submit(&SignedFact { body: body.clone(), signatures: signatures.into() }).await;
         assert_eq!(error.expect_err("too few keys").kind, ClientErrorKind::Refused);
     }
 
@@ -45,28 +45,28 @@ async fn manifests_that_must_not_act_do_not_act() {
     let at = |sequence| ReleaseOrder { epoch: 0, sequence };
     let expired = Manifest { order: at(4), version: "4.0".to_owned(), expires: 1, ..manifest.clone() };
     let lower = Manifest { order: at(1), version: "0.9".to_owned(), ..manifest.clone() };
-    let expired = submit(&field, fleet, expired, &release_key).await;
-    let lower = submit(&field, fleet, lower, &release_key).await;
+    let expired = submit(&cluster, fleet, expired, &release_key).await;
+    let lower = submit(&cluster, fleet, lower, &release_key).await;
 
-    field
-        .until("all agents hold the expired release", async || {
-            for place in field.everybody() {
-                if field.rollout(place, expired).await.is_none_or(|known| known.hold != Hold::Expired) {
+    cluster
+        .wait_until("all agents hold the expired release", async || {
+            for index in cluster.all_nodes() {
+                if cluster.rollout(index, expired).await.is_none_or(|known| known.hold != Hold::Expired) {
                     return false;
                 }
             }
             true
         })
         .await;
-    field
-        .throughout(LONG_ENOUGH, "neither is opened and 2.0 runs", async || {
-            for place in field.everybody() {
+    cluster
+        .assert_holds_for(OBSERVATION_TIME, "neither is opened and 2.0 runs", async || {
+            for index in cluster.all_nodes() {
                 for rollout in [expired, lower] {
-                    if field.rollout(place, rollout).await.is_some_and(|known| known.open > 0) {
+                    if cluster.rollout(index, rollout).await.is_some_and(|known| known.open > 0) {
                         return false;
                     }
                 }
-                if field.active(place).as_deref() != Some("2.0") {
+                if cluster.active_version(index).as_deref() != Some("2.0") {
                     return false;
                 }
             }
@@ -77,13 +77,13 @@ async fn manifests_that_must_not_act_do_not_act() {
 
 /// Signs a manifest and submits it to agent 0, which may accept or refuse it.
 async fn submit(
-    field: &Field,
+    cluster: &Cluster,
     fleet: groundswell_protocol::trust::policy::FleetId,
     manifest: Manifest,
     key: &KeyPair,
 ) -> RolloutId {
     let fact = Fact::sign(fleet, Statement::Manifest(Arc::new(manifest)), &[key]);
-    if let Err(error) = field.client(0).submit(&fact.signed).await {
+    if let Err(error) = cluster.client(0).submit(&fact.signed).await {
         assert_eq!(error.kind, ClientErrorKind::Refused, "{error}");
     }
     RolloutId(fact.id)
@@ -91,15 +91,15 @@ async fn submit(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_component_that_nobody_has_is_skipped() {
-    let field = Field::start(3).await;
+    let cluster = Cluster::start(3).await;
     let component = ComponentName::new("other").expect("a valid name");
-    let out = field.path().join("release-other");
-    let release = field.build(Draft { component, out, ..field.draft("1.0", 1) }).await;
-    field.publish(&release, 1).await;
-    field
-        .until("everybody skips it", async || {
-            for place in field.everybody() {
-                let known = field.rollout(place, release.rollout()).await;
+    let out = cluster.path().join("release-other");
+    let release = cluster.build(Draft { component, out, ..cluster.draft("1.0", 1) }).await;
+    cluster.publish(&release, 1).await;
+    cluster
+        .wait_until("everybody skips it", async || {
+            for index in cluster.all_nodes() {
+                let known = cluster.rollout(index, release.rollout()).await;
                 if known.is_none_or(|known| known.my_stage != Stage::Skipped) {
                     return false;
                 }
@@ -107,40 +107,40 @@ async fn a_component_that_nobody_has_is_skipped() {
             true
         })
         .await;
-    for place in field.everybody() {
-        let known = field.rollout(place, release.rollout()).await.expect("known");
+    for index in cluster.all_nodes() {
+        let known = cluster.rollout(index, release.rollout()).await.expect("known");
         assert_eq!(known.ending, None, "nobody was healthy, so it is not done");
-        assert!(!field.fleet.machines()[place].data().join("components/other/active").exists());
+        assert!(!cluster.fleet.machines()[index].data().join("components/other/active").exists());
     }
     // Configured components are unaffected.
-    field.release("1.0", 1, &[], trees::plan()).await;
-    field.confirmed("1.0", &field.everybody()).await;
+    cluster.release("1.0", 1, &[], trees::plan()).await;
+    cluster.wait_confirmed("1.0", &cluster.all_nodes()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_nobody_enrolled_gets_no_link_and_no_word() {
-    let mut field = Field::start(3).await;
-    let stranger = field.intrude("stranger");
-    field.until("the stranger runs", async || field.status(stranger).await.is_some()).await;
-    field
-        .throughout(
-            LONG_ENOUGH,
+async fn an_unenrolled_peer_gets_no_link_and_no_facts() {
+    let mut cluster = Cluster::start(3).await;
+    let stranger = cluster.add_unenrolled("stranger");
+    cluster.wait_until("the stranger runs", async || cluster.status(stranger).await.is_some()).await;
+    cluster
+        .assert_holds_for(
+            OBSERVATION_TIME,
             "members link only to each other, and the stranger receives nothing",
             async || {
-                let status = field.status(stranger).await;
+                let status = cluster.status(stranger).await;
                 let outside = status.is_some_and(|status| {
                     status.node.signing == Signing::NotEnrolled
                         && status.node.members.iter().all(|member| member.silent_ms.is_none())
                 });
                 let mut inside = true;
-                for place in 0..3 {
-                    inside &= field.status(place).await.is_some_and(|status| status.counters.links == 2);
+                for index in 0..3 {
+                    inside &= cluster.status(index).await.is_some_and(|status| status.counters.links == 2);
                 }
                 outside && inside
             },
         )
         .await;
-    let key = field.fleet.machines()[stranger].key().clone();
+    let key = cluster.fleet.machines()[stranger].key().clone();
     let beacon = Beacon {
         node: key.public(),
         boot: 1,
@@ -152,18 +152,18 @@ async fn a_peer_that_nobody_enrolled_gets_no_link_and_no_word() {
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
     };
-    let fleet = field.fleet.directory().read_bundle().expect("a bundle").fleet();
+    let fleet = cluster.fleet.directory().read_bundle().expect("a bundle").fleet();
     let fact = Fact::sign(fleet, Statement::Beacon(beacon), &[&key]);
-    let error = field.client(0).submit(&fact.signed).await.expect_err("not a member");
+    let error = cluster.client(0).submit(&fact.signed).await.expect_err("not a member");
     assert_eq!(error.kind, ClientErrorKind::Refused);
 
-    field.release("1.0", 1, &[], trees::plan()).await;
-    field.confirmed("1.0", &[0, 1, 2]).await;
-    assert_eq!(field.active(stranger), None);
-    assert!(field.rollout(stranger, field_rollout(&field).await).await.is_none());
+    cluster.release("1.0", 1, &[], trees::plan()).await;
+    cluster.wait_confirmed("1.0", &[0, 1, 2]).await;
+    assert_eq!(cluster.active_version(stranger), None);
+    assert!(cluster.rollout(stranger, first_rollout(&cluster).await).await.is_none());
 }
 
-async fn field_rollout(field: &Field) -> RolloutId {
-    let status = field.status(0).await.expect("an agent");
+async fn first_rollout(cluster: &Cluster) -> RolloutId {
+    let status = cluster.status(0).await.expect("an agent");
     status.node.rollouts.first().expect("a rollout").rollout
 }

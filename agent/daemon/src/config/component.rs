@@ -17,7 +17,7 @@ pub struct ComponentConfig {
     pub name: ComponentName,
     /// Program and arguments, run inside the active slot; empty for a files-only component. A single string is a
     /// program without arguments.
-    #[serde(default, deserialize_with = "words")]
+    #[serde(default, deserialize_with = "command_line")]
     pub run: Vec<String>,
     /// Addresses that the agent listens on and hands to the process.
     #[serde(default)]
@@ -73,7 +73,7 @@ fn default_grace_ms() -> u64 {
 }
 
 /// Accepts a list of strings, or one string without whitespace.
-fn words<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+fn command_line<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "`run` must be a list of strings, as in run = [\"./server\", \"--quiet\"]")]
     enum Run {
@@ -97,28 +97,32 @@ fn words<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
 fn name_or_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "a name or a number is needed, as in \"www-data\" or 33")]
-    enum Named {
+    enum NameOrNumber {
         Name(String),
         Number(u32),
     }
-    match Named::deserialize(from)? {
-        Named::Name(name) if name.trim().is_empty() => Err(serde::de::Error::custom("the name is empty")),
-        Named::Name(name) => Ok(Some(name.trim().to_owned())),
-        Named::Number(number) => Ok(Some(number.to_string())),
+    match NameOrNumber::deserialize(from)? {
+        NameOrNumber::Name(name) if name.trim().is_empty() => {
+            Err(serde::de::Error::custom("the name is empty"))
+        }
+        NameOrNumber::Name(name) => Ok(Some(name.trim().to_owned())),
+        NameOrNumber::Number(number) => Ok(Some(number.to_string())),
     }
 }
 
 /// Suggests the equivalent of a setting from another tool, such as systemd or Docker.
-pub(super) fn elsewhere(field: &str) -> Option<&'static str> {
-    let plain: String =
+pub(super) fn hint_for_foreign_field(field: &str) -> Option<&'static str> {
+    let normalised: String =
         field.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
-    Some(match plain.as_str() {
+    Some(match normalised.as_str() {
         "uid" | "runas" | "username" => "set the user in `user`, as in user = \"www-data\"",
         "gid" | "groupname" => "set the group in `group`, as in group = \"www-data\"",
         "supplementarygroups" | "groups" => "leave it out: a program is in all groups of its `user`",
         "nonewprivileges" | "nonewprivs" | "allowprivilegeescalation" => "use `no_new_privileges`",
         "command" | "cmd" | "exec" | "execstart" | "entrypoint" | "program" | "start" | "script" | "args"
-        | "arguments" => "put the program and its arguments in `run`, as in run = [\"./server\", \"--quiet\"]",
+        | "arguments" => {
+            "put the program and its arguments in `run`, as in run = [\"./server\", \"--quiet\"]"
+        }
         "env" | "environmentvariables" | "envfile" | "environmentfile" => {
             "set variables in `environment`, as in environment = { COLOUR = \"green\" }"
         }
@@ -159,8 +163,8 @@ impl ComponentConfig {
     /// `None` if its programs run with the agent's user and privileges.
     pub fn run_as(&self) -> Option<RunAs> {
         let Self { user, group, no_new_privileges, .. } = self;
-        let is_said = user.is_some() || group.is_some() || *no_new_privileges == Some(true);
-        is_said.then(|| RunAs {
+        let is_configured = user.is_some() || group.is_some() || *no_new_privileges == Some(true);
+        is_configured.then(|| RunAs {
             user: user.clone(),
             group: group.clone(),
             no_new_privileges: no_new_privileges.unwrap_or(user.is_some()),

@@ -4,9 +4,9 @@
 //! and all errors are reported together. Nothing here opens a socket or creates a directory.
 
 mod component;
-mod doubts;
-mod mistakes;
+mod diagnostics;
 mod transfer;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,8 +19,8 @@ use serde::Deserialize;
 use toml::Spanned;
 
 pub use component::{ComponentConfig, ReadyConfig, SwitchConfig};
-pub use mistakes::Mistake;
-use mistakes::Mistakes;
+pub use diagnostics::Diagnostic;
+use diagnostics::Diagnostics;
 pub use transfer::TransferConfig;
 
 use crate::link::{Multiaddr, parse_address};
@@ -32,7 +32,7 @@ use groundswell_release::text;
 
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 /// Required keys, each with a placeholder that lets the rest be checked when it is missing.
-const NEEDED: [(&str, &str); 2] = [("data", "data"), ("fleet", "fleet.bundle")];
+const REQUIRED_KEYS: [(&str, &str); 2] = [("data", "data"), ("fleet", "fleet.bundle")];
 
 /// An agent's settings.
 #[derive(Clone, Debug)]
@@ -62,9 +62,9 @@ pub struct Config {
     pub log: LogConfig,
     pub components: Vec<ComponentConfig>,
     /// The raw file, to detect changes on reload.
-    pub written: toml::Table,
+    pub raw: toml::Table,
     /// Suspicious settings that do not prevent startup.
-    pub doubts: Vec<Mistake>,
+    pub warnings: Vec<Diagnostic>,
 }
 
 /// The `[log]` section.
@@ -86,7 +86,7 @@ struct LogFile {
 /// The file before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct ConfigFile {
     data: Spanned<PathBuf>,
     fleet: Spanned<PathBuf>,
     fleet_id: Option<Spanned<String>>,
@@ -125,16 +125,16 @@ fn default_store_bytes_max() -> u64 {
 pub enum ConfigError {
     #[error("{}: {}", .0.what, .0.why)]
     Unreadable(Problem),
-    #[error("{path} is not a valid configuration{}", listed(.mistakes))]
+    #[error("{path} is not a valid configuration{}", format_errors(.mistakes))]
     Invalid {
         path: PathBuf,
         /// Sorted by line; never empty.
-        mistakes: Vec<Mistake>,
+        mistakes: Vec<Diagnostic>,
     },
 }
 
-fn listed(mistakes: &[Mistake]) -> String {
-    match mistakes {
+fn format_errors(diagnostics: &[Diagnostic]) -> String {
+    match diagnostics {
         [one] => format!(": {one}"),
         several => several.iter().map(|mistake| format!("\n  {mistake}")).collect(),
     }
@@ -146,7 +146,7 @@ impl Config {
         let bytes = read_bounded(path, FILE_BYTES_MAX).map_err(ConfigError::Unreadable)?;
         let invalid = |mistakes| ConfigError::Invalid { path: path.to_owned(), mistakes };
         let text = text::decode(bytes)
-            .map_err(|error| invalid(vec![Mistake { line: None, what: error.to_string() }]))?;
+            .map_err(|error| invalid(vec![Diagnostic { line: None, what: error.to_string() }]))?;
         // A bare file name has an empty parent, so make the path absolute first.
         let whole = std::path::absolute(path)
             .map_err(|error| ConfigError::Unreadable(Problem::reading(path, &error)))?;
@@ -154,47 +154,50 @@ impl Config {
         Self::parse(&text, base).map_err(invalid)
     }
 
-    fn parse(text: &str, base: &Path) -> Result<Self, Vec<Mistake>> {
-        let mut mistakes = Mistakes::new(text);
-        let config = mistakes.read::<File>(&NEEDED).map(|file| Self::check(file, base, &mut mistakes));
-        match (config, mistakes.all()) {
+    fn parse(text: &str, base: &Path) -> Result<Self, Vec<Diagnostic>> {
+        let mut diagnostics = Diagnostics::new(text);
+        let config = diagnostics
+            .read::<ConfigFile>(&REQUIRED_KEYS)
+            .map(|file| Self::check(file, base, &mut diagnostics));
+        match (config, diagnostics.into_errors()) {
             (Some(config), mistakes) if mistakes.is_empty() => Ok(config),
             (_, mistakes) => Err(mistakes),
         }
     }
 
     /// Validates what serde cannot. Invalid values are recorded and omitted from the result.
-    fn check(file: File, base: &Path, mistakes: &mut Mistakes<'_>) -> Self {
-        let written = mistakes.table();
+    fn check(file: ConfigFile, base: &Path, diagnostics: &mut Diagnostics<'_>) -> Self {
+        let written = diagnostics.table();
         let mut names = BTreeSet::new();
-        for (place, component) in file.component.iter().enumerate() {
+        for (index, component) in file.component.iter().enumerate() {
             let (span, component) = (component.span(), component.get_ref());
             if let Err(why) = component.check() {
-                mistakes.add(Some(span.clone()), why);
+                diagnostics.add_error(Some(span.clone()), why);
             }
-            let has_run = written.get("component").and_then(|all| all.get(place)?.get("run")).is_some();
-            if let Some(why) = doubts::of_run(component, has_run) {
-                mistakes.doubt(Some(span.clone()), why);
+            let has_run = written.get("component").and_then(|all| all.get(index)?.get("run")).is_some();
+            if let Some(why) = warnings::check_run(component, has_run) {
+                diagnostics.add_warning(Some(span.clone()), why);
             }
             if !names.insert(component.name.clone()) {
-                mistakes.add(Some(span), format!("the component {} is configured twice", component.name));
+                diagnostics
+                    .add_error(Some(span), format!("the component {} is configured twice", component.name));
             }
         }
-        let listen = addresses(&file.listen, mistakes);
-        let peers = listen.iter().filter_map(doubts::tcp_address);
-        let mut listens: Vec<doubts::Listens> =
+        let listen = parse_addresses(&file.listen, diagnostics);
+        let peers = listen.iter().filter_map(warnings::tcp_address);
+        let mut listens: Vec<warnings::ListenSetting> =
             peers.map(|address| ("`listen` for peers".to_owned(), address)).collect();
         listens.extend(file.metrics.iter().map(|address| ("`metrics`".to_owned(), *address.get_ref())));
         for component in file.component.iter().map(Spanned::get_ref) {
             let setting = format!("`listen` of the component {}", component.name);
             listens.extend(component.listen.iter().map(|address| (setting.clone(), *address)));
         }
-        for why in doubts::of_addresses(&listens) {
-            mistakes.doubt(None, why);
+        for why in warnings::check_addresses(&listens) {
+            diagnostics.add_warning(None, why);
         }
         let mut path = |path: Spanned<PathBuf>| {
-            if let Some(why) = doubts::of_path(path.get_ref()) {
-                mistakes.doubt(Some(path.span()), why);
+            if let Some(why) = warnings::check_path(path.get_ref()) {
+                diagnostics.add_warning(Some(path.span()), why);
             }
             base.join(path.into_inner())
         };
@@ -207,30 +210,30 @@ impl Config {
                 Ok(digest) => Some(FleetId(digest)),
                 Err(_) => {
                     let what = "fleet_id must be 64 hexadecimal digits: `swell fleet show` prints them behind the name";
-                    mistakes.add(Some(text.span()), what);
+                    diagnostics.add_error(Some(text.span()), what);
                     None
                 }
             }),
             listen,
-            announce: addresses(&file.announce, mistakes),
-            bootstrap: addresses(&file.bootstrap, mistakes),
+            announce: parse_addresses(&file.announce, diagnostics),
+            bootstrap: parse_addresses(&file.bootstrap, diagnostics),
             metrics: file.metrics.map(Spanned::into_inner),
-            transfer: caps(
+            transfer: check_caps(
                 [file.upload_bytes_per_second, file.download_bytes_per_second],
                 file.transfer,
-                mistakes,
+                diagnostics,
             ),
             store_bytes_max: file.store_bytes_max,
             trials_at_once: file.trials_at_once,
-            log: log(file.log, mistakes),
+            log: check_log(file.log, diagnostics),
             components: file.component.into_iter().map(Spanned::into_inner).collect(),
-            written,
-            doubts: mistakes.doubts(),
+            raw: written,
+            warnings: diagnostics.take_warnings(),
         }
     }
 
     /// Components whose programs inherit all of the agent's privileges.
-    pub fn run_with_all_rights(&self) -> Vec<&ComponentName> {
+    pub fn privileged_components(&self) -> Vec<&ComponentName> {
         let have = self.components.iter().filter(|one| one.has_process() && one.run_as().is_none());
         have.map(|component| &component.name).collect()
     }
@@ -241,57 +244,57 @@ impl Config {
 }
 
 /// The warning for components that run as root.
-pub fn all_rights_words(components: &[&ComponentName]) -> String {
+pub fn runs_as_root_warning(components: &[&ComponentName]) -> String {
     let names = components.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     format!("programs of {names} run as root: set another `user` in the component, as in user = \"www-data\"")
 }
 
-fn log(file: LogFile, mistakes: &mut Mistakes<'_>) -> LogConfig {
+fn check_log(file: LogFile, diagnostics: &mut Diagnostics<'_>) -> LogConfig {
     let (level, span) = file
         .level
         .map_or_else(|| ("info".to_owned(), None), |level| (level.get_ref().clone(), Some(level.span())));
     if let Err(error) = check_level(&level) {
-        mistakes.add(span, error.to_string());
+        diagnostics.add_error(span, error.to_string());
     }
     LogConfig { format: file.format, level }
 }
 
-fn addresses(texts: &[Spanned<String>], mistakes: &mut Mistakes<'_>) -> Vec<Multiaddr> {
+fn parse_addresses(texts: &[Spanned<String>], diagnostics: &mut Diagnostics<'_>) -> Vec<Multiaddr> {
     let mut read = Vec::new();
     for text in texts {
         match parse_address(text.get_ref()) {
             Ok(address) => read.push(address),
-            Err(error) => mistakes.add(Some(text.span()), error.to_string()),
+            Err(error) => diagnostics.add_error(Some(text.span()), error.to_string()),
         }
     }
     read
 }
 
 /// Reads the caps from `[transfer]`, or from the legacy top-level upload and download keys.
-fn caps(
-    older: [Option<Spanned<u64>>; 2],
+fn check_caps(
+    legacy: [Option<Spanned<u64>>; 2],
     section: Option<Spanned<transfer::TransferFile>>,
-    mistakes: &mut Mistakes<'_>,
+    diagnostics: &mut Diagnostics<'_>,
 ) -> TransferConfig {
-    for rate in older.iter().flatten().filter(|rate| *rate.get_ref() == 0) {
-        mistakes.add(Some(rate.span()), "a cap must not be 0; leave it out for no cap");
+    for rate in legacy.iter().flatten().filter(|rate| *rate.get_ref() == 0) {
+        diagnostics.add_error(Some(rate.span()), "a cap must not be 0; leave it out for no cap");
     }
     let Some(section) = section else {
-        let [upload, download] = older.map(|rate| rate.map(Spanned::into_inner));
+        let [upload, download] = legacy.map(|rate| rate.map(Spanned::into_inner));
         return TransferConfig::always(Caps {
             upload_bytes_per_second: upload,
             download_bytes_per_second: download,
             link_upload_bytes_per_second: None,
         });
     };
-    if let Some(rate) = older.iter().flatten().next() {
+    if let Some(rate) = legacy.iter().flatten().next() {
         let what = "caps are set twice: move upload_bytes_per_second and download_bytes_per_second into [transfer], \
                     as upload = \"2 MB/s\" and download";
-        mistakes.add(Some(rate.span()), what);
+        diagnostics.add_error(Some(rate.span()), what);
     }
     let span = section.span();
     TransferConfig::check(section.into_inner()).unwrap_or_else(|why| {
-        mistakes.add(Some(span), why);
+        diagnostics.add_error(Some(span), why);
         TransferConfig::default()
     })
 }
@@ -302,7 +305,7 @@ mod tests {
 
     /// Returns errors formatted as the operator sees them.
     fn parse(text: &str) -> Result<Config, String> {
-        Config::parse(text, Path::new("/etc/swell")).map_err(|mistakes| listed(&mistakes))
+        Config::parse(text, Path::new("/etc/swell")).map_err(|mistakes| format_errors(&mistakes))
     }
 
     #[test]
@@ -472,7 +475,10 @@ download = 'fast'
     #[test]
     fn typographic_quotes_are_pointed_out() {
         let message = parse("data='d'\nfleet=“f”\n").expect_err("no TOML");
-        assert!(message.contains("line 2: this is not valid TOML") && message.contains("write \""), "{message}");
+        assert!(
+            message.contains("line 2: this is not valid TOML") && message.contains("write \""),
+            "{message}"
+        );
         assert!(parse("data\u{a0}='d'\n").expect_err("no TOML").contains("a non-ASCII space"));
     }
 

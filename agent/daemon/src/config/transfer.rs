@@ -18,18 +18,18 @@ const RATE_MIN: u64 = 2_000;
 /// The caps, at every minute of the week.
 #[derive(Clone, Debug, Default)]
 pub struct TransferConfig {
-    usual: Caps,
+    default_caps: Caps,
     windows: Vec<Window>,
     /// Index into `windows` for each minute since Monday 00:00; empty if there is no schedule.
     minutes: Vec<Option<u8>>,
     zone: Option<TimeZone>,
-    yields: Option<Yields>,
+    yields: Option<YieldConfig>,
     metered: bool,
 }
 
 /// Gives priority to other programs' traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Yields {
+pub struct YieldConfig {
     /// The interface to monitor; `None` for that of the default route.
     pub interface: Option<String>,
 }
@@ -62,9 +62,9 @@ enum ScheduleClock {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Window {
-    from: DayTime,
+    from: TimeOfDay,
     /// Exclusive. If before `from`, it is on the next day.
-    to: DayTime,
+    to: TimeOfDay,
     #[serde(default)]
     days: Vec<Day>,
     upload: Option<Rate>,
@@ -92,16 +92,16 @@ struct Rate(Option<u64>);
 
 /// Minutes since midnight, up to 24:00.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct DayTime(usize);
+struct TimeOfDay(usize);
 
 impl TransferConfig {
     /// Caps without a schedule.
     pub fn always(caps: Caps) -> Self {
-        Self { usual: caps, ..Self::default() }
+        Self { default_caps: caps, ..Self::default() }
     }
 
     /// `None` unless `yield_to_others` is set.
-    pub fn yields(&self) -> Option<&Yields> {
+    pub fn yields(&self) -> Option<&YieldConfig> {
         self.yields.as_ref()
     }
 
@@ -112,7 +112,7 @@ impl TransferConfig {
 
     pub(super) fn check(file: TransferFile) -> Result<Self, String> {
         let yields = match (file.yield_to_others, file.interface.clone()) {
-            (true, interface) => Some(Yields { interface }),
+            (true, interface) => Some(YieldConfig { interface }),
             (false, None) => None,
             (false, Some(interface)) => {
                 return Err(format!(
@@ -144,7 +144,7 @@ impl TransferConfig {
             for minute in window.minutes() {
                 if let Some(other) = minutes[minute].replace(number) {
                     let other = &file.schedule[usize::from(other)];
-                    let at = DayTime(minute % MINUTES_A_DAY);
+                    let at = TimeOfDay(minute % MINUTES_A_DAY);
                     return Err(format!(
                         "transfer.schedule: the windows {other} and {window} overlap at {at}: let one end where the \
                          other begins"
@@ -158,17 +158,20 @@ impl TransferConfig {
                 format!("the machine's time zone is not known ({error}): set transfer.clock = \"utc\"")
             })?,
         };
-        Ok(Self { usual, windows: file.schedule, minutes, zone: Some(zone), ..Self::default() })
+        Ok(Self { default_caps: usual, windows: file.schedule, minutes, zone: Some(zone), ..Self::default() })
     }
 
     /// The caps at a moment, in milliseconds since 1970-01-01 UTC.
     pub fn caps_at(&self, unix_ms: u64) -> Caps {
-        let Some(window) = self.window_at(unix_ms) else { return self.usual };
+        let Some(window) = self.window_at(unix_ms) else { return self.default_caps };
         let over = |rate: Option<Rate>, usual: Option<u64>| rate.map_or(usual, |rate| rate.0);
         Caps {
-            upload_bytes_per_second: over(window.upload, self.usual.upload_bytes_per_second),
-            download_bytes_per_second: over(window.download, self.usual.download_bytes_per_second),
-            link_upload_bytes_per_second: over(window.link_upload, self.usual.link_upload_bytes_per_second),
+            upload_bytes_per_second: over(window.upload, self.default_caps.upload_bytes_per_second),
+            download_bytes_per_second: over(window.download, self.default_caps.download_bytes_per_second),
+            link_upload_bytes_per_second: over(
+                window.link_upload,
+                self.default_caps.link_upload_bytes_per_second,
+            ),
         }
     }
 
@@ -225,13 +228,13 @@ impl fmt::Display for Window {
     }
 }
 
-impl fmt::Display for DayTime {
+impl fmt::Display for TimeOfDay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:02}:{:02}", self.0 / 60, self.0 % 60)
     }
 }
 
-impl FromStr for DayTime {
+impl FromStr for TimeOfDay {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -257,7 +260,9 @@ impl FromStr for Rate {
             return Ok(Self(None));
         }
         let wrong = || {
-            format!("`{text}` is not a rate: write it like `2 MB/s`, `256 KiB/s`, `10 Mbit/s`, or `unlimited`")
+            format!(
+                "`{text}` is not a rate: write it like `2 MB/s`, `256 KiB/s`, `10 Mbit/s`, or `unlimited`"
+            )
         };
         let amount = text.trim().strip_suffix("/s").ok_or_else(wrong)?.trim_end();
         let digits = amount.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
@@ -283,9 +288,7 @@ impl FromStr for Rate {
         let rate = u128::from(thousandths) * bytes / 1000 / of;
         match u64::try_from(rate) {
             Ok(rate) if rate >= RATE_MIN => Ok(Self(Some(rate))),
-            _ => Err(format!(
-                "`{text}` is too low: transfers time out below 2 kB/s; `unlimited` is no cap"
-            )),
+            _ => Err(format!("`{text}` is too low: transfers time out below 2 kB/s; `unlimited` is no cap")),
         }
     }
 }
@@ -296,7 +299,7 @@ impl<'de> Deserialize<'de> for Rate {
     }
 }
 
-impl<'de> Deserialize<'de> for DayTime {
+impl<'de> Deserialize<'de> for TimeOfDay {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
@@ -370,10 +373,10 @@ mod tests {
     fn yielding_is_enabled_only_when_configured() {
         let yields = |text| read(text).expect("valid").yields().cloned();
         assert_eq!(yields("upload = '1 MB/s'"), None);
-        assert_eq!(yields("yield_to_others = true"), Some(Yields { interface: None }));
+        assert_eq!(yields("yield_to_others = true"), Some(YieldConfig { interface: None }));
         let named = "yield_to_others = true\ninterface = 'wwan0'\nclock = 'utc'\n\
                      schedule = [{ from = '00:00', to = '24:00', upload = '3 MB/s' }]";
-        assert_eq!(yields(named), Some(Yields { interface: Some("wwan0".to_owned()) }));
+        assert_eq!(yields(named), Some(YieldConfig { interface: Some("wwan0".to_owned()) }));
     }
 
     #[test]

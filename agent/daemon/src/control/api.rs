@@ -12,7 +12,7 @@
 //! | `PUT /v1/blobs/{64 hex digits}` with `Content-Length` | 204; 422 if the digest differs, 507 if the disk is full |
 //! | `POST /v1/blobs` with up to 8,192 blobs in 16 MiB, as `batch.rs` writes them | the same, for all together |
 //! | `PUT /v1/egress` with an [`EgressRequest`] | 204; 422 if the budget is out of bounds |
-//! | `POST /v1/reload` | [`Reloaded`]; 422 if the configuration has mistakes |
+//! | `POST /v1/reload` | [`ReloadOutcome`]; 422 if the configuration has mistakes |
 //! | `GET /metrics` | OpenMetrics text |
 //!
 //! Every other response carries an [`ErrorAnswer`]. Fields may be added within version 1; readers ignore unknown ones.
@@ -148,7 +148,7 @@ pub struct SiteView {
 /// The background limit: bandwidth left over by other programs on this machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct CourtesyView {
+pub struct BackgroundLimitView {
     /// Whether other programs are sending now.
     pub others_send: bool,
     /// Upload limit in bytes/s; absent if the interface is down or unused.
@@ -162,7 +162,7 @@ pub struct SwarmView {
     /// The caps currently in effect.
     pub caps: Caps,
     /// `None` if the agent does not yield to other traffic.
-    pub courtesy: Option<CourtesyView>,
+    pub courtesy: Option<BackgroundLimitView>,
     pub site: SiteView,
     /// Piece protocol violations by peers, counted by kind; zero counts are omitted.
     pub offences: BTreeMap<String, u64>,
@@ -171,15 +171,15 @@ pub struct SwarmView {
     /// What is wrong with the network, and what to do about it.
     pub notices: Vec<Notice>,
     /// How each component's newest version was fetched since the agent started; newest last.
-    pub choices: Vec<ChoiceView>,
+    pub choices: Vec<FetchChoiceView>,
 }
 
 /// How a version was fetched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChoiceView {
+pub struct FetchChoiceView {
     pub component: ComponentName,
     pub rollout: RolloutId,
-    pub method: Method,
+    pub method: FetchMethod,
     /// Human-readable reason for choosing `method`.
     pub why: String,
 }
@@ -187,7 +187,7 @@ pub struct ChoiceView {
 /// What a version is built from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Method {
+pub enum FetchMethod {
     /// One delta or several.
     Delta,
     /// The chunks of its files.
@@ -260,13 +260,13 @@ pub enum StreamLine {
 /// The response to a submitted fact that was not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submission {
-    pub verdict: Submitted,
+    pub verdict: SubmitOutcome,
 }
 
 /// Whether a submitted fact was new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Submitted {
+pub enum SubmitOutcome {
     /// It changed the state and spreads.
     Accepted,
     /// It, or something that outranks it, was known already.
@@ -309,7 +309,7 @@ pub struct EventsQuery {
 
 /// The result of reloading the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reloaded {
+pub struct ReloadOutcome {
     /// Fields and components that changed.
     pub changed: Vec<String>,
     /// Changed settings that take effect only after a restart.

@@ -5,10 +5,10 @@ use std::future::Future;
 use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
-use groundswell_protocol::node::Verdict;
+use groundswell_protocol::node::InputVerdict;
 use tokio::io::AsyncRead;
 
-use super::api::{AgentStatus, EgressRequest, Reloaded};
+use super::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use super::events::EventStream;
 use crate::history::RolloutRecord;
 
@@ -16,7 +16,7 @@ use crate::history::RolloutRecord;
 pub trait Backend: Clone + Send + Sync + 'static {
     fn status(&self) -> impl Future<Output = AgentStatus> + Send;
     /// Passes a fact to the node as `Input::Submitted`.
-    fn submit(&self, fact: SignedFact) -> impl Future<Output = Verdict> + Send;
+    fn submit(&self, fact: SignedFact) -> impl Future<Output = InputVerdict> + Send;
     /// The policy chain and the newest census.
     fn trust(&self) -> impl Future<Output = Vec<SignedFact>> + Send;
     /// A rollout's manifest and pinned census; empty if the rollout is not kept here.
@@ -41,7 +41,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Sets a release's budget.
     fn set_egress(&self, request: EgressRequest) -> impl Future<Output = Result<(), String>> + Send;
     /// Reloads the configuration; nothing changes if it is invalid.
-    fn reload(&self) -> impl Future<Output = Result<Reloaded, String>> + Send;
+    fn reload(&self) -> impl Future<Output = Result<ReloadOutcome, String>> + Send;
     /// The rollout history, newest first.
     fn rollouts(&self) -> impl Future<Output = Vec<RolloutRecord>> + Send;
     /// The metrics as OpenMetrics text.

@@ -23,7 +23,7 @@ use tokio_util::io::ReaderStream;
 
 use super::api::{
     ANSWER_MAX, AgentStatus, DIGESTS_MAX, DigestList, ERROR_MAX, EgressRequest, ErrorAnswer, LINE_MAX,
-    MissingAnswer, RELEASE_MAX, Reloaded, StreamLine, Submission, Submitted,
+    MissingAnswer, RELEASE_MAX, ReloadOutcome, StreamLine, Submission, SubmitOutcome,
 };
 use super::batch;
 use crate::history::{RolloutRecord, RolloutsAnswer};
@@ -60,7 +60,7 @@ pub enum ClientErrorKind {
     /// The agent's disk is full, or failed.
     Disk,
     /// The agent timed out, failed, or sent an invalid response.
-    Trouble,
+    AgentFailure,
 }
 
 /// A failed request. Unless stated otherwise, the agent's state is unchanged.
@@ -79,27 +79,27 @@ impl ClientError {
         Self { kind, what: what.to_owned(), why: why.into(), todo: todo.to_owned() }
     }
 
-    fn broken(why: impl Into<String>) -> Self {
+    fn interrupted(why: impl Into<String>) -> Self {
         Self::new(
-            ClientErrorKind::Trouble,
+            ClientErrorKind::AgentFailure,
             "the agent's response was interrupted",
             why,
             "look at the agent's log; if it was stopped meanwhile, start it and try again",
         )
     }
 
-    fn unclear(why: impl Into<String>) -> Self {
+    fn invalid_response(why: impl Into<String>) -> Self {
         Self::new(
-            ClientErrorKind::Trouble,
+            ClientErrorKind::AgentFailure,
             "the agent's response does not follow the control API",
             why,
             "use the `swell` of the agent's own version; `swell status` names it",
         )
     }
 
-    fn late(seconds: Duration) -> Self {
+    fn timed_out(seconds: Duration) -> Self {
         Self::new(
-            ClientErrorKind::Trouble,
+            ClientErrorKind::AgentFailure,
             "the agent does not answer",
             format!("it accepted the connection but sent nothing for {} seconds", seconds.as_secs()),
             "look at the agent's log: its disk may be stuck, or the machine overloaded",
@@ -135,7 +135,7 @@ impl Client {
     }
 
     /// Submits a signed fact. Fails with `Refused` and the violated rule if the node rejects it.
-    pub async fn submit(&self, fact: &SignedFact) -> Result<Submitted, ClientError> {
+    pub async fn submit(&self, fact: &SignedFact) -> Result<SubmitOutcome, ClientError> {
         let body = Body::from(codec::encode(fact));
         let answer: Submission = self.json(request(Method::POST, "/v1/facts", body)).await?;
         Ok(answer.verdict)
@@ -144,7 +144,7 @@ impl Client {
     /// The policy chain and the newest census as the agent knows them. Read, not verified.
     pub async fn trust(&self) -> Result<Vec<SignedFact>, ClientError> {
         let bytes = self.bytes(request(Method::GET, "/v1/trust", Body::empty()), BUNDLE_MAX).await?;
-        decode_facts(&bytes).map_err(|why| ClientError::unclear(format!("the fleet bundle: {why}")))
+        decode_facts(&bytes).map_err(|why| ClientError::invalid_response(format!("the fleet bundle: {why}")))
     }
 
     /// A rollout's signed manifest and pinned census. Decoded, not verified.
@@ -154,7 +154,8 @@ impl Client {
     pub async fn release(&self, rollout: RolloutId) -> Result<Vec<SignedFact>, ClientError> {
         let asked = request(Method::GET, &format!("/v1/rollouts/{rollout}"), Body::empty());
         let bytes = self.bytes(asked, RELEASE_MAX).await?;
-        codec::decode(&bytes).map_err(|why| ClientError::unclear(format!("the signed release: {why}")))
+        codec::decode(&bytes)
+            .map_err(|why| ClientError::invalid_response(format!("the signed release: {why}")))
     }
 
     /// Those of `digests` that the agent's store does not have.
@@ -187,7 +188,7 @@ impl Client {
     }
 
     /// Makes the agent reload its configuration. If that is invalid, fails with `BadInput` and changes nothing.
-    pub async fn reload(&self) -> Result<Reloaded, ClientError> {
+    pub async fn reload(&self) -> Result<ReloadOutcome, ClientError> {
         self.json(request(Method::POST, "/v1/reload", Body::empty())).await
     }
 
@@ -201,7 +202,7 @@ impl Client {
         bytes: u64,
         reader: impl AsyncRead + Send + Unpin + 'static,
     ) -> Result<(), ClientError> {
-        let upload = ReaderStream::with_capacity(Exactly::new(reader, bytes), UPLOAD_CHUNK);
+        let upload = ReaderStream::with_capacity(ExactLengthReader::new(reader, bytes), UPLOAD_CHUNK);
         let (failed, mut why_failed) = tokio::sync::oneshot::channel();
         let mut failed = Some(failed);
         let upload = upload.inspect_err(move |error| {
@@ -247,47 +248,47 @@ impl Client {
         let mut request = request(Method::GET, "/metrics", Body::empty());
         request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/openmetrics-text"));
         let bytes = self.bytes(request, ANSWER_MAX).await?;
-        String::from_utf8(bytes.into()).map_err(|error| ClientError::unclear(error.to_string()))
+        String::from_utf8(bytes.into()).map_err(|error| ClientError::invalid_response(error.to_string()))
     }
 
     async fn json<T: DeserializeOwned>(&self, request: Request<Body>) -> Result<T, ClientError> {
         let bytes = self.bytes(request, ANSWER_MAX).await?;
-        serde_json::from_slice(&bytes).map_err(|error| ClientError::unclear(error.to_string()))
+        serde_json::from_slice(&bytes).map_err(|error| ClientError::invalid_response(error.to_string()))
     }
 
     async fn bytes(&self, request: Request<Body>, max: usize) -> Result<Bytes, ClientError> {
         let response = self.send(request, ANSWER_TIMEOUT).await?;
-        read(response.into_body(), max).await
+        read_body(response.into_body(), max).await
     }
 
     /// Sends a request and turns a non-success status into an error.
     async fn send(
         &self,
         request: Request<Body>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Response<Incoming>, ClientError> {
         let mut sender = self.connect().await?;
-        let answer = timeout(patience, sender.send_request(request));
+        let answer = timeout(time_limit, sender.send_request(request));
         let response = answer
             .await
-            .map_err(|_| ClientError::late(patience))?
-            .map_err(|error| ClientError::broken(error.to_string()))?;
+            .map_err(|_| ClientError::timed_out(time_limit))?
+            .map_err(|error| ClientError::interrupted(error.to_string()))?;
         if response.status().is_success() {
             return Ok(response);
         }
         let status = response.status();
-        let body = read(response.into_body(), ERROR_MAX).await?;
-        Err(refusal(status, &body))
+        let body = read_body(response.into_body(), ERROR_MAX).await?;
+        Err(error_from_response(status, &body))
     }
 
     async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
         let stream = timeout(CONNECT_TIMEOUT, UnixStream::connect(&self.socket))
             .await
-            .map_err(|_| ClientError::late(CONNECT_TIMEOUT))?
+            .map_err(|_| ClientError::timed_out(CONNECT_TIMEOUT))?
             .map_err(|error| self.unreachable(&error))?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
-            .map_err(|error| ClientError::broken(error.to_string()))?;
+            .map_err(|error| ClientError::interrupted(error.to_string()))?;
         // Connection errors surface through the request.
         tokio::spawn(async move {
             let _ = connection.await;
@@ -346,21 +347,22 @@ impl EventReader {
                     Ok(line) => return Ok(Some(line)),
                     // A newer agent may send unknown kinds of event.
                     Err(_) if is_event(&line) => continue,
-                    Err(error) => return Err(ClientError::unclear(error.to_string())),
+                    Err(error) => return Err(ClientError::invalid_response(error.to_string())),
                 }
             }
             if self.buffer.len() > LINE_MAX {
-                return Err(ClientError::unclear("a line of the event stream is too long"));
+                return Err(ClientError::invalid_response("a line of the event stream is too long"));
             }
             let Some(frame) = self.body.frame().await else { return Ok(None) };
-            if let Ok(bytes) = frame.map_err(|error| ClientError::broken(error.to_string()))?.into_data() {
+            if let Ok(bytes) = frame.map_err(|error| ClientError::interrupted(error.to_string()))?.into_data()
+            {
                 self.buffer.extend_from_slice(&bytes);
             }
         }
     }
 
     /// Returns the next line if it has already arrived, so that a burst can be handled together.
-    pub fn ready(&mut self) -> Option<Result<StreamLine, ClientError>> {
+    pub fn next_if_ready(&mut self) -> Option<Result<StreamLine, ClientError>> {
         use futures::FutureExt;
         self.next().now_or_never()?.transpose()
     }
@@ -373,7 +375,8 @@ fn is_event(line: &[u8]) -> bool {
 }
 
 fn json_request(method: Method, path: &str, question: &impl Serialize) -> Result<Request<Body>, ClientError> {
-    let body = serde_json::to_vec(question).map_err(|error| ClientError::unclear(error.to_string()))?;
+    let body =
+        serde_json::to_vec(question).map_err(|error| ClientError::invalid_response(error.to_string()))?;
     let mut request = request(method, path, Body::from(body));
     let json = HeaderValue::from_static("application/json");
     request.headers_mut().insert(CONTENT_TYPE, json);
@@ -389,47 +392,47 @@ fn request(method: Method, path: &str, body: Body) -> Request<Body> {
         .expect("BUG: paths are made here of plain characters")
 }
 
-async fn read(body: Incoming, max: usize) -> Result<Bytes, ClientError> {
+async fn read_body(body: Incoming, max: usize) -> Result<Bytes, ClientError> {
     let collected = timeout(BODY_TIMEOUT, Limited::new(body, max).collect())
         .await
-        .map_err(|_| ClientError::late(BODY_TIMEOUT))?;
+        .map_err(|_| ClientError::timed_out(BODY_TIMEOUT))?;
     collected.map(http_body_util::Collected::to_bytes).map_err(|error| {
         if error.is::<LengthLimitError>() {
-            ClientError::unclear(format!("it is longer than {max} bytes"))
+            ClientError::invalid_response(format!("it is longer than {max} bytes"))
         } else {
-            ClientError::broken(error.to_string())
+            ClientError::interrupted(error.to_string())
         }
     })
 }
 
-fn refusal(status: StatusCode, body: &[u8]) -> ClientError {
+fn error_from_response(status: StatusCode, body: &[u8]) -> ClientError {
     let kind = match status {
         StatusCode::CONFLICT => ClientErrorKind::Refused,
         StatusCode::NOT_FOUND => ClientErrorKind::NotFound,
         StatusCode::INSUFFICIENT_STORAGE => ClientErrorKind::Disk,
         status if status.is_client_error() => ClientErrorKind::BadInput,
-        _ => ClientErrorKind::Trouble,
+        _ => ClientErrorKind::AgentFailure,
     };
     match serde_json::from_slice::<ErrorAnswer>(body) {
         Ok(ErrorAnswer { error }) => ClientError { kind, what: error.what, why: error.why, todo: error.todo },
-        Err(_) => ClientError::unclear(format!("it answered {status} without saying why")),
+        Err(_) => ClientError::invalid_response(format!("it answered {status} without saying why")),
     }
 }
 
 /// A reader that fails unless its source has exactly the expected length.
-struct Exactly<R> {
+struct ExactLengthReader<R> {
     reader: tokio::io::Take<R>,
     left: u64,
 }
 
-impl<R: AsyncRead> Exactly<R> {
+impl<R: AsyncRead> ExactLengthReader<R> {
     fn new(reader: R, bytes: u64) -> Self {
         // Read one extra byte to detect an overlong source.
         Self { reader: reader.take(bytes.saturating_add(1)), left: bytes }
     }
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for Exactly<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for ExactLengthReader<R> {
     fn poll_read(
         self: std::pin::Pin<&mut Self>,
         context: &mut std::task::Context<'_>,

@@ -15,20 +15,20 @@ use groundswell_release::bundle::Bundle;
 use groundswell_release::keys::{self, Signer};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
-use groundswell_release::vouched::VouchedRelease;
+use groundswell_release::verified::VerifiedRelease;
 
 /// The rollout that a command targets, and the documents needed to sign it.
 #[derive(Clone, Debug)]
-pub struct Subject {
+pub struct CommandTarget {
     /// If `vouched` is set, the signed fields come from the verified documents.
     pub rollout: RolloutStatus,
     /// The fleet's documents.
     pub bundle: Bundle,
     /// The verified release; `None` if the agent was trusted without verification.
-    pub vouched: Option<VouchedRelease>,
+    pub vouched: Option<VerifiedRelease>,
 }
 
-impl Subject {
+impl CommandTarget {
     /// Looks up the rollout that an agent reports. Given the operator's `own` bundle, verifies the agent's claims
     /// against it; the agent's bundle is used if it is a valid successor.
     ///
@@ -41,14 +41,14 @@ impl Subject {
     ) -> Result<Self, ClientError> {
         let theirs = Bundle::from_facts(client.trust().await?).map_err(|why| {
             let todo = "check the agent's log and its fleet bundle";
-            refused("cannot use the agent's fleet documents", why, todo)
+            bad_input("cannot use the agent's fleet documents", why, todo)
         })?;
         let Some(own) = own else {
             return Ok(Self { rollout: claimed.clone(), bundle: theirs, vouched: None });
         };
         let bundle = own.clone().newer_of(&theirs).map_err(|why| {
             let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
-            refused("your fleet bundle and the agent disagree", why, todo)
+            bad_input("your fleet bundle and the agent disagree", why, todo)
         })?;
         let what = "cannot verify which release the command is for";
         let documents = match client.release(claimed.rollout).await {
@@ -68,8 +68,12 @@ impl Subject {
                 });
             }
         };
-        let vouched = VouchedRelease::check(claimed, documents, &bundle).map_err(|why| {
-            refused(what, why, "do not trust this agent: name another one's socket, and look at its machine")
+        let vouched = VerifiedRelease::check(claimed, documents, &bundle).map_err(|why| {
+            bad_input(
+                what,
+                why,
+                "do not trust this agent: name another one's socket, and look at its machine",
+            )
         })?;
         let (members, targets) = (vouched.members, vouched.targets.clone());
         let rollout = RolloutStatus { members, targets, ..claimed.clone() };
@@ -100,7 +104,7 @@ impl Subject {
         signers: &[&S],
     ) -> Result<SignedFact, Problem> {
         let statement = statement(self.rollout.rollout, instruction, note, policy);
-        Ok(keys::state(self.bundle.fleet(), statement, signers)?.signed)
+        Ok(keys::sign_statement(self.bundle.fleet(), statement, signers)?.signed)
     }
 }
 
@@ -110,7 +114,7 @@ fn may_be_too_old(agent: &str, bundle: &Bundle) -> bool {
     is_old && bundle.newest_policy().needs_agent < AgentVersion::EXTENSIBLE
 }
 
-fn refused(what: &str, why: String, todo: &str) -> ClientError {
+fn bad_input(what: &str, why: String, todo: &str) -> ClientError {
     ClientError { kind: ClientErrorKind::BadInput, what: what.to_owned(), why, todo: todo.to_owned() }
 }
 
@@ -134,28 +138,28 @@ mod tests {
     use groundswell_release::testing::{Keys, first_policy, released, small_fleet};
 
     use super::*;
-    use crate::control::testing::House;
+    use crate::control::testing::TestServer;
 
     #[tokio::test]
     async fn agent_without_signed_documents_is_trusted_only_on_request_or_when_old() {
         let (keys, bundle) = small_fleet();
         let (claimed, manifest) = released(&bundle, "web", &keys.release);
-        let house = House::new().await;
-        *house.fake.facts.lock().expect("facts") = bundle.facts();
-        let look_up = async |own| Subject::look_up(&house.client, &claimed, own).await;
+        let server = TestServer::new().await;
+        *server.fake.facts.lock().expect("facts") = bundle.facts();
+        let look_up = async |own| CommandTarget::look_up(&server.client, &claimed, own).await;
         let refused = look_up(Some(&bundle)).await.expect_err("it shows nothing");
         assert!(refused.todo.contains("--trust-agent"), "{refused:?}");
         assert_eq!(look_up(None).await.expect("its word").vouched, None);
-        *house.fake.version.lock().expect("a version") = "0.1.0";
+        *server.fake.version.lock().expect("a version") = "0.1.0";
         assert_eq!(look_up(Some(&bundle)).await.expect("it cannot show anything").vouched, None);
 
         let census = bundle.census_fact().expect("a census").signed.clone();
-        *house.fake.release.lock().expect("a release") = vec![manifest, census];
+        *server.fake.release.lock().expect("a release") = vec![manifest, census];
         let subject = look_up(Some(&bundle)).await.expect("vouched for");
         assert_eq!((claimed.members, subject.rollout.members), (12, 3), "as people signed it");
-        let other = Bundle::found(first_policy(&Keys::new(5))).expect("founds");
+        let other = Bundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
         let refused = look_up(Some(&other)).await.expect_err("another fleet");
         assert!(refused.todo.contains("--bundle"), "{refused:?}");
-        house.stop().await;
+        server.stop().await;
     }
 }

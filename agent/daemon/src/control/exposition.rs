@@ -9,17 +9,17 @@ const PROMETHEUS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Returns the content type and body for the `Accept` header. Prometheus asks for OpenMetrics; curl and `promtool check
 /// metrics` get the older format.
-pub(super) fn for_reader(openmetrics: String, headers: &HeaderMap) -> (&'static str, String) {
+pub(super) fn negotiate(openmetrics: String, headers: &HeaderMap) -> (&'static str, String) {
     let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     if accepted.any(|value| value.contains(OPENMETRICS)) {
         (OPENMETRICS_TYPE, openmetrics)
     } else {
-        (PROMETHEUS_TYPE, prometheus(&openmetrics))
+        (PROMETHEUS_TYPE, to_prometheus_text(&openmetrics))
     }
 }
 
 /// In Prometheus' format the description of a counter has the name of its sample, which ends in `_total`.
-fn prometheus(openmetrics: &str) -> String {
+fn to_prometheus_text(openmetrics: &str) -> String {
     let mut text = String::with_capacity(openmetrics.len());
     let mut help = None;
     let mut put = |parts: &[&str]| parts.iter().for_each(|part| text.push_str(part));
@@ -29,8 +29,8 @@ fn prometheus(openmetrics: &str) -> String {
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
         {
             let end = if kind == "counter" { "_total" } else { "" };
-            if let Some((_, words)) = help.take() {
-                put(&["# HELP ", name, end, " ", words, "\n"]);
+            if let Some((_, description)) = help.take() {
+                put(&["# HELP ", name, end, " ", description, "\n"]);
             }
             put(&["# TYPE ", name, end, " ", kind, "\n"]);
         } else if !line.starts_with('#') {
@@ -56,7 +56,7 @@ groundswell_links 3
 
     #[test]
     fn prometheus_format_is_served_unless_openmetrics_is_requested() {
-        let (kind, text) = for_reader(OPEN.to_owned(), &HeaderMap::new());
+        let (kind, text) = negotiate(OPEN.to_owned(), &HeaderMap::new());
         assert_eq!(kind, PROMETHEUS_TYPE);
         assert_eq!(
             text,
@@ -67,6 +67,6 @@ groundswell_links 3
         let mut headers = HeaderMap::new();
         headers
             .insert(ACCEPT, "application/openmetrics-text;version=1.0.0;q=0.75,*/*;q=0.1".parse().unwrap());
-        assert_eq!(for_reader(OPEN.to_owned(), &headers), (OPENMETRICS_TYPE, OPEN.to_owned()));
+        assert_eq!(negotiate(OPEN.to_owned(), &headers), (OPENMETRICS_TYPE, OPEN.to_owned()));
     }
 }

@@ -12,7 +12,7 @@ use axum::routing::{get, post, put};
 use futures::{Stream, StreamExt, stream};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
-use groundswell_protocol::node::Verdict;
+use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::wire::codec;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::api::{
     BLOB_MAX, DIGESTS_MAX, DigestList, EgressRequest, ErrorAnswer, ErrorView, EventsQuery, FACT_BODY_MAX,
-    JSON_BODY_MAX, MissingAnswer, Reloaded, Submission, Submitted,
+    JSON_BODY_MAX, MissingAnswer, ReloadOutcome, Submission, SubmitOutcome,
 };
 use super::backend::{Backend, ImportError};
 use super::{batch, exposition};
@@ -70,12 +70,12 @@ pub(super) fn metrics<B: Backend>(backend: B) -> Router {
 }
 
 /// An error response.
-struct Problem {
+struct ApiError {
     status: StatusCode,
     error: ErrorView,
 }
 
-impl Problem {
+impl ApiError {
     fn new(status: StatusCode, what: &str, why: impl Into<String>, todo: &str) -> Self {
         let error = ErrorView { what: what.to_owned(), why: why.into(), todo: todo.to_owned() };
         Self { status, error }
@@ -86,7 +86,7 @@ impl Problem {
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (self.status, Json(ErrorAnswer { error: self.error })).into_response()
     }
@@ -99,9 +99,9 @@ async fn status<B: Backend>(State(shared): State<Shared<B>>) -> Response {
 async fn events<B: Backend>(
     State(shared): State<Shared<B>>,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
-) -> Result<Response, Problem> {
+) -> Result<Response, ApiError> {
     let Query(query) = query.map_err(|error| {
-        Problem::bad_request("cannot tell which events are meant", error.body_text(), "use ?after=NUMBER")
+        ApiError::bad_request("cannot tell which events are meant", error.body_text(), "use ?after=NUMBER")
     })?;
     let events = shared.backend.events(query.after);
     let lines = stream::unfold(events, |mut events| async move {
@@ -121,16 +121,16 @@ async fn events<B: Backend>(
 async fn submit<B: Backend>(
     State(shared): State<Shared<B>>,
     request: Request,
-) -> Result<Json<Submission>, Problem> {
+) -> Result<Json<Submission>, ApiError> {
     let body = read_body(request, FACT_BODY_MAX, "fact").await?;
     let fact: SignedFact = codec::decode(&body).map_err(|error| {
         let todo = "send the file that `swell release sign` or `swell fleet` wrote, unchanged";
-        Problem::bad_request("the body is not a signed fact", error.to_string(), todo)
+        ApiError::bad_request("the body is not a signed fact", error.to_string(), todo)
     })?;
     match shared.backend.submit(fact).await {
-        Verdict::Accepted => Ok(Json(Submission { verdict: Submitted::Accepted })),
-        Verdict::Known => Ok(Json(Submission { verdict: Submitted::Known })),
-        Verdict::Refused(why) => Err(Problem::new(
+        InputVerdict::Accepted => Ok(Json(Submission { verdict: SubmitOutcome::Accepted })),
+        InputVerdict::Known => Ok(Json(Submission { verdict: SubmitOutcome::Known })),
+        InputVerdict::Refused(why) => Err(ApiError::new(
             StatusCode::CONFLICT,
             "the fleet's rules refuse it",
             why.words(),
@@ -147,15 +147,15 @@ async fn trust<B: Backend>(State(shared): State<Shared<B>>) -> Response {
 async fn release<B: Backend>(
     State(shared): State<Shared<B>>,
     Path(rollout): Path<String>,
-) -> Result<Response, Problem> {
+) -> Result<Response, ApiError> {
     let rollout: Digest = rollout.parse().map_err(|error: groundswell_protocol::digest::NotHex| {
-        Problem::bad_request("the rollout id is invalid", error.to_string(), "use its full id")
+        ApiError::bad_request("the rollout id is invalid", error.to_string(), "use its full id")
     })?;
     let documents = shared.backend.release(RolloutId(rollout)).await;
     if documents.is_empty() {
         let why = format!("the rollout {} is not kept here", rollout.short());
         let todo = "see those that are with `swell rollout list`";
-        return Err(Problem::new(StatusCode::NOT_FOUND, "no such rollout", why, todo));
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "no such rollout", why, todo));
     }
     Ok(([(CONTENT_TYPE, "application/octet-stream")], codec::encode(&documents)).into_response())
 }
@@ -163,15 +163,15 @@ async fn release<B: Backend>(
 async fn missing<B: Backend>(
     State(shared): State<Shared<B>>,
     request: Request,
-) -> Result<Json<MissingAnswer>, Problem> {
+) -> Result<Json<MissingAnswer>, ApiError> {
     let todo = "send {\"digests\": [...]} with at most 100,000 digests of 64 hexadecimal digits";
     let body = read_body(request, JSON_BODY_MAX, "list of digests").await?;
     let DigestList { digests } = serde_json::from_slice(&body).map_err(|error| {
-        Problem::bad_request("the list of digests cannot be read", error.to_string(), todo)
+        ApiError::bad_request("the list of digests cannot be read", error.to_string(), todo)
     })?;
     if digests.len() > DIGESTS_MAX {
         let why = format!("it names {} digests", digests.len());
-        return Err(Problem::new(
+        return Err(ApiError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             "the list of digests is too long",
             why,
@@ -184,28 +184,33 @@ async fn missing<B: Backend>(
 async fn egress<B: Backend>(
     State(shared): State<Shared<B>>,
     request: Request,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, ApiError> {
     let body = read_body(request, JSON_BODY_MAX, "budget").await?;
     let request: EgressRequest = serde_json::from_slice(&body).map_err(|error| {
         let todo = "send {\"release\": ..., \"permille\": 1050, \"digests\": [...]}";
-        Problem::bad_request("the budget cannot be read", error.to_string(), todo)
+        ApiError::bad_request("the budget cannot be read", error.to_string(), todo)
     })?;
     if request.digests.len() > DIGESTS_MAX {
         let why = format!("{} digests are named, more than {DIGESTS_MAX}", request.digests.len());
         let todo = "name the rest in further requests";
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "the budget lists too many digests", why, todo));
+        return Err(ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "the budget lists too many digests",
+            why,
+            todo,
+        ));
     }
     let set = shared.backend.set_egress(request).await;
     set.map(|()| StatusCode::NO_CONTENT).map_err(|why| {
         let todo = "give a multiple from 1x to 1000x, or publish without --egress";
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the budget was not set", why, todo)
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the budget was not set", why, todo)
     })
 }
 
-async fn reload<B: Backend>(State(shared): State<Shared<B>>) -> Result<Json<Reloaded>, Problem> {
+async fn reload<B: Backend>(State(shared): State<Shared<B>>) -> Result<Json<ReloadOutcome>, ApiError> {
     shared.backend.reload().await.map(Json).map_err(|why| {
         let todo = "correct it, and try again; the agent goes on as before";
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the configuration was not applied", why, todo)
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the configuration was not applied", why, todo)
     })
 }
 
@@ -213,35 +218,37 @@ async fn import<B: Backend>(
     State(shared): State<Shared<B>>,
     Path(digest): Path<String>,
     request: Request,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, ApiError> {
     let digest: Digest = digest.parse().map_err(|error: groundswell_protocol::digest::NotHex| {
-        Problem::bad_request("the blob digest is invalid", error.to_string(), "name it by its BLAKE3 digest")
+        ApiError::bad_request("the blob digest is invalid", error.to_string(), "name it by its BLAKE3 digest")
     })?;
     let bytes = blob_length(request.headers())?;
-    let mut body = StreamReader::new(paced(request.into_body())).take(bytes);
+    let mut body = StreamReader::new(with_stall_timeout(request.into_body())).take(bytes);
     let outcome = shared.backend.import(digest, bytes, &mut body).await;
     let Err(error) = outcome else { return Ok(StatusCode::NO_CONTENT) };
     drain(body, BLOB_DRAIN).await;
-    Err(import_problem(&format!("the blob {} was not stored", digest.short()), &error))
+    Err(import_error(&format!("the blob {} was not stored", digest.short()), &error))
 }
 
 async fn import_many<B: Backend>(
     State(shared): State<Shared<B>>,
     request: Request,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, ApiError> {
     let body = read_body(request, batch::BODY_MAX, "batch of blobs").await?;
     let blobs = batch::decode(&body).ok_or_else(|| {
         let why = format!("it is cut short, or has more than {} blobs", batch::BLOBS_MAX);
-        Problem::bad_request("the batch of blobs cannot be read", why, "send it with `swell release publish`")
+        ApiError::bad_request(
+            "the batch of blobs cannot be read",
+            why,
+            "send it with `swell release publish`",
+        )
     })?;
     let stored = shared.backend.import_many(blobs).await;
-    stored
-        .map(|()| StatusCode::NO_CONTENT)
-        .map_err(|error| import_problem("the blobs were not stored", &error))
+    stored.map(|()| StatusCode::NO_CONTENT).map_err(|error| import_error("the blobs were not stored", &error))
 }
 
 /// Streams a body, failing if the sender stalls for `PAUSE_MAX`.
-fn paced(body: Body) -> impl Stream<Item = std::io::Result<Bytes>> + Send + Unpin {
+fn with_stall_timeout(body: Body) -> impl Stream<Item = std::io::Result<Bytes>> + Send + Unpin {
     let pieces = stream::unfold(body.into_data_stream(), |mut pieces| async move {
         let piece = match tokio::time::timeout(PAUSE_MAX, pieces.next()).await {
             Ok(piece) => piece?.map_err(std::io::Error::other),
@@ -253,20 +260,20 @@ fn paced(body: Body) -> impl Stream<Item = std::io::Result<Bytes>> + Send + Unpi
 }
 
 /// Discards the rest of a rejected upload. The sender writes before it reads, and would otherwise miss the error.
-async fn drain(mut rest: impl AsyncRead + Unpin, patience: Duration) {
-    let _ = tokio::time::timeout(patience, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
+async fn drain(mut rest: impl AsyncRead + Unpin, time_limit: Duration) {
+    let _ = tokio::time::timeout(time_limit, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
 }
 
 /// Reads a body of at most `max` bytes. `name` describes it in errors.
-async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, Problem> {
+async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, ApiError> {
     let most = max as u64;
     let declared = declared_length(request.headers());
-    let mut reader = StreamReader::new(paced(request.into_body()));
+    let mut reader = StreamReader::new(with_stall_timeout(request.into_body()));
     let mut body = Vec::new();
     let mut too_large = declared.is_some_and(|bytes| bytes > most);
     if !too_large {
         (&mut reader).take(most + 1).read_to_end(&mut body).await.map_err(|error| {
-            Problem::bad_request(&format!("the {name} cannot be read"), error.to_string(), "send it again")
+            ApiError::bad_request(&format!("the {name} cannot be read"), error.to_string(), "send it again")
         })?;
         too_large = body.len() > max;
     }
@@ -274,7 +281,7 @@ async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, Pr
         drain(reader, DOCUMENT_DRAIN).await;
         let (status, what) = (StatusCode::PAYLOAD_TOO_LARGE, format!("the {name} is too large"));
         let why = format!("the limit is {most} bytes");
-        return Err(Problem::new(status, &what, why, "check that this is the right file"));
+        return Err(ApiError::new(status, &what, why, "check that this is the right file"));
     }
     Ok(body.into())
 }
@@ -283,21 +290,21 @@ fn declared_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok())
 }
 
-fn blob_length(headers: &HeaderMap) -> Result<u64, Problem> {
+fn blob_length(headers: &HeaderMap) -> Result<u64, ApiError> {
     let Some(bytes) = declared_length(headers) else {
         let status = StatusCode::LENGTH_REQUIRED;
         let why = "there is no Content-Length";
-        return Err(Problem::new(status, "the blob's size is not known", why, "set that header"));
+        return Err(ApiError::new(status, "the blob's size is not known", why, "set that header"));
     };
     if bytes > BLOB_MAX {
         let why = format!("it has {bytes} bytes; the limit is {BLOB_MAX}");
         let todo = "build the release again: its blobs are never that large";
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "the blob is too large", why, todo));
+        return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "the blob is too large", why, todo));
     }
     Ok(bytes)
 }
 
-fn import_problem(what: &str, error: &ImportError) -> Problem {
+fn import_error(what: &str, error: &ImportError) -> ApiError {
     let (status, todo) = match error {
         ImportError::Mismatch => {
             (StatusCode::UNPROCESSABLE_ENTITY, "the file was changed or damaged: build the release again")
@@ -311,11 +318,11 @@ fn import_problem(what: &str, error: &ImportError) -> Problem {
             (StatusCode::INTERNAL_SERVER_ERROR, "look at the agent's log and its disk, then try again")
         }
     };
-    Problem::new(status, what, error.to_string(), todo)
+    ApiError::new(status, what, error.to_string(), todo)
 }
 
 async fn metrics_text<B: Backend>(State(shared): State<Shared<B>>, headers: HeaderMap) -> Response {
-    let (kind, text) = exposition::for_reader(shared.backend.metrics(), &headers);
+    let (kind, text) = exposition::negotiate(shared.backend.metrics(), &headers);
     ([(CONTENT_TYPE, kind)], text).into_response()
 }
 
@@ -323,13 +330,13 @@ async fn rollouts<B: Backend>(State(shared): State<Shared<B>>) -> Response {
     Json(RolloutsAnswer { rollouts: shared.backend.rollouts().await }).into_response()
 }
 
-async fn unknown_path(request: Request) -> Problem {
+async fn unknown_path(request: Request) -> ApiError {
     let why = format!("there is nothing at {}", request.uri().path());
     let todo = "this agent speaks version 1 of the control API, at /v1; use the `swell` of its own version";
-    Problem::new(StatusCode::NOT_FOUND, "no such request", why, todo)
+    ApiError::new(StatusCode::NOT_FOUND, "no such request", why, todo)
 }
 
-async fn wrong_method(request: Request) -> Problem {
+async fn wrong_method(request: Request) -> ApiError {
     let why = format!("{} does not support {}", request.uri().path(), request.method());
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "no such request", why, "see the control API's table")
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no such request", why, "see the control API's table")
 }

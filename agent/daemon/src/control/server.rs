@@ -92,23 +92,24 @@ impl Listener for TcpListener {
 }
 
 async fn accept(listener: impl Listener, router: Router, stop: CancellationToken, tasks: TaskTracker) {
-    let seats = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let taken = async {
-            let seat = Arc::clone(&seats).acquire_owned().await.expect("BUG: the semaphore is never closed");
-            (seat, listener.accept().await)
+            let permit =
+                Arc::clone(&permits).acquire_owned().await.expect("BUG: the semaphore is never closed");
+            (permit, listener.accept().await)
         };
-        let (seat, accepted) = tokio::select! {
+        let (permit, accepted) = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             taken = taken => taken,
         };
         match accepted {
             Ok(stream) => {
-                let serving = converse(stream, router.clone(), stop.clone());
+                let serving = serve_connection(stream, router.clone(), stop.clone());
                 tasks.spawn(async move {
                     serving.await;
-                    drop(seat);
+                    drop(permit);
                 });
             }
             Err(error) => {
@@ -120,7 +121,7 @@ async fn accept(listener: impl Listener, router: Router, stop: CancellationToken
 }
 
 /// Serves one connection until it closes, ignoring its errors.
-async fn converse(
+async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     router: Router,
     stop: CancellationToken,

@@ -15,7 +15,7 @@ use tokio::net::UnixListener;
 pub(super) const SOCKET_PATH_MAX: usize = 107;
 const BACKLOG: i32 = 64;
 /// How long to wait for another agent that is binding in the same directory.
-const LOCK_PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the control API cannot listen. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -30,10 +30,7 @@ pub enum BindError {
     Metrics(std::net::SocketAddr, io::Error),
     /// A filesystem error.
     #[error("cannot make the socket {}: {error}: check that its directory exists and may be written to", path.display())]
-    Local {
-        path: PathBuf,
-        error: io::Error,
-    },
+    Local { path: PathBuf, error: io::Error },
 }
 
 /// A bound socket. Dropping it removes the file, if it is still ours.
@@ -52,30 +49,34 @@ impl Drop for SocketFile {
 }
 
 /// The socket is created under this name and then renamed.
-fn unseen(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     path.with_file_name(format!(".swell-{}", std::process::id()))
 }
 
 /// Checks that both the path and its temporary name fit in `sun_path`.
 pub fn check_length(path: &Path) -> Result<(), BindError> {
     let too_long = |path: &Path| path.as_os_str().len() > SOCKET_PATH_MAX;
-    if too_long(path) || too_long(&unseen(path)) { Err(BindError::TooLong(path.to_owned())) } else { Ok(()) }
+    if too_long(path) || too_long(&temporary_path(path)) {
+        Err(BindError::TooLong(path.to_owned()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Listens on `path`. The file appears there with mode 0600 and ready to answer, or not at all.
 pub(super) fn bind(path: &Path) -> Result<(UnixListener, SocketFile), BindError> {
     let local = |error: io::Error| BindError::Local { path: path.to_owned(), error };
-    let fresh = unseen(path);
+    let fresh = temporary_path(path);
     check_length(path)?;
     // Two agents that start at once would both find a stale socket and take it from each other.
     let _lock = lock_directory(path).map_err(local)?;
     refuse_if_taken(path)?;
-    remove_if_there(&fresh).map_err(local)?;
+    remove_if_exists(&fresh).map_err(local)?;
     let bound = listen(&fresh).and_then(|socket| {
         std::fs::rename(&fresh, path)?;
         Ok(socket)
     });
-    let socket = bound.inspect_err(|_| drop(remove_if_there(&fresh))).map_err(local)?;
+    let socket = bound.inspect_err(|_| drop(remove_if_exists(&fresh))).map_err(local)?;
     let file = SocketFile { path: path.to_owned(), device_and_inode: identity(path).map_err(local)? };
     let listener = std::os::unix::net::UnixListener::from(socket);
     let listener = UnixListener::from_std(listener).map_err(local)?;
@@ -122,7 +123,7 @@ fn probe(path: &Path) -> io::Result<()> {
 fn lock_directory(path: &Path) -> io::Result<File> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let directory = File::open(directory.unwrap_or(Path::new(".")))?;
-    let deadline = Instant::now() + LOCK_PATIENCE;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match flock(&directory, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(directory),
@@ -134,7 +135,7 @@ fn lock_directory(path: &Path) -> io::Result<File> {
     }
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),

@@ -9,10 +9,10 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact};
 use groundswell_protocol::identity::KeyPair;
-use groundswell_protocol::node::Verdict;
+use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::node::event::{Hold, Refusal, Stage};
 use groundswell_protocol::node::status::{PlanStatus, Quorum, RolloutStatus, Signing, Status, Tally};
-use groundswell_protocol::trust::manifest::{Kind, ReleaseOrder};
+use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
@@ -20,18 +20,18 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::api::{AgentStatus, Counters, EgressRequest, Reloaded, SwarmView};
+use super::api::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
 use super::client::Client;
 use super::events::{EventLog, EventStream};
 use super::server::Server;
 use super::{Backend, ImportError};
 use crate::history::RolloutRecord;
 
-pub const PATIENCE: Duration = Duration::from_secs(20);
-pub const ROOM_BYTES: u64 = 1_000_000;
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub const CAPACITY_BYTES: u64 = 1_000_000;
 
 #[derive(Clone)]
-pub struct Fake {
+pub struct FakeBackend {
     /// Differs for each instance, like an agent's boots.
     started_unix_ms: u64,
     pub log: EventLog,
@@ -44,11 +44,11 @@ pub struct Fake {
     pub version: Arc<Mutex<&'static str>>,
 }
 
-impl Default for Fake {
+impl Default for FakeBackend {
     fn default() -> Self {
-        static LIVES: AtomicU64 = AtomicU64::new(1);
+        static BOOTS: AtomicU64 = AtomicU64::new(1);
         Self {
-            started_unix_ms: LIVES.fetch_add(1, Ordering::Relaxed),
+            started_unix_ms: BOOTS.fetch_add(1, Ordering::Relaxed),
             log: EventLog::new(),
             blobs: Arc::default(),
             facts: Arc::default(),
@@ -92,7 +92,7 @@ pub fn rollout() -> RolloutStatus {
     RolloutStatus {
         rollout: RolloutId(Digest::of(b"a rollout")),
         component: ComponentName::new("web").unwrap(),
-        kind: Kind::Service,
+        kind: ComponentKind::Service,
         version: "1.0".into(),
         order: ReleaseOrder { epoch: 1, sequence: 1 },
         note: String::new(),
@@ -128,7 +128,7 @@ pub fn rollout() -> RolloutStatus {
     }
 }
 
-impl Backend for Fake {
+impl Backend for FakeBackend {
     async fn status(&self) -> AgentStatus {
         AgentStatus {
             version: (*self.version.lock().unwrap()).into(),
@@ -144,16 +144,16 @@ impl Backend for Fake {
         }
     }
 
-    async fn submit(&self, fact: SignedFact) -> Verdict {
+    async fn submit(&self, fact: SignedFact) -> InputVerdict {
         if Fact::read(fleet(), fact.clone()).is_err() {
-            return Verdict::Refused(Refusal::OtherFleet);
+            return InputVerdict::Refused(Refusal::OtherFleet);
         }
         let mut facts = self.facts.lock().unwrap();
         if facts.contains(&fact) {
-            return Verdict::Known;
+            return InputVerdict::Known;
         }
         facts.push(fact);
-        Verdict::Accepted
+        InputVerdict::Accepted
     }
 
     async fn trust(&self) -> Vec<SignedFact> {
@@ -179,7 +179,7 @@ impl Backend for Fake {
         bytes: u64,
         mut body: impl AsyncRead + Send + Unpin,
     ) -> Result<(), ImportError> {
-        if bytes > ROOM_BYTES {
+        if bytes > CAPACITY_BYTES {
             return Err(ImportError::NoSpace("the disk is full".to_owned()));
         }
         let mut content = Vec::new();
@@ -207,8 +207,8 @@ impl Backend for Fake {
         Ok(())
     }
 
-    async fn reload(&self) -> Result<Reloaded, String> {
-        Ok(Reloaded { changed: vec!["transfer".to_owned()], restart: vec!["listen".to_owned()] })
+    async fn reload(&self) -> Result<ReloadOutcome, String> {
+        Ok(ReloadOutcome { changed: vec!["transfer".to_owned()], restart: vec!["listen".to_owned()] })
     }
 
     async fn rollouts(&self) -> Vec<RolloutRecord> {
@@ -221,16 +221,16 @@ impl Backend for Fake {
 }
 
 /// A running server in a directory of its own.
-pub struct House {
+pub struct TestServer {
     pub directory: tempfile::TempDir,
-    pub fake: Fake,
+    pub fake: FakeBackend,
     pub client: Client,
     pub stop: CancellationToken,
     pub serving: tokio::task::JoinHandle<()>,
     pub metrics: std::net::SocketAddr,
 }
 
-impl House {
+impl TestServer {
     pub async fn new() -> Self {
         Self::in_directory(tempfile::tempdir().unwrap()).await
     }
@@ -240,7 +240,7 @@ impl House {
         let socket = directory.path().join("agent.sock");
         let server = Server::bind(&socket, Some("127.0.0.1:0".parse().unwrap())).await.unwrap();
         let metrics = server.metrics_address().unwrap();
-        let (fake, stop) = (Fake::default(), CancellationToken::new());
+        let (fake, stop) = (FakeBackend::default(), CancellationToken::new());
         let serving = tokio::spawn(server.serve(fake.clone(), stop.clone()));
         Self { directory, fake, client: Client::new(socket), stop, serving, metrics }
     }
@@ -251,7 +251,7 @@ impl House {
 
     pub async fn stop(self) -> tempfile::TempDir {
         self.stop.cancel();
-        timeout(PATIENCE, self.serving).await.unwrap().unwrap();
+        timeout(TEST_TIMEOUT, self.serving).await.unwrap().unwrap();
         self.directory
     }
 }

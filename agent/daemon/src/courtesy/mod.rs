@@ -5,9 +5,9 @@
 //!
 //! It does not limit downloads, which have a configured cap, and cannot see other machines behind the same router.
 
-mod decision;
-mod line;
+mod controller;
 pub(crate) mod routes;
+mod uplink;
 
 use std::time::Duration;
 
@@ -15,24 +15,24 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use decision::{Decision, Look};
-pub use line::Line;
+use controller::{RateController, Sample};
+pub use uplink::Uplink;
 
 /// While pieces are being uploaded.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Longer, so that an idle agent rarely wakes.
-const LOOK_EVERY_AT_REST: Duration = Duration::from_secs(1);
+const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Many network cards update their counters only once a second. An unchanged counter means no traffic only after this
 /// long.
-const COUNTED_WITHIN: Duration = Duration::from_millis(2_500);
+const COUNTER_UPDATE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The agent counts as idle this long after its last upload.
-const MOVING: Duration = Duration::from_secs(3);
+const IDLE_AFTER: Duration = Duration::from_secs(3);
 /// A new cap is applied when it differs by more than the old one divided by this.
-const CHANGE_PART: u64 = 50;
+const CHANGE_DIVISOR: u64 = 50;
 
 /// The agent's traffic since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Own {
+pub struct OwnTraffic {
     /// Bytes that its links have sent, all protocols.
     pub sent_bytes: u64,
     /// Bytes that its links have received, all protocols.
@@ -42,7 +42,7 @@ pub struct Own {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct LimitStatus {
     /// Upload limit in bytes/s; `None` if the interface is down or unused.
     pub bytes_per_second: Option<u64>,
     /// Whether other programs are sending.
@@ -50,87 +50,89 @@ pub struct Standing {
 }
 
 /// The monitoring task. Dropping this stops it and leaves the last limit in place.
-pub struct Courtesy {
-    standing: watch::Receiver<Standing>,
-    _watch: JoinSet<()>,
+pub struct BackgroundLimit {
+    status: watch::Receiver<LimitStatus>,
+    _task: JoinSet<()>,
 }
 
-impl Courtesy {
+impl BackgroundLimit {
     /// Monitors `uplink`; `own` reads the agent's counters. `set_limit` receives each new upload limit in bytes/s
     /// (`None` for unlimited) and returns whether it was applied.
-    pub fn begin(
-        line: Line,
-        own: impl Fn() -> Own + Send + Sync + 'static,
-        tell: impl Fn(Option<u64>) -> bool + Send + 'static,
+    pub fn start(
+        uplink: Uplink,
+        own: impl Fn() -> OwnTraffic + Send + Sync + 'static,
+        set_limit: impl Fn(Option<u64>) -> bool + Send + 'static,
     ) -> Self {
-        let (stands, standing) = watch::channel(Standing::default());
+        let (status_sender, status) = watch::channel(LimitStatus::default());
         let mut watch = JoinSet::new();
-        watch.spawn(watch_over(line, own, tell, stands));
-        Self { standing, _watch: watch }
+        watch.spawn(monitor(uplink, own, set_limit, status_sender));
+        Self { status, _task: watch }
     }
 
-    pub fn standing(&self) -> Standing {
-        *self.standing.borrow()
+    pub fn status(&self) -> LimitStatus {
+        *self.status.borrow()
     }
 }
 
-async fn watch_over(
-    line: Line,
-    own: impl Fn() -> Own,
-    tell: impl Fn(Option<u64>) -> bool,
-    stands: watch::Sender<Standing>,
+async fn monitor(
+    uplink: Uplink,
+    own: impl Fn() -> OwnTraffic,
+    set_limit: impl Fn(Option<u64>) -> bool,
+    status_sender: watch::Sender<LimitStatus>,
 ) {
-    let see = move || Seen { at: Instant::now(), line_bytes: line.sent_bytes(), own: own() };
-    let (mut decision, mut before) = (Decision::default(), see());
-    let (mut told, mut moved_at, mut uploaded_bytes) = (None, None, before.own.uploaded_bytes);
-    let mut pace = tokio::time::interval(LOOK_EVERY);
+    let read_counters =
+        move || CounterReading { at: Instant::now(), uplink_bytes: uplink.sent_bytes(), own: own() };
+    let (mut controller, mut before) = (RateController::default(), read_counters());
+    let (mut applied, mut last_upload, mut uploaded_bytes) = (None, None, before.own.uploaded_bytes);
+    let mut pace = tokio::time::interval(SAMPLE_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        if moved_at.is_none_or(|at: Instant| at.elapsed() > MOVING) {
-            tokio::time::sleep(LOOK_EVERY_AT_REST).await;
+        if last_upload.is_none_or(|at: Instant| at.elapsed() > IDLE_AFTER) {
+            tokio::time::sleep(IDLE_SAMPLE_INTERVAL).await;
         } else {
             pace.tick().await;
         }
-        let now = see();
+        let now = read_counters();
         if now.own.uploaded_bytes != std::mem::replace(&mut uploaded_bytes, now.own.uploaded_bytes) {
-            moved_at = Some(now.at);
+            last_upload = Some(now.at);
         }
-        if now.line_bytes == before.line_bytes && now.at - before.at < COUNTED_WITHIN {
+        if now.uplink_bytes == before.uplink_bytes && now.at - before.at < COUNTER_UPDATE_TIMEOUT {
             continue;
         }
         // No limit applies while the interface is missing.
-        let cap = now.since(&before).and_then(|look| decision.look(look));
+        let cap = now.since(&before).and_then(|sample| controller.update(sample));
         before = now;
-        stands.send_replace(Standing { bytes_per_second: cap, others_send: decision.others_send_now() });
-        if differs(told, cap) && tell(cap) {
+        status_sender
+            .send_replace(LimitStatus { bytes_per_second: cap, others_send: controller.is_yielding() });
+        if differs(applied, cap) && set_limit(cap) {
             tracing::trace!(bytes_per_second = cap, "The background upload limit changed.");
-            told = cap;
+            applied = cap;
         }
     }
 }
 
-struct Seen {
+struct CounterReading {
     at: Instant,
-    line_bytes: Option<u64>,
-    own: Own,
+    uplink_bytes: Option<u64>,
+    own: OwnTraffic,
 }
 
-impl Seen {
+impl CounterReading {
     /// `None` unless the interface existed at both readings.
-    fn since(&self, earlier: &Self) -> Option<Look> {
-        Some(Look {
-            passed: self.at - earlier.at,
-            line_bytes: self.line_bytes?.saturating_sub(earlier.line_bytes?),
+    fn since(&self, earlier: &Self) -> Option<Sample> {
+        Some(Sample {
+            elapsed: self.at - earlier.at,
+            uplink_bytes: self.uplink_bytes?.saturating_sub(earlier.uplink_bytes?),
             own_sent_bytes: self.own.sent_bytes.saturating_sub(earlier.own.sent_bytes),
             own_received_bytes: self.own.received_bytes.saturating_sub(earlier.own.received_bytes),
         })
     }
 }
 
-fn differs(told: Option<u64>, cap: Option<u64>) -> bool {
-    match (told, cap) {
-        (Some(told), Some(cap)) => told.abs_diff(cap) > told / CHANGE_PART,
-        (told, cap) => told != cap,
+fn differs(applied: Option<u64>, cap: Option<u64>) -> bool {
+    match (applied, cap) {
+        (Some(applied), Some(cap)) => applied.abs_diff(cap) > applied / CHANGE_DIVISOR,
+        (applied, cap) => applied != cap,
     }
 }
 
@@ -140,14 +142,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_limit_applies_without_an_interface() {
-        let (told, mut hear) = tokio::sync::mpsc::unbounded_channel();
-        let line = Line::new(Some("no such interface".to_owned()));
-        let courtesy = Courtesy::begin(line, Own::default, move |cap| told.send(cap).is_ok());
+        let (sender, mut limits) = tokio::sync::mpsc::unbounded_channel();
+        let line = Uplink::new(Some("no such interface".to_owned()));
+        let courtesy = BackgroundLimit::start(line, OwnTraffic::default, move |cap| sender.send(cap).is_ok());
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert!(hear.try_recv().is_err(), "nothing was ever said");
-        assert_eq!(courtesy.standing(), Standing::default());
+        assert!(limits.try_recv().is_err(), "nothing was ever said");
+        assert_eq!(courtesy.status(), LimitStatus::default());
         drop(courtesy);
-        assert!(hear.recv().await.is_none(), "the watch has ended");
+        assert!(limits.recv().await.is_none(), "the watch has ended");
     }
 
     #[test]

@@ -3,15 +3,15 @@
 use std::fs;
 use std::path::Path;
 
-pub(crate) const KERNEL: &str = "/proc/net";
+pub(crate) const PROC_NET: &str = "/proc/net";
 
 /// The interface of the lowest-metric default route for IPv4, then for IPv6, where one exists.
-pub(crate) fn default_interfaces(kernel: &Path) -> impl Iterator<Item = String> {
-    let read = |name| fs::read_to_string(kernel.join(name)).unwrap_or_default();
-    [over_ipv4(&read("route")), over_ipv6(&read("ipv6_route"))].into_iter().flatten()
+pub(crate) fn default_interfaces(proc_net: &Path) -> impl Iterator<Item = String> {
+    let read = |name| fs::read_to_string(proc_net.join(name)).unwrap_or_default();
+    [default_ipv4(&read("route")), default_ipv6(&read("ipv6_route"))].into_iter().flatten()
 }
 
-fn over_ipv4(routes: &str) -> Option<String> {
+fn default_ipv4(routes: &str) -> Option<String> {
     let defaults = routes.lines().skip(1).filter_map(|route| {
         let columns: Vec<&str> = route.split_whitespace().collect();
         let [name, destination, _, _, _, _, metric, mask, ..] = columns[..] else { return None };
@@ -21,7 +21,7 @@ fn over_ipv4(routes: &str) -> Option<String> {
     defaults.min().map(|(_, name)| name)
 }
 
-fn over_ipv6(routes: &str) -> Option<String> {
+fn default_ipv6(routes: &str) -> Option<String> {
     let defaults = routes.lines().filter_map(|route| {
         let columns: Vec<&str> = route.split_whitespace().collect();
         let [destination, length, _, _, _, metric, _, _, _, name] = columns[..] else { return None };
@@ -51,13 +51,13 @@ fd000000000000000000000000000000 40 00000000000000000000000000000000 00 00000000
     #[test]
     fn lowest_metric_default_route_wins_for_each_ip_version() {
         let folder = tempfile::tempdir().unwrap();
-        let ways = || default_interfaces(folder.path()).collect::<Vec<_>>();
-        assert!(ways().is_empty(), "the kernel does not tell");
+        let interfaces = || default_interfaces(folder.path()).collect::<Vec<_>>();
+        assert!(interfaces().is_empty(), "the kernel does not tell");
         fs::write(folder.path().join("ipv6_route"), IPV6).unwrap();
-        assert_eq!(ways(), ["eth2"], "a machine without IPv4");
+        assert_eq!(interfaces(), ["eth2"], "a machine without IPv4");
         fs::write(folder.path().join("route"), IPV4).unwrap();
-        assert_eq!(ways(), ["eth0", "eth2"]);
+        assert_eq!(interfaces(), ["eth0", "eth2"]);
         fs::write(folder.path().join("route"), "Iface\tDestination\ncut\t00000000").unwrap();
-        assert_eq!(ways(), ["eth2"], "a line that is cut off");
+        assert_eq!(interfaces(), ["eth2"], "a line that is cut off");
     }
 }

@@ -9,29 +9,30 @@ use std::path::{Path, PathBuf};
 /// Write permissions of the group and of others.
 const OTHERS_WRITE: u32 = 0o022;
 /// Folders managed by the agent. Services' own folders and sockets keep their permissions.
-const OWN: [&str; 3] = ["blobs", "components", "services"];
+const AGENT_FOLDERS: [&str; 3] = ["blobs", "components", "services"];
 /// Folders that programs must traverse to reach their versions and their own data.
-const OF_COMPONENTS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
+const COMPONENT_FOLDERS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
 /// All permissions of the group and of others, and the right of others to enter a folder.
 const OTHERS_ALL: u32 = 0o077;
 const OTHERS_ENTER: u32 = 0o001;
 
 /// Creates the data folder, or removes others' write permissions from an existing one.
-pub(super) fn make_data(data: &Path) -> io::Result<()> {
+pub(super) fn ensure_data_folder(data: &Path) -> io::Result<()> {
     if let Some(parent) = data.parent() {
         fs::create_dir_all(parent)?;
     }
     match DirBuilder::new().mode(0o700).create(data) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && data.is_dir() => {
             // Down to the folders of versions and the records of processes.
-            let mut level = OWN.map(|name| data.join(name)).to_vec();
+            let mut level = AGENT_FOLDERS.map(|name| data.join(name)).to_vec();
             let mut inside = entries(data);
             for _ in 0..3 {
                 level =
                     level.iter().filter(|path| !path.is_symlink()).flat_map(|path| entries(path)).collect();
                 inside.extend_from_slice(&level);
             }
-            let tightened = [data.to_owned()].into_iter().chain(inside).filter(|path| tighten(path)).count();
+            let tightened =
+                [data.to_owned()].into_iter().chain(inside).filter(|path| revoke_others_write(path)).count();
             if tightened > 0 {
                 tracing::warn!(
                     "Others could write to {tightened} files and folders in {}: they no longer can.",
@@ -47,25 +48,25 @@ pub(super) fn make_data(data: &Path) -> io::Result<()> {
 /// Lets other users traverse to a component's folders, and denies them everything else.
 pub(super) fn let_others_enter(data: &Path, component: &str) {
     // Created later, the umask might lock others out. A failure is reported when the folder is needed.
-    for folder in OF_COMPONENTS
+    for folder in COMPONENT_FOLDERS
         .map(|name| data.join(name))
         .iter()
         .chain([&data.join("services").join(component).join("output")])
     {
         let _ = fs::create_dir_all(folder);
     }
-    let is_of_components = |path: &&PathBuf| OF_COMPONENTS.iter().any(|name| data.join(name) == **path);
+    let is_of_components = |path: &&PathBuf| COMPONENT_FOLDERS.iter().any(|name| data.join(name) == **path);
     let (passages, rest): (Vec<PathBuf>, Vec<PathBuf>) =
         entries(data).into_iter().partition(|path| is_of_components(&path));
-    rest.iter().for_each(|path| change(path, |mode| mode & !OTHERS_ALL));
-    change(&data.join("services").join(component).join("output"), |mode| mode & !OTHERS_ALL);
+    rest.iter().for_each(|path| change_mode(path, |mode| mode & !OTHERS_ALL));
+    change_mode(&data.join("services").join(component).join("output"), |mode| mode & !OTHERS_ALL);
     let slots = data.join("components").join(component);
     let own = [slots.join("slots"), slots, data.join("services").join(component), data.to_owned()];
-    passages.iter().chain(&own).for_each(|path| change(path, |mode| mode | OTHERS_ENTER));
+    passages.iter().chain(&own).for_each(|path| change_mode(path, |mode| mode | OTHERS_ENTER));
 }
 
 /// Ignores missing paths, links and sockets.
-fn change(path: &Path, to: impl Fn(u32) -> u32) {
+fn change_mode(path: &Path, to: impl Fn(u32) -> u32) {
     let Ok(found) = fs::symlink_metadata(path) else { return };
     let mode = found.mode() & 0o7777;
     if (found.is_dir() || found.is_file())
@@ -81,7 +82,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns whether the mode changed.
-fn tighten(path: &Path) -> bool {
+fn revoke_others_write(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
     let (is_own, mode) = (found.is_dir() || found.is_file(), found.mode() & 0o7777);
     is_own
@@ -98,27 +99,27 @@ mod tests {
     }
 
     #[test]
-    fn a_new_data_folder_is_its_owners_and_an_old_one_is_writable_for_nobody_else() {
-        let place = tempfile::tempdir().expect("a directory");
-        let data = place.path().join("var/data");
-        make_data(&data).expect("made");
+    fn new_data_folder_is_private_and_existing_one_loses_write_access_for_others() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("var/data");
+        ensure_data_folder(&data).expect("made");
         assert_eq!(mode(&data), 0o700);
         for (name, open) in [("components/web", 0o777), ("state/web", 0o775)] {
             fs::create_dir_all(data.join(name)).expect("made");
             fs::set_permissions(data.join(name), Permissions::from_mode(open)).expect("opened");
         }
         fs::set_permissions(&data, Permissions::from_mode(0o777)).expect("opened");
-        make_data(&data).expect("it is there");
+        ensure_data_folder(&data).expect("it is there");
         assert_eq!(mode(&data), 0o755);
         assert_eq!(mode(&data.join("components/web")), 0o755);
         assert_eq!(mode(&data.join("state/web")), 0o775, "a service's own folder");
     }
 
     #[test]
-    fn programs_of_other_users_may_pass_and_read_no_secrets() {
-        let place = tempfile::tempdir().expect("a directory");
-        let data = place.path().join("data");
-        make_data(&data).expect("made");
+    fn other_users_can_traverse_but_not_read_secrets() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
+        ensure_data_folder(&data).expect("made");
         for folder in ["components/web/slots", "state", "services/web/output", "blobs"] {
             fs::create_dir_all(data.join(folder)).expect("made");
         }

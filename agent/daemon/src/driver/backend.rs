@@ -7,15 +7,15 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
-use groundswell_protocol::node::{Refusal, Verdict};
+use groundswell_protocol::node::{InputVerdict, Refusal};
 use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::io::SyncIoBridge;
 
 use super::choice::was_built;
-use super::keeping::Arrivals;
+use super::retention::Arrivals;
 use crate::config::{ComponentConfig, Config};
-use crate::control::api::{AgentStatus, EgressRequest, Reloaded};
+use crate::control::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use crate::control::{Backend, EventLog, EventStream, ImportError};
 use crate::history::{self, RolloutRecord};
 use crate::slots::Slots;
@@ -29,15 +29,15 @@ pub(super) const REQUESTS_MAX: usize = 64;
 /// A request to the event loop.
 pub(super) enum Request {
     Status(oneshot::Sender<AgentStatus>),
-    Submit(SignedFact, oneshot::Sender<Verdict>),
+    Submit(SignedFact, oneshot::Sender<InputVerdict>),
     Trust(oneshot::Sender<Vec<SignedFact>>),
     Release(RolloutId, oneshot::Sender<Vec<SignedFact>>),
     /// Blobs were uploaded to the store.
     Arrived(Vec<Digest>),
     /// An upload ran out of space, so its blobs may be deleted. Answered after the clean-up.
-    MakeRoom(oneshot::Sender<()>),
+    FreeSpace(oneshot::Sender<()>),
     /// The configuration was read again.
-    Reload(Box<Config>, oneshot::Sender<Reloaded>),
+    Reload(Box<Config>, oneshot::Sender<ReloadOutcome>),
 }
 
 #[derive(Clone)]
@@ -49,10 +49,10 @@ pub(super) struct AgentBackend {
     pub(super) slots: Arc<Slots>,
     pub(super) transfer: Transfer,
     pub(super) arrivals: Arrivals,
-    pub(super) config: PathBuf,
-    pub(super) history: PathBuf,
+    pub(super) config_path: PathBuf,
+    pub(super) history_path: PathBuf,
     /// Returned if the loop exits before it can answer.
-    pub(super) last: Arc<AgentStatus>,
+    pub(super) fallback_status: Arc<AgentStatus>,
 }
 
 impl AgentBackend {
@@ -72,8 +72,8 @@ impl AgentBackend {
             (Ok(()), Some(_)) => drop(self.requests.send(Request::Arrived(blobs)).await),
             (Err(ImportError::NoSpace(_)), Some(blob)) => {
                 // No manifest will refer to the earlier blobs, and they would block the next release for an hour.
-                self.store.forget_questions(&self.arrivals.give_up(blob));
-                self.ask(Request::MakeRoom).await;
+                self.store.forget_queries(&self.arrivals.abandon(blob));
+                self.ask(Request::FreeSpace).await;
             }
             _ => {}
         }
@@ -81,12 +81,12 @@ impl AgentBackend {
     }
 
     fn has(&self, digest: &Digest) -> bool {
-        self.store.has(digest) || self.slots.locate_chunk(digest).is_some()
+        self.store.query(digest) || self.slots.locate_chunk(digest).is_some()
     }
 }
 
 /// Checks that the active version contains the configured program, so that a typo cannot stop a working service.
-fn has_program(component: &ComponentConfig, data: &Path) -> Result<(), String> {
+fn check_program_exists(component: &ComponentConfig, data: &Path) -> Result<(), String> {
     let active = data.join("components").join(component.name.as_str()).join("active");
     match component.run.first() {
         Some(program) if program.contains('/') && active.exists() && !active.join(program).exists() => {
@@ -106,13 +106,13 @@ impl Backend for AgentBackend {
                 status.swarm.choices.retain(|choice| was_built(choice, &status.node));
                 status
             }
-            None => self.last.as_ref().clone(),
+            None => self.fallback_status.as_ref().clone(),
         }
     }
 
-    async fn submit(&self, fact: SignedFact) -> Verdict {
+    async fn submit(&self, fact: SignedFact) -> InputVerdict {
         let answer = self.ask(|answer| Request::Submit(fact, answer)).await;
-        answer.unwrap_or(Verdict::Refused(Refusal::Full))
+        answer.unwrap_or(InputVerdict::Refused(Refusal::Full))
     }
 
     async fn trust(&self) -> Vec<SignedFact> {
@@ -139,7 +139,7 @@ impl Backend for AgentBackend {
         bytes: u64,
         body: impl AsyncRead + Send + Unpin,
     ) -> Result<(), ImportError> {
-        self.arrivals.note(digest);
+        self.arrivals.record(digest);
         let store = self.store.clone();
         let imported = import(store, digest, bytes, body).await;
         self.after_import(vec![digest], imported).await
@@ -148,13 +148,13 @@ impl Backend for AgentBackend {
     async fn import_many(&self, blobs: Vec<(Digest, Bytes)>) -> Result<(), ImportError> {
         let digests: Vec<Digest> = blobs.iter().map(|(digest, _)| *digest).collect();
         for digest in &digests {
-            self.arrivals.note(*digest);
+            self.arrivals.record(*digest);
         }
         let store = self.store.clone();
         let imported = tokio::task::spawn_blocking(move || store.import_many(&blobs))
             .await
-            .map_err(|panic| ended_early(&panic))?;
-        self.after_import(digests, imported.map_err(|error| why(&error))).await
+            .map_err(|panic| panic_error(&panic))?;
+        self.after_import(digests, imported.map_err(|error| import_error(&error))).await
     }
 
     async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {
@@ -170,11 +170,14 @@ impl Backend for AgentBackend {
         set.map_err(|error| error.to_string())
     }
 
-    async fn reload(&self) -> Result<Reloaded, String> {
-        let path = self.config.clone();
+    async fn reload(&self) -> Result<ReloadOutcome, String> {
+        let path = self.config_path.clone();
         let read = tokio::task::spawn_blocking(move || {
             let config = Config::read(&path).map_err(|error| error.to_string())?;
-            config.components.iter().try_for_each(|component| has_program(component, &config.data))?;
+            config
+                .components
+                .iter()
+                .try_for_each(|component| check_program_exists(component, &config.data))?;
             Ok::<_, String>(Box::new(config))
         });
         let config = read.await.map_err(|panic| format!("BUG: reading it ended early: {panic}"))??;
@@ -188,7 +191,7 @@ impl Backend for AgentBackend {
     }
 
     async fn rollouts(&self) -> Vec<RolloutRecord> {
-        let path = self.history.clone();
+        let path = self.history_path.clone();
         let read = tokio::task::spawn_blocking(move || history::file::read(&path)).await;
         read.unwrap_or_else(|panic| Err(std::io::Error::other(panic))).unwrap_or_else(|error| {
             tracing::warn!("The history of rollouts cannot be read: {error}.");
@@ -212,21 +215,21 @@ async fn import(
     let work = tokio::task::spawn_blocking(move || store.import(SyncIoBridge::new(out_of), digest, bytes));
     let copied = tokio::io::copy(&mut body, &mut into).await;
     drop(into);
-    let stored = work.await.map_err(|panic| ended_early(&panic))?;
+    let stored = work.await.map_err(|panic| panic_error(&panic))?;
     match (copied, stored) {
         (_, Ok(())) => Ok(()),
         (Err(error), Err(_)) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(ImportError::Incomplete(error.to_string()))
         }
-        (_, Err(error)) => Err(why(&error)),
+        (_, Err(error)) => Err(import_error(&error)),
     }
 }
 
-fn ended_early(panic: &tokio::task::JoinError) -> ImportError {
+fn panic_error(panic: &tokio::task::JoinError) -> ImportError {
     ImportError::Local(format!("BUG: the store ended early: {panic}"))
 }
 
-fn why(error: &StoreError) -> ImportError {
+fn import_error(error: &StoreError) -> ImportError {
     if error.is_no_space() {
         ImportError::NoSpace(error.to_string())
     } else if error.is_mismatch() {

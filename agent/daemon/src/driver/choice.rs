@@ -11,7 +11,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Status, Work};
 
 use crate::config::TransferConfig;
-use crate::control::api::{ChoiceView, Method};
+use crate::control::api::{FetchChoiceView, FetchMethod};
 use crate::transfer::Caps;
 
 /// Below 5 Mbit/s other programs probably need the bandwidth too.
@@ -22,18 +22,18 @@ const SAMPLE_BYTES_MIN: u64 = 1 << 20;
 const DELTA_HEAD_START: Duration = Duration::from_secs(2);
 /// Caps a delta's estimated remaining time, as a multiple of its elapsed time: it writes nothing while it unpacks
 /// containers.
-const LEFT_TIMES_MAX: f64 = 4.0;
+const REMAINING_FACTOR_MAX: f64 = 4.0;
 /// Chunks are fetched only if they promise this speed-up.
 const GAIN_MIN: f64 = 1.5;
 
 /// Estimates bandwidth from recent fetches.
 #[derive(Default)]
-pub(super) struct LineMeter {
+pub(super) struct BandwidthMeter {
     bytes_per_second: Option<u64>,
 }
 
-impl LineMeter {
-    pub(super) fn note(&mut self, bytes: u64, took: Duration) {
+impl BandwidthMeter {
+    pub(super) fn record_fetch(&mut self, bytes: u64, took: Duration) {
         let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX).max(1);
         let speed = bytes.saturating_mul(1_000) / millis;
         if bytes >= SAMPLE_BYTES_MIN || speed > self.bytes_per_second.unwrap_or(SLOW_BYTES_PER_SECOND) {
@@ -71,7 +71,8 @@ impl Estimate {
     /// Whether fetching beats finishing a delta that has `written` bytes in the time `took`.
     pub(super) fn beats_delta(&self, took: Duration, written: u64) -> bool {
         let left = self.bytes.saturating_sub(written) as f64 / written.max(1) as f64;
-        took >= DELTA_HEAD_START && took.as_secs_f64() * left.min(LEFT_TIMES_MAX) > self.seconds() * GAIN_MIN
+        took >= DELTA_HEAD_START
+            && took.as_secs_f64() * left.min(REMAINING_FACTOR_MAX) > self.seconds() * GAIN_MIN
     }
 }
 
@@ -88,22 +89,22 @@ impl fmt::Display for Estimate {
 
 /// How the latest version of each component was built, newest last. Clones share the list.
 #[derive(Clone, Default)]
-pub(super) struct Choices(Arc<Mutex<Vec<ChoiceView>>>);
+pub(super) struct Choices(Arc<Mutex<Vec<FetchChoiceView>>>);
 
 impl Choices {
-    pub(super) fn note(&self, work: &Work, method: Method, why: String) {
+    pub(super) fn record(&self, work: &Work, method: FetchMethod, why: String) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|choice| choice.component != work.component);
-        all.push(ChoiceView { component: work.component.clone(), rollout: work.rollout, method, why });
+        all.push(FetchChoiceView { component: work.component.clone(), rollout: work.rollout, method, why });
     }
 
-    pub(super) fn views(&self) -> Vec<ChoiceView> {
+    pub(super) fn views(&self) -> Vec<FetchChoiceView> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
 /// Needed because a choice is recorded when its build starts, not when it succeeds.
-pub(super) fn was_built(choice: &ChoiceView, node: &Status) -> bool {
+pub(super) fn was_built(choice: &FetchChoiceView, node: &Status) -> bool {
     if let Some(rollout) = node.rollouts.iter().find(|rollout| rollout.rollout == choice.rollout) {
         return !matches!(
             rollout.my_stage,
@@ -131,26 +132,26 @@ mod tests {
     }
 
     #[test]
-    fn bytes_decide_on_lines_that_are_unknown_slow_or_capped() {
-        let (mut line, config) = (LineMeter::default(), TransferConfig::default());
-        line.note(500, SECOND);
+    fn fewest_bytes_win_when_bandwidth_is_unknown_low_or_capped() {
+        let (mut line, config) = (BandwidthMeter::default(), TransferConfig::default());
+        line.record_fetch(500, SECOND);
         assert_eq!(line.speed(Caps::default(), &config), Err("the bandwidth is not known yet"));
-        line.note(50_000_000, SECOND);
-        line.note(500, SECOND);
+        line.record_fetch(50_000_000, SECOND);
+        line.record_fetch(500, SECOND);
         assert_eq!(line.speed(Caps::default(), &config), Ok(50_000_000));
         let caps = Caps { download_bytes_per_second: Some(1 << 30), ..Caps::default() };
         assert_eq!(line.speed(caps, &config), Err("the uplink is capped"));
-        line.note(2_000_000, 16 * SECOND);
+        line.record_fetch(2_000_000, 16 * SECOND);
         assert_eq!(line.speed(Caps::default(), &config), Err("the uplink is slow"));
     }
 
     #[test]
-    fn a_build_that_runs_or_failed_is_not_called_built() {
+    fn running_or_failed_build_is_not_reported_as_built() {
         let (mut node, mut rollout) = (sample::status(Vec::new()), sample::rollout("web", 3));
-        let choice = ChoiceView {
+        let choice = FetchChoiceView {
             component: rollout.component.clone(),
             rollout: rollout.rollout,
-            method: Method::Chunks,
+            method: FetchMethod::Chunks,
             why: String::new(),
         };
         assert!(!was_built(&choice, &node), "forgotten, and not installed");

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::feedback::Feedback;
-use super::worker::{Job, Standing, Worker};
+use super::worker::{Job, Worker, WorkerStatus};
 use crate::config::ComponentConfig;
 use crate::control::api::ServiceView;
 use crate::service::{ServiceState, Supervisor};
@@ -22,21 +22,21 @@ use crate::slots::Slots;
 /// Capacity of a worker's queue. The core has only a few jobs in flight.
 const JOBS_MAX: usize = 32;
 
-struct Handle {
+struct WorkerHandle {
     jobs: mpsc::Sender<Job>,
-    standing: watch::Receiver<Standing>,
+    status: watch::Receiver<WorkerStatus>,
     config: ComponentConfig,
-    ending: CancellationToken,
+    shutdown: CancellationToken,
 }
 
 /// Stops services that an earlier agent left running and that are no longer configured.
-async fn end_unconfigured(configured: Vec<ComponentConfig>, services: PathBuf) {
+async fn stop_unconfigured(configured: Vec<ComponentConfig>, services: PathBuf) {
     let is_configured =
         |name: &str| configured.iter().any(|one| one.name.as_str() == name && one.has_process());
     let folders = std::fs::read_dir(&services).into_iter().flatten().flatten();
     let names = folders.filter_map(|folder| folder.file_name().into_string().ok());
     for name in names.filter(|name| !is_configured(name)) {
-        match Supervisor::end_left(&name, &services.join(&name)).await {
+        match Supervisor::stop_orphans(&name, &services.join(&name)).await {
             Ok(0) => {}
             Ok(_) => tracing::warn!(component = name, "Stopped a service that is no longer configured."),
             Err(error) => {
@@ -51,7 +51,7 @@ async fn end_unconfigured(configured: Vec<ComponentConfig>, services: PathBuf) {
 
 /// All configured components.
 pub(super) struct Components {
-    handles: BTreeMap<ComponentName, Handle>,
+    handles: BTreeMap<ComponentName, WorkerHandle>,
 }
 
 impl Components {
@@ -65,39 +65,42 @@ impl Components {
     ) -> Self {
         let open = |config: &ComponentConfig| {
             let (jobs, queue) = mpsc::channel(JOBS_MAX);
-            let (stands, standing) = watch::channel(Standing::default());
+            let (status_sender, current) = watch::channel(WorkerStatus::default());
             let ending = CancellationToken::new();
             let worker = Worker::new(
                 config.clone(),
                 data.to_owned(),
                 Arc::clone(slots),
                 feedback.clone(),
-                stands,
+                status_sender,
                 ending.clone(),
             );
             tokio::spawn(worker.run(queue));
-            (config.name.clone(), Handle { jobs, standing, config: config.clone(), ending })
+            (
+                config.name.clone(),
+                WorkerHandle { jobs, status: current, config: config.clone(), shutdown: ending },
+            )
         };
         let handles: BTreeMap<_, _> = configured.iter().map(open).collect();
-        tokio::spawn(end_unconfigured(configured.to_vec(), data.join("services")));
+        tokio::spawn(stop_unconfigured(configured.to_vec(), data.join("services")));
         Self { handles }
     }
 
     pub(super) fn activate(&self, component: &ComponentName, tree: Digest, limits: ReleaseLimits) {
-        self.give(component, Job::Activate { tree, limits });
+        self.enqueue(component, Job::Activate { tree, limits });
     }
 
     pub(super) fn revert(&self, component: &ComponentName, tree: Option<Digest>) {
-        self.give(component, Job::Revert(tree));
+        self.enqueue(component, Job::Revert(tree));
     }
 
     pub(super) fn confirm(&self, component: &ComponentName, tree: Digest, keep: Vec<Digest>) {
         // It may wait behind a slow start, while another version is staged.
-        self.give(component, Job::Confirm { tree, keep, asked: Instant::now() });
+        self.enqueue(component, Job::Confirm { tree, keep, listed_at: Instant::now() });
     }
 
     pub(super) fn probe(&self, component: &ComponentName, tree: Digest, probes: Vec<Probe>) {
-        self.give(component, Job::Probe { tree, probes });
+        self.enqueue(component, Job::Probe { tree, probes });
     }
 
     /// Applies new settings. Returns the components whose settings changed.
@@ -115,7 +118,7 @@ impl Components {
         changed
     }
 
-    fn give(&self, component: &ComponentName, job: Job) {
+    fn enqueue(&self, component: &ComponentName, job: Job) {
         let taken = self.handles.get(component).is_some_and(|handle| handle.jobs.try_send(job).is_ok());
         if !taken {
             // The core asks again when its own deadline for the answer has passed.
@@ -129,12 +132,12 @@ impl Components {
     }
 
     /// Stops all workers. With `keep_running` their processes are left for the next agent.
-    pub(super) async fn end(self, leave: bool) {
+    pub(super) async fn shut_down(self, keep_running: bool) {
         let mut ends = Vec::new();
         for handle in self.handles.into_values() {
-            handle.ending.cancel();
+            handle.shutdown.cancel();
             let (done, ended) = oneshot::channel();
-            if handle.jobs.send(Job::End { leave, done }).await.is_ok() {
+            if handle.jobs.send(Job::ShutDown { keep_running, done }).await.is_ok() {
                 ends.push(ended);
             }
         }
@@ -145,12 +148,12 @@ impl Components {
     }
 }
 
-fn view(name: &ComponentName, handle: &Handle) -> Option<ServiceView> {
-    let standing = handle.standing.borrow().clone();
-    if !handle.config.has_process() && standing.waits.is_none() {
+fn view(name: &ComponentName, handle: &WorkerHandle) -> Option<ServiceView> {
+    let current = handle.status.borrow().clone();
+    if !handle.config.has_process() && current.blocked_by.is_none() {
         return None;
     }
-    let status = standing.service.map(|service| service.borrow().clone()).unwrap_or_default();
+    let status = current.service.map(|service| service.borrow().clone()).unwrap_or_default();
     let running = status.state == ServiceState::Running;
     let ended = status.last_exit.filter(|_| !running);
     let ended = ended.map(|exit| match status.last_lines.last() {
@@ -162,6 +165,6 @@ fn view(name: &ComponentName, handle: &Handle) -> Option<ServiceView> {
         pid: status.pid,
         running,
         restarts: status.restarts,
-        waits: standing.waits.or(ended),
+        waits: current.blocked_by.or(ended),
     })
 }

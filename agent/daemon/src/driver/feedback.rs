@@ -3,7 +3,7 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::facts::health::HealthReport;
-use groundswell_protocol::node::Trouble;
+use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::names::ComponentName;
 
 /// Capacity of the feedback queue.
@@ -11,7 +11,7 @@ pub(super) const FEEDBACK_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) enum Feedback {
-    Staged { rollout: RolloutId, outcome: Result<(), Trouble> },
-    Activated { component: ComponentName, tree: Option<Digest>, outcome: Result<(), Trouble> },
+    Staged { rollout: RolloutId, outcome: Result<(), DriverError> },
+    Activated { component: ComponentName, tree: Option<Digest>, outcome: Result<(), DriverError> },
     Probed { component: ComponentName, tree: Digest, report: HealthReport },
 }

@@ -38,20 +38,20 @@ impl Ledger {
     }
 
     /// Saves the budgets in the background if they changed.
-    pub(super) fn keep(&mut self) {
-        if let Some(kept) = self.changed() {
+    pub(super) fn save_if_changed(&mut self) {
+        if let Some(kept) = self.pending_save() {
             tokio::spawn(kept);
         }
     }
 
     /// Saves pending changes and waits for the write.
-    pub(super) async fn end(mut self) {
-        if let Some(kept) = self.changed() {
+    pub(super) async fn close(mut self) {
+        if let Some(kept) = self.pending_save() {
             kept.await;
         }
     }
 
-    fn changed(&mut self) -> Option<impl Future<Output = ()> + Send + use<>> {
+    fn pending_save(&mut self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let budgets = self.transfer.budgets();
         if budgets == self.written {
             return None;

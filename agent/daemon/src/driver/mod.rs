@@ -24,20 +24,20 @@
 
 mod access;
 mod backend;
-mod bytes;
 mod choice;
 mod clock;
 mod components;
 mod feedback;
-mod keeping;
+mod fetch;
 mod ledger;
-mod manager;
 mod perform;
 mod recorder;
 mod reload;
+mod retention;
+mod snapshot;
 mod start;
-mod stock;
 pub mod streams;
+mod systemd;
 mod wanted;
 mod worker;
 
@@ -48,26 +48,26 @@ use std::time::Duration;
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
-use groundswell_protocol::node::{Input, Node, Refusal, Verdict, Via, WriteId};
+use groundswell_protocol::node::{Input, InputVerdict, Node, Refusal, Via, WriteId};
 use groundswell_protocol::recording::Effects;
 use groundswell_protocol::trust::policy::FleetId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, interval, sleep_until};
 
 use self::backend::Request;
-use self::bytes::{Bytes, Fetched};
 use self::choice::Choices;
 use self::clock::{Clock, wall_clock};
 use self::components::Components;
 use self::feedback::Feedback;
-use self::keeping::Arrivals;
+use self::fetch::{FetchResult, Fetcher};
 use self::ledger::Ledger;
 use self::recorder::Recorder;
-use self::stock::History;
+use self::retention::Arrivals;
+use self::snapshot::History;
 use crate::config::{Config, TransferConfig};
 use crate::control::EventLog;
-use crate::control::api::{AgentStatus, Counters, CourtesyView, SiteView, SwarmView};
-use crate::courtesy::Courtesy;
+use crate::control::api::{AgentStatus, BackgroundLimitView, Counters, SiteView, SwarmView};
+use crate::courtesy::BackgroundLimit;
 use crate::link::{self, Link, LinkEvent};
 use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
@@ -76,16 +76,16 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::process;
 use crate::transfer::{Caps, Offence, Transfer, TransferEvent};
 
-pub use start::yield_on;
+pub use start::start_background_limit;
 pub use start::{AgentError, run};
 
-const HOUSEKEEPING_EVERY: Duration = Duration::from_secs(10);
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the loop sleeps when the core has no deadline.
-const LONG: Duration = Duration::from_secs(3600);
+const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
 /// Shown in status output.
 #[derive(Clone, Debug)]
-struct About {
+struct ProcessInfo {
     version: String,
     pid: u32,
     started_unix_ms: u64,
@@ -93,7 +93,7 @@ struct About {
 
 /// The running agent: the core, and handles to all subsystems.
 struct Agent {
-    about: About,
+    about: ProcessInfo,
     /// The configuration in effect. A reload may apply only part of the file.
     config: Config,
     fleet: FleetId,
@@ -102,7 +102,7 @@ struct Agent {
     recorder: Option<Recorder>,
     link: Link,
     journal: Writer,
-    bytes: Bytes,
+    fetcher: Fetcher,
     choices: Choices,
     slots: Arc<Slots>,
     store: BlobStore,
@@ -113,7 +113,7 @@ struct Agent {
     /// The caps last applied from `schedule`.
     caps: Caps,
     schedule: TransferConfig,
-    courtesy: Option<Courtesy>,
+    background_limit: Option<BackgroundLimit>,
     /// This node's zone and its other live members, as last sent to the transfer.
     site: (String, Vec<NodeId>),
     arrivals: Arrivals,
@@ -123,11 +123,11 @@ struct Agent {
     /// Own addresses, as last reported to the core.
     addresses: Vec<String>,
     /// Submissions that wait for the disk; no more than the control API has connections.
-    unanswered: VecDeque<(WriteId, oneshot::Sender<Verdict>)>,
+    unanswered: VecDeque<(WriteId, oneshot::Sender<InputVerdict>)>,
 }
 
 /// The channels that the loop receives from.
-struct Ears {
+struct Inboxes {
     link: mpsc::Receiver<LinkEvent>,
     journal: Outcomes,
     transfer: mpsc::Receiver<TransferEvent>,
@@ -137,21 +137,21 @@ struct Ears {
 
 impl Agent {
     /// Runs until a message on `stop`. Returns whether to leave the components' processes running.
-    async fn live(&mut self, mut ears: Ears, mut stop: mpsc::Receiver<bool>) -> bool {
-        let mut housekeeping = interval(HOUSEKEEPING_EVERY);
+    async fn run_loop(&mut self, mut inboxes: Inboxes, mut stop: mpsc::Receiver<bool>) -> bool {
+        let mut housekeeping = interval(HOUSEKEEPING_INTERVAL);
         self.feed(Input::WallClock(wall_clock()));
         self.feed(Input::TrialsAtOnce(self.config.trials_at_once.get()));
         loop {
             let wake = self.node.next_deadline().map(|at| self.clock.instant(at));
-            let wake = wake.unwrap_or_else(|| Instant::now() + LONG);
+            let wake = wake.unwrap_or_else(|| Instant::now() + IDLE_SLEEP);
             tokio::select! {
-                Some(leave) = stop.recv() => return leave,
-                outcome = ears.journal.next() => self.wrote(outcome),
-                Some(feedback) = ears.feedback.recv() => self.hear_back(feedback),
-                Some(event) = ears.link.recv() => self.hear_link(event),
-                Some(event) = ears.transfer.recv() => self.hear_transfer(event),
-                Some(request) = ears.requests.recv() => self.answer(request),
-                _ = housekeeping.tick() => self.keep_house(),
+                Some(keep_running) = stop.recv() => return keep_running,
+                outcome = inboxes.journal.next() => self.handle_journal_outcome(outcome),
+                Some(feedback) = inboxes.feedback.recv() => self.handle_feedback(feedback),
+                Some(event) = inboxes.link.recv() => self.handle_link_event(event),
+                Some(event) = inboxes.transfer.recv() => self.handle_transfer_event(event),
+                Some(request) = inboxes.requests.recv() => self.handle_request(request),
+                _ = housekeeping.tick() => self.run_housekeeping(),
                 () = sleep_until(wake) => self.feed(Input::Wake),
             }
         }
@@ -161,7 +161,7 @@ impl Agent {
     fn feed(&mut self, input: Input<'_>) {
         let effects = self.handle(input);
         let ended = self.perform(effects);
-        self.fetched(ended);
+        self.report_fetches(ended);
     }
 
     /// Passes an input to the core. The caller must perform the effects at once.
@@ -169,44 +169,44 @@ impl Agent {
         let now = self.clock.now();
         let mut effects = Effects::default();
         if let Some(recorder) = &mut self.recorder {
-            recorder.input(now, &input);
+            recorder.record_input(now, &input);
         }
         self.node.handle(now, input, &mut effects);
         if let Some(recorder) = &mut self.recorder {
-            recorder.effects(&effects);
+            recorder.record_effects(&effects);
         }
         effects
     }
 
     /// Reports finished fetches to the core. Each may start others that finish at once.
-    fn fetched(&mut self, mut ended: Vec<Fetched>) {
+    fn report_fetches(&mut self, mut ended: Vec<FetchResult>) {
         while let Some((rollout, outcome)) = ended.pop() {
             let effects = self.handle(Input::Stored { rollout, outcome });
             ended.extend(self.perform(effects));
         }
     }
 
-    fn wrote(&mut self, outcome: Option<Outcome>) {
+    fn handle_journal_outcome(&mut self, outcome: Option<Outcome>) {
         match outcome {
             Some(Outcome::Persisted(id)) => {
-                self.answer_submissions(|write| write <= id, &Verdict::Accepted);
+                self.answer_submissions(|write| write <= id, &InputVerdict::Accepted);
                 self.feed(Input::Persisted(id));
             }
             Some(Outcome::Failed { first, error }) => {
                 tracing::error!("The journal cannot be written: {error}.");
-                self.answer_submissions(|write| write >= first, &Verdict::Refused(Refusal::NotKept));
+                self.answer_submissions(|write| write >= first, &InputVerdict::Refused(Refusal::NotKept));
                 self.feed(Input::PersistFailed(first));
             }
             None => {}
         }
     }
 
-    fn hear_back(&mut self, feedback: Feedback) {
+    fn handle_feedback(&mut self, feedback: Feedback) {
         match feedback {
             Feedback::Staged { rollout, outcome } => {
-                if self.node.standing(rollout).is_none_or(|standing| standing.stage != Stage::Staging) {
+                if self.node.standing(rollout).is_none_or(|current| current.stage != Stage::Staging) {
                     // The rollout ended during the build, so its clean-up missed this slot.
-                    self.bytes.clean_up.soon();
+                    self.fetcher.clean_up.schedule();
                 }
                 self.feed(Input::Staged { rollout, outcome });
             }
@@ -219,25 +219,25 @@ impl Agent {
         }
     }
 
-    fn hear_link(&mut self, event: LinkEvent) {
+    fn handle_link_event(&mut self, event: LinkEvent) {
         match event {
             LinkEvent::Up { node } => {
-                self.tell_addresses();
+                self.update_addresses();
                 self.feed(Input::LinkUp(node));
                 // After a start, fetches begin before housekeeping has seen any member of the site.
-                self.mind_the_site();
+                self.update_site();
             }
-            LinkEvent::Runs { node, version } => self.feed(Input::PeerRuns { peer: node, version }),
+            LinkEvent::PeerVersion { node, version } => self.feed(Input::PeerRuns { peer: node, version }),
             LinkEvent::Down { node } => self.feed(Input::LinkDown(node)),
             LinkEvent::Frame { from, via: link::Via::Direct, bytes } => {
                 self.feed(Input::Received { from, via: Via::Direct, frame: &bytes });
             }
             LinkEvent::Frame { from, via: link::Via::Gossip(token), bytes } => {
-                self.hear_gossip(from, token, &bytes);
+                self.handle_gossip(from, token, &bytes);
             }
             LinkEvent::Listening { address } => {
                 tracing::info!(%address, "This node can be reached.");
-                self.tell_addresses();
+                self.update_addresses();
             }
             LinkEvent::Refused { peer, why } => {
                 let peer = peer.map(|peer| peer.short()).unwrap_or_default();
@@ -247,30 +247,26 @@ impl Agent {
     }
 
     /// Gossip is forwarded only after the core has validated it.
-    fn hear_gossip(&mut self, from: NodeId, token: link::GossipToken, bytes: &[u8]) {
+    fn handle_gossip(&mut self, from: NodeId, token: link::GossipToken, bytes: &[u8]) {
         let effects = self.handle(Input::Received { from, via: Via::Gossip, frame: bytes });
-        self.link.verdict(token, perform::gossip_verdict(effects.verdict.as_ref()));
+        self.link.report_validation(token, perform::gossip_verdict(effects.verdict.as_ref()));
         let ended = self.perform(effects);
-        self.fetched(ended);
+        self.report_fetches(ended);
     }
 
-    fn hear_transfer(&mut self, event: TransferEvent) {
+    fn handle_transfer_event(&mut self, event: TransferEvent) {
         let ended = match event {
-            TransferEvent::Stored { blob } => self.bytes.arrived(blob),
-            TransferEvent::Failed { blob, why } => self.bytes.failed(blob, &why),
+            TransferEvent::Stored { blob } => self.fetcher.arrived(blob),
+            TransferEvent::Failed { blob, why } => self.fetcher.failed(blob, &why),
             TransferEvent::Corrupt { peer, blob } => {
-                tracing::warn!(
-                    peer = peer.short(),
-                    blob = blob.short(),
-                    "A peer served corrupt data."
-                );
+                tracing::warn!(peer = peer.short(), blob = blob.short(), "A peer served corrupt data.");
                 Vec::new()
             }
         };
-        self.fetched(ended);
+        self.report_fetches(ended);
     }
 
-    fn answer(&mut self, request: Request) {
+    fn handle_request(&mut self, request: Request) {
         // A failed send only means that the client has gone.
         match request {
             Request::Status(answer) => {
@@ -288,32 +284,32 @@ impl Agent {
             Request::Reload(config, answer) => {
                 let _ = answer.send(self.reload(&config));
             }
-            Request::MakeRoom(answer) => self.make_room(answer),
+            Request::FreeSpace(answer) => self.free_space(answer),
             Request::Arrived(blobs) => {
-                let ended = blobs.iter().flat_map(|blob| self.bytes.arrived(*blob)).collect();
+                let ended = blobs.iter().flat_map(|blob| self.fetcher.arrived(*blob)).collect();
                 if self.transfer.announce(blobs).is_err() {
                     tracing::debug!("Transfer queue full; peers will ask again.");
                 }
-                self.fetched(ended);
+                self.report_fetches(ended);
             }
         }
     }
 
     /// Acknowledges a submitted fact only once it is durable (S9).
-    fn submit(&mut self, fact: SignedFact, answer: oneshot::Sender<Verdict>) {
+    fn submit(&mut self, fact: SignedFact, answer: oneshot::Sender<InputVerdict>) {
         let mut effects = self.handle(Input::Submitted(fact));
-        let verdict = effects.verdict.take().unwrap_or(Verdict::Known);
-        match effects.last_write().filter(|_| verdict == Verdict::Accepted) {
+        let verdict = effects.verdict.take().unwrap_or(InputVerdict::Known);
+        match effects.last_write().filter(|_| verdict == InputVerdict::Accepted) {
             Some(write) => self.unanswered.push_back((write, answer)),
             // The client may have gone.
             None => drop(answer.send(verdict)),
         }
         let ended = self.perform(effects);
-        self.fetched(ended);
+        self.report_fetches(ended);
     }
 
     /// Answers the submissions whose write matches `decided`.
-    fn answer_submissions(&mut self, decided: impl Fn(WriteId) -> bool, verdict: &Verdict) {
+    fn answer_submissions(&mut self, decided: impl Fn(WriteId) -> bool, verdict: &InputVerdict) {
         let (answered, waiting) =
             std::mem::take(&mut self.unanswered).into_iter().partition(|(write, _)| decided(*write));
         self.unanswered = waiting;
@@ -322,7 +318,7 @@ impl Agent {
         }
     }
 
-    fn tell_addresses(&mut self) {
+    fn update_addresses(&mut self) {
         let addresses = self.link.own_addresses();
         if addresses != self.addresses {
             self.addresses.clone_from(&addresses);
@@ -330,15 +326,15 @@ impl Agent {
         }
     }
 
-    fn keep_house(&mut self) {
+    fn run_housekeeping(&mut self) {
         self.metrics.set_counters(&self.counters());
         self.metrics.set_offences(&self.transfer.offences());
-        self.ledger.keep();
-        self.mind_the_caps();
-        self.mind_the_site();
-        let stalled = self.bytes.stalled(std::time::Instant::now());
-        self.fetched(stalled);
-        for rollout in self.bytes.receiving() {
+        self.ledger.save_if_changed();
+        self.update_caps();
+        self.update_site();
+        let stalled = self.fetcher.fail_stalled(std::time::Instant::now());
+        self.report_fetches(stalled);
+        for rollout in self.fetcher.receiving() {
             self.feed(Input::Receiving(rollout));
         }
         self.feed(Input::WallClock(wall_clock()));
@@ -353,17 +349,17 @@ impl Agent {
             outside_bytes: pieces.downloaded_bytes.saturating_sub(pieces.site_bytes),
         };
         let offences = self.transfer.offences();
-        let counted = Offence::ALL.map(|offence| (offence.word().to_owned(), offences.of(offence)));
+        let counted = Offence::ALL.map(|offence| (offence.metric_label().to_owned(), offences.of(offence)));
         let offences = counted.into_iter().filter(|(_, count)| *count > 0).collect();
-        let courtesy = self.courtesy.as_ref().map(Courtesy::standing);
-        let courtesy = courtesy.map(|standing| CourtesyView {
-            others_send: standing.others_send,
-            bytes_per_second: standing.bytes_per_second,
+        let background_limit = self.background_limit.as_ref().map(BackgroundLimit::status);
+        let background_limit = background_limit.map(|current| BackgroundLimitView {
+            others_send: current.others_send,
+            bytes_per_second: current.bytes_per_second,
         });
         let (egress, notices) = (self.transfer.budgets(), self.link.notices());
         SwarmView {
             caps: self.caps,
-            courtesy,
+            courtesy: background_limit,
             site,
             offences,
             egress,
@@ -373,7 +369,7 @@ impl Agent {
     }
 
     /// Notifies the transfer if the site's members changed.
-    fn mind_the_site(&mut self) {
+    fn update_site(&mut self) {
         let site = self.node.site(self.clock.now());
         if site != self.site && self.transfer.set_site(site.1.clone()).is_ok() {
             self.site = site;
@@ -381,10 +377,10 @@ impl Agent {
     }
 
     /// Applies the caps of the schedule's current window.
-    fn mind_the_caps(&mut self) {
+    fn update_caps(&mut self) {
         let caps = self.schedule.caps_at(crate::control::events::unix_ms());
         if caps != self.caps && self.transfer.set_caps(caps).is_ok() {
-            tracing::info!("The caps on pieces are now {}.", caps.words());
+            tracing::info!("The caps on pieces are now {}.", caps.describe());
             self.caps = caps;
         }
     }
@@ -397,8 +393,8 @@ impl Agent {
             now_unix_ms: crate::control::events::unix_ms(),
             node: self.node.status(self.clock.now()),
             services: self.components.views(),
-            written: self.bytes.watch.views(),
-            transfers: self.bytes.views(),
+            written: self.fetcher.watch.views(),
+            transfers: self.fetcher.views(),
             swarm: self.swarm(),
             counters: self.counters(),
         }

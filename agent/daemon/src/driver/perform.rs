@@ -11,13 +11,13 @@ use std::sync::atomic::AtomicBool;
 use groundswell_delta::OpenFile;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::Blame;
-use groundswell_protocol::node::{DeltaStep, Event, Recipe, Record, Trouble, Verdict, Work};
+use groundswell_protocol::node::{DeltaStep, DriverError, Event, InputVerdict, Recipe, Record, Work};
 use groundswell_protocol::recording::{Effect, Effects};
 use groundswell_protocol::trust::policy::FleetId;
 
 use super::Agent;
-use super::bytes::Fetched;
-use super::stock::is_worth_a_look;
+use super::fetch::FetchResult;
+use super::snapshot::needs_snapshot;
 use crate::link;
 use crate::slots::{DeltaSource, Progress, Slots, Source};
 use crate::store::blobs::{BlobStore, StoreError};
@@ -25,21 +25,21 @@ use crate::store::journal::{Write, Writer};
 use crate::telemetry::logs::log_event;
 
 /// Maps the core's verdict to gossip validation. A peer is penalised only for its own faults.
-pub(super) fn gossip_verdict(verdict: Option<&Verdict>) -> link::Verdict {
+pub(super) fn gossip_verdict(verdict: Option<&InputVerdict>) -> link::GossipValidation {
     match verdict {
-        Some(Verdict::Accepted) => link::Verdict::Accept,
-        Some(Verdict::Refused(why)) if why.blame() == Blame::Peer => link::Verdict::Reject,
-        Some(Verdict::Known | Verdict::Refused(_)) | None => link::Verdict::Ignore,
+        Some(InputVerdict::Accepted) => link::GossipValidation::Accept,
+        Some(InputVerdict::Refused(why)) if why.blame() == Blame::Peer => link::GossipValidation::Reject,
+        Some(InputVerdict::Known | InputVerdict::Refused(_)) | None => link::GossipValidation::Ignore,
     }
 }
 
 impl Agent {
     /// Performs effects in their order. Returns the fetches that ended at once.
-    pub(super) fn perform(&mut self, effects: Effects) -> Vec<Fetched> {
-        self.tidy_up(&effects);
+    pub(super) fn perform(&mut self, effects: Effects) -> Vec<FetchResult> {
+        self.maintain_disk(&effects);
         let mut ended = Vec::new();
         let mut batch = Batch::default();
-        let mut worth_a_look = false;
+        let mut snapshot_due = false;
         for effect in effects.list {
             match effect {
                 Effect::Persist { id, record } => batch.add(id, self.fleet, &record),
@@ -50,11 +50,11 @@ impl Agent {
                     batch.flush(&self.journal);
                     self.journal.forget(key);
                 }
-                Effect::Fetch { work, holders } => ended.extend(self.bytes.fetch(&work, &holders)),
+                Effect::Fetch { work, holders } => ended.extend(self.fetcher.fetch(&work, &holders)),
                 Effect::Stage(work) => self.stage(work),
                 Effect::Cancel(rollout) => {
-                    self.bytes.cancel(rollout);
-                    self.bytes.clean_up.soon();
+                    self.fetcher.cancel(rollout);
+                    self.fetcher.clean_up.schedule();
                 }
                 Effect::Activate { component, tree } => {
                     let limits = self.node.release_limits().cloned().unwrap_or_default();
@@ -63,30 +63,30 @@ impl Agent {
                 Effect::Revert { component, tree } => self.components.revert(&component, tree),
                 Effect::Confirm { component, tree, keep } => {
                     self.components.confirm(&component, tree, keep);
-                    self.bytes.clean_up.soon();
+                    self.fetcher.clean_up.schedule();
                 }
                 Effect::Probe { component, tree, probes } => self.components.probe(&component, tree, probes),
                 Effect::Admit(members) => self.link.admit(members.into_iter().collect()),
-                Effect::Learn { node, addresses } => self.link.learn(node, &addresses),
+                Effect::Learn { node, addresses } => self.link.learn_addresses(node, &addresses),
                 Effect::Report(event) => {
-                    worth_a_look |= is_worth_a_look(&event);
+                    snapshot_due |= needs_snapshot(&event);
                     self.report(event);
                 }
             }
         }
         batch.flush(&self.journal);
-        if worth_a_look {
-            self.take_stock(false);
+        if snapshot_due {
+            self.take_snapshot(false);
         }
         ended
     }
 
     fn report(&mut self, event: Event) {
-        if cleaning::ends_something(&event) {
-            self.bytes.clean_up.soon();
+        if cleaning::may_leave_garbage(&event) {
+            self.fetcher.clean_up.schedule();
         }
         let signed_by = self.node.signers_of(&event);
-        self.note_operators(&event, &signed_by);
+        self.record_stop_signers(&event, &signed_by);
         log_event(&event, &signed_by);
         self.metrics.observe(&event);
         self.events.push_signed(event, signed_by);
@@ -120,24 +120,24 @@ fn build(
     work: &Work,
     progress: &Progress<'_>,
     cancelled: &Arc<AtomicBool>,
-) -> Result<(), Trouble> {
-    let component = slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
+) -> Result<(), DriverError> {
+    let component = slots.component(work.component.as_str()).map_err(|error| error.to_driver_error())?;
     let blobs = |digest: &Digest| {
         Ok(store.read_chunk(digest).map_err(io::Error::other)?.or_else(|| slots.read_chunk(digest)))
     };
     if component.has(&work.tree) {
-        return component.restore(&work.tree, &blobs).map_err(|error| error.trouble());
+        return component.restore(&work.tree, &blobs).map_err(|error| error.to_driver_error());
     }
-    let unstored = |error: StoreError| Trouble::Local(error.to_string());
-    let gone = |what: &str| Trouble::Local(format!("{what} is gone from the store"));
+    let store_error = |error: StoreError| DriverError::Local(error.to_string());
+    let gone = |what: &str| DriverError::Local(format!("{what} is gone from the store"));
     let built = match &work.recipe {
-        Recipe::Present => return Err(Trouble::Local("the slot that held the tree is gone".to_owned())),
+        Recipe::Present => return Err(DriverError::Local("the slot that held the tree is gone".to_owned())),
         Recipe::Deltas { from, steps } => {
             let mut deltas = Vec::new();
             for step in steps {
                 let delta =
-                    store.open_blob(&step.blob).map_err(unstored)?.ok_or_else(|| gone("the delta"))?;
-                deltas.push(OpenFile::new(delta).map_err(|error| Trouble::Local(error.to_string()))?);
+                    store.open_blob(&step.blob).map_err(store_error)?.ok_or_else(|| gone("the delta"))?;
+                deltas.push(OpenFile::new(delta).map_err(|error| DriverError::Local(error.to_string()))?);
             }
             let steps: Vec<_> =
                 steps.iter().zip(&deltas).map(|(step, delta)| source_of(step, delta)).collect();
@@ -145,12 +145,13 @@ fn build(
             component.stage(&work.tree, work.bytes, source, progress)
         }
         Recipe::Chunks => {
-            let index = store.read(&work.tree).map_err(unstored)?.ok_or_else(|| gone("the tree's index"))?;
+            let index =
+                store.read(&work.tree).map_err(store_error)?.ok_or_else(|| gone("the tree's index"))?;
             let source = Source::Chunks { index: &index, blobs: &blobs };
             component.stage(&work.tree, work.bytes, source, progress)
         }
     };
-    built.map(|_| ()).map_err(|error| error.trouble())
+    built.map(|_| ()).map_err(|error| error.to_driver_error())
 }
 
 fn source_of<'a>(step: &DeltaStep, delta: &'a OpenFile) -> DeltaSource<'a> {
@@ -158,15 +159,15 @@ fn source_of<'a>(step: &DeltaStep, delta: &'a OpenFile) -> DeltaSource<'a> {
 }
 
 /// Puts the tree's index into the store, for peers that build from chunks.
-fn offer_index(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(), Trouble> {
-    if store.is_whole(&work.tree) {
+fn offer_index(slots: &Slots, store: &BlobStore, work: &Work) -> Result<(), DriverError> {
+    if store.is_complete(&work.tree) {
         return Ok(());
     }
     let Some(index) = slots.read_index(&work.tree) else {
-        return Err(Trouble::Local("the new slot's index cannot be read".to_owned()));
+        return Err(DriverError::Local("the new slot's index cannot be read".to_owned()));
     };
     store.insert(&index).map(|_| ()).map_err(|error| match error.is_no_space() {
-        true => Trouble::NoSpace(error.to_string()),
-        false => Trouble::Local(error.to_string()),
+        true => DriverError::NoSpace(error.to_string()),
+        false => DriverError::Local(error.to_string()),
     })
 }

@@ -17,26 +17,26 @@ use groundswell_protocol::time::Time;
 /// Enough for three hours of rollouts (measured: 21 kB/s with 30 nodes and a beacon per second), or days when idle.
 const RECORDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Per node and directory. Each start of the agent creates one.
-const RECORDINGS_KEPT: usize = 8;
-const ENDING: &str = "rec";
+const RECORDINGS_MAX: usize = 8;
+const FILE_EXTENSION: &str = "rec";
 
 pub(super) struct Recorder {
     path: PathBuf,
     /// `None` once it has ended.
     file: Option<File>,
-    left: u64,
+    bytes_left: u64,
     block: Vec<u8>,
 }
 
 impl Recorder {
     /// Starts recording to the new file `target`, or to a new file inside it if it is a directory or ends in `/`. An
     /// error carries the path that exists already or cannot be written.
-    pub(super) fn begin(place: &Path, head: Head) -> Result<Self, (PathBuf, io::Error)> {
-        Self::begin_within(place, head, RECORDING_BYTES_MAX)
+    pub(super) fn begin(target: &Path, head: Head) -> Result<Self, (PathBuf, io::Error)> {
+        Self::begin_with_limit(target, head, RECORDING_BYTES_MAX)
     }
 
-    fn begin_within(place: &Path, head: Head, bytes_max: u64) -> Result<Self, (PathBuf, io::Error)> {
-        let path = file_in(place, &head).map_err(|error| (place.to_owned(), error))?;
+    fn begin_with_limit(target: &Path, head: Head, bytes_max: u64) -> Result<Self, (PathBuf, io::Error)> {
+        let path = prepare_path(target, &head).map_err(|error| (target.to_owned(), error))?;
         let failed = |error| (path.clone(), error);
         // A recording contains the node's private state.
         let mut file =
@@ -45,22 +45,22 @@ impl Recorder {
         file.write_all(&bytes).map_err(failed)?;
         let left = bytes_max.saturating_sub(bytes.len() as u64);
         tracing::info!(path = %path.display(), "Recording this node's inputs and effects.");
-        Ok(Self { path, file: Some(file), left, block: Vec::new() })
+        Ok(Self { path, file: Some(file), bytes_left: left, block: Vec::new() })
     }
 
-    pub(super) fn input(&mut self, now: Time, input: &Input<'_>) {
+    pub(super) fn record_input(&mut self, now: Time, input: &Input<'_>) {
         if self.file.is_some() {
             self.write(&Block::Input { now, input: input.clone() });
         }
     }
 
-    pub(super) fn effects(&mut self, effects: &Effects) {
+    pub(super) fn record_effects(&mut self, effects: &Effects) {
         if self.file.is_some() {
             self.write(&Block::Effects(effects.clone()));
         }
     }
 
-    pub(super) fn end(mut self) {
+    pub(super) fn finish(mut self) {
         self.close(Closing::Ended);
     }
 
@@ -69,14 +69,14 @@ impl Recorder {
         self.block.clear();
         append(&mut self.block, block);
         let bytes = self.block.len() as u64;
-        if bytes > self.left {
+        if bytes > self.bytes_left {
             tracing::warn!(
                 path = %self.path.display(),
                 "The recording is full and ends here: restart the agent to begin a new one."
             );
             return self.close(Closing::Full);
         }
-        self.left -= bytes;
+        self.bytes_left -= bytes;
         if let Err(error) = file.write_all(&self.block) {
             tracing::warn!(path = %self.path.display(), "The recording ends here, it cannot be written: {error}.");
             self.file = None;
@@ -94,27 +94,27 @@ impl Recorder {
 }
 
 /// Picks the file to write. In a directory it is named after the node and start time, and the oldest are deleted.
-fn file_in(place: &Path, head: &Head) -> io::Result<PathBuf> {
-    let is_directory = place.is_dir() || place.as_os_str().as_encoded_bytes().ends_with(b"/");
+fn prepare_path(target: &Path, head: &Head) -> io::Result<PathBuf> {
+    let is_directory = target.is_dir() || target.as_os_str().as_encoded_bytes().ends_with(b"/");
     if !is_directory {
-        return Ok(place.to_owned());
+        return Ok(target.to_owned());
     }
-    fs::create_dir_all(place)?;
+    fs::create_dir_all(target)?;
     let mine = format!("swell-{}-", head.node.short());
     let mut old: Vec<PathBuf> = Vec::new();
-    for entry in fs::read_dir(place)? {
+    for entry in fs::read_dir(target)? {
         let path = entry?.path();
         let is_mine = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&mine));
-        if is_mine && path.extension().is_some_and(|ending| ending == ENDING) {
+        if is_mine && path.extension().is_some_and(|ending| ending == FILE_EXTENSION) {
             old.push(path);
         }
     }
     // Names end in a 13-digit timestamp, so they sort by time.
     old.sort();
-    for path in old.iter().take((old.len() + 1).saturating_sub(RECORDINGS_KEPT)) {
+    for path in old.iter().take((old.len() + 1).saturating_sub(RECORDINGS_MAX)) {
         fs::remove_file(path)?;
     }
-    Ok(place.join(format!("{mine}{:013}.{ENDING}", head.origin_unix_ms)))
+    Ok(target.join(format!("{mine}{:013}.{FILE_EXTENSION}", head.origin_unix_ms)))
 }
 
 #[cfg(test)]
@@ -149,38 +149,38 @@ mod tests {
     }
 
     #[test]
-    fn a_full_recording_says_so_as_its_last_word_and_stays_in_its_bound() {
-        let place = tempfile::tempdir().expect("a directory");
-        let path = place.path().join("one");
-        let mut recorder = Recorder::begin_within(&path, head(1), 1_000).expect("begun");
+    fn full_recording_ends_with_a_marker_and_respects_its_limit() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("one");
+        let mut recorder = Recorder::begin_with_limit(&path, head(1), 1_000).expect("begun");
         for second in 0..100 {
-            recorder.input(Time(second), &Input::WallClock(second));
-            recorder.effects(&Effects::default());
+            recorder.record_input(Time(second), &Input::WallClock(second));
+            recorder.record_effects(&Effects::default());
         }
-        recorder.end();
+        recorder.finish();
         let blocks = blocks(&path);
         assert_eq!(blocks.last().map(String::as_str), Some("Closing(Full)"));
         assert!(blocks.len() > 10 && fs::metadata(&path).expect("a file").len() <= 1_016);
     }
 
     #[test]
-    fn a_recording_is_never_written_over_and_a_directory_keeps_the_newest() {
-        let place = tempfile::tempdir().expect("a directory");
-        let path = place.path().join("one");
-        Recorder::begin(&path, head(1)).expect("begun").end();
+    fn recordings_are_never_overwritten_and_a_directory_keeps_the_newest() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("one");
+        Recorder::begin(&path, head(1)).expect("begun").finish();
         assert_eq!(blocks(&path), ["Closing(Ended)"]);
         assert_eq!(Recorder::begin(&path, head(1)).err().expect("refused").0, path);
 
-        let directory = place.path().join("many/");
+        let directory = dir.path().join("many/");
         for moment in 0..40 {
-            Recorder::begin(&directory, head(moment)).expect("begun").end();
+            Recorder::begin(&directory, head(moment)).expect("begun").finish();
         }
         let mut names: Vec<_> = fs::read_dir(&directory)
             .expect("listed")
             .map(|entry| entry.expect("an entry").file_name())
             .collect();
         names.sort();
-        assert_eq!(names.len(), RECORDINGS_KEPT);
+        assert_eq!(names.len(), RECORDINGS_MAX);
         assert_eq!(names[0].to_string_lossy(), "swell-02020202-0000000000032.rec");
     }
 }

@@ -5,29 +5,29 @@ use std::collections::BTreeSet;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::Agent;
-use super::start::yield_on;
+use super::start::start_background_limit;
 use crate::config::Config;
-use crate::control::api::Reloaded;
-use crate::courtesy::Line;
+use crate::control::api::ReloadOutcome;
+use crate::courtesy::Uplink;
 
 /// Configuration fields that limit transfer bandwidth.
-const OF_TRANSFER: [&str; 3] = ["transfer", "upload_bytes_per_second", "download_bytes_per_second"];
+const TRANSFER_FIELDS: [&str; 3] = ["transfer", "upload_bytes_per_second", "download_bytes_per_second"];
 
 impl Agent {
     /// Applies `config`. Returns which settings changed and which need a restart.
-    pub(super) fn reload(&mut self, config: &Config) -> Reloaded {
+    pub(super) fn reload(&mut self, config: &Config) -> ReloadOutcome {
         let (mut changed, mut restart) = (Vec::new(), Vec::new());
-        let differs = |field: &&String| self.config.written.get(*field) != config.written.get(*field);
-        let fields: BTreeSet<&String> = self.config.written.keys().chain(config.written.keys()).collect();
+        let differs = |field: &&String| self.config.raw.get(*field) != config.raw.get(*field);
+        let fields: BTreeSet<&String> = self.config.raw.keys().chain(config.raw.keys()).collect();
         let fields: Vec<String> = fields.into_iter().filter(differs).cloned().collect();
         for field in fields {
             match field.as_str() {
                 "component" => {}
-                of_transfer if OF_TRANSFER.contains(&of_transfer) => {
+                of_transfer if TRANSFER_FIELDS.contains(&of_transfer) => {
                     self.config.transfer = config.transfer.clone();
-                    match config.written.get(&field) {
-                        Some(value) => drop(self.config.written.insert(field.clone(), value.clone())),
-                        None => drop(self.config.written.remove(&field)),
+                    match config.raw.get(&field) {
+                        Some(value) => drop(self.config.raw.insert(field.clone(), value.clone())),
+                        None => drop(self.config.raw.remove(&field)),
                     }
                     changed.push(field);
                 }
@@ -35,7 +35,7 @@ impl Agent {
             }
         }
         if !changed.is_empty() {
-            self.go_by_transfer();
+            self.apply_transfer_config();
         }
         let named = |name: &ComponentName| format!("component {name}");
         changed.extend(self.components.configure(&config.components).iter().map(named));
@@ -43,17 +43,17 @@ impl Agent {
         restart.extend(after.difference(&before).map(|name| format!("{} (new)", named(name))));
         restart.extend(before.difference(&after).map(|name| format!("{} (gone)", named(name))));
         tracing::info!(?changed, ?restart, "Reloaded the configuration.");
-        Reloaded { changed, restart }
+        ReloadOutcome { changed, restart }
     }
 
-    fn go_by_transfer(&mut self) {
+    fn apply_transfer_config(&mut self) {
         self.schedule = self.config.transfer.clone();
-        self.mind_the_caps();
+        self.update_caps();
         // Stop the old background limit first, so that it cannot override the new one.
-        self.courtesy = None;
-        let _ = self.transfer.leave_room(None);
+        self.background_limit = None;
+        let _ = self.transfer.set_background_limit(None);
         let yields = self.config.transfer.yields();
-        self.courtesy =
-            yields.map(|on| yield_on(Line::new(on.interface.clone()), &self.link, &self.transfer));
+        self.background_limit = yields
+            .map(|on| start_background_limit(Uplink::new(on.interface.clone()), &self.link, &self.transfer));
     }
 }

@@ -19,26 +19,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::access;
 use super::backend::{AgentBackend, REQUESTS_MAX, Request};
-use super::bytes::Bytes;
 use super::clock::Clock;
 use super::components::Components;
 use super::feedback::FEEDBACK_MAX;
-use super::keeping::Arrivals;
+use super::fetch::Fetcher;
 use super::ledger::Ledger;
 use super::recorder::Recorder;
-use super::stock::{History, history_path};
+use super::retention::Arrivals;
+use super::snapshot::{History, history_path};
 use super::streams::{LinkStreams, opened_by_peers};
-use super::{About, Agent, Ears, manager};
-use crate::config::{Config, ConfigError, all_rights_words};
+use super::{Agent, Inboxes, ProcessInfo, systemd};
+use crate::config::{Config, ConfigError, runs_as_root_warning};
 use crate::control::events::unix_ms;
 use crate::control::server::{BindError, Server};
 use crate::control::{EventLog, api::AgentStatus};
-use crate::courtesy::{Courtesy, Line, Own};
+use crate::courtesy::{BackgroundLimit, OwnTraffic, Uplink};
 use crate::link::{IncomingPieces, Link, LinkError, LinkSettings};
 use crate::slots::{SlotError, Slots};
 use crate::store::blobs::{BlobStore, StoreError, StoreLimits};
 use crate::store::journal::{Journal, JournalError, Writer};
-use crate::store::{Content, Located};
+use crate::store::{ContentLocation, ContentLocator};
 use crate::telemetry::logs::{self, LogSetupError};
 use crate::telemetry::metrics::Metrics;
 use crate::transfer::{Caps, Transfer, TransferLimits};
@@ -74,10 +74,7 @@ pub enum AgentError {
         named: String,
     },
     #[error("the data directory {path} cannot be used: {source}")]
-    Data {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Data { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// A newer agent has used this data directory.
@@ -85,9 +82,7 @@ pub enum AgentError {
         "the journal holds records that agent {writer} wrote and this one, {own}, does not understand: run agent {writer} or a later one (nothing was changed)",
         own = AgentVersion::OWN
     )]
-    LaterAgent {
-        writer: AgentVersion,
-    },
+    LaterAgent { writer: AgentVersion },
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -98,15 +93,9 @@ pub enum AgentError {
     #[error(transparent)]
     Control(#[from] BindError),
     #[error("cannot record to {path}: {source}")]
-    Recording {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Recording { path: PathBuf, source: io::Error },
     #[error("{what}: {source}")]
-    System {
-        what: &'static str,
-        source: io::Error,
-    },
+    System { what: &'static str, source: io::Error },
 }
 
 impl From<Problem> for AgentError {
@@ -126,19 +115,19 @@ pub async fn run(file: &Path, record: Option<&Path>) -> Result<(), AgentError> {
     let config = Config::read(file)?;
     logs::init(config.log.format, &config.log.level)?;
     let stop = stop_signals()?;
-    let (mut agent, ears, served, server_stop) = assemble(file, &config, record).await?;
-    manager::tell(manager::READY);
-    let leave = agent.live(ears, stop).await;
+    let (mut agent, inboxes, served, server_stop) = assemble(file, &config, record).await?;
+    systemd::notify(systemd::READY);
+    let leave = agent.run_loop(inboxes, stop).await;
     tracing::info!(leave, "The agent is shutting down.");
-    manager::tell(manager::STOPPING);
+    systemd::notify(systemd::STOPPING);
     server_stop.cancel();
     let Agent { components, journal, recorder, ledger, history, .. } = agent;
     if let Some(recorder) = recorder {
-        recorder.end();
+        recorder.finish();
     }
-    ledger.end().await;
-    history.end().await;
-    components.end(leave).await;
+    ledger.close().await;
+    history.close().await;
+    components.shut_down(leave).await;
     // Its thread finishes what is queued.
     drop(journal);
     if let Err(panic) = served.await {
@@ -147,10 +136,10 @@ pub async fn run(file: &Path, record: Option<&Path>) -> Result<(), AgentError> {
     Ok(())
 }
 
-type Assembled = (Agent, Ears, tokio::task::JoinHandle<()>, CancellationToken);
+type Assembled = (Agent, Inboxes, tokio::task::JoinHandle<()>, CancellationToken);
 
 async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result<Assembled, AgentError> {
-    let (bundle, later) = Bundle::read_understood(&config.fleet)?;
+    let (bundle, later) = Bundle::read_supported(&config.fleet)?;
     let fleet = bundle.fleet();
     prepare_data(config, fleet)?;
     let (key, made) = keys::read_or_make(&config.data.join("identity.key"))?;
@@ -167,28 +156,30 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         BlobStore::open(&config.data.join("blobs"), StoreLimits { total_bytes: config.store_bytes_max })?;
     let slots = Arc::new(Slots::open(&config.data.join("components"))?);
     let (feedback, fed_back) = mpsc::channel(FEEDBACK_MAX);
-    let with_all_rights = config.run_with_all_rights();
+    let with_all_rights = config.privileged_components();
     if !with_all_rights.is_empty() && rustix::process::geteuid().is_root() {
-        tracing::warn!("{}.", all_rights_words(&with_all_rights));
+        tracing::warn!("{}.", runs_as_root_warning(&with_all_rights));
     }
     let components = Components::open(&config.components, &config.data, &slots, &feedback);
     let (link, link_events, incoming) = Link::start(link_settings(config, &key, fleet)).await?;
     let (transfer, transfer_events) = start_transfer(config, &key, &store, &slots, &link, incoming);
     let yields = config.transfer.yields();
-    let courtesy = yields.map(|on| yield_on(Line::new(on.interface.clone()), &link, &transfer));
+    let background_limit =
+        yields.map(|on| start_background_limit(Uplink::new(on.interface.clone()), &link, &transfer));
     let (requests, requested) = mpsc::channel(REQUESTS_MAX);
     let (clock, origin_unix_ms) = (Clock::start(), unix_ms());
     let arrivals = Arrivals::new(store.digests().into_iter());
-    let mut bytes = Bytes::new(store.clone(), slots.clone(), transfer.clone());
+    let mut bytes = Fetcher::new(store.clone(), slots.clone(), transfer.clone());
     // After `Arrivals::new`, so that existing blobs predate these manifests and are removed with obsolete releases.
     for record in &head.restored {
         bytes.releases.learn(record);
     }
-    let recorder = record.map(|place| Recorder::begin(place, Head { origin_unix_ms, ..head })).transpose();
+    let recorder =
+        record.map(|location| Recorder::begin(location, Head { origin_unix_ms, ..head })).transpose();
     let recorder = recorder.map_err(|(path, source)| AgentError::Recording { path, source })?;
     let mut agent = Agent {
         config: config.clone(),
-        about: About {
+        about: ProcessInfo {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),
             started_unix_ms: unix_ms(),
@@ -199,7 +190,7 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         recorder,
         link,
         journal,
-        bytes,
+        fetcher: bytes,
         slots,
         caps: Caps::default(),
         schedule: config.transfer.clone(),
@@ -209,7 +200,7 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         ledger: Ledger::open(config.data.join("egress.json"), transfer.clone()),
         history: History::open(&config.data)
             .map_err(|source| AgentError::System { what: "cannot start the history's thread", source })?,
-        courtesy,
+        background_limit,
         transfer,
         components,
         events: EventLog::new(),
@@ -219,17 +210,17 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         choices: super::Choices::default(),
         unanswered: VecDeque::new(),
     };
-    agent.take_stock(true);
+    agent.take_snapshot(true);
     let stop = CancellationToken::new();
     let served = tokio::spawn(server.serve(backend(&agent, file.to_owned(), requests), stop.clone()));
-    let ears = Ears {
+    let inboxes = Inboxes {
         link: link_events,
         journal: outcomes,
         transfer: transfer_events,
         feedback: fed_back,
         requests: requested,
     };
-    Ok((agent, ears, served, stop))
+    Ok((agent, inboxes, served, stop))
 }
 
 fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> AgentBackend {
@@ -242,9 +233,9 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
         slots: agent.slots.clone(),
         transfer: agent.transfer.clone(),
         arrivals: agent.arrivals.clone(),
-        config,
-        history: history_path(&agent.config.data),
-        last: Arc::new(last),
+        config_path: config,
+        history_path: history_path(&agent.config.data),
+        fallback_status: Arc::new(last),
     }
 }
 
@@ -254,7 +245,7 @@ fn prepare_data(config: &Config, fleet: FleetId) -> Result<(), AgentError> {
         return Err(AgentError::OtherBundle { bundle: config.fleet.clone(), named: fleet.0.to_string() });
     }
     let failed = |source| AgentError::Data { path: config.data.clone(), source };
-    access::make_data(&config.data).map_err(failed)?;
+    access::ensure_data_folder(&config.data).map_err(failed)?;
     let mark = config.data.join("fleet");
     let named = fleet.0.to_string();
     match fs::read_to_string(&mark) {
@@ -285,10 +276,10 @@ fn restore(
     for (_, value) in journal.read_all()? {
         // The checksums match, so an undecodable record is from a newer agent. Continuing would overwrite it.
         let record = Record::decode(&value)
-            .map_err(|_| journal.latest_writer().map_or_else(AgentError::from, later_agent_wrote))?;
+            .map_err(|_| journal.latest_writer().map_or_else(AgentError::from, newer_agent_error))?;
         records.push(record);
     }
-    journal.note_writer(version_number(AgentVersion::OWN))?;
+    journal.record_writer(version_number(AgentVersion::OWN))?;
     // The core reports facts that need a newer agent.
     records.extend(bundle.facts().into_iter().chain(later).map(Record::Fact));
     let mut entropy = [0; 32];
@@ -317,7 +308,7 @@ fn version_number(version: AgentVersion) -> u64 {
         .fold(0, |number, part| number << 16 | u64::from(part))
 }
 
-fn later_agent_wrote(writer: u64) -> AgentError {
+fn newer_agent_error(writer: u64) -> AgentError {
     let part = |place: u32| u16::try_from(writer >> (16 * place) & 0xFFFF).unwrap_or(u16::MAX);
     AgentError::LaterAgent { writer: AgentVersion::new(part(2), part(1), part(0)) }
 }
@@ -327,7 +318,7 @@ fn link_settings(config: &Config, key: &KeyPair, fleet: FleetId) -> LinkSettings
     settings.listen.clone_from(&config.listen);
     settings.announce.clone_from(&config.announce);
     settings.bootstrap.clone_from(&config.bootstrap);
-    settings.neighbours = Some(config.data.join("neighbours"));
+    settings.peer_cache = Some(config.data.join("neighbours"));
     settings
 }
 
@@ -340,47 +331,51 @@ fn start_transfer(
     incoming: IncomingPieces,
 ) -> (Transfer, mpsc::Receiver<crate::transfer::TransferEvent>) {
     let limits = TransferLimits { caps: config.transfer.caps_at(unix_ms()), ..TransferLimits::default() };
-    let contents: Vec<Arc<dyn Content>> = vec![Arc::new(InSlots(Arc::clone(slots)))];
+    let contents: Vec<Arc<dyn ContentLocator>> = vec![Arc::new(SlotContent(Arc::clone(slots)))];
     let streams = LinkStreams(link.clone());
     Transfer::start(key.public(), store.clone(), contents, streams, opened_by_peers(incoming), limits)
 }
 
 /// Limits piece uploads to the bandwidth that other programs leave unused on the uplink.
-pub fn yield_on(line: Line, link: &Link, transfer: &Transfer) -> Courtesy {
-    let (link, moved, told) = (link.clone(), transfer.clone(), transfer.clone());
+pub fn start_background_limit(uplink: Uplink, link: &Link, transfer: &Transfer) -> BackgroundLimit {
+    let (link, measured, limited) = (link.clone(), transfer.clone(), transfer.clone());
     let own = move || {
-        let (traffic, uploaded_bytes) = (link.traffic(), moved.counters().uploaded_bytes);
-        Own { sent_bytes: traffic.sent_bytes, received_bytes: traffic.received_bytes, uploaded_bytes }
+        let (traffic, uploaded_bytes) = (link.traffic(), measured.counters().uploaded_bytes);
+        OwnTraffic { sent_bytes: traffic.sent_bytes, received_bytes: traffic.received_bytes, uploaded_bytes }
     };
-    Courtesy::begin(line, own, move |left| told.leave_room(left).is_ok())
+    BackgroundLimit::start(uplink, own, move |left| limited.set_background_limit(left).is_ok())
 }
 
 /// Chunks of installed versions.
-struct InSlots(Arc<Slots>);
+struct SlotContent(Arc<Slots>);
 
-impl Content for InSlots {
-    fn locate(&self, digest: &Digest) -> Option<Located> {
-        let place = self.0.locate_chunk(digest)?;
-        Some(Located { path: place.path, offset: place.offset, bytes: u64::from(place.bytes) })
+impl ContentLocator for SlotContent {
+    fn locate(&self, digest: &Digest) -> Option<ContentLocation> {
+        let location = self.0.locate_chunk(digest)?;
+        Some(ContentLocation {
+            path: location.path,
+            offset: location.offset,
+            bytes: u64::from(location.bytes),
+        })
     }
 }
 
 /// Yields a value per stop signal: whether to leave the components' processes running.
 fn stop_signals() -> Result<mpsc::Receiver<bool>, AgentError> {
     let failed = |source| AgentError::System { what: "cannot listen for signals", source };
-    let (say, heard) = mpsc::channel(1);
-    for (kind, leave) in
+    let (sender, receiver) = mpsc::channel(1);
+    for (kind, keep_running) in
         [(SignalKind::terminate(), false), (SignalKind::interrupt(), false), (SignalKind::hangup(), true)]
     {
         let mut signals = signal(kind).map_err(failed)?;
-        let say = say.clone();
+        let sender = sender.clone();
         tokio::spawn(async move {
             while signals.recv().await.is_some() {
-                if say.send(leave).await.is_err() {
+                if sender.send(keep_running).await.is_err() {
                     return;
                 }
             }
         });
     }
-    Ok(heard)
+    Ok(receiver)
 }

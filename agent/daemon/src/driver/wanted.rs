@@ -13,43 +13,43 @@ const WINDOW: usize = 1024;
 const _: () = assert!(WINDOW * groundswell_protocol::bounds::COMPONENTS_MAX <= WANTS_MAX);
 
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct WantedBlobs {
     sizes: BTreeMap<Digest, u64>,
     bytes: u64,
-    asked: BTreeSet<Digest>,
+    requested: BTreeSet<Digest>,
     /// Shuffled, so that peers soon have different blobs to share.
-    unasked: Vec<Digest>,
+    unrequested: Vec<Digest>,
 }
 
-impl Wanted {
+impl WantedBlobs {
     pub(super) fn new(blobs: impl IntoIterator<Item = (Digest, u64)>) -> Self {
         let sizes: BTreeMap<Digest, u64> = blobs.into_iter().collect();
         let mut unasked: Vec<Digest> = sizes.keys().copied().collect();
         let order = RandomState::new();
         unasked.sort_by_cached_key(|blob| order.hash_one(blob));
         let bytes = sizes.values().copied().fold(0, u64::saturating_add);
-        Self { sizes, bytes, asked: BTreeSet::new(), unasked }
+        Self { sizes, bytes, requested: BTreeSet::new(), unrequested: unasked }
     }
 
     /// Returns whether the blob was still missing.
     pub(super) fn remove(&mut self, blob: &Digest) -> bool {
         let Some(bytes) = self.sizes.remove(blob) else { return false };
         self.bytes = self.bytes.saturating_sub(bytes);
-        self.asked.remove(blob);
+        self.requested.remove(blob);
         true
     }
 
     /// The blobs to request now: none until half of the window has arrived.
     pub(super) fn refill(&mut self) -> Vec<Want> {
         let mut wants = Vec::new();
-        if self.asked.len() > WINDOW / 2 {
+        if self.requested.len() > WINDOW / 2 {
             return wants;
         }
-        while self.asked.len() < WINDOW
-            && let Some(blob) = self.unasked.pop()
+        while self.requested.len() < WINDOW
+            && let Some(blob) = self.unrequested.pop()
         {
             if let Some(&bytes) = self.sizes.get(&blob) {
-                self.asked.insert(blob);
+                self.requested.insert(blob);
                 wants.push(Want { blob, bytes });
             }
         }
@@ -57,12 +57,15 @@ impl Wanted {
     }
 
     /// The outstanding requests.
-    pub(super) fn asked(&self) -> Vec<Want> {
-        self.asked.iter().filter_map(|&blob| Some(Want { blob, bytes: *self.sizes.get(&blob)? })).collect()
+    pub(super) fn requested(&self) -> Vec<Want> {
+        self.requested
+            .iter()
+            .filter_map(|&blob| Some(Want { blob, bytes: *self.sizes.get(&blob)? }))
+            .collect()
     }
 
-    pub(super) fn is_asked(&self, blob: &Digest) -> bool {
-        self.asked.contains(blob)
+    pub(super) fn is_requested(&self, blob: &Digest) -> bool {
+        self.requested.contains(blob)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = Digest> {
@@ -83,17 +86,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_blob_is_asked_for_once_and_none_that_came_another_way() {
+    fn each_blob_is_requested_once_unless_it_has_already_arrived() {
         let blob = |number: usize| Digest::of(&number.to_le_bytes());
-        let mut wanted = Wanted::new((0..10 * WINDOW).map(|number| (blob(number), 3)));
+        let mut wanted = WantedBlobs::new((0..10 * WINDOW).map(|number| (blob(number), 3)));
         assert!(wanted.remove(&blob(7)) && !wanted.remove(&blob(7)));
-        let mut under_way = wanted.refill();
-        let mut came = 0;
-        while let Some(want) = under_way.pop() {
-            assert!(under_way.len() < WINDOW && wanted.remove(&want.blob));
-            came += 1;
-            under_way.extend(wanted.refill());
+        let mut in_flight = wanted.refill();
+        let mut arrived = 0;
+        while let Some(want) = in_flight.pop() {
+            assert!(in_flight.len() < WINDOW && wanted.remove(&want.blob));
+            arrived += 1;
+            in_flight.extend(wanted.refill());
         }
-        assert_eq!((came, wanted.bytes(), wanted.is_empty()), (10 * WINDOW - 1, 0, true));
+        assert_eq!((arrived, wanted.bytes(), wanted.is_empty()), (10 * WINDOW - 1, 0, true));
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthReport;
-use groundswell_protocol::node::Trouble;
+use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
@@ -18,56 +18,56 @@ use tokio_util::sync::CancellationToken;
 use super::access;
 use super::feedback::Feedback;
 use crate::config::{ComponentConfig, ReadyConfig, SwitchConfig};
-use crate::health::{Monitor, Subject};
+use crate::health::{Monitor, ProbeTarget};
 use crate::service::{
-    Account, Folders, Readiness, RunAs, ServiceError, ServiceSettings, ServiceStatus, Succession, Supervisor,
+    Account, Folders, Readiness, RunAs, ServiceError, ServiceSettings, ServiceStatus, Supervisor, SwitchMode,
 };
 use crate::slots::{Component, SlotError, Slots};
 
 /// Capacity of the queue of probe reports.
 const REPORTS_MAX: usize = 8;
 /// Pause between attempts to open or activate a blocked component.
-const OPEN_AGAIN: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an activation may be blocked by a local problem, such as a port in use. Shorter than the core's timeout.
-const LACK_PATIENCE: Duration = Duration::from_secs(30);
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long shutdown waits for an old version to start.
-const LAST_START: Duration = Duration::from_secs(2);
+const SHUTDOWN_START_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) enum Job {
     Activate { tree: Digest, limits: ReleaseLimits },
     Revert(Option<Digest>),
-    Confirm { tree: Digest, keep: Vec<Digest>, asked: Instant },
+    Confirm { tree: Digest, keep: Vec<Digest>, listed_at: Instant },
     Probe { tree: Digest, probes: Vec<Probe> },
     Configure(Box<ComponentConfig>),
-    End { leave: bool, done: oneshot::Sender<()> },
+    ShutDown { keep_running: bool, done: oneshot::Sender<()> },
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct WorkerStatus {
     /// Why the component cannot run.
-    pub(super) waits: Option<String>,
+    pub(super) blocked_by: Option<String>,
     pub(super) service: Option<watch::Receiver<ServiceStatus>>,
 }
 
-struct Hold {
+struct OpenComponent {
     slots: Component,
     /// The account that programs run as; `None` for the agent's own.
     account: Option<Account>,
     /// None for a component without a process.
     supervisor: Option<Supervisor>,
-    ending: CancellationToken,
+    shutdown: CancellationToken,
 }
 
-impl Hold {
+impl OpenComponent {
     /// Calls [`Supervisor::keep_running`], but does not wait out the restart backoff during shutdown.
-    async fn keep(&self, slot: &Path) -> Result<(), ServiceError> {
+    async fn keep_running(&self, slot: &Path) -> Result<(), ServiceError> {
         let Some(supervisor) = &self.supervisor else { return Ok(()) };
         let ended = async {
-            self.ending.cancelled().await;
-            tokio::time::sleep(LAST_START).await;
+            self.shutdown.cancelled().await;
+            tokio::time::sleep(SHUTDOWN_START_TIMEOUT).await;
         };
         tokio::select! {
-            started = supervisor.keep(slot) => started.map(drop),
+            started = supervisor.keep_running(slot) => started.map(drop),
             () = ended => Err(ServiceError::Closed),
         }
     }
@@ -77,13 +77,13 @@ pub(super) struct Worker {
     config: ComponentConfig,
     data: PathBuf,
     all_slots: Arc<Slots>,
-    hold: Option<Hold>,
+    opened: Option<OpenComponent>,
     monitor: Option<Monitor>,
     /// The last probe job, repeated after a reconfiguration.
     probed: Option<(Digest, Vec<Probe>)>,
     feedback: mpsc::Sender<Feedback>,
-    stands: watch::Sender<Standing>,
-    ending: CancellationToken,
+    status: watch::Sender<WorkerStatus>,
+    shutdown: CancellationToken,
 }
 
 impl Worker {
@@ -92,21 +92,31 @@ impl Worker {
         data: PathBuf,
         all_slots: Arc<Slots>,
         feedback: mpsc::Sender<Feedback>,
-        stands: watch::Sender<Standing>,
-        ending: CancellationToken,
+        status: watch::Sender<WorkerStatus>,
+        shutdown: CancellationToken,
     ) -> Self {
-        Self { config, data, all_slots, hold: None, monitor: None, probed: None, feedback, stands, ending }
+        Self {
+            config,
+            data,
+            all_slots,
+            opened: None,
+            monitor: None,
+            probed: None,
+            feedback,
+            status,
+            shutdown,
+        }
     }
 
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let mut next = None;
         loop {
             // An error shows in the status, and is reported by any job that needs the component.
-            let held = self.hold().await.is_ok();
-            let job = match (next.take(), held) {
+            let is_open = self.ensure_open().await.is_ok();
+            let job = match (next.take(), is_open) {
                 (Some(job), _) => Some(job),
                 (None, true) => queue.recv().await,
-                (None, false) => match timeout(OPEN_AGAIN, queue.recv()).await {
+                (None, false) => match timeout(RETRY_INTERVAL, queue.recv()).await {
                     Ok(job) => job,
                     Err(_) => continue,
                 },
@@ -115,30 +125,30 @@ impl Worker {
                 Some(Job::Activate { tree, limits }) => {
                     let begun = Instant::now();
                     let outcome = loop {
-                        let (outcome, lacks) = self.activate(tree, &limits).await;
-                        if !lacks || begun.elapsed() >= LACK_PATIENCE {
+                        let (outcome, is_blocked) = self.activate(tree, &limits).await;
+                        if !is_blocked || begun.elapsed() >= BLOCKED_TIMEOUT {
                             break outcome;
                         }
                         // A new job takes priority: it may be a revert.
-                        if let Ok(job) = timeout(OPEN_AGAIN, queue.recv()).await {
+                        if let Ok(job) = timeout(RETRY_INTERVAL, queue.recv()).await {
                             next = job;
                             break outcome;
                         }
                     };
-                    if self.hold.is_some() {
-                        self.stands.send_modify(|standing| standing.waits = None);
+                    if self.opened.is_some() {
+                        self.status.send_modify(|current| current.blocked_by = None);
                     }
-                    self.tell(Some(tree), outcome).await;
+                    self.report_activation(Some(tree), outcome).await;
                 }
                 Some(Job::Revert(tree)) => {
                     let outcome = self.revert(tree).await;
-                    self.tell(tree, outcome).await;
+                    self.report_activation(tree, outcome).await;
                 }
-                Some(Job::Confirm { tree, keep, asked }) => self.confirm(tree, keep, asked).await,
+                Some(Job::Confirm { tree, keep, listed_at: asked }) => self.confirm(tree, keep, asked).await,
                 Some(Job::Probe { tree, probes }) => self.probe(tree, probes).await,
                 Some(Job::Configure(config)) => self.configure(*config).await,
-                Some(Job::End { leave, done }) => {
-                    self.end(leave).await;
+                Some(Job::ShutDown { keep_running: leave, done }) => {
+                    self.shut_down(leave).await;
                     let _ = done.send(());
                     return;
                 }
@@ -147,33 +157,33 @@ impl Worker {
         }
     }
 
-    async fn hold(&mut self) -> Result<&Hold, Trouble> {
-        if self.hold.is_none() {
+    async fn ensure_open(&mut self) -> Result<&OpenComponent, DriverError> {
+        if self.opened.is_none() {
             match self.open().await {
-                Ok(hold) => {
-                    let service = hold.supervisor.as_ref().map(Supervisor::status);
-                    self.hold = Some(hold);
-                    self.stands.send_replace(Standing { waits: None, service });
+                Ok(opened) => {
+                    let service = opened.supervisor.as_ref().map(Supervisor::status);
+                    self.opened = Some(opened);
+                    self.status.send_replace(WorkerStatus { blocked_by: None, service });
                 }
                 Err(why) => {
-                    self.waits(&why);
-                    return Err(Trouble::Local(why));
+                    self.report_blocked(&why);
+                    return Err(DriverError::Local(why));
                 }
             }
         }
-        self.hold.as_ref().ok_or_else(|| Trouble::Local("the component is not open".to_owned()))
+        self.opened.as_ref().ok_or_else(|| DriverError::Local("the component is not open".to_owned()))
     }
 
     /// Logs and publishes the reason, unless it is unchanged.
-    fn waits(&self, why: &str) {
-        let news = self.stands.borrow().waits.as_deref() != Some(why);
-        if news {
+    fn report_blocked(&self, why: &str) {
+        let is_new = self.status.borrow().blocked_by.as_deref() != Some(why);
+        if is_new {
             tracing::warn!(component = %self.config.name, "The component waits: {why}. It is tried again.");
-            self.stands.send_modify(|standing| standing.waits = Some(why.to_owned()));
+            self.status.send_modify(|current| current.blocked_by = Some(why.to_owned()));
         }
     }
 
-    async fn open(&self) -> Result<Hold, String> {
+    async fn open(&self) -> Result<OpenComponent, String> {
         let (slots, name) = (Arc::clone(&self.all_slots), self.config.name.clone());
         let slots = tokio::task::spawn_blocking(move || slots.component(name.as_str())).await;
         let slots = slots.map_err(|panic| format!("BUG: opening the slots ended early: {panic}"))?;
@@ -192,7 +202,7 @@ impl Worker {
             }
             false => None,
         };
-        Ok(Hold { slots, account, supervisor, ending: self.ending.clone() })
+        Ok(OpenComponent { slots, account, supervisor, shutdown: self.shutdown.clone() })
     }
 
     fn settings(&self, account: Option<Account>) -> ServiceSettings {
@@ -211,85 +221,85 @@ impl Worker {
                 }
                 ReadyConfig::SettleMs(time) => Readiness::Settle(Duration::from_millis(time)),
             },
-            succession: match config.switch() {
-                SwitchConfig::Overlap => Succession::Overlap,
-                SwitchConfig::InTurn => Succession::InTurn,
+            switch_mode: match config.switch() {
+                SwitchConfig::Overlap => SwitchMode::Overlap,
+                SwitchConfig::InTurn => SwitchMode::InTurn,
             },
             state_directory: self.data.join("services").join(config.name.as_str()),
             shim: ServiceSettings::own_binary(),
         }
     }
 
-    async fn tell(&self, tree: Option<Digest>, outcome: Result<(), Trouble>) {
-        let told = Feedback::Activated { component: self.config.name.clone(), tree, outcome };
-        if self.feedback.send(told).await.is_err() {
+    async fn report_activation(&self, tree: Option<Digest>, outcome: Result<(), DriverError>) {
+        let feedback = Feedback::Activated { component: self.config.name.clone(), tree, outcome };
+        if self.feedback.send(feedback).await.is_err() {
             tracing::debug!("Shutting down; the result of a switch was dropped.");
         }
     }
 
     /// Switches the link, then the process; reverts the link if the process does not start. A version that is already
     /// active is just kept running. The flag is true if a local problem prevented trying the release.
-    async fn activate(&mut self, tree: Digest, limits: &ReleaseLimits) -> (Result<(), Trouble>, bool) {
+    async fn activate(&mut self, tree: Digest, limits: &ReleaseLimits) -> (Result<(), DriverError>, bool) {
         self.monitor = None;
-        let hold = match self.hold().await {
-            Ok(hold) => hold,
+        let opened = match self.ensure_open().await {
+            Ok(opened) => opened,
             Err(trouble) => return (Err(trouble), true),
         };
-        let is_new = hold.slots.active().is_none_or(|active| active.tree != tree);
-        if is_new && let Err(why) = check_user(hold, limits).await {
-            self.waits(&why);
-            return (Err(Trouble::Local(why)), true);
+        let is_new = opened.slots.active().is_none_or(|active| active.tree != tree);
+        if is_new && let Err(why) = check_user(opened, limits).await {
+            self.report_blocked(&why);
+            return (Err(DriverError::Local(why)), true);
         }
-        match switch(hold, tree).await {
+        match switch(opened, tree).await {
             Ok(()) => (Ok(()), false),
-            Err(Unswitched::Slots(trouble)) => (Err(trouble), false),
-            Err(Unswitched::Service(error)) => {
-                let lacks = error.is_of_this_machine();
-                if lacks {
-                    self.waits(&error.to_string());
+            Err(SwitchError::Slots(trouble)) => (Err(trouble), false),
+            Err(SwitchError::Service(error)) => {
+                let is_blocked = error.is_local_problem();
+                if is_blocked {
+                    self.report_blocked(&error.to_string());
                 }
-                (Err(local(&error)), lacks)
+                (Err(log_and_redact(&error)), is_blocked)
             }
         }
     }
 
     /// Switches to an older version. If it fails to start it is retried indefinitely, as there is no alternative.
-    async fn revert(&mut self, tree: Option<Digest>) -> Result<(), Trouble> {
+    async fn revert(&mut self, tree: Option<Digest>) -> Result<(), DriverError> {
         self.monitor = None;
-        let hold = self.hold().await?;
+        let opened = self.ensure_open().await?;
         let Some(tree) = tree else {
-            if let Some(supervisor) = &hold.supervisor {
+            if let Some(supervisor) = &opened.supervisor {
                 supervisor.stop().await;
             }
-            return on_disk(&hold.slots, Component::deactivate).await;
+            return run_blocking(&opened.slots, Component::deactivate).await;
         };
-        let path = on_disk(&hold.slots, move |slots| slots.revert_to(&tree)).await?;
-        hold.keep(&path).await.map_err(|error| local(&error))
+        let path = run_blocking(&opened.slots, move |slots| slots.revert_to(&tree)).await?;
+        opened.keep_running(&path).await.map_err(|error| log_and_redact(&error))
     }
 
-    async fn confirm(&mut self, tree: Digest, keep: Vec<Digest>, asked: Instant) {
+    async fn confirm(&mut self, tree: Digest, keep: Vec<Digest>, listed_at: Instant) {
         let confirmed = async {
-            on_disk(&self.hold().await?.slots, move |slots| {
+            run_blocking(&self.ensure_open().await?.slots, move |slots| {
                 slots.set_anchor(&tree)?;
-                slots.collect(&keep, asked)
+                slots.remove_unused(&keep, listed_at)
             })
             .await
         };
-        if let Err(trouble) = confirmed.await {
-            tracing::warn!(component = %self.config.name, "Old versions were not cleaned up: {}.", trouble.words());
+        if let Err(error) = confirmed.await {
+            tracing::warn!(component = %self.config.name, "Old versions were not cleaned up: {}.", error.words());
         }
     }
 
     async fn probe(&mut self, tree: Digest, probes: Vec<Probe>) {
         self.probed = Some((tree, probes.clone()));
-        let Some(hold) = &self.hold else { return };
-        let Some(slot) = hold.slots.active().filter(|slot| slot.tree == tree) else { return };
-        let supervisor = hold.supervisor.as_ref();
-        let subject = Subject {
+        let Some(opened) = &self.opened else { return };
+        let Some(slot) = opened.slots.active().filter(|slot| slot.tree == tree) else { return };
+        let supervisor = opened.supervisor.as_ref();
+        let subject = ProbeTarget {
             slot: slot.path,
             addresses: supervisor.map(|supervisor| supervisor.addresses().to_vec()).unwrap_or_default(),
             folders: Some(Folders::of(&self.data, self.config.name.as_str())),
-            account: hold.account.clone(),
+            account: opened.account.clone(),
             service: supervisor.map(Supervisor::status),
             shim: ServiceSettings::own_binary(),
         };
@@ -297,7 +307,12 @@ impl Worker {
         match Monitor::start(probes, subject, reports) {
             Ok(monitor) => {
                 self.monitor = Some(monitor);
-                tokio::spawn(pass_on(self.config.name.clone(), tree, received, self.feedback.clone()));
+                tokio::spawn(forward_reports(
+                    self.config.name.clone(),
+                    tree,
+                    received,
+                    self.feedback.clone(),
+                ));
             }
             // Plans are checked before they are accepted.
             Err(fault) => {
@@ -310,57 +325,57 @@ impl Worker {
     /// ready.
     async fn configure(&mut self, config: ComponentConfig) {
         self.monitor = None;
-        let before = self.hold.take();
+        let before = self.opened.take();
         let had_process = self.config.has_process();
         self.config = config;
-        if let Some(supervisor) = before.and_then(|hold| hold.supervisor) {
+        if let Some(supervisor) = before.and_then(|opened| opened.supervisor) {
             if had_process && !self.config.has_process() {
                 supervisor.stop().await;
             }
-            supervisor.leave().await;
+            supervisor.detach().await;
         }
         let started = async {
-            let hold = self.hold().await?;
-            let Some(slot) = hold.slots.active() else { return Ok(()) };
-            hold.keep(&slot.path).await.map_err(|error| local(&error))
+            let opened = self.ensure_open().await?;
+            let Some(slot) = opened.slots.active() else { return Ok(()) };
+            opened.keep_running(&slot.path).await.map_err(|error| log_and_redact(&error))
         };
-        if let Err(trouble) = started.await {
-            tracing::warn!(component = %self.config.name, "The component does not run with its new settings yet: {}.", trouble.words());
+        if let Err(error) = started.await {
+            tracing::warn!(component = %self.config.name, "The component does not run with its new settings yet: {}.", error.words());
         }
         if let Some((tree, probes)) = self.probed.take() {
             self.probe(tree, probes).await;
         }
     }
 
-    async fn end(&mut self, leave: bool) {
+    async fn shut_down(&mut self, keep_running: bool) {
         self.monitor = None;
-        if let Some(supervisor) = self.hold.take().and_then(|hold| hold.supervisor) {
-            if leave {
-                supervisor.leave().await;
+        if let Some(supervisor) = self.opened.take().and_then(|opened| opened.supervisor) {
+            if keep_running {
+                supervisor.detach().await;
             } else {
                 supervisor.stop().await;
             }
-        } else if !leave {
+        } else if !keep_running {
             // An earlier agent's process may still be running while this agent waits for an address.
             let (name, state) = (self.config.name.as_str(), self.settings(None).state_directory);
-            if let Err(error) = Supervisor::end_left(name, &state).await {
+            if let Err(error) = Supervisor::stop_orphans(name, &state).await {
                 tracing::warn!(component = name, "Could not stop an earlier agent's service: {error}.");
             }
         }
     }
 }
 
-enum Unswitched {
-    Slots(Trouble),
+enum SwitchError {
+    Slots(DriverError),
     Service(ServiceError),
 }
 
 /// Checks that the policy allows the component's user. Applies without a service too, because of exec probes.
-async fn check_user(hold: &Hold, limits: &ReleaseLimits) -> Result<(), String> {
+async fn check_user(opened: &OpenComponent, limits: &ReleaseLimits) -> Result<(), String> {
     if limits.users.is_empty() {
         return Ok(());
     }
-    let user = match &hold.account {
+    let user = match &opened.account {
         Some(account) => account.clone(),
         None => RunAs::AGENT.look_up().await.map_err(|error| error.to_string())?,
     };
@@ -374,48 +389,51 @@ async fn check_user(hold: &Hold, limits: &ReleaseLimits) -> Result<(), String> {
     ))
 }
 
-async fn switch(hold: &Hold, tree: Digest) -> Result<(), Unswitched> {
-    let before = hold.slots.active().map(|slot| slot.tree);
+async fn switch(opened: &OpenComponent, tree: Digest) -> Result<(), SwitchError> {
+    let before = opened.slots.active().map(|slot| slot.tree);
     // Stop the program before its files are replaced.
-    if hold.slots.is_prepared(&tree)
-        && let Some(supervisor) = &hold.supervisor
+    if opened.slots.has_pending_repair(&tree)
+        && let Some(supervisor) = &opened.supervisor
     {
         supervisor.stop().await;
     }
-    let path = on_disk(&hold.slots, move |slots| slots.activate(&tree)).await.map_err(Unswitched::Slots)?;
-    let Some(supervisor) = &hold.supervisor else { return Ok(()) };
+    let path =
+        run_blocking(&opened.slots, move |slots| slots.activate(&tree)).await.map_err(SwitchError::Slots)?;
+    let Some(supervisor) = &opened.supervisor else { return Ok(()) };
     if before == Some(tree) {
-        return hold.keep(&path).await.map_err(Unswitched::Service);
+        return opened.keep_running(&path).await.map_err(SwitchError::Service);
     }
     if let Err(error) = supervisor.switch_to(&path).await {
         let back = match before {
-            Some(before) => on_disk(&hold.slots, move |slots| slots.revert_to(&before)).await.map(drop),
-            None => on_disk(&hold.slots, Component::deactivate).await,
+            Some(before) => {
+                run_blocking(&opened.slots, move |slots| slots.revert_to(&before)).await.map(drop)
+            }
+            None => run_blocking(&opened.slots, Component::deactivate).await,
         };
-        back.map_err(Unswitched::Slots)?;
-        return Err(Unswitched::Service(error));
+        back.map_err(SwitchError::Slots)?;
+        return Err(SwitchError::Service(error));
     }
     Ok(())
 }
 
-fn local(error: &ServiceError) -> Trouble {
+fn log_and_redact(error: &ServiceError) -> DriverError {
     tracing::info!("{error}");
-    Trouble::Local(error.for_the_fleet())
+    DriverError::Local(error.redacted_message())
 }
 
-async fn on_disk<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     slots: &Component,
     work: impl FnOnce(&Component) -> Result<T, SlotError> + Send + 'static,
-) -> Result<T, Trouble> {
+) -> Result<T, DriverError> {
     let slots = slots.clone();
     let done = tokio::task::spawn_blocking(move || work(&slots)).await;
     match done {
-        Ok(outcome) => outcome.map_err(|error| error.trouble()),
-        Err(panic) => Err(Trouble::Local(format!("BUG: work on the slots ended early: {panic}"))),
+        Ok(outcome) => outcome.map_err(|error| error.to_driver_error()),
+        Err(panic) => Err(DriverError::Local(format!("BUG: work on the slots ended early: {panic}"))),
     }
 }
 
-async fn pass_on(
+async fn forward_reports(
     component: ComponentName,
     tree: Digest,
     mut reports: mpsc::Receiver<HealthReport>,

@@ -1,9 +1,9 @@
 //! The exec probe: runs a command in the release's tree, then kills everything it started.
 
-use super::monitor::Subject;
-use super::note::{Complaint, last_line, shorten};
-use super::place::reached_at;
-use crate::service::{Account, Errand, Folders, base_environment};
+use super::endpoint::connect_address;
+use super::monitor::ProbeTarget;
+use super::note::{ProbeFailure, last_line, shorten};
+use crate::service::{Account, Folders, OneShotCommand, base_environment};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
@@ -22,7 +22,7 @@ const REST_MAX: usize = 64 * 1024;
 const COMMAND_MAX: usize = 60;
 const LINE_MAX: usize = 120;
 
-enum Outcome {
+enum ExecOutcome {
     Ended,
     TimedOut,
     Stopped,
@@ -32,34 +32,34 @@ enum Outcome {
 /// `stop` ends it early.
 pub(super) async fn run(
     command: &[String],
-    subject: &Subject,
+    subject: &ProbeTarget,
     time: Duration,
     stop: &CancellationToken,
-) -> Result<(), Complaint> {
+) -> Result<(), ProbeFailure> {
     let title = shorten(&command.join(" "), COMMAND_MAX);
     let (mut errand, mut output) =
         start(command, subject).map_err(|error| format!("`{title}` cannot be run: {error}"))?;
     let mut tail = Vec::new();
     let outcome = tokio::select! {
         biased;
-        () = errand.ended() => Outcome::Ended,
-        () = stop.cancelled() => Outcome::Stopped,
-        () = tokio::time::sleep(time) => Outcome::TimedOut,
-        () = drain(&mut output, &mut tail) => Outcome::Ended,
+        () = errand.wait() => ExecOutcome::Ended,
+        () = stop.cancelled() => ExecOutcome::Stopped,
+        () = tokio::time::sleep(time) => ExecOutcome::TimedOut,
+        () = drain(&mut output, &mut tail) => ExecOutcome::Ended,
     };
     let status = errand.kill().await;
     read_rest(output, &mut tail);
     let why = match (outcome, status) {
-        (Outcome::Ended, Some(status)) if status.success() => return Ok(()),
-        (Outcome::Ended, Some(status)) => format!("`{title}` failed, {status}"),
-        (Outcome::Ended, None) => format!("`{title}` could not be ended"),
-        (Outcome::TimedOut, _) => format!("`{title}` did not end within {time:?}"),
-        (Outcome::Stopped, _) => return Err(format!("`{title}` was stopped").into()),
+        (ExecOutcome::Ended, Some(status)) if status.success() => return Ok(()),
+        (ExecOutcome::Ended, Some(status)) => format!("`{title}` failed, {status}"),
+        (ExecOutcome::Ended, None) => format!("`{title}` could not be ended"),
+        (ExecOutcome::TimedOut, _) => format!("`{title}` did not end within {time:?}"),
+        (ExecOutcome::Stopped, _) => return Err(format!("`{title}` was stopped").into()),
     };
-    Err(Complaint { why, said: last_line(&tail).map(|line| shorten(&line, LINE_MAX)) })
+    Err(ProbeFailure { why, output: last_line(&tail).map(|line| shorten(&line, LINE_MAX)) })
 }
 
-fn start(words: &[String], subject: &Subject) -> io::Result<(Errand, Receiver)> {
+fn start(words: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, Receiver)> {
     let (name, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let slot = std::path::absolute(&subject.slot)?;
     let mut program = OsString::from(name);
@@ -70,9 +70,9 @@ fn start(words: &[String], subject: &Subject) -> io::Result<(Errand, Receiver)> 
     }
     let (reader, writer) = io::pipe()?;
     let errors = writer.try_clone()?;
-    let errand = Errand::start(&subject.shim, &program, arguments, |command| {
+    let errand = OneShotCommand::start(&subject.shim, &program, arguments, |command| {
         command.current_dir(&slot).env_clear().envs(base_environment()).env("SWELL_SLOT", &slot);
-        if let Some(address) = subject.addresses.first().copied().map(reached_at) {
+        if let Some(address) = subject.addresses.first().copied().map(connect_address) {
             command.env("SWELL_PORT", address.port().to_string()).env("SWELL_ADDRESS", address.to_string());
         }
         command.envs(subject.account.iter().flat_map(Account::variables));

@@ -1,7 +1,7 @@
 //! The HTTP and TCP probes. They connect only to this machine and bound what they read.
 
-use super::note::{Complaint, shorten};
-use super::place::Place;
+use super::endpoint::ProbeEndpoint;
+use super::note::{ProbeFailure, shorten};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONNECTION, HOST, LOCATION, USER_AGENT};
@@ -24,7 +24,7 @@ const REDIRECTS_MAX: usize = 10;
 const LINE_MAX: usize = 120;
 
 /// Connects to the first candidate address that accepts.
-pub(super) async fn connect(endpoint: Place) -> Result<TcpStream, String> {
+pub(super) async fn connect(endpoint: ProbeEndpoint) -> Result<TcpStream, String> {
     let mut refused = None;
     for address in endpoint.candidates() {
         match TcpStream::connect(address).await {
@@ -37,7 +37,7 @@ pub(super) async fn connect(endpoint: Place) -> Result<TcpStream, String> {
 }
 
 /// A response that does not fail the probe.
-enum Answer {
+enum HttpOutcome {
     /// With a remark unless it is a plain success.
     Passes(Option<String>),
     /// The value of the `Location` header.
@@ -46,7 +46,7 @@ enum Answer {
 
 /// Passes if `GET path` ends in a status from 200 to 399, as in Kubernetes. Same-host redirects are followed; a
 /// redirect to another host passes without being followed. A pass may return a remark.
-pub(super) async fn get(endpoint: Place, path: &str) -> Result<Option<String>, Complaint> {
+pub(super) async fn get(endpoint: ProbeEndpoint, path: &str) -> Result<Option<String>, ProbeFailure> {
     let mut stream = connect(endpoint).await?;
     let mut peer = stream.peer_addr().map_err(|error| format!("no connection to {endpoint}: {error}"))?;
     // Drop the IPv6 scope, which a URL cannot hold.
@@ -55,15 +55,15 @@ pub(super) async fn get(endpoint: Place, path: &str) -> Result<Option<String>, C
     let mut target = path.to_owned();
     let mut followed = 0;
     loop {
-        let at = Place::At(peer);
-        let answer = ask(stream, if followed == 0 { endpoint } else { at }, &url, &target).await;
-        let redirected = |complaint: Complaint| match followed {
-            0 => complaint,
-            _ => Complaint { why: format!("GET {path} was redirected: {}", complaint.why), ..complaint },
+        let at = ProbeEndpoint::Address(peer);
+        let answer = send_request(stream, if followed == 0 { endpoint } else { at }, &url, &target).await;
+        let redirected = |failure: ProbeFailure| match followed {
+            0 => failure,
+            _ => ProbeFailure { why: format!("GET {path} was redirected: {}", failure.why), ..failure },
         };
         let reference = match answer.map_err(redirected)? {
-            Answer::Passes(remark) => return Ok(remark),
-            Answer::Redirects(reference) => reference,
+            HttpOutcome::Passes(remark) => return Ok(remark),
+            HttpOutcome::Redirects(reference) => reference,
         };
         let shown = shorten(&reference, LINE_MAX);
         let next = url.join(&reference);
@@ -83,11 +83,18 @@ pub(super) async fn get(endpoint: Place, path: &str) -> Result<Option<String>, C
         next[Position::BeforePath..Position::AfterQuery].clone_into(&mut target);
         url = next;
         peer.set_port(port);
-        stream = connect(Place::At(peer)).await.map_err(|why| format!("GET {path} was redirected: {why}"))?;
+        stream = connect(ProbeEndpoint::Address(peer))
+            .await
+            .map_err(|why| format!("GET {path} was redirected: {why}"))?;
     }
 }
 
-async fn ask(stream: TcpStream, endpoint: Place, url: &Url, target: &str) -> Result<Answer, Complaint> {
+async fn send_request(
+    stream: TcpStream,
+    endpoint: ProbeEndpoint,
+    url: &Url,
+    target: &str,
+) -> Result<HttpOutcome, ProbeFailure> {
     let title = shorten(target, LINE_MAX);
     let broken = |error: hyper::Error| format!("GET {title} on {endpoint} broke off: {error}");
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
@@ -103,7 +110,7 @@ async fn ask(stream: TcpStream, endpoint: Place, url: &Url, target: &str) -> Res
         .map_err(|error| format!("GET {title} cannot be asked: {error}"))?;
     let exchange = async {
         let response = sender.send_request(request).await.map_err(broken)?;
-        judge(&title, response).await
+        evaluate_response(&title, response).await
     };
     let transport = async {
         // Connection errors surface through the exchange.
@@ -116,20 +123,20 @@ async fn ask(stream: TcpStream, endpoint: Place, url: &Url, target: &str) -> Res
     }
 }
 
-async fn judge(title: &str, response: Response<Incoming>) -> Result<Answer, Complaint> {
+async fn evaluate_response(title: &str, response: Response<Incoming>) -> Result<HttpOutcome, ProbeFailure> {
     let status = response.status().as_u16();
     let location = response.headers().get(LOCATION);
     match (status, location) {
-        (200..300, _) => return Ok(Answer::Passes(None)),
+        (200..300, _) => return Ok(HttpOutcome::Passes(None)),
         (301 | 302 | 303 | 307 | 308, Some(location)) => {
-            return Ok(Answer::Redirects(String::from_utf8_lossy(location.as_bytes()).into_owned()));
+            return Ok(HttpOutcome::Redirects(String::from_utf8_lossy(location.as_bytes()).into_owned()));
         }
-        (300..400, _) => return Ok(Answer::Passes(Some(format!("GET {title} answered {status}")))),
+        (300..400, _) => return Ok(HttpOutcome::Passes(Some(format!("GET {title} answered {status}")))),
         _ => {}
     }
     let line = tokio::time::timeout(BODY_TIME, first_line(response.into_body())).await.ok().flatten();
     let said = line.map(|line| shorten(&line, LINE_MAX));
-    Err(Complaint { why: format!("GET {title} answered {status}"), said })
+    Err(ProbeFailure { why: format!("GET {title} answered {status}"), output: said })
 }
 
 async fn first_line(mut body: Incoming) -> Option<String> {

@@ -13,15 +13,15 @@
 //!
 //! The core acts on the reports and `service` restarts processes. No long-term statistics are kept.
 
+mod endpoint;
 mod exec;
 mod http;
 mod monitor;
 mod note;
-mod place;
 mod process;
 mod tally;
 
-pub use monitor::{Monitor, Subject};
+pub use monitor::{Monitor, ProbeTarget};
 
 #[cfg(test)]
 mod tests;

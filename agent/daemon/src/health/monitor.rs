@@ -1,9 +1,9 @@
 //! Runs a component's probes: one task per probe, and one that aggregates their results into reports.
 
-use super::note::{Complaint, note};
-use super::place::place_of;
+use super::endpoint::resolve_endpoint;
+use super::note::{ProbeFailure, note};
 use super::process::ProcessWatch;
-use super::tally::{Tally, explanation, verdict};
+use super::tally::{Tally, explanation, overall_health};
 use super::{exec, http};
 use crate::service::{Account, Folders, ServiceStatus};
 use groundswell_protocol::facts::health::{HealthNumbers, HealthReport};
@@ -19,7 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Report interval while the health is unchanged.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 /// Queued results. A full queue delays a probe's next attempt.
-const TRIES_MAX: usize = 32;
+const QUEUED_ATTEMPTS_MAX: usize = 32;
 /// The default process probe. One failure is enough, because an observed exit is conclusive.
 const IMPLICIT_PERIOD_MS: u32 = 500;
 const IMPLICIT_SUCCESSES: u32 = 2;
@@ -27,7 +27,7 @@ const IMPLICIT_FAILURES: u32 = 1;
 
 /// The component version to probe.
 #[derive(Clone, Debug)]
-pub struct Subject {
+pub struct ProbeTarget {
     /// The tree of the version that runs; exec probes run inside it.
     pub slot: PathBuf,
     /// Addresses the agent listens on for the component. Port 0 in a probe means the first.
@@ -50,7 +50,7 @@ pub struct Monitor {
 }
 
 /// The result of one attempt: its duration and an optional remark, or why it failed.
-struct Try {
+struct Attempt {
     probe: usize,
     outcome: Result<(Duration, Option<String>), String>,
 }
@@ -63,15 +63,15 @@ impl Monitor {
     /// If a probe's settings are out of range. Nothing is started.
     pub fn start(
         probes: Vec<Probe>,
-        subject: Subject,
+        subject: ProbeTarget,
         reports: mpsc::Sender<HealthReport>,
     ) -> Result<Self, ProbeFault> {
         check_probes(&probes)?;
         let probes = if probes.is_empty() { implicit_probes(&subject) } else { probes };
         let stop = CancellationToken::new();
-        let (tries, gathered) = mpsc::channel(TRIES_MAX);
-        let gatherer = Gatherer::new(&probes, &subject, reports);
-        tokio::spawn(gatherer.run(gathered, stop.clone()));
+        let (tries, gathered) = mpsc::channel(QUEUED_ATTEMPTS_MAX);
+        let aggregator = Aggregator::new(&probes, &subject, reports);
+        tokio::spawn(aggregator.run(gathered, stop.clone()));
         let subject = Arc::new(subject);
         for (index, probe) in probes.into_iter().enumerate() {
             let prober = Prober::new(probe, Arc::clone(&subject), stop.clone());
@@ -81,7 +81,7 @@ impl Monitor {
     }
 }
 
-fn implicit_probes(subject: &Subject) -> Vec<Probe> {
+fn implicit_probes(subject: &ProbeTarget) -> Vec<Probe> {
     let process = Probe {
         period_ms: IMPLICIT_PERIOD_MS,
         success_threshold: IMPLICIT_SUCCESSES,
@@ -94,18 +94,18 @@ fn implicit_probes(subject: &Subject) -> Vec<Probe> {
 /// One probe's task.
 struct Prober {
     probe: Probe,
-    subject: Arc<Subject>,
+    subject: Arc<ProbeTarget>,
     process: ProcessWatch,
     stop: CancellationToken,
 }
 
 impl Prober {
-    fn new(probe: Probe, subject: Arc<Subject>, stop: CancellationToken) -> Self {
+    fn new(probe: Probe, subject: Arc<ProbeTarget>, stop: CancellationToken) -> Self {
         let process = ProcessWatch::new(subject.service.clone());
         Self { probe, subject, process, stop }
     }
 
-    async fn run(mut self, index: usize, tries: mpsc::Sender<Try>) {
+    async fn run(mut self, index: usize, tries: mpsc::Sender<Attempt>) {
         let first = Instant::now() + milliseconds(self.probe.initial_delay_ms);
         let mut ticks = interval_at(first, milliseconds(self.probe.period_ms));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -119,29 +119,29 @@ impl Prober {
             }
             let begun = Instant::now();
             let tried = self.try_once().await.map(|remark| (begun.elapsed(), remark));
-            let outcome = tried.map_err(|complaint| {
-                if let Some(said) = complaint.said.filter(|said| logged.as_ref() != Some(said)) {
-                    tracing::info!("The probe failed: {}. Output: {}", complaint.why, note(&said));
+            let outcome = tried.map_err(|failure| {
+                if let Some(said) = failure.output.filter(|said| logged.as_ref() != Some(said)) {
+                    tracing::info!("The probe failed: {}. Output: {}", failure.why, note(&said));
                     logged = Some(said);
                 }
-                complaint.why
+                failure.why
             });
-            if stop.is_cancelled() || tries.send(Try { probe: index, outcome }).await.is_err() {
+            if stop.is_cancelled() || tries.send(Attempt { probe: index, outcome }).await.is_err() {
                 break;
             }
         }
     }
 
-    async fn try_once(&mut self) -> Result<Option<String>, Complaint> {
+    async fn try_once(&mut self) -> Result<Option<String>, ProbeFailure> {
         let time = milliseconds(self.probe.timeout_ms);
         match &self.probe.action {
             ProbeAction::Http { port, path } => {
-                let endpoint = place_of(*port, &self.subject.addresses)?;
+                let endpoint = resolve_endpoint(*port, &self.subject.addresses)?;
                 let answer = timeout(time, http::get(endpoint, path)).await;
                 answer.unwrap_or_else(|_| Err(format!("GET {path} did not answer within {time:?}").into()))
             }
             ProbeAction::Tcp { port } => {
-                let endpoint = place_of(*port, &self.subject.addresses)?;
+                let endpoint = resolve_endpoint(*port, &self.subject.addresses)?;
                 let connected = timeout(time, http::connect(endpoint)).await;
                 let late = |_| Err(format!("{endpoint} did not accept within {time:?}"));
                 Ok(connected.unwrap_or_else(late).map(|_| None)?)
@@ -150,13 +150,13 @@ impl Prober {
             ProbeAction::Exec { command } => {
                 exec::run(command, &self.subject, time, &self.stop).await.map(|()| None)
             }
-            ProbeAction::Process => Ok(self.process.look().map(|()| None)?),
+            ProbeAction::Process => Ok(self.process.check().map(|()| None)?),
         }
     }
 }
 
 /// The task that counts attempts and sends reports.
-struct Gatherer {
+struct Aggregator {
     tallies: Vec<Tally>,
     numbers: HealthNumbers,
     started: Instant,
@@ -165,8 +165,8 @@ struct Gatherer {
     reports: mpsc::Sender<HealthReport>,
 }
 
-impl Gatherer {
-    fn new(probes: &[Probe], subject: &Subject, reports: mpsc::Sender<HealthReport>) -> Self {
+impl Aggregator {
+    fn new(probes: &[Probe], subject: &ProbeTarget, reports: mpsc::Sender<HealthReport>) -> Self {
         Self {
             tallies: probes.iter().map(Tally::new).collect(),
             numbers: HealthNumbers::default(),
@@ -177,7 +177,7 @@ impl Gatherer {
         }
     }
 
-    async fn run(mut self, mut tries: mpsc::Receiver<Try>, stop: CancellationToken) {
+    async fn run(mut self, mut tries: mpsc::Receiver<Attempt>, stop: CancellationToken) {
         // A component with nothing to probe is reported healthy immediately.
         let first = if self.tallies.is_empty() { self.started } else { self.started + REPORT_PERIOD };
         let mut refresh = interval_at(first, REPORT_PERIOD);
@@ -198,8 +198,8 @@ impl Gatherer {
     }
 
     /// Counts an attempt; true if the overall health changed.
-    fn count(&mut self, tried: Try) -> bool {
-        let before = verdict(&self.tallies);
+    fn count(&mut self, tried: Attempt) -> bool {
+        let before = overall_health(&self.tallies);
         let Some(tally) = self.tallies.get_mut(tried.probe) else { return false };
         match tried.outcome {
             Ok((took, remark)) => {
@@ -214,7 +214,7 @@ impl Gatherer {
                 self.numbers.failed_in_a_row = tally.failures_in_a_row();
             }
         }
-        verdict(&self.tallies) != before
+        overall_health(&self.tallies) != before
     }
 
     /// Sends a report; false if the receiver is gone or the monitor has stopped.
@@ -225,7 +225,7 @@ impl Gatherer {
         }
         self.numbers.after_ms = u32::try_from(self.started.elapsed().as_millis()).unwrap_or(u32::MAX);
         let report = HealthReport {
-            health: verdict(&self.tallies),
+            health: overall_health(&self.tallies),
             numbers: self.numbers,
             note: note(&explanation(&self.tallies)),
         };

@@ -3,16 +3,16 @@
 use groundswell_protocol::facts::health::NOTE_MAX;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Complaint {
+pub(super) struct ProbeFailure {
     /// Safe to share with the fleet.
     pub(super) why: String,
     /// May contain secrets, so it stays on this machine.
-    pub(super) said: Option<String>,
+    pub(super) output: Option<String>,
 }
 
-impl From<String> for Complaint {
+impl From<String> for ProbeFailure {
     fn from(why: String) -> Self {
-        Self { why, said: None }
+        Self { why, output: None }
     }
 }
 

@@ -18,7 +18,7 @@ impl ProcessWatch {
     }
 
     /// Passes if the process is running and has not exited since the last check.
-    pub(super) fn look(&mut self) -> Result<(), String> {
+    pub(super) fn check(&mut self) -> Result<(), String> {
         let Some(service) = &self.service else {
             return Err("the component has no process that could be probed".to_owned());
         };

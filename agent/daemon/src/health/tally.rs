@@ -10,7 +10,7 @@ pub(super) struct Tally {
     failure_threshold: u32,
     successes: u32,
     failures: u32,
-    verdict: Health,
+    health: Health,
     failure: String,
     /// From the last success.
     remark: Option<String>,
@@ -23,7 +23,7 @@ impl Tally {
             failure_threshold: probe.failure_threshold,
             successes: 0,
             failures: 0,
-            verdict: Health::Unknown,
+            health: Health::Unknown,
             failure: String::new(),
             remark: None,
         }
@@ -34,7 +34,7 @@ impl Tally {
         self.failures = 0;
         self.successes = self.successes.saturating_add(1);
         if self.successes >= self.success_threshold {
-            self.verdict = Health::Healthy;
+            self.health = Health::Healthy;
         }
     }
 
@@ -43,7 +43,7 @@ impl Tally {
         self.failures = self.failures.saturating_add(1);
         self.failure = why;
         if self.failures >= self.failure_threshold {
-            self.verdict = Health::Unhealthy;
+            self.health = Health::Unhealthy;
         }
     }
 
@@ -51,7 +51,7 @@ impl Tally {
         self.failures
     }
 
-    fn complaint(&self) -> String {
+    fn describe_failure(&self) -> String {
         match self.failures {
             // Passing again, but not often enough yet.
             0 => {
@@ -64,8 +64,8 @@ impl Tally {
 }
 
 /// The worst health of all probes; `Unknown` is worse than `Healthy`.
-pub(super) fn verdict(tallies: &[Tally]) -> Health {
-    let worst = |health| tallies.iter().any(|tally| tally.verdict == health);
+pub(super) fn overall_health(tallies: &[Tally]) -> Health {
+    let worst = |health| tallies.iter().any(|tally| tally.health == health);
     if worst(Health::Unhealthy) {
         Health::Unhealthy
     } else if worst(Health::Unknown) {
@@ -77,13 +77,13 @@ pub(super) fn verdict(tallies: &[Tally]) -> Health {
 
 /// Describes the overall health.
 pub(super) fn explanation(tallies: &[Tally]) -> String {
-    if let Some(failing) = tallies.iter().find(|tally| tally.verdict == Health::Unhealthy) {
-        return failing.complaint();
+    if let Some(failing) = tallies.iter().find(|tally| tally.health == Health::Unhealthy) {
+        return failing.describe_failure();
     }
     if let Some(shaky) = tallies.iter().find(|tally| tally.failures > 0) {
-        return shaky.complaint();
+        return shaky.describe_failure();
     }
-    let passing = tallies.iter().filter(|tally| tally.verdict == Health::Healthy).count();
+    let passing = tallies.iter().filter(|tally| tally.health == Health::Healthy).count();
     let words = match (passing, tallies.len()) {
         (_, 0) => "there is nothing to probe".to_owned(),
         (1, 1) => "the probe passes".to_owned(),
@@ -117,18 +117,18 @@ mod tests {
             fail(&mut one);
             one.succeeded(None);
         }
-        assert_eq!(one.verdict, Health::Unknown, "neither two successes nor three failures in a row");
+        assert_eq!(one.health, Health::Unknown, "neither two successes nor three failures in a row");
         one.succeeded(None);
-        assert_eq!(one.verdict, Health::Healthy);
+        assert_eq!(one.health, Health::Healthy);
         fail(&mut one);
         fail(&mut one);
-        assert_eq!(one.verdict, Health::Healthy);
+        assert_eq!(one.health, Health::Healthy);
         fail(&mut one);
-        assert_eq!(one.verdict, Health::Unhealthy);
-        assert_eq!(one.complaint(), "GET /health answered 500, 3 times in a row");
+        assert_eq!(one.health, Health::Unhealthy);
+        assert_eq!(one.describe_failure(), "GET /health answered 500, 3 times in a row");
         one.succeeded(None);
-        assert_eq!(one.verdict, Health::Unhealthy);
-        assert_eq!(one.complaint(), "GET /health answered 500; 1 of 2 successes since");
+        assert_eq!(one.health, Health::Unhealthy);
+        assert_eq!(one.describe_failure(), "GET /health answered 500; 1 of 2 successes since");
     }
 
     #[test]
@@ -136,12 +136,12 @@ mod tests {
         let (mut good, mut bad, unknown) = (tally(1, 1), tally(1, 1), tally(1, 1));
         good.succeeded(None);
         fail(&mut bad);
-        assert_eq!(verdict(&[good.clone(), unknown.clone(), bad.clone()]), Health::Unhealthy);
+        assert_eq!(overall_health(&[good.clone(), unknown.clone(), bad.clone()]), Health::Unhealthy);
         assert_eq!(explanation(&[good.clone(), unknown.clone(), bad]), "GET /health answered 500");
-        assert_eq!(verdict(&[good.clone(), unknown.clone()]), Health::Unknown);
+        assert_eq!(overall_health(&[good.clone(), unknown.clone()]), Health::Unknown);
         assert_eq!(explanation(&[good.clone(), unknown]), "1 of 2 probes pass");
-        assert_eq!(verdict(&[good.clone(), good.clone()]), Health::Healthy);
-        assert_eq!(verdict(&[]), Health::Healthy);
+        assert_eq!(overall_health(&[good.clone(), good.clone()]), Health::Healthy);
+        assert_eq!(overall_health(&[]), Health::Healthy);
     }
 
     proptest! {
@@ -159,7 +159,7 @@ mod tests {
                     expected = if last { Health::Healthy } else { Health::Unhealthy };
                 }
                 if last { tally.succeeded(None) } else { fail(&mut tally) }
-                prop_assert_eq!(tally.verdict, expected);
+                prop_assert_eq!(tally.health, expected);
             }
         }
     }

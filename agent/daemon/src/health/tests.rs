@@ -1,6 +1,6 @@
 //! Probes against real sockets. Those that run commands need the `swell` binary: `tests/service/probes.rs`.
 
-use super::{Monitor, Subject};
+use super::{Monitor, ProbeTarget};
 use crate::service::{ServiceState, ServiceStatus};
 use groundswell_protocol::facts::health::{Health, HealthReport, NOTE_MAX};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction, ProbeFault};
@@ -17,13 +17,13 @@ use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-struct Watched {
+struct TestMonitor {
     reports: mpsc::Receiver<HealthReport>,
     _monitor: Monitor,
 }
 
-impl Watched {
-    fn start(probes: Vec<Probe>, subject: Subject) -> Self {
+impl TestMonitor {
+    fn start(probes: Vec<Probe>, subject: ProbeTarget) -> Self {
         let (sender, reports) = mpsc::channel(4);
         let _monitor = Monitor::start(probes, subject, sender).expect("valid probes");
         Self { reports, _monitor }
@@ -53,8 +53,8 @@ fn get(port: u16) -> Probe {
     quick(ProbeAction::Http { port, path: "/health".to_owned() })
 }
 
-fn bare(slot: &Path) -> Subject {
-    Subject {
+fn bare_target(slot: &Path) -> ProbeTarget {
+    ProbeTarget {
         slot: slot.to_owned(),
         addresses: Vec::new(),
         folders: None,
@@ -69,7 +69,7 @@ fn slot() -> TempDir {
 }
 
 /// Answers each connection with `head` and `filler` blocks of 64 KiB, then waits for it to close.
-async fn answering(head: &'static str, filler: usize) -> u16 {
+async fn serve_fixed(head: &'static str, filler: usize) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let port = listener.local_addr().expect("address").port();
     tokio::spawn(async move {
@@ -98,18 +98,23 @@ async fn an_http_probe_passes_on_200_however_long_the_answer_is() {
         // Gigabytes are promised, and sent for as long as somebody reads.
         "HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n",
     ] {
-        let port = answering(head, if head.contains("999") { 1_000_000 } else { 0 }).await;
+        let port = serve_fixed(head, if head.contains("999") { 1_000_000 } else { 0 }).await;
         let slot = slot();
-        let subject =
-            Subject { addresses: vec![SocketAddr::from(([127, 0, 0, 1], port))], ..bare(slot.path()) };
-        let report = Watched::start(vec![get(0)], subject).until(Health::Healthy).await;
+        let subject = ProbeTarget {
+            addresses: vec![SocketAddr::from(([127, 0, 0, 1], port))],
+            ..bare_target(slot.path())
+        };
+        let report = TestMonitor::start(vec![get(0)], subject).until(Health::Healthy).await;
         assert!(report.numbers.passed >= 1 && report.numbers.slowest_micros > 0, "{report:?}");
         assert_eq!(report.note, "the probe passes");
     }
 }
 
 /// Answers each path with a status and a `Location`; counts connections.
-async fn redirecting(bind: &str, answers: Vec<(&'static str, u16, String)>) -> (SocketAddr, Arc<AtomicU32>) {
+async fn serve_redirects(
+    bind: &str,
+    answers: Vec<(&'static str, u16, String)>,
+) -> (SocketAddr, Arc<AtomicU32>) {
     let listener = TcpListener::bind(bind).await.expect("bind");
     let address = listener.local_addr().expect("address");
     let connections = Arc::new(AtomicU32::new(0));
@@ -133,32 +138,36 @@ async fn redirecting(bind: &str, answers: Vec<(&'static str, u16, String)>) -> (
 #[tokio::test]
 async fn a_redirect_to_the_same_host_is_judged_by_its_last_answer() {
     let slot = slot();
-    let (other_port, _) = redirecting("127.0.0.1:0", vec![("/ready?deep=1", 204, String::new())]).await;
+    let (other_port, _) = serve_redirects("127.0.0.1:0", vec![("/ready?deep=1", 204, String::new())]).await;
     let good = vec![
         ("/health", 302, "login".to_owned()),
         ("/login", 307, format!("http://{other_port}/ready?deep=1#top")),
     ];
-    let (good, _) = redirecting("127.0.0.1:0", good).await;
-    let report = Watched::start(vec![get(good.port())], bare(slot.path())).until(Health::Healthy).await;
+    let (good, _) = serve_redirects("127.0.0.1:0", good).await;
+    let report =
+        TestMonitor::start(vec![get(good.port())], bare_target(slot.path())).until(Health::Healthy).await;
     assert_eq!(report.note, "the probe passes");
 
     let bad = vec![("/health", 301, "/error".to_owned()), ("/error", 503, String::new())];
-    let (bad, _) = redirecting("127.0.0.1:0", bad).await;
-    let report = Watched::start(vec![get(bad.port())], bare(slot.path())).until(Health::Unhealthy).await;
+    let (bad, _) = serve_redirects("127.0.0.1:0", bad).await;
+    let report =
+        TestMonitor::start(vec![get(bad.port())], bare_target(slot.path())).until(Health::Unhealthy).await;
     assert!(report.note.contains("GET /health was redirected: GET /error answered 503"), "{}", report.note);
 
-    let (circle, _) = redirecting("127.0.0.1:0", vec![("/health", 302, "/health".to_owned())]).await;
-    let report = Watched::start(vec![get(circle.port())], bare(slot.path())).until(Health::Unhealthy).await;
+    let (circle, _) = serve_redirects("127.0.0.1:0", vec![("/health", 302, "/health".to_owned())]).await;
+    let report =
+        TestMonitor::start(vec![get(circle.port())], bare_target(slot.path())).until(Health::Unhealthy).await;
     assert!(report.note.contains("redirected more than 10 times"), "{}", report.note);
 }
 
 #[tokio::test]
 async fn a_redirect_to_another_host_passes_with_a_note_and_is_not_followed() {
     let slot = slot();
-    let (elsewhere, connections) = redirecting("127.0.0.2:0", Vec::new()).await;
+    let (elsewhere, connections) = serve_redirects("127.0.0.2:0", Vec::new()).await;
     let location = format!("http://{elsewhere}/health");
-    let (port, _) = redirecting("127.0.0.1:0", vec![("/health", 302, location.clone())]).await;
-    let report = Watched::start(vec![get(port.port())], bare(slot.path())).until(Health::Healthy).await;
+    let (port, _) = serve_redirects("127.0.0.1:0", vec![("/health", 302, location.clone())]).await;
+    let report =
+        TestMonitor::start(vec![get(port.port())], bare_target(slot.path())).until(Health::Healthy).await;
     let words = "the probe passes; GET /health redirects to another host, not followed: ";
     assert_eq!(report.note, format!("{words}{location}"));
     assert_eq!(connections.load(Ordering::Relaxed), 0);
@@ -167,24 +176,25 @@ async fn a_redirect_to_another_host_passes_with_a_note_and_is_not_followed() {
 #[tokio::test]
 async fn an_http_probe_fails_at_its_threshold_and_says_why() {
     let port =
-        answering("HTTP/1.1 500 Oops\r\nContent-Length: 99999999\r\n\r\ndatabase is away\n", 1_000).await;
+        serve_fixed("HTTP/1.1 500 Oops\r\nContent-Length: 99999999\r\n\r\ndatabase is away\n", 1_000).await;
     let slot = slot();
-    let report = Watched::start(vec![get(port)], bare(slot.path())).until(Health::Unhealthy).await;
+    let report = TestMonitor::start(vec![get(port)], bare_target(slot.path())).until(Health::Unhealthy).await;
     assert_eq!(report.note, "GET /health answered 500, 2 times in a row");
     assert_eq!((report.numbers.failed, report.numbers.failed_in_a_row), (2, 2));
 }
 
 #[tokio::test]
 async fn missing_or_malformed_response_fails_the_probe() {
-    let silent = answering("", 0).await;
-    let garbage = answering("SSH-2.0-OpenSSH_9.9\r\n", 0).await;
-    let endless_head = answering("HTTP/1.1 200 OK\r\nX-Filler: ", 100_000).await;
+    let silent = serve_fixed("", 0).await;
+    let garbage = serve_fixed("SSH-2.0-OpenSSH_9.9\r\n", 0).await;
+    let endless_head = serve_fixed("HTTP/1.1 200 OK\r\nX-Filler: ", 100_000).await;
     let slot = slot();
     let hasty = Probe { timeout_ms: 50, failure_threshold: 1, ..get(silent) };
-    let report = Watched::start(vec![hasty], bare(slot.path())).until(Health::Unhealthy).await;
+    let report = TestMonitor::start(vec![hasty], bare_target(slot.path())).until(Health::Unhealthy).await;
     assert_eq!(report.note, "GET /health did not answer within 50ms");
     for port in [garbage, endless_head] {
-        let report = Watched::start(vec![get(port)], bare(slot.path())).until(Health::Unhealthy).await;
+        let report =
+            TestMonitor::start(vec![get(port)], bare_target(slot.path())).until(Health::Unhealthy).await;
         assert!(report.note.contains("broke off"), "{}", report.note);
     }
 }
@@ -194,7 +204,7 @@ async fn a_tcp_probe_follows_the_listener() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let port = listener.local_addr().expect("address").port();
     let slot = slot();
-    let mut watched = Watched::start(vec![quick(ProbeAction::Tcp { port })], bare(slot.path()));
+    let mut watched = TestMonitor::start(vec![quick(ProbeAction::Tcp { port })], bare_target(slot.path()));
     watched.until(Health::Healthy).await;
     drop(listener);
     let report = watched.until(Health::Unhealthy).await;
@@ -218,15 +228,15 @@ async fn probes_connect_to_the_address_the_service_listens_on() {
         // A service that opens its own socket is found by port number.
         let addresses = if known { vec![address] } else { Vec::new() };
         let action = ProbeAction::Tcp { port: if known { 0 } else { address.port() } };
-        let subject = Subject { addresses, ..bare(slot.path()) };
-        Watched::start(vec![quick(action)], subject).until(Health::Healthy).await;
+        let subject = ProbeTarget { addresses, ..bare_target(slot.path()) };
+        TestMonitor::start(vec![quick(action)], subject).until(Health::Healthy).await;
     }
 }
 
 #[tokio::test]
 async fn port_0_without_a_socket_is_explained() {
     let slot = slot();
-    let report = Watched::start(vec![get(0)], bare(slot.path())).until(Health::Unhealthy).await;
+    let report = TestMonitor::start(vec![get(0)], bare_target(slot.path())).until(Health::Unhealthy).await;
     assert!(report.note.contains("listens on none"), "{}", report.note);
 }
 
@@ -235,7 +245,8 @@ async fn a_service_without_probes_is_judged_by_its_process() {
     let running = ServiceStatus { state: ServiceState::Running, pid: Some(1), ..ServiceStatus::default() };
     let (status, service) = watch::channel(running);
     let slot = slot();
-    let mut watched = Watched::start(Vec::new(), Subject { service: Some(service), ..bare(slot.path()) });
+    let mut watched =
+        TestMonitor::start(Vec::new(), ProbeTarget { service: Some(service), ..bare_target(slot.path()) });
     assert!(watched.until(Health::Healthy).await.numbers.passed >= 2);
     status.send_modify(|status| {
         status.restarts = 1;
@@ -253,7 +264,7 @@ async fn a_service_without_probes_is_judged_by_its_process() {
 #[tokio::test]
 async fn component_without_process_or_probes_is_healthy() {
     let slot = slot();
-    let report = Watched::start(Vec::new(), bare(slot.path())).until(Health::Healthy).await;
+    let report = TestMonitor::start(Vec::new(), bare_target(slot.path())).until(Health::Healthy).await;
     assert_eq!(report.note, "there is nothing to probe");
 }
 
@@ -263,7 +274,7 @@ async fn numbers_are_refreshed_and_the_initial_delay_is_kept() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let port = listener.local_addr().expect("address").port();
     let late = Probe { initial_delay_ms: 1_500, ..quick(ProbeAction::Tcp { port }) };
-    let mut watched = Watched::start(vec![late], bare(slot.path()));
+    let mut watched = TestMonitor::start(vec![late], bare_target(slot.path()));
     let early = watched.until(Health::Unknown).await;
     assert_eq!(early.numbers.passed, 0, "the report of the first second knows of no try");
     let first = watched.until(Health::Healthy).await;
@@ -276,6 +287,6 @@ async fn numbers_are_refreshed_and_the_initial_delay_is_kept() {
 async fn a_probe_out_of_bounds_is_refused() {
     let (reports, _receiver) = mpsc::channel(1);
     let probe = Probe { period_ms: 0, ..get(0) };
-    let refused = Monitor::start(vec![probe], bare(Path::new("/")), reports);
+    let refused = Monitor::start(vec![probe], bare_target(Path::new("/")), reports);
     assert!(matches!(refused, Err(ProbeFault::OutOfBounds { field: "period_ms", .. })));
 }

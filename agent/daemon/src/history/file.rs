@@ -33,7 +33,7 @@ impl HistoryFile {
     /// Opens the file, which need not exist, and returns the last record of each rollout.
     pub fn open(path: &Path) -> io::Result<(Self, Vec<RolloutRecord>)> {
         let text = read_text(path)?;
-        Ok((Self { path: path.to_owned(), lines: text.lines().count() }, newest(&text)))
+        Ok((Self { path: path.to_owned(), lines: text.lines().count() }, latest_records(&text)))
     }
 
     /// A handle for appending to a file that could not be read.
@@ -51,7 +51,7 @@ impl HistoryFile {
         let is_new = !self.path.exists();
         let mut file = OpenOptions::new().read(true).append(true).create(true).mode(MODE).open(&self.path)?;
         let before = file.seek(SeekFrom::End(0))?;
-        if before > 0 && !ends_a_line(&mut file)? {
+        if before > 0 && !ends_with_newline(&mut file)? {
             lines.insert(0, b'\n');
         }
         if let Err(error) = file.write_all(&lines).and_then(|()| file.sync_data()) {
@@ -63,15 +63,15 @@ impl HistoryFile {
             sync_directory(parent(&self.path))?;
         }
         self.lines += records.len();
-        if self.lines > LINES_MAX { self.shorten() } else { Ok(()) }
+        if self.lines > LINES_MAX { self.compact() } else { Ok(()) }
     }
 
     /// Keeps the last line of each of the newest rollouts verbatim. Unreadable lines, perhaps from a newer agent, age
     /// out like any other.
-    fn shorten(&mut self) -> io::Result<()> {
+    fn compact(&mut self) -> io::Result<()> {
         let text = read_text(&self.path)?;
         let mut seen = BTreeSet::new();
-        let is_last = |line: &&str| line_of(line).is_none_or(|rollout| seen.insert(rollout));
+        let is_last = |line: &&str| rollout_of_line(line).is_none_or(|rollout| seen.insert(rollout));
         let mut kept: Vec<&str> = text.lines().rev().filter(is_last).take(ROLLOUTS_MAX).collect();
         kept.reverse();
         let shorter: String = kept.iter().flat_map(|line| [*line, "\n"]).collect();
@@ -84,16 +84,16 @@ impl HistoryFile {
 
 /// The last record of each rollout, newest first; empty if the file does not exist.
 pub fn read(path: &Path) -> io::Result<Vec<RolloutRecord>> {
-    Ok(newest(&read_text(path)?))
+    Ok(latest_records(&read_text(path)?))
 }
 
-fn newest(text: &str) -> Vec<RolloutRecord> {
+fn latest_records(text: &str) -> Vec<RolloutRecord> {
     let records = text.lines().rev().filter_map(|line| serde_json::from_str::<RolloutRecord>(line).ok());
     let mut seen = BTreeSet::new();
     records.filter(|record| seen.insert(record.rollout)).take(ROLLOUTS_MAX).collect()
 }
 
-fn line_of(line: &str) -> Option<RolloutId> {
+fn rollout_of_line(line: &str) -> Option<RolloutId> {
     #[derive(Deserialize)]
     struct Line {
         rollout: RolloutId,
@@ -112,7 +112,7 @@ fn read_text(path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn ends_a_line(file: &mut File) -> io::Result<bool> {
+fn ends_with_newline(file: &mut File) -> io::Result<bool> {
     let mut last = [0];
     file.seek(SeekFrom::End(-1))?;
     file.read_exact(&mut last)?;
@@ -134,8 +134,8 @@ mod tests {
 
     #[test]
     fn truncated_line_does_not_affect_other_records() {
-        let place = tempfile::tempdir().expect("a temporary directory");
-        let path = place.path().join("history.jsonl");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("history.jsonl");
         let (mut file, before) = HistoryFile::open(&path).expect("none yet");
         assert!(before.is_empty());
         file.append(&[record(1), record(2)]).expect("written");
@@ -151,8 +151,8 @@ mod tests {
 
     #[test]
     fn the_file_is_bounded_and_keeps_the_newest() {
-        let place = tempfile::tempdir().expect("a temporary directory");
-        let path = place.path().join("history.jsonl");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("history.jsonl");
         let (mut file, _) = HistoryFile::open(&path).expect("none yet");
         let all: Vec<RolloutRecord> = (1..=LINES_MAX as u64).map(record).collect();
         file.append(&all).expect("written");

@@ -7,8 +7,8 @@
 //! Records have rising numbers and are never changed once written, so that a later version can chain and sign them.
 
 pub mod file;
-pub mod keeper;
 mod record;
+pub mod tracker;
 pub mod writer;
 
 pub use record::{RolloutRecord, RolloutsAnswer, Stopper};

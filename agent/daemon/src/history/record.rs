@@ -74,7 +74,7 @@ impl RolloutRecord {
     pub fn of(status: &RolloutStatus) -> Self {
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
         for vote in status.votes.iter().filter_map(|vote| vote.state) {
-            *counts.entry(case(vote).to_owned()).or_default() += 1;
+            *counts.entry(vote_key(vote).to_owned()).or_default() += 1;
         }
         let jurors = status.ballots.iter().filter(|ballot| ballot.stop.is_some());
         Self {
@@ -93,12 +93,12 @@ impl RolloutRecord {
             stopped_why: status.stopped_why.clone(),
             stopped_by: jurors.map(|ballot| Stopper::Juror(ballot.juror)).collect(),
             counts,
-            votes: votes(&status.votes),
+            votes: select_votes(&status.votes),
         }
     }
 }
 
-fn votes(all: &[VoteStatus]) -> Vec<VoteStatus> {
+fn select_votes(all: &[VoteStatus]) -> Vec<VoteStatus> {
     let mut votes: Vec<&VoteStatus> = all.iter().filter(|vote| vote.state.is_some()).collect();
     votes.sort_by_key(|vote| (!matches!(vote.state, Some(VoteState::Failed(_))), vote.rank));
     votes.truncate(VOTES_MAX);
@@ -107,7 +107,7 @@ fn votes(all: &[VoteStatus]) -> Vec<VoteStatus> {
 }
 
 /// A stable key for `counts`.
-fn case(state: VoteState) -> &'static str {
+fn vote_key(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",
         VoteState::Skip(_) => "skipped",

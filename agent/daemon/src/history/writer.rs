@@ -15,12 +15,12 @@ const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 /// The thread that writes. Dropping it lets the thread finish what is queued.
 #[derive(Debug)]
-pub struct Writer {
+pub struct HistoryWriter {
     queue: SyncSender<Vec<RolloutRecord>>,
     thread: JoinHandle<()>,
 }
 
-impl Writer {
+impl HistoryWriter {
     /// Starts the thread and returns the existing records. An unreadable file is logged and still appended to. Fails
     /// only if the thread cannot be spawned.
     pub fn start(path: PathBuf) -> std::io::Result<(Self, Vec<RolloutRecord>)> {
@@ -32,8 +32,9 @@ impl Writer {
             }
         };
         let (queue, queued) = sync_channel(QUEUE_MAX);
-        let thread =
-            std::thread::Builder::new().name("history".to_owned()).spawn(move || write(file, &queued))?;
+        let thread = std::thread::Builder::new()
+            .name("history".to_owned())
+            .spawn(move || write_loop(file, &queued))?;
         Ok((Self { queue, thread }, recorded))
     }
 
@@ -45,7 +46,7 @@ impl Writer {
     }
 
     /// Blocks until the queued records are written or the write has failed.
-    pub fn end(self) {
+    pub fn finish(self) {
         drop(self.queue);
         if self.thread.join().is_err() {
             tracing::error!("BUG: the history's thread ended early.");
@@ -53,7 +54,7 @@ impl Writer {
     }
 }
 
-fn write(mut file: HistoryFile, queued: &Receiver<Vec<RolloutRecord>>) {
+fn write_loop(mut file: HistoryFile, queued: &Receiver<Vec<RolloutRecord>>) {
     let mut waiting: Vec<RolloutRecord> = Vec::new();
     loop {
         let pause = if waiting.is_empty() { Duration::MAX } else { RETRY_EVERY };

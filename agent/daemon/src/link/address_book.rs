@@ -11,8 +11,8 @@ use groundswell_protocol::identity::NodeId;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
+use super::dial_limits::{AddressChangeLimiter, HostBackoff};
 use super::identity::node_of;
-use super::restraint::{Moves, SilentHosts};
 use super::settings::{ADDRESSES_MAX, ip_of, other_transport, transport_of};
 
 /// Beyond this, a new node evicts another.
@@ -20,39 +20,39 @@ pub(super) const NODES_MAX: usize = 16_384;
 /// Longest address, bytes in its binary form; a DNS name has at most 253.
 const ADDRESS_BYTES_MAX: usize = 320;
 /// Per node: remembered addresses at which a different node answered.
-const OTHERS_MAX: usize = 16;
+const WRONG_ADDRESSES_MAX: usize = 16;
 /// Short, because a fleet's agents often start together in any order.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_LAST: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Longest backoff while this node has no link.
-const RETRY_LONELY: Duration = Duration::from_secs(5);
+const RETRY_ISOLATED_MAX: Duration = Duration::from_secs(5);
 /// Head start for the node with the smaller key, to avoid simultaneous dials.
-const GIVE_WAY: Duration = Duration::from_millis(250);
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Where an address came from. A lower source never overrides a higher one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub(super) enum AddressSource {
     /// Another peer, unsigned. Never forwarded.
     Hint,
     /// The node itself, on a connection with its key.
-    Itself,
+    SelfReported,
     /// Its signed beacon.
     Beacon,
 }
 
 struct Entry {
     /// From the configuration: never forgotten.
-    fixed: Vec<Multiaddr>,
+    configured: Vec<Multiaddr>,
     /// The last address known to work from here.
-    reached: Option<Multiaddr>,
+    last_working: Option<Multiaddr>,
     /// Reported by `source`; at most [`ADDRESSES_MAX`].
     learned: Vec<Multiaddr>,
-    source: Source,
-    moves: Moves,
+    source: AddressSource,
+    change_limiter: AddressChangeLimiter,
     /// Addresses at which a different node answered recently.
-    others: Vec<Multiaddr>,
+    wrong_addresses: Vec<Multiaddr>,
     /// When dials began to fail, and the last error. Bootstrap peers only.
-    silent: Option<(Instant, String)>,
+    unreachable: Option<(Instant, String)>,
     failures: u32,
     due: Instant,
 }
@@ -61,12 +61,12 @@ struct Entry {
 pub(super) struct AddressBook {
     own: NodeId,
     entries: BTreeMap<NodeId, Entry>,
-    silent_hosts: SilentHosts,
+    host_backoff: HostBackoff,
 }
 
 impl AddressBook {
     pub(super) fn new(own: NodeId) -> Self {
-        Self { own, entries: BTreeMap::new(), silent_hosts: SilentHosts::default() }
+        Self { own, entries: BTreeMap::new(), host_backoff: HostBackoff::default() }
     }
 
     /// Adds an address from the configuration, without its `/p2p` part.
@@ -75,11 +75,11 @@ impl AddressBook {
             return;
         }
         let due = now + self.head_start(&node);
-        self.entry(node, due).fixed.push(address);
+        self.entry(node, due).configured.push(address);
     }
 
     /// Adds addresses cached by an earlier run. The first is the one that worked.
-    pub(super) fn remember(
+    pub(super) fn add_cached(
         &mut self,
         node: NodeId,
         addresses: impl Iterator<Item = Multiaddr>,
@@ -87,51 +87,51 @@ impl AddressBook {
     ) {
         let addresses: Vec<_> = addresses.filter_map(|address| usable(&node, address)).collect();
         if let Some(first) = addresses.first().cloned() {
-            self.learn(node, addresses.into_iter(), Source::Itself, now);
-            self.reached(&node, first);
+            self.learn(node, addresses.into_iter(), AddressSource::SelfReported, now);
+            self.record_success(&node, first);
         }
     }
 
     /// Records a successful dial.
-    pub(super) fn reached(&mut self, node: &NodeId, address: Multiaddr) {
-        self.silent_hosts.answered(&address);
+    pub(super) fn record_success(&mut self, node: &NodeId, address: Multiaddr) {
+        self.host_backoff.answered(&address);
         if let Some(entry) = self.entries.get_mut(node) {
-            entry.silent = None;
-            entry.others.clear();
+            entry.unreachable = None;
+            entry.wrong_addresses.clear();
             if let Some(address) = usable(node, address) {
-                entry.reached = Some(address);
+                entry.last_working = Some(address);
             }
         }
     }
 
     /// The node connected from `ip`, so it is probably reachable there on a port it advertised.
-    pub(super) fn called_from(&mut self, node: &NodeId, ip: IpAddr) {
-        self.silent_hosts.answered(&Multiaddr::from(ip));
+    pub(super) fn record_inbound(&mut self, node: &NodeId, ip: IpAddr) {
+        self.host_backoff.answered(&Multiaddr::from(ip));
         if let Some(entry) = self.entries.get_mut(node)
-            && entry.reached.is_none()
-            && let Some(named) = entry.learned.first().or(entry.fixed.first())
+            && entry.last_working.is_none()
+            && let Some(named) = entry.learned.first().or(entry.configured.first())
         {
-            entry.reached = named.replace(0, |_| Some(ip.into()));
+            entry.last_working = named.replace(0, |_| Some(ip.into()));
         }
     }
 
-    pub(super) fn failed(&mut self, node: &NodeId, why: String, now: Instant) {
-        if let Some(entry) = self.entries.get_mut(node).filter(|entry| !entry.fixed.is_empty()) {
-            let since = entry.silent.as_ref().map_or(now, |(since, _)| *since);
-            entry.silent = Some((since, why));
+    pub(super) fn record_failure(&mut self, node: &NodeId, why: String, now: Instant) {
+        if let Some(entry) = self.entries.get_mut(node).filter(|entry| !entry.configured.is_empty()) {
+            let since = entry.unreachable.as_ref().map_or(now, |(since, _)| *since);
+            entry.unreachable = Some((since, why));
         }
     }
 
     /// A different node answered at this address. The remaining addresses become due immediately.
-    pub(super) fn is_another(&mut self, node: &NodeId, address: &Multiaddr, now: Instant) {
+    pub(super) fn record_wrong_peer(&mut self, node: &NodeId, address: &Multiaddr, now: Instant) {
         let address: Multiaddr = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         let known = self.addresses(node);
         if let Some(entry) = self.entries.get_mut(node)
             && known.contains(&address)
         {
-            entry.reached = entry.reached.take().filter(|reached| *reached != address);
-            entry.others.push(address);
-            if known.iter().any(|address| !entry.others.contains(address)) {
+            entry.last_working = entry.last_working.take().filter(|reached| *reached != address);
+            entry.wrong_addresses.push(address);
+            if known.iter().any(|address| !entry.wrong_addresses.contains(address)) {
                 entry.due = entry.due.min(now);
             }
         }
@@ -144,55 +144,55 @@ impl AddressBook {
         &mut self,
         node: NodeId,
         addresses: impl Iterator<Item = Multiaddr>,
-        source: Source,
+        source: AddressSource,
         now: Instant,
     ) {
         let mut usable: Vec<_> =
             addresses.filter_map(|address| usable(&node, address)).take(ADDRESSES_MAX).collect();
         usable.sort_by_key(transport_of);
         usable.dedup();
-        if node == self.own || usable.is_empty() || !self.takes(&node, source) {
+        if node == self.own || usable.is_empty() || !self.accepts_source(&node, source) {
             return;
         }
         if !self.entries.contains_key(&node) && self.entries.len() >= NODES_MAX {
-            self.displace_neighbour(&node);
+            self.evict_next(&node);
         }
         let due = now + self.head_start(&node);
         let entry = self.entry(node, due);
-        let begin_again = entry.learned.is_empty() || source > Source::Hint;
+        let reset_backoff = entry.learned.is_empty() || source > AddressSource::Hint;
         entry.source = source;
-        if entry.learned != usable && entry.moves.may_move(now) {
+        if entry.learned != usable && entry.change_limiter.allow_change(now) {
             entry.learned = usable;
-            if begin_again {
+            if reset_backoff {
                 entry.failures = 0;
                 entry.due = due;
             }
         }
     }
 
-    fn takes(&self, node: &NodeId, source: Source) -> bool {
+    fn accepts_source(&self, node: &NodeId, source: AddressSource) -> bool {
         match (self.entries.get(node), source) {
-            (_, Source::Beacon) => true,
+            (_, AddressSource::Beacon) => true,
             // A hint never causes an eviction.
-            (None, Source::Hint) => self.entries.len() < NODES_MAX,
-            (None, Source::Itself) => true,
-            (Some(entry), _) if !entry.fixed.is_empty() => false,
+            (None, AddressSource::Hint) => self.entries.len() < NODES_MAX,
+            (None, AddressSource::SelfReported) => true,
+            (Some(entry), _) if !entry.configured.is_empty() => false,
             // Another hint can correct a wrong one, but only after it has been tried.
-            (Some(entry), Source::Hint) => entry.source == Source::Hint && entry.failures > 0,
-            (Some(entry), Source::Itself) => entry.source <= Source::Itself,
+            (Some(entry), AddressSource::Hint) => entry.source == AddressSource::Hint && entry.failures > 0,
+            (Some(entry), AddressSource::SelfReported) => entry.source <= AddressSource::SelfReported,
         }
     }
 
     /// Drops the learned addresses of nodes that are no longer admitted.
-    pub(super) fn keep_only(&mut self, welcome: impl Fn(&NodeId) -> bool) {
+    pub(super) fn retain_admitted(&mut self, is_admitted: impl Fn(&NodeId) -> bool) {
         self.entries.retain(|node, entry| {
-            let keep = welcome(node);
+            let keep = is_admitted(node);
             if !keep {
                 entry.learned.clear();
-                entry.reached = None;
-                entry.source = Source::Hint;
+                entry.last_working = None;
+                entry.source = AddressSource::Hint;
             }
-            keep || !entry.fixed.is_empty()
+            keep || !entry.configured.is_empty()
         });
     }
 
@@ -211,7 +211,7 @@ impl AddressBook {
     pub(super) fn addresses(&self, node: &NodeId) -> Vec<Multiaddr> {
         let Some(entry) = self.entries.get(node) else { return Vec::new() };
         let mut all: Vec<Multiaddr> = Vec::new();
-        for address in entry.reached.iter().chain(&entry.learned).chain(&entry.fixed) {
+        for address in entry.last_working.iter().chain(&entry.learned).chain(&entry.configured) {
             if !all.contains(address) {
                 all.push(address.clone());
             }
@@ -221,7 +221,7 @@ impl AddressBook {
 
     /// After a failure, includes the other transport for each address: a firewall may drop UDP, and QUIC needs a
     /// correct clock. Unresponsive hosts are rate-limited unless the address is configured or has worked.
-    pub(super) fn places_to_dial(&mut self, node: &NodeId, now: Instant) -> Vec<Multiaddr> {
+    pub(super) fn addresses_to_dial(&mut self, node: &NodeId, now: Instant) -> Vec<Multiaddr> {
         let mut all = self.addresses(node);
         let Some(entry) = self.entries.get_mut(node) else { return all };
         if entry.failures > 1 {
@@ -232,18 +232,21 @@ impl AddressBook {
                 }
             }
         }
-        if all.iter().all(|address| entry.others.contains(address)) || entry.others.len() > OTHERS_MAX {
-            entry.others.clear();
+        if all.iter().all(|address| entry.wrong_addresses.contains(address))
+            || entry.wrong_addresses.len() > WRONG_ADDRESSES_MAX
+        {
+            entry.wrong_addresses.clear();
         }
-        all.retain(|address| !entry.others.contains(address));
-        let is_proven =
-            |address: &Multiaddr| entry.fixed.contains(address) || entry.reached.as_ref() == Some(address);
-        all.retain(|address| is_proven(address) || self.silent_hosts.may_call(address, now));
+        all.retain(|address| !entry.wrong_addresses.contains(address));
+        let is_proven = |address: &Multiaddr| {
+            entry.configured.contains(address) || entry.last_working.as_ref() == Some(address)
+        };
+        all.retain(|address| is_proven(address) || self.host_backoff.allow_dial(address, now));
         all
     }
 
     /// Omits loopback addresses unless there are no others.
-    pub(super) fn addresses_to_tell(&self, node: &NodeId) -> Vec<Multiaddr> {
+    pub(super) fn addresses_to_share(&self, node: &NodeId) -> Vec<Multiaddr> {
         let mut all = self.addresses(node);
         if !all.iter().all(is_loopback) {
             all.retain(|address| !is_loopback(address));
@@ -253,36 +256,36 @@ impl AddressBook {
     }
 
     /// Bootstrap peers unreachable for at least `least`, with their configured addresses and last error.
-    pub(super) fn silent(
+    pub(super) fn unreachable_bootstrap_peers(
         &self,
         now: Instant,
         least: Duration,
     ) -> impl Iterator<Item = (&NodeId, &[Multiaddr], &str)> {
         self.entries.iter().filter_map(move |(node, entry)| {
-            let (since, why) = entry.silent.as_ref()?;
-            (now.duration_since(*since) >= least).then_some((node, entry.fixed.as_slice(), why.as_str()))
+            let (since, why) = entry.unreachable.as_ref()?;
+            (now.duration_since(*since) >= least).then_some((node, entry.configured.as_slice(), why.as_str()))
         })
     }
 
     /// Nodes whose addresses may be shared: configured or self-reported.
-    pub(super) fn vouched(&self) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn shareable_nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.entries
             .iter()
-            .filter(|(_, entry)| !entry.fixed.is_empty() || entry.source > Source::Hint)
+            .filter(|(_, entry)| !entry.configured.is_empty() || entry.source > AddressSource::Hint)
             .map(|(node, _)| node)
     }
 
     /// Starts the backoff when a dial begins, whatever its outcome.
-    pub(super) fn dialled(&mut self, node: &NodeId, now: Instant, lonely: bool, random: u64) {
+    pub(super) fn record_dial(&mut self, node: &NodeId, now: Instant, is_isolated: bool, random: u64) {
         let own = self.own;
         if let Some(entry) = self.entries.get_mut(node) {
-            entry.due = now + backoff(entry.failures, lonely, random) + head_start(&own, node);
+            entry.due = now + backoff(entry.failures, is_isolated, random) + head_start(&own, node);
             entry.failures = entry.failures.saturating_add(1);
         }
     }
 
     /// A stable link ended: restarts the backoff.
-    pub(super) fn lost(&mut self, node: &NodeId, now: Instant, random: u64) {
+    pub(super) fn record_link_lost(&mut self, node: &NodeId, now: Instant, random: u64) {
         let own = self.own;
         if let Some(entry) = self.entries.get_mut(node) {
             entry.failures = 0;
@@ -315,8 +318,8 @@ impl AddressBook {
     }
 
     /// Whether the other node still has its head start for dialling first.
-    pub(super) fn gives_way(&self, node: &NodeId, now: Instant) -> bool {
-        let waits = |entry: &Entry| entry.failures == 0 && now < entry.due && entry.due <= now + GIVE_WAY;
+    pub(super) fn defers_to(&self, node: &NodeId, now: Instant) -> bool {
+        let waits = |entry: &Entry| entry.failures == 0 && now < entry.due && entry.due <= now + HEAD_START;
         self.own > *node && self.entries.get(node).is_some_and(waits)
     }
 
@@ -326,25 +329,25 @@ impl AddressBook {
 
     fn entry(&mut self, node: NodeId, due: Instant) -> &mut Entry {
         self.entries.entry(node).or_insert_with(|| Entry {
-            fixed: Vec::new(),
-            reached: None,
+            configured: Vec::new(),
+            last_working: None,
             learned: Vec::new(),
-            source: Source::Hint,
-            moves: Moves::default(),
-            others: Vec::new(),
-            silent: None,
+            source: AddressSource::Hint,
+            change_limiter: AddressChangeLimiter::default(),
+            wrong_addresses: Vec::new(),
+            unreachable: None,
             failures: 0,
             due,
         })
     }
 
     /// Evicts the next non-bootstrap node in key order. Keys are random, so nobody can choose the victim.
-    fn displace_neighbour(&mut self, node: &NodeId) {
+    fn evict_next(&mut self, node: &NodeId) {
         let neighbour = self
             .entries
             .range(node..)
             .chain(self.entries.range(..node))
-            .find(|(_, entry)| entry.fixed.is_empty())
+            .find(|(_, entry)| entry.configured.is_empty())
             .map(|(neighbour, _)| *neighbour);
         if let Some(neighbour) = neighbour {
             self.entries.remove(&neighbour);
@@ -353,15 +356,15 @@ impl AddressBook {
 }
 
 fn head_start(own: &NodeId, node: &NodeId) -> Duration {
-    if own < node { Duration::ZERO } else { GIVE_WAY }
+    if own < node { Duration::ZERO } else { HEAD_START }
 }
 
 /// Doubles from [`RETRY_FIRST`], with ±25% jitter.
-fn backoff(failures: u32, lonely: bool, random: u64) -> Duration {
-    let longest = if lonely { RETRY_LONELY } else { RETRY_LAST };
-    let whole = RETRY_FIRST.saturating_mul(1 << failures.min(16)).min(longest);
+fn backoff(failures: u32, is_isolated: bool, random: u64) -> Duration {
+    let longest = if is_isolated { RETRY_ISOLATED_MAX } else { RETRY_MAX };
+    let base = RETRY_FIRST.saturating_mul(1 << failures.min(16)).min(longest);
     let percent = 75 + u32::try_from(random % 51).unwrap_or(0);
-    whole * percent / 100
+    base * percent / 100
 }
 
 fn is_loopback(address: &Multiaddr) -> bool {
@@ -414,12 +417,12 @@ mod tests {
         let (small, large, now) = (node(2), node(7), Instant::now());
         for (own, other, waits) in [(large, small, true), (small, large, false)] {
             let mut book = AddressBook::new(own);
-            assert!(!book.gives_way(&other, now), "nothing is known of it");
-            book.learn(other, std::iter::once(quic(1)), Source::Beacon, now);
-            assert_eq!(book.gives_way(&other, now), waits);
-            assert!(!book.gives_way(&other, now + GIVE_WAY));
-            book.dialled(&other, now, false, 0);
-            assert!(!book.gives_way(&other, now), "it did not call");
+            assert!(!book.defers_to(&other, now), "nothing is known of it");
+            book.learn(other, std::iter::once(quic(1)), AddressSource::Beacon, now);
+            assert_eq!(book.defers_to(&other, now), waits);
+            assert!(!book.defers_to(&other, now + HEAD_START));
+            book.record_dial(&other, now, false, 0);
+            assert!(!book.defers_to(&other, now), "it did not call");
         }
     }
 
@@ -436,9 +439,9 @@ mod tests {
             format!("/ip4/10.0.0.1/tcp/1/p2p/{other}"),
             format!("/dns/{}/tcp/1", "a".repeat(400)),
         ];
-        book.learn(node(2), hostile.iter().map(|text| address(text)), Source::Beacon, now);
+        book.learn(node(2), hostile.iter().map(|text| address(text)), AddressSource::Beacon, now);
         assert!(book.addresses(&node(2)).is_empty());
-        book.learn(node(1), std::iter::once(quic(1)), Source::Beacon, now);
+        book.learn(node(1), std::iter::once(quic(1)), AddressSource::Beacon, now);
         assert!(book.addresses(&node(1)).is_empty(), "this node does not dial itself");
     }
 
@@ -446,7 +449,7 @@ mod tests {
     fn addresses_per_node_are_bounded_and_quic_comes_first() {
         let mut book = AddressBook::new(node(1));
         let many = [address("/ip4/10.0.0.1/tcp/1")].into_iter().chain((1..100).map(quic));
-        book.learn(node(2), many, Source::Beacon, Instant::now());
+        book.learn(node(2), many, AddressSource::Beacon, Instant::now());
         let kept = book.addresses(&node(2));
         assert_eq!(kept.len(), ADDRESSES_MAX);
         assert_eq!(kept[0], quic(1));
@@ -461,7 +464,7 @@ mod tests {
         for number in 0..=u32::try_from(NODES_MAX).unwrap() {
             let mut key = [0; 32];
             key[..4].copy_from_slice(&number.to_le_bytes());
-            book.learn(PublicKey(key), std::iter::once(quic(2)), Source::Beacon, now);
+            book.learn(PublicKey(key), std::iter::once(quic(2)), AddressSource::Beacon, now);
         }
         assert_eq!(book.entries.len(), NODES_MAX);
         assert_eq!(book.addresses(&node(2)), [quic(1)]);
@@ -471,14 +474,14 @@ mod tests {
     fn a_new_address_is_tried_at_once_and_a_repeated_one_changes_nothing() {
         let now = Instant::now();
         let mut book = AddressBook::new(node(1));
-        book.learn(node(2), std::iter::once(quic(1)), Source::Beacon, now);
+        book.learn(node(2), std::iter::once(quic(1)), AddressSource::Beacon, now);
         for _ in 0..10 {
-            book.dialled(&node(2), now, false, 0);
+            book.record_dial(&node(2), now, false, 0);
         }
         let soon = now + Duration::from_secs(1);
-        book.learn(node(2), std::iter::once(quic(1)), Source::Beacon, soon);
+        book.learn(node(2), std::iter::once(quic(1)), AddressSource::Beacon, soon);
         assert!(book.due(soon, 9, 0, |_| true).0.is_empty());
-        book.learn(node(2), std::iter::once(quic(2)), Source::Beacon, soon);
+        book.learn(node(2), std::iter::once(quic(2)), AddressSource::Beacon, soon);
         assert_eq!(book.due(soon, 9, 0, |_| true).0, [node(2)]);
     }
 
@@ -486,7 +489,7 @@ mod tests {
     fn frequent_address_changes_are_ignored() {
         let (mut book, now) = (AddressBook::new(node(1)), Instant::now());
         for port in 1..100 {
-            book.learn(node(2), std::iter::once(quic(port)), Source::Beacon, now);
+            book.learn(node(2), std::iter::once(quic(port)), AddressSource::Beacon, now);
         }
         assert_eq!(book.addresses(&node(2)), [quic(8)]);
     }
@@ -495,13 +498,13 @@ mod tests {
     fn larger_key_dials_later() {
         let now = Instant::now();
         let mut book = AddressBook::new(node(5));
-        book.learn(node(2), std::iter::once(quic(1)), Source::Beacon, now);
-        book.learn(node(7), std::iter::once(quic(1)), Source::Beacon, now);
+        book.learn(node(2), std::iter::once(quic(1)), AddressSource::Beacon, now);
+        book.learn(node(7), std::iter::once(quic(1)), AddressSource::Beacon, now);
         let (due, next) = book.due(now, 9, 0, |_| true);
-        assert_eq!((due, next), (vec![node(7)], Some(now + GIVE_WAY)));
+        assert_eq!((due, next), (vec![node(7)], Some(now + HEAD_START)));
     }
 
-    fn said(book: &mut AddressBook, about: u8, port: u16, source: Source) -> Vec<Multiaddr> {
+    fn learn_port(book: &mut AddressBook, about: u8, port: u16, source: AddressSource) -> Vec<Multiaddr> {
         book.learn(node(about), std::iter::once(quic(port)), source, Instant::now());
         book.addresses(&node(about))
     }
@@ -510,25 +513,25 @@ mod tests {
     fn hint_never_replaces_a_configured_or_self_reported_address() {
         let mut book = AddressBook::new(node(1));
         book.add_bootstrap(node(2), quic(1), Instant::now());
-        assert_eq!(said(&mut book, 2, 9, Source::Hint), [quic(1)]);
-        for source in [Source::Hint, Source::Itself, Source::Beacon] {
-            assert_eq!(said(&mut book, 3, 5, source), [quic(5)], "each replaces a hint");
+        assert_eq!(learn_port(&mut book, 2, 9, AddressSource::Hint), [quic(1)]);
+        for source in [AddressSource::Hint, AddressSource::SelfReported, AddressSource::Beacon] {
+            assert_eq!(learn_port(&mut book, 3, 5, source), [quic(5)], "each replaces a hint");
         }
-        assert_eq!(said(&mut book, 3, 9, Source::Hint), [quic(5)]);
-        assert_eq!(said(&mut book, 3, 9, Source::Itself), [quic(5)]);
-        assert_eq!(said(&mut book, 3, 6, Source::Beacon), [quic(6)]);
-        assert_eq!(said(&mut book, 4, 7, Source::Itself), [quic(7)]);
-        assert_eq!(said(&mut book, 4, 9, Source::Hint), [quic(7)]);
+        assert_eq!(learn_port(&mut book, 3, 9, AddressSource::Hint), [quic(5)]);
+        assert_eq!(learn_port(&mut book, 3, 9, AddressSource::SelfReported), [quic(5)]);
+        assert_eq!(learn_port(&mut book, 3, 6, AddressSource::Beacon), [quic(6)]);
+        assert_eq!(learn_port(&mut book, 4, 7, AddressSource::SelfReported), [quic(7)]);
+        assert_eq!(learn_port(&mut book, 4, 9, AddressSource::Hint), [quic(7)]);
     }
 
     #[test]
     fn a_hint_is_corrected_by_another_only_after_it_was_tried_and_keeps_its_backoff() {
         let now = Instant::now();
         let mut book = AddressBook::new(node(1));
-        assert_eq!(said(&mut book, 3, 5, Source::Hint), [quic(5)]);
-        assert_eq!(said(&mut book, 3, 6, Source::Hint), [quic(5)]);
-        book.dialled(&node(3), now, false, 0);
-        assert_eq!(said(&mut book, 3, 6, Source::Hint), [quic(6)]);
+        assert_eq!(learn_port(&mut book, 3, 5, AddressSource::Hint), [quic(5)]);
+        assert_eq!(learn_port(&mut book, 3, 6, AddressSource::Hint), [quic(5)]);
+        book.record_dial(&node(3), now, false, 0);
+        assert_eq!(learn_port(&mut book, 3, 6, AddressSource::Hint), [quic(6)]);
         assert!(book.due(now, 9, 0, |_| true).0.is_empty());
     }
 
@@ -536,17 +539,17 @@ mod tests {
     fn hints_are_not_shared_and_never_evict() {
         let mut book = AddressBook::new(node(1));
         book.add_bootstrap(node(2), quic(1), Instant::now());
-        said(&mut book, 3, 1, Source::Hint);
-        said(&mut book, 4, 1, Source::Itself);
-        said(&mut book, 5, 1, Source::Beacon);
-        assert_eq!(book.vouched().copied().collect::<Vec<_>>(), [node(2), node(4), node(5)]);
+        learn_port(&mut book, 3, 1, AddressSource::Hint);
+        learn_port(&mut book, 4, 1, AddressSource::SelfReported);
+        learn_port(&mut book, 5, 1, AddressSource::Beacon);
+        assert_eq!(book.shareable_nodes().copied().collect::<Vec<_>>(), [node(2), node(4), node(5)]);
         for number in 0..u32::try_from(NODES_MAX).unwrap() {
             let mut key = [0; 32];
             key[..4].copy_from_slice(&number.to_le_bytes());
-            book.learn(PublicKey(key), std::iter::once(quic(2)), Source::Beacon, Instant::now());
+            book.learn(PublicKey(key), std::iter::once(quic(2)), AddressSource::Beacon, Instant::now());
         }
         let before: Vec<_> = book.entries.keys().copied().collect();
-        said(&mut book, 200, 1, Source::Hint);
+        learn_port(&mut book, 200, 1, AddressSource::Hint);
         assert!(book.entries.keys().eq(&before));
     }
 
@@ -555,9 +558,9 @@ mod tests {
         let now = Instant::now();
         let mut book = AddressBook::new(node(1));
         book.add_bootstrap(node(2), quic(1), now);
-        book.learn(node(2), std::iter::once(quic(2)), Source::Beacon, now);
-        book.learn(node(3), std::iter::once(quic(3)), Source::Beacon, now);
-        book.keep_only(|_| false);
+        book.learn(node(2), std::iter::once(quic(2)), AddressSource::Beacon, now);
+        book.learn(node(3), std::iter::once(quic(3)), AddressSource::Beacon, now);
+        book.retain_admitted(|_| false);
         assert_eq!(book.addresses(&node(2)), [quic(1)]);
         assert!(book.addresses(&node(3)).is_empty());
     }
@@ -566,8 +569,8 @@ mod tests {
         #[test]
         fn waits_grow_and_stay_within_their_bounds(failures: u32, random: u64) {
             let wait = backoff(failures, false, random);
-            prop_assert!(wait >= RETRY_FIRST * 3 / 4 && wait <= RETRY_LAST * 5 / 4);
-            prop_assert!(backoff(failures, true, random) <= RETRY_LONELY * 5 / 4);
+            prop_assert!(wait >= RETRY_FIRST * 3 / 4 && wait <= RETRY_MAX * 5 / 4);
+            prop_assert!(backoff(failures, true, random) <= RETRY_ISOLATED_MAX * 5 / 4);
             prop_assert!(backoff(0, false, random) <= Duration::from_millis(300));
         }
 
@@ -576,7 +579,7 @@ mod tests {
             let now = Instant::now();
             let mut book = AddressBook::new(node(0));
             for byte in 1..20 {
-                book.learn(node(byte), std::iter::once(quic(1)), Source::Beacon, now);
+                book.learn(node(byte), std::iter::once(quic(1)), AddressSource::Beacon, now);
             }
             prop_assert_eq!(book.due(now, limit, random, |_| true).0.len(), limit);
         }

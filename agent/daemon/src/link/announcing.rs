@@ -11,14 +11,14 @@ use std::path::Path;
 use libp2p::Multiaddr;
 
 use super::settings::{ADDRESSES_MAX, ip_of, transport_of};
-use crate::courtesy::routes::{KERNEL, default_interfaces};
+use crate::courtesy::routes::{PROC_NET, default_interfaces};
 
-const SEEN_MAX: usize = 16;
+const OBSERVED_MAX: usize = 16;
 
 /// How likely an address is to be reachable, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Worth {
-    Seen,
+enum Reachability {
+    Observed,
     DefaultRoute,
     Other,
     Bridge,
@@ -26,44 +26,52 @@ enum Worth {
 
 /// Local addresses at which peers have observed this node.
 #[derive(Default)]
-pub(super) struct Seen(BTreeSet<IpAddr>);
+pub(super) struct ObservedAddresses(BTreeSet<IpAddr>);
 
-impl Seen {
+impl ObservedAddresses {
     /// Returns whether `ip` was added.
     pub(super) fn add(&mut self, ip: IpAddr) -> bool {
-        !ip.is_loopback() && self.0.len() < SEEN_MAX && self.0.insert(ip)
+        !ip.is_loopback() && self.0.len() < OBSERVED_MAX && self.0.insert(ip)
     }
 }
 
 /// At most [`ADDRESSES_MAX`] addresses. Loopback only if there is nothing else (a fleet on one machine); never
 /// link-local.
-pub(super) fn public(listening: &BTreeSet<Multiaddr>, seen: &Seen) -> Vec<String> {
-    choose(listening, seen, &interfaces())
+pub(super) fn advertised_addresses(listening: &BTreeSet<Multiaddr>, seen: &ObservedAddresses) -> Vec<String> {
+    choose(listening, seen, &rank_interfaces())
 }
 
 /// Ranks each local address by its interface. Empty if interfaces cannot be listed.
-fn interfaces() -> BTreeMap<IpAddr, Worth> {
-    let ways: Vec<String> = default_interfaces(Path::new(KERNEL)).collect();
+fn rank_interfaces() -> BTreeMap<IpAddr, Reachability> {
+    let defaults: Vec<String> = default_interfaces(Path::new(PROC_NET)).collect();
     let found = if_addrs::get_if_addrs().unwrap_or_default();
-    let worth = |name: &String| {
-        if ways.contains(name) {
-            Worth::DefaultRoute
+    let rank = |name: &String| {
+        if defaults.contains(name) {
+            Reachability::DefaultRoute
         } else if Path::new("/sys/class/net").join(name).join("bridge").exists() {
-            Worth::Bridge
+            Reachability::Bridge
         } else {
-            Worth::Other
+            Reachability::Other
         }
     };
-    found.iter().map(|interface| (interface.ip(), worth(&interface.name))).collect()
+    found.iter().map(|interface| (interface.ip(), rank(&interface.name))).collect()
 }
 
-fn choose(listening: &BTreeSet<Multiaddr>, seen: &Seen, interfaces: &BTreeMap<IpAddr, Worth>) -> Vec<String> {
+fn choose(
+    listening: &BTreeSet<Multiaddr>,
+    seen: &ObservedAddresses,
+    interfaces: &BTreeMap<IpAddr, Reachability>,
+) -> Vec<String> {
     let link_local = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    let worth = |ip: &IpAddr| {
-        if seen.0.contains(ip) { Worth::Seen } else { interfaces.get(ip).copied().unwrap_or(Worth::Other) }
+    let rank = |ip: &IpAddr| {
+        if seen.0.contains(ip) {
+            Reachability::Observed
+        } else {
+            interfaces.get(ip).copied().unwrap_or(Reachability::Other)
+        }
     };
     let mut usable: Vec<_> = listening
         .iter()
@@ -73,7 +81,7 @@ fn choose(listening: &BTreeSet<Multiaddr>, seen: &Seen, interfaces: &BTreeMap<Ip
     if usable.iter().any(|(ip, ..)| !ip.is_loopback()) {
         usable.retain(|(ip, ..)| !ip.is_loopback());
     }
-    usable.sort_by_key(|(ip, transport, _)| (worth(ip), *ip, *transport));
+    usable.sort_by_key(|(ip, transport, _)| (rank(ip), *ip, *transport));
     // All transports of the best IP, then each other IP once: another route helps more than a second transport on a
     // route that may not work.
     let best = usable.first().map(|(ip, ..)| *ip);
@@ -86,9 +94,9 @@ fn choose(listening: &BTreeSet<Multiaddr>, seen: &Seen, interfaces: &BTreeMap<Ip
 mod tests {
     use super::*;
 
-    fn told(listening: &[&str], seen: &[&str], interfaces: &[(&str, Worth)]) -> Vec<String> {
+    fn advertised(listening: &[&str], seen: &[&str], interfaces: &[(&str, Reachability)]) -> Vec<String> {
         let listening = listening.iter().map(|text| text.parse().unwrap()).collect();
-        let seen = Seen(seen.iter().map(|text| text.parse().unwrap()).collect());
+        let seen = ObservedAddresses(seen.iter().map(|text| text.parse().unwrap()).collect());
         let interfaces = interfaces.iter().map(|(text, worth)| (text.parse().unwrap(), *worth)).collect();
         choose(&listening, &seen, &interfaces)
     }
@@ -96,8 +104,8 @@ mod tests {
     #[test]
     fn loopback_is_advertised_only_when_there_is_nothing_else() {
         let loopback = "/ip4/127.0.0.1/udp/1/quic-v1";
-        assert_eq!(told(&[loopback], &[], &[]), [loopback]);
-        assert_eq!(told(&[loopback, "/ip4/10.0.0.1/tcp/1"], &[], &[]), ["/ip4/10.0.0.1/tcp/1"]);
+        assert_eq!(advertised(&[loopback], &[], &[]), [loopback]);
+        assert_eq!(advertised(&[loopback, "/ip4/10.0.0.1/tcp/1"], &[], &[]), ["/ip4/10.0.0.1/tcp/1"]);
     }
 
     #[test]
@@ -109,7 +117,7 @@ mod tests {
             "/ip4/10.0.0.2/tcp/1",
         ];
         let expected = ["/ip4/10.0.0.1/udp/1/quic-v1", "/ip4/10.0.0.1/tcp/1", "/ip4/10.0.0.2/tcp/1"];
-        assert_eq!(told(&all, &[], &[]), expected);
+        assert_eq!(advertised(&all, &[], &[]), expected);
     }
 
     #[test]
@@ -121,25 +129,29 @@ mod tests {
             .collect();
         let listening: Vec<&str> = listening.iter().map(String::as_str).collect();
         let interfaces = [
-            ("172.17.0.1", Worth::Bridge),
-            ("172.18.0.1", Worth::Bridge),
-            ("192.168.1.5", Worth::Other),
-            ("192.168.7.5", Worth::Other),
-            ("192.168.9.5", Worth::DefaultRoute),
+            ("172.17.0.1", Reachability::Bridge),
+            ("172.18.0.1", Reachability::Bridge),
+            ("192.168.1.5", Reachability::Other),
+            ("192.168.7.5", Reachability::Other),
+            ("192.168.9.5", Reachability::DefaultRoute),
         ];
         let quic = |ip: &str| format!("/ip4/{ip}/udp/1/quic-v1");
         let expected =
             [quic("192.168.9.5"), "/ip4/192.168.9.5/tcp/1".into(), quic("192.168.1.5"), quic("192.168.7.5")];
-        assert_eq!(told(&listening, &[], &interfaces), expected);
-        assert_eq!(told(&listening, &["192.168.7.5"], &interfaces)[0], quic("192.168.7.5"));
-        assert_eq!(told(&listening[..4], &[], &interfaces).len(), 4, "bridges alone are better than nothing");
+        assert_eq!(advertised(&listening, &[], &interfaces), expected);
+        assert_eq!(advertised(&listening, &["192.168.7.5"], &interfaces)[0], quic("192.168.7.5"));
+        assert_eq!(
+            advertised(&listening[..4], &[], &interfaces).len(),
+            4,
+            "bridges alone are better than nothing"
+        );
     }
 
     #[test]
     fn observed_addresses_are_bounded() {
-        let mut seen = Seen::default();
+        let mut seen = ObservedAddresses::default();
         assert!(!seen.add([127, 0, 0, 1].into()));
         assert!(seen.add([10, 0, 0, 1].into()) && !seen.add([10, 0, 0, 1].into()));
-        assert_eq!((0..=255).filter(|last| seen.add([10, 1, 0, *last].into())).count(), SEEN_MAX - 1);
+        assert_eq!((0..=255).filter(|last| seen.add([10, 1, 0, *last].into())).count(), OBSERVED_MAX - 1);
     }
 }

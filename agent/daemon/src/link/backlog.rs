@@ -12,20 +12,20 @@ const GOSSIP_MAX: usize = 1024;
 /// Queued bytes of direct frames at which reading from their streams pauses.
 const DIRECT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Queued `Listening` and `Refused` events.
-const NEWS_MAX: usize = 64;
+const INFO_EVENTS_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Backlog {
     events: VecDeque<LinkEvent>,
     gossip: usize,
     direct_bytes: usize,
-    news: usize,
+    info_events: usize,
 }
 
 impl Backlog {
     /// Returns false if the event was dropped for lack of capacity.
     pub(super) fn push(&mut self, event: LinkEvent) -> bool {
-        let room = match &event {
+        let fits = match &event {
             LinkEvent::Down { node } => {
                 let unseen = self.events.iter().rposition(|event| is_state_of(event, *node));
                 if let Some(position) = unseen
@@ -37,25 +37,24 @@ impl Backlog {
                 true
             }
             LinkEvent::Up { .. } => true,
-            LinkEvent::Runs { node, .. } => {
+            LinkEvent::PeerVersion { node, .. } => {
                 // A peer can repeat this at will; keep only the latest.
-                let is_older =
-                    |event: &LinkEvent| matches!(event, LinkEvent::Runs { node: of, .. } if of == node);
+                let is_older = |event: &LinkEvent| matches!(event, LinkEvent::PeerVersion { node: of, .. } if of == node);
                 self.events.retain(|event| !is_older(event));
                 true
             }
             LinkEvent::Frame { via: Via::Gossip(_), .. } => self.gossip < GOSSIP_MAX,
-            LinkEvent::Frame { via: Via::Direct, .. } => self.takes_direct(),
-            LinkEvent::Listening { .. } | LinkEvent::Refused { .. } => self.news < NEWS_MAX,
+            LinkEvent::Frame { via: Via::Direct, .. } => self.accepts_direct(),
+            LinkEvent::Listening { .. } | LinkEvent::Refused { .. } => self.info_events < INFO_EVENTS_MAX,
         };
-        if room {
+        if fits {
             self.count(&event, 1);
             self.events.push_back(event);
         }
-        room
+        fits
     }
 
-    pub(super) fn takes_direct(&self) -> bool {
+    pub(super) fn accepts_direct(&self) -> bool {
         self.direct_bytes < DIRECT_BYTES_MAX
     }
 
@@ -72,10 +71,10 @@ impl Backlog {
 
     fn count(&mut self, event: &LinkEvent, sign: isize) {
         let (counter, size) = match event {
-            LinkEvent::Up { .. } | LinkEvent::Down { .. } | LinkEvent::Runs { .. } => return,
+            LinkEvent::Up { .. } | LinkEvent::Down { .. } | LinkEvent::PeerVersion { .. } => return,
             LinkEvent::Frame { via: Via::Gossip(_), .. } => (&mut self.gossip, 1),
             LinkEvent::Frame { via: Via::Direct, bytes, .. } => (&mut self.direct_bytes, bytes.len()),
-            LinkEvent::Listening { .. } | LinkEvent::Refused { .. } => (&mut self.news, 1),
+            LinkEvent::Listening { .. } | LinkEvent::Refused { .. } => (&mut self.info_events, 1),
         };
         *counter = if sign > 0 { *counter + size } else { *counter - size };
     }
@@ -101,7 +100,7 @@ mod tests {
     fn direct_frames_are_bounded_by_queued_bytes() {
         let mut backlog = Backlog::default();
         assert!(backlog.push(direct(DIRECT_BYTES_MAX - 1)) && backlog.push(direct(10)));
-        assert!(!backlog.takes_direct() && !backlog.push(direct(1)));
+        assert!(!backlog.accepts_direct() && !backlog.push(direct(1)));
         backlog.pop();
         assert!(backlog.push(direct(1)));
     }
@@ -110,7 +109,7 @@ mod tests {
     fn info_events_are_bounded_but_link_state_is_never_dropped() {
         let mut backlog = Backlog::default();
         let refused = || LinkEvent::Refused { peer: None, why: "test".into() };
-        assert_eq!((0..1000).filter(|_| backlog.push(refused())).count(), NEWS_MAX);
+        assert_eq!((0..1000).filter(|_| backlog.push(refused())).count(), INFO_EVENTS_MAX);
         assert!(backlog.push(LinkEvent::Up { node: NODE }));
     }
 
@@ -118,11 +117,13 @@ mod tests {
     fn only_the_latest_version_of_a_peer_is_queued() {
         let mut backlog = Backlog::default();
         for patch in 0..1000 {
-            assert!(backlog.push(LinkEvent::Runs { node: NODE, version: AgentVersion::new(1, 0, patch) }));
+            assert!(
+                backlog.push(LinkEvent::PeerVersion { node: NODE, version: AgentVersion::new(1, 0, patch) })
+            );
         }
         assert_eq!(
             backlog.pop(),
-            Some(LinkEvent::Runs { node: NODE, version: AgentVersion::new(1, 0, 999) })
+            Some(LinkEvent::PeerVersion { node: NODE, version: AgentVersion::new(1, 0, 999) })
         );
         assert!(backlog.is_empty());
     }

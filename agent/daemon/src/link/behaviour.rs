@@ -20,8 +20,8 @@ use libp2p::metrics::Registry;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::{connection_limits, gossipsub, identify, memory_connection_limits, ping};
 
-use super::callers::Callers;
 use super::gate::Gate;
+use super::handshake_limit::HandshakeLimit;
 use super::settings::{GOSSIP_FRAME_BYTES_MAX, LinkError};
 use super::topics::{Audience, Topics};
 
@@ -30,16 +30,16 @@ use super::topics::{Audience, Topics};
 pub(super) const PING_EVERY: Duration = Duration::from_secs(20);
 /// The swarm task closes a connection after `PING_EVERY` plus this without a reply, so a dead peer is detected in about
 /// 30 s on any transport.
-pub(super) const PING_FOR: Duration = Duration::from_secs(8);
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(8);
 /// Listen addresses rarely change, and beacons carry them too.
 const IDENTIFY_EVERY: Duration = Duration::from_secs(3600);
 /// Mesh upkeep and lazy gossip; also how soon a message lost on all eager paths is asked for.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Heartbeats for which a message stays cached, for IWANT requests and the core's validation.
 const HISTORY: usize = 8;
-const SEEN_FOR: Duration = Duration::from_secs(60);
+const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(60);
 /// Messages of at least this size trigger IDONTWANT, to avoid duplicates.
-const ANNOUNCED_FROM_BYTES: usize = 512;
+const IDONTWANT_BYTES_MIN: usize = 512;
 /// Message ids per IHAVE or IWANT. Each takes 34 bytes, and the first agent version stops gossiping with a peer that
 /// sends more than 16 KiB of them.
 const ANNOUNCED_MAX: usize = 400;
@@ -65,7 +65,7 @@ pub(super) type Gossip =
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
     pub(super) gate: Gate,
-    callers: Callers,
+    handshakes: HandshakeLimit,
     limits: connection_limits::Behaviour,
     memory: memory_connection_limits::Behaviour,
     pub(super) gossip: Gossip,
@@ -85,7 +85,7 @@ impl Behaviour {
     ) -> Result<Self, LinkError> {
         Ok(Self {
             gate,
-            callers: Callers::default(),
+            handshakes: HandshakeLimit::default(),
             limits: connection_limits::Behaviour::new(limits(connections_target)),
             memory: memory_connection_limits::Behaviour::with_max_bytes(memory_bytes_max),
             gossip: gossip(topics, registry)?,
@@ -98,7 +98,9 @@ impl Behaviour {
                     .with_hide_listen_addrs(true)
                     .with_cache_size(0),
             ),
-            ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_FOR)),
+            ping: ping::Behaviour::new(
+                ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_TIMEOUT),
+            ),
         })
     }
 }
@@ -151,8 +153,8 @@ fn gossip(topics: &Topics, registry: &mut Registry) -> Result<Gossip, LinkError>
         .mesh_n(3)
         .mesh_n_high(5)
         .gossip_lazy(4)
-        .duplicate_cache_time(SEEN_FOR)
-        .idontwant_message_size_threshold(ANNOUNCED_FROM_BYTES)
+        .duplicate_cache_time(DUPLICATE_CACHE_TIME)
+        .idontwant_message_size_threshold(IDONTWANT_BYTES_MIN)
         .connection_handler_queue_len(QUEUE_PER_PEER_MAX)
         .build()
         .map_err(|error| LinkError::Setup(error.to_string()))?;

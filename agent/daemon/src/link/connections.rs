@@ -16,7 +16,7 @@ use libp2p::swarm::ConnectionId;
 use super::gate::Direction;
 
 /// Two connections opened within this time count as simultaneous dials.
-const CROSSING: Duration = Duration::from_secs(1);
+const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
@@ -24,25 +24,25 @@ pub(super) struct Connection {
     pub(super) direction: Direction,
     pub(super) since: Instant,
     /// Time of the last ping reply; initially `since`.
-    pub(super) answered: Instant,
+    pub(super) last_pong: Instant,
     /// The peer's IP address, for inbound connections.
-    pub(super) called_from: Option<IpAddr>,
+    pub(super) inbound_ip: Option<IpAddr>,
 }
 
 /// What a new connection means.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Opened {
+pub(super) enum OpenOutcome {
     /// The first one to this node.
-    Link,
+    NewLink,
     /// Simultaneous dials: close this connection shortly.
-    Surplus(ConnectionId),
+    Duplicate(ConnectionId),
     /// The older ones are dead: close all.
     Restarted,
 }
 
 /// What the end of a connection means.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Closed {
+pub(super) enum CloseOutcome {
     /// Another one to this node remains, or it was never in the table.
     Remains,
     /// It was the last one; the link lasted this long.
@@ -59,32 +59,34 @@ impl Connections {
         Self { own, by_node: BTreeMap::new() }
     }
 
-    pub(super) fn opened(&mut self, node: NodeId, connection: Connection) -> Opened {
+    pub(super) fn opened(&mut self, node: NodeId, connection: Connection) -> OpenOutcome {
         let present = self.by_node.entry(node).or_default();
         let opened = match present.first() {
-            None => Opened::Link,
-            Some(first) if connection.since.duration_since(first.since) > CROSSING => Opened::Restarted,
+            None => OpenOutcome::NewLink,
+            Some(first) if connection.since.duration_since(first.since) > SIMULTANEOUS_WINDOW => {
+                OpenOutcome::Restarted
+            }
             Some(first) => {
                 let keeps = if self.own < node { Direction::Outbound } else { Direction::Inbound };
                 let surplus = if first.direction == keeps { connection.id } else { first.id };
-                Opened::Surplus(surplus)
+                OpenOutcome::Duplicate(surplus)
             }
         };
         present.push(connection);
         opened
     }
 
-    pub(super) fn closed(&mut self, node: NodeId, id: ConnectionId, now: Instant) -> Closed {
-        let Some(present) = self.by_node.get_mut(&node) else { return Closed::Remains };
+    pub(super) fn closed(&mut self, node: NodeId, id: ConnectionId, now: Instant) -> CloseOutcome {
+        let Some(present) = self.by_node.get_mut(&node) else { return CloseOutcome::Remains };
         let Some(position) = present.iter().position(|connection| connection.id == id) else {
-            return Closed::Remains;
+            return CloseOutcome::Remains;
         };
         let connection = present.remove(position);
         if present.is_empty() {
             self.by_node.remove(&node);
-            return Closed::Last(now.duration_since(connection.since));
+            return CloseOutcome::Last(now.duration_since(connection.since));
         }
-        Closed::Remains
+        CloseOutcome::Remains
     }
 
     pub(super) fn is_linked(&self, node: &NodeId) -> bool {
@@ -99,24 +101,24 @@ impl Connections {
     }
 
     /// The peer's IP address, if the connection is inbound.
-    pub(super) fn called_from(&self, node: &NodeId, id: ConnectionId) -> Option<IpAddr> {
-        self.by_node.get(node)?.iter().find(|connection| connection.id == id)?.called_from
+    pub(super) fn inbound_ip(&self, node: &NodeId, id: ConnectionId) -> Option<IpAddr> {
+        self.by_node.get(node)?.iter().find(|connection| connection.id == id)?.inbound_ip
     }
 
-    pub(super) fn answered(&mut self, node: &NodeId, id: ConnectionId, now: Instant) {
+    pub(super) fn record_pong(&mut self, node: &NodeId, id: ConnectionId, now: Instant) {
         let present = self.by_node.get_mut(node).into_iter().flatten();
-        present.filter(|connection| connection.id == id).for_each(|connection| connection.answered = now);
+        present.filter(|connection| connection.id == id).for_each(|connection| connection.last_pong = now);
     }
 
     /// Call after this process was paused, when no reply could have been received.
-    pub(super) fn begin_again(&mut self, now: Instant) {
-        self.by_node.values_mut().flatten().for_each(|connection| connection.answered = now);
+    pub(super) fn reset_ping_timers(&mut self, now: Instant) {
+        self.by_node.values_mut().flatten().for_each(|connection| connection.last_pong = now);
     }
 
     /// Connections without a ping reply for at least `least`.
     pub(super) fn unanswered(&self, now: Instant, least: Duration) -> Vec<ConnectionId> {
         let all = self.by_node.values().flatten();
-        all.filter(|connection| now.duration_since(connection.answered) >= least)
+        all.filter(|connection| now.duration_since(connection.last_pong) >= least)
             .map(|connection| connection.id)
             .collect()
     }
@@ -145,8 +147,8 @@ mod tests {
             id: ConnectionId::new_unchecked(id),
             direction,
             since,
-            answered: since,
-            called_from: None,
+            last_pong: since,
+            inbound_ip: None,
         }
     }
 
@@ -158,9 +160,9 @@ mod tests {
             let at_small = |id| connection(id, [Direction::Outbound, Direction::Inbound][id - 1], now);
             let at_large = |id| connection(id, [Direction::Inbound, Direction::Outbound][id - 1], now);
             let (mut small, mut large) = (Connections::new(SMALL), Connections::new(LARGE));
-            assert_eq!(small.opened(LARGE, at_small(order[0])), Opened::Link);
-            assert_eq!(large.opened(SMALL, at_large(order[0])), Opened::Link);
-            let surplus = Opened::Surplus(ConnectionId::new_unchecked(2));
+            assert_eq!(small.opened(LARGE, at_small(order[0])), OpenOutcome::NewLink);
+            assert_eq!(large.opened(SMALL, at_large(order[0])), OpenOutcome::NewLink);
+            let surplus = OpenOutcome::Duplicate(ConnectionId::new_unchecked(2));
             assert_eq!(small.opened(LARGE, at_small(order[1])), surplus);
             assert_eq!(large.opened(SMALL, at_large(order[1])), surplus);
         }
@@ -171,11 +173,11 @@ mod tests {
         let (begin, most) = (Instant::now(), Duration::from_secs(28));
         let mut table = Connections::new(SMALL);
         table.opened(LARGE, connection(1, Direction::Outbound, begin));
-        table.answered(&LARGE, ConnectionId::new_unchecked(1), begin + Duration::from_secs(20));
+        table.record_pong(&LARGE, ConnectionId::new_unchecked(1), begin + Duration::from_secs(20));
         assert!(table.unanswered(begin + most, most).is_empty());
         let late = begin + Duration::from_secs(48);
         assert_eq!(table.unanswered(late, most), [ConnectionId::new_unchecked(1)]);
-        table.begin_again(late);
+        table.reset_ping_timers(late);
         assert!(table.unanswered(late, most).is_empty());
     }
 
@@ -183,16 +185,16 @@ mod tests {
     fn a_late_second_connection_is_a_restart() {
         let now = Instant::now();
         let mut table = Connections::new(SMALL);
-        assert_eq!(table.opened(LARGE, connection(1, Direction::Outbound, now)), Opened::Link);
+        assert_eq!(table.opened(LARGE, connection(1, Direction::Outbound, now)), OpenOutcome::NewLink);
         let later = now + Duration::from_secs(30);
-        assert_eq!(table.opened(LARGE, connection(2, Direction::Inbound, later)), Opened::Restarted);
-        assert_eq!(table.closed(LARGE, ConnectionId::new_unchecked(1), later), Closed::Remains);
+        assert_eq!(table.opened(LARGE, connection(2, Direction::Inbound, later)), OpenOutcome::Restarted);
+        assert_eq!(table.closed(LARGE, ConnectionId::new_unchecked(1), later), CloseOutcome::Remains);
         let end = later + Duration::from_secs(2);
         assert_eq!(
             table.closed(LARGE, ConnectionId::new_unchecked(2), end),
-            Closed::Last(Duration::from_secs(2))
+            CloseOutcome::Last(Duration::from_secs(2))
         );
-        assert_eq!(table.closed(LARGE, ConnectionId::new_unchecked(2), end), Closed::Remains);
+        assert_eq!(table.closed(LARGE, ConnectionId::new_unchecked(2), end), CloseOutcome::Remains);
         assert!(!table.is_linked(&LARGE));
     }
 }

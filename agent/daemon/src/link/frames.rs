@@ -18,15 +18,15 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
 use super::identity::node_of;
-use super::outgoing::Queued;
-use super::room::{Place, Room};
+use super::outgoing::QueuedFrame;
+use super::receive_budget::{ReceiveBudget, Reservation};
 use super::settings::{DIRECT_FRAME_BYTES_MAX, INCOMING_BYTES_MAX};
 use super::streams;
 use super::traffic::Counters;
 
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/frames/1");
 /// How long a peer may take over each [`PART_BYTES`] of a frame, in either direction.
-const PART_FOR: Duration = Duration::from_secs(20);
+const PART_TIMEOUT: Duration = Duration::from_secs(20);
 /// Frames are read and written in parts, so that memory use follows the bytes actually received.
 const PART_BYTES: usize = 64 * 1024;
 /// Attempts per frame; a retry uses a new stream.
@@ -35,9 +35,15 @@ const DELIVERY_TRIES: u32 = 2;
 /// A message from a reader to the swarm task.
 #[derive(Debug)]
 pub(super) enum Inbound {
-    Frame { from: NodeId, bytes: Vec<u8> },
+    Frame {
+        from: NodeId,
+        bytes: Vec<u8>,
+    },
     /// The peer broke the protocol; its stream is closed.
-    Misbehaved { node: NodeId, why: String },
+    Misbehaved {
+        node: NodeId,
+        why: String,
+    },
 }
 
 /// Why a stream of frames ended.
@@ -51,40 +57,40 @@ enum ReadError {
 
 async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> io::Result<()> {
     let length = u32::try_from(frame.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-    in_time(stream.write_all(&length.to_be_bytes())).await?;
+    with_timeout(stream.write_all(&length.to_be_bytes())).await?;
     for part in frame.chunks(PART_BYTES) {
-        in_time(stream.write_all(part)).await?;
+        with_timeout(stream.write_all(part)).await?;
     }
-    in_time(stream.flush()).await
+    with_timeout(stream.flush()).await
 }
 
 async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
-    room: &Arc<Room>,
-) -> Result<(Vec<u8>, Place), ReadError> {
+    budget: &Arc<ReceiveBudget>,
+) -> Result<(Vec<u8>, Reservation), ReadError> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).await?;
     let size = u32::from_be_bytes(length) as usize;
     if size == 0 || size > DIRECT_FRAME_BYTES_MAX {
         return Err(ReadError::Length { length: size });
     }
-    let mut place = room.place();
+    let mut reservation = budget.reserve();
     let mut frame = Vec::with_capacity(size.min(PART_BYTES));
     while frame.len() < size {
         let start = frame.len();
         let end = size.min(start + PART_BYTES);
         let arrival = async {
             frame.resize(end, 0);
-            in_time(stream.read_exact(&mut frame[start..])).await
+            with_timeout(stream.read_exact(&mut frame[start..])).await
         };
-        place.fill(end - start, arrival).await?;
+        reservation.fill(end - start, arrival).await?;
     }
-    place.has_arrived();
-    Ok((frame, place))
+    reservation.mark_complete();
+    Ok((frame, reservation))
 }
 
-async fn in_time<T>(transfer: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(PART_FOR, transfer).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+async fn with_timeout<T>(transfer: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(PART_TIMEOUT, transfer).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
 /// Accepts one stream per peer (a newer one replaces the older) and forwards its frames until the link shuts down.
@@ -93,14 +99,14 @@ pub(super) async fn accept(
     inbound: mpsc::Sender<Inbound>,
     counters: Arc<Counters>,
 ) {
-    let room = Room::new(INCOMING_BYTES_MAX);
+    let budget = ReceiveBudget::new(INCOMING_BYTES_MAX);
     let mut readers = JoinSet::new();
     let mut by_node: HashMap<NodeId, AbortHandle> = HashMap::new();
     loop {
         tokio::select! {
             Some((peer, stream)) = incoming.next() => {
                 let Some(node) = node_of(&peer) else { continue };
-                let reader = read_frames(node, stream, Arc::clone(&room), inbound.clone(), Arc::clone(&counters));
+                let reader = read_frames(node, stream, Arc::clone(&budget), inbound.clone(), Arc::clone(&counters));
                 if let Some(older) = by_node.insert(node, readers.spawn(reader)) {
                     older.abort();
                 }
@@ -114,7 +120,7 @@ pub(super) async fn accept(
 async fn read_frames(
     node: NodeId,
     mut stream: Stream,
-    room: Arc<Room>,
+    budget: Arc<ReceiveBudget>,
     inbound: mpsc::Sender<Inbound>,
     counters: Arc<Counters>,
 ) {
@@ -122,10 +128,10 @@ async fn read_frames(
         return;
     }
     loop {
-        let (message, place) = match read_frame(&mut stream, &room).await {
-            Ok((bytes, place)) => {
+        let (message, reservation) = match read_frame(&mut stream, &budget).await {
+            Ok((bytes, reservation)) => {
                 counters.frames_received.add_one();
-                (Inbound::Frame { from: node, bytes }, Some(place))
+                (Inbound::Frame { from: node, bytes }, Some(reservation))
             }
             Err(ReadError::Stream(error)) => {
                 tracing::debug!(node = %node.short(), %error, "the peer's frame stream ended");
@@ -135,7 +141,7 @@ async fn read_frames(
                 (Inbound::Misbehaved { node, why: error.to_string() }, None)
             }
         };
-        let ends = place.is_none();
+        let ends = reservation.is_none();
         if inbound.send(message).await.is_err() || ends {
             return;
         }
@@ -147,7 +153,7 @@ async fn read_frames(
 pub(super) async fn write_frames(
     to: NodeId,
     mut control: Control,
-    mut queue: mpsc::Receiver<Queued>,
+    mut queue: mpsc::Receiver<QueuedFrame>,
     counters: Arc<Counters>,
 ) {
     let mut stream = None;
@@ -165,14 +171,14 @@ pub(super) async fn write_frames(
 async fn deliver(
     to: NodeId,
     control: &mut Control,
-    kept: &mut Option<Stream>,
+    cached: &mut Option<Stream>,
     frame: &[u8],
 ) -> io::Result<()> {
     let mut tries = 1;
     loop {
-        match write_on(to, control, kept.take(), frame).await {
+        match write_on(to, control, cached.take(), frame).await {
             Ok(stream) => {
-                *kept = Some(stream);
+                *cached = Some(stream);
                 return Ok(());
             }
             Err(error) if tries >= DELIVERY_TRIES => return Err(error),
@@ -184,10 +190,10 @@ async fn deliver(
 async fn write_on(
     to: NodeId,
     control: &mut Control,
-    kept: Option<Stream>,
+    cached: Option<Stream>,
     frame: &[u8],
 ) -> io::Result<Stream> {
-    let mut stream = match kept {
+    let mut stream = match cached {
         Some(stream) => stream,
         None => streams::open(control, to, PROTOCOL).await?,
     };
@@ -206,8 +212,8 @@ mod tests {
     }
 
     fn read(bytes: &[u8]) -> Result<Vec<u8>, ReadError> {
-        let room = Room::new(INCOMING_BYTES_MAX);
-        run(read_frame(&mut Cursor::new(bytes), &room)).map(|(frame, _)| frame)
+        let budget = ReceiveBudget::new(INCOMING_BYTES_MAX);
+        run(read_frame(&mut Cursor::new(bytes), &budget)).map(|(frame, _)| frame)
     }
 
     proptest! {

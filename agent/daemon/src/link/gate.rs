@@ -49,10 +49,10 @@ impl Gate {
         if *node == self.own {
             return false;
         }
-        let invited = self.bootstrap.contains(node);
+        let is_bootstrap = self.bootstrap.contains(node);
         match &self.members {
-            None => invited,
-            Some(members) => members.contains(node) || (invited && direction == Direction::Outbound),
+            None => is_bootstrap,
+            Some(members) => members.contains(node) || (is_bootstrap && direction == Direction::Outbound),
         }
     }
 
@@ -152,30 +152,30 @@ mod tests {
     use groundswell_protocol::identity::PublicKey;
 
     const OWN: NodeId = PublicKey([0; 32]);
-    const FRIEND: NodeId = PublicKey([1; 32]);
+    const BOOTSTRAP: NodeId = PublicKey([1; 32]);
     const MEMBER: NodeId = PublicKey([2; 32]);
 
     #[test]
     fn before_a_census_only_bootstrap_peers_pass() {
-        let gate = Gate::new(OWN, [FRIEND, OWN].into());
-        assert!(gate.allows(&FRIEND, Direction::Inbound) && gate.allows(&FRIEND, Direction::Outbound));
+        let gate = Gate::new(OWN, [BOOTSTRAP, OWN].into());
+        assert!(gate.allows(&BOOTSTRAP, Direction::Inbound) && gate.allows(&BOOTSTRAP, Direction::Outbound));
         assert!(!gate.allows(&MEMBER, Direction::Inbound) && !gate.allows(&OWN, Direction::Outbound));
     }
 
     #[test]
     fn the_mesh_is_complete_when_every_other_member_is_linked() {
-        let mut gate = Gate::new(OWN, [FRIEND].into());
-        assert!(!gate.is_complete([].iter()) && gate.is_complete([FRIEND].iter()));
+        let mut gate = Gate::new(OWN, [BOOTSTRAP].into());
+        assert!(!gate.is_complete([].iter()) && gate.is_complete([BOOTSTRAP].iter()));
         gate.admit(Arc::new([MEMBER, OWN].into()));
-        assert!(!gate.is_complete([FRIEND].iter()) && gate.is_complete([FRIEND, MEMBER].iter()));
+        assert!(!gate.is_complete([BOOTSTRAP].iter()) && gate.is_complete([BOOTSTRAP, MEMBER].iter()));
     }
 
     #[test]
     fn with_a_census_members_pass_and_bootstrap_peers_only_outbound() {
-        let mut gate = Gate::new(OWN, [FRIEND].into());
+        let mut gate = Gate::new(OWN, [BOOTSTRAP].into());
         gate.admit(Arc::new([MEMBER, OWN].into()));
         assert!(gate.allows(&MEMBER, Direction::Inbound) && gate.allows(&MEMBER, Direction::Outbound));
-        assert!(gate.allows(&FRIEND, Direction::Outbound) && !gate.allows(&FRIEND, Direction::Inbound));
+        assert!(gate.allows(&BOOTSTRAP, Direction::Outbound) && !gate.allows(&BOOTSTRAP, Direction::Inbound));
         assert!(!gate.allows(&OWN, Direction::Inbound));
     }
 }

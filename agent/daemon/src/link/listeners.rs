@@ -14,7 +14,7 @@ use super::behaviour::Behaviour;
 use super::settings::{LinkError, Transport, ip_of, other_transport, port_of, transport_of};
 
 /// Time for all listeners to report their first address.
-const OPEN_FOR: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Validity of libp2p's QUIC certificates in Unix seconds: 1975 to 4096. TCP with Noise ignores the clock.
 const QUIC_FROM: u64 = 157_766_400;
 const QUIC_UNTIL: u64 = 67_090_118_400;
@@ -31,7 +31,7 @@ pub(super) struct Listeners {
     wanted: Vec<Multiaddr>,
     /// Not open yet, because the machine lacks the address or its clock is wrong.
     postponed: Vec<Multiaddr>,
-    has_tcp_beside: bool,
+    has_tcp_fallback: bool,
 }
 
 impl Listeners {
@@ -41,7 +41,7 @@ impl Listeners {
         swarm: &mut Swarm<Behaviour>,
         wanted: &[Multiaddr],
     ) -> Result<(Self, Vec<Multiaddr>), LinkError> {
-        let mut listeners = Self { wanted: without_repetitions(wanted), ..Self::default() };
+        let mut listeners = Self { wanted: deduplicate(wanted), ..Self::default() };
         let mut waiting: Vec<(ListenerId, &Multiaddr)> = Vec::new();
         for address in &listeners.wanted {
             match listen(swarm, address) {
@@ -51,7 +51,7 @@ impl Listeners {
             }
         }
         let mut open = Vec::new();
-        let deadline = tokio::time::Instant::now() + OPEN_FOR;
+        let deadline = tokio::time::Instant::now() + OPEN_TIMEOUT;
         while let Some((_, first)) = waiting.first() {
             let Ok(event) = tokio::time::timeout_at(deadline, swarm.select_next_some()).await else {
                 return Err(listen_error(first, io::ErrorKind::TimedOut.into()));
@@ -83,8 +83,8 @@ impl Listeners {
 
     /// Adds a TCP listener for each QUIC-only address, for when a wrong clock on either side breaks QUIC. Skips ports
     /// in use.
-    pub(super) fn listen_on_tcp_beside(&mut self, swarm: &mut Swarm<Behaviour>) {
-        if std::mem::replace(&mut self.has_tcp_beside, true) {
+    pub(super) fn enable_tcp_fallback(&mut self, swarm: &mut Swarm<Behaviour>) {
+        if std::mem::replace(&mut self.has_tcp_fallback, true) {
             return;
         }
         let quic = self.wanted.iter().filter(|address| transport_of(address) == Some(Transport::Quic));
@@ -104,7 +104,7 @@ impl Listeners {
 }
 
 /// Removes duplicates, and addresses that a wildcard address covers.
-fn without_repetitions(wanted: &[Multiaddr]) -> Vec<Multiaddr> {
+fn deduplicate(wanted: &[Multiaddr]) -> Vec<Multiaddr> {
     let key = |address: &Multiaddr| (transport_of(address), port_of(address));
     let covers = |all: &Multiaddr, one: &Multiaddr| {
         let (Some(all_ip), Some(one_ip)) = (ip_of(all), ip_of(one)) else { return false };
@@ -123,7 +123,7 @@ fn without_repetitions(wanted: &[Multiaddr]) -> Vec<Multiaddr> {
 
 /// Starts a listener; `None` if it must be postponed.
 fn listen(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<Option<ListenerId>, LinkError> {
-    match refuse_taken_port(address) {
+    match check_port_is_free(address) {
         Err(LinkError::Listen { source, .. }) if source.kind() == io::ErrorKind::AddrNotAvailable => {
             return Ok(None);
         }
@@ -142,7 +142,7 @@ fn listen(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<Option<Li
 
 /// Test-binds the port with a plain socket. libp2p shares TCP ports among a user's sockets (it dials from its listening
 /// port), so a second agent would otherwise start and steal connections. It also gives clearer errors.
-fn refuse_taken_port(address: &Multiaddr) -> Result<(), LinkError> {
+fn check_port_is_free(address: &Multiaddr) -> Result<(), LinkError> {
     let not_listenable = || LinkError::NotListenable { address: address.clone() };
     let ip = ip_of(address).ok_or_else(not_listenable)?;
     let port = port_of(address).ok_or_else(not_listenable)?;
@@ -150,14 +150,14 @@ fn refuse_taken_port(address: &Multiaddr) -> Result<(), LinkError> {
     bind_once((ip, port).into(), transport).map_err(|error| listen_error(address, error))
 }
 
-fn bind_once(place: SocketAddr, transport: Transport) -> io::Result<()> {
+fn bind_once(address: SocketAddr, transport: Transport) -> io::Result<()> {
     let (family, is_tcp) = (
-        if place.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 },
+        if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 },
         transport == Transport::Tcp,
     );
     let socket =
         rustix::net::socket(family, if is_tcp { SocketType::STREAM } else { SocketType::DGRAM }, None)?;
-    if place.is_ipv6() {
+    if address.is_ipv6() {
         // As libp2p does: 0.0.0.0 and :: can have the same port.
         sockopt::set_ipv6_v6only(&socket, true)?;
     }
@@ -165,7 +165,7 @@ fn bind_once(place: SocketAddr, transport: Transport) -> io::Result<()> {
         // Ignore connections in TIME_WAIT.
         sockopt::set_socket_reuseaddr(&socket, true)?;
     }
-    rustix::net::bind(&socket, &place)?;
+    rustix::net::bind(&socket, &address)?;
     if is_tcp {
         rustix::net::listen(&socket, 1)?;
     }
@@ -188,7 +188,7 @@ mod tests {
     fn duplicate_listen_addresses_are_opened_once() {
         let kept = |wanted: &[&str]| {
             let wanted: Vec<Multiaddr> = wanted.iter().map(|text| text.parse().unwrap()).collect();
-            without_repetitions(&wanted).iter().map(ToString::to_string).collect::<Vec<_>>()
+            deduplicate(&wanted).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let (all, one) = ("/ip4/0.0.0.0/udp/7/quic-v1", "/ip4/10.0.0.1/udp/7/quic-v1");
         assert_eq!(kept(&[one, one, all, all]), [all]);

@@ -23,23 +23,23 @@
 
 mod address_book;
 mod announcing;
-mod asking;
 mod backlog;
 mod behaviour;
-mod callers;
 mod connections;
+mod dial_limits;
+mod dns;
 mod frames;
 mod gate;
+mod handshake_limit;
 mod identity;
 mod listeners;
-mod names;
-mod neighbours;
 mod notices;
 mod outgoing;
+mod peer_cache;
 mod peers;
 mod pieces;
-mod restraint;
-mod room;
+mod query_schedule;
+mod receive_budget;
 mod settings;
 mod start;
 mod starvation;
@@ -71,12 +71,12 @@ pub use settings::{
 };
 pub use traffic::Traffic;
 
-use outgoing::Queued;
+use outgoing::QueuedFrame;
 use topics::Audience;
 use traffic::Counters;
 
 /// How long [`Link::open_pieces`] waits for a link to a node that is known but not linked.
-const LINK_FOR: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Identifies a gossiped frame when reporting its validation result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ pub enum Via {
 
 /// The core's validation result for a gossiped frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum GossipValidation {
     /// Valid and new: forward it.
     Accept,
     /// Not useful: do not forward it.
@@ -112,18 +112,11 @@ pub enum Verdict {
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkEvent {
     /// The first connection to an admitted node is established.
-    Up {
-        node: NodeId,
-    },
+    Up { node: NodeId },
     /// A linked node reported its agent version.
-    Runs {
-        node: NodeId,
-        version: AgentVersion,
-    },
+    PeerVersion { node: NodeId, version: AgentVersion },
     /// The last connection to a node closed. Queued frames from it may still follow.
-    Down {
-        node: NodeId,
-    },
+    Down { node: NodeId },
     /// A frame, not empty, of at most [`GOSSIP_FRAME_BYTES_MAX`] or [`DIRECT_FRAME_BYTES_MAX`] bytes.
     Frame {
         /// The admitted node whose connection it came over.
@@ -133,9 +126,7 @@ pub enum LinkEvent {
         bytes: Vec<u8>,
     },
     /// This node can be reached at one more address.
-    Listening {
-        address: String,
-    },
+    Listening { address: String },
     /// A peer was refused, or violated the protocol.
     Refused {
         /// `None` if the key is not ed25519.
@@ -149,16 +140,16 @@ pub enum LinkEvent {
 enum Command {
     Send {
         to: NodeId,
-        frame: Queued,
+        frame: QueuedFrame,
     },
-    Broadcast(Audience, Queued),
-    Verdict(GossipToken, Verdict),
-    Learn {
+    Broadcast(Audience, QueuedFrame),
+    ReportValidation(GossipToken, GossipValidation),
+    LearnAddresses {
         node: NodeId,
         addresses: Vec<Multiaddr>,
     },
     /// Dial this node now unless it is linked.
-    Want(NodeId),
+    Connect(NodeId),
 }
 
 /// The handle of a running link. Clones are cheap; when the last one is dropped the link closes.
@@ -176,7 +167,7 @@ struct Shared {
     notices: watch::Receiver<Arc<Vec<Notice>>>,
     streams: libp2p_stream::Control,
     /// One permit per byte of outgoing frames.
-    room: Arc<Semaphore>,
+    send_budget: Arc<Semaphore>,
     counters: Arc<Counters>,
     registry: Registry,
 }
@@ -204,7 +195,7 @@ impl Link {
     pub fn send(&self, to: NodeId, frame: Vec<u8>) {
         let queued = Some(frame)
             .filter(|frame| !frame.is_empty() && frame.len() <= DIRECT_FRAME_BYTES_MAX)
-            .and_then(|frame| Queued::new(frame, &self.shared.room));
+            .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
         let sent =
             queued.is_some_and(|frame| self.shared.commands.try_send(Command::Send { to, frame }).is_ok());
         if !sent {
@@ -223,7 +214,7 @@ impl Link {
     pub fn broadcast_to(&self, agents: AgentVersion, frame: Vec<u8>) {
         let queued = Some(frame)
             .filter(|frame| !frame.is_empty() && frame.len() <= GOSSIP_FRAME_BYTES_MAX)
-            .and_then(|frame| Queued::new(frame, &self.shared.room));
+            .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
         let sent = queued.is_some_and(|frame| {
             let command = Command::Broadcast(Audience::of(agents), frame);
             self.shared.commands.try_send(command).is_ok()
@@ -234,8 +225,8 @@ impl Link {
     }
 
     /// Only an accepted frame is forwarded.
-    pub fn verdict(&self, token: GossipToken, verdict: Verdict) {
-        self.command(Command::Verdict(token, verdict));
+    pub fn report_validation(&self, token: GossipToken, verdict: GossipValidation) {
+        self.command(Command::ReportValidation(token, verdict));
     }
 
     /// Replaces the set of admitted nodes (the census members) and closes links to those removed. Until the first call
@@ -246,11 +237,11 @@ impl Link {
 
     /// Sets a node's addresses from its signed beacon, replacing learned ones. Keeps at most [`ADDRESSES_MAX`] usable
     /// addresses.
-    pub fn learn(&self, node: NodeId, addresses: &[String]) {
+    pub fn learn_addresses(&self, node: NodeId, addresses: &[String]) {
         let addresses: Vec<_> =
             addresses.iter().take(2 * ADDRESSES_MAX).filter_map(|text| text.parse().ok()).collect();
         if !addresses.is_empty() {
-            self.command(Command::Learn { node, addresses });
+            self.command(Command::LearnAddresses { node, addresses });
         }
     }
 
@@ -262,10 +253,11 @@ impl Link {
     pub async fn open_pieces(&self, to: NodeId) -> io::Result<PieceStream> {
         let mut linked = self.shared.linked.clone();
         if !linked.borrow_and_update().contains(&to) {
-            self.command(Command::Want(to));
-            let up = tokio::time::timeout(LINK_FOR, linked.wait_for(|linked| linked.contains(&to))).await;
+            self.command(Command::Connect(to));
+            let up =
+                tokio::time::timeout(CONNECT_TIMEOUT, linked.wait_for(|linked| linked.contains(&to))).await;
             if !matches!(up, Ok(Ok(_))) {
-                let why = format!("no link to node {} within {} s", to.short(), LINK_FOR.as_secs());
+                let why = format!("no link to node {} within {} s", to.short(), CONNECT_TIMEOUT.as_secs());
                 return Err(io::Error::new(io::ErrorKind::NotConnected, why));
             }
         }

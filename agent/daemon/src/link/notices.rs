@@ -11,11 +11,11 @@ use groundswell_protocol::identity::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-const OF_A_KIND_MAX: usize = 8;
+const PER_KIND_MAX: usize = 8;
 /// Log interval for a notice that stays active.
 const LOGGED_EVERY: Duration = Duration::from_secs(600);
 /// A notice expires unless it is raised again within this time. Refused peers retry within 30 s.
-const HOLDS_FOR: Duration = Duration::from_secs(90);
+const EXPIRES_AFTER: Duration = Duration::from_secs(90);
 
 /// What a notice is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,65 +51,70 @@ pub struct Notice {
     pub todo: String,
 }
 
-struct Kept {
+struct NoticeEntry {
     notice: Notice,
-    seen: Instant,
-    logged: Instant,
-    holds: bool,
+    raised_at: Instant,
+    logged_at: Instant,
+    is_active: bool,
 }
 
 pub(super) struct Notices {
-    kept: BTreeMap<(NoticeKind, Option<NodeId>), Kept>,
-    told: watch::Sender<Arc<Vec<Notice>>>,
+    entries: BTreeMap<(NoticeKind, Option<NodeId>), NoticeEntry>,
+    sender: watch::Sender<Arc<Vec<Notice>>>,
 }
 
 impl Notices {
-    pub(super) fn new(told: watch::Sender<Arc<Vec<Notice>>>) -> Self {
-        Self { kept: BTreeMap::new(), told }
+    pub(super) fn new(sender: watch::Sender<Arc<Vec<Notice>>>) -> Self {
+        Self { entries: BTreeMap::new(), sender }
     }
 
     /// Raises or refreshes a notice.
     pub(super) fn raise(&mut self, notice: Notice, now: Instant) {
         let key = (notice.kind, notice.node);
-        let of_this_kind = self.kept.keys().filter(|(kind, _)| *kind == notice.kind).count();
-        let known = self.kept.get(&key);
-        if known.is_none() && of_this_kind >= OF_A_KIND_MAX {
+        let of_this_kind = self.entries.keys().filter(|(kind, _)| *kind == notice.kind).count();
+        let known = self.entries.get(&key);
+        if known.is_none() && of_this_kind >= PER_KIND_MAX {
             return;
         }
-        let logged = known.map(|known| known.logged).filter(|at| now.duration_since(*at) < LOGGED_EVERY);
+        let logged = known.map(|known| known.logged_at).filter(|at| now.duration_since(*at) < LOGGED_EVERY);
         if logged.is_none() {
             tracing::warn!("{}: {}.", notice.what, notice.todo);
         }
-        let is_news = known.is_none_or(|known| !known.holds || known.notice != notice);
-        self.kept.insert(key, Kept { notice, seen: now, logged: logged.unwrap_or(now), holds: true });
-        if is_news {
-            self.tell();
+        let is_new = known.is_none_or(|known| !known.is_active || known.notice != notice);
+        self.entries.insert(
+            key,
+            NoticeEntry { notice, raised_at: now, logged_at: logged.unwrap_or(now), is_active: true },
+        );
+        if is_new {
+            self.publish();
         }
     }
 
     pub(super) fn clear(&mut self, kind: NoticeKind, node: Option<NodeId>) {
-        if let Some(kept) = self.kept.get_mut(&(kind, node))
-            && std::mem::replace(&mut kept.holds, false)
+        if let Some(entry) = self.entries.get_mut(&(kind, node))
+            && std::mem::replace(&mut entry.is_active, false)
         {
-            self.tell();
+            self.publish();
         }
     }
 
     /// Deactivates notices that were not refreshed.
     pub(super) fn expire(&mut self, now: Instant) {
         let mut any = false;
-        for kept in self.kept.values_mut().filter(|kept| now.duration_since(kept.seen) >= HOLDS_FOR) {
-            any |= std::mem::replace(&mut kept.holds, false);
+        for entry in
+            self.entries.values_mut().filter(|kept| now.duration_since(kept.raised_at) >= EXPIRES_AFTER)
+        {
+            any |= std::mem::replace(&mut entry.is_active, false);
         }
-        self.kept.retain(|_, kept| kept.holds || now.duration_since(kept.logged) < LOGGED_EVERY);
+        self.entries.retain(|_, entry| entry.is_active || now.duration_since(entry.logged_at) < LOGGED_EVERY);
         if any {
-            self.tell();
+            self.publish();
         }
     }
 
-    fn tell(&self) {
-        let holding = self.kept.values().filter(|kept| kept.holds).map(|kept| kept.notice.clone());
-        self.told.send_replace(Arc::new(holding.collect()));
+    fn publish(&self) {
+        let holding = self.entries.values().filter(|kept| kept.is_active).map(|kept| kept.notice.clone());
+        self.sender.send_replace(Arc::new(holding.collect()));
     }
 }
 
@@ -125,27 +130,27 @@ mod tests {
 
     #[test]
     fn notice_stays_active_until_cleared_or_expired() {
-        let (sender, told) = watch::channel(Arc::default());
+        let (sender, published) = watch::channel(Arc::default());
         let (mut notices, now) = (Notices::new(sender), Instant::now());
         notices.raise(notice(1), now);
         notices.raise(notice(2), now);
         notices.clear(NoticeKind::Stranger, notice(1).node);
-        assert_eq!(**told.borrow(), [notice(2)]);
-        notices.raise(notice(2), now + HOLDS_FOR);
-        notices.expire(now + HOLDS_FOR);
-        assert_eq!(**told.borrow(), [notice(2)]);
-        notices.expire(now + HOLDS_FOR * 2);
-        assert!(told.borrow().is_empty());
+        assert_eq!(**published.borrow(), [notice(2)]);
+        notices.raise(notice(2), now + EXPIRES_AFTER);
+        notices.expire(now + EXPIRES_AFTER);
+        assert_eq!(**published.borrow(), [notice(2)]);
+        notices.expire(now + EXPIRES_AFTER * 2);
+        assert!(published.borrow().is_empty());
     }
 
     #[test]
     fn notices_per_kind_are_bounded() {
-        let (sender, told) = watch::channel(Arc::default());
+        let (sender, published) = watch::channel(Arc::default());
         let (mut notices, now) = (Notices::new(sender), Instant::now());
         (0..100).for_each(|node| notices.raise(notice(node), now));
-        assert_eq!(told.borrow().len(), OF_A_KIND_MAX);
+        assert_eq!(published.borrow().len(), PER_KIND_MAX);
         notices.expire(now + LOGGED_EVERY);
-        assert!(notices.kept.is_empty(), "room returns");
+        assert!(notices.entries.is_empty(), "room returns");
     }
 
     #[test]

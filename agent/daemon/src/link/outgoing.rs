@@ -10,62 +10,62 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::identity::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::settings::{OUTGOING_PEER_BYTES_MAX, OUTGOING_PEER_FRAMES_MAX, PARKED_FOR};
+use super::settings::{OUTGOING_PEER_BYTES_MAX, OUTGOING_PEER_FRAMES_MAX, PARKED_TIMEOUT};
 
 /// A frame with its share of the send budgets, released on drop.
-pub(super) struct Queued {
+pub(super) struct QueuedFrame {
     pub(super) frame: Vec<u8>,
-    room: OwnedSemaphorePermit,
-    peer_room: Option<OwnedSemaphorePermit>,
+    permit: OwnedSemaphorePermit,
+    peer_permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Queued {
+impl QueuedFrame {
     /// `None` if the budget is exhausted.
-    pub(super) fn new(frame: Vec<u8>, room: &Arc<Semaphore>) -> Option<Self> {
-        let room = take(room, &frame)?;
-        Some(Self { frame, room, peer_room: None })
+    pub(super) fn new(frame: Vec<u8>, budget: &Arc<Semaphore>) -> Option<Self> {
+        let permit = try_reserve(budget, &frame)?;
+        Some(Self { frame, permit, peer_permit: None })
     }
 
     /// Releases the budgets and returns the frame.
     pub(super) fn into_frame(self) -> Vec<u8> {
-        drop((self.room, self.peer_room));
+        drop((self.permit, self.peer_permit));
         self.frame
     }
 }
 
-fn take(room: &Arc<Semaphore>, frame: &[u8]) -> Option<OwnedSemaphorePermit> {
-    Arc::clone(room).try_acquire_many_owned(u32::try_from(frame.len()).ok()?).ok()
+fn try_reserve(budget: &Arc<Semaphore>, frame: &[u8]) -> Option<OwnedSemaphorePermit> {
+    Arc::clone(budget).try_acquire_many_owned(u32::try_from(frame.len()).ok()?).ok()
 }
 
 struct Queue {
-    sender: mpsc::Sender<Queued>,
-    room: Arc<Semaphore>,
+    sender: mpsc::Sender<QueuedFrame>,
+    budget: Arc<Semaphore>,
     /// The receiver, until a writer takes it.
-    parked: Option<(mpsc::Receiver<Queued>, Instant)>,
+    parked: Option<(mpsc::Receiver<QueuedFrame>, Instant)>,
     last_used: Instant,
 }
 
 /// The queues of all peers.
 #[derive(Default)]
-pub(super) struct Outgoing {
+pub(super) struct SendQueues {
     queues: HashMap<NodeId, Queue>,
 }
 
-impl Outgoing {
+impl SendQueues {
     /// Queues a frame; a new queue starts parked. Returns false if it is full and the frame was dropped.
-    pub(super) fn push(&mut self, to: NodeId, mut queued: Queued, now: Instant) -> bool {
+    pub(super) fn push(&mut self, to: NodeId, mut queued: QueuedFrame, now: Instant) -> bool {
         let queue = self.queues.entry(to).or_insert_with(|| {
             let (sender, receiver) = mpsc::channel(OUTGOING_PEER_FRAMES_MAX);
-            let room = Arc::new(Semaphore::new(OUTGOING_PEER_BYTES_MAX));
-            Queue { sender, room, parked: Some((receiver, now)), last_used: now }
+            let budget = Arc::new(Semaphore::new(OUTGOING_PEER_BYTES_MAX));
+            Queue { sender, budget, parked: Some((receiver, now)), last_used: now }
         });
         queue.last_used = now;
-        queued.peer_room = take(&queue.room, &queued.frame);
-        queued.peer_room.is_some() && queue.sender.try_send(queued).is_ok()
+        queued.peer_permit = try_reserve(&queue.budget, &queued.frame);
+        queued.peer_permit.is_some() && queue.sender.try_send(queued).is_ok()
     }
 
     /// Takes a parked queue's receiver. The caller must start a writer.
-    pub(super) fn unpark(&mut self, to: &NodeId) -> Option<mpsc::Receiver<Queued>> {
+    pub(super) fn unpark(&mut self, to: &NodeId) -> Option<mpsc::Receiver<QueuedFrame>> {
         Some(self.queues.get_mut(to)?.parked.take()?.0)
     }
 
@@ -78,7 +78,7 @@ impl Outgoing {
     pub(super) fn expire(&mut self, now: Instant) -> usize {
         let mut dropped = 0;
         self.queues.retain(|_, queue| match &queue.parked {
-            Some((waiting, since)) if now.duration_since(*since) >= PARKED_FOR => {
+            Some((waiting, since)) if now.duration_since(*since) >= PARKED_TIMEOUT => {
                 dropped += waiting.len();
                 false
             }
@@ -109,10 +109,10 @@ mod tests {
     #[test]
     fn stalled_peer_fills_only_its_own_queue() {
         let all = Arc::new(Semaphore::new(OUTGOING_BYTES_MAX));
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = SendQueues::default();
         let now = Instant::now();
         let mut push = |to| {
-            Queued::new(vec![0; DIRECT_FRAME_BYTES_MAX], &all)
+            QueuedFrame::new(vec![0; DIRECT_FRAME_BYTES_MAX], &all)
                 .is_some_and(|queued| outgoing.push(to, queued, now))
         };
         let taken = (0..100).filter(|_| push(ONE)).count();
@@ -123,12 +123,12 @@ mod tests {
     #[test]
     fn parked_frames_expire_and_release_their_budget() {
         let all = Arc::new(Semaphore::new(100));
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = SendQueues::default();
         let now = Instant::now();
-        assert!(outgoing.push(ONE, Queued::new(vec![0; 60], &all).unwrap(), now));
-        assert!(Queued::new(vec![0; 60], &all).is_none());
+        assert!(outgoing.push(ONE, QueuedFrame::new(vec![0; 60], &all).unwrap(), now));
+        assert!(QueuedFrame::new(vec![0; 60], &all).is_none());
         assert_eq!(outgoing.expire(now), 0);
-        assert_eq!(outgoing.expire(now + PARKED_FOR), 1);
-        assert!(!outgoing.any_parked() && Queued::new(vec![0; 60], &all).is_some());
+        assert_eq!(outgoing.expire(now + PARKED_TIMEOUT), 1);
+        assert!(!outgoing.any_parked() && QueuedFrame::new(vec![0; 60], &all).is_some());
     }
 }

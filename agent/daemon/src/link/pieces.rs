@@ -71,11 +71,11 @@ pub(super) async fn accept(mut incoming: IncomingStreams, taken: mpsc::Sender<(N
             Some((peer, stream)) = incoming.next() => {
                 let Some(node) = node_of(&peer) else { continue };
                 // If the queue is full, drop the stream; the peer sees it end without a greeting.
-                let Ok(place) = taken.clone().try_reserve_owned() else { continue };
+                let Ok(permit) = taken.clone().try_reserve_owned() else { continue };
                 greetings.spawn(async move {
                     let mut stream = stream;
                     if streams::greet(&mut stream).await.is_ok() {
-                        place.send((node, PieceStream::new(stream)));
+                        permit.send((node, PieceStream::new(stream)));
                     }
                 });
             }

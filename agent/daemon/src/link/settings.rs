@@ -41,9 +41,9 @@ pub(super) const INCOMING_PIECES_MAX: usize = 64;
 /// Gossip that waits for the first subscribed peer.
 pub(super) const UNPUBLISHED_MAX: usize = 256;
 /// How long gossip waits for a subscriber. Sync delivers anything older.
-pub(super) const UNPUBLISHED_FOR: Duration = Duration::from_secs(60);
+pub(super) const UNPUBLISHED_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long frames wait for a link that is being dialled.
-pub(super) const PARKED_FOR: Duration = Duration::from_secs(5);
+pub(super) const PARKED_TIMEOUT: Duration = Duration::from_secs(5);
 
 const _: () = assert!(OUTGOING_PEER_BYTES_MAX >= DIRECT_FRAME_BYTES_MAX, "a full frame fits a peer's queue");
 const _: () = assert!(OUTGOING_BYTES_MAX >= OUTGOING_PEER_BYTES_MAX);
@@ -65,7 +65,7 @@ pub struct LinkSettings {
     /// accepted until the first [`admit`](super::Link::admit), and after that only if they are members.
     pub bootstrap: Vec<Multiaddr>,
     /// File that caches peer addresses across restarts; without it discovery starts from `bootstrap` only.
-    pub neighbours: Option<PathBuf>,
+    pub peer_cache: Option<PathBuf>,
     /// Keep about this many links. Fleets up to this size are fully meshed.
     pub connections_target: usize,
     /// Resident memory of the process above which new connections are refused, bytes.
@@ -81,7 +81,7 @@ impl LinkSettings {
             listen: Vec::new(),
             announce: Vec::new(),
             bootstrap: Vec::new(),
-            neighbours: None,
+            peer_cache: None,
             connections_target: CONNECTIONS_TARGET,
             memory_bytes_max: MEMORY_BYTES_MAX,
         }
@@ -101,35 +101,24 @@ pub enum LinkError {
     #[error(
         "cannot listen on {address}: only /ip4 or /ip6 followed by /tcp/PORT or /udp/PORT/quic-v1 is supported"
     )]
-    NotListenable {
-        address: Multiaddr,
-    },
+    NotListenable { address: Multiaddr },
     /// Another process, perhaps another agent, has the port.
     #[error("cannot listen on {address}: the port is in use; stop the other process or choose another port")]
-    AddressInUse {
-        address: Multiaddr,
-    },
+    AddressInUse { address: Multiaddr },
     /// The system refused the address for another reason.
     #[error("cannot listen on {address}: {source}")]
-    Listen {
-        address: Multiaddr,
-        source: io::Error,
-    },
+    Listen { address: Multiaddr, source: io::Error },
     /// A bootstrap address without `/p2p/ID`.
     #[error(
         "the bootstrap address {address} has no peer id, so anybody could answer there: add /p2p/ and the `peer` \
          that `swell identity` prints on that machine"
     )]
-    BootstrapWithoutKey {
-        address: Multiaddr,
-    },
+    BootstrapWithoutKey { address: Multiaddr },
     #[error(
         "the bootstrap address {address} cannot be dialled: write /ip4, /ip6 or /dns4, then /udp/PORT/quic-v1 or \
          /tcp/PORT, then /p2p/ID"
     )]
-    BootstrapNotDialable {
-        address: Multiaddr,
-    },
+    BootstrapNotDialable { address: Multiaddr },
     #[error("{count} {what} addresses are configured; at most {CONFIGURED_ADDRESSES_MAX} are allowed")]
     TooManyAddresses {
         /// Listen, announce or bootstrap.
@@ -144,30 +133,31 @@ pub enum LinkError {
 /// Parses a configured address. `/p2p/` may be followed by a node id or a peer id.
 pub fn parse_address(text: &str) -> Result<Multiaddr, LinkError> {
     let text = text.trim();
-    let (place, node) = match text.rsplit_once("/p2p/") {
-        Some((place, id)) => (place, id.trim_end_matches('/').parse::<NodeId>().ok()),
+    let (prefix, node) = match text.rsplit_once("/p2p/") {
+        Some((prefix, id)) => (prefix, id.trim_end_matches('/').parse::<NodeId>().ok()),
         None => (text, None),
     };
-    if let (Some(node), Ok(place)) = (node, place.parse::<Multiaddr>()) {
+    if let (Some(node), Ok(place)) = (node, prefix.parse::<Multiaddr>()) {
         return Ok(place.with(Protocol::P2p(peer_of(node))));
     }
     text.parse().map_err(|why: libp2p::multiaddr::Error| LinkError::NotAnAddress {
         text: text.into(),
         why: why.to_string(),
-        todo: instead_of(text),
+        todo: suggest_address(text),
     })
 }
 
 /// Suggests a correction for text that does not parse.
-fn instead_of(text: &str) -> String {
+fn suggest_address(text: &str) -> String {
     if let Some((place, peer)) = text.rsplit_once('/')
         && peer.parse::<PeerId>().is_ok()
         && place.parse::<Multiaddr>().is_ok()
     {
         return format!("the id of a peer goes after /p2p/: write {place}/p2p/{peer}");
     }
-    let place = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let (kind, host, port) = match place {
+    let host_and_port =
+        text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+    let (kind, host, port) = match host_and_port {
         Some((host, port)) => match host.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(IpAddr::V4(ip)) => ("ip4", ip.to_string(), port),
             Ok(IpAddr::V6(ip)) => ("ip6", ip.to_string(), port),

@@ -15,24 +15,24 @@ use super::behaviour::Behaviour;
 use super::gate::Gate;
 use super::identity::{keypair, node_of};
 use super::listeners::Listeners;
-use super::neighbours::Neighbours;
+use super::peer_cache::PeerCache;
 use super::settings::{
     COMMANDS_MAX, CONFIGURED_ADDRESSES_MAX, EVENTS_MAX, INCOMING_PIECES_MAX, LinkError, LinkSettings,
     OUTGOING_BYTES_MAX, split_bootstrap,
 };
-use super::swarm::{Beginning, Channels, Random, SwarmTask};
+use super::swarm::{Channels, Random, SwarmTask, SwarmTaskSetup};
 use super::topics::Topics;
 use super::traffic::Counters;
-use super::{IncomingPieces, Link, LinkEvent, Shared, frames, neighbours, peers, pieces, transport};
+use super::{IncomingPieces, Link, LinkEvent, Shared, frames, peer_cache, peers, pieces, transport};
 
 /// Effectively disabled: idle links stay open.
-const IDLE_FOR: Duration = Duration::from_secs(365 * 24 * 3600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) async fn start(
     settings: LinkSettings,
 ) -> Result<(Link, mpsc::Receiver<LinkEvent>, IncomingPieces), LinkError> {
     check_counts(&settings)?;
-    let bootstrap = bootstrap(&settings.bootstrap)?;
+    let bootstrap = parse_bootstrap(&settings.bootstrap)?;
     let keypair = keypair(settings.seed);
     let own = node_of(&keypair.public().to_peer_id()).expect("BUG: an ed25519 key is a node's");
     let random = Random::new().map_err(|error| LinkError::Setup(format!("no randomness: {error}")))?;
@@ -52,7 +52,7 @@ pub(super) async fn start(
         transport::build(&keypair, &mut registry)?,
         behaviour,
         keypair.public().to_peer_id(),
-        swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_FOR).with_smart_dial(),
+        swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT).with_smart_dial(),
     );
     let (listeners, listening) = Listeners::open(&mut swarm, &settings.listen).await?;
 
@@ -61,8 +61,8 @@ pub(super) async fn start(
     for (node, address) in bootstrap {
         book.add_bootstrap(node, address, now);
     }
-    for (node, addresses) in settings.neighbours.as_deref().map(neighbours::read).unwrap_or_default() {
-        book.remember(node, addresses.into_iter(), now);
+    for (node, addresses) in settings.peer_cache.as_deref().map(peer_cache::read).unwrap_or_default() {
+        book.add_cached(node, addresses.into_iter(), now);
     }
     let streams = swarm.behaviour().streams.new_control();
     let counters = Arc::new(Counters::default());
@@ -73,17 +73,17 @@ pub(super) async fn start(
     let (addresses_sender, addresses) = watch::channel(Arc::default());
     let (notices_sender, notices) = watch::channel(Arc::default());
     let (inbound, from_readers) = mpsc::channel(1);
-    let (introductions, from_introductions) = mpsc::channel(1);
+    let (exchange_sender, exchange_events) = mpsc::channel(1);
     let (pieces_taken, incoming_pieces) = mpsc::channel(INCOMING_PIECES_MAX);
 
-    let mut task = SwarmTask::new(Beginning {
+    let mut task = SwarmTask::new(SwarmTaskSetup {
         swarm,
         own,
         fleet: topics.fleet().to_owned(),
         topics,
         target: settings.connections_target,
         book,
-        neighbours: settings.neighbours.map(|path| Neighbours::new(path, now)),
+        peer_cache: settings.peer_cache.map(|path| PeerCache::new(path, now)),
         listeners,
         random,
         counters: Arc::clone(&counters),
@@ -91,26 +91,32 @@ pub(super) async fn start(
             commands: from_driver,
             admitted,
             inbound: from_readers,
-            introductions: from_introductions,
-            to_introductions: introductions.clone(),
+            exchange_events,
+            exchange_sender: exchange_sender.clone(),
             events,
             linked: linked_sender,
             addresses: addresses_sender,
             notices: notices_sender,
         },
     });
-    task.announce_only(&settings.announce);
+    task.set_announced(&settings.announce);
     for address in &listening {
-        task.listening(address);
+        task.add_listen_address(address);
     }
     let registered = "BUG: each protocol is accepted once";
-    task.adopt(frames::accept(
+    task.spawn_helper(frames::accept(
         streams.clone().accept(frames::PROTOCOL).expect(registered),
         inbound,
         Arc::clone(&counters),
     ));
-    task.adopt(peers::accept(streams.clone().accept(peers::PROTOCOL).expect(registered), introductions));
-    task.adopt(pieces::accept(streams.clone().accept(pieces::PROTOCOL).expect(registered), pieces_taken));
+    task.spawn_helper(peers::accept(
+        streams.clone().accept(peers::PROTOCOL).expect(registered),
+        exchange_sender,
+    ));
+    task.spawn_helper(pieces::accept(
+        streams.clone().accept(pieces::PROTOCOL).expect(registered),
+        pieces_taken,
+    ));
     tokio::spawn(task.run());
 
     let shared = Shared {
@@ -121,7 +127,7 @@ pub(super) async fn start(
         addresses,
         notices,
         streams,
-        room: Arc::new(Semaphore::new(OUTGOING_BYTES_MAX)),
+        send_budget: Arc::new(Semaphore::new(OUTGOING_BYTES_MAX)),
         counters,
         registry,
     };
@@ -137,7 +143,7 @@ fn check_counts(settings: &LinkSettings) -> Result<(), LinkError> {
     }
 }
 
-fn bootstrap(addresses: &[Multiaddr]) -> Result<BTreeSet<(NodeId, Multiaddr)>, LinkError> {
+fn parse_bootstrap(addresses: &[Multiaddr]) -> Result<BTreeSet<(NodeId, Multiaddr)>, LinkError> {
     addresses
         .iter()
         .map(|address| {

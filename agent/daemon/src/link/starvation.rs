@@ -11,7 +11,7 @@ const LATE_WEIGHT: u32 = 4;
 const STARVED_FROM: u32 = 2 * LATE_WEIGHT;
 const SCORE_MAX: u32 = 32;
 /// Timeouts are multiplied by this while starved.
-const PATIENCE_TIMES: u32 = 20;
+const TIMEOUT_FACTOR: u32 = 20;
 
 #[derive(Default)]
 pub(super) struct Starvation {
@@ -20,7 +20,7 @@ pub(super) struct Starvation {
 
 impl Starvation {
     /// Records how late a timer fired.
-    pub(super) fn note(&mut self, late: Duration) {
+    pub(super) fn record_delay(&mut self, late: Duration) {
         self.score = if late >= LATE {
             (self.score + LATE_WEIGHT).min(SCORE_MAX)
         } else {
@@ -33,8 +33,8 @@ impl Starvation {
     }
 
     /// Extends `usual` while starved.
-    pub(super) fn patience(&self, usual: Duration) -> Duration {
-        if self.is_starved() { usual * PATIENCE_TIMES } else { usual }
+    pub(super) fn scale_timeout(&self, usual: Duration) -> Duration {
+        if self.is_starved() { usual * TIMEOUT_FACTOR } else { usual }
     }
 }
 
@@ -45,12 +45,12 @@ mod tests {
     #[test]
     fn starvation_needs_repeated_delays_and_ends_gradually() {
         let (mut starvation, usual) = (Starvation::default(), Duration::from_secs(8));
-        starvation.note(Duration::from_secs(60));
-        assert_eq!(starvation.patience(usual), usual);
-        (0..100).for_each(|_| starvation.note(LATE));
-        starvation.note(Duration::ZERO);
-        assert!(starvation.patience(usual) > usual);
-        (0..SCORE_MAX).for_each(|_| starvation.note(Duration::ZERO));
-        assert_eq!(starvation.patience(usual), usual);
+        starvation.record_delay(Duration::from_secs(60));
+        assert_eq!(starvation.scale_timeout(usual), usual);
+        (0..100).for_each(|_| starvation.record_delay(LATE));
+        starvation.record_delay(Duration::ZERO);
+        assert!(starvation.scale_timeout(usual) > usual);
+        (0..SCORE_MAX).for_each(|_| starvation.record_delay(Duration::ZERO));
+        assert_eq!(starvation.scale_timeout(usual), usual);
     }
 }

@@ -18,10 +18,10 @@ use super::identity::peer_of;
 /// Sent by the acceptor.
 const GREETING: u8 = 1;
 /// From asking for a stream to the greeting.
-const OPEN_FOR: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_TRIES: u32 = 4;
 /// Multiplied by the attempt number.
-const OPEN_PAUSE: Duration = Duration::from_millis(30);
+const RETRY_DELAY: Duration = Duration::from_millis(30);
 
 /// Opens a stream to a linked node.
 ///
@@ -31,13 +31,13 @@ const OPEN_PAUSE: Duration = Duration::from_millis(30);
 pub(super) async fn open(control: &mut Control, to: NodeId, protocol: StreamProtocol) -> io::Result<Stream> {
     let mut tries = 1;
     loop {
-        match timeout(OPEN_FOR, open_once(control, to, protocol.clone())).await {
+        match timeout(OPEN_TIMEOUT, open_once(control, to, protocol.clone())).await {
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && tries < OPEN_TRIES => {
-                tokio::time::sleep(OPEN_PAUSE * tries).await;
+                tokio::time::sleep(RETRY_DELAY * tries).await;
                 tries += 1;
             }
             Ok(outcome) => return outcome,
-            Err(_) => return Err(failed(io::ErrorKind::TimedOut, to, "did not open the stream in time")),
+            Err(_) => return Err(peer_error(io::ErrorKind::TimedOut, to, "did not open the stream in time")),
         }
     }
 }
@@ -46,15 +46,15 @@ async fn open_once(control: &mut Control, to: NodeId, protocol: StreamProtocol) 
     let mut stream = control.open_stream(peer_of(to), protocol).await.map_err(|error| match error {
         OpenStreamError::Io(error) => error,
         OpenStreamError::UnsupportedProtocol(protocol) => {
-            failed(io::ErrorKind::Unsupported, to, &format!("does not speak {protocol}"))
+            peer_error(io::ErrorKind::Unsupported, to, &format!("does not speak {protocol}"))
         }
-        _ => failed(io::ErrorKind::Other, to, "did not open the stream"),
+        _ => peer_error(io::ErrorKind::Other, to, "did not open the stream"),
     })?;
     let mut byte = [0];
     match stream.read_exact(&mut byte).await {
         Ok(()) if byte[0] == GREETING => Ok(stream),
-        Ok(()) => Err(failed(io::ErrorKind::InvalidData, to, "began the stream with an unknown byte")),
-        Err(_) => Err(failed(io::ErrorKind::ConnectionRefused, to, "cannot accept another stream")),
+        Ok(()) => Err(peer_error(io::ErrorKind::InvalidData, to, "began the stream with an unknown byte")),
+        Err(_) => Err(peer_error(io::ErrorKind::ConnectionRefused, to, "cannot accept another stream")),
     }
 }
 
@@ -64,9 +64,9 @@ pub(super) async fn greet(stream: &mut Stream) -> io::Result<()> {
         stream.write_all(&[GREETING]).await?;
         stream.flush().await
     };
-    timeout(OPEN_FOR, greeting).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    timeout(OPEN_TIMEOUT, greeting).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-fn failed(kind: io::ErrorKind, node: NodeId, what: &str) -> io::Error {
+fn peer_error(kind: io::ErrorKind, node: NodeId, what: &str) -> io::Error {
     io::Error::new(kind, format!("node {} {what}", node.short()))
 }

@@ -3,8 +3,8 @@
 //! It waits only in the select loop of [`SwarmTask::run`]. The decisions are made by the IO-free tables in sibling
 //! modules.
 
-mod introductions;
-mod trouble;
+mod diagnostics;
+mod peer_exchange;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,29 +21,29 @@ use libp2p::{Multiaddr, PeerId, identify, ping};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::address_book::{AddressBook, Source};
-use super::announcing::Seen;
-use super::asking::Asking;
+use super::address_book::{AddressBook, AddressSource};
+use super::announcing::ObservedAddresses;
 use super::backlog::Backlog;
 use super::behaviour::{Behaviour, BehaviourEvent};
-use super::connections::{Closed, Connection, Connections, Opened};
+use super::connections::{CloseOutcome, Connection, Connections, OpenOutcome};
 use super::frames::{self, Inbound};
 use super::gate::Direction;
 use super::identity::{node_of, peer_of};
 use super::listeners::Listeners;
-use super::neighbours::Neighbours;
 use super::notices::{NoticeKind, Notices};
-use super::outgoing::{Outgoing, Queued};
-use super::peers::Introduction;
+use super::outgoing::{QueuedFrame, SendQueues};
+use super::peer_cache::PeerCache;
+use super::peers::PeerExchangeEvent;
+use super::query_schedule::QuerySchedule;
 use super::settings::{ADDRESSES_MAX, GOSSIP_FRAME_BYTES_MAX, ip_of};
 use super::starvation::Starvation;
 use super::topics::{Audience, Topics};
 use super::traffic::Counters;
 use super::unpublished::Unpublished;
-use super::{Command, GossipToken, LinkEvent, Notice, Verdict, Via, announcing, behaviour};
+use super::{Command, GossipToken, GossipValidation, LinkEvent, Notice, Via, announcing, behaviour};
 
 /// A link that lasts this long counts as stable; a shorter one was probably refused by the peer.
-const LASTING: Duration = Duration::from_secs(5);
+const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// How long a duplicate connection stays open, so that in-flight data arrives.
 const LINGER: Duration = Duration::from_secs(2);
 /// The ends of the channels that the task holds.
@@ -51,9 +51,9 @@ pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) admitted: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
     pub(super) inbound: mpsc::Receiver<Inbound>,
-    pub(super) introductions: mpsc::Receiver<Introduction>,
+    pub(super) exchange_events: mpsc::Receiver<PeerExchangeEvent>,
     /// For the tasks that query peers.
-    pub(super) to_introductions: mpsc::Sender<Introduction>,
+    pub(super) exchange_sender: mpsc::Sender<PeerExchangeEvent>,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) linked: watch::Sender<Arc<BTreeSet<NodeId>>>,
     pub(super) addresses: watch::Sender<Arc<Vec<String>>>,
@@ -92,31 +92,31 @@ pub(super) struct SwarmTask {
     channels: Channels,
     book: AddressBook,
     connections: Connections,
-    asking: Asking,
+    queries: QuerySchedule,
     dialling: BTreeSet<NodeId>,
     /// Nodes that this node dialled for one exchange, not to be meshed with.
-    spare: BTreeSet<NodeId>,
-    surplus: BTreeMap<ConnectionId, (NodeId, Instant)>,
+    on_demand: BTreeSet<NodeId>,
+    duplicates: BTreeMap<ConnectionId, (NodeId, Instant)>,
     /// Consecutive links that each peer closed immediately.
-    turned_away: BTreeMap<NodeId, u32>,
+    rejections: BTreeMap<NodeId, u32>,
     notices: Notices,
-    neighbours: Option<Neighbours>,
-    outgoing: Outgoing,
+    peer_cache: Option<PeerCache>,
+    outgoing: SendQueues,
     /// By audience, in the order of [`Audience::ALL`].
     unpublished: [Unpublished; 2],
     backlog: Backlog,
     listeners: Listeners,
     listening: BTreeSet<Multiaddr>,
-    seen: Seen,
+    observed: ObservedAddresses,
     announced: Vec<String>,
     helpers: JoinSet<()>,
     upkeep_at: Instant,
-    kept_up: Instant,
+    last_upkeep: Instant,
     starvation: Starvation,
-    trouble_due: Instant,
+    diagnostics_due: Instant,
 }
 
-pub(super) struct Beginning {
+pub(super) struct SwarmTaskSetup {
     pub(super) swarm: Swarm<Behaviour>,
     pub(super) own: NodeId,
     /// The shortened fleet id used in topics and identify.
@@ -124,7 +124,7 @@ pub(super) struct Beginning {
     pub(super) topics: Topics,
     pub(super) target: usize,
     pub(super) book: AddressBook,
-    pub(super) neighbours: Option<Neighbours>,
+    pub(super) peer_cache: Option<PeerCache>,
     pub(super) listeners: Listeners,
     pub(super) random: Random,
     pub(super) counters: Arc<Counters>,
@@ -132,10 +132,20 @@ pub(super) struct Beginning {
 }
 
 impl SwarmTask {
-    pub(super) fn new(beginning: Beginning) -> Self {
-        let Beginning { swarm, own, fleet, topics, target, book, neighbours, listeners, random, .. } =
-            beginning;
-        let (counters, channels, now) = (beginning.counters, beginning.channels, Instant::now());
+    pub(super) fn new(setup: SwarmTaskSetup) -> Self {
+        let SwarmTaskSetup {
+            swarm,
+            own,
+            fleet,
+            topics,
+            target,
+            book,
+            peer_cache: neighbours,
+            listeners,
+            random,
+            ..
+        } = setup;
+        let (counters, channels, now) = (setup.counters, setup.channels, Instant::now());
         Self {
             swarm,
             own,
@@ -146,37 +156,37 @@ impl SwarmTask {
             counters,
             book,
             connections: Connections::new(own),
-            asking: Asking::new(now),
+            queries: QuerySchedule::new(now),
             dialling: BTreeSet::new(),
-            spare: BTreeSet::new(),
-            surplus: BTreeMap::new(),
-            turned_away: BTreeMap::new(),
+            on_demand: BTreeSet::new(),
+            duplicates: BTreeMap::new(),
+            rejections: BTreeMap::new(),
             notices: Notices::new(channels.notices.clone()),
-            neighbours,
-            outgoing: Outgoing::default(),
+            peer_cache: neighbours,
+            outgoing: SendQueues::default(),
             unpublished: Default::default(),
             backlog: Backlog::default(),
             listeners,
             listening: BTreeSet::new(),
-            seen: Seen::default(),
+            observed: ObservedAddresses::default(),
             announced: Vec::new(),
             helpers: JoinSet::new(),
             upkeep_at: now,
-            kept_up: now,
+            last_upkeep: now,
             starvation: Starvation::default(),
-            trouble_due: now,
+            diagnostics_due: now,
             channels,
         }
     }
 
     /// Advertises these addresses; if empty, the listen addresses.
-    pub(super) fn announce_only(&mut self, addresses: &[Multiaddr]) {
+    pub(super) fn set_announced(&mut self, addresses: &[Multiaddr]) {
         self.announced = addresses.iter().take(ADDRESSES_MAX).map(ToString::to_string).collect();
         self.publish_addresses();
     }
 
     /// Runs a task that ends with this one.
-    pub(super) fn adopt(&mut self, helper: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn_helper(&mut self, helper: impl Future<Output = ()> + Send + 'static) {
         self.helpers.spawn(helper);
     }
 
@@ -191,8 +201,8 @@ impl SwarmTask {
                     Some(command) => self.on_command(command),
                     None => return,
                 },
-                Some(inbound) = self.channels.inbound.recv(), if self.backlog.takes_direct() => self.on_inbound(inbound),
-                Some(introduction) = self.channels.introductions.recv() => self.on_introduction(introduction),
+                Some(inbound) = self.channels.inbound.recv(), if self.backlog.accepts_direct() => self.on_inbound(inbound),
+                Some(introduction) = self.channels.exchange_events.recv() => self.on_peer_exchange(introduction),
                 Ok(()) = self.channels.admitted.changed() => self.on_admitted(),
                 permit = events.reserve(), if !self.backlog.is_empty() => match permit {
                     Ok(permit) => if let Some(event) = self.backlog.pop() { permit.send(event) },
@@ -218,20 +228,20 @@ impl SwarmTask {
                     self.count_gossip_dropped(dropped);
                 }
             }
-            Command::Verdict(token, verdict) => self.judge(token, verdict),
-            Command::Learn { node, addresses } => {
-                self.book.learn(node, addresses.into_iter(), Source::Beacon, Instant::now());
+            Command::ReportValidation(token, verdict) => self.report_validation(token, verdict),
+            Command::LearnAddresses { node, addresses } => {
+                self.book.learn(node, addresses.into_iter(), AddressSource::Beacon, Instant::now());
                 self.upkeep_soon();
             }
-            Command::Want(node) => {
-                self.dial_for_exchange(node);
+            Command::Connect(node) => {
+                self.dial_on_demand(node);
             }
         }
     }
 
-    fn send(&mut self, to: NodeId, frame: Queued) {
+    fn send(&mut self, to: NodeId, frame: QueuedFrame) {
         let linked = self.connections.is_linked(&to);
-        let reachable = linked || self.dialling.contains(&to) || self.dial_for_exchange(to);
+        let reachable = linked || self.dialling.contains(&to) || self.dial_on_demand(to);
         if !reachable || !self.outgoing.push(to, frame, Instant::now()) {
             self.counters.frames_dropped.add_one();
         } else if linked {
@@ -244,12 +254,12 @@ impl SwarmTask {
     fn start_writer(&mut self, to: NodeId) {
         if let Some(queue) = self.outgoing.unpark(&to) {
             let control = self.swarm.behaviour().streams.new_control();
-            self.adopt(frames::write_frames(to, control, queue, Arc::clone(&self.counters)));
+            self.spawn_helper(frames::write_frames(to, control, queue, Arc::clone(&self.counters)));
         }
     }
 
     /// Hands a frame to gossipsub. Returns false if it must be retried.
-    fn publish(&mut self, audience: Audience, frame: &[u8], again: bool) -> bool {
+    fn publish(&mut self, audience: Audience, frame: &[u8], is_retry: bool) -> bool {
         let topic = self.topics.of(audience).hash();
         match self.swarm.behaviour_mut().gossip.publish(topic, frame) {
             Ok(_) => {
@@ -258,10 +268,10 @@ impl SwarmTask {
             }
             Err(PublishError::NoPeersSubscribedToTopic | PublishError::AllQueuesFull(_)) => false,
             Err(PublishError::Duplicate) => {
-                if again {
+                if is_retry {
                     // All queues were full, but gossipsub cached the message. Accepting it makes gossipsub forward it.
                     let token = GossipToken { message: *blake3::hash(frame).as_bytes(), from: self.own };
-                    self.judge(token, Verdict::Accept);
+                    self.report_validation(token, GossipValidation::Accept);
                     self.counters.gossip_published.add_one();
                 }
                 true
@@ -283,11 +293,11 @@ impl SwarmTask {
         }
     }
 
-    fn judge(&mut self, token: GossipToken, verdict: Verdict) {
+    fn report_validation(&mut self, token: GossipToken, verdict: GossipValidation) {
         let acceptance = match verdict {
-            Verdict::Accept => MessageAcceptance::Accept,
-            Verdict::Ignore => MessageAcceptance::Ignore,
-            Verdict::Reject => MessageAcceptance::Reject,
+            GossipValidation::Accept => MessageAcceptance::Accept,
+            GossipValidation::Ignore => MessageAcceptance::Ignore,
+            GossipValidation::Reject => MessageAcceptance::Reject,
         };
         let message = MessageId::from(token.message.as_slice());
         self.swarm.behaviour_mut().gossip.report_message_validation_result(
@@ -305,13 +315,13 @@ impl SwarmTask {
                     self.report(LinkEvent::Frame { from, via: Via::Direct, bytes });
                 }
             }
-            Inbound::Misbehaved { node, why } => self.misbehaved(node, why),
+            Inbound::Misbehaved { node, why } => self.on_protocol_violation(node, why),
         }
     }
 
-    fn misbehaved(&mut self, node: NodeId, why: String) {
+    fn on_protocol_violation(&mut self, node: NodeId, why: String) {
         self.counters.peers_misbehaved.add_one();
-        self.refused(Some(node), why);
+        self.report_refused(Some(node), why);
         self.disconnect(node);
     }
 
@@ -319,19 +329,19 @@ impl SwarmTask {
         let Some(members) = self.channels.admitted.borrow_and_update().clone() else { return };
         self.swarm.behaviour_mut().gate.admit(members);
         let gate = &self.swarm.behaviour().gate;
-        self.book.keep_only(|node| gate.allows(node, Direction::Outbound));
-        let unwelcome: Vec<_> = self
+        self.book.retain_admitted(|node| gate.allows(node, Direction::Outbound));
+        let disallowed: Vec<_> = self
             .connections
             .iter()
             .flat_map(|(node, connections)| connections.iter().map(move |connection| (node, connection)))
             .filter(|(node, connection)| !gate.allows(node, connection.direction))
             .map(|(_, connection)| connection.id)
             .collect();
-        for connection in unwelcome {
+        for connection in disallowed {
             self.swarm.close_connection(connection);
         }
         self.book.retry_all(Instant::now());
-        self.asking.begin_again(Instant::now());
+        self.queries.restart(Instant::now());
         self.upkeep_soon();
     }
 
@@ -352,9 +362,9 @@ impl SwarmTask {
                 self.on_dial_failed(peer_id, &error);
             }
             SwarmEvent::IncomingConnectionError { error, send_back_addr, .. } => {
-                self.on_call_failed(&error, &send_back_addr);
+                self.on_inbound_failed(&error, &send_back_addr);
             }
-            SwarmEvent::NewListenAddr { address, .. } => self.listening(&address),
+            SwarmEvent::NewListenAddr { address, .. } => self.add_listen_address(&address),
             SwarmEvent::ExpiredListenAddr { address, .. } => {
                 self.listening.remove(&address);
                 self.publish_addresses();
@@ -378,12 +388,12 @@ impl SwarmTask {
             BehaviourEvent::Gossip(gossipsub::Event::Subscribed { .. }) => self.publish_waiting(),
             BehaviourEvent::Identify(identify::Event::Received { connection_id, peer_id, info }) => {
                 if let Some(node) = node_of(&peer_id) {
-                    self.on_introduced(node, connection_id, info);
+                    self.on_identified(node, connection_id, info);
                 }
             }
             BehaviourEvent::Ping(ping::Event { connection, result: Ok(_), peer }) => {
                 if let Some(node) = node_of(&peer) {
-                    self.connections.answered(&node, connection, Instant::now());
+                    self.connections.record_pong(&node, connection, Instant::now());
                 }
             }
             _ => {}
@@ -391,17 +401,17 @@ impl SwarmTask {
     }
 
     /// Handles a peer's version, fleet and addresses, and the address it observes for this node.
-    fn on_introduced(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
+    fn on_identified(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
         let version = behaviour::version_of(&info.agent_version);
-        self.report(LinkEvent::Runs { node, version });
-        self.hear_fleet(node, behaviour::fleet_of(&info.protocol_version));
-        self.book.learn(node, info.listen_addrs.into_iter(), Source::Itself, Instant::now());
-        if let Some(ip) = self.connections.called_from(&node, connection) {
-            self.book.called_from(&node, ip);
+        self.report(LinkEvent::PeerVersion { node, version });
+        self.check_peer_fleet(node, behaviour::fleet_of(&info.protocol_version));
+        self.book.learn(node, info.listen_addrs.into_iter(), AddressSource::SelfReported, Instant::now());
+        if let Some(ip) = self.connections.inbound_ip(&node, connection) {
+            self.book.record_inbound(&node, ip);
         }
         let seen = ip_of(&info.observed_addr);
         let own = seen.filter(|ip| self.listening.iter().any(|address| ip_of(address) == Some(*ip)));
-        if own.is_some_and(|ip| self.seen.add(ip)) {
+        if own.is_some_and(|ip| self.observed.add(ip)) {
             self.publish_addresses();
         }
     }
@@ -412,13 +422,13 @@ impl SwarmTask {
         };
         let token = GossipToken { message, from };
         if bytes.is_empty() || bytes.len() > GOSSIP_FRAME_BYTES_MAX || !self.may_link(&from) {
-            self.judge(token, Verdict::Reject);
+            self.report_validation(token, GossipValidation::Reject);
             return;
         }
         self.counters.gossip_received.add_one();
         if !self.backlog.push(LinkEvent::Frame { from, via: Via::Gossip(token), bytes }) {
             self.counters.gossip_dropped.add_one();
-            self.judge(token, Verdict::Ignore);
+            self.report_validation(token, GossipValidation::Ignore);
         }
     }
 
@@ -426,31 +436,31 @@ impl SwarmTask {
         let Some(node) = node_of(peer) else { return };
         let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
         let now = Instant::now();
-        let mut called_from = None;
+        let mut inbound_ip = None;
         if direction == Direction::Outbound {
             self.dialling.remove(&node);
-            self.book.reached(&node, endpoint.get_remote_address().clone());
+            self.book.record_success(&node, endpoint.get_remote_address().clone());
         } else {
-            called_from = ip_of(endpoint.get_remote_address());
+            inbound_ip = ip_of(endpoint.get_remote_address());
         }
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
         match self
             .connections
-            .opened(node, Connection { id, direction, since: now, answered: now, called_from })
+            .opened(node, Connection { id, direction, since: now, last_pong: now, inbound_ip })
         {
-            Opened::Link => {
+            OpenOutcome::NewLink => {
                 self.report(LinkEvent::Up { node });
                 self.notices.clear(NoticeKind::Silent, Some(node));
                 self.publish_linked();
                 self.start_writer(node);
-                self.asking.linked(node, now);
+                self.queries.linked(node, now);
             }
-            Opened::Surplus(surplus) => {
-                self.surplus.insert(surplus, (node, now + LINGER));
+            OpenOutcome::Duplicate(surplus) => {
+                self.duplicates.insert(surplus, (node, now + LINGER));
             }
             // While starved, simultaneous dials look like a restart. After a real one the old connection times out.
-            Opened::Restarted if self.starvation.is_starved() => {}
-            Opened::Restarted => {
+            OpenOutcome::Restarted if self.starvation.is_starved() => {}
+            OpenOutcome::Restarted => {
                 tracing::debug!(node = %node.short(), "the peer restarted: reconnecting");
                 self.disconnect(node);
             }
@@ -458,26 +468,26 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
-    fn on_closed(&mut self, peer: &PeerId, id: ConnectionId, ended_by_callee: bool) {
+    fn on_closed(&mut self, peer: &PeerId, id: ConnectionId, closed_by_dialled_peer: bool) {
         let Some(node) = node_of(peer) else { return };
-        self.surplus.remove(&id);
+        self.duplicates.remove(&id);
         let now = Instant::now();
-        if let Closed::Last(lasted) = self.connections.closed(node, id, now) {
-            if lasted >= LASTING {
-                self.book.lost(&node, now, self.random.next());
-            } else if ended_by_callee {
-                self.turned_away(node);
+        if let CloseOutcome::Last(lasted) = self.connections.closed(node, id, now) {
+            if lasted >= STABLE_AFTER {
+                self.book.record_link_lost(&node, now, self.random.next());
+            } else if closed_by_dialled_peer {
+                self.on_rejected_by(node);
             }
             self.outgoing.remove(&node);
-            self.spare.remove(&node);
-            self.asking.unlinked(&node);
+            self.on_demand.remove(&node);
+            self.queries.unlinked(&node);
             self.report(LinkEvent::Down { node });
             self.publish_linked();
         }
         self.upkeep_soon();
     }
 
-    pub(super) fn listening(&mut self, address: &Multiaddr) {
+    pub(super) fn add_listen_address(&mut self, address: &Multiaddr) {
         let unqualified: Multiaddr =
             address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         self.report(LinkEvent::Listening { address: unqualified.to_string() });
@@ -495,7 +505,7 @@ impl SwarmTask {
         gate.allows(node, Direction::Outbound)
     }
 
-    fn refused(&mut self, peer: Option<NodeId>, why: String) {
+    fn report_refused(&mut self, peer: Option<NodeId>, why: String) {
         tracing::debug!(peer = peer.map(|node| node.short()), why, "refused a peer");
         self.report(LinkEvent::Refused { peer, why });
     }
@@ -517,16 +527,16 @@ impl SwarmTask {
     /// Publishes this node's addresses to the driver (for the beacon) and to peers (through identify).
     fn publish_addresses(&mut self) {
         let addresses = if self.announced.is_empty() {
-            announcing::public(&self.listening, &self.seen)
+            announcing::advertised_addresses(&self.listening, &self.observed)
         } else {
             self.announced.clone()
         };
-        let told: BTreeSet<Multiaddr> = addresses.iter().filter_map(|text| text.parse().ok()).collect();
+        let advertised: BTreeSet<Multiaddr> = addresses.iter().filter_map(|text| text.parse().ok()).collect();
         let before: Vec<_> = self.swarm.external_addresses().cloned().collect();
-        for gone in before.iter().filter(|address| !told.contains(address)) {
+        for gone in before.iter().filter(|address| !advertised.contains(address)) {
             self.swarm.remove_external_address(gone);
         }
-        for new in told.into_iter().filter(|address| !before.contains(address)) {
+        for new in advertised.into_iter().filter(|address| !before.contains(address)) {
             self.swarm.add_external_address(new);
         }
         self.channels.addresses.send_replace(Arc::new(addresses));

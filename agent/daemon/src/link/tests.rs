@@ -1,6 +1,6 @@
 //! Several links in one process, over loopback, as the driver sees them.
 
-mod introductions;
+mod peer_exchange;
 mod starting;
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use super::*;
 const FLEET: &str = "f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee7f1ee";
 const SOON: Duration = Duration::from_secs(30);
 /// How long to wait when asserting that nothing happens.
-const A_WHILE: Duration = Duration::from_millis(1500);
+const QUIET_PERIOD: Duration = Duration::from_millis(1500);
 
 struct Peer {
     link: Link,
@@ -64,7 +64,7 @@ async fn start_over_tcp(number: u8, members: &BTreeSet<NodeId>) -> Peer {
 }
 
 fn introduce(peer: &Peer, other: &Peer) {
-    peer.link.learn(other.link.own_node(), &other.link.own_addresses());
+    peer.link.learn_addresses(other.link.own_node(), &other.link.own_addresses());
 }
 
 async fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
@@ -78,7 +78,7 @@ async fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-async fn linked(peer: &Peer, count: usize) {
+async fn wait_for_links(peer: &Peer, count: usize) {
     wait_for(&format!("{count} links"), || (peer.link.connected().len() == count).then_some(())).await;
 }
 
@@ -111,8 +111,8 @@ impl Peer {
         .await
     }
 
-    async fn hears_no_frame(&mut self) {
-        let deadline = tokio::time::Instant::now() + A_WHILE;
+    async fn assert_no_frame(&mut self) {
+        let deadline = tokio::time::Instant::now() + QUIET_PERIOD;
         while let Ok(event) = tokio::time::timeout_at(deadline, self.events.recv()).await {
             assert!(!matches!(event, Some(LinkEvent::Frame { .. })), "{event:?}");
         }
@@ -150,7 +150,7 @@ async fn frames_arrive_both_ways_over_quic_and_over_tcp() {
 }
 
 /// A chain of six nodes, so that gossip must be forwarded.
-async fn row(members: &BTreeSet<NodeId>) -> Vec<Peer> {
+async fn start_chain(members: &BTreeSet<NodeId>) -> Vec<Peer> {
     let mut peers = Vec::new();
     for number in 1..=6 {
         peers.push(start(number, members).await);
@@ -164,7 +164,7 @@ async fn row(members: &BTreeSet<NodeId>) -> Vec<Peer> {
     }
     for (at, peer) in peers.iter().enumerate() {
         let neighbours = if at == 0 || at == 5 { 1 } else { 2 };
-        linked(peer, neighbours).await;
+        wait_for_links(peer, neighbours).await;
         // A linked peer that has not subscribed yet would miss forwarded gossip.
         let is_meshed = || (peer.link.traffic().gossip_mesh == neighbours as u64).then_some(());
         wait_for("gossip's mesh", is_meshed).await;
@@ -174,21 +174,21 @@ async fn row(members: &BTreeSet<NodeId>) -> Vec<Peer> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gossip_is_forwarded_only_when_accepted() {
-    let mut peers = row(&nodes(1..=6)).await;
+    let mut peers = start_chain(&nodes(1..=6)).await;
     peers[0].link.broadcast(b"a fact".to_vec());
     for peer in &mut peers[1..] {
         let (token, bytes) = peer.gossip().await;
         assert_eq!(bytes, b"a fact");
-        peer.link.verdict(token, Verdict::Accept);
+        peer.link.report_validation(token, GossipValidation::Accept);
     }
-    for verdict in [Verdict::Reject, Verdict::Ignore] {
+    for verdict in [GossipValidation::Reject, GossipValidation::Ignore] {
         let frame = format!("{verdict:?}").into_bytes();
         peers[0].link.broadcast(frame.clone());
         let (token, bytes) = peers[1].gossip().await;
         assert_eq!(bytes, frame);
-        peers[1].link.verdict(token, verdict);
+        peers[1].link.report_validation(token, verdict);
     }
-    peers[2].hears_no_frame().await;
+    peers[2].assert_no_frame().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -209,7 +209,7 @@ async fn non_member_is_refused_in_both_directions() {
     let mut one = start(1, &members).await;
     let two = start(2, &members).await;
     introduce(&two, &one);
-    linked(&one, 1).await;
+    wait_for_links(&one, 1).await;
     // The stranger admits everybody; nobody admits it.
     let stranger = start(66, &nodes([1, 2, 66])).await;
     introduce(&stranger, &one);
@@ -230,7 +230,7 @@ async fn non_member_is_refused_in_both_directions() {
     introduce(&one, &stranger);
     one.link.send(node(66), b"to a stranger".to_vec());
     wait_for("the drop", || (one.link.traffic().frames_dropped == 1).then_some(())).await;
-    one.hears_no_frame().await;
+    one.assert_no_frame().await;
     assert_eq!(one.link.connected(), [node(2)]);
     assert!(one.link.traffic().peers_refused >= 1);
 }
@@ -240,7 +240,7 @@ async fn an_address_with_another_key_behind_it_is_refused() {
     let members = nodes([1, 2, 3]);
     let mut one = start(1, &members).await;
     let three = start(3, &members).await;
-    one.link.learn(node(2), &three.link.own_addresses());
+    one.link.learn_addresses(node(2), &three.link.own_addresses());
     let (peer, why) = one
         .event("the refusal", |event| match event {
             LinkEvent::Refused { peer, why } => Some((peer, why)),
@@ -258,8 +258,8 @@ async fn bootstrap_peers_are_dialled_before_a_census_is_known() {
     knows_two.bootstrap =
         vec![format!("{}/p2p/{}", two.link.own_addresses()[0], peer_of(node(2))).parse().unwrap()];
     let one = start_with(knows_two).await;
-    linked(&one, 1).await;
-    linked(&two, 1).await;
+    wait_for_links(&one, 1).await;
+    wait_for_links(&two, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -290,17 +290,17 @@ async fn peers_beyond_the_bootstrap_list_are_found_and_meshed_in_any_order() {
         }
     }
     for peer in &peers {
-        linked(peer, 4).await;
+        wait_for_links(peer, 4).await;
     }
     // Gossip reaches every node despite simultaneous dials.
-    let began = peers.remove(0);
+    let publisher = peers.remove(0);
     let mut heard = BTreeSet::new();
     let mut number = 0u32;
     let deadline = Instant::now() + SOON;
     while heard.len() < 4 {
         assert!(Instant::now() < deadline, "only {heard:?} heard gossip");
         number += 1;
-        began.link.broadcast(number.to_be_bytes().to_vec());
+        publisher.link.broadcast(number.to_be_bytes().to_vec());
         for peer in &mut peers {
             while let Ok(Some(event)) = timeout(Duration::from_millis(50), peer.events.recv()).await {
                 if let LinkEvent::Frame { via: Via::Gossip(_), .. } = event {
@@ -317,7 +317,7 @@ async fn an_oversized_frame_is_refused_on_both_ends() {
     let mut one = start(1, &members).await;
     let two = start(2, &members).await;
     introduce(&one, &two);
-    linked(&two, 1).await;
+    wait_for_links(&two, 1).await;
     two.link.send(node(1), vec![0; DIRECT_FRAME_BYTES_MAX + 1]);
     two.link.broadcast(vec![0; GOSSIP_FRAME_BYTES_MAX + 1]);
     two.link.send(node(1), Vec::new());
@@ -346,7 +346,7 @@ async fn peer_shutdown_and_restart_are_reported() {
     let two = start_with(settings.clone()).await;
     two.link.admit(members.clone());
     introduce(&one, &two);
-    linked(&one, 1).await;
+    wait_for_links(&one, 1).await;
     settings.listen = vec![two.link.own_addresses()[0].parse().unwrap()];
     drop(two);
     one.event("Down", |event| (event == LinkEvent::Down { node: node(2) }).then_some(())).await;
@@ -378,7 +378,7 @@ async fn peer_that_dies_without_closing_is_detected() {
             .await
             .unwrap();
         introduce(&one, &two);
-        linked(&one, 1).await;
+        wait_for_links(&one, 1).await;
         apart.shutdown_background();
         one.event("Down", |event| (event == LinkEvent::Down { node: node(2) }).then_some(())).await;
         drop(two);
@@ -419,7 +419,7 @@ async fn invalid_listen_and_bootstrap_addresses_are_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sending_to_the_unknown_and_to_the_unreachable_does_not_block() {
     let one = start(1, &nodes([1, 2, 3])).await;
-    one.link.learn(node(3), &["/ip4/127.0.0.1/tcp/1".into()]);
+    one.link.learn_addresses(node(3), &["/ip4/127.0.0.1/tcp/1".into()]);
     let begin = Instant::now();
     for _ in 0..500 {
         one.link.send(node(2), vec![0; 1000]);
@@ -436,12 +436,12 @@ async fn a_node_that_leaves_the_census_loses_its_link() {
     let three = start(3, &nodes([1, 2, 3])).await;
     introduce(&one, &two);
     introduce(&one, &three);
-    linked(&one, 2).await;
+    wait_for_links(&one, 2).await;
     one.link.admit(nodes([1, 3]));
     one.event("Down", |event| (event == LinkEvent::Down { node: node(2) }).then_some(())).await;
     two.link.broadcast(b"after the census".to_vec());
     two.link.send(node(1), b"after the census".to_vec());
-    one.hears_no_frame().await;
+    one.assert_no_frame().await;
     assert_eq!(one.link.connected(), [node(3)]);
 }
 
@@ -477,7 +477,7 @@ async fn many_piece_streams_at_once_all_open() {
     let one = start(1, &members).await;
     let mut two = start(2, &members).await;
     introduce(&one, &two);
-    linked(&one, 1).await;
+    wait_for_links(&one, 1).await;
     let opens: Vec<_> = (0..24)
         .map(|_| {
             let link = one.link.clone();

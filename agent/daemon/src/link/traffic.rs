@@ -72,7 +72,7 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn snapshot(&self, registry: &Registry) -> Traffic {
-        let text = Text::of(registry);
+        let text = MetricsText::of(registry);
         Traffic {
             sent_bytes: text.sum("libp2p_bandwidth_bytes_total{", "direction=\"Outbound\""),
             received_bytes: text.sum("libp2p_bandwidth_bytes_total{", "direction=\"Inbound\""),
@@ -95,9 +95,9 @@ impl Counters {
 }
 
 /// libp2p's counters as text, the only form in which they can be read.
-struct Text(String);
+struct MetricsText(String);
 
-impl Text {
+impl MetricsText {
     fn of(registry: &Registry) -> Self {
         let mut text = String::new();
         // Writing to a `String` cannot fail.
@@ -106,12 +106,12 @@ impl Text {
     }
 
     /// Sums the samples whose lines start with `prefix` and contain `label`.
-    fn sum(&self, begin: &str, label: &str) -> u64 {
-        self.samples(begin, label).sum()
+    fn sum(&self, prefix: &str, label: &str) -> u64 {
+        self.samples(prefix, label).sum()
     }
 
-    fn samples(&self, begin: &str, label: &str) -> impl Iterator<Item = u64> {
-        let lines = self.0.lines().filter(move |line| line.starts_with(begin) && line.contains(label));
+    fn samples(&self, prefix: &str, label: &str) -> impl Iterator<Item = u64> {
+        let lines = self.0.lines().filter(move |line| line.starts_with(prefix) && line.contains(label));
         lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok())
     }
 }

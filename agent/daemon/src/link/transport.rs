@@ -10,11 +10,11 @@ use libp2p::identity::Keypair;
 use libp2p::metrics::{BandwidthTransport, Registry};
 use libp2p::{PeerId, Transport as _, noise, quic, tcp, yamux};
 
-use super::names::Named;
+use super::dns::DnsTransport;
 use super::settings::LinkError;
 
 /// From the first packet to a connection with a known key.
-const HANDSHAKE_FOR: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Substreams that a peer may hold open on one connection. Bounds what it can make this node buffer:
 /// 256 KiB each with yamux.
 const STREAMS_PER_CONNECTION_MAX: u32 = 64;
@@ -34,9 +34,9 @@ type Connected = (PeerId, StreamMuxerBox);
 /// Builds the transport; its bytes are counted in `registry`.
 pub(super) fn build(keypair: &Keypair, registry: &mut Registry) -> Result<Boxed<Connected>, LinkError> {
     seed_randomness()?;
-    let counted = BandwidthTransport::new(Named::new(plain(keypair)?).boxed(), registry)
+    let counted = BandwidthTransport::new(DnsTransport::new(quic_or_tcp(keypair)?).boxed(), registry)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    Ok(TransportTimeout::new(counted, HANDSHAKE_FOR).boxed())
+    Ok(TransportTimeout::new(counted, HANDSHAKE_TIMEOUT).boxed())
 }
 
 /// The handshake RNG spends 25 ms of CPU on jitter entropy when first used. Pay that now rather than while a peer
@@ -45,7 +45,7 @@ fn seed_randomness() -> Result<(), LinkError> {
     aws_lc_rs::rand::fill(&mut [0; 32]).map_err(|_| LinkError::Setup("no randomness".to_owned()))
 }
 
-fn plain(keypair: &Keypair) -> Result<Boxed<Connected>, LinkError> {
+fn quic_or_tcp(keypair: &Keypair) -> Result<Boxed<Connected>, LinkError> {
     let tcp = over_tcp(keypair)?;
     let quic = quic::tokio::Transport::new(quic_config(keypair))
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use super::settings::{UNPUBLISHED_FOR, UNPUBLISHED_MAX};
+use super::settings::{UNPUBLISHED_MAX, UNPUBLISHED_TIMEOUT};
 
 /// The frames that wait, oldest first.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl Unpublished {
     /// Publishes frames in order until one fails. Returns the number that had expired.
     pub(super) fn retry(&mut self, now: Instant, mut publish: impl FnMut(&[u8]) -> bool) -> usize {
         let before = self.frames.len();
-        self.frames.retain(|(since, _)| now.duration_since(*since) < UNPUBLISHED_FOR);
+        self.frames.retain(|(since, _)| now.duration_since(*since) < UNPUBLISHED_TIMEOUT);
         let expired = before - self.frames.len();
         while let Some((_, frame)) = self.frames.front() {
             if !publish(frame) {
@@ -65,6 +65,6 @@ mod tests {
         let now = Instant::now();
         let mut waiting = Unpublished::default();
         waiting.push(vec![1], now);
-        assert_eq!(waiting.retry(now + UNPUBLISHED_FOR, |_| panic!("it is too old")), 1);
+        assert_eq!(waiting.retry(now + UNPUBLISHED_TIMEOUT, |_| panic!("it is too old")), 1);
     }
 }

@@ -23,7 +23,7 @@ use super::error::ServiceError;
 /// Passes the account to the shim; removed before exec.
 pub(super) const ACCOUNT_VARIABLE: &str = "SWELL_ACCOUNT";
 /// The user database may be on another machine.
-const LOOK_UP_MAX: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The right to enter a folder, for others than its owner and group.
 const OTHERS_ENTER: u32 = 0o001;
 
@@ -62,22 +62,22 @@ impl RunAs {
     /// Fails if the account does not exist, or the agent may not start programs as it.
     pub async fn look_up(&self) -> Result<Account, ServiceError> {
         let wanted = self.clone();
-        let found = tokio::task::spawn_blocking(move || wanted.find());
-        let found = tokio::time::timeout(LOOK_UP_MAX, found).await.unwrap_or_else(|_| {
-            Ok(Err(format!("the user {} was not found within {LOOK_UP_MAX:?}", self.shown())))
+        let found = tokio::task::spawn_blocking(move || wanted.look_up_blocking());
+        let found = tokio::time::timeout(LOOKUP_TIMEOUT, found).await.unwrap_or_else(|_| {
+            Ok(Err(format!("the user {} was not found within {LOOKUP_TIMEOUT:?}", self.user_name_or_id())))
         });
         found
             .unwrap_or_else(|panic| Err(format!("BUG: {panic}")))
             .map_err(|what| ServiceError::Account { what })
     }
 
-    fn shown(&self) -> String {
+    fn user_name_or_id(&self) -> String {
         self.user.clone().unwrap_or_else(|| geteuid().as_raw().to_string())
     }
 
     /// Like [`Self::look_up`], but blocks and has no timeout.
-    pub fn find(&self) -> Result<Account, String> {
-        let wanted = self.shown();
+    pub fn look_up_blocking(&self) -> Result<Account, String> {
+        let wanted = self.user_name_or_id();
         let failed = |error: nix::Error| format!("the user {wanted} cannot be looked up: {error}");
         let by_number = || wanted.parse().ok().map(nix::unistd::Uid::from_raw).map(User::from_uid);
         let user = match User::from_name(&wanted).map_err(failed)? {
@@ -122,11 +122,11 @@ impl Account {
         &self.name
     }
 
-    pub(super) fn user(&self) -> u32 {
+    pub(super) fn uid(&self) -> u32 {
         self.rights.user
     }
 
-    pub(super) fn group(&self) -> u32 {
+    pub(super) fn gid(&self) -> u32 {
         self.rights.group
     }
 
@@ -149,7 +149,7 @@ impl Account {
     }
 
     /// The first folder above `path` that the account may not enter.
-    pub(super) fn kept_out_by(&self, path: &Path) -> Option<PathBuf> {
+    pub(super) fn inaccessible_ancestor(&self, path: &Path) -> Option<PathBuf> {
         let above: Vec<&Path> = path.ancestors().skip(1).collect();
         above.into_iter().rev().find(|folder| !self.rights.may_enter(folder)).map(Path::to_owned)
     }
@@ -178,10 +178,10 @@ impl Rights {
     }
 
     /// Switches to these credentials irreversibly.
-    pub(super) fn take_on(&self) -> io::Result<()> {
+    pub(super) fn drop_privileges(&self) -> io::Result<()> {
         // Programs may reopen /dev/stdout, which only the owner of the file or pipe can do.
-        give_output(io::stdout().as_fd(), self);
-        give_output(io::stderr().as_fd(), self);
+        chown_output(io::stdout().as_fd(), self);
+        chown_output(io::stderr().as_fd(), self);
         let (user, group) = (Uid::from_raw(self.user), Gid::from_raw(self.group));
         if (user, group) != (geteuid(), getegid()) {
             let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
@@ -196,7 +196,7 @@ impl Rights {
     }
 }
 
-fn give_output(output: impl AsFd, rights: &Rights) {
+fn chown_output(output: impl AsFd, rights: &Rights) {
     let owned = fstat(&output).is_ok_and(|found| {
         matches!(FileType::from_raw_mode(found.st_mode), FileType::RegularFile | FileType::Fifo)
     });
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_read_as_they_were_written() {
+    fn rights_round_trip_through_text() {
         let rights = Rights { user: 33, group: 7, groups: vec![7, 100], no_new_privileges: true };
         assert_eq!(Rights::parse(OsStr::new(&rights.to_string())), Some(rights));
         for wrong in ["", "1", "1 2", "1 2 x", "1 2 0 x", "-1 2 0"] {
@@ -233,23 +233,26 @@ mod tests {
     #[test]
     fn users_are_found_by_name_and_by_number() {
         let own = geteuid().as_raw().to_string();
-        let found = run_as(&own).find().expect("the agent's own user");
-        assert_eq!(found, run_as(found.name()).find().expect("by its name"));
-        assert_eq!(found, RunAs { user: None, ..run_as("") }.find().expect("as configured by nobody"));
+        let found = run_as(&own).look_up_blocking().expect("the agent's own user");
+        assert_eq!(found, run_as(found.name()).look_up_blocking().expect("by its name"));
+        assert_eq!(
+            found,
+            RunAs { user: None, ..run_as("") }.look_up_blocking().expect("as configured by nobody")
+        );
         for (wanted, words) in [
             (run_as("nobody-of-that-name"), "has no user nobody-of-that-name"),
             (RunAs { group: Some("no-such-group".to_owned()), ..run_as(&own) }, "has no group no-such-group"),
         ] {
-            let why = wanted.find().expect_err(words);
+            let why = wanted.look_up_blocking().expect_err(words);
             assert!(why.contains(words), "{why}");
         }
     }
 
     #[test]
-    fn a_folder_that_keeps_an_account_out_is_named() {
+    fn finds_the_ancestor_that_an_account_cannot_enter() {
         use std::os::unix::fs::PermissionsExt;
-        let place = tempfile::tempdir().expect("a directory");
-        let closed = place.path().join("closed");
+        let dir = tempfile::tempdir().expect("a directory");
+        let closed = dir.path().join("closed");
         fs::create_dir_all(closed.join("open")).expect("made");
         let stranger = Account {
             name: "stranger".to_owned(),
@@ -257,10 +260,10 @@ mod tests {
             shell: PathBuf::new(),
             rights: Rights { user: 4_000_000, group: 4_000_000, groups: Vec::new(), no_new_privileges: true },
         };
-        fs::set_permissions(place.path(), fs::Permissions::from_mode(0o711)).expect("opened");
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o711)).expect("opened");
         fs::set_permissions(&closed, fs::Permissions::from_mode(0o700)).expect("closed");
-        assert_eq!(stranger.kept_out_by(&closed.join("open/slot")), Some(closed.clone()));
+        assert_eq!(stranger.inaccessible_ancestor(&closed.join("open/slot")), Some(closed.clone()));
         fs::set_permissions(&closed, fs::Permissions::from_mode(0o701)).expect("opened");
-        assert_eq!(stranger.kept_out_by(&closed.join("open/slot")), None);
+        assert_eq!(stranger.inaccessible_ancestor(&closed.join("open/slot")), None);
     }
 }

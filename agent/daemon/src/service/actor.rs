@@ -5,10 +5,10 @@
 
 use super::backoff::Backoff;
 use super::error::ServiceError;
-use super::held::Held;
-use super::process::{Ending, Launcher, Process};
+use super::handle::ProcessHandle;
+use super::process::{Launcher, Process, ProcessExit};
 use super::retiring::Retiring;
-use super::settings::Succession;
+use super::settings::SwitchMode;
 use super::status::{ServiceState, ServiceStatus};
 use super::supervisor::Switched;
 use std::fs::File;
@@ -23,19 +23,11 @@ type SwitchReply = oneshot::Sender<Result<Switched, ServiceError>>;
 #[derive(Debug)]
 pub(super) enum Command {
     /// Switch to the version in the slot, if it starts.
-    Switch {
-        slot: PathBuf,
-        reply: SwitchReply,
-    },
+    Switch { slot: PathBuf, reply: SwitchReply },
     /// Run the version in the slot, retrying until it starts. Replies with the outcome of the next attempt.
-    Keep {
-        slot: PathBuf,
-        reply: SwitchReply,
-    },
+    KeepRunning { slot: PathBuf, reply: SwitchReply },
     /// Stop all processes, and reply when they are gone.
-    Stop {
-        reply: oneshot::Sender<()>,
-    },
+    Stop { reply: oneshot::Sender<()> },
 }
 
 enum Event {
@@ -59,13 +51,13 @@ struct Starting {
 pub(super) struct Actor {
     launcher: Launcher,
     serving: Option<Process>,
-    orphans: Vec<Held>,
+    orphans: Vec<ProcessHandle>,
     starting: Option<Starting>,
     retiring: Retiring,
     /// The slot to keep running.
-    kept: Option<PathBuf>,
+    desired: Option<PathBuf>,
     /// The caller that waits for the scheduled restart.
-    asking: Option<SwitchReply>,
+    restart_reply: Option<SwitchReply>,
     restart_at: Option<Instant>,
     backoff: Backoff,
     status: watch::Sender<ServiceStatus>,
@@ -77,7 +69,7 @@ impl Actor {
     pub(super) fn new(
         launcher: Launcher,
         serving: Option<Process>,
-        orphans: Vec<Held>,
+        orphans: Vec<ProcessHandle>,
         lock: File,
     ) -> (Self, watch::Receiver<ServiceStatus>) {
         let (status, receiver) = watch::channel(ServiceStatus::default());
@@ -87,14 +79,14 @@ impl Actor {
             orphans,
             starting: None,
             retiring: Retiring::default(),
-            kept: None,
-            asking: None,
+            desired: None,
+            restart_reply: None,
             restart_at: None,
             backoff: Backoff::new(),
             status,
             _lock: lock,
         };
-        actor.publish();
+        actor.publish_status();
         (actor, receiver)
     }
 
@@ -105,23 +97,25 @@ impl Actor {
             match self.next_event(&mut commands).await {
                 Event::Command(None) => break,
                 Event::Command(Some(Command::Switch { slot, reply })) => self.switch(&slot, reply).await,
-                Event::Command(Some(Command::Keep { slot, reply })) => self.keep(slot, reply).await,
+                Event::Command(Some(Command::KeepRunning { slot, reply })) => {
+                    self.keep_running(slot, reply).await;
+                }
                 Event::Command(Some(Command::Stop { reply })) => self.stop(reply).await,
                 Event::Ready => self.take_over(),
-                Event::NotReady => self.give_up_start(),
+                Event::NotReady => self.start_timed_out(),
                 Event::StartEnded => self.start_ended().await,
                 Event::ServingEnded => self.serving_ended().await,
                 Event::OrphanEnded(index) => self.orphan_ended(index),
                 Event::RestartDue => self.restart(),
                 Event::RetiredOne => {}
             }
-            self.publish();
-            if self.kept.is_none()
+            self.publish_status();
+            if self.desired.is_none()
                 && !self.is_serving()
                 && self.starting.is_none()
                 && self.retiring.is_empty()
             {
-                self.launcher.sockets.refuse();
+                self.launcher.sockets.stop_listening();
             }
         }
         self.abandon_start();
@@ -158,41 +152,41 @@ impl Actor {
     async fn switch(&mut self, slot: &Path, reply: SwitchReply) {
         self.abandon_start();
         self.restart_at = None;
-        if self.launcher.settings.succession == Succession::InTurn {
+        if self.launcher.settings.switch_mode == SwitchMode::InTurn {
             self.retire_serving();
-            self.publish();
+            self.publish_status();
             self.retiring.all_ended().await;
         }
-        self.begin(slot, Some(reply), false);
+        self.start_process(slot, Some(reply), false);
     }
 
     /// Makes `slot` the desired version, however often it fails to start.
-    async fn keep(&mut self, slot: PathBuf, reply: SwitchReply) {
+    async fn keep_running(&mut self, slot: PathBuf, reply: SwitchReply) {
         if let Some(process) = self.serving.as_ref().filter(|process| process.slot() == slot) {
             let switched = Switched { pid: process.pid(), ready_after: Duration::ZERO };
             self.abandon_start();
-            self.kept = Some(slot);
+            self.desired = Some(slot);
             self.restart_at = None;
             return self.answer(Some(reply), Ok(switched));
         }
-        let wanted_before = self.kept.as_ref() == Some(&slot);
+        let wanted_before = self.desired.as_ref() == Some(&slot);
         match &mut self.starting {
             Some(starting) if wanted_before && starting.process.slot() == slot => {
                 let overtaken = starting.reply.replace(reply);
-                self.overtake(overtaken, slot);
+                self.reply_superseded(overtaken, slot);
             }
             None if wanted_before && self.restart_at.is_some() => {
-                let overtaken = self.asking.replace(reply);
-                self.overtake(overtaken, slot);
+                let overtaken = self.restart_reply.replace(reply);
+                self.reply_superseded(overtaken, slot);
             }
             _ => {
-                self.kept = Some(slot.clone());
+                self.desired = Some(slot.clone());
                 self.switch(&slot, reply).await;
             }
         }
     }
 
-    fn overtake(&self, reply: Option<SwitchReply>, slot: PathBuf) {
+    fn reply_superseded(&self, reply: Option<SwitchReply>, slot: PathBuf) {
         self.answer(reply, Err(ServiceError::Superseded { name: self.name().to_owned(), slot }));
     }
 
@@ -208,27 +202,27 @@ impl Actor {
 
     fn restart(&mut self) {
         self.restart_at = None;
-        let Some(slot) = self.kept.clone() else { return };
+        let Some(slot) = self.desired.clone() else { return };
         tracing::info!(component = self.name(), slot = %slot.display(), "starting the service again");
-        let asking = self.asking.take();
-        self.begin(&slot, asking, true);
+        let asking = self.restart_reply.take();
+        self.start_process(&slot, asking, true);
     }
 
     /// Starts a process alongside the serving one.
-    fn begin(&mut self, slot: &Path, reply: Option<SwitchReply>, again: bool) {
+    fn start_process(&mut self, slot: &Path, reply: Option<SwitchReply>, is_restart: bool) {
         let serving_output = self.serving.as_ref().map(|process| process.output_path().to_owned());
-        match self.launcher.start(slot, serving_output.as_deref(), again) {
+        match self.launcher.start(slot, serving_output.as_deref(), is_restart) {
             Ok(process) => {
                 tracing::debug!(
                     component = self.name(),
-                    keeper = process.keeper(),
+                    keeper = process.keeper_pid(),
                     "a service process was started"
                 );
                 self.starting = Some(Starting { process, reply });
             }
             Err(error) => {
                 let ending =
-                    Ending { exit: error.to_string(), last_lines: Vec::new(), lived: Duration::ZERO };
+                    ProcessExit { exit: error.to_string(), last_lines: Vec::new(), uptime: Duration::ZERO };
                 self.start_failed(slot, reply, error, ending);
             }
         }
@@ -239,8 +233,8 @@ impl Actor {
         let Some(Starting { process, reply, .. }) = self.starting.take() else { return };
         self.retire_serving();
         let switched = Switched { pid: process.pid(), ready_after: process.started().elapsed() };
-        self.kept = Some(process.slot().to_owned());
-        self.launcher.note_serving(&process);
+        self.desired = Some(process.slot().to_owned());
+        self.launcher.record_serving(&process);
         self.serving = Some(process);
         if reply.is_some() {
             self.backoff = Backoff::new();
@@ -253,13 +247,13 @@ impl Actor {
         self.answer(reply, Ok(switched));
     }
 
-    fn give_up_start(&mut self) {
+    fn start_timed_out(&mut self) {
         let Some(Starting { process, reply, .. }) = self.starting.take() else { return };
-        let (slot, within) = (process.slot().to_owned(), self.launcher.settings.ready.longest());
-        let ending = Ending {
+        let (slot, within) = (process.slot().to_owned(), self.launcher.settings.ready.wait_max());
+        let ending = ProcessExit {
             exit: format!("it was not ready within {within:?}"),
             last_lines: process.last_lines(),
-            lived: process.started().elapsed(),
+            uptime: process.started().elapsed(),
         };
         let error = ServiceError::NotReady {
             name: self.name().to_owned(),
@@ -288,13 +282,19 @@ impl Actor {
         self.start_failed(&slot, reply, error, ending);
     }
 
-    fn start_failed(&mut self, slot: &Path, reply: Option<SwitchReply>, error: ServiceError, ending: Ending) {
+    fn start_failed(
+        &mut self,
+        slot: &Path,
+        reply: Option<SwitchReply>,
+        error: ServiceError,
+        ending: ProcessExit,
+    ) {
         tracing::warn!(component = self.name(), %error, "a service process did not come up");
-        if self.kept.as_deref() == Some(slot) && !self.serves_kept() {
-            self.count_end(ending);
+        if self.desired.as_deref() == Some(slot) && !self.serves_desired() {
+            self.record_exit(ending);
         }
         self.answer(reply, Err(error));
-        self.resume_kept();
+        self.update_restart_timer();
     }
 
     /// Handles an unexpected exit: restarts after a backoff, unless a switch is in progress.
@@ -303,20 +303,20 @@ impl Actor {
         let pid = process.pid();
         let ending = process.reap().await;
         tracing::warn!(component = self.name(), pid, exit = ending.exit, "the service ended by itself");
-        self.count_end(ending);
-        self.resume_kept();
+        self.record_exit(ending);
+        self.update_restart_timer();
     }
 
     fn orphan_ended(&mut self, index: usize) {
         let orphan = self.orphans.swap_remove(index);
-        let pid = orphan.number();
+        let pid = orphan.pid();
         // Its descendants are gone with it.
-        tokio::spawn(async move { orphan.conclude().await });
+        tokio::spawn(async move { orphan.reap().await });
         tracing::warn!(component = self.name(), pid, "the service of an earlier agent ended by itself");
     }
 
-    fn count_end(&mut self, ending: Ending) {
-        self.restart_at = Some(Instant::now() + self.backoff.after(ending.lived));
+    fn record_exit(&mut self, ending: ProcessExit) {
+        self.restart_at = Some(Instant::now() + self.backoff.next_pause(ending.uptime));
         self.status.send_modify(|status| {
             status.restarts = status.restarts.saturating_add(1);
             status.last_exit = Some(ending.exit);
@@ -325,8 +325,8 @@ impl Actor {
     }
 
     /// Schedules a restart if the desired version is neither serving nor starting; cancels it otherwise.
-    fn resume_kept(&mut self) {
-        let wanted = self.kept.is_some() && !self.serves_kept() && self.starting.is_none();
+    fn update_restart_timer(&mut self) {
+        let wanted = self.desired.is_some() && !self.serves_desired() && self.starting.is_none();
         if wanted {
             self.restart_at.get_or_insert_with(Instant::now);
         } else {
@@ -334,14 +334,14 @@ impl Actor {
         }
     }
 
-    fn serves_kept(&self) -> bool {
-        self.serving.as_ref().is_some_and(|process| self.kept.as_deref() == Some(process.slot()))
+    fn serves_desired(&self) -> bool {
+        self.serving.as_ref().is_some_and(|process| self.desired.as_deref() == Some(process.slot()))
     }
 
     /// Cancels a start that a later command has superseded.
     fn abandon_start(&mut self) {
-        if let (Some(reply), Some(slot)) = (self.asking.take(), self.kept.clone()) {
-            self.overtake(Some(reply), slot);
+        if let (Some(reply), Some(slot)) = (self.restart_reply.take(), self.desired.clone()) {
+            self.reply_superseded(Some(reply), slot);
         }
         let Some(Starting { process, reply, .. }) = self.starting.take() else { return };
         let error =
@@ -352,10 +352,10 @@ impl Actor {
 
     async fn stop(&mut self, reply: oneshot::Sender<()>) {
         self.abandon_start();
-        self.kept = None;
+        self.desired = None;
         self.restart_at = None;
         self.retire_serving();
-        self.publish();
+        self.publish_status();
         self.retiring.all_ended().await;
         // The caller may have gone.
         let _ = reply.send(());
@@ -363,20 +363,24 @@ impl Actor {
 
     /// Publishes the status first, so that the caller sees one that agrees with the reply.
     fn answer(&self, reply: Option<SwitchReply>, outcome: Result<Switched, ServiceError>) {
-        self.publish();
+        self.publish_status();
         if let Some(reply) = reply {
             let _ = reply.send(outcome);
         }
     }
 
-    fn publish(&self) {
-        let pid = self.serving.as_ref().map(Process::pid).or_else(|| self.orphans.first().map(Held::service));
+    fn publish_status(&self) {
+        let pid = self
+            .serving
+            .as_ref()
+            .map(Process::pid)
+            .or_else(|| self.orphans.first().map(ProcessHandle::service_pid));
         let slot = self.serving.as_ref().map(|process| process.slot().to_owned());
         let state = if pid.is_some() {
             ServiceState::Running
         } else if self.starting.is_some() {
             ServiceState::Starting
-        } else if self.kept.is_some() {
+        } else if self.desired.is_some() {
             ServiceState::Waiting
         } else {
             ServiceState::Stopped

@@ -11,19 +11,12 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
     #[error("the service's settings are refused: {what}")]
-    Settings {
-        what: String,
-    },
+    Settings { what: String },
     #[error("the service's state directory cannot be used: {}: {source}; check its permissions and the free space", path.display())]
-    StateDirectory {
-        path: PathBuf,
-        source: io::Error,
-    },
+    StateDirectory { path: PathBuf, source: io::Error },
     /// The configured user or group cannot be used.
     #[error("{what}")]
-    Account {
-        what: String,
-    },
+    Account { what: String },
     /// Another agent supervises this component.
     #[error("another agent holds {}: stop it first, or give this one its own state directory", path.display())]
     Supervised {
@@ -38,23 +31,14 @@ pub enum ServiceError {
     },
     /// The address cannot be bound for another reason.
     #[error("cannot listen on {address}: {source}")]
-    Bind {
-        address: SocketAddr,
-        source: io::Error,
-    },
+    Bind { address: SocketAddr, source: io::Error },
     /// The release does not contain the configured program.
     #[error("cannot run {}: {source}; the release must contain it, or `run` must name another program", program.display())]
-    Program {
-        program: PathBuf,
-        source: io::Error,
-    },
+    Program { program: PathBuf, source: io::Error },
     #[error("no process could be started for {name}: {source}")]
-    Spawn {
-        name: String,
-        source: io::Error,
-    },
+    Spawn { name: String, source: io::Error },
     /// The new process ended before it was ready: the release's fault.
-    #[error("{name} from {} ended before it was ready ({exit}); {}{}", slot.display(), before(*still_serving), words(last_lines))]
+    #[error("{name} from {} ended before it was ready ({exit}); {}{}", slot.display(), describe_serving(*still_serving), describe_output(last_lines))]
     EndedEarly {
         name: String,
         slot: PathBuf,
@@ -65,7 +49,7 @@ pub enum ServiceError {
         still_serving: bool,
     },
     /// The new process did not report readiness in time and was stopped: the release's fault.
-    #[error("{name} from {} was not ready within {within:?} and was ended; {}{}", slot.display(), before(*still_serving), words(last_lines))]
+    #[error("{name} from {} was not ready within {within:?} and was ended; {}{}", slot.display(), describe_serving(*still_serving), describe_output(last_lines))]
     NotReady {
         name: String,
         slot: PathBuf,
@@ -76,17 +60,14 @@ pub enum ServiceError {
     },
     /// Another switch or a stop arrived before this switch finished.
     #[error("the switch of {name} to {} was overtaken by a later command", slot.display())]
-    Superseded {
-        name: String,
-        slot: PathBuf,
-    },
+    Superseded { name: String, slot: PathBuf },
     #[error("the supervisor has ended, the agent is shutting down")]
     Closed,
 }
 
 impl ServiceError {
     /// Whether the cause is this machine rather than the release.
-    pub(crate) fn is_of_this_machine(&self) -> bool {
+    pub(crate) fn is_local_problem(&self) -> bool {
         match self {
             Self::StateDirectory { .. }
             | Self::Account { .. }
@@ -104,7 +85,7 @@ impl ServiceError {
     }
 
     /// The message to share with the fleet. Omits the program's output, which may contain secrets.
-    pub(crate) fn for_the_fleet(&self) -> String {
+    pub(crate) fn redacted_message(&self) -> String {
         match self {
             Self::EndedEarly { name, exit, .. } => {
                 format!("{name} ended before it was ready ({exit}); see its output on this machine")
@@ -117,11 +98,11 @@ impl ServiceError {
     }
 }
 
-fn before(still_serving: bool) -> &'static str {
+fn describe_serving(still_serving: bool) -> &'static str {
     if still_serving { "the previous version is still serving" } else { "no version is serving" }
 }
 
-fn words(last_lines: &[String]) -> String {
+fn describe_output(last_lines: &[String]) -> String {
     if last_lines.is_empty() {
         return "; it printed nothing".to_owned();
     }

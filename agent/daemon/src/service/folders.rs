@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::account::Account;
-use super::ownership::give_folder;
+use super::ownership::chown_folder;
 
 /// The agent never removes anything from these.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +29,10 @@ impl Folders {
     }
 
     /// Creates missing folders and makes the account their owner.
-    pub(super) fn make(&self, account: Option<&Account>) -> Result<(), (PathBuf, io::Error)> {
+    pub(super) fn create(&self, account: Option<&Account>) -> Result<(), (PathBuf, io::Error)> {
         for (_, folder) in self.variables() {
             fs::create_dir_all(folder)
-                .and_then(|()| account.map_or(Ok(()), |account| give_folder(folder, account)))
+                .and_then(|()| account.map_or(Ok(()), |account| chown_folder(folder, account)))
                 .map_err(|error| (folder.to_owned(), error))?;
         }
         Ok(())

@@ -58,7 +58,7 @@ pub(super) fn watch_members(group: Pid) -> Vec<ExitWatch> {
     proc::group_members(group).into_iter().filter_map(watch).collect()
 }
 
-pub(super) async fn ended(watch: &ExitWatch) {
+pub(super) async fn wait_for_exit(watch: &ExitWatch) {
     if watch.readable().await.is_err() {
         // Only when the runtime shuts down: it ends this task too.
         std::future::pending::<()>().await;

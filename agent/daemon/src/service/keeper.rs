@@ -5,11 +5,11 @@
 //!
 //! It also receives the service's sd_notify(3) messages and holds its sockets, so both survive agent restarts.
 
-use super::output::bound_own;
+use super::output::rotate_own_output;
 use super::proc;
-use super::readiness::{NotifySocket, says_ready};
+use super::readiness::{NotifySocket, is_ready_message};
 use super::record::record_self;
-use super::shim::{NOTIFY_VARIABLE, RECORDS_VARIABLE, SHIM_COMMAND, complain};
+use super::shim::{NOTIFY_VARIABLE, RECORDS_VARIABLE, SHIM_COMMAND, print_error};
 use rustix::process::{
     PTracer, Pid, PidfdFlags, Signal, WaitOptions, getpid, pidfd_open, pidfd_send_signal,
     set_child_subreaper, set_ptracer, wait,
@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long processes that a service left behind have between SIGTERM and SIGKILL.
 const LEFTOVERS_GRACE: Duration = Duration::from_secs(1);
-const LOOK_PERIOD: Duration = Duration::from_secs(2);
+const OUTPUT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between rounds of SIGKILL, which repeat to catch processes forked meanwhile.
 const KILL_PAUSE: Duration = Duration::from_millis(20);
 /// Asks a keeper to kill everything at once.
@@ -42,7 +42,10 @@ pub(super) enum Report {
     Started(u32),
     Ready,
     /// The service exited with this wait status, leaving `left` processes behind.
-    Ended { status: i32, left: usize },
+    Ended {
+        status: i32,
+        left: usize,
+    },
 }
 
 impl Report {
@@ -69,52 +72,52 @@ impl Report {
 
 /// Runs the service, and returns its exit code once it and all descendants are gone. Standard input is the write end of
 /// the report pipe.
-pub(super) fn keep(program: &[OsString]) -> io::Result<u8> {
+pub(super) fn run_keeper(program: &[OsString]) -> io::Result<u8> {
     // As `top` shows it; cosmetic, so a failure does not matter.
     let _ = set_name(c"swell-keeper");
     set_child_subreaper(Some(getpid()))?;
     // Lets the next agent duplicate our sockets. Without Yama this fails, and is not needed.
     let _ = set_ptracer(PTracer::Any);
-    let reports = Reports(File::from(io::stdin().as_fd().try_clone_to_owned()?));
+    let reports = ReportPipe(File::from(io::stdin().as_fd().try_clone_to_owned()?));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(watch_over(program, reports))
+    runtime.block_on(supervise(program, reports))
 }
 
 /// The pipe to the agent. Write errors are ignored, since the agent may have exited.
-struct Reports(File);
+struct ReportPipe(File);
 
-impl Reports {
-    fn tell(&mut self, report: Report) {
+impl ReportPipe {
+    fn send(&mut self, report: Report) {
         let _ = self.0.write_all(report.line().as_bytes());
     }
 }
 
-async fn watch_over(program: &[OsString], mut reports: Reports) -> io::Result<u8> {
+async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<u8> {
     // Install the handlers first, or an early signal would kill the keeper and orphan the service.
     let mut children = signal(SignalKind::child())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut kill = signal(SignalKind::quit())?;
-    record();
+    write_process_record();
     let notify = std::env::var_os(NOTIFY_VARIABLE).map(PathBuf::from);
     let notify = notify.map(|directory| NotifySocket::open(&directory)).transpose()?;
-    let (main, begins) = start(program, notify.as_ref().map(NotifySocket::path))?;
+    let (main, exec_pipe) = start(program, notify.as_ref().map(NotifySocket::path))?;
     let mut begun = false;
 
     let mut ended: Option<i32> = None;
-    let mut asked = false;
-    let mut told_ready = false;
+    let mut is_terminating = false;
+    let mut reported_ready = false;
     let mut kill_at: Option<Instant> = None;
-    let mut looks = tokio::time::interval(LOOK_PERIOD);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut output_checks = tokio::time::interval(OUTPUT_CHECK_INTERVAL);
+    output_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = looks.tick() => bound_own(),
+            _ = output_checks.tick() => rotate_own_output(),
             _ = children.recv() => {
                 let Reaped { main: status, childless } = reap(main);
                 if let Some(status) = status {
                     // After SIGTERM the remaining processes are already shutting down.
-                    let left = if asked { 0 } else { proc::descendants(getpid()).len() };
-                    reports.tell(Report::Ended { status, left });
+                    let left = if is_terminating { 0 } else { proc::descendants(getpid()).len() };
+                    reports.send(Report::Ended { status, left });
                     ended = Some(status);
                     if left > 0 {
                         signal_descendants(Signal::TERM);
@@ -125,12 +128,12 @@ async fn watch_over(program: &[OsString], mut reports: Reports) -> io::Result<u8
                     return Ok(exit_code(ended));
                 }
             }
-            _ = begins.readable(), if !begun => {
+            _ = exec_pipe.readable(), if !begun => {
                 begun = true;
-                reports.tell(Report::Started(main.as_raw_nonzero().get().unsigned_abs()));
+                reports.send(Report::Started(main.as_raw_nonzero().get().unsigned_abs()));
             }
             _ = terminate.recv() => {
-                asked = true;
+                is_terminating = true;
                 signal_descendants(Signal::TERM);
             }
             _ = kill.recv() => kill_at = Some(Instant::now()),
@@ -143,21 +146,21 @@ async fn watch_over(program: &[OsString], mut reports: Reports) -> io::Result<u8
                     Some(socket) => socket.receive().await,
                     None => std::future::pending().await,
                 }
-            } => if !told_ready && says_ready(&said) {
-                told_ready = true;
-                reports.tell(Report::Ready);
+            } => if !reported_ready && is_ready_message(&said) {
+                reported_ready = true;
+                reports.send(Report::Ready);
             },
         }
     }
 }
 
 /// Only warns on failure: serving on a full disk matters more than being found by the next agent.
-fn record() {
+fn write_process_record() {
     if let Some(directory) = std::env::var_os(RECORDS_VARIABLE)
         && let Err(error) = record_self(Path::new(&directory))
     {
         let directory = Path::new(&directory).display();
-        complain(&format_args!("this process could not be recorded in {directory}: {error}"));
+        print_error(&format_args!("this process could not be recorded in {directory}: {error}"));
     }
 }
 
@@ -220,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_read_as_it_was_written() {
+    fn reports_round_trip_through_text() {
         for report in [Report::Started(77), Report::Ready, Report::Ended { status: 256, left: 3 }] {
             assert_eq!(Report::parse(report.line().trim_end()), Some(report));
         }
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exit_code_follows_the_service() {
+    fn exit_code_mirrors_the_wait_status_of_the_service() {
         assert_eq!((exit_code(Some(0)), exit_code(Some(3 << 8)), exit_code(Some(9))), (0, 3, 137));
     }
 }

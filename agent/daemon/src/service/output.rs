@@ -18,14 +18,14 @@ const FILE_MAX: u64 = 512 * 1024;
 /// The keeper rotates a file above this size.
 const UNWATCHED_MAX: u64 = 8 * FILE_MAX;
 /// Size of the tail that rotation saves.
-const KEPT: u64 = FILE_MAX / 2;
+const ROTATED_BYTES: u64 = FILE_MAX / 2;
 /// Per component. Each start creates one.
 const FILES_MAX: usize = 8;
 /// Files reserved for the first run of a version. A crash loop creates a file per restart, and the first says most
 /// about the cause.
-const FIRSTS_MAX: usize = 3;
-const AGAIN: &str = ".again";
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+const FIRST_RUNS_MAX: usize = 3;
+const RESTART_SUFFIX: &str = ".again";
+const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How much of the file's end is searched for last lines.
 const TAIL_BYTES: u64 = 4 * 1024;
 /// How many last lines are reported, and how many characters of each.
@@ -48,25 +48,25 @@ impl OutputDirectory {
 
     /// Creates the file for a new process, and deletes the oldest beyond the limit, except `in_use`. Needs a tokio
     /// runtime.
-    pub(super) fn next(&self, in_use: Option<&Path>, again: bool) -> io::Result<Output> {
+    pub(super) fn create_next(&self, in_use: Option<&Path>, is_restart: bool) -> io::Result<Output> {
         // The folder may have been deleted to free space.
         fs::create_dir_all(&self.path)?;
         let mut files = self.files()?;
         let number = files.last().map_or(1, |last| last.number + 1);
         files.retain(|file| in_use != Some(self.path_of(*file).as_path()));
         while files.len() + 1 > FILES_MAX {
-            let firsts = files.iter().filter(|file| !file.again).count();
-            let of_firsts = firsts > FIRSTS_MAX || firsts == files.len();
-            let Some(index) = files.iter().position(|file| file.again != of_firsts) else { break };
+            let firsts = files.iter().filter(|file| !file.is_restart).count();
+            let of_firsts = firsts > FIRST_RUNS_MAX || firsts == files.len();
+            let Some(index) = files.iter().position(|file| file.is_restart != of_firsts) else { break };
             let old = self.path_of(files.remove(index));
             fs::remove_file(&old)?;
-            let _ = fs::remove_file(kept_path(&old));
+            let _ = fs::remove_file(rotated_path(&old));
         }
-        Output::create(self.path_of(LogFile { number, again }))
+        Output::create(self.path_of(LogFile { number, is_restart }))
     }
 
     fn path_of(&self, file: LogFile) -> PathBuf {
-        let mark = if file.again { AGAIN } else { "" };
+        let mark = if file.is_restart { RESTART_SUFFIX } else { "" };
         self.path.join(format!("{:06}{mark}.log", file.number))
     }
 
@@ -76,9 +76,9 @@ impl OutputDirectory {
         for entry in fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             let Some(stem) = name.to_str().and_then(|name| name.strip_suffix(".log")) else { continue };
-            let number = stem.strip_suffix(AGAIN).unwrap_or(stem).parse().ok();
+            let number = stem.strip_suffix(RESTART_SUFFIX).unwrap_or(stem).parse().ok();
             let number = number.filter(|number| *number < u32::MAX);
-            files.extend(number.map(|number| LogFile { number, again: stem.ends_with(AGAIN) }));
+            files.extend(number.map(|number| LogFile { number, is_restart: stem.ends_with(RESTART_SUFFIX) }));
         }
         files.sort_unstable();
         Ok(files)
@@ -89,7 +89,7 @@ impl OutputDirectory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LogFile {
     number: u32,
-    again: bool,
+    is_restart: bool,
 }
 
 /// One process's output file, rotated for as long as this value lives.
@@ -97,25 +97,25 @@ struct LogFile {
 pub(super) struct Output {
     path: PathBuf,
     file: Arc<File>,
-    keeper: JoinHandle<()>,
+    rotation_task: JoinHandle<()>,
 }
 
 impl Output {
     fn create(path: PathBuf) -> io::Result<Self> {
         let file = OpenOptions::new().create_new(true).read(true).append(true).open(&path)?;
-        Ok(Self::over(path, file))
+        Ok(Self::from_file(path, file))
     }
 
     /// The file of a process that an earlier agent started. Must be called inside a tokio runtime.
     pub(super) fn reopen(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).append(true).open(path)?;
-        Ok(Self::over(path.to_owned(), file))
+        Ok(Self::from_file(path.to_owned(), file))
     }
 
-    fn over(path: PathBuf, file: File) -> Self {
+    fn from_file(path: PathBuf, file: File) -> Self {
         let file = Arc::new(file);
-        let keeper = tokio::spawn(keep_bounded(path.clone(), Arc::clone(&file)));
-        Self { path, file, keeper }
+        let rotation_task = tokio::spawn(rotate_periodically(path.clone(), Arc::clone(&file)));
+        Self { path, file, rotation_task }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -139,7 +139,7 @@ impl Output {
 
 impl Drop for Output {
     fn drop(&mut self) {
-        self.keeper.abort();
+        self.rotation_task.abort();
     }
 }
 
@@ -152,14 +152,14 @@ fn tail_lines(text: &str) -> Vec<String> {
     filled[filled.len().saturating_sub(TAIL_LINES)..].iter().map(clean).collect()
 }
 
-async fn keep_bounded(path: PathBuf, file: Arc<File>) {
-    let mut looks = tokio::time::interval(LOOK_PERIOD);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+async fn rotate_periodically(path: PathBuf, file: Arc<File>) {
+    let mut checks = tokio::time::interval(SIZE_CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        checks.tick().await;
         if file.metadata().is_ok_and(|metadata| metadata.len() > FILE_MAX) {
             let (path, file) = (path.clone(), Arc::clone(&file));
-            let cut = tokio::task::spawn_blocking(move || cut(&path, &file)).await;
+            let cut = tokio::task::spawn_blocking(move || rotate(&path, &file)).await;
             if let Ok(Err(error)) = cut {
                 tracing::warn!(%error, "could not rotate a service's output");
             }
@@ -168,34 +168,34 @@ async fn keep_bounded(path: PathBuf, file: Arc<File>) {
 }
 
 /// Rotates the calling keeper's standard output if it exceeds [`UNWATCHED_MAX`].
-pub(super) fn bound_own() {
+pub(super) fn rotate_own_output() {
     let Ok(output) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
     if output.metadata().is_ok_and(|found| found.is_file() && found.len() > UNWATCHED_MAX)
         && let Ok(path) = fs::read_link("/proc/self/fd/1")
     {
         // The file is truncated even if its tail cannot be saved.
-        let _ = cut(&path, &output);
+        let _ = rotate(&path, &output);
     }
 }
 
 /// Saves the tail, then truncates the file even if saving failed.
-fn cut(path: &Path, file: &File) -> io::Result<()> {
-    let kept = keep_newer_part(path);
+fn rotate(path: &Path, file: &File) -> io::Result<()> {
+    let kept = save_tail(path);
     file.set_len(0)?;
     kept
 }
 
-fn keep_newer_part(path: &Path) -> io::Result<()> {
+fn save_tail(path: &Path) -> io::Result<()> {
     // Reopen, so that the shared descriptor's position does not move.
     let mut source = File::open(path)?;
     let length = source.metadata()?.len();
-    source.seek(SeekFrom::Start(length.saturating_sub(KEPT)))?;
-    let mut target = File::create(kept_path(path))?;
-    io::copy(&mut source.take(KEPT), &mut target)?;
+    source.seek(SeekFrom::Start(length.saturating_sub(ROTATED_BYTES)))?;
+    let mut target = File::create(rotated_path(path))?;
+    io::copy(&mut source.take(ROTATED_BYTES), &mut target)?;
     Ok(())
 }
 
-fn kept_path(path: &Path) -> PathBuf {
+fn rotated_path(path: &Path) -> PathBuf {
     path.with_extension("log.earlier")
 }
 
@@ -205,7 +205,7 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn last_lines_are_few_short_and_harmless() {
+    fn last_lines_are_limited_and_free_of_control_characters() {
         let text = format!("\u{1b}[31mred\n\n{}\n", "x".repeat(500));
         let lines = tail_lines(&text);
         assert_eq!(lines[0], "\u{b7}[31mred");
@@ -218,17 +218,17 @@ mod tests {
     async fn a_chatty_process_fills_neither_a_file_nor_the_directory() {
         let state = tempfile::tempdir().expect("temporary directory");
         let directory = OutputDirectory::open(state.path()).expect("directory");
-        let first = directory.next(None, false).expect("file");
+        let first = directory.create_next(None, false).expect("file");
         let mut writer = first.descriptor().expect("descriptor");
         writer.write_all(&vec![b'a'; 700_000]).expect("write");
         writer.write_all(b"\nlast\n").expect("write");
-        cut(first.path(), &first.file).expect("cut");
-        assert_eq!(fs::metadata(kept_path(first.path())).expect("kept").len(), KEPT);
+        rotate(first.path(), &first.file).expect("cut");
+        assert_eq!(fs::metadata(rotated_path(first.path())).expect("kept").len(), ROTATED_BYTES);
         writer.write_all(b"after\n").expect("write");
         assert_eq!(first.last_lines(), ["after"], "the writer goes on at the new end");
 
         let others: Vec<Output> =
-            (0..20).map(|_| directory.next(Some(first.path()), false).expect("file")).collect();
+            (0..20).map(|_| directory.create_next(Some(first.path()), false).expect("file")).collect();
         assert!(directory.files().expect("files").len() <= FILES_MAX + 1);
         assert!(first.path().exists(), "the file in use stays");
         assert!(others.last().expect("files").path().exists());
@@ -238,11 +238,13 @@ mod tests {
     async fn a_crash_loop_keeps_the_first_output_and_the_latest() {
         let state = tempfile::tempdir().expect("temporary directory");
         let directory = OutputDirectory::open(state.path()).expect("directory");
-        let before: Vec<Output> = (0..10).map(|_| directory.next(None, false).expect("file")).collect();
-        let first = directory.next(None, false).expect("file");
-        let lives: Vec<Output> = (0..50).map(|_| directory.next(None, true).expect("file")).collect();
+        let before: Vec<Output> =
+            (0..10).map(|_| directory.create_next(None, false).expect("file")).collect();
+        let first = directory.create_next(None, false).expect("file");
+        let restarts: Vec<Output> =
+            (0..50).map(|_| directory.create_next(None, true).expect("file")).collect();
         assert!(first.path().exists() && before[9].path().exists() && !before[0].path().exists());
-        assert!(lives[45..].iter().all(|life| life.path().exists()) && !lives[44].path().exists());
+        assert!(restarts[45..].iter().all(|life| life.path().exists()) && !restarts[44].path().exists());
         assert_eq!(directory.files().expect("files").len(), FILES_MAX);
     }
 }

@@ -16,19 +16,19 @@ const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLO
 const OTHERS_READ: u32 = 0o004;
 
 /// Chowns a folder and everything in it that its previous owner owned. Does nothing if the account owns the folder.
-pub(super) fn give_folder(folder: &Path, account: &Account) -> io::Result<()> {
+pub(super) fn chown_folder(folder: &Path, account: &Account) -> io::Result<()> {
     let folder = openat(CWD, folder, FOLDER, Mode::empty())?;
     let before = fstat(&folder)?.st_uid;
-    if before == account.user() {
+    if before == account.uid() {
         return Ok(());
     }
     // The folder itself comes last, so that an interrupted run is repeated.
-    give_within(&folder, account, &|found| found.st_uid == before, DEPTH_MAX)?;
-    give(&folder, account)
+    chown_matching(&folder, account, &|found| found.st_uid == before, DEPTH_MAX)?;
+    chown(&folder, account)
 }
 
 /// Chowns the files of a version that are not world-readable, so that the account can read them.
-pub(super) fn give_private(slot: &Path, account: &Account) -> io::Result<()> {
+pub(super) fn chown_private_files(slot: &Path, account: &Account) -> io::Result<()> {
     let slot = openat(CWD, slot, FOLDER, Mode::empty())?;
     // The version's own folder was made under the agent's umask.
     if fstat(&slot)?.st_mode & OTHERS_READ == 0 {
@@ -38,12 +38,12 @@ pub(super) fn give_private(slot: &Path, account: &Account) -> io::Result<()> {
     let is_of_the_version =
         |found: &Stat| found.st_nlink == 1 || FileType::from_raw_mode(found.st_mode) == FileType::Directory;
     let is_private = |found: &Stat| {
-        found.st_mode & OTHERS_READ == 0 && found.st_uid != account.user() && is_of_the_version(found)
+        found.st_mode & OTHERS_READ == 0 && found.st_uid != account.uid() && is_of_the_version(found)
     };
-    give_within(&slot, account, &is_private, DEPTH_MAX)
+    chown_matching(&slot, account, &is_private, DEPTH_MAX)
 }
 
-fn give_within(
+fn chown_matching(
     folder: &OwnedFd,
     account: &Account,
     wanted: &dyn Fn(&Stat) -> bool,
@@ -66,16 +66,16 @@ fn give_within(
         let found = fstat(&file)?;
         let kind = FileType::from_raw_mode(found.st_mode);
         if kind == FileType::Directory {
-            give_within(&file, account, wanted, depth - 1)?;
+            chown_matching(&file, account, wanted, depth - 1)?;
         }
         if kind != FileType::Symlink && wanted(&found) {
-            give(&file, account)?;
+            chown(&file, account)?;
         }
     }
     Ok(())
 }
 
-fn give(file: &OwnedFd, account: &Account) -> io::Result<()> {
-    let (user, group) = (Uid::from_raw(account.user()), Gid::from_raw(account.group()));
+fn chown(file: &OwnedFd, account: &Account) -> io::Result<()> {
+    let (user, group) = (Uid::from_raw(account.uid()), Gid::from_raw(account.gid()));
     Ok(chownat(file, "", Some(user), Some(group), AtFlags::EMPTY_PATH)?)
 }

@@ -4,14 +4,14 @@ use super::account::Account;
 use super::environment::base_environment;
 use super::error::ServiceError;
 use super::group::start_keeper;
-use super::held::Held;
+use super::handle::ProcessHandle;
 use super::keeper::Report;
 use super::output::{Output, OutputDirectory};
-use super::ownership::give_private;
+use super::ownership::chown_private_files;
 use super::record::Records;
-use super::serving::{Serving, digest_of};
+use super::serving::{ServingRecord, settings_digest};
 use super::settings::{Readiness, ServiceSettings};
-use super::shim::{NOTIFY_VARIABLE, RECORDS_VARIABLE, keeper_of};
+use super::shim::{NOTIFY_VARIABLE, RECORDS_VARIABLE, keeper_command};
 use super::sockets::Sockets;
 use command_fds::CommandFdExt;
 use rustix::process::Pid;
@@ -42,16 +42,16 @@ pub(super) struct Launcher {
 /// A running version of the component, with its keeper.
 #[derive(Debug)]
 pub(super) struct Process {
-    held: Held,
+    handle: ProcessHandle,
     output: Output,
     slot: PathBuf,
     started: Instant,
-    told: watch::Receiver<Told>,
+    reported: watch::Receiver<ReportedState>,
 }
 
 /// The state reported by the keeper so far.
 #[derive(Clone, Copy, Debug, Default)]
-struct Told {
+struct ReportedState {
     /// The service's process id, and when it was started.
     started: Option<(u32, Instant)>,
     ready: bool,
@@ -60,12 +60,12 @@ struct Told {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Ending {
+pub(super) struct ProcessExit {
     /// "exit status: 1", "signal: 9 (SIGKILL)".
     pub(super) exit: String,
     /// The last lines of its output.
     pub(super) last_lines: Vec<String>,
-    pub(super) lived: Duration,
+    pub(super) uptime: Duration,
 }
 
 impl Launcher {
@@ -74,7 +74,7 @@ impl Launcher {
         &mut self,
         slot: &Path,
         serving_output: Option<&Path>,
-        again: bool,
+        is_restart: bool,
     ) -> Result<Process, ServiceError> {
         let program = self.program(slot)?;
         let name = self.settings.name.clone();
@@ -82,28 +82,29 @@ impl Launcher {
         let account = self.settings.account.as_ref();
         self.settings
             .folders
-            .make(account)
+            .create(account)
             .map_err(|(path, source)| ServiceError::StateDirectory { path, source })?;
-        account.map_or(Ok(()), |account| open_to(account, slot))?;
+        account.map_or(Ok(()), |account| grant_read_access(account, slot))?;
         std::fs::create_dir_all(self.records.directory()).map_err(|error| self.state_error(error))?;
-        let output = self.outputs.next(serving_output, again).map_err(|error| self.state_error(error))?;
+        let output =
+            self.outputs.create_next(serving_output, is_restart).map_err(|error| self.state_error(error))?;
         let spawn_error = |source| ServiceError::Spawn { name: name.clone(), source };
         let started = self.command(slot, &program, &output).and_then(start_keeper);
         let (child, exit, reports) = started.map_err(spawn_error)?;
-        let held = Held::keeper(Pid::from_child(&child), exit, self.records.clone());
-        let (teller, told) = watch::channel(Told::default());
-        tokio::spawn(listen(reports, teller));
-        Ok(Process { held, output, slot: slot.to_owned(), started: Instant::now(), told })
+        let handle = ProcessHandle::for_keeper(Pid::from_child(&child), exit, self.records.clone());
+        let (sender, reported) = watch::channel(ReportedState::default());
+        tokio::spawn(forward_reports(reports, sender));
+        Ok(Process { handle, output, slot: slot.to_owned(), started: Instant::now(), reported })
     }
 
     /// Records the serving process, so that the next agent can adopt it.
-    pub(super) fn note_serving(&self, process: &Process) {
-        let serving = Serving {
-            keeper: process.held.number(),
-            started_ticks: process.held.started_ticks(),
+    pub(super) fn record_serving(&self, process: &Process) {
+        let serving = ServingRecord {
+            keeper: process.handle.pid(),
+            started_ticks: process.handle.started_ticks(),
             slot: process.slot.clone(),
             output: process.output.path().to_owned(),
-            settings: digest_of(&self.settings),
+            settings: settings_digest(&self.settings),
         };
         if let Err(error) = serving.write(&self.settings.state_directory) {
             tracing::warn!(%error, "an agent that starts now would replace the service instead of taking it over");
@@ -133,7 +134,7 @@ impl Launcher {
 
     fn command(&self, slot: &Path, program: &Path, output: &Output) -> io::Result<Command> {
         let settings = &self.settings;
-        let mut command = keeper_of(&settings.shim, program.as_os_str(), &settings.run[1..]);
+        let mut command = keeper_command(&settings.shim, program.as_os_str(), &settings.run[1..]);
         command.current_dir(slot).env_clear().envs(base_environment());
         command.envs(settings.account.iter().flat_map(Account::variables));
         command.envs(settings.folders.variables()).envs(&settings.environment);
@@ -153,46 +154,48 @@ impl Launcher {
     }
 }
 
-fn open_to(account: &Account, slot: &Path) -> Result<(), ServiceError> {
-    if let Some(folder) = account.kept_out_by(slot) {
+fn grant_read_access(account: &Account, slot: &Path) -> Result<(), ServiceError> {
+    if let Some(folder) = account.inaccessible_ancestor(slot) {
         let (name, folder) = (account.name(), folder.display());
         return Err(ServiceError::Account {
-            what: format!("{name} may not enter {folder}, which contains its version: run `chmod o+x {folder}`"),
+            what: format!(
+                "{name} may not enter {folder}, which contains its version: run `chmod o+x {folder}`"
+            ),
         });
     }
-    give_private(slot, account)
+    chown_private_files(slot, account)
         .map_err(|source| ServiceError::StateDirectory { path: slot.to_owned(), source })
 }
 
 /// Forwards a keeper's reports until it closes the pipe.
-async fn listen(reports: Receiver, teller: watch::Sender<Told>) {
+async fn forward_reports(reports: Receiver, sender: watch::Sender<ReportedState>) {
     let mut lines = BufReader::new(reports).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         let Some(report) = Report::parse(&line) else { continue };
-        teller.send_modify(|told| match report {
-            Report::Started(pid) => told.started = Some((pid, Instant::now())),
-            Report::Ready => told.ready = true,
-            Report::Ended { status, left } => told.ended = Some((status, left)),
+        sender.send_modify(|state| match report {
+            Report::Started(pid) => state.started = Some((pid, Instant::now())),
+            Report::Ready => state.ready = true,
+            Report::Ended { status, left } => state.ended = Some((status, left)),
         });
     }
 }
 
 impl Process {
     /// Takes over the process that served when an earlier agent ended. Must be called inside a tokio runtime.
-    pub(super) fn adopt(held: Held, slot: PathBuf, output: Output) -> Self {
+    pub(super) fn adopt(handle: ProcessHandle, slot: PathBuf, output: Output) -> Self {
         let now = Instant::now();
-        let told = Told { started: Some((held.service(), now)), ready: true, ended: None };
-        let (_, told) = watch::channel(told);
-        Self { held, output, slot, started: now, told }
+        let state = ReportedState { started: Some((handle.service_pid(), now)), ready: true, ended: None };
+        let (_, reported) = watch::channel(state);
+        Self { handle, output, slot, started: now, reported }
     }
 
     /// The service's pid.
     pub(super) fn pid(&self) -> u32 {
-        self.told.borrow().started.map_or_else(|| self.held.service(), |(pid, _)| pid)
+        self.reported.borrow().started.map_or_else(|| self.handle.service_pid(), |(pid, _)| pid)
     }
 
-    pub(super) fn keeper(&self) -> u32 {
-        self.held.number()
+    pub(super) fn keeper_pid(&self) -> u32 {
+        self.handle.pid()
     }
 
     pub(super) fn slot(&self) -> &Path {
@@ -214,12 +217,12 @@ impl Process {
 
     /// Waits for readiness; false on timeout. Cancel-safe.
     pub(super) async fn ready(&self, readiness: Readiness) -> bool {
-        let mut told = self.told.clone();
+        let mut reported = self.reported.clone();
         match readiness {
             Readiness::Notify { within } => {
                 let deadline = self.started + within;
-                let said = async { told.wait_for(|told| told.ready).await.is_ok() };
-                match timeout_at(deadline, said).await {
+                let notified = async { reported.wait_for(|state| state.ready).await.is_ok() };
+                match timeout_at(deadline, notified).await {
                     Ok(true) => true,
                     Err(_) => false,
                     // The keeper has exited, which `exited` reports.
@@ -227,8 +230,8 @@ impl Process {
                 }
             }
             Readiness::Settle(time) => {
-                let told = told.wait_for(|told| told.started.is_some()).await.map(|told| *told);
-                let started = told.ok().and_then(|told| told.started);
+                let state = reported.wait_for(|told| told.started.is_some()).await.map(|told| *told);
+                let started = state.ok().and_then(|state| state.started);
                 let Some((_, started)) = started else { return std::future::pending().await };
                 sleep_until(started + time).await;
                 true
@@ -238,24 +241,24 @@ impl Process {
 
     /// Waits until the process and all its descendants have exited. Cancel-safe.
     pub(super) async fn exited(&self) {
-        self.held.exited().await;
+        self.handle.exited().await;
     }
 
     /// Sends SIGTERM to the process tree, and kills the rest after `grace` or when `kill_now` is cancelled.
-    pub(super) async fn end(self, grace: Duration, hurry: &CancellationToken) -> Ending {
-        let status = self.held.end(grace, hurry).await;
-        self.conclude(status).await
+    pub(super) async fn terminate(self, grace: Duration, kill_now: &CancellationToken) -> ProcessExit {
+        let status = self.handle.terminate(grace, kill_now).await;
+        self.into_exit(status).await
     }
 
     /// For a process that has ended by itself.
-    pub(super) async fn reap(self) -> Ending {
-        let status = self.held.conclude().await;
-        self.conclude(status).await
+    pub(super) async fn reap(self) -> ProcessExit {
+        let status = self.handle.reap().await;
+        self.into_exit(status).await
     }
 
-    async fn conclude(mut self, keeper: Option<i32>) -> Ending {
-        let told = async { self.told.wait_for(|told| told.ended.is_some()).await.map(|told| *told) };
-        let ended = timeout(REPORT_WAIT, told).await.ok().and_then(|told| told.ok()?.ended);
+    async fn into_exit(mut self, keeper: Option<i32>) -> ProcessExit {
+        let state = async { self.reported.wait_for(|told| told.ended.is_some()).await.map(|told| *told) };
+        let ended = timeout(REPORT_WAIT, state).await.ok().and_then(|state| state.ok()?.ended);
         let exit = match (ended, keeper) {
             (Some((0, left)), _) if left > 0 => format!(
                 "{}, and {left} of its processes went on in the background, where they were ended: a service must \
@@ -265,6 +268,6 @@ impl Process {
             (Some((status, _)), _) | (None, Some(status)) => ExitStatus::from_raw(status).to_string(),
             (None, None) => "exit status unknown: an earlier agent started it".to_owned(),
         };
-        Ending { exit, last_lines: self.output.last_lines(), lived: self.started.elapsed() }
+        ProcessExit { exit, last_lines: self.output.last_lines(), uptime: self.started.elapsed() }
     }
 }

@@ -62,7 +62,7 @@ impl NotifySocket {
     }
 }
 
-pub(super) fn says_ready(notification: &[u8]) -> bool {
+pub(super) fn is_ready_message(notification: &[u8]) -> bool {
     notification.split(|byte| *byte == b'\n').any(|line| line == b"READY=1")
 }
 
@@ -85,20 +85,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_line_says_ready() {
-        assert!(says_ready(b"READY=1"));
-        assert!(says_ready(b"STATUS=warm\nREADY=1\n"));
+    fn readiness_needs_an_exact_line() {
+        assert!(is_ready_message(b"READY=1"));
+        assert!(is_ready_message(b"STATUS=warm\nREADY=1\n"));
         for other in [&b""[..], b"READY=0", b"READY=11", b"NOT_READY=1", b"READY=1 "] {
-            assert!(!says_ready(other));
+            assert!(!is_ready_message(other));
         }
     }
 
     #[tokio::test]
-    async fn a_socket_goes_with_its_keeper_also_in_a_deep_directory() {
-        let place = tempfile::tempdir().expect("directory");
-        let deep = place.path().join("a".repeat(120));
+    async fn socket_works_and_is_removed_on_drop_even_in_a_deep_directory() {
+        let dir = tempfile::tempdir().expect("directory");
+        let deep = dir.path().join("a".repeat(120));
         std::fs::create_dir(&deep).expect("deep directory");
-        for directory in [place.path(), &deep] {
+        for directory in [dir.path(), &deep] {
             let socket = NotifySocket::open(directory).expect("socket");
             let path = socket.path().to_owned();
             let peer = UnixDatagram::unbound().expect("peer");
@@ -111,12 +111,12 @@ mod tests {
 
     #[test]
     fn only_the_sockets_of_keepers_that_are_gone_are_removed() {
-        let place = tempfile::tempdir().expect("directory");
+        let dir = tempfile::tempdir().expect("directory");
         for name in ["notify-7-abc", "notify-8-abc", "notify-xyz", "output"] {
-            std::fs::create_dir(place.path().join(name)).expect("directory");
+            std::fs::create_dir(dir.path().join(name)).expect("directory");
         }
-        remove_leftovers(place.path(), &[7]).expect("removed");
-        let left = |name: &str| place.path().join(name).exists();
+        remove_leftovers(dir.path(), &[7]).expect("removed");
+        let left = |name: &str| dir.path().join(name).exists();
         assert!(left("notify-7-abc") && left("output") && !left("notify-8-abc") && !left("notify-xyz"));
     }
 }

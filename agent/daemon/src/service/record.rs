@@ -3,7 +3,7 @@
 //! Each keeper has one, named after its pid and holding the boot id and its start time. The keeper writes it before
 //! starting the service, so an agent crash cannot leave a service unrecorded. It is removed once the process is gone.
 
-use super::held::Held;
+use super::handle::ProcessHandle;
 use super::proc;
 use rustix::process::Pid;
 use std::fs;
@@ -35,11 +35,11 @@ impl Records {
     pub(super) fn forget(&self, pid: u32) {
         let _ = fs::remove_file(self.directory.join(pid.to_string()));
         // It may have been killed while it wrote its record.
-        let _ = fs::remove_file(self.directory.join(unfinished(pid)));
+        let _ = fs::remove_file(self.directory.join(temporary_name(pid)));
     }
 
     /// The recorded processes that still run, except `known` ones. Removes stale records.
-    pub(super) fn living(&self, known: &[u32]) -> io::Result<Vec<Held>> {
+    pub(super) fn living(&self, known: &[u32]) -> io::Result<Vec<ProcessHandle>> {
         let boot = proc::boot_id()?;
         let mut living = Vec::new();
         for entry in fs::read_dir(&self.directory)?.take(RECORDS_MAX) {
@@ -60,11 +60,11 @@ impl Records {
     }
 
     /// Opens the process if it is the one that wrote the record.
-    fn recognise(&self, pid: Pid, path: &Path, boot: &str) -> Option<Held> {
+    fn recognise(&self, pid: Pid, path: &Path, boot: &str) -> Option<ProcessHandle> {
         let text = proc::read_bounded(path).ok()?;
         let (recorded_boot, recorded_start) = text.trim_end().split_once(' ')?;
         // Open the pidfd before checking, so that pid reuse cannot slip in between.
-        let orphan = Held::hold(pid, self.clone()).ok()?;
+        let orphan = ProcessHandle::open(pid, self.clone()).ok()?;
         let stat = proc::stat(pid)?;
         let same = recorded_boot == boot && recorded_start.parse() == Ok(stat.started_ticks) && !stat.zombie;
         same.then_some(orphan)
@@ -76,13 +76,13 @@ pub(super) fn record_self(directory: &Path) -> io::Result<()> {
     let pid = rustix::process::getpid();
     let stat = proc::stat(pid).ok_or_else(|| io::Error::other("/proc shows no entry of this process"))?;
     let own = std::process::id();
-    let temporary = directory.join(unfinished(own));
+    let temporary = directory.join(temporary_name(own));
     let mut file = fs::File::create(&temporary)?;
     writeln!(file, "{} {}", proc::boot_id()?, stat.started_ticks)?;
     fs::rename(&temporary, directory.join(own.to_string()))
 }
 
-fn unfinished(pid: u32) -> String {
+fn temporary_name(pid: u32) -> String {
     format!("{pid}.new")
 }
 
@@ -91,14 +91,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_very_process_of_a_record_is_recognised() {
+    async fn record_matches_only_the_process_that_wrote_it() {
         let state = tempfile::tempdir().expect("temporary directory");
         let records = Records::open(state.path()).expect("records");
         let own = std::process::id();
         record_self(records.directory()).expect("record");
         assert_eq!(records.living(&[own]).expect("living").len(), 0);
         let living = records.living(&[]).expect("living");
-        assert_eq!(living.iter().map(Held::number).collect::<Vec<_>>(), [own]);
+        assert_eq!(living.iter().map(ProcessHandle::pid).collect::<Vec<_>>(), [own]);
 
         let path = records.directory().join(own.to_string());
         let text = fs::read_to_string(&path).expect("record");

@@ -1,6 +1,6 @@
 //! Stops old processes in the background while their successor serves.
 
-use super::held::Held;
+use super::handle::ProcessHandle;
 use super::process::Process;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,29 +15,29 @@ const RETIRING_MAX: usize = 3;
 #[derive(Debug, Default)]
 pub(super) struct Retiring {
     tasks: JoinSet<()>,
-    hurries: VecDeque<CancellationToken>,
+    kill_tokens: VecDeque<CancellationToken>,
 }
 
 impl Retiring {
     /// Stops a process gracefully in the background.
     pub(super) fn retire(&mut self, process: Process, grace: Duration) {
-        let hurry = self.admit();
+        let kill_now = self.admit();
         self.tasks.spawn(async move {
             let pid = process.pid();
-            let ending = process.end(grace, &hurry).await;
+            let ending = process.terminate(grace, &kill_now).await;
             tracing::info!(pid, exit = ending.exit, "a retired service process has ended");
-            hurry.cancel();
+            kill_now.cancel();
         });
     }
 
     /// Stops an earlier agent's process gracefully in the background.
-    pub(super) fn retire_orphan(&mut self, orphan: Held, grace: Duration) {
-        let hurry = self.admit();
+    pub(super) fn retire_orphan(&mut self, orphan: ProcessHandle, grace: Duration) {
+        let kill_now = self.admit();
         self.tasks.spawn(async move {
-            let pid = orphan.service();
-            orphan.end(grace, &hurry).await;
+            let pid = orphan.service_pid();
+            orphan.terminate(grace, &kill_now).await;
             tracing::info!(pid, "a service process of an earlier agent has ended");
-            hurry.cancel();
+            kill_now.cancel();
         });
     }
 
@@ -48,7 +48,7 @@ impl Retiring {
     /// Waits for one process to exit. Cancel-safe. Must not be called when empty.
     pub(super) async fn one_ended(&mut self) {
         let _ = self.tasks.join_next().await;
-        self.hurries.retain(|hurry| !hurry.is_cancelled());
+        self.kill_tokens.retain(|hurry| !hurry.is_cancelled());
     }
 
     /// Takes at most the grace period plus a few seconds.
@@ -60,14 +60,14 @@ impl Retiring {
 
     fn admit(&mut self) -> CancellationToken {
         // A finished task cancels its own token, so only running ones count.
-        self.hurries.retain(|hurry| !hurry.is_cancelled());
-        while self.hurries.len() >= RETIRING_MAX {
-            if let Some(oldest) = self.hurries.pop_front() {
+        self.kill_tokens.retain(|hurry| !hurry.is_cancelled());
+        while self.kill_tokens.len() >= RETIRING_MAX {
+            if let Some(oldest) = self.kill_tokens.pop_front() {
                 oldest.cancel();
             }
         }
-        let hurry = CancellationToken::new();
-        self.hurries.push_back(hurry.clone());
-        hurry
+        let kill_now = CancellationToken::new();
+        self.kill_tokens.push_back(kill_now.clone());
+        kill_now
     }
 }

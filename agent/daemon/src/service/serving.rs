@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const FILE: &str = "serving.json";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Serving {
+pub(super) struct ServingRecord {
     /// The process id of its keeper.
     pub(super) keeper: u32,
     /// The keeper's start time in clock ticks since boot, to detect pid reuse.
@@ -21,7 +21,7 @@ pub(super) struct Serving {
     pub(super) settings: Digest,
 }
 
-impl Serving {
+impl ServingRecord {
     /// `None` if missing or unreadable; the process is then replaced instead of adopted.
     pub(super) fn read(state_directory: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(state_directory.join(FILE)).ok()?).ok()
@@ -37,7 +37,7 @@ impl Serving {
 
 /// Hashes the settings that are fixed at process start. It uses their `Debug` text, so renaming one of these types or
 /// fields restarts services on an agent upgrade.
-pub(super) fn digest_of(settings: &ServiceSettings) -> Digest {
+pub(super) fn settings_digest(settings: &ServiceSettings) -> Digest {
     let ServiceSettings { run, listen, environment, ready, folders, account, .. } = settings;
     let notifies = matches!(ready, super::Readiness::Notify { .. });
     let mut given = format!("{:?}", (run, listen, environment, notifies, folders));

@@ -40,7 +40,7 @@ pub struct ServiceSettings {
     /// How the supervisor learns that a new process serves.
     pub ready: Readiness,
     /// Whether a new version's process starts beside the old one's.
-    pub succession: Succession,
+    pub switch_mode: SwitchMode,
     /// This component's directory for process records and output; created if missing.
     pub state_directory: PathBuf,
     /// The `swell` binary, run as `swell exec-service -- COMMAND`; see [`ServiceSettings::own_binary`].
@@ -53,9 +53,7 @@ pub struct ServiceSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
     /// The process sends `READY=1` to `NOTIFY_SOCKET`, as in sd_notify(3), within this time.
-    Notify {
-        within: Duration,
-    },
+    Notify { within: Duration },
     /// The process is still alive after this time. For services that cannot notify: requests which the
     /// new process has not picked up yet wait in the socket's queue meanwhile.
     Settle(Duration),
@@ -63,7 +61,7 @@ pub enum Readiness {
 
 /// How one version's process follows another's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Succession {
+pub enum SwitchMode {
     /// The new one is started and ready before the old one is asked to end: no request is lost between
     /// them. For services that take the sockets handed to them and do not block in accept.
     #[default]
@@ -95,7 +93,7 @@ impl ServiceSettings {
             format!("it listens on {} addresses, at most {LISTEN_MAX} are allowed", self.listen.len())
         })?;
         require(self.grace <= TIME_MAX, || "its grace is longer than an hour".to_owned())?;
-        require(self.ready.longest() <= TIME_MAX, || {
+        require(self.ready.wait_max() <= TIME_MAX, || {
             "its time to be ready is longer than an hour".to_owned()
         })?;
         self.check_environment()
@@ -117,7 +115,7 @@ impl ServiceSettings {
 }
 
 impl Readiness {
-    pub(super) fn longest(self) -> Duration {
+    pub(super) fn wait_max(self) -> Duration {
         match self {
             Self::Notify { within } => within,
             Self::Settle(time) => time,
@@ -142,7 +140,7 @@ mod tests {
             folders: Folders::of(std::path::Path::new("data"), "web"),
             account: None,
             grace: Duration::from_secs(5),
-            succession: Succession::Overlap,
+            switch_mode: SwitchMode::Overlap,
             ready: Readiness::Settle(Duration::from_millis(100)),
             state_directory: PathBuf::from("state"),
             shim: PathBuf::from("swell"),

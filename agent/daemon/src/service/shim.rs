@@ -4,7 +4,7 @@
 //! the variable, switches user and execs the service under the same pid.
 
 use super::account::{ACCOUNT_VARIABLE, Rights};
-use super::keeper::keep;
+use super::keeper::run_keeper;
 use super::record::record_self;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::ffi::{OsStr, OsString};
@@ -28,7 +28,7 @@ const BUSY_TRIES: u32 = 50;
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The command that runs `program` under a keeper.
-pub(super) fn keeper_of(shim: &Path, program: &OsStr, arguments: &[String]) -> Command {
+pub(super) fn keeper_command(shim: &Path, program: &OsStr, arguments: &[String]) -> Command {
     let mut command = Command::new(shim);
     command.arg0("swell").args([SHIM_COMMAND, KEEP_FLAG, "--"]).arg(program).args(arguments);
     command
@@ -39,20 +39,21 @@ pub(super) fn keeper_of(shim: &Path, program: &OsStr, arguments: &[String]) -> C
 /// exits with 127.
 pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let mut words = args.into_iter().peekable();
-    let keeps = words.next_if(|word| word == KEEP_FLAG).is_some();
+    let is_keeper = words.next_if(|word| word == KEEP_FLAG).is_some();
     let words: Vec<OsString> = words.skip_while(|word| word == "--").collect();
     let Some((program, arguments)) = words.split_first() else {
         return io::Error::new(io::ErrorKind::InvalidInput, "exec-service: no program was named");
     };
-    if keeps {
-        match keep(&words) {
+    if is_keeper {
+        match run_keeper(&words) {
             Ok(code) => std::process::exit(code.into()),
             Err(error) => return error,
         }
     }
     if let Some(rights) = std::env::var_os(ACCOUNT_VARIABLE)
-        && let Err(error) =
-            Rights::parse(&rights).ok_or(io::ErrorKind::InvalidData.into()).and_then(|it| it.take_on())
+        && let Err(error) = Rights::parse(&rights)
+            .ok_or(io::ErrorKind::InvalidData.into())
+            .and_then(|it| it.drop_privileges())
     {
         let user = std::env::var("USER").unwrap_or_default();
         return io::Error::new(error.kind(), format!("cannot run anything as {user}: {error}"));
@@ -61,7 +62,7 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
         // Started without a keeper by a 0.1 agent whose binary has been replaced.
         Some(directory) => {
             if let Err(error) = record_self(Path::new(&directory)) {
-                complain(&format_args!("this process could not be recorded: {error}"));
+                print_error(&format_args!("this process could not be recorded: {error}"));
             }
         }
         // Die with the keeper, as nothing else could stop the service. Set after the user switch, which would clear
@@ -74,16 +75,16 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     if std::env::var_os("LISTEN_FDS").is_some() {
         command.env("LISTEN_PID", std::process::id().to_string());
     }
-    let error = exec_patiently(&mut command);
+    let error = exec_with_retries(&mut command);
     io::Error::new(error.kind(), format!("cannot run {}: {error}", Path::new(program).display()))
 }
 
 /// Writes to the service's standard error. Unlike `eprintln!`, does not panic if that is closed or full.
-pub fn complain(what: &dyn Display) {
+pub fn print_error(what: &dyn Display) {
     let _ = writeln!(io::stderr(), "swell: {what}");
 }
 
-fn exec_patiently(command: &mut Command) -> io::Error {
+fn exec_with_retries(command: &mut Command) -> io::Error {
     let mut error = command.exec();
     for _ in 0..BUSY_TRIES {
         if error.kind() != io::ErrorKind::ExecutableFileBusy {

@@ -1,10 +1,10 @@
 //! The listening sockets of a component: bound once, handed to every version.
 
 use super::error::ServiceError;
-use super::held::Held;
-use super::owner::{describe_owner, find_owner};
+use super::handle::ProcessHandle;
+use super::port_owner::{describe_owner, find_owner};
 use super::record::Records;
-use super::settings::{ServiceSettings, Succession};
+use super::settings::{ServiceSettings, SwitchMode};
 use command_fds::FdMapping;
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_ipv6_v6only, set_socket_reuseaddr, socket_acceptconn};
@@ -23,7 +23,7 @@ const BACKLOG: i32 = 4_096;
 /// Pause between two tries to bind an address that an orphan has not released yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long to retry an address in use when no orphan is known. One may have just died, or still be writing its record.
-const STRANGER_PATIENCE: Duration = Duration::from_millis(300);
+const BIND_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The sockets, in the order of the settings.
 ///
@@ -47,20 +47,20 @@ impl Sockets {
     pub(super) async fn open(
         settings: &ServiceSettings,
         records: &Records,
-        mut orphans: Vec<Held>,
-    ) -> Result<(Self, Vec<Held>), ServiceError> {
+        mut orphans: Vec<ProcessHandle>,
+    ) -> Result<(Self, Vec<ProcessHandle>), ServiceError> {
         let mut listeners = Vec::with_capacity(settings.listen.len());
         for (index, address) in settings.listen.iter().enumerate() {
             let inherited = orphans.iter().find_map(|orphan| orphan.listening_socket(*address, index));
             let listener = match inherited {
                 Some(listener) => listener,
-                None => bind_patiently(*address, settings, records, &mut orphans).await?,
+                None => bind_with_retries(*address, settings, records, &mut orphans).await?,
             };
             listeners.push(listener);
         }
         let names: Vec<String> =
             (0..listeners.len()).map(|index| format!("{}-{index}", settings.name)).collect();
-        let nonblocking = settings.succession == Succession::Overlap;
+        let nonblocking = settings.switch_mode == SwitchMode::Overlap;
         // Inherited sockets are listening already; the others begin at the next process start.
         Ok((Self { listeners, names: names.join(":"), nonblocking, listening: false }, orphans))
     }
@@ -101,7 +101,7 @@ impl Sockets {
     }
 
     /// Refuses new and queued connections, for when there is no version to run.
-    pub(super) fn refuse(&mut self) {
+    pub(super) fn stop_listening(&mut self) {
         self.listening = false;
         let listens = |listener: &&TcpListener| socket_acceptconn(listener).unwrap_or(false);
         for listener in self.listeners.iter().filter(listens) {
@@ -122,13 +122,13 @@ impl Sockets {
     }
 }
 
-async fn bind_patiently(
+async fn bind_with_retries(
     address: SocketAddr,
     settings: &ServiceSettings,
     records: &Records,
-    orphans: &mut Vec<Held>,
+    orphans: &mut Vec<ProcessHandle>,
 ) -> Result<TcpListener, ServiceError> {
-    let mut deadline = Instant::now() + STRANGER_PATIENCE;
+    let mut deadline = Instant::now() + BIND_TIMEOUT;
     let mut dealt_with: Vec<u32> = Vec::new();
     // `[::]` takes IPv4 too, unless that has a socket of its own.
     let v6_only = address.is_ipv6()
@@ -141,12 +141,13 @@ async fn bind_patiently(
             }
             Err(_) => {}
         }
-        let known: Vec<u32> = orphans.iter().map(Held::number).chain(dealt_with.iter().copied()).collect();
+        let known: Vec<u32> =
+            orphans.iter().map(ProcessHandle::pid).chain(dealt_with.iter().copied()).collect();
         orphans.extend(records.living(&known).unwrap_or_default());
         if !orphans.is_empty() && may_be_held_by(address, orphans) {
-            dealt_with.extend(orphans.iter().map(Held::number));
-            end_all(std::mem::take(orphans), settings.grace).await;
-            deadline = Instant::now() + STRANGER_PATIENCE;
+            dealt_with.extend(orphans.iter().map(ProcessHandle::pid));
+            terminate_all(std::mem::take(orphans), settings.grace).await;
+            deadline = Instant::now() + BIND_TIMEOUT;
         } else if Instant::now() >= deadline {
             return Err(ServiceError::AddressInUse { address, owner: describe_owner(address) });
         } else {
@@ -156,19 +157,19 @@ async fn bind_patiently(
 }
 
 /// False only if an unrelated process is known to hold the address.
-fn may_be_held_by(address: SocketAddr, orphans: &[Held]) -> bool {
+fn may_be_held_by(address: SocketAddr, orphans: &[ProcessHandle]) -> bool {
     find_owner(address.port()).is_none_or(|owner| orphans.iter().any(|orphan| orphan.includes(owner)))
 }
 
-async fn end_all(orphans: Vec<Held>, grace: Duration) {
+async fn terminate_all(orphans: Vec<ProcessHandle>, grace: Duration) {
     for orphan in &orphans {
         tracing::info!(
-            pid = orphan.service(),
+            pid = orphan.service_pid(),
             "ending a service process that an earlier agent left running: its socket cannot be taken over"
         );
     }
-    let patient = CancellationToken::new();
-    futures::future::join_all(orphans.iter().map(|orphan| orphan.end(grace, &patient))).await;
+    let never_cancelled = CancellationToken::new();
+    futures::future::join_all(orphans.iter().map(|orphan| orphan.terminate(grace, &never_cancelled))).await;
 }
 
 /// Binds the address without listening on it.
@@ -221,7 +222,7 @@ mod tests {
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
             sockets.listen().expect("listens");
             TcpStream::connect(address).expect("waits in the queue");
-            sockets.refuse();
+            sockets.stop_listening();
             assert_eq!(sockets.addresses().expect("addresses"), [address], "it stays bound");
         }
     }

@@ -4,13 +4,13 @@
 use super::actor::{Actor, Command};
 use super::error::ServiceError;
 use super::folders::Folders;
-use super::held::Held;
+use super::handle::ProcessHandle;
 use super::output::{Output, OutputDirectory};
 use super::process::{Launcher, Process};
 use super::readiness::remove_leftovers;
 use super::record::Records;
-use super::serving::{Serving, digest_of};
-use super::settings::{Readiness, ServiceSettings, Succession};
+use super::serving::{ServingRecord, settings_digest};
+use super::settings::{Readiness, ServiceSettings, SwitchMode};
 use super::sockets::Sockets;
 use super::status::ServiceStatus;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 /// Capacity of the command queue; further callers wait.
 const COMMANDS_MAX: usize = 8;
 /// How long to retry the lock: a child forked just before the previous agent exited holds it until its exec.
-const LOCK_PATIENCE: Duration = Duration::from_millis(300);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Owns one component's process and listening sockets.
@@ -49,7 +49,7 @@ pub struct Switched {
 }
 
 /// The default grace period, for a service that is no longer configured.
-const GRACE_OF_LEFT: Duration = Duration::from_secs(10);
+const ORPHAN_GRACE: Duration = Duration::from_secs(10);
 
 impl Supervisor {
     /// Locks the state directory and opens the sockets, without starting a process.
@@ -76,7 +76,7 @@ impl Supervisor {
         let records = Records::open(&settings.state_directory).map_err(state_error)?;
         let outputs = OutputDirectory::open(&settings.state_directory).map_err(state_error)?;
         let orphans = records.living(&[]).map_err(state_error)?;
-        let living: Vec<u32> = orphans.iter().map(Held::number).collect();
+        let living: Vec<u32> = orphans.iter().map(ProcessHandle::pid).collect();
         remove_leftovers(&settings.state_directory, &living).map_err(state_error)?;
         let (sockets, mut orphans) = Sockets::open(&settings, &records, orphans).await?;
         let addresses = sockets.addresses().map_err(state_error)?;
@@ -91,7 +91,7 @@ impl Supervisor {
 
     /// Stops the processes that an earlier agent left running, and returns their number. Fails if another agent
     /// supervises the component or the directory is unusable.
-    pub async fn end_left(name: &str, state_directory: &Path) -> Result<usize, ServiceError> {
+    pub async fn stop_orphans(name: &str, state_directory: &Path) -> Result<usize, ServiceError> {
         let state_error = |source| ServiceError::StateDirectory { path: state_directory.to_owned(), source };
         if !state_directory.join("processes").is_dir() {
             return Ok(0);
@@ -106,9 +106,9 @@ impl Supervisor {
                 environment: BTreeMap::new(),
                 folders: Folders::of(state_directory, name),
                 account: None,
-                grace: GRACE_OF_LEFT,
+                grace: ORPHAN_GRACE,
                 ready: Readiness::Settle(Duration::ZERO),
-                succession: Succession::InTurn,
+                switch_mode: SwitchMode::InTurn,
                 state_directory: state_directory.to_owned(),
                 shim: ServiceSettings::own_binary(),
             };
@@ -141,9 +141,9 @@ impl Supervisor {
     /// # Errors
     /// One attempt failed, and retries continue; calling again waits for the next one. The previous version serves
     /// meanwhile.
-    pub async fn keep(&self, slot: &Path) -> Result<Switched, ServiceError> {
+    pub async fn keep_running(&self, slot: &Path) -> Result<Switched, ServiceError> {
         let slot = absolute(slot)?;
-        self.ask(|reply| Command::Keep { slot, reply }).await
+        self.ask(|reply| Command::KeepRunning { slot, reply }).await
     }
 
     async fn ask(
@@ -165,7 +165,7 @@ impl Supervisor {
     }
 
     /// Stops supervising and leaves the process running, for the next agent.
-    pub async fn leave(self) {
+    pub async fn detach(self) {
         drop(self.commands);
         // If the task panicked, it has released everything anyway.
         let _ = self.task.await;
@@ -178,10 +178,10 @@ impl Supervisor {
 }
 
 /// Adopts an earlier agent's serving process if its settings are unchanged.
-fn adopt(settings: &ServiceSettings, orphans: &mut Vec<Held>) -> Option<Process> {
-    let serving = Serving::read(&settings.state_directory)?;
-    let index = orphans.iter().position(|orphan| orphan.keeps(&serving))?;
-    if serving.settings != digest_of(settings) {
+fn adopt(settings: &ServiceSettings, orphans: &mut Vec<ProcessHandle>) -> Option<Process> {
+    let serving = ServingRecord::read(&settings.state_directory)?;
+    let index = orphans.iter().position(|orphan| orphan.is_keeper_of(&serving))?;
+    if serving.settings != settings_digest(settings) {
         return None;
     }
     let output = Output::reopen(&serving.output).ok()?;
@@ -199,7 +199,7 @@ async fn lock(state_directory: &Path) -> Result<File, ServiceError> {
     let path = state_directory.join("supervisor.lock");
     let failed = |source| ServiceError::StateDirectory { path: path.clone(), source };
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path).map_err(failed)?;
-    let deadline = Instant::now() + LOCK_PATIENCE;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),

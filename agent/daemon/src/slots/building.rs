@@ -42,7 +42,7 @@ pub type Progress<'a> = dyn Fn(u64) -> ControlFlow<()> + 'a;
 /// The caller cancelled the build.
 #[derive(Debug, thiserror::Error)]
 #[error("the build was cancelled")]
-pub(super) struct BrokenOff;
+pub(super) struct BuildCancelled;
 
 /// A directory that is being filled.
 pub struct NewFiles<'a> {
@@ -78,7 +78,7 @@ impl<'a> NewFiles<'a> {
     /// Syncs the remaining files, then the directories, innermost first.
     pub fn complete(mut self) -> io::Result<()> {
         self.sync_files()?;
-        if self.has_many() {
+        if self.uses_syncfs() {
             return self.sync_directory(None);
         }
         for path in self.directories.iter().rev() {
@@ -87,7 +87,7 @@ impl<'a> NewFiles<'a> {
         self.sync_directory(None)
     }
 
-    fn has_many(&self) -> bool {
+    fn uses_syncfs(&self) -> bool {
         self.files + self.directories.len() > SYNCED_SINGLY_MAX
     }
 
@@ -98,14 +98,14 @@ impl<'a> NewFiles<'a> {
     }
 
     fn sync_files(&mut self) -> io::Result<()> {
-        if self.has_many() {
+        if self.uses_syncfs() {
             step(Step::Sync, self.root.path())?;
             rustix::fs::syncfs(self.root.directory(None)?)?;
         } else {
             for (path, _) in &self.unsynced {
                 step(Step::Sync, &self.root.path().join(path))?;
             }
-            sync_together(&self.unsynced)?;
+            sync_in_parallel(&self.unsynced)?;
         }
         self.unsynced.clear();
         self.unsynced_bytes = 0;
@@ -163,7 +163,7 @@ impl<'a> WriteTree for NewFiles<'a> {
         let Metered { file: written, bytes, .. } =
             file.out.into_inner().map_err(io::IntoInnerError::into_error)?;
         self.files += 1;
-        if !self.has_many() {
+        if !self.uses_syncfs() {
             self.unsynced.push((file.path, written));
         }
         self.unsynced_bytes += bytes;
@@ -179,7 +179,7 @@ fn mode_of(private: Private) -> Mode {
 }
 
 /// Syncs files from several threads, so that the file system can serve many with one commit of its journal.
-fn sync_together(files: &[(TreePath, File)]) -> io::Result<()> {
+fn sync_in_parallel(files: &[(TreePath, File)]) -> io::Result<()> {
     let part = files.len().div_ceil(SYNCING_THREADS).max(1);
     thread::scope(|scope| {
         let sync_part = |part: &[(TreePath, File)]| part.iter().try_for_each(|(_, file)| file.sync_all());
@@ -224,7 +224,7 @@ impl Write for Metered<'_> {
         self.meter.written.set(total);
         match (self.meter.progress)(total) {
             ControlFlow::Continue(()) => Ok(written),
-            ControlFlow::Break(()) => Err(io::Error::other(BrokenOff)),
+            ControlFlow::Break(()) => Err(io::Error::other(BuildCancelled)),
         }
     }
 

@@ -47,10 +47,10 @@ impl Changes {
     }
 
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let names = |names: &mut dyn Iterator<Item = String>, count: usize| {
-            let more = if count > NAMED_MAX { ", …" } else { "" };
-            format!("{}{more}", names.take(NAMED_MAX).collect::<Vec<_>>().join(", "))
+            let more = if count > LISTED_MAX { ", …" } else { "" };
+            format!("{}{more}", names.take(LISTED_MAX).collect::<Vec<_>>().join(", "))
         };
         let mut parts = Vec::new();
         if !self.altered.is_empty() {
@@ -67,32 +67,32 @@ impl Changes {
 }
 
 /// Paths listed per category in a description.
-const NAMED_MAX: usize = 4;
+const LISTED_MAX: usize = 4;
 
 /// Seconds and nanoseconds.
-pub(super) type Moment = (i64, i64);
+pub(super) type FileTime = (i64, i64);
 
 /// The file's `ctime`.
-pub(super) fn changed_at(file: &Path) -> io::Result<Moment> {
+pub(super) fn changed_at(file: &Path) -> io::Result<FileTime> {
     let found = file.symlink_metadata()?;
     Ok((found.ctime(), found.ctime_nsec()))
 }
 
 /// Cached results of hashing files, by their index in the tree.
 #[derive(Debug, Default)]
-pub(super) struct Proven(BTreeMap<usize, Proof>);
+pub(super) struct HashChecks(BTreeMap<usize, HashCheck>);
 
 #[derive(Clone, Copy, Debug)]
-struct Proof {
-    changed_at: Moment,
+struct HashCheck {
+    changed_at: FileTime,
     inode: u64,
-    is_right: bool,
+    is_intact: bool,
 }
 
-impl Proven {
+impl HashChecks {
     /// The files whose hash matched, with their `ctime` at that check.
-    pub(super) fn right_files(&self, tree: &Tree) -> BTreeMap<TreePath, Moment> {
-        let right = self.0.iter().filter(|(_, proof)| proof.is_right);
+    pub(super) fn intact_files(&self, tree: &Tree) -> BTreeMap<TreePath, FileTime> {
+        let right = self.0.iter().filter(|(_, proof)| proof.is_intact);
         right
             .filter_map(|(at, proof)| Some((tree.entries().get(*at)?.path.clone(), proof.changed_at)))
             .collect()
@@ -100,13 +100,13 @@ impl Proven {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Built {
+pub(super) struct BuildPeriod {
     /// `None` if the file system has no creation times.
-    begun: Option<Moment>,
-    complete: Moment,
+    begun: Option<FileTime>,
+    complete: FileTime,
 }
 
-impl Built {
+impl BuildPeriod {
     pub(super) fn of(slot: &Path, index: &Path) -> io::Result<Self> {
         let begun = slot.symlink_metadata()?.created().ok();
         let begun = begun.and_then(|begun| begun.duration_since(UNIX_EPOCH).ok());
@@ -117,26 +117,31 @@ impl Built {
     }
 
     /// Like [`Self::covers`], but includes the last tick. For callers that verify the bytes anyway.
-    pub(super) fn may_cover(&self, moment: Moment) -> bool {
+    pub(super) fn may_cover(&self, moment: FileTime) -> bool {
         self.covers(moment) || moment == self.complete
     }
 
     /// Whether a `ctime` falls within the build. The index's own tick is excluded: timestamps advance only every few
     /// milliseconds, so the change may have come just after it.
-    fn covers(&self, moment: Moment) -> bool {
+    fn covers(&self, moment: FileTime) -> bool {
         self.begun.is_none_or(|begun| begun <= moment) && moment < self.complete
     }
 }
 
 /// Compares a slot with its tree. `index` is the file that marks it complete.
-pub(super) fn look(slot: &Path, index: &Path, tree: &Tree, proven: &mut Proven) -> io::Result<Changes> {
-    let look = Look { files: Directory::open(slot)?, built: Built::of(slot, index)?, tree };
+pub(super) fn find_changes(
+    slot: &Path,
+    index: &Path,
+    tree: &Tree,
+    checks: &mut HashChecks,
+) -> io::Result<Changes> {
+    let scanner = SlotScanner { files: Directory::open(slot)?, built: BuildPeriod::of(slot, index)?, tree };
     let mut changes = Changes::default();
-    let mut is_right = vec![false; tree.entries().len()];
+    let mut is_intact = vec![false; tree.entries().len()];
     let mut unread = vec![None];
     while let Some(within) = unread.pop() {
         // If a directory vanishes during the scan, the next scan reports it.
-        let directory = match look.files.directory(within.as_ref().map(TreePath::as_str)) {
+        let directory = match scanner.files.directory(within.as_ref().map(TreePath::as_str)) {
             Ok(directory) => directory,
             Err(error) if is_out_of_resources(&error) => return Err(error),
             Err(_) => continue,
@@ -147,30 +152,30 @@ pub(super) fn look(slot: &Path, index: &Path, tree: &Tree, proven: &mut Proven) 
                 continue;
             }
             let Ok(found) = statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
-            let Some((at, entry)) = look.expected(within.as_ref(), name.to_bytes()) else {
+            let Some((at, entry)) = scanner.expected(within.as_ref(), name.to_bytes()) else {
                 let below = Path::new(within.as_ref().map_or("", TreePath::as_str));
                 changes.add(slot, below.join(std::ffi::OsStr::from_bytes(name.to_bytes())));
                 continue;
             };
-            is_right[at] = look.is_right(at, entry, &directory, &found, proven)?;
-            if is_right[at] && entry.kind == EntryKind::Directory {
+            is_intact[at] = scanner.is_intact(at, entry, &directory, &found, checks)?;
+            if is_intact[at] && entry.kind == EntryKind::Directory {
                 unread.push(Some(entry.path.clone()));
             }
         }
     }
-    let wrong = tree.entries().iter().zip(&is_right).filter(|(_, is_right)| !**is_right);
+    let wrong = tree.entries().iter().zip(&is_intact).filter(|(_, is_right)| !**is_right);
     changes.altered = wrong.map(|(entry, _)| entry.path.clone()).collect();
     changes.added.sort();
     Ok(changes)
 }
 
-struct Look<'a> {
+struct SlotScanner<'a> {
     files: Directory,
-    built: Built,
+    built: BuildPeriod,
     tree: &'a Tree,
 }
 
-impl Look<'_> {
+impl SlotScanner<'_> {
     fn expected(&self, within: Option<&TreePath>, name: &[u8]) -> Option<(usize, &Entry)> {
         let name = str::from_utf8(name).ok()?;
         let path = within.map_or_else(|| name.to_owned(), |within| format!("{}/{name}", within.as_str()));
@@ -179,30 +184,31 @@ impl Look<'_> {
         Some((at, &entries[at]))
     }
 
-    fn is_right(
+    fn is_intact(
         &self,
         at: usize,
         entry: &Entry,
         directory: &OwnedFd,
         found: &Stat,
-        proven: &mut Proven,
+        checks: &mut HashChecks,
     ) -> io::Result<bool> {
-        let sort = FileType::from_raw_mode(found.st_mode);
+        let file_type = FileType::from_raw_mode(found.st_mode);
         Ok(match &entry.kind {
             EntryKind::Directory => {
-                sort == FileType::Directory && is_closed(entry.private, Private::of_directory(found.st_mode))
+                file_type == FileType::Directory
+                    && is_still_private(entry.private, Private::of_directory(found.st_mode))
             }
             EntryKind::Symlink { target } => {
-                sort == FileType::Symlink
+                file_type == FileType::Symlink
                     && readlinkat(directory, entry.path.name(), Vec::new())
                         .is_ok_and(|found| found.to_bytes() == target.as_bytes())
             }
             EntryKind::File { executable, bytes, digest, .. } => {
-                sort == FileType::RegularFile
+                file_type == FileType::RegularFile
                     && is_executable(found.st_mode) == *executable
-                    && is_closed(entry.private, Private::of_file(found.st_mode))
+                    && is_still_private(entry.private, Private::of_file(found.st_mode))
                     && u64::try_from(found.st_size) == Ok(*bytes)
-                    && self.has_content(at, entry, *digest, found, proven)?
+                    && self.has_content(at, entry, *digest, found, checks)?
             }
         })
     }
@@ -214,7 +220,7 @@ impl Look<'_> {
         entry: &Entry,
         digest: Hash,
         found: &Stat,
-        proven: &mut Proven,
+        checks: &mut HashChecks,
     ) -> io::Result<bool> {
         let changed_at = (found.st_ctime, i64::try_from(found.st_ctime_nsec).unwrap_or(i64::MAX));
         if self.built.covers(changed_at) {
@@ -222,8 +228,8 @@ impl Look<'_> {
         }
         let inode = found.st_ino;
         // A changed file tends to change again, so it counts as changed, without rehashing, until it is restored.
-        match proven.0.get(&at) {
-            Some(known) if !known.is_right => return Ok(false),
+        match checks.0.get(&at) {
+            Some(known) if !known.is_intact => return Ok(false),
             Some(known) if (known.changed_at, known.inode) == (changed_at, inode) => return Ok(true),
             _ => {}
         }
@@ -232,34 +238,34 @@ impl Look<'_> {
             hasher.update_reader(Reading::new(file))?;
             Ok(hasher.finalize())
         });
-        let is_right = match read {
+        let is_intact = match read {
             Err(error) if is_out_of_resources(&error) => return Err(error),
             read => read.is_ok_and(|found| found == digest),
         };
-        proven.0.insert(at, Proof { changed_at, inode, is_right });
-        Ok(is_right)
+        checks.0.insert(at, HashCheck { changed_at, inode, is_intact });
+        Ok(is_intact)
     }
 }
 
 /// Whether a private entry still has its mode. A program may make other entries private.
-fn is_closed(private: Option<Private>, found: Option<Private>) -> bool {
+fn is_still_private(private: Option<Private>, found: Option<Private>) -> bool {
     private.is_none() || private == found
 }
 
 impl Changes {
     /// Records a path that is not part of the version.
     fn add(&mut self, slot: &Path, path: PathBuf) {
-        let place = slot.join(&path);
+        let location = slot.join(&path);
         let is_python = path.file_name().is_some_and(|name| name.as_bytes() == PYTHON_CACHE)
             || path.extension().is_some_and(|ending| ending == "pyc");
-        if is_python || place.join(CACHE_TAG).is_file() {
+        if is_python || location.join(CACHE_TAG).is_file() {
             return self.caches.push(path);
         }
-        let mut unread = vec![place];
-        while let Some(place) = unread.pop().filter(|_| self.added_files < COUNTED_MAX) {
-            let Ok(found) = place.symlink_metadata() else { continue };
+        let mut unread = vec![location];
+        while let Some(location) = unread.pop().filter(|_| self.added_files < COUNTED_MAX) {
+            let Ok(found) = location.symlink_metadata() else { continue };
             if found.is_dir() {
-                let inside = std::fs::read_dir(&place).into_iter().flatten().filter_map(Result::ok);
+                let inside = std::fs::read_dir(&location).into_iter().flatten().filter_map(Result::ok);
                 unread.extend(
                     inside.map(|entry| entry.path()).take(usize::try_from(COUNTED_MAX).unwrap_or(usize::MAX)),
                 );

@@ -14,8 +14,8 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use super::disk;
 use super::error::SlotError;
-use super::inventory::{ChunkPlace, Inventory};
-use super::layout::{Layout, Link, short};
+use super::inventory::{ChunkLocation, Inventory};
+use super::layout::{Layout, Link, short_name};
 use groundswell_release::tree_files::Directory;
 
 /// A complete slot.
@@ -88,14 +88,14 @@ impl Component {
     /// Durably switches to a staged tree; the active slot becomes `previous`. If the tree is already active, only
     /// applies repairs prepared by [`restore`](Self::restore). See [`SlotError`] for the state after a failure.
     pub fn activate(&self, tree: &Digest) -> Result<PathBuf, SlotError> {
-        self.put_prepared(tree)?;
+        self.apply_pending_repair(tree)?;
         let state = self.lock();
         let target = self.require(&state, tree)?;
         let active = self.linked_in(&state, Link::Active);
         if let Some(active) = active.filter(|active| active.tree != *tree) {
-            self.point(Link::Previous, &active.tree)?;
+            self.set_link(Link::Previous, &active.tree)?;
         }
-        self.point(Link::Active, tree)?;
+        self.set_link(Link::Active, tree)?;
         Ok(target.path.clone())
     }
 
@@ -113,14 +113,14 @@ impl Component {
     pub fn revert_to(&self, tree: &Digest) -> Result<PathBuf, SlotError> {
         let state = self.lock();
         let target = self.require(&state, tree)?;
-        self.point(Link::Active, tree)?;
+        self.set_link(Link::Active, tree)?;
         let changes = target.changes();
         if !changes.is_empty() {
             tracing::warn!(
                 component = %self.0.name,
                 version = tree.short(),
                 "This version runs again in the folder that its program has changed: {}.",
-                changes.words()
+                changes.describe()
             );
         }
         Ok(target.path.clone())
@@ -139,22 +139,22 @@ impl Component {
     pub fn set_anchor(&self, tree: &Digest) -> Result<(), SlotError> {
         let state = self.lock();
         self.require(&state, tree)?;
-        self.point(Link::Anchor, tree)
+        self.set_link(Link::Anchor, tree)
     }
 
     /// Removes unused slots and returns the bytes freed. Spares those that are linked, in `keep`, staged after
     /// `listed_at` (when `keep` was computed), or the base of a running delta. After a failure, the next open removes
     /// the remains.
-    pub fn collect(&self, keep: &[Digest], asked: Instant) -> Result<u64, SlotError> {
-        let doomed = self.doomed(&self.lock(), keep, asked);
+    pub fn remove_unused(&self, keep: &[Digest], listed_at: Instant) -> Result<u64, SlotError> {
+        let unused = self.unused_slots(&self.lock(), keep, listed_at);
         // Outside the lock, since it reads files.
-        doomed.iter().for_each(|inventory| self.keep_additions(inventory));
+        unused.iter().for_each(|inventory| self.salvage_changes(inventory));
         let mut state = self.lock();
         let mut trash = Vec::new();
         let mut bytes = 0;
-        for inventory in self.doomed(&state, keep, asked) {
-            if doomed.iter().any(|seen| Arc::ptr_eq(seen, &inventory)) {
-                let short = short(&inventory.tree);
+        for inventory in self.unused_slots(&state, keep, listed_at) {
+            if unused.iter().any(|seen| Arc::ptr_eq(seen, &inventory)) {
+                let short = short_name(&inventory.tree);
                 state.complete.remove(&short);
                 bytes += inventory.bytes;
                 trash.push(self.discard(&short)?);
@@ -167,12 +167,12 @@ impl Component {
         Ok(bytes)
     }
 
-    fn doomed(&self, state: &State, keep: &[Digest], asked: Instant) -> Vec<Arc<Inventory>> {
-        let mut kept: BTreeSet<String> = keep.iter().chain(&state.in_use).map(short).collect();
+    fn unused_slots(&self, state: &State, keep: &[Digest], listed_at: Instant) -> Vec<Arc<Inventory>> {
+        let mut kept: BTreeSet<String> = keep.iter().chain(&state.in_use).map(short_name).collect();
         kept.extend(Link::ALL.into_iter().filter_map(|link| self.0.layout.read_link(link)));
         let complete = state.complete.iter();
-        let doomed = complete.filter(|(short, slot)| !kept.contains(*short) && slot.since <= asked);
-        doomed.map(|(_, inventory)| Arc::clone(inventory)).collect()
+        let unused = complete.filter(|(short, slot)| !kept.contains(*short) && slot.since <= listed_at);
+        unused.map(|(_, inventory)| Arc::clone(inventory)).collect()
     }
 
     /// Compares every file of a slot with its tree. On a mismatch, [`SlotError::Changed`] names the first difference
@@ -184,7 +184,7 @@ impl Component {
             .map_err(groundswell_delta::VerifyError::List)
             .and_then(|files| verify(&index, &files));
         compared.map_err(|error| {
-            self.lock().complete.remove(&short(tree));
+            self.lock().complete.remove(&short_name(tree));
             SlotError::Changed { component: self.0.name.to_string(), tree: *tree, error }
         })
     }
@@ -192,7 +192,7 @@ impl Component {
     /// Reads the index of a complete slot.
     pub fn tree(&self, tree: &Digest) -> Result<Tree, SlotError> {
         self.require(&self.lock(), tree)?;
-        let path = self.0.layout.index(&short(tree));
+        let path = self.0.layout.index(&short_name(tree));
         read_tree(&path)
             .and_then(|(found, index)| {
                 if found == *tree { Ok(index) } else { Err(io::Error::other("it is of another version")) }
@@ -202,7 +202,7 @@ impl Component {
 
     /// Finds a chunk in any complete slot.
     #[must_use]
-    pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkPlace> {
+    pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkLocation> {
         self.inventories().iter().find_map(|inventory| inventory.locate(digest))
     }
 
@@ -270,10 +270,10 @@ impl Component {
         state.complete.get(&short).filter(|inventory| inventory.path.is_dir()).map(|found| slot_of(found))
     }
 
-    fn point(&self, link: Link, tree: &Digest) -> Result<(), SlotError> {
+    fn set_link(&self, link: Link, tree: &Digest) -> Result<(), SlotError> {
         let layout = &self.0.layout;
         let path = layout.link(link);
-        disk::point(&path, &layout.new_link(link), &Layout::link_target(&short(tree)))
+        disk::replace_symlink(&path, &layout.new_link(link), &Layout::link_target(&short_name(tree)))
             .map_err(SlotError::disk("switch", &path))
     }
 
@@ -291,7 +291,7 @@ impl Component {
 
 impl State {
     fn get(&self, tree: &Digest) -> Option<&Arc<Inventory>> {
-        self.complete.get(&short(tree)).filter(|inventory| inventory.tree == *tree)
+        self.complete.get(&short_name(tree)).filter(|inventory| inventory.tree == *tree)
     }
 }
 

@@ -42,7 +42,7 @@ pub(super) fn ensure_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Writes a file atomically and durably.
-pub(super) fn write_whole(path: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn write_atomic(path: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
     step(Step::Create, temporary)?;
     let mut file = File::create(temporary)?;
     step(Step::Write, temporary)?;
@@ -54,7 +54,7 @@ pub(super) fn write_whole(path: &Path, temporary: &Path, bytes: &[u8]) -> io::Re
 }
 
 /// Points a link at a target, atomically and durably.
-pub(super) fn point(link: &Path, temporary: &Path, target: &Path) -> io::Result<()> {
+pub(super) fn replace_symlink(link: &Path, temporary: &Path, target: &Path) -> io::Result<()> {
     remove(temporary)?;
     step(Step::Link, temporary)?;
     symlink(target, temporary)?;
@@ -94,12 +94,12 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
 pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     step(Step::Rename, other)?;
     match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::XDEV) => exchange_in_turn(one, other),
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::XDEV) => exchange_by_renames(one, other),
         done => Ok(done?),
     }
 }
 
-fn exchange_in_turn(one: &Path, other: &Path) -> io::Result<()> {
+fn exchange_by_renames(one: &Path, other: &Path) -> io::Result<()> {
     let aside = one.with_extension("aside");
     move_to(other, &aside)?;
     fs::rename(one, other)?;
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_mounted_in_a_directory_is_found_by_its_name() {
+    fn finds_mount_points_below_a_directory() {
         let mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
             40 22 8:2 / /data/web/slots/1/up\\040loads rw,relatime shared:1 - ext4 /dev/sdb1 rw\n";
         let found = |directory: &str| mounted_below(Path::new(directory), mounts);
@@ -172,8 +172,8 @@ mod tests {
 
     #[test]
     fn a_directory_that_cannot_be_renamed_is_moved_entry_by_entry() {
-        let room = tempfile::tempdir().unwrap();
-        let (from, to) = (room.path().join("1"), room.path().join("trash-1"));
+        let dir = tempfile::tempdir().unwrap();
+        let (from, to) = (dir.path().join("1"), dir.path().join("trash-1"));
         fs::create_dir_all(from.join("bin")).unwrap();
         fs::write(from.join("bin/server"), "x").unwrap();
         symlink("bin", from.join("link")).unwrap();
@@ -182,13 +182,13 @@ mod tests {
     }
 
     #[test]
-    fn two_names_are_swapped_where_the_file_system_cannot_do_it_at_once() {
-        let room = tempfile::tempdir().unwrap();
-        let (one, other) = (room.path().join("staging-1"), room.path().join("2"));
+    fn paths_are_swapped_without_atomic_exchange() {
+        let dir = tempfile::tempdir().unwrap();
+        let (one, other) = (dir.path().join("staging-1"), dir.path().join("2"));
         fs::create_dir(&one).unwrap();
         fs::write(&other, "a file").unwrap();
-        exchange_in_turn(&one, &other).unwrap();
+        exchange_by_renames(&one, &other).unwrap();
         assert!(one.is_file() && other.is_dir());
-        assert_eq!(fs::read_dir(room.path()).unwrap().count(), 2);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
     }
 }

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use groundswell_delta::{ApplyError, Reason, TreeError, VerifyError};
 use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::node::Trouble;
+use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::names::BadName;
 
-use super::building::BrokenOff;
+use super::building::BuildCancelled;
 use super::disk;
 
 /// Why slots could not be opened, switched or freed. The active slot is unchanged, unless the sync after a switch
@@ -17,21 +17,13 @@ use super::disk;
 #[derive(Debug, thiserror::Error)]
 pub enum SlotError {
     #[error("{name:?} cannot be a component: {error}")]
-    Name {
-        name: String,
-        error: BadName,
-    },
+    Name { name: String, error: BadName },
     #[error("this node has {COMPONENTS_MAX} components, and no more are allowed")]
     TooMany,
     #[error("no complete slot of {component} holds the version {}: stage it first", tree.short())]
-    NotHere {
-        component: String,
-        tree: Digest,
-    },
+    NotHere { component: String, tree: Digest },
     #[error("{component} has neither a previous slot nor an anchor to go back to")]
-    NothingToRevertTo {
-        component: String,
-    },
+    NothingToRevertTo { component: String },
     /// The files no longer match the version: disk damage, or a program changed them.
     #[error("the slot of {component} with the version {} was changed on this disk: {error}; stage it again", tree.short())]
     Changed {
@@ -41,11 +33,7 @@ pub enum SlotError {
         error: VerifyError,
     },
     #[error("could not {doing} {}: {error}{}", path.display(), if disk::is_full(error) { "; free some space" } else { "" })]
-    Disk {
-        doing: &'static str,
-        path: PathBuf,
-        error: io::Error,
-    },
+    Disk { doing: &'static str, path: PathBuf, error: io::Error },
 }
 
 impl SlotError {
@@ -56,10 +44,10 @@ impl SlotError {
 
     /// Classifies the error for the core.
     #[must_use]
-    pub fn trouble(&self) -> Trouble {
+    pub fn to_driver_error(&self) -> DriverError {
         match self {
-            Self::Disk { error, .. } if disk::is_full(error) => Trouble::NoSpace(self.to_string()),
-            _ => Trouble::Local(self.to_string()),
+            Self::Disk { error, .. } if disk::is_full(error) => DriverError::NoSpace(self.to_string()),
+            _ => DriverError::Local(self.to_string()),
         }
     }
 }
@@ -72,19 +60,13 @@ pub enum StageError {
     Index(#[from] TreeError),
     /// The index belongs to another tree: fetch it again.
     #[error("the index is of the version {}, and {} was asked for", found.short(), expected.short())]
-    OtherIndex {
-        found: Digest,
-        expected: Digest,
-    },
+    OtherIndex { found: Digest, expected: Digest },
     #[error(
         "the version has {found} bytes of files, and the manifest says {promised} (the publisher is at fault)"
     )]
-    Size {
-        found: u64,
-        promised: u64,
-    },
+    Size { found: u64, promised: u64 },
     #[error("the delta begins at the version {}, which is in no slot here: build from chunks", .0.short())]
-    OldNotHere(Digest),
+    BaseMissing(Digest),
     #[error("the version could not be built: {0}")]
     Build(ApplyError),
     /// Detected before anything is written.
@@ -92,7 +74,7 @@ pub enum StageError {
         "the version needs {needed} bytes, and {} has {free} free: free some space",
         path.display()
     )]
-    NoRoom {
+    NoSpace {
         /// In bytes, including the reserve for the agent.
         needed: u64,
         free: u64,
@@ -110,23 +92,21 @@ pub enum StageError {
     #[error(
         "another version here has the same short name {short}: release this one with any change to its files (the publisher is at fault)"
     )]
-    NameTaken {
-        short: String,
-    },
+    NameTaken { short: String },
     #[error("staging was cancelled")]
-    BrokenOff,
+    Cancelled,
     #[error(transparent)]
     Slot(#[from] SlotError),
 }
 
-fn is_broken_off(error: &io::Error) -> bool {
-    error.get_ref().and_then(|inner| inner.downcast_ref::<BrokenOff>()).is_some()
+fn is_cancelled(error: &io::Error) -> bool {
+    error.get_ref().and_then(|inner| inner.downcast_ref::<BuildCancelled>()).is_some()
 }
 
 impl From<ApplyError> for StageError {
     fn from(error: ApplyError) -> Self {
         match &error.reason {
-            Reason::Write(cause) if is_broken_off(cause) => Self::BrokenOff,
+            Reason::Write(cause) if is_cancelled(cause) => Self::Cancelled,
             _ => Self::Build(error),
         }
     }
@@ -135,21 +115,21 @@ impl From<ApplyError> for StageError {
 impl StageError {
     /// Classifies the error for the core.
     #[must_use]
-    pub fn trouble(&self) -> Trouble {
-        let words = self.to_string();
+    pub fn to_driver_error(&self) -> DriverError {
+        let message = self.to_string();
         match self {
-            Self::NoRoom { .. } | Self::NoInodes { .. } => Trouble::NoSpace(words),
-            Self::Slot(error) => error.trouble(),
+            Self::NoSpace { .. } | Self::NoInodes { .. } => DriverError::NoSpace(message),
+            Self::Slot(error) => error.to_driver_error(),
             Self::Build(ApplyError { reason: Reason::Write(error), .. }) if disk::is_full(error) => {
-                Trouble::NoSpace(format!("{words}; the disk ran out of space or inodes"))
+                DriverError::NoSpace(format!("{message}; the disk ran out of space or inodes"))
             }
-            Self::Build(ApplyError { reason: Reason::Write(_), .. }) | Self::BrokenOff => {
-                Trouble::Local(words)
+            Self::Build(ApplyError { reason: Reason::Write(_), .. }) | Self::Cancelled => {
+                DriverError::Local(message)
             }
             Self::Build(ApplyError { reason: Reason::ChunkMissing { .. }, .. }) => {
-                Trouble::Unreachable(words)
+                DriverError::Unreachable(message)
             }
-            _ => Trouble::BadBytes(words),
+            _ => DriverError::BadBytes(message),
         }
     }
 }

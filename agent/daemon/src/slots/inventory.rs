@@ -9,7 +9,7 @@ use std::time::Instant;
 use groundswell_delta::{EntryKind, ReadAt, ReadTree, Tree, TreePath};
 use groundswell_protocol::digest::Digest;
 
-use super::changes::{Built, Changes, Moment, Proven, changed_at, look};
+use super::changes::{BuildPeriod, Changes, FileTime, HashChecks, changed_at, find_changes};
 use super::layout::INDEX_EXTENSION;
 use crate::store::is_out_of_resources;
 use groundswell_release::tree_files::Directory;
@@ -24,23 +24,23 @@ pub(super) struct Inventory {
     pub(super) since: Instant,
     files: Vec<TreePath>,
     /// Sorted by digest, each once.
-    places: Vec<Place>,
+    chunks: Vec<ChunkEntry>,
     /// Chunks that failed verification when read.
-    rotten: Mutex<BTreeSet<Digest>>,
-    looked: Mutex<Looked>,
-    built: Option<Built>,
+    corrupt: Mutex<BTreeSet<Digest>>,
+    last_scan: Mutex<ScanResult>,
+    built: Option<BuildPeriod>,
 }
 
 #[derive(Debug, Default)]
-struct Looked {
+struct ScanResult {
     changes: Arc<Changes>,
-    proven: Proven,
+    checks: HashChecks,
     /// Files touched after the build whose hash still matches, with their `ctime`.
-    right: BTreeMap<TreePath, Moment>,
+    intact: BTreeMap<TreePath, FileTime>,
 }
 
 #[derive(Debug)]
-struct Place {
+struct ChunkEntry {
     digest: Digest,
     bytes: u32,
     file: u32,
@@ -49,7 +49,7 @@ struct Place {
 
 /// A chunk's byte range in a file. Verify what is read there: programs can write to their slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ChunkPlace {
+pub struct ChunkLocation {
     pub path: PathBuf,
     pub offset: u64,
     pub bytes: u32,
@@ -66,15 +66,15 @@ impl Inventory {
             let mut offset = 0;
             for chunk in chunks {
                 let digest = Digest(*chunk.digest.as_bytes());
-                places.push(Place { digest, bytes: chunk.bytes, file, offset });
+                places.push(ChunkEntry { digest, bytes: chunk.bytes, file, offset });
                 offset += u64::from(chunk.bytes);
             }
         }
-        places.sort_by_key(|place| place.digest);
-        places.dedup_by_key(|place| place.digest);
+        places.sort_by_key(|location| location.digest);
+        places.dedup_by_key(|location| location.digest);
         places.shrink_to_fit();
         // The index is always on disk by now.
-        let built = Built::of(&path, &path.with_extension(INDEX_EXTENSION)).ok();
+        let built = BuildPeriod::of(&path, &path.with_extension(INDEX_EXTENSION)).ok();
         Self {
             built,
             tree: name,
@@ -82,16 +82,16 @@ impl Inventory {
             bytes: tree.bytes(),
             since: Instant::now(),
             files,
-            places,
-            rotten: Mutex::default(),
-            looked: Mutex::default(),
+            chunks: places,
+            corrupt: Mutex::default(),
+            last_scan: Mutex::default(),
         }
     }
 
     /// Finds a chunk, unless its file may have changed.
-    pub(super) fn locate(&self, digest: &Digest) -> Option<ChunkPlace> {
-        let (place, file) = self.find(digest).filter(|(_, file)| !self.is_altered(file))?;
-        Some(ChunkPlace { path: self.path.join(file), offset: place.offset, bytes: place.bytes })
+    pub(super) fn locate(&self, digest: &Digest) -> Option<ChunkLocation> {
+        let (location, file) = self.find(digest).filter(|(_, file)| !self.is_altered(file))?;
+        Some(ChunkLocation { path: self.path.join(file), offset: location.offset, bytes: location.bytes })
     }
 
     /// Whether the slot has the chunk. If its file changed, reads the chunk to see whether it is intact.
@@ -100,68 +100,68 @@ impl Inventory {
     }
 
     /// Compares the slot with its tree. `index` is the file that marks it complete.
-    pub(super) fn look(&self, index: &Path, tree: &Tree) -> io::Result<Arc<Changes>> {
+    pub(super) fn scan(&self, index: &Path, tree: &Tree) -> io::Result<Arc<Changes>> {
         // Do not hold the lock during a long scan: peers ask for chunks meanwhile.
-        let mut proven = std::mem::take(&mut self.looked().proven);
-        let changes = look(&self.path, index, tree, &mut proven).map(Arc::new);
-        let right = proven.right_files(tree);
-        let mut looked = self.looked();
-        (looked.proven, looked.right) = (proven, right);
-        looked.changes = changes?;
-        Ok(Arc::clone(&looked.changes))
+        let mut checks = std::mem::take(&mut self.last_scan().checks);
+        let changes = find_changes(&self.path, index, tree, &mut checks).map(Arc::new);
+        let right = checks.intact_files(tree);
+        let mut last_scan = self.last_scan();
+        (last_scan.checks, last_scan.intact) = (checks, right);
+        last_scan.changes = changes?;
+        Ok(Arc::clone(&last_scan.changes))
     }
 
     /// As of the last scan.
     pub(super) fn changes(&self) -> Arc<Changes> {
-        Arc::clone(&self.looked().changes)
+        Arc::clone(&self.last_scan().changes)
     }
 
     /// Must be called after files were replaced.
-    pub(super) fn forget_proofs(&self) {
-        self.looked().proven = Proven::default();
-        self.rotten.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    pub(super) fn clear_hash_checks(&self) {
+        self.last_scan().checks = HashChecks::default();
+        self.corrupt.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    fn looked(&self) -> MutexGuard<'_, Looked> {
-        self.looked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_scan(&self) -> MutexGuard<'_, ScanResult> {
+        self.last_scan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a file is known to have changed, or was touched since the last scan.
     fn is_altered(&self, file: &TreePath) -> bool {
-        let looked = self.looked();
+        let last_scan = self.last_scan();
         let Ok(changed_at) = changed_at(&self.path.join(file)) else { return true };
         let is_untouched = self.built.is_none_or(|built| built.may_cover(changed_at));
-        looked.changes.altered.binary_search(file).is_ok()
-            || !is_untouched && looked.right.get(file) != Some(&changed_at)
+        last_scan.changes.altered.binary_search(file).is_ok()
+            || !is_untouched && last_scan.intact.get(file) != Some(&changed_at)
     }
 
     /// Reads and verifies a chunk. A corrupt one is not offered again.
     pub(super) fn read(&self, digest: &Digest) -> Option<Vec<u8>> {
-        let (place, file) = self.find(digest)?;
-        let read = read_at(&self.path, file, place);
+        let (location, file) = self.find(digest)?;
+        let read = read_at(&self.path, file, location);
         if read.as_ref().is_err_and(is_out_of_resources) {
             return None;
         }
         let bytes = read.ok().filter(|bytes| Digest::of(bytes) == *digest);
         if bytes.is_none() {
-            self.rotten.lock().unwrap_or_else(PoisonError::into_inner).insert(*digest);
+            self.corrupt.lock().unwrap_or_else(PoisonError::into_inner).insert(*digest);
         }
         bytes
     }
 
-    fn find(&self, digest: &Digest) -> Option<(&Place, &TreePath)> {
-        let at = self.places.binary_search_by_key(digest, |place| place.digest).ok()?;
-        if self.rotten.lock().unwrap_or_else(PoisonError::into_inner).contains(digest) {
+    fn find(&self, digest: &Digest) -> Option<(&ChunkEntry, &TreePath)> {
+        let at = self.chunks.binary_search_by_key(digest, |location| location.digest).ok()?;
+        if self.corrupt.lock().unwrap_or_else(PoisonError::into_inner).contains(digest) {
             return None;
         }
-        let place = self.places.get(at)?;
-        Some((place, self.files.get(place.file as usize)?))
+        let location = self.chunks.get(at)?;
+        Some((location, self.files.get(location.file as usize)?))
     }
 }
 
-fn read_at(slot: &Path, file: &TreePath, place: &Place) -> io::Result<Vec<u8>> {
+fn read_at(slot: &Path, file: &TreePath, location: &ChunkEntry) -> io::Result<Vec<u8>> {
     let file = Directory::open(slot)?.open(file)?;
-    let mut bytes = vec![0; place.bytes as usize];
-    file.read_exact_at(&mut bytes, place.offset)?;
+    let mut bytes = vec![0; location.bytes as usize];
+    file.read_exact_at(&mut bytes, location.offset)?;
     Ok(bytes)
 }

@@ -48,7 +48,7 @@ pub(super) struct Layout {
 
 /// An entry of the slots directory, classified by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum SlotsEntry {
     /// A slot, by its short name; complete if it has an index.
     Slot(String),
     /// The index of the slot with this short name.
@@ -60,24 +60,24 @@ pub(super) enum Found {
 }
 
 /// A slot's name: the first digits of its tree's digest.
-pub(super) fn short(tree: &Digest) -> String {
+pub(super) fn short_name(tree: &Digest) -> String {
     let mut digits = tree.to_string();
     digits.truncate(SHORT_DIGITS);
     digits
 }
 
-fn is_short(name: &str) -> bool {
+fn is_short_name(name: &str) -> bool {
     name.len() == SHORT_DIGITS && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-pub(super) fn judge(name: &str) -> Found {
+pub(super) fn classify(name: &str) -> SlotsEntry {
     if name.starts_with(STAGING_PREFIX) || name.starts_with(TRASH_PREFIX) {
-        return Found::Leftover;
+        return SlotsEntry::Leftover;
     }
     match name.strip_suffix(INDEX_SUFFIX) {
-        Some(short) if is_short(short) => Found::Index(short.to_owned()),
-        None if is_short(name) => Found::Slot(name.to_owned()),
-        _ => Found::Foreign,
+        Some(short) if is_short_name(short) => SlotsEntry::Index(short.to_owned()),
+        None if is_short_name(name) => SlotsEntry::Slot(name.to_owned()),
+        _ => SlotsEntry::Foreign,
     }
 }
 
@@ -132,7 +132,7 @@ impl Layout {
     pub(super) fn read_link(&self, link: Link) -> Option<String> {
         let target = std::fs::read_link(self.link(link)).ok()?;
         let short = target.strip_prefix(SLOTS).ok()?.to_str()?;
-        is_short(short).then(|| short.to_owned())
+        is_short_name(short).then(|| short.to_owned())
     }
 }
 
@@ -141,17 +141,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_this_room_are_judged_to_be_of_it() {
+    fn names_are_classified_and_unknown_ones_are_foreign() {
         let short = "0123456789abcdef";
-        assert_eq!(judge(short), Found::Slot(short.to_owned()));
-        assert_eq!(judge("0123456789abcdef.tree"), Found::Index(short.to_owned()));
+        assert_eq!(classify(short), SlotsEntry::Slot(short.to_owned()));
+        assert_eq!(classify("0123456789abcdef.tree"), SlotsEntry::Index(short.to_owned()));
         for leftover in ["staging-x", "trash-0123456789abcdef-0", "staging-0123456789abcdef.tree"] {
-            assert_eq!(judge(leftover), Found::Leftover);
+            assert_eq!(classify(leftover), SlotsEntry::Leftover);
         }
         for foreign in
             ["", "0123456789ABCDEF", "0123456789abcde", ".tree", "lost+found", "0123456789abcdef.tree.tree"]
         {
-            assert_eq!(judge(foreign), Found::Foreign);
+            assert_eq!(classify(foreign), SlotsEntry::Foreign);
         }
     }
 }

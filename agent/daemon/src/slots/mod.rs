@@ -24,10 +24,10 @@ mod component;
 mod disk;
 mod error;
 mod inventory;
-mod kept;
 mod layout;
 mod opening;
 mod restoring;
+mod salvage;
 pub mod scratch;
 mod staging;
 
@@ -43,7 +43,7 @@ pub use building::{NewFile, NewFiles, Progress};
 pub use changes::Changes;
 pub use component::{Component, Slot};
 pub use error::{SlotError, StageError};
-pub use inventory::ChunkPlace;
+pub use inventory::ChunkLocation;
 pub use staging::{DeltaSource, Source, Staged};
 
 /// The slots of all components.
@@ -78,8 +78,8 @@ impl Slots {
     }
 
     /// Scans the slots of all opened components.
-    pub fn review(&self) {
-        self.opened().iter().for_each(|component| drop(component.review()));
+    pub fn scan_for_changes(&self) {
+        self.opened().iter().for_each(|component| drop(component.scan_for_changes()));
     }
 
     /// Changes in the active slots, as of the last scan.
@@ -100,7 +100,7 @@ impl Slots {
 
     /// Finds a chunk in the slots of all opened components.
     #[must_use]
-    pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkPlace> {
+    pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkLocation> {
         self.opened().iter().find_map(|component| component.locate_chunk(digest))
     }
 

@@ -14,7 +14,7 @@ use super::component::{Component, Shared, State, read_tree};
 use super::disk;
 use super::error::SlotError;
 use super::inventory::Inventory;
-use super::layout::{Found, Layout, Link, judge, short};
+use super::layout::{Layout, Link, SlotsEntry, classify, short_name};
 use groundswell_release::tree_files::Directory;
 
 /// A listing of the slots directory.
@@ -53,11 +53,11 @@ fn list(layout: &Layout) -> io::Result<Contents> {
     let mut contents = Contents::default();
     for entry in fs::read_dir(&layout.slots)? {
         let entry = entry?;
-        match judge(&entry.file_name().to_string_lossy()) {
-            Found::Slot(short) => _ = contents.slots.insert(short),
-            Found::Index(short) => _ = contents.indexes.insert(short),
-            Found::Leftover => contents.leftovers.push(entry.path()),
-            Found::Foreign => {}
+        match classify(&entry.file_name().to_string_lossy()) {
+            SlotsEntry::Slot(short) => _ = contents.slots.insert(short),
+            SlotsEntry::Index(short) => _ = contents.indexes.insert(short),
+            SlotsEntry::Leftover => contents.leftovers.push(entry.path()),
+            SlotsEntry::Foreign => {}
         }
     }
     Ok(contents)
@@ -80,7 +80,7 @@ fn find_complete(
 ) -> BTreeMap<String, Arc<Inventory>> {
     let mut complete = BTreeMap::new();
     for short in slots {
-        let found = match take_stock(&component.0.layout, short) {
+        let found = match load_inventory(&component.0.layout, short) {
             Err(error) if linked.contains(short) => {
                 tracing::warn!(component = %component.name(), slot = short, %error, "The index of a slot in use is damaged; its files are read instead.");
                 restore_index(&component.0.layout, short)
@@ -104,9 +104,9 @@ fn find_complete(
     complete
 }
 
-fn take_stock(layout: &Layout, slot: &str) -> io::Result<Inventory> {
+fn load_inventory(layout: &Layout, slot: &str) -> io::Result<Inventory> {
     let (digest, tree) = read_tree(&layout.index(slot))?;
-    if short(&digest) != slot {
+    if short_name(&digest) != slot {
         return Err(io::Error::other("its index is of another version"));
     }
     if !layout.slot(slot).symlink_metadata()?.is_dir() {
@@ -120,9 +120,9 @@ fn restore_index(layout: &Layout, slot: &str) -> io::Result<Inventory> {
     let tree = scan(&Directory::open(&layout.slot(slot))?).map_err(io::Error::other)?;
     let encoding = tree.encode();
     let digest = Digest::of(&encoding);
-    if short(&digest) != slot {
+    if short_name(&digest) != slot {
         return Err(io::Error::other("its files were changed, too"));
     }
-    disk::write_whole(&layout.index(slot), &layout.staging_index(slot), &encoding)?;
+    disk::write_atomic(&layout.index(slot), &layout.staging_index(slot), &encoding)?;
     Ok(Inventory::new(&tree, digest, layout.slot(slot)))
 }

@@ -20,22 +20,22 @@ use super::component::Component;
 use super::disk::{self, Step, step};
 use super::error::{SlotError, StageError};
 use super::inventory::Inventory;
-use super::kept::{self, Keeping};
-use super::layout::short;
-use super::staging::check_room;
+use super::layout::short_name;
+use super::salvage::{self, SalvageFolder};
+use super::staging::check_space;
 use groundswell_release::tree_files::Directory;
 
 impl Component {
     /// Scans all complete slots.
-    pub fn review(&self) -> Vec<(Digest, Arc<Changes>)> {
-        let look = |inventory: Arc<Inventory>| match self.look(&inventory) {
+    pub fn scan_for_changes(&self) -> Vec<(Digest, Arc<Changes>)> {
+        let scan = |inventory: Arc<Inventory>| match self.scan_slot(&inventory) {
             Ok(changes) => Some((inventory.tree, changes)),
             Err(error) => {
                 tracing::debug!(component = %self.0.name, slot = %inventory.path.display(), %error, "Could not scan a slot.");
                 None
             }
         };
-        self.inventories().into_iter().filter_map(look).collect()
+        self.inventories().into_iter().filter_map(scan).collect()
     }
 
     /// As of the last scan.
@@ -46,16 +46,16 @@ impl Component {
         Some((active.tree, inventory.changes()))
     }
 
-    fn look(&self, inventory: &Inventory) -> Result<Arc<Changes>, SlotError> {
+    fn scan_slot(&self, inventory: &Inventory) -> Result<Arc<Changes>, SlotError> {
         let tree = self.tree(&inventory.tree)?;
-        let index = self.0.layout.index(&short(&inventory.tree));
-        inventory.look(&index, &tree).map_err(SlotError::disk("read", &inventory.path))
+        let index = self.0.layout.index(&short_name(&inventory.tree));
+        inventory.scan(&index, &tree).map_err(SlotError::disk("read", &inventory.path))
     }
 
     /// The chunks to fetch before a slot can be restored: those of changed files that no slot has.
     pub fn lost_chunks(&self, tree: &Digest) -> Result<Vec<ChunkRef>, SlotError> {
         let inventory = self.require_inventory(tree)?;
-        let changes = self.look(&inventory)?;
+        let changes = self.scan_slot(&inventory)?;
         let index = self.tree(tree)?;
         let mut seen = BTreeSet::new();
         let chunks = changes.altered.iter().filter_map(|path| match &index.get(path)?.kind {
@@ -78,21 +78,21 @@ impl Component {
     ) -> Result<(), StageError> {
         let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
         let inventory = self.require_inventory(tree)?;
-        let changes = self.look(&inventory)?;
+        let changes = self.scan_slot(&inventory)?;
         if changes.is_empty() {
             return Ok(());
         }
         let prepared = self.prepare(&inventory, &changes, blobs);
         if prepared.is_err() {
             // Report the original error. Leftovers are removed at the next start.
-            let _ = disk::remove(&self.0.layout.staging(&short(tree)));
+            let _ = disk::remove(&self.0.layout.staging(&short_name(tree)));
         }
         prepared?;
         if self.active().is_some_and(|active| active.tree == *tree) {
             self.lock().prepared = Some(*tree);
             return Ok(());
         }
-        Ok(self.put_in_place(&inventory)?)
+        Ok(self.apply_repair(&inventory)?)
     }
 
     /// Rebuilds the changed files in the staging directory.
@@ -102,95 +102,95 @@ impl Component {
         changes: &Changes,
         blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
     ) -> Result<(), StageError> {
-        let part = part_of(&self.tree(&inventory.tree)?, &changes.altered)?;
-        check_room(&self.0.layout.slots, part.bytes())?;
-        let place = self.0.layout.staging(&short(&inventory.tree));
-        let failed = || SlotError::disk("make", &place);
-        disk::remove(&place).and_then(|()| disk::ensure_directory(&place)).map_err(failed())?;
-        let go_on = |_| ControlFlow::Continue(());
-        let mut files = NewFiles::new(Directory::open(&place).map_err(failed())?, &go_on);
-        build_from_chunks(&part, &mut self.chunks_or(blobs), &mut files)?;
-        files.complete().map_err(SlotError::disk("sync", &place))?;
+        let part = subtree(&self.tree(&inventory.tree)?, &changes.altered)?;
+        check_space(&self.0.layout.slots, part.bytes())?;
+        let staging = self.0.layout.staging(&short_name(&inventory.tree));
+        let failed = || SlotError::disk("make", &staging);
+        disk::remove(&staging).and_then(|()| disk::ensure_directory(&staging)).map_err(failed())?;
+        let ignore_progress = |_| ControlFlow::Continue(());
+        let mut files = NewFiles::new(Directory::open(&staging).map_err(failed())?, &ignore_progress);
+        build_from_chunks(&part, &mut self.chunk_reader(blobs), &mut files)?;
+        files.complete().map_err(SlotError::disk("sync", &staging))?;
         Ok(())
     }
 
     /// Whether the next activation will replace files of this version.
-    pub fn is_prepared(&self, tree: &Digest) -> bool {
+    pub fn has_pending_repair(&self, tree: &Digest) -> bool {
         self.lock().prepared == Some(*tree)
     }
 
-    pub(super) fn put_prepared(&self, tree: &Digest) -> Result<(), SlotError> {
+    pub(super) fn apply_pending_repair(&self, tree: &Digest) -> Result<(), SlotError> {
         let is_prepared = self.lock().prepared.take_if(|prepared| prepared == tree).is_some();
         match self.inventory(tree).filter(|_| is_prepared) {
-            Some(inventory) => self.put_in_place(&inventory),
+            Some(inventory) => self.apply_repair(&inventory),
             None => Ok(()),
         }
     }
 
-    fn put_in_place(&self, inventory: &Inventory) -> Result<(), SlotError> {
+    fn apply_repair(&self, inventory: &Inventory) -> Result<(), SlotError> {
         let slot = &inventory.path;
-        let changes = self.look(inventory)?;
+        let changes = self.scan_slot(inventory)?;
         let tree = self.tree(&inventory.tree)?;
-        let short = short(&inventory.tree);
+        let short = short_name(&inventory.tree);
         let mut exchange = Exchange {
             slot,
             prepared: &self.0.layout.staging(&short),
-            keeping: Keeping::of(&self.0.layout.kept(), &short),
+            salvaged: SalvageFolder::of(&self.0.layout.kept(), &short),
         };
-        let done = exchange.clear(&changes).and_then(|()| {
+        let done = exchange.remove_additions(&changes).and_then(|()| {
             let altered = changes.altered.iter().filter_map(|path| tree.get(path));
-            altered.into_iter().try_for_each(|entry| exchange.put(entry))
+            altered.into_iter().try_for_each(|entry| exchange.restore_entry(entry))
         });
         done.and_then(|()| exchange.sync(&changes)).map_err(SlotError::disk("restore", slot))?;
-        let kept = exchange.keeping.folder().map(|folder| folder.display().to_string());
+        let kept = exchange.salvaged.folder().map(|folder| folder.display().to_string());
         tracing::warn!(
             component = %self.0.name,
             version = inventory.tree.short(),
             kept,
             "Restored the released files of a version that its program had changed: {}.",
-            changes.words()
+            changes.describe()
         );
         // Leftovers are removed at the next start.
         let _ = disk::remove(exchange.prepared);
-        inventory.forget_proofs();
-        self.look(inventory)?;
-        kept::bound(&self.0.layout.kept());
+        inventory.clear_hash_checks();
+        self.scan_slot(inventory)?;
+        salvage::prune(&self.0.layout.kept());
         Ok(())
     }
 
     /// Salvages changed and added files from a slot that is about to be removed.
-    pub(super) fn keep_additions(&self, inventory: &Inventory) {
-        let Ok(changes) = self.look(inventory) else { return };
+    pub(super) fn salvage_changes(&self, inventory: &Inventory) {
+        let Ok(changes) = self.scan_slot(inventory) else { return };
         let gone = |path: &TreePath| inventory.path.join(path).symlink_metadata().is_err();
         let changed = changes.altered.iter().filter(|path| !gone(path)).map(|path| Path::new(path.as_str()));
         let written: Vec<&Path> = changed.chain(changes.added.iter().map(PathBuf::as_path)).collect();
         if written.is_empty() {
             return;
         }
-        let mut keeping = Keeping::of(&self.0.layout.kept(), &short(&inventory.tree));
+        let mut salvaged = SalvageFolder::of(&self.0.layout.kept(), &short_name(&inventory.tree));
         for path in written {
             // The path may have moved already with its parent directory.
-            if let Err(error) = keeping.take(&inventory.path, path)
+            if let Err(error) = salvaged.salvage(&inventory.path, path)
                 && error.kind() != io::ErrorKind::NotFound
             {
                 tracing::warn!(component = %self.0.name, path = %inventory.path.join(path).display(), %error, "Could not salvage this path; it is deleted with its version.");
             }
         }
-        if let Some(folder) = keeping.folder() {
+        if let Some(folder) = salvaged.folder() {
             tracing::warn!(
                 component = %self.0.name,
                 version = inventory.tree.short(),
                 kept = %folder.display(),
                 "An old version is removed; what its program wrote into its folder is kept for a while: {}.",
-                changes.words()
+                changes.describe()
             );
         }
-        kept::bound(&self.0.layout.kept());
+        salvage::prune(&self.0.layout.kept());
     }
 }
 
 /// A tree of the files among `paths` and their parent directories.
-fn part_of(tree: &Tree, paths: &[TreePath]) -> Result<Tree, StageError> {
+fn subtree(tree: &Tree, paths: &[TreePath]) -> Result<Tree, StageError> {
     let mut wanted: BTreeSet<&str> = BTreeSet::new();
     for path in paths {
         if matches!(tree.get(path).map(|entry| &entry.kind), Some(EntryKind::File { .. })) {
@@ -207,20 +207,20 @@ fn part_of(tree: &Tree, paths: &[TreePath]) -> Result<Tree, StageError> {
 struct Exchange<'a> {
     slot: &'a Path,
     prepared: &'a Path,
-    keeping: Keeping,
+    salvaged: SalvageFolder,
 }
 
 impl Exchange<'_> {
     /// Deletes added caches and salvages other additions.
-    fn clear(&mut self, changes: &Changes) -> io::Result<()> {
+    fn remove_additions(&mut self, changes: &Changes) -> io::Result<()> {
         changes.caches.iter().try_for_each(|path| disk::remove(&self.slot.join(path)))?;
-        changes.added.iter().try_for_each(|path| self.keeping.take(self.slot, path))
+        changes.added.iter().try_for_each(|path| self.salvaged.salvage(self.slot, path))
     }
 
     /// Restores one entry and salvages what was there.
-    fn put(&mut self, entry: &Entry) -> io::Result<()> {
-        let place = self.slot.join(&entry.path);
-        let found = disk::existing(&place)?;
+    fn restore_entry(&mut self, entry: &Entry) -> io::Result<()> {
+        let destination = self.slot.join(&entry.path);
+        let found = disk::existing(&destination)?;
         match &entry.kind {
             EntryKind::File { .. } => {
                 let prepared = self.prepared.join(&entry.path);
@@ -229,26 +229,26 @@ impl Exchange<'_> {
                     return Ok(());
                 }
                 if found.is_none() {
-                    return disk::rename(&prepared, &place);
+                    return disk::rename(&prepared, &destination);
                 }
                 // Swap, so that the file is never missing.
-                disk::exchange(&prepared, &place)?;
-                self.keeping.take(self.prepared, Path::new(entry.path.as_str()))
+                disk::exchange(&prepared, &destination)?;
+                self.salvaged.salvage(self.prepared, Path::new(entry.path.as_str()))
             }
             EntryKind::Directory => {
                 if found.is_some() {
-                    self.keeping.take(self.slot, Path::new(entry.path.as_str()))?;
+                    self.salvaged.salvage(self.slot, Path::new(entry.path.as_str()))?;
                 }
-                disk::ensure_directory(&place)?;
+                disk::ensure_directory(&destination)?;
                 let mode = entry.private.map_or(0o755, Private::mode);
-                fs::set_permissions(&place, Permissions::from_mode(mode))
+                fs::set_permissions(&destination, Permissions::from_mode(mode))
             }
             EntryKind::Symlink { target } => {
                 if found.is_some() {
-                    self.keeping.take(self.slot, Path::new(entry.path.as_str()))?;
+                    self.salvaged.salvage(self.slot, Path::new(entry.path.as_str()))?;
                 }
-                step(Step::Link, &place)?;
-                symlink(target, &place)
+                step(Step::Link, &destination)?;
+                symlink(target, &destination)
             }
         }
     }

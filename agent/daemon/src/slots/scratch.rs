@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use groundswell_delta::{ReadAt, Scratch, ScratchFile};
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
-use super::building::BrokenOff;
+use super::building::BuildCancelled;
 use super::disk::{Step, step};
 use super::layout::STAGING_PREFIX;
 
@@ -36,12 +36,12 @@ impl Scratch for ScratchSpace {
     fn file(&self) -> io::Result<Box<dyn ScratchFile>> {
         step(Step::Create, &self.directory)?;
         // NFS, FUSE and overlayfs on older kernels lack `O_TMPFILE`.
-        let file = nameless(&self.directory).or_else(|_| unlinked(&self.directory))?;
-        Ok(Box::new(Unnamed { file, bytes: 0, cancelled: Arc::clone(&self.cancelled) }))
+        let file = open_tmpfile(&self.directory).or_else(|_| unlinked(&self.directory))?;
+        Ok(Box::new(AnonymousFile { file, bytes: 0, cancelled: Arc::clone(&self.cancelled) }))
     }
 }
 
-fn nameless(directory: &Path) -> io::Result<File> {
+fn open_tmpfile(directory: &Path) -> io::Result<File> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::EXCL | OFlags::CLOEXEC;
     Ok(openat(CWD, directory, flags, Mode::RUSR | Mode::WUSR)?.into())
 }
@@ -53,19 +53,19 @@ fn unlinked(directory: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-struct Unnamed {
+struct AnonymousFile {
     file: File,
     bytes: u64,
     cancelled: Arc<AtomicBool>,
 }
 
-impl Unnamed {
+impl AnonymousFile {
     fn check_cancelled(&self) -> io::Result<()> {
-        if self.cancelled.load(Ordering::Relaxed) { Err(io::Error::other(BrokenOff)) } else { Ok(()) }
+        if self.cancelled.load(Ordering::Relaxed) { Err(io::Error::other(BuildCancelled)) } else { Ok(()) }
     }
 }
 
-impl Write for Unnamed {
+impl Write for AnonymousFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.check_cancelled()?;
         let written = self.file.write(bytes)?;
@@ -78,7 +78,7 @@ impl Write for Unnamed {
     }
 }
 
-impl ReadAt for Unnamed {
+impl ReadAt for AnonymousFile {
     fn size(&self) -> u64 {
         self.bytes
     }
@@ -104,11 +104,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_can_be_read_and_leaves_nothing_whatever_the_file_system_knows() {
-        let room = tempfile::tempdir().unwrap();
-        let by_hand = Unnamed { file: unlinked(room.path()).unwrap(), bytes: 0, cancelled: Arc::default() };
+    fn scratch_files_read_back_and_leave_no_entry_with_or_without_tmpfile() {
+        let dir = tempfile::tempdir().unwrap();
+        let by_hand =
+            AnonymousFile { file: unlinked(dir.path()).unwrap(), bytes: 0, cancelled: Arc::default() };
         let made: [Box<dyn ScratchFile>; 2] =
-            [ScratchSpace::in_directory(room.path()).file().unwrap(), Box::new(by_hand)];
+            [ScratchSpace::in_directory(dir.path()).file().unwrap(), Box::new(by_hand)];
         for mut file in made {
             file.write_all(b"on the ").unwrap();
             file.write_all(b"way").unwrap();
@@ -116,8 +117,8 @@ mod tests {
             file.read_exact_at(&mut end, 5).unwrap();
             assert_eq!((file.size(), &end), (10, b"e way"));
             assert!(file.read_exact_at(&mut end, 6).is_err());
-            assert_eq!(std::fs::read_dir(room.path()).unwrap().count(), 0);
+            assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
         }
-        assert!(ScratchSpace::in_directory(&room.path().join("missing")).file().is_err());
+        assert!(ScratchSpace::in_directory(&dir.path().join("missing")).file().is_err());
     }
 }

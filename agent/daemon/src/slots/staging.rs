@@ -17,15 +17,15 @@ use super::component::Component;
 use super::disk;
 use super::error::{SlotError, StageError};
 use super::inventory::Inventory;
-use super::kept;
-use super::layout::{Link, short};
+use super::layout::{Link, short_name};
+use super::salvage;
 use super::scratch::ScratchSpace;
 use groundswell_release::tree_files::Directory;
 
 /// Must stay free after staging, for the journal, logs and other programs.
 const FREE_AFTER_BYTES: u64 = 64 << 20;
 /// Allows 1/32 of the files' size for partly filled blocks.
-const OVERHEAD_PART: u64 = 32;
+const OVERHEAD_DIVISOR: u64 = 32;
 
 /// Assumed for every file system: ZFS and NFS report far larger blocks than a small file takes.
 const BLOCK_BYTES: u64 = 4096;
@@ -68,7 +68,7 @@ pub struct DeltaSource<'a> {
 pub struct Staged {
     /// The slot's directory.
     pub path: PathBuf,
-    pub was_here: bool,
+    pub already_staged: bool,
 }
 
 impl Component {
@@ -83,38 +83,39 @@ impl Component {
     ) -> Result<Staged, StageError> {
         let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(inventory) = self.inventory(tree) {
-            return Ok(Staged { path: inventory.path.clone(), was_here: true });
+            return Ok(Staged { path: inventory.path.clone(), already_staged: true });
         }
-        if self.lock().complete.contains_key(&short(tree)) {
-            return Err(StageError::NameTaken { short: short(tree) });
+        if self.lock().complete.contains_key(&short_name(tree)) {
+            return Err(StageError::NameTaken { short: short_name(tree) });
         }
-        while let Err(no_room) = check_room(&self.0.layout.slots, bytes) {
-            if !matches!(no_room, StageError::NoRoom { .. }) || !kept::make_room(&self.0.layout.kept()) {
-                return Err(no_room);
+        while let Err(error) = check_space(&self.0.layout.slots, bytes) {
+            if !matches!(error, StageError::NoSpace { .. }) || !salvage::remove_oldest(&self.0.layout.kept())
+            {
+                return Err(error);
             }
         }
         let staged = self.build(tree, bytes, source, progress).and_then(|index| self.publish(tree, &index));
         if staged.is_err() {
-            self.clean_up(&short(tree));
+            self.clean_up(&short_name(tree));
         }
         staged
     }
 
     /// Checks that `bytes` fit on the slots' disk, without reserving them.
-    pub fn check_room(&self, bytes: u64) -> Result<(), StageError> {
-        check_room(&self.0.layout.slots, bytes)
+    pub fn check_space(&self, bytes: u64) -> Result<(), StageError> {
+        check_space(&self.0.layout.slots, bytes)
     }
 
     /// Checks that a tree and the chunks to fetch fit on disk. Counts blocks and inodes, since small files take more
     /// than their size.
-    pub fn check_room_for(
+    pub fn check_space_for_tree(
         &self,
         tree: &Tree,
         chunk_sizes: impl Iterator<Item = u64>,
     ) -> Result<(), StageError> {
         let (needed, bytes) = inodes_and_bytes(tree, chunk_sizes);
         let path = &self.0.layout.slots;
-        check_room(path, bytes.min(TREE_BYTES_MAX))?;
+        check_space(path, bytes.min(TREE_BYTES_MAX))?;
         match statvfs(path) {
             // File systems without a fixed number of inodes report none at all.
             Ok(disk) if disk.f_files > 0 && disk.f_favail < needed => {
@@ -125,8 +126,8 @@ impl Component {
     }
 
     /// Deletes the oldest folder of salvaged files.
-    pub fn make_room(&self) {
-        kept::make_room(&self.0.layout.kept());
+    pub fn free_space(&self) {
+        salvage::remove_oldest(&self.0.layout.kept());
     }
 
     /// Removes the remains of a failed staging. Ignores errors, since the next start tries again.
@@ -151,7 +152,7 @@ impl Component {
         source: Source<'_>,
         progress: &Progress<'_>,
     ) -> Result<Tree, StageError> {
-        let path = self.0.layout.staging(&short(tree));
+        let path = self.0.layout.staging(&short_name(tree));
         let failed = || SlotError::disk("make", &path);
         disk::remove(&path).map_err(failed())?;
         disk::ensure_directory(&path).map_err(failed())?;
@@ -160,7 +161,9 @@ impl Component {
             Source::Deltas { old, steps, cancelled } => {
                 let scratch = ScratchSpace::in_directory(&self.0.layout.slots)
                     .cancelled_by(cancelled.cloned().unwrap_or_default());
-                self.using(&old, || self.build_from_deltas(tree, bytes, &old, steps, &scratch, &mut files))?
+                self.with_slot_pinned(&old, || {
+                    self.build_from_deltas(tree, bytes, &old, steps, &scratch, &mut files)
+                })?
             }
             Source::Chunks { index, blobs } => {
                 self.build_from_blobs(tree, bytes, index, blobs, &mut files)?
@@ -171,7 +174,7 @@ impl Component {
     }
 
     /// Keeps a slot from being collected while `work` reads it.
-    fn using<T>(&self, old: &Digest, work: impl FnOnce() -> T) -> T {
+    fn with_slot_pinned<T>(&self, old: &Digest, work: impl FnOnce() -> T) -> T {
         self.lock().in_use = Some(*old);
         let done = work();
         self.lock().in_use = None;
@@ -187,7 +190,7 @@ impl Component {
         scratch: &ScratchSpace,
         files: &mut NewFiles<'_>,
     ) -> Result<Tree, StageError> {
-        let inventory = self.inventory(old).ok_or(StageError::OldNotHere(*old))?;
+        let inventory = self.inventory(old).ok_or(StageError::BaseMissing(*old))?;
         let old_tree = self.tree(old)?;
         let old_files = Directory::open(&inventory.path).map_err(SlotError::disk("open", &inventory.path))?;
         let mut chain: Vec<_> = steps.iter().map(DeltaSource::step).collect();
@@ -215,12 +218,12 @@ impl Component {
         if new.bytes() > bytes {
             return Err(StageError::Size { found: new.bytes(), promised: bytes });
         }
-        build_from_chunks(&new, &mut self.chunks_or(blobs), files)?;
+        build_from_chunks(&new, &mut self.chunk_reader(blobs), files)?;
         Ok(new)
     }
 
     /// A chunk reader that tries local slots first, then `blobs`.
-    pub(super) fn chunks_or(
+    pub(super) fn chunk_reader(
         &self,
         blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
     ) -> impl FnMut(&ChunkRef) -> io::Result<Vec<u8>> {
@@ -238,7 +241,7 @@ impl Component {
     /// Renames the staging directory into place, then writes the index that marks it complete.
     fn publish(&self, tree: &Digest, index: &Tree) -> Result<Staged, StageError> {
         let layout = &self.0.layout;
-        let short = short(tree);
+        let short = short_name(tree);
         let (path, staging) = (layout.slot(&short), layout.staging(&short));
         let mut state = self.lock();
         let failed = || SlotError::disk("complete", &path);
@@ -252,7 +255,7 @@ impl Component {
         }
         disk::sync_directory(&layout.slots)
             .and_then(|()| {
-                disk::write_whole(&layout.index(&short), &layout.staging_index(&short), &index.encode())
+                disk::write_atomic(&layout.index(&short), &layout.staging_index(&short), &index.encode())
             })
             .map_err(failed())?;
         let inventory = Inventory::new(index, *tree, path.clone());
@@ -260,7 +263,7 @@ impl Component {
         drop(state);
         // After an exchange this holds the damaged slot.
         let _ = disk::remove(&staging);
-        Ok(Staged { path, was_here: false })
+        Ok(Staged { path, already_staged: false })
     }
 }
 
@@ -292,7 +295,7 @@ fn check_index_bytes(index: &[u8]) -> Result<(), StageError> {
 }
 
 /// Checks for free space for `bytes` plus overhead and reserve.
-pub(super) fn check_room(directory: &Path, bytes: u64) -> Result<(), StageError> {
+pub(super) fn check_space(directory: &Path, bytes: u64) -> Result<(), StageError> {
     if bytes > TREE_BYTES_MAX {
         return Err(StageError::Size { found: bytes, promised: TREE_BYTES_MAX });
     }
@@ -302,9 +305,9 @@ pub(super) fn check_room(directory: &Path, bytes: u64) -> Result<(), StageError>
         error: error.into(),
     })?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let needed = bytes + bytes / OVERHEAD_PART + FREE_AFTER_BYTES;
+    let needed = bytes + bytes / OVERHEAD_DIVISOR + FREE_AFTER_BYTES;
     if free < needed {
-        return Err(StageError::NoRoom { needed, free, path: directory.to_owned() });
+        return Err(StageError::NoSpace { needed, free, path: directory.to_owned() });
     }
     Ok(())
 }

@@ -12,13 +12,13 @@ use rustix::fs::OFlags;
 
 /// A byte range of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct ContentLocation {
     pub path: PathBuf,
     pub offset: u64,
     pub bytes: u64,
 }
 
-impl Located {
+impl ContentLocation {
     /// Opens the file. A program may have replaced it, so a named pipe or device is rejected without blocking.
     pub fn open(&self) -> io::Result<File> {
         let flags = (OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::NOCTTY).bits().cast_signed();
@@ -27,8 +27,8 @@ impl Located {
     }
 }
 
-pub trait Content: Send + Sync {
+pub trait ContentLocator: Send + Sync {
     /// Called often from the transfer's task, so it may do no I/O beyond one `stat`. The result is only a hint: the
     /// caller verifies the bytes.
-    fn locate(&self, digest: &Digest) -> Option<Located>;
+    fn locate(&self, digest: &Digest) -> Option<ContentLocation>;
 }

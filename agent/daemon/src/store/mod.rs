@@ -4,7 +4,7 @@ pub mod blobs;
 mod content;
 pub mod journal;
 
-pub use content::{Content, Located};
+pub use content::{ContentLocation, ContentLocator};
 
 /// Whether the process ran out of descriptors or memory. That says nothing about the file, so it is never damage.
 pub(crate) fn is_out_of_resources(error: &std::io::Error) -> bool {

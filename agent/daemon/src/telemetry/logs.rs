@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tracing::Level;
 use tracing_subscriber::EnvFilter;
 
-use super::words::{rollout_of, sentence, signer_words};
+use super::describe::{describe_event, describe_signers, rollout_of};
 use groundswell_release::nearest::nearest;
 
 /// How a log line is written.
@@ -33,12 +33,9 @@ pub enum LogSetupError {
     #[error(
         "the log level {level:?} is not understood: {why}; use one such as \"info\" or \"info,groundswell=debug\""
     )]
-    Level {
-        level: String,
-        why: String,
-    },
+    Level { level: String, why: String },
     #[error("logging was set up before in this process")]
-    Twice,
+    AlreadyInitialised,
 }
 
 /// Sets up logging for this process. `level` is in `tracing`'s env-filter syntax.
@@ -54,7 +51,7 @@ pub fn init(format: LogFormat, level: &str) -> Result<(), LogSetupError> {
         LogFormat::Text => lines.with_ansi(colour).with_target(false).try_init(),
         LogFormat::Json => lines.json().flatten_event(true).with_current_span(false).try_init(),
     };
-    set.map_err(|_| LogSetupError::Twice)
+    set.map_err(|_| LogSetupError::AlreadyInitialised)
 }
 
 /// Validates a level without setting up logging.
@@ -67,27 +64,27 @@ fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
     if level.trim().is_empty() {
         return Err(bad("it is empty".to_owned()));
     }
-    let directives = usual_words(level).map_err(bad)?;
+    let directives = normalise_filter(level).map_err(bad)?;
     // The overlay warns of each fact that is gossiped a second time, which the core does on purpose.
     EnvFilter::try_new(format!("libp2p_gossipsub=error,{directives}")).map_err(|error| bad(error.to_string()))
 }
 
 /// Maps level aliases to the names that `tracing` knows. It would take an unknown word for a module, and log only that
 /// module.
-fn usual_words(filter: &str) -> Result<String, String> {
+fn normalise_filter(filter: &str) -> Result<String, String> {
     // Within brackets a comma separates fields.
     if filter.contains('[') {
         return Ok(filter.to_owned());
     }
     let directive = |text: &str| match text.trim().split_once('=') {
         Some((module, level)) => {
-            let level = level_named(level).ok_or_else(|| unknown(level))?;
+            let level = level_named(level).ok_or_else(|| unknown_level_message(level))?;
             Ok(format!("{}={level}", module.trim()))
         }
         None => match level_named(text) {
             Some(level) => Ok(level.to_owned()),
             None if is_module(text.trim()) => Ok(text.trim().to_owned()),
-            None => Err(unknown(text)),
+            None => Err(unknown_level_message(text)),
         },
     };
     let directives = filter.split(',').filter(|text| !text.trim().is_empty()).map(directive);
@@ -112,7 +109,7 @@ fn is_module(word: &str) -> bool {
     word.starts_with("groundswell") || word.contains("::") || word.contains('_')
 }
 
-fn unknown(word: &str) -> String {
+fn unknown_level_message(word: &str) -> String {
     let levels = ["off", "error", "warn", "info", "debug", "trace"];
     let near = nearest(&word.trim().to_ascii_lowercase(), &levels);
     let hint = near.map(|near| format!(" (did you mean {near:?}?)")).unwrap_or_default();
@@ -121,9 +118,9 @@ fn unknown(word: &str) -> String {
 
 /// Writes an event to the log.
 pub fn log_event(event: &Event, signed_by: &[SignedBy]) {
-    let signed_by = (!signed_by.is_empty()).then(|| signer_words(signed_by));
+    let signed_by = (!signed_by.is_empty()).then(|| describe_signers(signed_by));
     let signed_by = signed_by.as_deref();
-    let message = sentence(event);
+    let message = describe_event(event);
     let rollout = rollout_of(event).map(|rollout| rollout.0.short());
     let rollout = rollout.as_deref();
     match level_of(event) {
@@ -162,9 +159,9 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     #[derive(Clone, Default)]
-    struct Page(Arc<Mutex<Vec<u8>>>);
+    struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Page {
+    impl Write for LogBuffer {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -174,7 +171,7 @@ mod tests {
     }
 
     fn logged(level: &str, events: &[Event]) -> String {
-        let page = Page::default();
+        let page = LogBuffer::default();
         let writer = page.clone();
         let subscriber = tracing_subscriber::fmt()
             .json()
@@ -225,7 +222,7 @@ mod tests {
             ("3", "info"),
             ("info,[span{a=1}]=debug", "info,[span{a=1}]=debug"),
         ] {
-            assert_eq!(usual_words(written).as_deref(), Ok(meant), "{written}");
+            assert_eq!(normalise_filter(written).as_deref(), Ok(meant), "{written}");
             filter(written).unwrap();
         }
         let stopped = Event::Conflict { what: "a test".to_owned() };

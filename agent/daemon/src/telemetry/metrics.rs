@@ -24,21 +24,21 @@ use crate::transfer::{Offence, Offences};
 
 /// Values come from fixed lists, which bounds cardinality.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Case {
+struct CaseLabel {
     case: &'static str,
 }
 
-type Cases = Family<Case, Counter>;
+type CaseCounters = Family<CaseLabel, Counter>;
 
 /// Values are configured components, which bounds cardinality.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct OfComponent {
+struct ComponentLabel {
     component: String,
 }
 
 /// A component and its running version.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
-struct Running {
+struct VersionLabels {
     component: String,
     version: String,
 }
@@ -46,11 +46,11 @@ struct Running {
 /// All metrics of an agent. Clones share them.
 #[derive(Clone, Default)]
 pub struct Metrics {
-    all: Arc<All>,
+    all: Arc<MetricSet>,
 }
 
 #[derive(Default)]
-struct All {
+struct MetricSet {
     registry: Registry,
     events: EventMetrics,
     components: ComponentMetrics,
@@ -60,33 +60,33 @@ struct All {
 #[derive(Clone, Default)]
 struct ComponentMetrics {
     /// 1 for each component and the version that runs.
-    info: Family<Running, Gauge>,
+    info: Family<VersionLabels, Gauge>,
     /// Absent until the probes have a result.
-    healthy: Family<OfComponent, Gauge>,
-    on_trial: Family<OfComponent, Gauge>,
+    healthy: Family<ComponentLabel, Gauge>,
+    on_trial: Family<ComponentLabel, Gauge>,
     /// The label sets currently in `info`.
-    running: Arc<Mutex<BTreeSet<Running>>>,
+    running: Arc<Mutex<BTreeSet<VersionLabels>>>,
 }
 
 #[derive(Clone, Default)]
 struct EventMetrics {
     rollouts: Counter,
     /// Includes this node's own votes.
-    votes: Cases,
+    votes: CaseCounters,
     openings: Counter,
     terms: Counter,
     proposals: Counter,
     stop_ballots: Counter,
-    ended: Cases,
-    commands: Cases,
-    switches: Cases,
-    health: Cases,
-    troubles: Counter,
-    refused: Cases,
+    ended: CaseCounters,
+    commands: CaseCounters,
+    switches: CaseCounters,
+    health: CaseCounters,
+    driver_errors: Counter,
+    refused: CaseCounters,
     persist_failures: Counter,
     syncs: Counter,
     facts_learned: Counter,
-    alarms: Cases,
+    alarms: CaseCounters,
     policy: Gauge,
     census: Gauge,
     members: Gauge,
@@ -104,7 +104,7 @@ struct UsageMetrics {
     egress_sent: Counter,
     egress_beyond: Counter,
     egress_left: Gauge,
-    offences: Cases,
+    offences: CaseCounters,
     links: Gauge,
     resident: Gauge,
     cpu: Counter<f64, std::sync::atomic::AtomicU64>,
@@ -119,12 +119,12 @@ impl Metrics {
         events.register(&mut registry);
         components.register(&mut registry);
         usage.register(&mut registry);
-        Self { all: Arc::new(All { registry, events, components, usage }) }
+        Self { all: Arc::new(MetricSet { registry, events, components, usage }) }
     }
 
     /// Sets gauges from the status, because events are not replayed after a restart.
     pub fn set_status(&self, status: &Status) {
-        let All { events, components, .. } = self.all.as_ref();
+        let MetricSet { events, components, .. } = self.all.as_ref();
         events.policy.set(i64::from(status.policy));
         events.policy_expires.set(i64::try_from(status.policy_expires).unwrap_or(i64::MAX));
         events.census.set(i64::from(status.census));
@@ -143,8 +143,8 @@ impl Metrics {
     /// Copies the counts of piece protocol violations.
     pub fn set_offences(&self, offences: &Offences) {
         for offence in Offence::ALL {
-            let case = Case { case: offence.word() };
-            raise(&self.all.usage.offences.get_or_create(&case), offences.of(offence));
+            let case = CaseLabel { case: offence.metric_label() };
+            raise_to(&self.all.usage.offences.get_or_create(&case), offences.of(offence));
         }
     }
 
@@ -179,10 +179,10 @@ impl ComponentMetrics {
         let mut now = BTreeSet::new();
         for component in components {
             let name = component.component.to_string();
-            let of = OfComponent { component: name.clone() };
+            let of = ComponentLabel { component: name.clone() };
             let installed = &component.installed;
             if let Some(slot) = installed.trial.as_ref().or(installed.active.as_ref()) {
-                now.insert(Running { component: name, version: slot.version.clone() });
+                now.insert(VersionLabels { component: name, version: slot.version.clone() });
             }
             self.on_trial.get_or_create(&of).set(i64::from(installed.trial.is_some()));
             match component.health.as_ref().map(|report| report.health) {
@@ -205,8 +205,8 @@ impl ComponentMetrics {
 
 impl EventMetrics {
     /// A counter that first appears at 1 would hide that event from `increase()` queries.
-    fn begin_at_zero(&self) {
-        let cases: [(&Cases, &[&'static str]); 7] = [
+    fn initialise_to_zero(&self) {
+        let cases: [(&CaseCounters, &[&'static str]); 7] = [
             (
                 &self.votes,
                 &[
@@ -228,13 +228,13 @@ impl EventMetrics {
         ];
         for (family, cases) in cases {
             for case in cases {
-                drop(family.get_or_create(&Case { case }));
+                drop(family.get_or_create(&CaseLabel { case }));
             }
         }
     }
 
     fn register(&self, registry: &mut Registry) {
-        self.begin_at_zero();
+        self.initialise_to_zero();
         registry.register("rollouts", "Releases accepted", self.rollouts.clone());
         registry.register("votes", "Votes received, by state", self.votes.clone());
         registry.register("openings", "Times that more ranks were opened", self.openings.clone());
@@ -249,7 +249,11 @@ impl EventMetrics {
             "Changes of the probes' verdicts, by the new one",
             self.health.clone(),
         );
-        registry.register("troubles", "Fetches, stagings and switches that failed", self.troubles.clone());
+        registry.register(
+            "troubles",
+            "Fetches, stagings and switches that failed",
+            self.driver_errors.clone(),
+        );
         registry.register("refused", "Frames and facts refused, by whose fault", self.refused.clone());
         registry.register("persist_failures", "Writes that the disk refused", self.persist_failures.clone());
         registry.register("syncs", "Syncs with peers that ended", self.syncs.clone());
@@ -281,7 +285,7 @@ impl EventMetrics {
             Event::Switched { revert, .. } => {
                 count_case(&self.switches, if *revert { "revert" } else { "activate" });
             }
-            Event::Trouble { .. } => count(&self.troubles),
+            Event::Trouble { .. } => count(&self.driver_errors),
             Event::Refused { why, .. } => count_case(&self.refused, blame_case(why.blame())),
             Event::PersistFailed => count(&self.persist_failures),
             Event::Synced { learned, .. } => {
@@ -312,7 +316,7 @@ impl EventMetrics {
 impl UsageMetrics {
     fn register(&self, registry: &mut Registry) {
         for offence in Offence::ALL {
-            drop(self.offences.get_or_create(&Case { case: offence.word() }));
+            drop(self.offences.get_or_create(&CaseLabel { case: offence.metric_label() }));
         }
         registry.register("uploaded_bytes", "Payload of pieces sent to peers", self.uploaded.clone());
         registry.register("downloaded_bytes", "Payload of pieces received", self.downloaded.clone());
@@ -335,25 +339,21 @@ impl UsageMetrics {
             self.egress_beyond.clone(),
         );
         registry.register("egress_left_bytes", "Remaining egress budget", self.egress_left.clone());
-        registry.register(
-            "piece_offences",
-            "Piece protocol violations by peers",
-            self.offences.clone(),
-        );
+        registry.register("piece_offences", "Piece protocol violations by peers", self.offences.clone());
         registry.register("links", "Links to peers that are up", self.links.clone());
         registry.register("resident_bytes", "Memory of the agent's process", self.resident.clone());
         registry.register("cpu_seconds", "Processor time of the agent's process", self.cpu.clone());
     }
 
     fn set(&self, counters: &Counters) {
-        raise(&self.uploaded, counters.uploaded_bytes);
-        raise(&self.downloaded, counters.downloaded_bytes);
-        raise(&self.site, counters.site_bytes);
-        raise(&self.link_sent, counters.link_sent_bytes);
-        raise(&self.link_received, counters.link_received_bytes);
-        raise(&self.corrupt_pieces, counters.corrupt_pieces);
-        raise(&self.egress_sent, counters.egress_sent_bytes);
-        raise(&self.egress_beyond, counters.egress_beyond_bytes);
+        raise_to(&self.uploaded, counters.uploaded_bytes);
+        raise_to(&self.downloaded, counters.downloaded_bytes);
+        raise_to(&self.site, counters.site_bytes);
+        raise_to(&self.link_sent, counters.link_sent_bytes);
+        raise_to(&self.link_received, counters.link_received_bytes);
+        raise_to(&self.corrupt_pieces, counters.corrupt_pieces);
+        raise_to(&self.egress_sent, counters.egress_sent_bytes);
+        raise_to(&self.egress_beyond, counters.egress_beyond_bytes);
         self.egress_left.set(i64::try_from(counters.egress_left_bytes).unwrap_or(i64::MAX));
         self.links.set(i64::try_from(counters.links).unwrap_or(i64::MAX));
         self.resident.set(i64::try_from(counters.resident_bytes).unwrap_or(i64::MAX));
@@ -366,12 +366,12 @@ fn count(counter: &Counter) {
     counter.inc();
 }
 
-fn count_case(cases: &Cases, case: &'static str) {
-    cases.get_or_create(&Case { case }).inc();
+fn count_case(cases: &CaseCounters, case: &'static str) {
+    cases.get_or_create(&CaseLabel { case }).inc();
 }
 
 /// Totals are kept elsewhere and copied; a late copy never lowers one.
-fn raise(counter: &Counter, total: u64) {
+fn raise_to(counter: &Counter, total: u64) {
     counter.inner().fetch_max(total, Ordering::Relaxed);
 }
 

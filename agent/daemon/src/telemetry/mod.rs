@@ -3,8 +3,8 @@
 //! [`logs`] writes a line per event, [`metrics`] counts events, [`describe`] turns them into text, and [`process`]
 //! measures memory and CPU time. Nothing here affects the agent's behaviour.
 
+pub mod describe;
 pub mod logs;
+pub mod member_health;
 pub mod metrics;
 pub mod process;
-pub mod standing;
-pub mod words;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::transfer::Outline;
+use groundswell_protocol::transfer::PieceHashes;
 use groundswell_protocol::transfer::PieceSet;
 use groundswell_protocol::transfer::upload::Serve;
 use groundswell_protocol::transfer::wire::Answer;
@@ -27,20 +27,20 @@ pub(super) const JOBS_MAX: usize = 128;
 pub(super) struct Prepared {
     pub(super) partial: PartialBlob,
     pub(super) held: PieceSet,
-    pub(super) outline: Option<Arc<Outline>>,
+    pub(super) hashes: Option<Arc<PieceHashes>>,
 }
 
 /// `fetch` distinguishes a fetch from an earlier, cancelled one of the same blob.
-pub(super) enum Done {
+pub(super) enum DiskOutcome {
     Prepared { blob: Digest, fetch: u64, outcome: Result<Box<Prepared>, StoreError> },
     Written { blob: Digest, fetch: u64, piece: u32, outcome: Result<(), StoreError> },
     Finished { blob: Digest, fetch: u64, outcome: Result<(), StoreError> },
     Read { serve: Serve, session: SessionId, answers: Option<Vec<Answer>> },
-    OutlineRead { peer: NodeId, blob: Digest, page: u16, session: SessionId, outline: Option<Arc<Outline>> },
+    HashesRead { peer: NodeId, blob: Digest, page: u16, session: SessionId, hashes: Option<Arc<PieceHashes>> },
 }
 
 pub(super) struct Disk {
-    done: mpsc::UnboundedSender<Done>,
+    done: mpsc::UnboundedSender<DiskOutcome>,
     permits: Arc<Semaphore>,
     /// Limits the threads stuck in the kernel, which cannot be cancelled.
     hanging: Arc<Semaphore>,
@@ -49,7 +49,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// The channel is unbounded, but the engine limits jobs to [`JOBS_MAX`].
-    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Done>) {
+    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<DiskOutcome>) {
         let (done, outcomes) = mpsc::unbounded_channel();
         let (permits, hanging) = (Semaphore::new(JOBS_AT_ONCE), Semaphore::new(2 * JOBS_AT_ONCE));
         (Self { done, permits: permits.into(), hanging: hanging.into(), pending: 0 }, outcomes)
@@ -60,13 +60,13 @@ impl Disk {
     }
 
     /// Queues the outcome of a job that needed no disk, and so no thread.
-    pub(super) fn report(&mut self, outcome: Done) {
+    pub(super) fn report(&mut self, outcome: DiskOutcome) {
         self.pending += 1;
         let _ = self.done.send(outcome);
     }
 
     /// Runs `job` on a thread that may block.
-    pub(super) fn run(&mut self, job: impl FnOnce() -> Done + Send + 'static) {
+    pub(super) fn run(&mut self, job: impl FnOnce() -> DiskOutcome + Send + 'static) {
         self.pending += 1;
         let (done, permits) = (self.done.clone(), self.permits.clone());
         tokio::spawn(async move {
@@ -79,13 +79,13 @@ impl Disk {
     }
 
     /// Runs a read that may hang, and reports `fallback` if it times out.
-    pub(super) fn read(&mut self, given_up: Done, job: impl FnOnce() -> Done + Send + 'static) {
+    pub(super) fn read(&mut self, fallback: DiskOutcome, job: impl FnOnce() -> DiskOutcome + Send + 'static) {
         self.pending += 1;
         let (done, permits, hanging) = (self.done.clone(), self.permits.clone(), self.hanging.clone());
         tokio::spawn(async move {
             let Ok(_permit) = permits.acquire_owned().await else { return };
             let Ok(may_hang) = hanging.try_acquire_owned() else {
-                let _ = done.send(given_up);
+                let _ = done.send(fallback);
                 return;
             };
             let read = tokio::task::spawn_blocking(move || {
@@ -95,14 +95,14 @@ impl Disk {
             });
             let outcome = match tokio::time::timeout(READ_TIMEOUT, read).await {
                 Ok(Ok(outcome)) => outcome,
-                _ => given_up,
+                _ => fallback,
             };
             let _ = done.send(outcome);
         });
     }
 
     /// Call for each outcome received from the channel.
-    pub(super) fn taken(&mut self) {
+    pub(super) fn finish_job(&mut self) {
         self.pending -= 1;
     }
 }

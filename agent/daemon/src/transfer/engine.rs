@@ -7,37 +7,38 @@ use std::sync::Arc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::{Span, Time};
-use groundswell_protocol::transfer::groups::Begun;
+use groundswell_protocol::transfer::groups::PartialPiece;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::board::Board;
 use super::clock::Clock;
-use super::disk::{Disk, Done};
+use super::disk::{Disk, DiskOutcome};
 use super::fetches::Fetches;
-use super::offences::{CORRUPTIONS_MAX, Conduct, Offence, UNASKED_MAX};
+use super::offences::{BanList, CORRUPTIONS_MAX, Offence, UNASKED_MAX};
 use super::pacing::Pacing;
 use super::serves::Serves;
 use super::sessions::{
-    ASK_QUEUE_MAX, Gate, Note, Outgoing, SessionId, WRITE_QUEUE_MAX, run_answering, run_asking,
+    ASK_QUEUE_MAX, DownloadLimiter, Outgoing, SessionId, StreamEvent, WRITE_QUEUE_MAX, run_answering,
+    run_asking,
 };
 use super::sources::Sources;
+use super::stats::TransferStats;
 use super::stream::{PieceStream, Streams};
 use super::{Caps, Command, TransferEvent, TransferLimits};
 
 /// Queue size for all streams together: at most 4 MiB of pieces.
-const NOTES_MAX: usize = 64;
+const STREAM_EVENTS_MAX: usize = 64;
 
 /// Above this many unread events, reports of corrupt peers are dropped. Fetch outcomes never are.
 const OUTBOX_MAX: usize = 4096;
 
-const OPENING_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+const OPEN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// An unused outgoing stream is closed after this.
-const IDLE: Span = Span::seconds(30);
+const IDLE_TIMEOUT: Span = Span::seconds(30);
 
 /// How often to check for idle streams and shortages.
-const HOUSEKEEPING: Span = Span::seconds(2);
+const HOUSEKEEPING_INTERVAL: Span = Span::seconds(2);
 
 /// An outgoing stream. Messages are queued until it is open.
 struct AskSession {
@@ -45,7 +46,7 @@ struct AskSession {
     queue: mpsc::Sender<Outgoing>,
     /// Taken by the session's task when the stream is open.
     waiting: Option<mpsc::Receiver<Outgoing>>,
-    used: Time,
+    last_used: Time,
     task: AbortHandle,
     /// Pieces received for blobs that are not being fetched.
     unasked: u32,
@@ -55,46 +56,46 @@ struct AskSession {
 struct AnswerSession {
     id: SessionId,
     queue: mpsc::Sender<Outgoing>,
-    used: Time,
+    last_used: Time,
     task: AbortHandle,
 }
 
 /// Access to peers, disk and caller, shared by the fetching and serving sides.
-pub(super) struct Ways<S> {
+pub(super) struct EngineContext<S> {
     pub(super) clock: Clock,
-    pub(super) board: Arc<Board>,
+    pub(super) stats: Arc<TransferStats>,
     pub(super) disk: Disk,
     pub(super) sources: Sources,
     pub(super) outbox: VecDeque<TransferEvent>,
-    conduct: Conduct,
+    bans: BanList,
     streams: S,
     limits: TransferLimits,
     asking: BTreeMap<NodeId, AskSession>,
     answering: BTreeMap<NodeId, AnswerSession>,
     tasks: JoinSet<()>,
-    notes: mpsc::Sender<Note>,
-    gate: Gate,
+    stream_events: mpsc::Sender<StreamEvent>,
+    limiter: DownloadLimiter,
     pacing: Pacing,
-    sessions: SessionId,
+    last_session: SessionId,
     /// Outgoing streams closed in this step. Downloads are notified at its end.
-    given_up: Vec<NodeId>,
+    closed_ask_streams: Vec<NodeId>,
     /// Partial pieces that grew in this step, to be advertised.
-    pub(super) begun: Vec<(Digest, Begun)>,
+    pub(super) new_partials: Vec<(Digest, PartialPiece)>,
     /// Incoming streams closed in this step. The serving side is notified at its end.
-    deaf: Vec<NodeId>,
+    closed_answer_streams: Vec<NodeId>,
 }
 
 pub(super) struct Engine<S> {
-    ways: Ways<S>,
+    context: EngineContext<S>,
     fetches: Fetches,
     serves: Serves,
     /// Set by the operator.
     caps: Caps,
     /// Upload bandwidth that other programs leave unused, in bytes/s.
-    left_by_others: Option<u64>,
-    notes: mpsc::Receiver<Note>,
-    outcomes: mpsc::UnboundedReceiver<Done>,
-    housekeeping: Time,
+    background_limit: Option<u64>,
+    stream_events: mpsc::Receiver<StreamEvent>,
+    outcomes: mpsc::UnboundedReceiver<DiskOutcome>,
+    housekeeping_at: Time,
 }
 
 impl<S: Streams> Engine<S> {
@@ -103,40 +104,40 @@ impl<S: Streams> Engine<S> {
         sources: Sources,
         streams: S,
         limits: TransferLimits,
-        board: Arc<Board>,
+        stats: Arc<TransferStats>,
         clock: Clock,
     ) -> Self {
-        let (notes, note_queue) = mpsc::channel(NOTES_MAX);
+        let (stream_events, stream_event_queue) = mpsc::channel(STREAM_EVENTS_MAX);
         let (disk, outcomes) = Disk::new();
-        let ways = Ways {
+        let context = EngineContext {
             clock,
-            board,
+            stats,
             disk,
             sources,
             outbox: VecDeque::new(),
-            conduct: Conduct::default(),
+            bans: BanList::default(),
             streams,
             limits,
             asking: BTreeMap::new(),
             answering: BTreeMap::new(),
             tasks: JoinSet::new(),
-            notes,
-            gate: Gate::new(limits.caps.download_bytes_per_second, clock),
+            stream_events,
+            limiter: DownloadLimiter::new(limits.caps.download_bytes_per_second, clock),
             pacing: Pacing::new(&limits.caps, clock),
-            sessions: 0,
-            given_up: Vec::new(),
-            begun: Vec::new(),
-            deaf: Vec::new(),
+            last_session: 0,
+            closed_ask_streams: Vec::new(),
+            new_partials: Vec::new(),
+            closed_answer_streams: Vec::new(),
         };
         Self {
-            ways,
+            context,
             fetches: Fetches::new(me, &limits),
             serves: Serves::new(limits.caps.upload_bytes_per_second, clock.now()),
             caps: limits.caps,
-            left_by_others: None,
-            notes: note_queue,
+            background_limit: None,
+            stream_events: stream_event_queue,
             outcomes,
-            housekeeping: clock.now() + HOUSEKEEPING,
+            housekeeping_at: clock.now() + HOUSEKEEPING_INTERVAL,
         }
     }
 
@@ -149,70 +150,70 @@ impl<S: Streams> Engine<S> {
     ) {
         let mut taking_streams = true;
         loop {
-            let deadline = self.ways.clock.instant(self.next_deadline());
+            let deadline = self.context.clock.instant(self.next_deadline());
             tokio::select! {
                 command = commands.recv() => match command {
-                    Some(command) => self.commanded(command),
+                    Some(command) => self.on_command(command),
                     None => return,
                 },
-                Some(done) = self.outcomes.recv() => self.done(done),
-                Some(note) = self.notes.recv(), if !self.ways.disk.is_full() => self.noted(note),
+                Some(done) = self.outcomes.recv() => self.on_disk_outcome(done),
+                Some(note) = self.stream_events.recv(), if !self.context.disk.is_full() => self.on_stream_event(note),
                 stream = incoming.recv(), if taking_streams => match stream {
-                    Some((peer, stream)) => self.came(peer, stream),
+                    Some((peer, stream)) => self.on_incoming_stream(peer, stream),
                     None => taking_streams = false,
                 },
-                Ok(place) = events.reserve(), if !self.ways.outbox.is_empty() => {
-                    if let Some(event) = self.ways.outbox.pop_front() {
-                        place.send(event);
+                Ok(permit) = events.reserve(), if !self.context.outbox.is_empty() => {
+                    if let Some(event) = self.context.outbox.pop_front() {
+                        permit.send(event);
                     }
                     continue;
                 }
                 () = tokio::time::sleep_until(deadline) => {}
             }
-            self.settle();
+            self.finish_step();
         }
     }
 
     /// Handles due deadlines, pending uploads and closed streams.
-    fn settle(&mut self) {
-        self.fetches.wake(&mut self.ways);
-        for (blob, begun) in self.ways.begun.drain(..) {
-            self.serves.begun(blob, begun);
+    fn finish_step(&mut self) {
+        self.fetches.wake(&mut self.context);
+        for (blob, partial_piece) in self.context.new_partials.drain(..) {
+            self.serves.queue_partial_news(blob, partial_piece);
         }
-        self.serves.pump(&mut self.ways, &self.fetches);
-        while let Some(peer) = self.ways.given_up.pop() {
-            self.fetches.lost(peer, &mut self.ways);
+        self.serves.pump(&mut self.context, &self.fetches);
+        while let Some(peer) = self.context.closed_ask_streams.pop() {
+            self.fetches.on_disconnect(peer, &mut self.context);
         }
-        while let Some(peer) = self.ways.deaf.pop() {
-            self.serves.lost(peer);
+        while let Some(peer) = self.context.closed_answer_streams.pop() {
+            self.serves.on_disconnect(peer);
         }
-        while self.ways.tasks.try_join_next().is_some() {}
-        let now = self.ways.clock.now();
-        if now >= self.housekeeping {
-            self.housekeeping = now + HOUSEKEEPING;
-            self.ways.close_idle(now);
-            self.fetches.look_for_shortages(&mut self.ways);
+        while self.context.tasks.try_join_next().is_some() {}
+        let now = self.context.clock.now();
+        if now >= self.housekeeping_at {
+            self.housekeeping_at = now + HOUSEKEEPING_INTERVAL;
+            self.context.close_idle(now);
+            self.fetches.check_shortages(&mut self.context);
         }
     }
 
     fn next_deadline(&self) -> Time {
-        let rooms = [self.fetches.next_deadline(), self.serves.next_deadline()];
-        let busy = !self.ways.asking.is_empty() || self.fetches.is_active();
-        let housekeeping = busy.then_some(self.housekeeping);
-        rooms.into_iter().flatten().chain(housekeeping).min().unwrap_or(Time(u64::MAX))
+        let deadlines = [self.fetches.next_deadline(), self.serves.next_deadline()];
+        let busy = !self.context.asking.is_empty() || self.fetches.is_active();
+        let housekeeping = busy.then_some(self.housekeeping_at);
+        deadlines.into_iter().flatten().chain(housekeeping).min().unwrap_or(Time(u64::MAX))
     }
 
-    fn commanded(&mut self, command: Command) {
+    fn on_command(&mut self, command: Command) {
         match command {
-            Command::Fetch { wants, holders } => self.fetches.want(wants, &holders, &mut self.ways),
+            Command::Fetch { wants, holders } => self.fetches.want(wants, &holders, &mut self.context),
             Command::AddHolders { blob, holders } => {
-                self.fetches.add_holders(blob, &holders, true, &mut self.ways);
+                self.fetches.add_holders(blob, &holders, true, &mut self.context);
             }
-            Command::Cancel { blobs } => self.fetches.cancel(&blobs, &mut self.ways),
+            Command::Cancel { blobs } => self.fetches.cancel(&blobs, &mut self.context),
             Command::Announce { blobs } => {
-                self.fetches.end_stored(&blobs, &mut self.ways);
+                self.fetches.end_stored(&blobs, &mut self.context);
                 for blob in blobs {
-                    self.serves.announce(blob, &mut self.ways, &self.fetches);
+                    self.serves.announce(blob, &mut self.context, &self.fetches);
                 }
             }
             Command::SetSite { site } => {
@@ -221,138 +222,138 @@ impl<S: Streams> Engine<S> {
             }
             Command::SetCaps { caps } => {
                 self.caps = caps;
-                self.ways.gate.set(caps.download_bytes_per_second);
+                self.context.limiter.set(caps.download_bytes_per_second);
                 self.fetches.set_download_cap(caps.download_bytes_per_second);
                 self.pace_uploads();
             }
-            Command::LeaveRoom { upload_bytes_per_second } => {
-                self.left_by_others = upload_bytes_per_second;
+            Command::SetBackgroundLimit { upload_bytes_per_second } => {
+                self.background_limit = upload_bytes_per_second;
                 self.pace_uploads();
             }
             // The caller may have stopped waiting for the answer.
-            Command::Budget { budget, answer } => drop(answer.send(self.serves.set_budget(&budget))),
-            Command::Restore { records } => self.serves.restore_budgets(&records),
-            Command::Records { answer } => drop(answer.send(self.serves.budget_records())),
+            Command::SetBudget { budget, answer } => drop(answer.send(self.serves.set_budget(&budget))),
+            Command::RestoreBudgets { records } => self.serves.restore_budgets(&records),
+            Command::GetBudgetRecords { answer } => drop(answer.send(self.serves.budget_records())),
         }
     }
 
     /// Applies the lower of the operator's cap and the background limit.
     fn pace_uploads(&mut self) {
-        let caps = self.caps.with_upload_within(self.left_by_others);
-        self.ways.pacing.set(&caps);
-        self.serves.set_rate(self.ways.clock.now(), caps.upload_bytes_per_second);
+        let caps = self.caps.with_upload_within(self.background_limit);
+        self.context.pacing.set(&caps);
+        self.serves.set_rate(self.context.clock.now(), caps.upload_bytes_per_second);
     }
 
-    fn done(&mut self, done: Done) {
-        self.ways.disk.taken();
+    fn on_disk_outcome(&mut self, done: DiskOutcome) {
+        self.context.disk.finish_job();
         match done {
-            Done::Prepared { blob, fetch, outcome } => {
-                self.fetches.prepared(blob, fetch, outcome, &mut self.ways);
+            DiskOutcome::Prepared { blob, fetch, outcome } => {
+                self.fetches.on_prepared(blob, fetch, outcome, &mut self.context);
             }
-            Done::Written { blob, fetch, piece, outcome } => {
-                if self.fetches.written(blob, fetch, piece, outcome, &mut self.ways) {
-                    self.serves.gained(blob, piece);
+            DiskOutcome::Written { blob, fetch, piece, outcome } => {
+                if self.fetches.on_written(blob, fetch, piece, outcome, &mut self.context) {
+                    self.serves.queue_piece_news(blob, piece);
                 }
             }
-            Done::Finished { blob, fetch, outcome } => {
-                self.fetches.finished(blob, fetch, outcome, &mut self.ways);
+            DiskOutcome::Finished { blob, fetch, outcome } => {
+                self.fetches.on_finished(blob, fetch, outcome, &mut self.context);
             }
-            Done::Read { serve, session, answers } => {
-                if !self.serves.read(serve, session, answers.as_deref(), &mut self.ways) {
-                    self.fetches.recheck(serve.piece.0, &mut self.ways);
+            DiskOutcome::Read { serve, session, answers } => {
+                if !self.serves.on_read(serve, session, answers.as_deref(), &mut self.context) {
+                    self.fetches.recheck(serve.piece.0, &mut self.context);
                 }
             }
-            Done::OutlineRead { peer, blob, page, session, outline } => {
-                self.serves.outline_read(blob, page, session, outline.as_deref(), &mut self.ways, peer);
+            DiskOutcome::HashesRead { peer, blob, page, session, hashes } => {
+                self.serves.send_hash_page(blob, page, session, hashes.as_deref(), &mut self.context, peer);
             }
         }
     }
 
-    fn noted(&mut self, note: Note) {
-        match note {
-            Note::Opened { peer, session, stream } => match stream {
-                Ok(stream) => self.ways.opened(peer, session, stream),
+    fn on_stream_event(&mut self, event: StreamEvent) {
+        match event {
+            StreamEvent::Opened { peer, session, stream } => match stream {
+                Ok(stream) => self.context.on_opened(peer, session, stream),
                 Err(why) => {
                     tracing::debug!(peer = %peer.short(), error = %why, "no piece stream");
-                    if self.ways.close_asking(peer, session) {
-                        self.fetches.lost(peer, &mut self.ways);
+                    if self.context.close_asking(peer, session) {
+                        self.fetches.on_disconnect(peer, &mut self.context);
                     }
                 }
             },
-            Note::Answered { peer, session, answer } => {
-                if self.ways.asking.get(&peer).is_some_and(|current| current.id == session) {
-                    let unasked = self.fetches.answered(peer, answer, &mut self.ways);
-                    if unasked && self.ways.is_flooding(peer) {
-                        self.ways.board.offence(Offence::Unasked);
-                        self.ways.close_asking(peer, session);
-                        self.fetches.lost(peer, &mut self.ways);
+            StreamEvent::Answered { peer, session, answer } => {
+                if self.context.asking.get(&peer).is_some_and(|current| current.id == session) {
+                    let unasked = self.fetches.on_answer(peer, answer, &mut self.context);
+                    if unasked && self.context.is_flooding(peer) {
+                        self.context.stats.count_offence(Offence::Unasked);
+                        self.context.close_asking(peer, session);
+                        self.fetches.on_disconnect(peer, &mut self.context);
                     }
                 }
             }
-            Note::Asked { peer, session, ask } => {
-                if self.ways.touch_answering(peer, session) {
-                    self.serves.asked(peer, session, ask, &mut self.ways, &mut self.fetches);
+            StreamEvent::Asked { peer, session, ask } => {
+                if self.context.touch_answering(peer, session) {
+                    self.serves.on_ask(peer, session, ask, &mut self.context, &mut self.fetches);
                 }
             }
-            Note::Alive { peer, session } => {
-                if self.ways.asking.get(&peer).is_some_and(|current| current.id == session) {
-                    self.fetches.alive(peer, &mut self.ways);
+            StreamEvent::Alive { peer, session } => {
+                if self.context.asking.get(&peer).is_some_and(|current| current.id == session) {
+                    self.fetches.on_alive(peer, &mut self.context);
                 }
             }
-            Note::Sent { serve, bytes, session } => {
-                if self.ways.is_answering(serve.peer, session) {
-                    self.serves.sent(serve, bytes, &self.ways);
+            StreamEvent::Sent { serve, bytes, session } => {
+                if self.context.is_answering(serve.peer, session) {
+                    self.serves.on_sent(serve, bytes, &self.context);
                 }
             }
-            Note::Ended { peer, session, offence } => {
-                offence.into_iter().for_each(|offence| self.ways.board.offence(offence));
-                if self.ways.close_asking(peer, session) {
-                    self.fetches.lost(peer, &mut self.ways);
-                } else if self.ways.close_answering(peer, session) {
-                    self.serves.lost(peer);
+            StreamEvent::Ended { peer, session, offence } => {
+                offence.into_iter().for_each(|offence| self.context.stats.count_offence(offence));
+                if self.context.close_asking(peer, session) {
+                    self.fetches.on_disconnect(peer, &mut self.context);
+                } else if self.context.close_answering(peer, session) {
+                    self.serves.on_disconnect(peer);
                 }
             }
         }
     }
 
     /// A peer's new stream replaces its earlier one, whose end may not have been noticed yet.
-    fn came(&mut self, peer: NodeId, stream: PieceStream) {
-        if self.ways.conduct.is_dropped(&peer) {
+    fn on_incoming_stream(&mut self, peer: NodeId, stream: PieceStream) {
+        if self.context.bans.is_banned(&peer) {
             return;
         }
-        if let Some(earlier) = self.ways.answering.get(&peer).map(|session| session.id) {
-            self.ways.close_answering(peer, earlier);
-            self.serves.lost(peer);
-        } else if let Some(evicted) = self.ways.make_answering_place() {
-            self.serves.lost(evicted);
+        if let Some(earlier) = self.context.answering.get(&peer).map(|session| session.id) {
+            self.context.close_answering(peer, earlier);
+            self.serves.on_disconnect(peer);
+        } else if let Some(evicted) = self.context.evict_answering() {
+            self.serves.on_disconnect(evicted);
         }
-        self.ways.accept(peer, stream);
+        self.context.accept(peer, stream);
     }
 }
 
-impl<S: Streams> Ways<S> {
+impl<S: Streams> EngineContext<S> {
     /// Sends an ask. If there is no stream, opens one only if `may_open`.
-    pub(super) fn ask(&mut self, peer: NodeId, message: Outgoing, eager: bool) {
-        if self.conduct.is_dropped(&peer) {
-            self.given_up.push(peer);
+    pub(super) fn ask(&mut self, peer: NodeId, message: Outgoing, may_open: bool) {
+        if self.bans.is_banned(&peer) {
+            self.closed_ask_streams.push(peer);
             return;
         }
         if !self.asking.contains_key(&peer) {
-            if !eager {
+            if !may_open {
                 return;
             }
             if self.asking.len() >= self.limits.streams.max(1) && !self.close_one_idle() {
-                self.given_up.push(peer);
+                self.closed_ask_streams.push(peer);
                 return;
             }
             self.open(peer);
         }
         let now = self.clock.now();
         let Some(session) = self.asking.get_mut(&peer) else { return };
-        session.used = now;
+        session.last_used = now;
         let id = session.id;
         if session.queue.try_send(message).is_err() && self.close_asking(peer, id) {
-            self.given_up.push(peer);
+            self.closed_ask_streams.push(peer);
         }
     }
 
@@ -361,8 +362,8 @@ impl<S: Streams> Ways<S> {
         let current = self.answering.get(&peer).filter(|current| current.id == session);
         let Some(sent) = current.map(|current| current.queue.try_send(message)) else { return false };
         if sent.is_err() && self.close_answering(peer, session) {
-            self.board.offence(Offence::Deaf);
-            self.deaf.push(peer);
+            self.stats.count_offence(Offence::NotReading);
+            self.closed_answer_streams.push(peer);
         }
         sent.is_ok()
     }
@@ -380,19 +381,19 @@ impl<S: Streams> Ways<S> {
     }
 
     /// Counts corrupt data from a peer, and bans a repeat offender until restart.
-    pub(super) fn corrupted(&mut self, peer: NodeId) {
-        self.board.offence(Offence::Corrupt);
-        if !self.conduct.corrupted(peer) {
+    pub(super) fn on_corruption(&mut self, peer: NodeId) {
+        self.stats.count_offence(Offence::Corrupt);
+        if !self.bans.count_corruption(peer) {
             return;
         }
         tracing::warn!(peer = %peer.short(), "A peer served bad bytes {CORRUPTIONS_MAX} times: it is dropped.");
         if let Some(session) = self.asking.get(&peer).map(|session| session.id) {
             self.close_asking(peer, session);
-            self.given_up.push(peer);
+            self.closed_ask_streams.push(peer);
         }
         if let Some(session) = self.session_of(peer) {
             self.close_answering(peer, session);
-            self.deaf.push(peer);
+            self.closed_answer_streams.push(peer);
         }
     }
 
@@ -405,29 +406,32 @@ impl<S: Streams> Ways<S> {
     }
 
     fn next_session(&mut self) -> SessionId {
-        self.sessions += 1;
-        self.sessions
+        self.last_session += 1;
+        self.last_session
     }
 
     fn open(&mut self, peer: NodeId) {
         let id = self.next_session();
         let (queue, waiting) = mpsc::channel(ASK_QUEUE_MAX);
-        let (streams, notes) = (self.streams.clone(), self.notes.clone());
+        let (streams, stream_events) = (self.streams.clone(), self.stream_events.clone());
         let task = self.tasks.spawn(async move {
-            let opening = tokio::time::timeout(OPENING_PATIENCE, streams.open(peer));
+            let opening = tokio::time::timeout(OPEN_TIMEOUT, streams.open(peer));
             let stream = opening.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
             // The engine may already have stopped.
-            let _ = notes.send(Note::Opened { peer, session: id, stream }).await;
+            let _ = stream_events.send(StreamEvent::Opened { peer, session: id, stream }).await;
         });
         let used = self.clock.now();
-        self.asking.insert(peer, AskSession { id, queue, waiting: Some(waiting), used, task, unasked: 0 });
+        self.asking.insert(
+            peer,
+            AskSession { id, queue, waiting: Some(waiting), last_used: used, task, unasked: 0 },
+        );
     }
 
-    fn opened(&mut self, peer: NodeId, id: SessionId, stream: PieceStream) {
+    fn on_opened(&mut self, peer: NodeId, id: SessionId, stream: PieceStream) {
         let Some(session) = self.asking.get_mut(&peer).filter(|session| session.id == id) else { return };
         let Some(asks) = session.waiting.take() else { return };
-        let (notes, gate) = (self.notes.clone(), self.gate.clone());
-        session.task = self.tasks.spawn(run_asking(peer, id, stream, asks, notes, gate));
+        let (stream_events, limiter) = (self.stream_events.clone(), self.limiter.clone());
+        session.task = self.tasks.spawn(run_asking(peer, id, stream, asks, stream_events, limiter));
     }
 
     fn accept(&mut self, peer: NodeId, stream: PieceStream) {
@@ -438,10 +442,10 @@ impl<S: Streams> Ways<S> {
             id,
             stream,
             answers,
-            self.notes.clone(),
+            self.stream_events.clone(),
             self.pacing.link(),
         ));
-        self.answering.insert(peer, AnswerSession { id, queue, used: self.clock.now(), task });
+        self.answering.insert(peer, AnswerSession { id, queue, last_used: self.clock.now(), task });
     }
 
     /// Closes our stream to a peer if `id` is still current.
@@ -468,37 +472,41 @@ impl<S: Streams> Ways<S> {
     fn touch_answering(&mut self, peer: NodeId, id: SessionId) -> bool {
         let now = self.clock.now();
         let session = self.answering.get_mut(&peer).filter(|session| session.id == id);
-        session.map(|session| session.used = now).is_some()
+        session.map(|session| session.last_used = now).is_some()
     }
 
     /// At the stream limit, closes the least recently used incoming stream and returns its peer.
-    fn make_answering_place(&mut self) -> Option<NodeId> {
+    fn evict_answering(&mut self) -> Option<NodeId> {
         if self.answering.len() < self.limits.streams.max(1) {
             return None;
         }
-        let (peer, id) =
-            self.answering.iter().min_by_key(|(_, session)| session.used).map(|(peer, s)| (*peer, s.id))?;
+        let (peer, id) = self
+            .answering
+            .iter()
+            .min_by_key(|(_, session)| session.last_used)
+            .map(|(peer, s)| (*peer, s.id))?;
         self.close_answering(peer, id).then_some(peer)
     }
 
     fn close_one_idle(&mut self) -> bool {
         let now = self.clock.now();
-        let oldest = self.asking.iter().min_by_key(|(_, session)| session.used);
-        let Some((peer, session)) = oldest.filter(|(_, session)| now.since(session.used) >= Span::seconds(1))
+        let oldest = self.asking.iter().min_by_key(|(_, session)| session.last_used);
+        let Some((peer, session)) =
+            oldest.filter(|(_, session)| now.since(session.last_used) >= Span::seconds(1))
         else {
             return false;
         };
         let (peer, id) = (*peer, session.id);
-        self.given_up.push(peer);
+        self.closed_ask_streams.push(peer);
         self.close_asking(peer, id)
     }
 
     fn close_idle(&mut self, now: Time) {
-        let idle = self.asking.iter().filter(|(_, session)| now.since(session.used) >= IDLE);
+        let idle = self.asking.iter().filter(|(_, session)| now.since(session.last_used) >= IDLE_TIMEOUT);
         let idle: Vec<(NodeId, SessionId)> = idle.map(|(peer, session)| (*peer, session.id)).collect();
         for (peer, id) in idle {
             self.close_asking(peer, id);
-            self.given_up.push(peer);
+            self.closed_ask_streams.push(peer);
         }
     }
 }

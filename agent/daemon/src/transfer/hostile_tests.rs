@@ -51,14 +51,14 @@ async fn survives(offence: Offence, answer: impl Fn(Ask) -> Vec<Vec<u8>> + Clone
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_length_that_lies_ends_the_stream_before_memory_is_taken() {
+async fn an_oversized_length_closes_the_stream_before_allocating() {
     survives(Offence::Length, |_| vec![u32::MAX.to_le_bytes().to_vec()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bitmap_of_the_wrong_size_is_refused() {
     survives(Offence::Bound, |ask| {
-        let Ask::Ask { blob } = ask else { return Vec::new() };
+        let Ask::Subscribe { blob } = ask else { return Vec::new() };
         // Keep the bitmap, but patch the size to one with fewer pieces.
         let mut pieces = PieceSet::none(40);
         pieces.insert(3);
@@ -73,9 +73,9 @@ async fn a_bitmap_of_the_wrong_size_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blob_of_another_size_than_was_signed_is_not_taken() {
+async fn a_size_other_than_the_signed_one_is_rejected() {
     survives(Offence::Size, |ask| {
-        let Ask::Ask { blob } = ask else { return Vec::new() };
+        let Ask::Subscribe { blob } = ask else { return Vec::new() };
         let have = Have::new(blob, 4 << 30, &PieceSet::all(65_536), Vec::new());
         vec![framed(&Answer::Have(have))]
     })
@@ -85,7 +85,7 @@ async fn a_blob_of_another_size_than_was_signed_is_not_taken() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pieces_that_nobody_asked_for_end_the_stream() {
     survives(Offence::Unasked, |ask| match ask {
-        Ask::Ask { .. } => {
+        Ask::Subscribe { .. } => {
             let blob = Digest([77; 32]);
             (0..600).map(|piece| framed(&Answer::Piece { blob, piece, data: vec![1; 10] })).collect()
         }
@@ -95,28 +95,28 @@ async fn pieces_that_nobody_asked_for_end_the_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_serves_bad_bytes_of_three_blobs_is_dropped_and_all_of_them_complete() {
+async fn a_peer_that_corrupts_three_blobs_is_banned_and_all_blobs_complete() {
     let fleet = Fleet::new();
     let blobs: Vec<Vec<u8>> = (0..5).map(|seed| content(200_000, seed)).collect();
     let known = blobs.clone();
     hostile_holder(&fleet, 9, move |ask| {
         let find = |blob| known.iter().find(|content| Digest::of(content) == blob).unwrap();
         match ask {
-            Ask::Ask { blob } => {
+            Ask::Subscribe { blob } => {
                 let all = PieceSet::all(4);
                 vec![framed(&Answer::Have(Have::new(blob, 200_000, &all, Vec::new())))]
             }
-            Ask::Outline { blob, page } => {
-                vec![framed(&Answer::outline_page(&Outline::of(find(blob)).unwrap(), page))]
+            Ask::Hashes { blob, page } => {
+                vec![framed(&Answer::hash_page(&PieceHashes::of(find(blob)).unwrap(), page))]
             }
             Ask::Request { blob, piece, .. } => {
                 vec![framed(&Answer::Piece { blob, piece, data: vec![0; 100] })]
             }
             Ask::Cancel { .. }
-            | Ask::Came { .. }
-            | Ask::MayBring { .. }
-            | Ask::Wait { .. }
-            | Ask::Brings { .. }
+            | Ask::Received { .. }
+            | Ask::RequestLease { .. }
+            | Ask::LeaseQueued { .. }
+            | Ask::LeaseHolder { .. }
             | Ask::Forget { .. } => Vec::new(),
         }
     });
@@ -132,7 +132,7 @@ async fn who_serves_bad_bytes_of_three_blobs_is_dropped_and_all_of_them_complete
     }
     let mut missing: BTreeSet<Digest> = wants.iter().map(|want| want.blob).collect();
     while !missing.is_empty() {
-        match timeout(PATIENCE, receiver.events.recv()).await.unwrap().unwrap() {
+        match timeout(TIMEOUT, receiver.events.recv()).await.unwrap().unwrap() {
             TransferEvent::Stored { blob } => assert!(missing.remove(&blob)),
             TransferEvent::Corrupt { peer, .. } => assert_eq!(peer, id(9), "nobody else is named"),
             TransferEvent::Failed { why, .. } => panic!("{why}"),
@@ -142,7 +142,7 @@ async fn who_serves_bad_bytes_of_three_blobs_is_dropped_and_all_of_them_complete
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_requests_at_once_cost_their_sender_its_stream_and_nobody_else_anything() {
+async fn a_request_flood_closes_only_the_senders_stream() {
     let fleet = Fleet::new();
     let blob = content(4 << 20, 1);
     let publisher = fleet.node(1);
@@ -171,7 +171,7 @@ async fn ten_thousand_requests_at_once_cost_their_sender_its_stream_and_nobody_e
     let mut receiver = fleet.node(2);
     receiver.transfer.fetch(want(&blob), vec![publisher.id]).unwrap();
     receiver.stored(&[want(&blob)]).await;
-    publisher.until(|transfer| transfer.offences().of(Offence::Deaf) > 0).await;
-    let read = timeout(PATIENCE, flood).await.expect("its stream ends").unwrap();
+    publisher.until(|transfer| transfer.offences().of(Offence::NotReading) > 0).await;
+    let read = timeout(TIMEOUT, flood).await.expect("its stream ends").unwrap();
     assert!(read < 8 << 20, "{read} bytes were held for it");
 }

@@ -2,12 +2,11 @@
 //!
 //! [`Transfer`] is a handle to the one task that does both. `groundswell_protocol::transfer` makes the decisions and
 //! this module does the I/O. It opens streams through [`Streams`], writes to a [`BlobStore`], and serves from the
-//! store, from unfinished blobs and from any [`Content`]. Pieces are verified when received and again when served.
+//! store, from unfinished blobs and from any [`ContentLocator`]. Pieces are verified when received and again when served.
 //!
 //! The caller decides what to fetch and when to cancel: a fetch never times out. The network layer rejects unknown
 //! peers before they get a stream.
 
-mod board;
 mod clock;
 mod disk;
 mod engine;
@@ -17,6 +16,7 @@ mod pacing;
 mod serves;
 mod sessions;
 mod sources;
+mod stats;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -26,21 +26,21 @@ use std::sync::Arc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::transfer::egress::{BudgetError, EgressRecord, EgressReport};
-use groundswell_protocol::transfer::shortage::{FAIR_TIME, Shortage};
+use groundswell_protocol::transfer::shortage::{SHORTAGE_GRACE, Shortage};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::store::Content;
+use crate::store::ContentLocator;
 use crate::store::blobs::{BlobStore, StoreError};
 
-pub use board::{Counters, Progress};
 pub use offences::{CORRUPTIONS_MAX, Offence, Offences};
+pub use stats::{Counters, Progress};
 pub use stream::{Duplex, PieceStream, Streams};
 
 pub use clock::Clock;
 pub use pacing::Pacing;
 
-use board::Board;
 use engine::Engine;
+use stats::TransferStats;
 
 /// Size of the command queue. [`Transfer::fetch_many`] is one command, however many blobs it lists.
 const COMMANDS_MAX: usize = 1024;
@@ -72,12 +72,12 @@ pub struct Caps {
 
 impl Caps {
     /// Lowers the upload cap to `limit`.
-    fn with_upload_within(self, most: Option<u64>) -> Self {
-        let both = self.upload_bytes_per_second.into_iter().chain(most);
+    fn with_upload_within(self, limit: Option<u64>) -> Self {
+        let both = self.upload_bytes_per_second.into_iter().chain(limit);
         Self { upload_bytes_per_second: both.min(), ..self }
     }
 
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let rate = |rate: Option<u64>| match rate {
             Some(rate) => format!("{} kB/s", rate / 1000),
             None => "unlimited".to_owned(),
@@ -98,33 +98,25 @@ pub struct TransferLimits {
     /// Limit on streams in each direction. At least 1.
     pub streams: usize,
     /// How long pieces must be unavailable before a shortage is reported.
-    pub fair_ms: u64,
+    pub shortage_grace_ms: u64,
 }
 
 impl Default for TransferLimits {
     /// No caps; 32 fetches, which keeps small chunks flowing over round trips of 50 ms; 128 streams each
     /// way, twice the peers of one download.
     fn default() -> Self {
-        Self { caps: Caps::default(), fetches_at_once: 32, streams: 128, fair_ms: FAIR_TIME.0 }
+        Self { caps: Caps::default(), fetches_at_once: 32, streams: 128, shortage_grace_ms: SHORTAGE_GRACE.0 }
     }
 }
 
 #[derive(Debug)]
 pub enum TransferEvent {
     /// The blob is complete, verified and in the store.
-    Stored {
-        blob: Digest,
-    },
+    Stored { blob: Digest },
     /// The fetch failed locally, never for lack of peers. Received pieces are kept for a retry.
-    Failed {
-        blob: Digest,
-        why: FetchError,
-    },
+    Failed { blob: Digest, why: FetchError },
     /// A peer served bytes that do not verify. The fetch goes on without it.
-    Corrupt {
-        peer: NodeId,
-        blob: Digest,
-    },
+    Corrupt { peer: NodeId, blob: Digest },
 }
 
 /// Why a fetch ended without its blob.
@@ -140,7 +132,7 @@ pub enum FetchError {
 /// The transfer has stopped or its command queue is full. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the transfer has stopped or its queue is full")]
-pub struct NotTaken;
+pub struct TransferUnavailable;
 
 pub(super) enum Command {
     Fetch { wants: Vec<Want>, holders: Vec<NodeId> },
@@ -148,11 +140,11 @@ pub(super) enum Command {
     Cancel { blobs: Vec<Digest> },
     Announce { blobs: Vec<Digest> },
     SetCaps { caps: Caps },
-    LeaveRoom { upload_bytes_per_second: Option<u64> },
+    SetBackgroundLimit { upload_bytes_per_second: Option<u64> },
     SetSite { site: Vec<NodeId> },
-    Budget { budget: Budget, answer: oneshot::Sender<Result<(), BudgetError>> },
-    Restore { records: Vec<EgressRecord> },
-    Records { answer: oneshot::Sender<Vec<EgressRecord>> },
+    SetBudget { budget: Budget, answer: oneshot::Sender<Result<(), BudgetError>> },
+    RestoreBudgets { records: Vec<EgressRecord> },
+    GetBudgetRecords { answer: oneshot::Sender<Vec<EgressRecord>> },
 }
 
 /// How much may be sent of a release while others can serve it.
@@ -170,7 +162,7 @@ pub struct Budget {
 #[derive(Clone)]
 pub struct Transfer {
     commands: mpsc::Sender<Command>,
-    board: Arc<Board>,
+    stats: Arc<TransferStats>,
 }
 
 impl Transfer {
@@ -179,106 +171,109 @@ impl Transfer {
     pub fn start(
         me: NodeId,
         store: BlobStore,
-        contents: Vec<Arc<dyn Content>>,
+        contents: Vec<Arc<dyn ContentLocator>>,
         streams: impl Streams,
         incoming: mpsc::Receiver<(NodeId, PieceStream)>,
         limits: TransferLimits,
     ) -> (Self, mpsc::Receiver<TransferEvent>) {
         let (commands, command_queue) = mpsc::channel(COMMANDS_MAX);
         let (events, event_queue) = mpsc::channel(EVENTS_MAX);
-        let board = Arc::new(Board::default());
+        let stats = Arc::new(TransferStats::default());
         let clock = Clock::start();
         let sources = sources::Sources::new(store, contents);
-        let engine = Engine::new(me, sources, streams, limits, board.clone(), clock);
+        let engine = Engine::new(me, sources, streams, limits, stats.clone(), clock);
         tokio::spawn(engine.run(command_queue, incoming, events));
-        (Self { commands, board }, event_queue)
+        (Self { commands, stats }, event_queue)
     }
 
     /// Fetches a blob from `holders` and the peers they introduce, until it is stored, fails locally or is cancelled. A
     /// repeated call adds holders.
-    pub fn fetch(&self, want: Want, holders: Vec<NodeId>) -> Result<(), NotTaken> {
+    pub fn fetch(&self, want: Want, holders: Vec<NodeId>) -> Result<(), TransferUnavailable> {
         self.fetch_many(vec![want], holders)
     }
 
     /// Fetches many blobs, some at a time, over the same streams, in an order that differs from node to
     /// node so that peers soon have different ones to share.
-    pub fn fetch_many(&self, wants: Vec<Want>, holders: Vec<NodeId>) -> Result<(), NotTaken> {
+    pub fn fetch_many(&self, wants: Vec<Want>, holders: Vec<NodeId>) -> Result<(), TransferUnavailable> {
         self.call(Command::Fetch { wants, holders })
     }
 
     /// Has no effect if the blob is not wanted.
-    pub fn add_holders(&self, blob: Digest, holders: Vec<NodeId>) -> Result<(), NotTaken> {
+    pub fn add_holders(&self, blob: Digest, holders: Vec<NodeId>) -> Result<(), TransferUnavailable> {
         self.call(Command::AddHolders { blob, holders })
     }
 
     /// Stops fetching `blobs`. Received pieces stay in the store until it is cleaned.
-    pub fn cancel(&self, blobs: Vec<Digest>) -> Result<(), NotTaken> {
+    pub fn cancel(&self, blobs: Vec<Digest>) -> Result<(), TransferUnavailable> {
         self.call(Command::Cancel { blobs })
     }
 
     /// Notifies subscribers of blobs that reached this node other than by a fetch.
-    pub fn announce(&self, blobs: Vec<Digest>) -> Result<(), NotTaken> {
+    pub fn announce(&self, blobs: Vec<Digest>) -> Result<(), TransferUnavailable> {
         self.call(Command::Announce { blobs })
     }
 
-    pub fn set_caps(&self, caps: Caps) -> Result<(), NotTaken> {
+    pub fn set_caps(&self, caps: Caps) -> Result<(), TransferUnavailable> {
         self.call(Command::SetCaps { caps })
     }
 
     /// Limits uploads to the bandwidth that other programs leave unused, on top of the caps. `None` lifts the limit.
-    pub fn leave_room(&self, upload_bytes_per_second: Option<u64>) -> Result<(), NotTaken> {
-        self.call(Command::LeaveRoom { upload_bytes_per_second })
+    pub fn set_background_limit(
+        &self,
+        upload_bytes_per_second: Option<u64>,
+    ) -> Result<(), TransferUnavailable> {
+        self.call(Command::SetBackgroundLimit { upload_bytes_per_second })
     }
 
     /// Sets the other live members of this node's site, so that each piece enters it once. Applies to downloads started
     /// from now on.
-    pub fn set_site(&self, site: Vec<NodeId>) -> Result<(), NotTaken> {
+    pub fn set_site(&self, site: Vec<NodeId>) -> Result<(), TransferUnavailable> {
         self.call(Command::SetSite { site })
     }
 
     /// Sets or changes a release's budget. On either error nothing is changed.
-    pub async fn set_budget(&self, budget: Budget) -> Result<Result<(), BudgetError>, NotTaken> {
+    pub async fn set_budget(&self, budget: Budget) -> Result<Result<(), BudgetError>, TransferUnavailable> {
         let (answer, answered) = oneshot::channel();
-        self.call(Command::Budget { budget, answer })?;
-        answered.await.map_err(|_| NotTaken)
+        self.call(Command::SetBudget { budget, answer })?;
+        answered.await.map_err(|_| TransferUnavailable)
     }
 
     /// Restores the budgets of an earlier run.
-    pub fn restore_budgets(&self, records: Vec<EgressRecord>) -> Result<(), NotTaken> {
-        self.call(Command::Restore { records })
+    pub fn restore_budgets(&self, records: Vec<EgressRecord>) -> Result<(), TransferUnavailable> {
+        self.call(Command::RestoreBudgets { records })
     }
 
     /// The budgets and their accounts, for persisting across restarts.
-    pub async fn budget_records(&self) -> Result<Vec<EgressRecord>, NotTaken> {
+    pub async fn budget_records(&self) -> Result<Vec<EgressRecord>, TransferUnavailable> {
         let (answer, answered) = oneshot::channel();
-        self.call(Command::Records { answer })?;
-        answered.await.map_err(|_| NotTaken)
+        self.call(Command::GetBudgetRecords { answer })?;
+        answered.await.map_err(|_| TransferUnavailable)
     }
 
     /// Downloads with pieces that have been unavailable for the grace period.
     pub fn shortages(&self) -> Vec<(Digest, Shortage)> {
-        self.board.shortages()
+        self.stats.shortages()
     }
 
     pub fn budgets(&self) -> Vec<EgressReport> {
-        self.board.budgets()
+        self.stats.budgets()
     }
 
     pub fn progress(&self) -> Vec<Progress> {
-        self.board.progress()
+        self.stats.progress()
     }
 
     /// Totals since the start.
     pub fn counters(&self) -> Counters {
-        self.board.counters()
+        self.stats.counters()
     }
 
     /// Protocol violations by peers since the start.
     pub fn offences(&self) -> Offences {
-        self.board.offences()
+        self.stats.offences()
     }
 
-    fn call(&self, command: Command) -> Result<(), NotTaken> {
-        self.commands.try_send(command).map_err(|_| NotTaken)
+    fn call(&self, command: Command) -> Result<(), TransferUnavailable> {
+        self.commands.try_send(command).map_err(|_| TransferUnavailable)
     }
 }

@@ -35,7 +35,7 @@ pub enum Offence {
     /// Did not finish a message in time.
     Slow,
     /// Did not read its answers.
-    Deaf,
+    NotReading,
 }
 
 impl Offence {
@@ -47,10 +47,10 @@ impl Offence {
         Self::Corrupt,
         Self::Unasked,
         Self::Slow,
-        Self::Deaf,
+        Self::NotReading,
     ];
 
-    pub fn word(self) -> &'static str {
+    pub fn metric_label(self) -> &'static str {
         match self {
             Self::Length => "length",
             Self::Malformed => "malformed",
@@ -59,7 +59,7 @@ impl Offence {
             Self::Corrupt => "corrupt",
             Self::Unasked => "unasked",
             Self::Slow => "slow",
-            Self::Deaf => "deaf",
+            Self::NotReading => "deaf",
         }
     }
 
@@ -87,13 +87,13 @@ impl Offences {
 }
 
 #[derive(Default)]
-pub(super) struct Conduct {
+pub(super) struct BanList {
     corruptions: BTreeMap<NodeId, u32>,
 }
 
-impl Conduct {
+impl BanList {
     /// Returns true if this corruption triggers the ban.
-    pub(super) fn corrupted(&mut self, peer: NodeId) -> bool {
+    pub(super) fn count_corruption(&mut self, peer: NodeId) -> bool {
         if self.corruptions.len() >= PEERS_MAX && !self.corruptions.contains_key(&peer) {
             let mildest = self.corruptions.iter().min_by_key(|(_, count)| **count).map(|(peer, _)| *peer);
             mildest.and_then(|mildest| self.corruptions.remove(&mildest));
@@ -103,7 +103,7 @@ impl Conduct {
         *count == CORRUPTIONS_MAX
     }
 
-    pub(super) fn is_dropped(&self, peer: &NodeId) -> bool {
+    pub(super) fn is_banned(&self, peer: &NodeId) -> bool {
         self.corruptions.get(peer).is_some_and(|count| *count >= CORRUPTIONS_MAX)
     }
 }
@@ -114,24 +114,25 @@ mod tests {
     use groundswell_protocol::identity::PublicKey;
 
     #[test]
-    fn a_peer_is_dropped_at_its_third_corruption_and_memory_is_bounded() {
-        let mut conduct = Conduct::default();
+    fn a_peer_is_banned_at_its_third_corruption_and_memory_is_bounded() {
+        let mut bans = BanList::default();
         let liar = PublicKey([9; 32]);
-        assert_eq!([1, 2, 3, 4].map(|_| conduct.corrupted(liar)), [false, false, true, false]);
+        assert_eq!([1, 2, 3, 4].map(|_| bans.count_corruption(liar)), [false, false, true, false]);
         for number in 0..2_000_u16 {
             let mut key = [1; 32];
             key[..2].copy_from_slice(&number.to_be_bytes());
-            conduct.corrupted(PublicKey(key));
+            bans.count_corruption(PublicKey(key));
         }
-        assert!(conduct.corruptions.len() <= PEERS_MAX && conduct.is_dropped(&liar));
+        assert!(bans.corruptions.len() <= PEERS_MAX && bans.is_banned(&liar));
     }
 
     #[test]
-    fn every_kind_has_a_place_and_a_word_of_its_own() {
+    fn every_offence_has_its_own_counter_and_label() {
         let mut offences = Offences::default();
         Offence::ALL.into_iter().for_each(|offence| offences.count(offence));
         assert!(Offence::ALL.into_iter().all(|offence| offences.of(offence) == 1));
-        let words: std::collections::BTreeSet<&str> = Offence::ALL.into_iter().map(Offence::word).collect();
-        assert_eq!(words.len(), Offence::ALL.len());
+        let labels: std::collections::BTreeSet<&str> =
+            Offence::ALL.into_iter().map(Offence::metric_label).collect();
+        assert_eq!(labels.len(), Offence::ALL.len());
     }
 }

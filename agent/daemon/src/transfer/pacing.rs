@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Caps;
 use super::clock::Clock;
-use super::stream::{flush, within_patience, write_message};
+use super::stream::{flush, with_write_timeout, write_message};
 
 /// Shared by all streams.
 #[derive(Clone)]
@@ -64,13 +64,13 @@ impl LinkPacing {
             return write_message(to, bytes).await;
         }
         let length = u32::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-        within_patience(to.write_all(&length.to_le_bytes())).await?;
+        with_write_timeout(to.write_all(&length.to_le_bytes())).await?;
         let mut rest = bytes;
         while !rest.is_empty() {
             match self.take(rest.len()) {
                 Ok(granted) => {
                     let (slice, after) = rest.split_at(granted.min(rest.len()));
-                    within_patience(to.write_all(slice)).await?;
+                    with_write_timeout(to.write_all(slice)).await?;
                     flush(to).await?;
                     rest = after;
                 }
@@ -97,7 +97,7 @@ impl LinkPacing {
             return Err(self.pacing.clock.instant(self.link.opens_at(wanted)));
         }
         let granted = shared.all.take(now, by_link);
-        self.link.give_back(by_link - granted);
+        self.link.refund(by_link - granted);
         if granted == 0 {
             return Err(self.pacing.clock.instant(shared.all.opens_at(by_link)));
         }
@@ -133,11 +133,11 @@ mod tests {
                 flush(&mut near).await.unwrap();
             });
             readers.push(tokio::spawn(async move {
-                let (mut came, mut buffer) = (Vec::new(), vec![0; 1 << 20]);
+                let (mut arrivals, mut buffer) = (Vec::new(), vec![0; 1 << 20]);
                 while let Ok(read @ 1..) = far.read(&mut buffer).await {
-                    came.push((clock.now().0, read));
+                    arrivals.push((clock.now().0, read));
                 }
-                came
+                arrivals
             }));
         }
         let mut all = Vec::new();
@@ -147,24 +147,24 @@ mod tests {
         all
     }
 
-    fn total(came: &[(u64, usize)]) -> usize {
-        came.iter().map(|(_, bytes)| bytes).sum()
+    fn total(arrivals: &[(u64, usize)]) -> usize {
+        arrivals.iter().map(|(_, bytes)| bytes).sum()
     }
 
     #[tokio::test]
     async fn every_byte_arrives_in_order_whatever_the_caps() {
         for caps in [caps(None, None), caps(Some(4 << 20), None), caps(None, Some(2 << 20))] {
-            let came = send(caps, 2, 3, 100_000).await;
-            assert!(came.iter().all(|came| total(came) == 3 * 100_004));
+            let arrivals = send(caps, 2, 3, 100_000).await;
+            assert!(arrivals.iter().all(|arrivals| total(arrivals) == 3 * 100_004));
         }
     }
 
     #[tokio::test]
-    async fn no_slice_is_more_than_what_leaves_in_the_time_that_may_be_made_up_for() {
-        let came = send(caps(Some(1 << 20), Some(256 << 10)), 2, 1, 40_000).await;
-        for came in came {
+    async fn a_capped_piece_is_sent_in_several_slices() {
+        let arrivals = send(caps(Some(1 << 20), Some(256 << 10)), 2, 1, 40_000).await;
+        for arrivals in arrivals {
             // The reader may sleep through a few slices, never through the piece.
-            assert!(came.len() > 3, "{came:?}");
+            assert!(arrivals.len() > 3, "{arrivals:?}");
         }
     }
 }

@@ -6,14 +6,14 @@ use super::hostile::{framed, hostile_holder};
 use super::*;
 
 /// A peer that advertises all of `content` but sends only the first `groups` groups of each piece, altered by `change`.
-fn gives_some(fleet: &Fleet, number: u8, content: Vec<u8>, groups: u8, change: fn(&mut Vec<u8>)) {
-    let outline = Outline::of(&content).unwrap();
+fn partial_holder(fleet: &Fleet, number: u8, content: Vec<u8>, groups: u8, change: fn(&mut Vec<u8>)) {
+    let hashes = PieceHashes::of(&content).unwrap();
     hostile_holder(fleet, number, move |ask| match ask {
-        Ask::Ask { blob } => {
-            let all = PieceSet::all(outline.pieces());
-            vec![framed(&Answer::Have(Have::new(blob, outline.bytes(), &all, Vec::new())))]
+        Ask::Subscribe { blob } => {
+            let all = PieceSet::all(hashes.pieces());
+            vec![framed(&Answer::Have(Have::new(blob, hashes.bytes(), &all, Vec::new())))]
         }
-        Ask::Outline { page, .. } => vec![framed(&Answer::outline_page(&outline, page))],
+        Ask::Hashes { page, .. } => vec![framed(&Answer::hash_page(&hashes, page))],
         Ask::Request { blob, piece, .. } => {
             let data = content.chunks(PIECE_BYTES as usize).nth(piece as usize).unwrap();
             let all = group_values(u64::from(piece) * u64::from(PIECE_BYTES), data);
@@ -31,10 +31,10 @@ fn gives_some(fleet: &Fleet, number: u8, content: Vec<u8>, groups: u8, change: f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_here_of_a_piece_is_passed_on_before_the_rest_comes_and_nothing_comes_twice() {
+async fn groups_are_relayed_before_the_piece_is_complete_without_duplicates() {
     let fleet = Fleet::new();
     let content = content(2 * PIECE_BYTES as usize, 1);
-    gives_some(&fleet, 9, content.clone(), 3, |_| ());
+    partial_holder(&fleet, 9, content.clone(), 3, |_| ());
     let (mut first, mut second) = (fleet.node(1), fleet.node(2));
     let wants = [want(&content)];
     first.transfer.fetch(wants[0], vec![id(9)]).unwrap();
@@ -54,11 +54,11 @@ async fn what_is_here_of_a_piece_is_passed_on_before_the_rest_comes_and_nothing_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_gives_a_group_that_is_none_is_named_and_not_who_passes_others_on() {
+async fn only_the_sender_of_a_corrupt_group_is_blamed() {
     let fleet = Fleet::new();
     let content = content(3 * PIECE_BYTES as usize, 2);
-    gives_some(&fleet, 8, content.clone(), 4, |group| group[7] ^= 1);
-    gives_some(&fleet, 9, content.clone(), 2, |_| ());
+    partial_holder(&fleet, 8, content.clone(), 4, |group| group[7] ^= 1);
+    partial_holder(&fleet, 9, content.clone(), 2, |_| ());
     let (mut first, mut second) = (fleet.node(1), fleet.node(2));
     let wants = [want(&content)];
     first.transfer.fetch(wants[0], vec![id(9)]).unwrap();

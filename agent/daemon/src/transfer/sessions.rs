@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::transfer::Allowance;
+use groundswell_protocol::transfer::TokenBucket;
 use groundswell_protocol::transfer::upload::Serve;
 use groundswell_protocol::transfer::wire::{Answer, Ask, Message};
 use tokio::io::{BufReader, BufWriter};
@@ -26,15 +26,15 @@ pub(super) const WRITE_QUEUE_MAX: usize = 1024;
 pub(super) const ASK_QUEUE_MAX: usize = 4096;
 
 /// How often the engine is notified while an answer is arriving or held back by the cap.
-const ALIVE_EVERY: Duration = Duration::from_millis(50);
+const ALIVE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Batches small messages. Pieces bypass the buffer.
-const READ_BYTES: usize = 16 * 1024;
+const READ_BUFFER_BYTES: usize = 16 * 1024;
 
 /// Identifies a stream, since a peer may open another before the end of the first is noticed.
 pub(super) type SessionId = u64;
 
-pub(super) enum Note {
+pub(super) enum StreamEvent {
     Opened {
         peer: NodeId,
         session: SessionId,
@@ -78,44 +78,44 @@ pub(super) struct Outgoing {
 
 /// The download cap, shared by all readers, which take turns to wait for it.
 #[derive(Clone)]
-pub(super) struct Gate {
-    allowance: Arc<Mutex<Option<Allowance>>>,
+pub(super) struct DownloadLimiter {
+    bucket: Arc<Mutex<Option<TokenBucket>>>,
     clock: Clock,
 }
 
-impl Gate {
+impl DownloadLimiter {
     pub(super) fn new(bytes_per_second: Option<u64>, clock: Clock) -> Self {
-        let allowance = bytes_per_second.map(|rate| Allowance::new(rate, clock.now()));
-        Self { allowance: Arc::new(Mutex::new(allowance)), clock }
+        let bucket = bytes_per_second.map(|rate| TokenBucket::new(rate, clock.now()));
+        Self { bucket: Arc::new(Mutex::new(bucket)), clock }
     }
 
     /// Takes effect after the pieces that are already waiting.
     pub(super) fn set(&self, bytes_per_second: Option<u64>) {
-        let (allowance, clock) = (self.allowance.clone(), self.clock);
+        let (bucket, clock) = (self.bucket.clone(), self.clock);
         tokio::spawn(async move {
-            let mut allowance = allowance.lock().await;
-            match (&mut *allowance, bytes_per_second) {
-                (Some(allowance), Some(rate)) => allowance.set_rate(clock.now(), rate),
-                (allowance, rate) => *allowance = rate.map(|rate| Allowance::new(rate, clock.now())),
+            let mut bucket = bucket.lock().await;
+            match (&mut *bucket, bytes_per_second) {
+                (Some(bucket), Some(rate)) => bucket.set_rate(clock.now(), rate),
+                (bucket, rate) => *bucket = rate.map(|rate| TokenBucket::new(rate, clock.now())),
             }
         });
     }
 
     /// Waits until the cap allows `bytes`, calling `on_wait` periodically.
-    async fn pass(&self, bytes: u64, mut waits: impl FnMut()) {
-        let mut allowance = loop {
-            match tokio::time::timeout(ALIVE_EVERY, self.allowance.lock()).await {
-                Ok(allowance) => break allowance,
-                Err(_) => waits(),
+    async fn acquire(&self, bytes: u64, mut on_wait: impl FnMut()) {
+        let mut bucket = loop {
+            match tokio::time::timeout(ALIVE_INTERVAL, self.bucket.lock()).await {
+                Ok(bucket) => break bucket,
+                Err(_) => on_wait(),
             }
         };
-        let Some(allowance) = allowance.as_mut() else { return };
-        while !allowance.is_open(self.clock.now()) {
-            let opens = self.clock.instant(allowance.opens_at());
-            tokio::time::sleep_until(opens.min(Instant::now() + ALIVE_EVERY)).await;
-            waits();
+        let Some(bucket) = bucket.as_mut() else { return };
+        while !bucket.is_open(self.clock.now()) {
+            let opens = self.clock.instant(bucket.opens_at());
+            tokio::time::sleep_until(opens.min(Instant::now() + ALIVE_INTERVAL)).await;
+            on_wait();
         }
-        allowance.spend(self.clock.now(), bytes);
+        bucket.spend(self.clock.now(), bytes);
     }
 }
 
@@ -125,33 +125,33 @@ pub(super) async fn run_asking(
     session: SessionId,
     stream: PieceStream,
     asks: mpsc::Receiver<Outgoing>,
-    notes: mpsc::Sender<Note>,
-    gate: Gate,
+    stream_events: mpsc::Sender<StreamEvent>,
+    limiter: DownloadLimiter,
 ) {
     let (reader, writer) = tokio::io::split(stream);
-    let mut reader = BufReader::with_capacity(READ_BYTES, reader);
+    let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
     let reading = async {
-        let mut told = Instant::now();
+        let mut notified_at = Instant::now();
         // A full queue wakes the engine too.
         let mut alive = || {
-            if told.elapsed() >= ALIVE_EVERY {
-                told = Instant::now();
-                let _ = notes.try_send(Note::Alive { peer, session });
+            if notified_at.elapsed() >= ALIVE_INTERVAL {
+                notified_at = Instant::now();
+                let _ = stream_events.try_send(StreamEvent::Alive { peer, session });
             }
         };
         while let Some(answer) = read_message::<Answer>(&mut reader, &mut alive).await? {
             let payload_bytes = answer.payload_bytes();
             if payload_bytes > 0 {
-                gate.pass(payload_bytes, &mut alive).await;
+                limiter.acquire(payload_bytes, &mut alive).await;
             }
-            if notes.send(Note::Answered { peer, session, answer }).await.is_err() {
+            if stream_events.send(StreamEvent::Answered { peer, session, answer }).await.is_err() {
                 break;
             }
         }
         Ok(())
     };
-    let ended = tokio::select! { ended = reading => ended, ended = write_all(writer, asks, session, &notes, None) => ended };
-    end(peer, session, ended, &notes).await;
+    let ended = tokio::select! { ended = reading => ended, ended = write_all(writer, asks, session, &stream_events, None) => ended };
+    end(peer, session, ended, &stream_events).await;
 }
 
 /// Runs an incoming stream: reads asks and writes answers.
@@ -160,37 +160,42 @@ pub(super) async fn run_answering(
     session: SessionId,
     stream: PieceStream,
     answers: mpsc::Receiver<Outgoing>,
-    notes: mpsc::Sender<Note>,
+    stream_events: mpsc::Sender<StreamEvent>,
     pacing: LinkPacing,
 ) {
     let (reader, writer) = tokio::io::split(stream);
-    let mut reader = BufReader::with_capacity(READ_BYTES, reader);
+    let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
     let reading = async {
         while let Some(ask) = read_message::<Ask>(&mut reader, || {}).await? {
-            if notes.send(Note::Asked { peer, session, ask }).await.is_err() {
+            if stream_events.send(StreamEvent::Asked { peer, session, ask }).await.is_err() {
                 break;
             }
         }
         Ok(())
     };
-    let ended = tokio::select! { ended = reading => ended, ended = write_all(writer, answers, session, &notes, Some(pacing)) => ended };
-    end(peer, session, ended, &notes).await;
+    let ended = tokio::select! { ended = reading => ended, ended = write_all(writer, answers, session, &stream_events, Some(pacing)) => ended };
+    end(peer, session, ended, &stream_events).await;
 }
 
-async fn end(peer: NodeId, session: SessionId, ended: io::Result<()>, notes: &mpsc::Sender<Note>) {
+async fn end(
+    peer: NodeId,
+    session: SessionId,
+    ended: io::Result<()>,
+    stream_events: &mpsc::Sender<StreamEvent>,
+) {
     let offence = ended.as_ref().err().and_then(offence_of);
     if let Err(why) = ended {
         tracing::debug!(peer = %peer.short(), error = %why, "a piece stream ended");
     }
     // The engine may already have stopped.
-    let _ = notes.send(Note::Ended { peer, session, offence }).await;
+    let _ = stream_events.send(StreamEvent::Ended { peer, session, offence }).await;
 }
 
 async fn write_all(
     writer: impl tokio::io::AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Outgoing>,
     session: SessionId,
-    notes: &mpsc::Sender<Note>,
+    stream_events: &mpsc::Sender<StreamEvent>,
     mut pacing: Option<LinkPacing>,
 ) -> io::Result<()> {
     let mut writer = BufWriter::with_capacity(16 * 1024, writer);
@@ -207,7 +212,7 @@ async fn write_all(
         }
         flush(&mut writer).await?;
         for (serve, bytes) in sent.drain(..) {
-            if notes.send(Note::Sent { serve, bytes, session }).await.is_err() {
+            if stream_events.send(StreamEvent::Sent { serve, bytes, session }).await.is_err() {
                 return Ok(());
             }
         }

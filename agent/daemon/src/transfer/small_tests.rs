@@ -13,8 +13,8 @@ async fn hundreds_of_small_blobs_share_one_round_trip() {
     // Nothing is answered.
     let mut asked = BTreeSet::new();
     while asked.len() < 256 {
-        let ask = timeout(PATIENCE, read_message::<Ask>(&mut stream, || {})).await.unwrap().unwrap().unwrap();
-        if let Ask::Ask { blob } = ask {
+        let ask = timeout(TIMEOUT, read_message::<Ask>(&mut stream, || {})).await.unwrap().unwrap().unwrap();
+        if let Ask::Subscribe { blob } = ask {
             assert!(asked.insert(blob), "asked again after only {} blobs", asked.len());
         }
     }

@@ -7,29 +7,29 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::transfer::{BLOB_BYTES_MAX, Outline, piece_range};
+use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PieceHashes, piece_range};
 
-use crate::store::blobs::{BlobStore, PartialBlob, outline_of};
-use crate::store::{Content, Located};
+use crate::store::blobs::{BlobStore, PartialBlob, hash_file_range};
+use crate::store::{ContentLocation, ContentLocator};
 
 /// Blobs in slots whose piece hashes are cached.
-const OUTLINES_MAX: usize = 256;
+const HASH_CACHE_MAX: usize = 256;
 
 #[derive(Clone)]
 pub(super) struct Sources {
     pub(super) store: BlobStore,
-    contents: Arc<[Arc<dyn Content>]>,
+    contents: Arc<[Arc<dyn ContentLocator>]>,
     /// Newest last. Most entries are for chunks, and so are small.
-    outlines: Arc<Mutex<VecDeque<Arc<Outline>>>>,
+    hash_cache: Arc<Mutex<VecDeque<Arc<PieceHashes>>>>,
 }
 
 impl Sources {
-    pub(super) fn new(store: BlobStore, contents: Vec<Arc<dyn Content>>) -> Self {
-        Self { store, contents: contents.into(), outlines: Arc::default() }
+    pub(super) fn new(store: BlobStore, contents: Vec<Arc<dyn ContentLocator>>) -> Self {
+        Self { store, contents: contents.into(), hash_cache: Arc::default() }
     }
 
     /// Finds a blob in a slot, without verifying it.
-    pub(super) fn locate(&self, blob: &Digest) -> Option<Located> {
+    pub(super) fn locate(&self, blob: &Digest) -> Option<ContentLocation> {
         let found = self.contents.iter().find_map(|content| content.locate(blob));
         found.filter(|located| located.bytes <= BLOB_BYTES_MAX)
     }
@@ -56,10 +56,10 @@ impl Sources {
     }
 
     /// The piece hashes of a complete blob.
-    pub(super) fn outline(&self, blob: &Digest) -> Option<Arc<Outline>> {
-        match self.store.outline(blob) {
-            Ok(Some(outline)) => Some(outline),
-            Ok(None) => self.locate(blob).and_then(|located| self.located_outline(blob, &located)),
+    pub(super) fn piece_hashes(&self, blob: &Digest) -> Option<Arc<PieceHashes>> {
+        match self.store.piece_hashes(blob) {
+            Ok(Some(hashes)) => Some(hashes),
+            Ok(None) => self.locate(blob).and_then(|located| self.located_hashes(blob, &located)),
             Err(refused) => {
                 tracing::warn!(blob = %blob.short(), error = %refused, "a blob cannot be served");
                 None
@@ -70,33 +70,33 @@ impl Sources {
     fn read_located(&self, blob: &Digest, piece: u32) -> Option<Vec<u8>> {
         let located = self.locate(blob)?;
         let (offset, length) = piece_range(located.bytes, piece)?;
-        let outline = match Outline::single(*blob, located.bytes) {
-            Some(outline) => Arc::new(outline),
-            None => self.located_outline(blob, &located)?,
+        let hashes = match PieceHashes::single(*blob, located.bytes) {
+            Some(hashes) => Arc::new(hashes),
+            None => self.located_hashes(blob, &located)?,
         };
         let mut data = vec![0; length as usize];
         let file = located.open().ok()?;
         file.read_exact_at(&mut data, located.offset.checked_add(offset)?).ok()?;
-        outline.verify(piece, &data).then_some(data)
+        hashes.verify(piece, &data).then_some(data)
     }
 
-    fn located_outline(&self, blob: &Digest, located: &Located) -> Option<Arc<Outline>> {
-        let known = |outline: &&Arc<Outline>| outline.blob() == *blob && outline.bytes() == located.bytes;
-        let outlines = || self.outlines.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(outline) = outlines().iter().find(known) {
-            return Some(outline.clone());
+    fn located_hashes(&self, blob: &Digest, located: &ContentLocation) -> Option<Arc<PieceHashes>> {
+        let known = |hashes: &&Arc<PieceHashes>| hashes.blob() == *blob && hashes.bytes() == located.bytes;
+        let cache = || self.hash_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(hashes) = cache().iter().find(known) {
+            return Some(hashes.clone());
         }
         let file = located.open().ok()?;
-        let outline = Arc::new(outline_of(&file, located.offset, located.bytes).ok()?);
-        if outline.blob() != *blob {
+        let hashes = Arc::new(hash_file_range(&file, located.offset, located.bytes).ok()?);
+        if hashes.blob() != *blob {
             tracing::warn!(blob = %blob.short(), file = %located.path.display(), "a file in a slot has changed");
             return None;
         }
-        let mut outlines = outlines();
-        outlines.push_back(outline.clone());
-        if outlines.len() > OUTLINES_MAX {
-            outlines.pop_front();
+        let mut cache = cache();
+        cache.push_back(hashes.clone());
+        if cache.len() > HASH_CACHE_MAX {
+            cache.pop_front();
         }
-        Some(outline)
+        Some(hashes)
     }
 }

@@ -14,9 +14,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::offences::Offence;
 
 /// A write that takes longer means the peer is not reading, and closes the stream.
-const WRITE_PATIENCE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-const READ_PATIENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT_BASE: Duration = Duration::from_secs(30);
 
 const READ_BYTES_PER_SECOND_MIN: u64 = 512;
 
@@ -37,7 +37,7 @@ pub trait Streams: Clone + Send + Sync + 'static {
 /// Reads one message, calling `on_progress` as its bytes arrive. `None` at the end of the stream.
 pub(super) async fn read_message<M: Message>(
     from: &mut (impl AsyncRead + Unpin),
-    mut part: impl FnMut(),
+    mut on_progress: impl FnMut(),
 ) -> io::Result<Option<M>> {
     let mut length = [0; 4];
     match from.read_exact(&mut length).await {
@@ -50,7 +50,7 @@ pub(super) async fn read_message<M: Message>(
         return Err(io::Error::new(io::ErrorKind::InvalidData, WireError::Length(length)));
     }
     let mut bytes = vec![0; length];
-    let patience = read_patience(length);
+    let patience = read_timeout(length);
     let read = tokio::time::timeout(patience, async {
         let mut rest = bytes.as_mut_slice();
         while !rest.is_empty() {
@@ -59,7 +59,7 @@ pub(super) async fn read_message<M: Message>(
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             rest = &mut rest[read..];
-            part();
+            on_progress();
         }
         Ok(())
     })
@@ -74,8 +74,8 @@ pub(super) struct TooSlow;
 
 /// Time allowed for a message once it has started. It suffices for the slowest link, or a 16 KiB/s cap shared by all of
 /// a peer's receivers, but a trickle of bytes cannot hold a stream open.
-fn read_patience(length: usize) -> Duration {
-    READ_PATIENCE + Duration::from_secs(length as u64 / READ_BYTES_PER_SECOND_MIN)
+fn read_timeout(length: usize) -> Duration {
+    READ_TIMEOUT_BASE + Duration::from_secs(length as u64 / READ_BYTES_PER_SECOND_MIN)
 }
 
 /// The offence, if the peer is to blame for a stream error.
@@ -88,7 +88,7 @@ pub(super) fn offence_of(error: &io::Error) -> Option<Offence> {
 /// Writes one frame. The caller must flush.
 pub(super) async fn write_message(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-    within_patience(async {
+    with_write_timeout(async {
         to.write_all(&length.to_le_bytes()).await?;
         to.write_all(bytes).await
     })
@@ -97,11 +97,11 @@ pub(super) async fn write_message(to: &mut (impl AsyncWrite + Unpin), bytes: &[u
 
 /// Flushes within the write timeout.
 pub(super) async fn flush(to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-    within_patience(to.flush()).await
+    with_write_timeout(to.flush()).await
 }
 
-pub(super) async fn within_patience(step: impl Future<Output = io::Result<()>>) -> io::Result<()> {
-    tokio::time::timeout(WRITE_PATIENCE, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+pub(super) async fn with_write_timeout(step: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+    tokio::time::timeout(WRITE_TIMEOUT, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 #[cfg(test)]
@@ -111,16 +111,16 @@ mod tests {
     use groundswell_protocol::transfer::wire::{Answer, Ask};
 
     #[test]
-    fn patience_is_enough_for_slow_lines_and_not_for_a_byte_a_second() {
-        let piece = read_patience(FRAME_BYTES_MAX).as_secs();
+    fn read_timeout_allows_slow_links_but_not_a_byte_a_second() {
+        let piece = read_timeout(FRAME_BYTES_MAX).as_secs();
         let most = FRAME_BYTES_MAX as u64;
         assert!(piece * 1024 > most * 2, "{piece} s: a link of 8 kbit/s will do");
         assert!(piece < most / 100);
-        assert!(read_patience(400).as_secs() < 60);
+        assert!(read_timeout(400).as_secs() < 60);
     }
 
     /// Reads a piece sent at this rate. Returns the result and the seconds taken.
-    async fn comes_at(bytes_a_second: usize) -> (io::Result<Option<Answer>>, u64) {
+    async fn read_at_rate(bytes_a_second: usize) -> (io::Result<Option<Answer>>, u64) {
         let (mut near, mut far) = tokio::io::duplex(1024);
         let answer = Answer::Piece { blob: Digest([1; 32]), piece: 3, data: vec![7; 20_000] };
         let bytes = answer.encode();
@@ -141,16 +141,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_that_sends_a_byte_a_second_is_given_up_and_a_slow_line_is_not() {
-        let (read, took) = comes_at(1).await;
+    async fn a_trickling_peer_times_out_but_a_slow_link_does_not() {
+        let (read, took) = read_at_rate(1).await;
         assert_eq!(offence_of(&read.unwrap_err()), Some(Offence::Slow));
         assert!(took < 90, "{took} s");
-        let (read, took) = comes_at(1_000).await;
+        let (read, took) = read_at_rate(1_000).await;
         assert!(matches!(read, Ok(Some(Answer::Piece { piece: 3, .. }))), "after {took} s: {read:?}");
     }
 
     #[tokio::test]
-    async fn what_is_refused_says_its_kind() {
+    async fn read_errors_map_to_their_offences() {
         let refuse = async |bytes: &[u8]| {
             let mut from = bytes;
             let error = read_message::<Answer>(&mut from, || {}).await.unwrap_err();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::transfer::wire::{Answer, Ask, Have, Message};
-use groundswell_protocol::transfer::{Outline, PIECE_BYTES, PieceSet};
+use groundswell_protocol::transfer::{PIECE_BYTES, PieceHashes, PieceSet};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -23,10 +23,10 @@ mod small;
 
 use super::stream::{flush, read_message, write_message};
 use super::*;
-use crate::store::Located;
+use crate::store::ContentLocation;
 use crate::store::blobs::StoreLimits;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn id(number: u8) -> NodeId {
     PublicKey([number; 32])
@@ -42,12 +42,12 @@ fn want(content: &[u8]) -> Want {
     Want { blob: Digest::of(content), bytes: content.len() as u64 }
 }
 
-type Door = mpsc::Sender<(NodeId, PieceStream)>;
+type Connector = mpsc::Sender<(NodeId, PieceStream)>;
 type Incoming = mpsc::Receiver<(NodeId, PieceStream)>;
 
 /// The reachable nodes.
 #[derive(Clone, Default)]
-struct Net(Arc<Mutex<BTreeMap<NodeId, Door>>>);
+struct Net(Arc<Mutex<BTreeMap<NodeId, Connector>>>);
 
 impl Net {
     fn join(&self, node: NodeId) -> Incoming {
@@ -69,10 +69,11 @@ struct NetStreams {
 
 impl Streams for NetStreams {
     async fn open(&self, peer: NodeId) -> io::Result<PieceStream> {
-        let door = self.net.0.lock().unwrap().get(&peer).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
+        let connector =
+            self.net.0.lock().unwrap().get(&peer).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
         let (near, far) = tokio::io::duplex(128 * 1024);
         let far: PieceStream = Box::new(far);
-        door.send((self.me, far)).await.map_err(|_| io::ErrorKind::ConnectionReset)?;
+        connector.send((self.me, far)).await.map_err(|_| io::ErrorKind::ConnectionReset)?;
         Ok(Box::new(near))
     }
 }
@@ -100,7 +101,7 @@ impl Fleet {
         self.node_with(number, 1 << 30, Vec::new())
     }
 
-    fn node_with(&self, number: u8, total_bytes: u64, contents: Vec<Arc<dyn Content>>) -> Node {
+    fn node_with(&self, number: u8, total_bytes: u64, contents: Vec<Arc<dyn ContentLocator>>) -> Node {
         let folder = self.folders.path().join(number.to_string());
         let store = BlobStore::open(&folder, StoreLimits { total_bytes }).unwrap();
         let streams = NetStreams { me: id(number), net: self.net.clone() };
@@ -117,7 +118,7 @@ impl Node {
         let mut missing: BTreeSet<Digest> = blobs.iter().map(|want| want.blob).collect();
         let mut corrupt = BTreeSet::new();
         while !missing.is_empty() {
-            match timeout(PATIENCE, self.events.recv()).await.expect("nothing happened").unwrap() {
+            match timeout(TIMEOUT, self.events.recv()).await.expect("nothing happened").unwrap() {
                 TransferEvent::Stored { blob } => assert!(missing.remove(&blob)),
                 TransferEvent::Corrupt { peer, .. } => assert!(corrupt.insert(peer)),
                 TransferEvent::Failed { why, .. } => panic!("{why}"),
@@ -131,7 +132,7 @@ impl Node {
     }
 
     async fn until(&self, reached: impl Fn(&Transfer) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !reached(&self.transfer) {
             assert!(Instant::now() < deadline, "not reached");
             tokio::task::yield_now().await;
@@ -148,29 +149,30 @@ fn fake_holder(
     pieces: fn(u32, Vec<u8>) -> Option<Vec<u8>>,
 ) {
     let mut incoming = fleet.net.join(id(number));
-    let outline = Arc::new(Outline::of(&content).unwrap());
+    let hashes = Arc::new(PieceHashes::of(&content).unwrap());
     tokio::spawn(async move {
         while let Some((_, mut stream)) = incoming.recv().await {
-            let (content, outline) = (content.clone(), outline.clone());
+            let (content, hashes) = (content.clone(), hashes.clone());
             tokio::spawn(async move {
                 while let Ok(Some(ask)) = read_message::<Ask>(&mut stream, || {}).await {
                     let answer = match ask {
-                        Ask::Ask { blob } => {
-                            let mut said = PieceSet::none(outline.pieces());
-                            (0..held.min(outline.pieces())).for_each(|piece| assert!(said.insert(piece)));
-                            Answer::Have(Have::new(blob, outline.bytes(), &said, Vec::new()))
+                        Ask::Subscribe { blob } => {
+                            let mut advertised = PieceSet::none(hashes.pieces());
+                            (0..held.min(hashes.pieces()))
+                                .for_each(|piece| assert!(advertised.insert(piece)));
+                            Answer::Have(Have::new(blob, hashes.bytes(), &advertised, Vec::new()))
                         }
-                        Ask::Outline { page, .. } => Answer::outline_page(&outline, page),
+                        Ask::Hashes { page, .. } => Answer::hash_page(&hashes, page),
                         Ask::Request { blob, piece, .. } => {
                             let data = content.chunks(PIECE_BYTES as usize).nth(piece as usize).unwrap();
                             let Some(data) = pieces(piece, data.to_vec()) else { return };
                             Answer::Piece { blob, piece, data }
                         }
                         Ask::Cancel { .. }
-                        | Ask::Came { .. }
-                        | Ask::MayBring { .. }
-                        | Ask::Wait { .. }
-                        | Ask::Brings { .. }
+                        | Ask::Received { .. }
+                        | Ask::RequestLease { .. }
+                        | Ask::LeaseQueued { .. }
+                        | Ask::LeaseHolder { .. }
                         | Ask::Forget { .. } => continue,
                     };
                     if write_message(&mut stream, &answer.encode()).await.is_err() {
@@ -219,7 +221,7 @@ async fn eleven_receivers_cost_the_publisher_at_most_a_copy_each_of_a_small_blob
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_budget_is_kept_counted_and_outlives_the_publisher_s_restart() {
+async fn a_budget_is_enforced_reported_and_survives_a_restart() {
     let fleet = Fleet::new();
     let publisher = fleet.node(1);
     let blob = content(4 << 20, 1);
@@ -300,9 +302,9 @@ async fn two_sites_take_about_one_copy_each_and_account_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pieces_that_nobody_has_are_named_and_other_blobs_have_their_turn() {
+async fn unavailable_pieces_are_reported_and_do_not_block_other_blobs() {
     let mut fleet = Fleet::new();
-    fleet.limits.fair_ms = 0;
+    fleet.limits.shortage_grace_ms = 0;
     fleet.limits.fetches_at_once = 1;
     let (scarce, plenty) = (content(1 << 20, 1), content(300_000, 2));
     fake_holder(&fleet, 9, scarce.clone(), 10, |_, data| Some(data));
@@ -310,7 +312,7 @@ async fn pieces_that_nobody_has_are_named_and_other_blobs_have_their_turn() {
     receiver.transfer.fetch(want(&scarce), vec![id(9)]).unwrap();
     receiver.until(|transfer| transfer.shortages().iter().any(|(_, shortage)| shortage.pieces == 6)).await;
     let (blob, shortage) = receiver.transfer.shortages().remove(0);
-    assert_eq!((blob, shortage.words().as_str(), shortage.of), (want(&scarce).blob, "10 to 15", 16));
+    assert_eq!((blob, shortage.describe().as_str(), shortage.of), (want(&scarce).blob, "10 to 15", 16));
     assert_eq!(shortage.bytes, 6 * u64::from(PIECE_BYTES));
 
     let publisher = fleet.node(1);
@@ -353,7 +355,7 @@ async fn many_chunks_travel_together() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_corrupt_peer_is_named_and_the_blob_completes() {
+async fn a_corrupt_peer_is_reported_and_the_blob_completes() {
     let fleet = Fleet::new();
     let blob = content(2 << 20, 1);
     fake_holder(&fleet, 9, blob.clone(), u32::MAX, |_, mut data| {
@@ -364,7 +366,7 @@ async fn a_corrupt_peer_is_named_and_the_blob_completes() {
     publisher.store.insert(&blob).unwrap();
     let mut receiver = fleet.node(2);
     receiver.transfer.fetch(want(&blob), vec![id(9)]).unwrap();
-    let event = timeout(PATIENCE, receiver.events.recv()).await.unwrap();
+    let event = timeout(TIMEOUT, receiver.events.recv()).await.unwrap();
     assert!(matches!(event, Some(TransferEvent::Corrupt { peer, .. }) if peer == id(9)));
     receiver.transfer.add_holders(Digest::of(&blob), vec![id(9), publisher.id]).unwrap();
     assert!(receiver.stored(&[want(&blob)]).await.is_empty(), "named once");
@@ -405,7 +407,7 @@ async fn a_fetch_resumes_where_a_killed_run_stopped() {
     first.transfer.fetch(want(&blob), vec![publisher.id]).unwrap();
     first.until(|transfer| transfer.progress().first().is_some_and(|p| p.done_bytes > 1_500_000)).await;
     let kept = first.transfer.progress()[0].done_bytes;
-    assert!(!first.store.has(&Digest::of(&blob)));
+    assert!(!first.store.query(&Digest::of(&blob)));
     drop(first);
     fleet.limits.caps.download_bytes_per_second = None;
     let mut again = fleet.node(2);
@@ -419,7 +421,7 @@ async fn a_fetch_resumes_where_a_killed_run_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn caps_hold_in_both_directions_and_so_does_what_others_leave() {
+async fn upload_download_and_background_limits_are_enforced() {
     for held_by in ["upload", "download", "others"] {
         let mut fleet = Fleet::new();
         let cap = Some(1 << 20);
@@ -432,7 +434,7 @@ async fn caps_hold_in_both_directions_and_so_does_what_others_leave() {
         let blob = content(1 << 20, 1);
         let publisher = fleet.node(1);
         publisher.store.insert(&blob).unwrap();
-        publisher.transfer.leave_room(cap.filter(|_| held_by == "others")).unwrap();
+        publisher.transfer.set_background_limit(cap.filter(|_| held_by == "others")).unwrap();
         fleet.limits.caps =
             Caps { download_bytes_per_second: cap.filter(|_| held_by == "download"), ..Caps::default() };
         let mut receiver = fleet.node(2);
@@ -447,7 +449,7 @@ async fn caps_hold_in_both_directions_and_so_does_what_others_leave() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_store_is_said_and_other_blobs_go_on() {
+async fn a_full_store_is_reported_and_other_blobs_continue() {
     let fleet = Fleet::new();
     let (large, small) = (content(300_000, 1), content(30_000, 2));
     let publisher = fleet.node(1);
@@ -455,7 +457,7 @@ async fn a_full_store_is_said_and_other_blobs_go_on() {
     publisher.store.insert(&small).unwrap();
     let mut receiver = fleet.node_with(2, 100_000, Vec::new());
     receiver.transfer.fetch(want(&large), vec![publisher.id]).unwrap();
-    let event = timeout(PATIENCE, receiver.events.recv()).await.unwrap();
+    let event = timeout(TIMEOUT, receiver.events.recv()).await.unwrap();
     let refused = matches!(
         &event,
         Some(TransferEvent::Failed { why: FetchError::Store(StoreError::Quota { .. }), blob })
@@ -488,10 +490,10 @@ async fn a_fetch_waits_for_a_holder_until_it_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_chunk_inside_a_slots_file_is_served_while_it_is_what_it_was() {
-    struct Slot(BTreeMap<Digest, Located>);
-    impl Content for Slot {
-        fn locate(&self, digest: &Digest) -> Option<Located> {
+async fn a_chunk_in_a_slot_is_served_only_while_unmodified() {
+    struct Slot(BTreeMap<Digest, ContentLocation>);
+    impl ContentLocator for Slot {
+        fn locate(&self, digest: &Digest) -> Option<ContentLocation> {
             self.0.get(digest).cloned()
         }
     }
@@ -501,7 +503,8 @@ async fn a_chunk_inside_a_slots_file_is_served_while_it_is_what_it_was() {
     std::fs::write(&path, &file).unwrap();
     let chunks = [&file[1000..31_000], &file[200_000..455_000]];
     let spoilt = &content(900, 3)[..];
-    let located = |offset: u64, bytes: usize| Located { path: path.clone(), offset, bytes: bytes as u64 };
+    let located =
+        |offset: u64, bytes: usize| ContentLocation { path: path.clone(), offset, bytes: bytes as u64 };
     let slot = Slot(BTreeMap::from([
         (Digest::of(chunks[0]), located(1000, chunks[0].len())),
         (Digest::of(chunks[1]), located(200_000, chunks[1].len())),
@@ -519,11 +522,11 @@ async fn a_chunk_inside_a_slots_file_is_served_while_it_is_what_it_was() {
 
 /// A deployed program can replace its files with anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pipe_in_a_files_place_holds_nobody_up() {
+async fn a_file_replaced_by_a_pipe_does_not_block_serving() {
     struct Pipe(PathBuf);
-    impl Content for Pipe {
-        fn locate(&self, _: &Digest) -> Option<Located> {
-            Some(Located { path: self.0.clone(), offset: 0, bytes: 1000 })
+    impl ContentLocator for Pipe {
+        fn locate(&self, _: &Digest) -> Option<ContentLocation> {
+            Some(ContentLocation { path: self.0.clone(), offset: 0, bytes: 1000 })
         }
     }
     let fleet = Fleet::new();
@@ -552,7 +555,7 @@ async fn garbage_on_a_stream_ends_that_stream_alone() {
         let mut stream = hostile.open(publisher.id).await.unwrap();
         stream.write_all(garbage).await.unwrap();
         let mut rest = Vec::new();
-        timeout(PATIENCE, stream.read_to_end(&mut rest)).await.expect("the stream is closed").unwrap();
+        timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.expect("the stream is closed").unwrap();
     }
     let mut receiver = fleet.node(2);
     receiver.transfer.fetch(want(&blob), vec![publisher.id]).unwrap();

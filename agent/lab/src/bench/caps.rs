@@ -18,7 +18,7 @@ const LAST_MILLISECOND: u64 = SECONDS * 1_000 - 1_200;
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct CapHeld {
+pub struct CapAccuracy {
     /// The configured cap.
     pub bytes_per_second: u64,
     /// Minimum over all one-second windows.
@@ -27,7 +27,7 @@ pub struct CapHeld {
     pub most_bytes: u64,
 }
 
-impl CapHeld {
+impl CapAccuracy {
     /// Whether every window was within `permille` thousandths of the cap.
     #[must_use]
     pub fn is_within(&self, permille: u64) -> bool {
@@ -37,7 +37,7 @@ impl CapHeld {
 }
 
 /// Sends on four in-memory streams under one cap for six seconds.
-pub async fn caps_held(bytes_per_second: u64) -> io::Result<CapHeld> {
+pub async fn measure_cap_accuracy(bytes_per_second: u64) -> io::Result<CapAccuracy> {
     let clock = Clock::start();
     let caps = Caps {
         upload_bytes_per_second: Some(bytes_per_second),
@@ -48,32 +48,32 @@ pub async fn caps_held(bytes_per_second: u64) -> io::Result<CapHeld> {
     let piece = usize::try_from(bytes_per_second.saturating_mul(SECONDS)).unwrap_or(usize::MAX) / STREAMS;
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..STREAMS {
-        let (mut near, mut far) = tokio::io::duplex(BUFFER_BYTES);
+        let (mut writer, mut reader) = tokio::io::duplex(BUFFER_BYTES);
         let mut link = pacing.link();
         tokio::spawn(async move {
-            let sent = link.write(&mut near, &vec![0; piece]).await;
-            sent.and(near.shutdown().await)
+            let sent = link.write(&mut writer, &vec![0; piece]).await;
+            sent.and(writer.shutdown().await)
         });
         readers.spawn(async move {
-            let (mut came, mut buffer) = (Vec::new(), vec![0; BUFFER_BYTES]);
+            let (mut arrivals, mut buffer) = (Vec::new(), vec![0; BUFFER_BYTES]);
             loop {
-                match far.read(&mut buffer).await? {
-                    0 => return Ok::<_, io::Error>(came),
-                    read => came.push((clock.now().0, read as u64)),
+                match reader.read(&mut buffer).await? {
+                    0 => return Ok::<_, io::Error>(arrivals),
+                    read => arrivals.push((clock.now().0, read as u64)),
                 }
             }
         });
     }
-    let mut came = Vec::new();
+    let mut arrivals = Vec::new();
     while let Some(read) = readers.join_next().await {
-        came.extend(read.map_err(io::Error::other)??);
+        arrivals.extend(read.map_err(io::Error::other)??);
     }
-    let any_second = |from: u64| -> u64 {
-        came.iter().filter(|(at, _)| (from..from + 1_000).contains(at)).map(|(_, bytes)| bytes).sum()
+    let window_bytes = |from: u64| -> u64 {
+        arrivals.iter().filter(|(at, _)| (from..from + 1_000).contains(at)).map(|(_, bytes)| bytes).sum()
     };
-    let seconds: Vec<u64> = (FIRST_MILLISECOND..LAST_MILLISECOND).map(any_second).collect();
+    let seconds: Vec<u64> = (FIRST_MILLISECOND..LAST_MILLISECOND).map(window_bytes).collect();
     let (least, most) = (seconds.iter().min().copied(), seconds.iter().max().copied());
-    Ok(CapHeld {
+    Ok(CapAccuracy {
         bytes_per_second,
         least_bytes: least.unwrap_or_default(),
         most_bytes: most.unwrap_or_default(),
@@ -85,9 +85,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cap_is_held_if_no_second_is_further_off() {
+    fn cap_is_accurate_only_if_every_window_is_within_tolerance() {
         let held = |least_bytes, most_bytes| {
-            CapHeld { bytes_per_second: 100_000, least_bytes, most_bytes }.is_within(20)
+            CapAccuracy { bytes_per_second: 100_000, least_bytes, most_bytes }.is_within(20)
         };
         assert!(held(98_000, 102_000) && held(100_000, 100_000));
         assert!(!held(97_999, 100_000) && !held(100_000, 102_001));

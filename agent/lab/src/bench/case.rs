@@ -33,7 +33,7 @@ pub struct Case {
 impl Case {
     /// Nodes that must finish: neither killed nor slowed.
     #[must_use]
-    pub fn judged(&self) -> usize {
+    pub fn healthy_receivers(&self) -> usize {
         self.receivers - self.killed - self.slowed
     }
 
@@ -42,7 +42,7 @@ impl Case {
     pub fn cap_of(&self, number: usize) -> Option<u64> {
         match number {
             0 => self.publisher_cap,
-            _ if number > self.judged() && number <= self.judged() + self.slowed => {
+            _ if number > self.healthy_receivers() && number <= self.healthy_receivers() + self.slowed => {
                 self.cap.map(|cap| (cap / 100).max(1))
             }
             _ => self.cap,
@@ -70,16 +70,16 @@ impl FromStr for Case {
         let (receivers, bytes) = head
             .split_once(['x', '×'])
             .ok_or_else(|| format!("`{head}` is not receivers and a size, as in 8x64MiB"))?;
-        let receivers = number(receivers, 1, RECEIVERS_MAX)?;
+        let receivers = parse_number(receivers, 1, RECEIVERS_MAX)?;
         let bytes = size(bytes).filter(|bytes| (1..=BYTES_MAX).contains(bytes));
         let bytes = bytes.ok_or_else(|| format!("`{head}` needs a size from 1B to 4GiB"))?;
         let (mut cap, mut publisher, mut killed, mut slowed) = (Some(CAP), None, 0, 0);
         for part in parts {
             match part.split_once('=') {
-                Some(("cap", rate)) => cap = rate_of(rate)?,
-                Some(("publisher", rate)) => publisher = Some(rate_of(rate)?),
-                Some(("kill", count)) => killed = number(count, 0, receivers - 1)?,
-                Some(("slow", count)) => slowed = number(count, 0, receivers - 1)?,
+                Some(("cap", rate)) => cap = parse_rate(rate)?,
+                Some(("publisher", rate)) => publisher = Some(parse_rate(rate)?),
+                Some(("kill", count)) => killed = parse_number(count, 0, receivers - 1)?,
+                Some(("slow", count)) => slowed = parse_number(count, 0, receivers - 1)?,
                 _ => {
                     return Err(format!(
                         "`{part}` is not one of cap=RATE, publisher=RATE, kill=COUNT, slow=COUNT"
@@ -107,12 +107,12 @@ impl Serialize for Case {
     }
 }
 
-fn number(text: &str, least: usize, most: usize) -> Result<usize, String> {
-    let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-    number.ok_or_else(|| format!("`{text}` is not a number from {least} to {most}"))
+fn parse_number(text: &str, min: usize, max: usize) -> Result<usize, String> {
+    let number = text.parse().ok().filter(|number| (min..=max).contains(number));
+    number.ok_or_else(|| format!("`{text}` is not a number from {min} to {max}"))
 }
 
-fn rate_of(text: &str) -> Result<Option<u64>, String> {
+fn parse_rate(text: &str) -> Result<Option<u64>, String> {
     if text == "none" {
         return Ok(None);
     }
@@ -137,16 +137,16 @@ mod tests {
     }
 
     #[test]
-    fn a_case_says_who_sends_how_much() {
+    fn case_assigns_each_node_its_upload_cap() {
         let case = case("8x64MiB:publisher=1MiB:kill=1:slow=2");
-        assert_eq!((case.receivers, case.bytes, case.judged()), (8, 64 << 20, 5));
+        assert_eq!((case.receivers, case.bytes, case.healthy_receivers()), (8, 64 << 20, 5));
         let caps: Vec<_> = [0, 5, 6, 7, 8].iter().map(|number| case.cap_of(*number).unwrap()).collect();
         assert_eq!(caps, [1 << 20, CAP, CAP / 100, CAP / 100, CAP]);
         assert_eq!(case.to_string(), "8x64MiB:publisher=1MiB:kill=1:slow=2");
     }
 
     #[test]
-    fn the_bound_is_the_publishers_or_that_of_all_together() {
+    fn lower_bound_is_set_by_publisher_or_total_bandwidth() {
         assert_eq!(case("8x64MiB").bound_seconds(), Some(16.0));
         assert_eq!(case("8x64MiB:publisher=1MiB").bound_seconds(), Some(64.0));
         assert_eq!(case("3x12MiB:publisher=16MiB:cap=2MiB").bound_seconds(), Some(36.0 / 22.0));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_case_is_refused_in_words() {
+    fn malformed_cases_are_rejected() {
         for bad in [
             "",
             "8",

@@ -52,24 +52,24 @@ impl Contender {
     }
 
     /// Whether it speaks the stdin/stdout protocol of [`super::node`].
-    pub(super) fn talks(self) -> bool {
+    pub(super) fn uses_line_protocol(self) -> bool {
         self != Self::Aria2
     }
 
     /// Whether it writes the blob to disk, where it can be verified.
-    pub(super) fn keeps(self) -> bool {
+    pub(super) fn stores_blob(self) -> bool {
         !matches!(self, Self::Stream | Self::Star)
     }
 
     /// Why it cannot run on this machine, with an installation hint. `None` if it can.
     #[must_use]
-    pub fn missing(self) -> Option<String> {
+    pub fn unavailable_reason(self) -> Option<String> {
         match self {
             Self::Swell | Self::Stream | Self::Star => None,
             Self::Aria2 => {
-                succeeds("aria2c", &["--version"]).err().map(|why| format!("{why}; apt-get install aria2"))
+                check_runs("aria2c", &["--version"]).err().map(|why| format!("{why}; apt-get install aria2"))
             }
-            Self::Libtorrent | Self::LibtorrentSuper => succeeds("python3", &["-c", "import libtorrent"])
+            Self::Libtorrent | Self::LibtorrentSuper => check_runs("python3", &["-c", "import libtorrent"])
                 .err()
                 .map(|why| format!("{why}; python3 -m pip install libtorrent")),
         }
@@ -82,7 +82,7 @@ impl Serialize for Contender {
     }
 }
 
-fn succeeds(program: &str, arguments: &[&str]) -> Result<(), String> {
+fn check_runs(program: &str, arguments: &[&str]) -> Result<(), String> {
     let ended = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
@@ -96,7 +96,7 @@ fn succeeds(program: &str, arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-pub(super) struct Places<'a> {
+pub(super) struct RunPaths<'a> {
     /// The `swell` executable.
     pub(super) swell: &'a Path,
     /// Contains one directory per node.
@@ -107,7 +107,7 @@ pub(super) struct Places<'a> {
     pub(super) torrent: &'a Path,
 }
 
-impl Places<'_> {
+impl RunPaths<'_> {
     pub(super) fn directory(&self, number: usize) -> PathBuf {
         self.work.join(number.to_string())
     }
@@ -158,14 +158,17 @@ impl Places<'_> {
             Contender::Stream => Role::Stream,
             Contender::Star => Role::Star,
         };
-        self.own(network.command(number, self.swell), &NodeTask { role, ..task.clone() })
+        self.with_node_task(network.command(number, self.swell), &NodeTask { role, ..task.clone() })
     }
 
     pub(super) fn tracker(&self, network: &Network, task: &NodeTask) -> Command {
-        self.own(network.switch_command(self.swell), &NodeTask { role: Role::Tracker, ..task.clone() })
+        self.with_node_task(
+            network.switch_command(self.swell),
+            &NodeTask { role: Role::Tracker, ..task.clone() },
+        )
     }
 
-    fn own(&self, mut command: Command, task: &NodeTask) -> Command {
+    fn with_node_task(&self, mut command: Command, task: &NodeTask) -> Command {
         let task = serde_json::to_string(task).expect("BUG: a task serialises to JSON");
         command.args(["bench", "node", &task]);
         command

@@ -9,16 +9,16 @@
 //! downloads. `node` is our own node process; `tracker` and `torrent` support the BitTorrent clients. Everything is
 //! cleaned up afterwards, even after an interrupt.
 
+mod background_limit;
 mod caps;
 mod case;
+mod chart;
 mod contender;
-mod courtesy;
 mod foreground;
 mod network;
 mod node;
-mod picture;
 mod processes;
-mod race;
+mod runner;
 mod scale;
 mod torrent;
 mod tracker;
@@ -31,17 +31,19 @@ use std::sync::atomic::AtomicBool;
 use groundswell_protocol::digest::Digest;
 use serde::Serialize;
 
-pub use caps::{CapHeld, caps_held};
+pub use background_limit::{
+    BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
+};
+pub use caps::{CapAccuracy, measure_cap_accuracy};
 pub use case::{CAP, Case, size};
+pub use chart::draw;
 pub use contender::Contender;
-pub use courtesy::{Courtesies, CourtesyOptions, Shared, courtesies};
 pub use node::run as run_node;
-pub use picture::draw;
-pub use race::{Run, Sample};
-pub use scale::{Cost, Workload, cost_of};
+pub use runner::{Run, Sample};
+pub use scale::{Cost, Workload, measure_cost};
 
-use contender::Places;
-use race::Race;
+use contender::RunPaths;
+use runner::Runner;
 
 use groundswell_release::problem::Problem;
 
@@ -68,7 +70,7 @@ pub struct Options {
 
 /// All runs of one contender on one case.
 #[derive(Debug, Serialize)]
-pub struct Measured {
+pub struct ContenderResult {
     pub case: Case,
     pub contender: Contender,
     /// Lower bound on transfer time; `None` without caps.
@@ -83,12 +85,12 @@ pub struct Measured {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    pub least: f64,
+    pub min: f64,
     pub median: f64,
-    pub most: f64,
+    pub max: f64,
 }
 
-impl Measured {
+impl ContenderResult {
     /// Time until the last node had the complete blob.
     #[must_use]
     pub fn seconds(&self) -> Option<Spread> {
@@ -117,7 +119,7 @@ impl Measured {
     /// Payload received twice, as a fraction of the payload needed.
     #[must_use]
     pub fn duplicates(&self) -> Option<Spread> {
-        let needed = self.bytes * self.case.judged() as u64;
+        let needed = self.bytes * self.case.healthy_receivers() as u64;
         spread(self.runs.iter().filter_map(|run| Some(ratio(run.duplicate_bytes?, needed))))
     }
 
@@ -150,15 +152,20 @@ fn spread(figures: impl Iterator<Item = f64>) -> Option<Spread> {
     figures.sort_by(f64::total_cmp);
     let median = figures.get(figures.len() / 2).zip(figures.get(figures.len().checked_sub(1)? / 2));
     let (high, low) = median?;
-    Some(Spread { least: *figures.first()?, median: f64::midpoint(*high, *low), most: *figures.last()? })
+    Some(Spread { min: *figures.first()?, median: f64::midpoint(*high, *low), max: *figures.last()? })
 }
 
 /// Measures every contender on every case. Runs are interleaved so that noise affects all contenders alike.
 ///
 /// A failed run is recorded in the results. Only a setup failure or an interrupt returns an error.
-pub fn run(options: &Options, stop: &AtomicBool, tell: &dyn Fn(&str)) -> Result<Vec<Measured>, String> {
+pub fn run(
+    options: &Options,
+    stop: &AtomicBool,
+    progress: &dyn Fn(&str),
+) -> Result<Vec<ContenderResult>, String> {
     let work = tempfile::Builder::new().prefix("swell-bench-").tempdir_in(&options.directory);
-    let work = work.map_err(|error| format!("cannot create a folder in {}: {error}", options.directory.display()))?;
+    let work =
+        work.map_err(|error| format!("cannot create a folder in {}: {error}", options.directory.display()))?;
     let contenders: Vec<Contender> =
         [Contender::Swell].into_iter().chain(options.against.iter().copied()).collect();
     let mut all = Vec::new();
@@ -169,7 +176,7 @@ pub fn run(options: &Options, stop: &AtomicBool, tell: &dyn Fn(&str)) -> Result<
         let metainfo = torrent::metainfo(&file).and_then(|metainfo| fs::write(&torrent, metainfo));
         metainfo.map_err(|error| format!("cannot write the metainfo: {error}"))?;
         let begin = all.len();
-        all.extend(contenders.iter().map(|contender| Measured {
+        all.extend(contenders.iter().map(|contender| ContenderResult {
             case: case.clone(),
             contender: *contender,
             bound_seconds: case.bound_seconds(),
@@ -179,12 +186,12 @@ pub fn run(options: &Options, stop: &AtomicBool, tell: &dyn Fn(&str)) -> Result<
         }));
         for number in 1..=options.runs {
             for measured in &mut all[begin..] {
-                tell(&format!("{case}: {}, run {number} of {}", measured.contender.name(), options.runs));
+                progress(&format!("{case}: {}, run {number} of {}", measured.contender.name(), options.runs));
                 let nodes = work.path().join("nodes");
-                let places = Places { swell: &options.swell, work: &nodes, file: &file, torrent: &torrent };
+                let paths = RunPaths { swell: &options.swell, work: &nodes, file: &file, torrent: &torrent };
                 let (tcp, warm) = (options.tcp, options.warm);
-                let race = Race { case, contender: measured.contender, places, blob, tcp, warm, stop };
-                match race.run() {
+                let runner = Runner { case, contender: measured.contender, paths, blob, tcp, warm, stop };
+                match runner.run() {
                     Ok(run) => measured.runs.push(run),
                     Err(_) if stop.load(std::sync::atomic::Ordering::Relaxed) => {
                         return Err("interrupted".to_owned());
@@ -212,10 +219,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spread_has_the_middle_of_an_even_number_between_two() {
+    fn median_of_an_even_count_is_the_midpoint() {
         let of = |figures: &[f64]| spread(figures.iter().copied());
         assert_eq!(of(&[]), None);
-        assert_eq!(of(&[3.0, 1.0]), Some(Spread { least: 1.0, median: 2.0, most: 3.0 }));
-        assert_eq!(of(&[5.0, 1.0, 2.0]), Some(Spread { least: 1.0, median: 2.0, most: 5.0 }));
+        assert_eq!(of(&[3.0, 1.0]), Some(Spread { min: 1.0, median: 2.0, max: 3.0 }));
+        assert_eq!(of(&[5.0, 1.0, 2.0]), Some(Spread { min: 1.0, median: 2.0, max: 5.0 }));
     }
 }

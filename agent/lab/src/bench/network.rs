@@ -35,7 +35,7 @@ pub(super) const SWITCH_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 213, 255, 254);
 impl Network {
     /// Builds the namespaces and caps of `case`. Leaves nothing behind on failure.
     pub(super) fn build(case: &Case) -> Result<Self, String> {
-        sweep();
+        remove_stale_namespaces();
         let id = format!("{PREFIX}{}", std::process::id());
         let network = Self { id, nodes: case.receivers + 1 };
         let switch = network.switch();
@@ -46,13 +46,13 @@ impl Network {
             ip(&["-n", &switch, "link", "set", link, "up"])?;
         }
         for number in 0..network.nodes {
-            network.add(number, case.cap_of(number))?;
+            network.add_node(number, case.cap_of(number))?;
         }
         Ok(network)
     }
 
-    fn add(&self, number: usize, cap: Option<u64>) -> Result<(), String> {
-        let (space, switch, port) = (self.space(number), self.switch(), format!("port{number}"));
+    fn add_node(&self, number: usize, cap: Option<u64>) -> Result<(), String> {
+        let (space, switch, port) = (self.namespace(number), self.switch(), format!("port{number}"));
         ip(&["netns", "add", &space])?;
         ip(&[
             "link", "add", "eth0", "netns", &space, "type", "veth", "peer", "name", &port, "netns", &switch,
@@ -74,36 +74,36 @@ impl Network {
 
     /// A command that runs in the node's namespace and dies with this process.
     pub(super) fn command(&self, number: usize, program: &Path) -> Command {
-        inside(&self.space(number), program.as_os_str())
+        namespace_command(&self.namespace(number), program.as_os_str())
     }
 
     /// A command that runs in the bridge's namespace and dies with this process.
     pub(super) fn switch_command(&self, program: &Path) -> Command {
-        inside(&self.switch(), program.as_os_str())
+        namespace_command(&self.switch(), program.as_os_str())
     }
 
     /// Bytes that a node has sent, headers included, as the kernel counts them.
     pub(super) fn sent_bytes(&self, number: usize) -> Result<u64, String> {
-        let mut command = inside(&self.space(number), OsStr::new("cat"));
-        let said = command.arg("/sys/class/net/eth0/statistics/tx_bytes").output();
-        let said = said.map_err(|error| format!("cannot run ip: {error}"))?;
-        let counted = String::from_utf8_lossy(&said.stdout).trim().parse();
+        let mut command = namespace_command(&self.namespace(number), OsStr::new("cat"));
+        let output = command.arg("/sys/class/net/eth0/statistics/tx_bytes").output();
+        let output = output.map_err(|error| format!("cannot run ip: {error}"))?;
+        let counted = String::from_utf8_lossy(&output.stdout).trim().parse();
         counted.map_err(|_| "an interface has no counters".to_owned())
     }
 
     /// Packets dropped by the caps' queues, summed over all nodes.
     pub(super) fn dropped_packets(&self) -> u64 {
         let of = |number| {
-            let space = self.space(number);
+            let space = self.namespace(number);
             let command = ["-n", &space, "-s", "qdisc", "show", "dev", "eth0"];
-            let said = Command::new("tc").args(command).stdin(Stdio::null()).output().ok()?;
-            let said = String::from_utf8_lossy(&said.stdout).into_owned();
-            said.split_once("dropped ")?.1.split(',').next()?.trim().parse::<u64>().ok()
+            let output = Command::new("tc").args(command).stdin(Stdio::null()).output().ok()?;
+            let output = String::from_utf8_lossy(&output.stdout).into_owned();
+            output.split_once("dropped ")?.1.split(',').next()?.trim().parse::<u64>().ok()
         };
         (0..self.nodes).filter_map(of).sum()
     }
 
-    fn space(&self, number: usize) -> String {
+    fn namespace(&self, number: usize) -> String {
         format!("{}-{number}", self.id)
     }
 
@@ -115,14 +115,14 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         (0..self.nodes)
-            .map(|number| self.space(number))
+            .map(|number| self.namespace(number))
             .chain([self.switch()])
             .for_each(|space| remove(&space));
     }
 }
 
 /// Removes namespaces left by earlier runs.
-fn sweep() {
+fn remove_stale_namespaces() {
     let Ok(listed) = Command::new("ip").args(["netns", "list"]).stdin(Stdio::null()).output() else { return };
     for line in String::from_utf8_lossy(&listed.stdout).lines() {
         let name = line.split_whitespace().next().unwrap_or_default();
@@ -152,7 +152,7 @@ fn remove(space: &str) {
     let _ = quiet(&["netns", "del", space]);
 }
 
-fn inside(space: &str, program: &OsStr) -> Command {
+fn namespace_command(space: &str, program: &OsStr) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", space, "setpriv", "--pdeathsig", "KILL"]).arg(program);
     command
@@ -163,10 +163,10 @@ fn ip(arguments: &[&str]) -> Result<(), String> {
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
-    let said = Command::new(program).args(arguments).stdin(Stdio::null()).output();
-    let said = said.map_err(|error| format!("cannot run {program}: {error}; install iproute2"))?;
-    if said.status.success() {
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("cannot run {program}: {error}; install iproute2"))?;
+    if output.status.success() {
         return Ok(());
     }
-    Err(format!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&said.stderr).trim()))
+    Err(format!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
 }

@@ -21,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::network::address_of;
 use super::{foreground, tracker};
-use groundswell_agent::courtesy::{Courtesy, Line};
+use groundswell_agent::courtesy::{BackgroundLimit, Uplink};
 use groundswell_agent::driver::streams::{LinkStreams, opened_by_peers};
 use groundswell_agent::link::{IncomingPieces, Link, LinkSettings, parse_address};
 use groundswell_agent::store::blobs::{BlobStore, StoreLimits};
@@ -66,40 +66,40 @@ pub(super) enum Role {
     Asks,
 }
 
-type Failed = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Runs the node described by the JSON in `task`.
 pub async fn run(task: &str) -> Result<(), String> {
     let task: NodeTask = serde_json::from_str(task).map_err(|error| error.to_string())?;
-    let played = match task.role {
-        Role::Tracker => tracker::serve(super::network::SWITCH_ADDRESS).map_err(Failed::from),
-        Role::Answers => foreground::answer().await.map_err(Failed::from),
-        Role::Asks => foreground::ask(task.requests).await.map_err(Failed::from),
+    let result = match task.role {
+        Role::Tracker => tracker::serve(super::network::SWITCH_ADDRESS).map_err(BoxError::from),
+        Role::Answers => foreground::run_server().await.map_err(BoxError::from),
+        Role::Asks => foreground::run_client(task.requests).await.map_err(BoxError::from),
         Role::Swarm => swarm(&task).await,
         Role::Stream => stream(&task).await,
         Role::Star => star(&task).await,
     };
-    played.map_err(|error| error.to_string())
+    result.map_err(|error| error.to_string())
 }
 
-async fn swarm(task: &NodeTask) -> Result<(), Failed> {
+async fn swarm(task: &NodeTask) -> Result<(), BoxError> {
     let store = BlobStore::open(&task.directory, StoreLimits { total_bytes: u64::MAX })?;
     if task.number == 0 {
         store.import(std::fs::File::open(&task.file)?, task.blob, task.bytes)?;
     }
-    let (link, incoming) = link(task).await?;
+    let (link, incoming) = start_link(task).await?;
     let (me, streams) = (link.own_node(), LinkStreams(link.clone()));
     let limits = TransferLimits::default();
     let (transfer, mut events) =
         Transfer::start(me, store, Vec::new(), streams, opened_by_peers(incoming), limits);
-    let _courtesy = task.yields.then(|| courtesy(&link, &transfer));
+    let _background_limit = task.yields.then(|| background_limit(&link, &transfer));
     if task.warm {
-        join(task, &link).await;
+        connect_to_peers(task, &link).await;
     }
     println!("ready");
-    line().await?;
+    wait_for_line().await?;
     if !task.warm {
-        introduce(task, &link);
+        add_peer_addresses(task, &link);
     }
     if task.number > 0 {
         transfer.fetch(Want { blob: task.blob, bytes: task.bytes }, vec![node_of(0)])?;
@@ -110,29 +110,29 @@ async fn swarm(task: &NodeTask) -> Result<(), Failed> {
                 TransferEvent::Corrupt { peer, .. } => println!("corrupt {}", peer.short()),
             }
         }
-        stored();
+        report_stored();
     }
-    line().await?;
+    wait_for_line().await?;
     let moved = transfer.counters();
     println!("moved {} {}", moved.uploaded_bytes, moved.downloaded_bytes);
     Ok(())
 }
 
 /// Starts the background limit in the same way as an agent.
-fn courtesy(link: &Link, transfer: &Transfer) -> Courtesy {
-    groundswell_agent::driver::yield_on(Line::new(Some("eth0".to_owned())), link, transfer)
+fn background_limit(link: &Link, transfer: &Transfer) -> BackgroundLimit {
+    groundswell_agent::driver::start_background_limit(Uplink::new(Some("eth0".to_owned())), link, transfer)
 }
 
 /// One link stream per receiver, to measure the transport alone.
-async fn stream(task: &NodeTask) -> Result<(), Failed> {
-    let (link, mut incoming) = link(task).await?;
+async fn stream(task: &NodeTask) -> Result<(), BoxError> {
+    let (link, mut incoming) = start_link(task).await?;
     if task.warm {
-        join(task, &link).await;
+        connect_to_peers(task, &link).await;
     }
     println!("ready");
-    line().await?;
+    wait_for_line().await?;
     if !task.warm {
-        introduce(task, &link);
+        add_peer_addresses(task, &link);
     }
     if task.number == 0 {
         let content: Arc<[u8]> = std::fs::read(&task.file)?.into();
@@ -148,12 +148,12 @@ async fn stream(task: &NodeTask) -> Result<(), Failed> {
         let mut from = link.open_pieces(node_of(0)).await?;
         drain(&mut from, task).await?;
     }
-    line().await?;
+    wait_for_line().await?;
     Ok(())
 }
 
 /// Plain TCP from the publisher to each receiver.
-async fn star(task: &NodeTask) -> Result<(), Failed> {
+async fn star(task: &NodeTask) -> Result<(), BoxError> {
     if task.number == 0 {
         let listener = TcpListener::bind((address_of(0), PORT)).await?;
         let content: Arc<[u8]> = std::fs::read(&task.file)?.into();
@@ -163,36 +163,36 @@ async fn star(task: &NodeTask) -> Result<(), Failed> {
             let content = content.clone();
             tokio::spawn(async move { to.write_all(&content).await });
         }
-        line().await?;
+        wait_for_line().await?;
     } else {
         println!("ready");
-        line().await?;
+        wait_for_line().await?;
         let mut from = TcpStream::connect((address_of(0), PORT)).await?;
         drain(&mut from, task).await?;
     }
-    line().await?;
+    wait_for_line().await?;
     Ok(())
 }
 
 /// Reads and discards the blob. A real receiver would also have to read all of it.
-async fn drain(from: &mut (impl AsyncReadExt + Unpin), task: &NodeTask) -> Result<(), Failed> {
+async fn drain(from: &mut (impl AsyncReadExt + Unpin), task: &NodeTask) -> Result<(), BoxError> {
     let mut buffer = vec![0; READ_BYTES];
     let mut left = task.bytes;
     while left > 0 {
         let read = from.read(&mut buffer).await? as u64;
         left = left.checked_sub(read).filter(|_| read > 0).ok_or("the stream ended early")?;
     }
-    stored();
+    report_stored();
     Ok(())
 }
 
-fn stored() {
+fn report_stored() {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     println!("stored {}", now.as_nanos());
 }
 
 /// Fails at the end of stdin, which means that the parent has exited.
-async fn line() -> Result<(), Failed> {
+async fn wait_for_line() -> Result<(), BoxError> {
     let read = tokio::task::spawn_blocking(|| io::stdin().lock().read_line(&mut String::new())).await??;
     if read == 0 { Err("standard input was closed".into()) } else { Ok(()) }
 }
@@ -210,7 +210,7 @@ fn listen_address(ip: Ipv4Addr, tcp: bool) -> String {
     if tcp { format!("/ip4/{ip}/tcp/{PORT}") } else { format!("/ip4/{ip}/udp/{PORT}/quic-v1") }
 }
 
-async fn link(task: &NodeTask) -> Result<(Link, IncomingPieces), Failed> {
+async fn start_link(task: &NodeTask) -> Result<(Link, IncomingPieces), BoxError> {
     let mut settings = LinkSettings::new(seed_of(task.number), "bench");
     settings.listen = vec![parse_address(&listen_address(address_of(task.number), task.tcp))?];
     settings.memory_bytes_max = usize::MAX;
@@ -220,15 +220,15 @@ async fn link(task: &NodeTask) -> Result<(Link, IncomingPieces), Failed> {
     Ok((link, incoming))
 }
 
-fn introduce(task: &NodeTask, link: &Link) {
+fn add_peer_addresses(task: &NodeTask, link: &Link) {
     for number in (0..task.nodes).filter(|number| *number != task.number) {
-        link.learn(node_of(number), &[listen_address(address_of(number), task.tcp)]);
+        link.learn_addresses(node_of(number), &[listen_address(address_of(number), task.tcp)]);
     }
 }
 
 /// Adds all peers and waits for as many connections as an agent maintains.
-async fn join(task: &NodeTask, link: &Link) {
-    introduce(task, link);
+async fn connect_to_peers(task: &NodeTask, link: &Link) {
+    add_peer_addresses(task, link);
     let expected = (task.nodes - 1).min(groundswell_agent::link::CONNECTIONS_TARGET);
     while link.connected().len() < expected {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;

@@ -8,19 +8,19 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use groundswell_agent::courtesy::Line;
+use groundswell_agent::courtesy::Uplink;
 
 /// For steps that are normally instant.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
-pub(super) const LOOK: Duration = Duration::from_millis(5);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Killed on drop.
-pub(super) struct Node {
+pub(super) struct NodeProcess {
     child: Child,
     pub(super) number: usize,
 }
 
-impl Drop for Node {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         // It may have exited already.
         let _ = self.child.kill();
@@ -28,15 +28,15 @@ impl Drop for Node {
     }
 }
 
-impl Node {
-    pub(super) fn tell(&mut self) {
+impl NodeProcess {
+    pub(super) fn send_line(&mut self) {
         // A dead node is detected by its missing output.
         let _ = self.child.stdin.as_mut().map(|stdin| stdin.write_all(b"\n"));
     }
 
     /// Bytes that have left its namespace, headers included.
     pub(super) fn sent_bytes(&self) -> u64 {
-        Line::of_process(self.child.id(), "eth0").sent_bytes().unwrap_or(0)
+        Uplink::of_process(self.child.id(), "eth0").sent_bytes().unwrap_or(0)
     }
 
     /// CPU time so far, at the kernel's resolution of 10 ms.
@@ -54,44 +54,48 @@ impl Node {
 }
 
 /// A node's number and a line that it printed.
-pub(super) type Said = (usize, String);
+pub(super) type OutputLine = (usize, String);
 
 /// Starts a process and forwards its stdout and stderr lines to `sender`.
-pub(super) fn spawn(mut command: Command, number: usize, said: &Sender<Said>) -> Result<Node, String> {
+pub(super) fn spawn(
+    mut command: Command,
+    number: usize,
+    sender: &Sender<OutputLine>,
+) -> Result<NodeProcess, String> {
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| format!("node {number} cannot be started: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let outputs =
         [output.map(|it| Box::new(it) as Box<dyn std::io::Read + Send>), errors.map(|it| Box::new(it) as _)];
     for output in outputs.into_iter().flatten() {
-        let said = said.clone();
+        let sender = sender.clone();
         thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                if said.send((number, line)).is_err() {
+                if sender.send((number, line)).is_err() {
                     return;
                 }
             }
         });
     }
-    Ok(Node { child, number })
+    Ok(NodeProcess { child, number })
 }
 
 /// Waits for `times` lines that start with `word`. Fails if a node fails, on timeout, or when `stop` is set.
-pub(super) fn expect(
-    hear: &Receiver<Said>,
+pub(super) fn wait_for_lines(
+    lines: &Receiver<OutputLine>,
     word: &str,
     times: usize,
     stop: &AtomicBool,
 ) -> Result<(), String> {
-    let deadline = Instant::now() + PATIENCE;
-    let mut heard = 0;
-    while heard < times {
-        match hear.recv_timeout(LOOK) {
-            Ok((_, line)) if line.starts_with(word) => heard += 1,
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    let mut received = 0;
+    while received < times {
+        match lines.recv_timeout(POLL_INTERVAL) {
+            Ok((_, line)) if line.starts_with(word) => received += 1,
             Ok((number, line)) if line.starts_with("failed") => return Err(format!("node {number}: {line}")),
             _ if stop.load(Ordering::Relaxed) => return Err("interrupted".to_owned()),
             _ if Instant::now() > deadline => {
-                return Err(format!("took too long: {heard} of {times} nodes were {word}"));
+                return Err(format!("took too long: {received} of {times} nodes were {word}"));
             }
             _ => {}
         }

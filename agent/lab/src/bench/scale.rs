@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use groundswell_protocol::trust::manifest::Kind;
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::version::AgentVersion;
@@ -16,14 +16,14 @@ use serde::Serialize;
 use crate::demo::fleet::Fleet;
 use crate::demo::machine::ComponentSection;
 use crate::demo::process::peak_resident_bytes;
-use crate::demo::publisher::{Draft, build_and_sign, hand_over, problem};
+use crate::demo::publisher::{Draft, build_and_sign, client_problem, publish_to_agent};
 use groundswell_agent::telemetry::process;
 use groundswell_release::problem::Problem;
 
-const PATIENCE: Duration = Duration::from_secs(900);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(900);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Wait after the last switch, so that the trial, the end of the rollout and clean-up are included.
-const SETTLING: Duration = Duration::from_secs(12);
+const SETTLE_TIME: Duration = Duration::from_secs(12);
 const FILES_PER_FOLDER: u64 = 100;
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -63,20 +63,20 @@ pub struct Cost {
 }
 
 /// Creates a fleet under `directory`, releases the workload to it and cleans up. Setting `stop` aborts it.
-pub async fn cost_of(
+pub async fn measure_cost(
     load: Workload,
     swell: &Path,
     directory: &Path,
     stop: &AtomicBool,
 ) -> Result<Cost, Problem> {
-    let unwritten = |error: io::Error| Problem::writing(directory, &error);
-    let place = tempfile::Builder::new().prefix("gsw-").tempdir_in(directory).map_err(unwritten)?;
+    let write_error = |error: io::Error| Problem::writing(directory, &error);
+    let root = tempfile::Builder::new().prefix("gsw-").tempdir_in(directory).map_err(write_error)?;
     let names: Vec<String> = (0..load.components).map(|number| format!("c{number}")).collect();
     let section = |name: &String| ComponentSection { name: name.clone(), ..ComponentSection::default() };
     let mut fleet =
-        Fleet::found(place.path(), swell, load.machines, |_| names.iter().map(section).collect())?;
-    let drafts: Vec<Draft> = names.iter().map(|name| draft(name, place.path())).collect();
-    drafts.iter().try_for_each(|draft| write_tree(draft, load)).map_err(unwritten)?;
+        Fleet::create(root.path(), swell, load.machines, |_| names.iter().map(section).collect())?;
+    let drafts: Vec<Draft> = names.iter().map(|name| draft(name, root.path())).collect();
+    drafts.iter().try_for_each(|draft| write_tree(draft, load)).map_err(write_error)?;
 
     check_stop(stop)?;
     let own_cpu = || process::usage().unwrap_or_default().cpu;
@@ -87,18 +87,18 @@ pub async fn cost_of(
 
     check_stop(stop)?;
     fleet.start_all()?;
-    fleet.until_ready(PATIENCE, |_| {}).await?;
+    fleet.wait_until_ready(TIMEOUT, |_| {}).await?;
     let receiver = fleet.client(load.machines - 1);
-    let idle = receiver.status().await.map_err(problem)?;
+    let idle = receiver.status().await.map_err(client_problem)?;
     let began = Instant::now();
     for release in &releases {
-        hand_over(release, &fleet.client(0)).await?;
+        publish_to_agent(release, &fleet.client(0)).await?;
     }
     let published = Instant::now();
-    until_running(&mut fleet, &names, stop).await?;
+    wait_until_active(&mut fleet, &names, stop).await?;
     let running_ms = published.elapsed().as_millis();
-    tokio::time::sleep(SETTLING).await;
-    let after = receiver.status().await.map_err(problem)?;
+    tokio::time::sleep(SETTLE_TIME).await;
+    let after = receiver.status().await.map_err(client_problem)?;
     Ok(Cost {
         build_cpu_ms,
         publish_ms: (published - began).as_millis(),
@@ -114,35 +114,35 @@ fn check_stop(stop: &AtomicBool) -> Result<(), Problem> {
 }
 
 /// Polls the disk, because querying the agents would add to their measured cost.
-async fn until_running(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -> Result<(), Problem> {
+async fn wait_until_active(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -> Result<(), Problem> {
     let began = Instant::now();
     let folders = fleet.machines().iter().map(|machine| machine.data().join("components"));
     let mut links: Vec<_> =
         folders.flat_map(|folder| names.iter().map(move |name| folder.join(name).join("active"))).collect();
     while !links.is_empty() {
-        fleet.all_run()?;
+        fleet.check_running()?;
         check_stop(stop)?;
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             let why = format!("{} switches were missing after {} s", links.len(), began.elapsed().as_secs());
             return Err(Problem::local("the measurement timed out", why, "try a smaller one with --percent"));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         links.retain(|link| !link.exists());
     }
     Ok(())
 }
 
-fn draft(name: &str, place: &Path) -> Draft {
+fn draft(name: &str, root: &Path) -> Draft {
     Draft {
         component: ComponentName::new(name).expect("BUG: a letter and digits are a name"),
-        kind: Kind::Application,
+        kind: ComponentKind::Application,
         version: "1".to_owned(),
-        tree: place.join(format!("tree-{name}")),
+        tree: root.join(format!("tree-{name}")),
         from: Vec::new(),
         sequence: 1,
         plan: Plan { ladder: vec![Rung::Permille(1_000)], trial_s: 1, bake_s: 0, ..Plan::default() },
         needs_agent: AgentVersion::FIRST,
-        out: place.join(format!("release-{name}")),
+        out: root.join(format!("release-{name}")),
     }
 }
 

@@ -14,7 +14,7 @@ const PIECE_BYTES: u64 = 64 << 10;
 /// The blob's file name in the torrent.
 pub(super) const NAME: &str = "blob";
 
-pub(super) fn announce() -> String {
+pub(super) fn announce_url() -> String {
     format!("http://{SWITCH_ADDRESS}:{}/announce", tracker::PORT)
 }
 
@@ -27,7 +27,7 @@ pub(super) fn metainfo(path: &Path) -> io::Result<Vec<u8>> {
         hashes.extend_from_slice(&Sha1::digest(&piece));
         piece.clear();
     }
-    let announce = announce();
+    let announce = announce_url();
     let head = format!(
         "d8:announce{}:{announce}4:infod6:lengthi{bytes}e4:name{}:{NAME}12:piece lengthi{PIECE_BYTES}e6:pieces{}:",
         announce.len(),

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peers_are_told_of_the_others_in_six_bytes_each() {
+    fn reply_encodes_each_peer_in_six_bytes() {
         assert_eq!(port_of("GET /announce?info_hash=%01&port=6881&left=0 HTTP/1.1"), Some(6881));
         assert_eq!(port_of("GET / HTTP/1.1"), None);
         let peer = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 1), 258);

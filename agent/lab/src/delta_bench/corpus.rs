@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::kind::Kind;
+use super::kind::FileKind;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 
@@ -21,28 +21,28 @@ struct Corpus {
 #[serde(deny_unknown_fields)]
 pub(super) struct Pair {
     pub(super) name: String,
-    pub(super) kind: Kind,
+    pub(super) kind: FileKind,
     /// Human-readable description.
     pub(super) what: String,
     #[serde(default)]
-    client: Option<Client>,
+    client: Option<PackageClient>,
     #[serde(default)]
     package: Option<String>,
     #[serde(default)]
-    take: Option<Taking>,
+    take: Option<Extraction>,
     #[serde(default)]
     inside: Option<String>,
     /// Why no package client can download it.
     #[serde(default)]
     not_fetched: Option<String>,
-    old: Side,
-    new: Side,
+    old: PairSide,
+    new: PairSide,
 }
 
 /// The old or new release. Unset fields default to the pair's.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Side {
+struct PairSide {
     version: String,
     bytes: u64,
     sha256: String,
@@ -54,7 +54,7 @@ struct Side {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Client {
+pub(super) enum PackageClient {
     /// `pip download` of a wheel.
     Pip,
     /// `pip download` of the source.
@@ -68,7 +68,7 @@ pub(super) enum Client {
 /// How the measured file is extracted from its package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Taking {
+pub(super) enum Extraction {
     /// The package file itself.
     Whole,
     /// The package file, decompressed.
@@ -80,7 +80,7 @@ pub(super) enum Taking {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct CorpusFile {
     /// File name in the cache.
     pub(super) name: String,
     pub(super) bytes: u64,
@@ -92,18 +92,18 @@ pub(super) struct Wanted {
 /// A file in a package.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
-    pub(super) client: Client,
+    pub(super) client: PackageClient,
     pub(super) package: String,
     pub(super) version: String,
-    pub(super) take: Taking,
+    pub(super) extraction: Extraction,
     /// Path in the package, for [`Extraction::Inside`]. `*` is a wildcard within one path component.
     pub(super) inside: PathBuf,
 }
 
 impl Pair {
     /// The old and the new file.
-    pub(super) fn wanted(&self) -> [Wanted; 2] {
-        [("old", &self.old), ("new", &self.new)].map(|(end, side)| Wanted {
+    pub(super) fn files(&self) -> [CorpusFile; 2] {
+        [("old", &self.old), ("new", &self.new)].map(|(end, side)| CorpusFile {
             name: format!("{}.{end}", self.name),
             bytes: side.bytes,
             sha256: side.sha256.clone(),
@@ -111,7 +111,7 @@ impl Pair {
         })
     }
 
-    fn origin(&self, side: &Side) -> Result<Origin, String> {
+    fn origin(&self, side: &PairSide) -> Result<Origin, String> {
         if let Some(why) = &self.not_fetched {
             return Err(why.clone());
         }
@@ -120,7 +120,7 @@ impl Pair {
             client: self.client.ok_or_else(|| lacks("client"))?,
             package: side.package.as_ref().or(self.package.as_ref()).ok_or_else(|| lacks("package"))?.clone(),
             version: side.version.clone(),
-            take: self.take.ok_or_else(|| lacks("take"))?,
+            extraction: self.take.ok_or_else(|| lacks("take"))?,
             inside: side.inside.as_ref().or(self.inside.as_ref()).map(PathBuf::from).unwrap_or_default(),
         })
     }
@@ -147,16 +147,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_corpus_says_all_that_it_must() {
+    fn every_corpus_entry_is_complete() {
         let pairs = pairs(&[]).expect("the corpus");
         assert!(pairs.len() >= 20);
         for pair in &pairs {
-            for wanted in pair.wanted() {
+            for wanted in pair.files() {
                 assert!(wanted.sha256.len() == 64 && wanted.bytes > 0, "{}", wanted.name);
                 match wanted.origin {
                     Ok(origin) => {
                         assert_eq!(
-                            origin.take == Taking::Inside,
+                            origin.extraction == Extraction::Inside,
                             origin.inside.is_relative() && origin.inside.file_name().is_some()
                         );
                     }

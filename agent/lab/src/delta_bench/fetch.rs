@@ -11,13 +11,13 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-use super::corpus::{Client, Origin, Taking, Wanted};
-use super::process::{find, run};
+use super::corpus::{CorpusFile, Extraction, Origin, PackageClient};
+use super::process::{find_program, run};
 
-const FETCH_LIMIT: Duration = Duration::from_secs(1_800);
-const UNPACK_LIMIT: Duration = Duration::from_secs(600);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1_800);
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pins the wheels' platform. They are never run, so it need not match this machine.
-const WHEELS: [&str; 17] = [
+const WHEEL_ARGS: [&str; 17] = [
     "--only-binary",
     ":all:",
     "--implementation",
@@ -38,32 +38,33 @@ const WHEELS: [&str; 17] = [
 ];
 
 /// Returns the file's path in the cache, downloading it first if needed.
-pub(super) fn fetch(cache: &Path, wanted: &Wanted, tell: &dyn Fn(&str)) -> Result<PathBuf, String> {
-    let place = cache.join(&wanted.name);
-    if place.exists() {
-        tell(&format!("checking {}", wanted.name));
-        if is_wanted(&place, wanted)? {
-            return Ok(place);
+pub(super) fn fetch(cache: &Path, wanted: &CorpusFile, progress: &dyn Fn(&str)) -> Result<PathBuf, String> {
+    let cached = cache.join(&wanted.name);
+    if cached.exists() {
+        progress(&format!("checking {}", wanted.name));
+        if matches_size_and_digest(&cached, wanted)? {
+            return Ok(cached);
         }
     }
     let origin = wanted
         .origin
         .as_ref()
         .map_err(|why| format!("{why}; with {} in {} it would be measured", wanted.name, cache.display()))?;
-    tell(&format!("fetching {} {}", origin.package, origin.version));
+    progress(&format!("fetching {} {}", origin.package, origin.version));
     let (work, _lock) = groundswell_release::unfinished::folder(cache)
         .map_err(|error| format!("cannot create a directory in {}: {error}", cache.display()))?;
     let package = download(work.path(), origin)?;
-    tell(&format!("unpacking {}", wanted.name));
-    let taken = take(&work, &package, origin)?;
-    if !is_wanted(&taken, wanted)? {
+    progress(&format!("unpacking {}", wanted.name));
+    let extracted = extract(&work, &package, origin)?;
+    if !matches_size_and_digest(&extracted, wanted)? {
         return Err(format!("{} {} does not match the corpus digest", origin.package, origin.version));
     }
-    fs::rename(&taken, &place).map_err(|error| format!("cannot move it to {}: {error}", place.display()))?;
-    Ok(place)
+    fs::rename(&extracted, &cached)
+        .map_err(|error| format!("cannot move it to {}: {error}", cached.display()))?;
+    Ok(cached)
 }
 
-fn is_wanted(path: &Path, wanted: &Wanted) -> Result<bool, String> {
+fn matches_size_and_digest(path: &Path, wanted: &CorpusFile) -> Result<bool, String> {
     let check = || -> io::Result<bool> {
         let mut file = File::open(path)?;
         if file.metadata()?.len() != wanted.bytes {
@@ -85,26 +86,26 @@ fn is_wanted(path: &Path, wanted: &Wanted) -> Result<bool, String> {
 fn download(directory: &Path, origin: &Origin) -> Result<PathBuf, String> {
     let Origin { client, package, version, .. } = origin;
     let mut command = match client {
-        Client::Pip | Client::PipSource => program(&["pip", "pip3"])?,
-        Client::Npm => program(&["npm"])?,
-        Client::Apt => program(&["apt-get"])?,
+        PackageClient::Pip | PackageClient::PipSource => program(&["pip", "pip3"])?,
+        PackageClient::Npm => program(&["npm"])?,
+        PackageClient::Apt => program(&["apt-get"])?,
     };
     match client {
-        Client::Pip => {
-            pip(&mut command).args(WHEELS).arg(format!("{package}=={version}"));
+        PackageClient::Pip => {
+            pip(&mut command).args(WHEEL_ARGS).arg(format!("{package}=={version}"));
         }
-        Client::PipSource => {
+        PackageClient::PipSource => {
             pip(&mut command).args(["--no-binary", ":all:"]).arg(format!("{package}=={version}"));
         }
-        Client::Npm => {
+        PackageClient::Npm => {
             command.args(["pack", "--silent"]).arg(format!("{package}@{version}"));
         }
-        Client::Apt => {
+        PackageClient::Apt => {
             command.args(["download", "-q"]).arg(format!("{package}={version}"));
         }
     }
     command.current_dir(directory);
-    run(&mut command, None, FETCH_LIMIT)?;
+    run(&mut command, None, FETCH_TIMEOUT)?;
     let files = files_below(directory).map_err(|error| error.to_string())?;
     match &files[..] {
         [file] => Ok(file.clone()),
@@ -118,60 +119,62 @@ fn pip(command: &mut Command) -> &mut Command {
 
 /// The first of these programs that is installed.
 fn program(names: &[&str]) -> Result<Command, String> {
-    let found = names.iter().find_map(|name| find(name));
+    let found = names.iter().find_map(|name| find_program(name));
     found.map(Command::new).ok_or_else(|| format!("{} is not installed", names.join(" or ")))
 }
 
-fn take(work: &TempDir, package: &Path, origin: &Origin) -> Result<PathBuf, String> {
-    let taken = work.path().join("taken");
-    match origin.take {
-        Taking::Whole => Ok(package.to_owned()),
-        Taking::Gunzipped => {
-            run_into(&taken, program(&["gzip"])?.arg("-dc").arg(package))?;
-            Ok(taken)
+fn extract(work: &TempDir, package: &Path, origin: &Origin) -> Result<PathBuf, String> {
+    let extracted = work.path().join("taken");
+    match origin.extraction {
+        Extraction::Whole => Ok(package.to_owned()),
+        Extraction::Gunzipped => {
+            run_into(&extracted, program(&["gzip"])?.arg("-dc").arg(package))?;
+            Ok(extracted)
         }
-        Taking::DebTar => {
-            run_into(&taken, program(&["dpkg-deb"])?.arg("--fsys-tarfile").arg(package))?;
-            Ok(taken)
+        Extraction::DebTar => {
+            run_into(&extracted, program(&["dpkg-deb"])?.arg("--fsys-tarfile").arg(package))?;
+            Ok(extracted)
         }
-        Taking::Inside => {
-            fs::create_dir(&taken).map_err(|error| error.to_string())?;
-            unpack(package, &taken, origin.client)?;
-            find_inside(&taken, &origin.inside)
+        Extraction::Inside => {
+            fs::create_dir(&extracted).map_err(|error| error.to_string())?;
+            unpack(package, &extracted, origin.client)?;
+            find_inside(&extracted, &origin.inside)
         }
     }
 }
 
 fn run_into(path: &Path, command: &mut Command) -> Result<(), String> {
     let file = File::create_new(path).map_err(|error| error.to_string())?;
-    run(command, Some(file), UNPACK_LIMIT)?;
+    run(command, Some(file), UNPACK_TIMEOUT)?;
     Ok(())
 }
 
 /// Unpacks the archive format that `client` downloads.
-fn unpack(package: &Path, directory: &Path, client: Client) -> Result<(), String> {
+fn unpack(package: &Path, directory: &Path, client: PackageClient) -> Result<(), String> {
     let mut command = match client {
         // pip implies Python, which can unzip.
-        Client::Pip => program(&["python3"])?,
-        Client::PipSource | Client::Npm => program(&["tar"])?,
-        Client::Apt => program(&["dpkg-deb"])?,
+        PackageClient::Pip => program(&["python3"])?,
+        PackageClient::PipSource | PackageClient::Npm => program(&["tar"])?,
+        PackageClient::Apt => program(&["dpkg-deb"])?,
     };
     match client {
-        Client::Pip => command.args(["-m", "zipfile", "-e"]).arg(package).arg(directory),
-        Client::PipSource | Client::Npm => command.arg("-xzf").arg(package).arg("-C").arg(directory),
-        Client::Apt => command.arg("-x").arg(package).arg(directory),
+        PackageClient::Pip => command.args(["-m", "zipfile", "-e"]).arg(package).arg(directory),
+        PackageClient::PipSource | PackageClient::Npm => {
+            command.arg("-xzf").arg(package).arg("-C").arg(directory)
+        }
+        PackageClient::Apt => command.arg("-x").arg(package).arg(directory),
     };
-    run(&mut command, None, UNPACK_LIMIT)?;
+    run(&mut command, None, UNPACK_TIMEOUT)?;
     Ok(())
 }
 
 /// The only file under `directory` that matches `pattern`.
 fn find_inside(directory: &Path, pattern: &Path) -> Result<PathBuf, String> {
     let files = files_below(directory).map_err(|error| error.to_string())?;
-    let mut alike = files
+    let mut matching = files
         .into_iter()
-        .filter(|file| file.strip_prefix(directory).is_ok_and(|path| is_like(path, pattern)));
-    match (alike.next(), alike.next()) {
+        .filter(|file| file.strip_prefix(directory).is_ok_and(|path| path_matches(path, pattern)));
+    match (matching.next(), matching.next()) {
         (Some(file), None) => Ok(file),
         (None, _) => Err(format!("there is no {} in the package", pattern.display())),
         (Some(_), Some(_)) => Err(format!("there are several {} in the package", pattern.display())),
@@ -196,13 +199,13 @@ fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Matches component by component.
-fn is_like(path: &Path, pattern: &Path) -> bool {
+fn path_matches(path: &Path, pattern: &Path) -> bool {
     let (path, pattern): (Vec<_>, Vec<_>) = (path.iter().collect(), pattern.iter().collect());
-    path.len() == pattern.len() && path.into_iter().zip(pattern).all(|(name, like)| name_is_like(name, like))
+    path.len() == pattern.len() && path.into_iter().zip(pattern).all(|(name, like)| name_matches(name, like))
 }
 
 /// Supports one `*` wildcard.
-fn name_is_like(name: &OsStr, pattern: &OsStr) -> bool {
+fn name_matches(name: &OsStr, pattern: &OsStr) -> bool {
     let (name, pattern) = (name.to_string_lossy(), pattern.to_string_lossy());
     pattern.split_once('*').map_or(name == pattern, |(begin, end)| {
         name.len() >= begin.len() + end.len() && name.starts_with(begin) && name.ends_with(end)
@@ -214,8 +217,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_anything_in_one_name() {
-        let like = |path: &str, pattern: &str| is_like(Path::new(path), Path::new(pattern));
+    fn wildcard_matches_within_one_path_component() {
+        let like = |path: &str, pattern: &str| path_matches(Path::new(path), Path::new(pattern));
         assert!(like("a-1.2.data/scripts/a", "a-*.data/scripts/a"));
         assert!(like("a", "a"));
         for (path, pattern) in
@@ -226,9 +229,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_cache_is_used_only_if_it_is_the_right_file() {
+    fn cached_file_is_used_only_if_its_digest_matches() {
         let cache = tempfile::tempdir().expect("temp dir");
-        let wanted = Wanted {
+        let wanted = CorpusFile {
             name: "x.old".to_owned(),
             bytes: 3,
             sha256: "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad".to_owned(),

@@ -3,18 +3,18 @@
 use serde::Serialize;
 
 use super::PairReport;
-use super::kind::Kind;
-use super::measure::Figures;
+use super::kind::FileKind;
+use super::measure::Measurement;
 use super::tools::Tool;
 
 /// Maximum size relative to the best other tool, by file kind: for the geometric mean, and for any single pair.
-const SIZES: [(Kind, Option<f64>, Option<f64>); 6] = [
-    (Kind::Elf, Some(0.45), Some(0.72)),
-    (Kind::Wasm, Some(0.60), None),
-    (Kind::Text, None, Some(1.00)),
-    (Kind::Container, None, Some(0.10)),
-    (Kind::Kernel, None, Some(0.20)),
-    (Kind::Weights, None, Some(0.87)),
+const SIZE_GOALS: [(FileKind, Option<f64>, Option<f64>); 6] = [
+    (FileKind::Elf, Some(0.45), Some(0.72)),
+    (FileKind::Wasm, Some(0.60), None),
+    (FileKind::Text, None, Some(1.00)),
+    (FileKind::Container, None, Some(0.10)),
+    (FileKind::Kernel, None, Some(0.20)),
+    (FileKind::Weights, None, Some(0.87)),
 ];
 /// Minimum apply speed (output bytes per CPU second) relative to other tools.
 const APPLY_AGAINST_HDIFFPATCH: f64 = 0.7;
@@ -48,59 +48,70 @@ pub struct Goal {
 }
 
 /// A pair's name and its value for one metric.
-type Case<'a> = (&'a str, f64);
+type PairValue<'a> = (&'a str, f64);
 
 /// `idle_bytes` is the memory of an idle `swell` process.
-pub(super) fn judge(pairs: &[PairReport], idle_bytes: u64) -> Vec<Goal> {
+pub(super) fn evaluate(pairs: &[PairReport], idle_bytes: u64) -> Vec<Goal> {
     let mut goals = Vec::new();
-    for (kind, mean, each) in SIZES {
-        let ratios: Vec<Case<'_>> = cases(pairs, |pair| pair.ratio().filter(|_| pair.kind == kind));
+    for (kind, mean, each) in SIZE_GOALS {
+        let ratios: Vec<PairValue<'_>> =
+            pair_values(pairs, |pair| pair.ratio().filter(|_| pair.kind == kind));
         if let Some(promised) = mean {
             goals.push(mean_goal(format!("size, {}, geometric mean", kind.name()), promised, &ratios));
         }
         if let Some(promised) = each {
-            goals.push(most_goal(format!("size, {}, each", kind.name()), promised, &ratios));
+            goals.push(at_most_goal(format!("size, {}, each", kind.name()), promised, &ratios));
         }
     }
-    let faster = |peer| cases(pairs, move |pair| against(pair, peer, Tool::SwellBest, |it| it.apply_seconds));
-    goals.push(least_goal(
+    let faster =
+        |peer| pair_values(pairs, move |pair| tool_ratio(pair, peer, Tool::SwellBest, |it| it.apply_seconds));
+    goals.push(at_least_goal(
         "apply speed against hpatchz",
         APPLY_AGAINST_HDIFFPATCH,
         &faster(Tool::Hdiffpatch),
     ));
-    goals.push(least_goal("apply speed against bspatch", APPLY_AGAINST_BSDIFF, &faster(Tool::Bsdiff)));
-    let apply_memory = cases(pairs, |pair| {
+    goals.push(at_least_goal("apply speed against bspatch", APPLY_AGAINST_BSDIFF, &faster(Tool::Bsdiff)));
+    let apply_memory = pair_values(pairs, |pair| {
         let taken = pair.figures(Tool::SwellBest)?.apply_memory_bytes.saturating_sub(idle_bytes);
-        Some(part(taken, APPLY_MEMORY_BYTES))
+        Some(fraction(taken, APPLY_MEMORY_BYTES))
     });
-    goals.push(most_goal("apply memory, of 64 MiB", 1.0, &apply_memory));
-    let make = |tool| cases(pairs, move |pair| against(pair, tool, Tool::Bsdiff, |it| it.make_seconds));
-    goals.push(most_goal(
+    goals.push(at_most_goal("apply memory, of 64 MiB", 1.0, &apply_memory));
+    let make =
+        |tool| pair_values(pairs, move |pair| tool_ratio(pair, tool, Tool::Bsdiff, |it| it.make_seconds));
+    goals.push(at_most_goal(
         "make time, best, against bsdiff",
         MAKE_BEST_AGAINST_BSDIFF,
         &make(Tool::SwellBest),
     ));
-    goals.push(most_goal(
+    goals.push(at_most_goal(
         "make time, fast, against bsdiff",
         MAKE_FAST_AGAINST_BSDIFF,
         &make(Tool::SwellFast),
     ));
-    let fast_size = cases(pairs, |pair| {
+    let fast_size = pair_values(pairs, |pair| {
         let fast = pair.figures(Tool::SwellFast)?.bytes;
-        Some(part(fast, pair.figures(Tool::Bsdiff)?.bytes))
+        Some(fraction(fast, pair.figures(Tool::Bsdiff)?.bytes))
     });
-    goals.push(most_goal("size, fast, against bsdiff", 1.0, &fast_size));
-    let make_memory = cases(pairs, |pair| make_memory(pair, idle_bytes));
-    goals.push(most_goal("make memory, of its bound", 1.0, &make_memory));
+    goals.push(at_most_goal("size, fast, against bsdiff", 1.0, &fast_size));
+    let make_memory = pair_values(pairs, |pair| make_memory(pair, idle_bytes));
+    goals.push(at_most_goal("make memory, of its bound", 1.0, &make_memory));
     goals
 }
 
-fn cases<'a>(pairs: &'a [PairReport], figure: impl Fn(&PairReport) -> Option<f64>) -> Vec<Case<'a>> {
+fn pair_values<'a>(
+    pairs: &'a [PairReport],
+    figure: impl Fn(&PairReport) -> Option<f64>,
+) -> Vec<PairValue<'a>> {
     pairs.iter().filter_map(|pair| Some((pair.name.as_str(), figure(pair)?))).collect()
 }
 
 /// One tool's figure divided by another's.
-fn against(pair: &PairReport, one: Tool, other: Tool, figure: impl Fn(&Figures) -> f64) -> Option<f64> {
+fn tool_ratio(
+    pair: &PairReport,
+    one: Tool,
+    other: Tool,
+    figure: impl Fn(&Measurement) -> f64,
+) -> Option<f64> {
     let (one, other) = (figure(pair.figures(one)?), figure(pair.figures(other)?));
     (other > 0.0).then(|| one / other)
 }
@@ -113,10 +124,10 @@ fn make_memory(pair: &PairReport, idle_bytes: u64) -> Option<f64> {
         MAKE_MEMORY_LARGE_BYTES
     };
     let taken = pair.figures(Tool::SwellBest)?.make_memory_bytes.saturating_sub(idle_bytes);
-    Some(part(taken, bound))
+    Some(fraction(taken, bound))
 }
 
-pub(super) fn part(bytes: u64, of: u64) -> f64 {
+pub(super) fn fraction(bytes: u64, of: u64) -> f64 {
     float(bytes) / float(of.max(1))
 }
 
@@ -125,37 +136,38 @@ fn float(bytes: u64) -> f64 {
     bytes as f64
 }
 
-fn mean_goal(what: String, promised: f64, cases: &[Case<'_>]) -> Goal {
+fn mean_goal(what: String, promised: f64, cases: &[PairValue<'_>]) -> Goal {
     let worst = cases.iter().max_by(|one, other| one.1.total_cmp(&other.1));
-    let goal = Goal { worst: worst.map(|(name, _)| (*name).to_owned()), ..open_goal(what, promised, false) };
-    judged(goal, geometric_mean(cases))
+    let goal =
+        Goal { worst: worst.map(|(name, _)| (*name).to_owned()), ..unmeasured_goal(what, promised, false) };
+    with_measurement(goal, geometric_mean(cases))
 }
 
-fn most_goal(what: impl Into<String>, promised: f64, cases: &[Case<'_>]) -> Goal {
+fn at_most_goal(what: impl Into<String>, promised: f64, cases: &[PairValue<'_>]) -> Goal {
     let worst = cases.iter().max_by(|one, other| one.1.total_cmp(&other.1));
-    worst_goal(open_goal(what.into(), promised, false), worst)
+    worst_goal(unmeasured_goal(what.into(), promised, false), worst)
 }
 
-fn least_goal(what: impl Into<String>, promised: f64, cases: &[Case<'_>]) -> Goal {
+fn at_least_goal(what: impl Into<String>, promised: f64, cases: &[PairValue<'_>]) -> Goal {
     let worst = cases.iter().min_by(|one, other| one.1.total_cmp(&other.1));
-    worst_goal(open_goal(what.into(), promised, true), worst)
+    worst_goal(unmeasured_goal(what.into(), promised, true), worst)
 }
 
-fn worst_goal(goal: Goal, worst: Option<&Case<'_>>) -> Goal {
+fn worst_goal(goal: Goal, worst: Option<&PairValue<'_>>) -> Goal {
     let named = Goal { worst: worst.map(|(name, _)| (*name).to_owned()), ..goal };
-    judged(named, worst.map(|(_, figure)| *figure))
+    with_measurement(named, worst.map(|(_, figure)| *figure))
 }
 
-fn open_goal(what: String, promised: f64, at_least: bool) -> Goal {
+fn unmeasured_goal(what: String, promised: f64, at_least: bool) -> Goal {
     Goal { what, promised, at_least, measured: None, worst: None, kept: None }
 }
 
-fn judged(goal: Goal, measured: Option<f64>) -> Goal {
+fn with_measurement(goal: Goal, measured: Option<f64>) -> Goal {
     let kept = measured.map(|it| if goal.at_least { it >= goal.promised } else { it <= goal.promised });
     Goal { measured, kept, ..goal }
 }
 
-fn geometric_mean(cases: &[Case<'_>]) -> Option<f64> {
+fn geometric_mean(cases: &[PairValue<'_>]) -> Option<f64> {
     let logarithms: f64 = cases.iter().map(|(_, figure)| figure.ln()).sum();
     let count = u32::try_from(cases.len()).ok().filter(|count| *count > 0)?;
     Some((logarithms / f64::from(count)).exp())
@@ -166,8 +178,8 @@ mod tests {
     use super::super::ToolReport;
     use super::*;
 
-    fn pair(name: &str, kind: Kind, ours: u64, theirs: u64) -> PairReport {
-        let figures = |bytes, make_seconds, apply_seconds| Figures {
+    fn pair(name: &str, kind: FileKind, ours: u64, theirs: u64) -> PairReport {
+        let figures = |bytes, make_seconds, apply_seconds| Measurement {
             bytes,
             make_seconds,
             make_memory_bytes: (1 << 20) + 5_000,
@@ -196,8 +208,8 @@ mod tests {
 
     #[test]
     fn goals_are_judged_by_the_worst_pair_and_by_the_mean() {
-        let pairs = [pair("one", Kind::Elf, 200, 1_000), pair("two", Kind::Elf, 800, 1_000)];
-        let goals = judge(&pairs, 1 << 20);
+        let pairs = [pair("one", FileKind::Elf, 200, 1_000), pair("two", FileKind::Elf, 800, 1_000)];
+        let goals = evaluate(&pairs, 1 << 20);
         let mean = goal(&goals, "size, elf, geometric mean");
         assert_eq!((mean.measured.map(|it| (it * 100.0).round()), mean.kept), (Some(40.0), Some(true)));
         let each = goal(&goals, "size, elf, each");

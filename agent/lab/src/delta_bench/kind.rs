@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-const LOOKED_AT_BYTES: u64 = 4 << 20;
+const SNIFF_BYTES: u64 = 4 << 20;
 const ELF: &[u8] = b"\x7fELF";
 const WASM: &[u8] = b"\0asm";
 /// Magic numbers of gzip, zip, ar (Debian packages), xz, zstd, squashfs and bzip2.
@@ -22,7 +22,7 @@ const WEIGHTS: [&str; 3] = ["safetensors", "onnx", "gguf"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum FileKind {
     /// Programs and libraries, or an archive of them.
     Elf,
     /// WebAssembly.
@@ -39,7 +39,7 @@ pub enum Kind {
     Other,
 }
 
-impl Kind {
+impl FileKind {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -56,7 +56,7 @@ impl Kind {
     /// Guesses from the first bytes, or from the extension for weights. Only used to select goals.
     pub fn of(path: &Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
-        File::open(path)?.take(LOOKED_AT_BYTES).read_to_end(&mut bytes)?;
+        File::open(path)?.take(SNIFF_BYTES).read_to_end(&mut bytes)?;
         let extension = path.extension().and_then(|extension| extension.to_str());
         if extension.is_some_and(|extension| WEIGHTS.contains(&extension)) {
             return Ok(Self::Weights);
@@ -65,7 +65,7 @@ impl Kind {
     }
 
     fn of_bytes(bytes: &[u8]) -> Self {
-        let stands =
+        let has_magic =
             |(at, magic): (usize, &[u8])| bytes.get(at..).is_some_and(|bytes| bytes.starts_with(magic));
         if bytes.starts_with(ELF) {
             Self::Elf
@@ -73,9 +73,9 @@ impl Kind {
             Self::Wasm
         } else if CONTAINERS.iter().any(|magic| bytes.starts_with(magic)) {
             Self::Container
-        } else if stands(KERNEL) {
+        } else if has_magic(KERNEL) {
             Self::Kernel
-        } else if stands(TAR) {
+        } else if has_magic(TAR) {
             let holds_programs = bytes.chunks(TAR_BLOCK_BYTES).any(|block| block.starts_with(ELF));
             if holds_programs { Self::Elf } else { Self::Text }
         } else if bytes.contains(&0) {
@@ -91,23 +91,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_are_told_by_content() {
+    fn file_kind_is_detected_from_content() {
         let mut tar = vec![0; 2048];
         tar[257..262].copy_from_slice(b"ustar");
-        assert_eq!(Kind::of_bytes(&tar), Kind::Text);
+        assert_eq!(FileKind::of_bytes(&tar), FileKind::Text);
         tar[1024..1028].copy_from_slice(ELF);
         let mut kernel = vec![0; 2048];
         kernel[0x202..0x206].copy_from_slice(b"HdrS");
         for (bytes, kind) in [
-            (&b"\x7fELF..."[..], Kind::Elf),
-            (b"\0asm\x01", Kind::Wasm),
-            (b"PK\x03\x04", Kind::Container),
-            (&tar, Kind::Elf),
-            (&kernel, Kind::Kernel),
-            (b"{}", Kind::Text),
-            (b"a\0b", Kind::Other),
+            (&b"\x7fELF..."[..], FileKind::Elf),
+            (b"\0asm\x01", FileKind::Wasm),
+            (b"PK\x03\x04", FileKind::Container),
+            (&tar, FileKind::Elf),
+            (&kernel, FileKind::Kernel),
+            (b"{}", FileKind::Text),
+            (b"a\0b", FileKind::Other),
         ] {
-            assert_eq!(Kind::of_bytes(bytes), kind, "{bytes:?}");
+            assert_eq!(FileKind::of_bytes(bytes), kind, "{bytes:?}");
         }
     }
 }

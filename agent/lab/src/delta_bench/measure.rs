@@ -12,7 +12,7 @@ use super::tools::{Files, Programs, Tool};
 
 /// One tool's verified result on one pair.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Figures {
+pub struct Measurement {
     /// Size of the delta.
     pub bytes: u64,
     /// CPU time.
@@ -27,9 +27,9 @@ pub struct Figures {
 
 /// How often each delta is applied, and the timeout per process.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Terms {
+pub(super) struct RunSettings {
     pub(super) runs: u32,
-    pub(super) limit: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// Tries each of the tool's argument sets and returns the result with the smallest delta.
@@ -39,12 +39,12 @@ pub(super) fn measure(
     tool: Tool,
     programs: &Programs,
     files: &Files<'_>,
-    terms: Terms,
-) -> Result<Figures, String> {
-    let mut smallest: Option<Figures> = None;
+    settings: RunSettings,
+) -> Result<Measurement, String> {
+    let mut smallest: Option<Measurement> = None;
     let mut failure = "BUG: the tool has no argument sets".to_owned();
-    for making in tool.makings(files) {
-        match measure_once(tool, programs, files, &making, terms) {
+    for diff_args in tool.diff_arg_sets(files) {
+        match measure_once(tool, programs, files, &diff_args, settings) {
             Ok(figures) if smallest.is_none_or(|smallest| figures.bytes < smallest.bytes) => {
                 smallest = Some(figures);
             }
@@ -59,16 +59,16 @@ fn measure_once(
     tool: Tool,
     programs: &Programs,
     files: &Files<'_>,
-    making: &[OsString],
-    terms: Terms,
-) -> Result<Figures, String> {
-    clear(files.delta)?;
-    let made = run_one(&programs.maker, making, terms.limit)?;
+    diff_args: &[OsString],
+    settings: RunSettings,
+) -> Result<Measurement, String> {
+    remove_if_exists(files.delta)?;
+    let made = run_one(&programs.maker, diff_args, settings.timeout)?;
     let bytes = fs::metadata(files.delta).map_err(|error| format!("it wrote no delta: {error}"))?.len();
     let mut applied: Option<Usage> = None;
-    for _ in 0..terms.runs.max(1) {
-        clear(files.output)?;
-        let usage = run_one(&programs.applier, &tool.applying(files), terms.limit)?;
+    for _ in 0..settings.runs.max(1) {
+        remove_if_exists(files.output)?;
+        let usage = run_one(&programs.applier, &tool.apply_args(files), settings.timeout)?;
         let least = applied.unwrap_or(usage);
         applied = Some(Usage {
             cpu: least.cpu.min(usage.cpu),
@@ -81,7 +81,7 @@ fn measure_once(
         Ok(false) => return Err("its output differs from the new file".to_owned()),
         Err(error) => return Err(format!("its output cannot be read: {error}")),
     }
-    Ok(Figures {
+    Ok(Measurement {
         bytes,
         make_seconds: made.cpu.as_secs_f64(),
         make_memory_bytes: made.memory_bytes,
@@ -95,7 +95,7 @@ fn run_one(program: &Path, arguments: &[OsString], limit: Duration) -> Result<Us
     run(&mut command(program, &arguments), None, limit)
 }
 
-fn clear(path: &Path) -> Result<(), String> {
+fn remove_if_exists(path: &Path) -> Result<(), String> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(format!("{} cannot be removed: {error}", path.display()))

@@ -28,13 +28,13 @@ use std::time::Duration;
 use serde::Serialize;
 
 pub use goals::Goal;
-pub use kind::Kind;
-pub use measure::Figures;
+pub use kind::FileKind;
+pub use measure::Measurement;
 pub use tools::Tool;
 
 use corpus::Pair;
 use groundswell_release::problem::Problem;
-use measure::{Terms, measure};
+use measure::{RunSettings, measure};
 use tools::{Files, Programs};
 
 #[derive(Clone, Debug)]
@@ -61,18 +61,18 @@ pub struct BenchOptions {
 #[derive(Debug)]
 pub enum BenchEvent<'a> {
     /// The current step, the pair's index and the number of pairs.
-    Doing(&'a str, usize, usize),
+    Step(&'a str, usize, usize),
     Measured(&'a PairReport),
-    Skipped(&'a Skipped),
+    Skipped(&'a SkippedPair),
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct BenchReport {
     pub pairs: Vec<PairReport>,
     /// Pairs that were left out, and why.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedPair>,
     /// Tools that were left out, and why.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingTool>,
     pub goals: Vec<Goal>,
     /// Whether all our outputs were correct and no goal was missed.
     pub ok: bool,
@@ -85,7 +85,7 @@ pub struct PairReport {
     /// Human-readable description.
     pub what: Option<String>,
     /// Selects the size goals.
-    pub kind: Kind,
+    pub kind: FileKind,
     pub old_bytes: u64,
     pub new_bytes: u64,
     pub tools: Vec<ToolReport>,
@@ -95,34 +95,34 @@ pub struct PairReport {
 #[derive(Clone, Debug, Serialize)]
 pub struct ToolReport {
     pub tool: Tool,
-    pub figures: Option<Figures>,
+    pub figures: Option<Measurement>,
     /// Set if `figures` is `None`.
     pub failure: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Skipped {
+pub struct SkippedPair {
     pub name: String,
     pub why: String,
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Missing {
+pub struct MissingTool {
     pub tool: Tool,
     pub why: String,
 }
 
-struct Case {
+struct FilePair {
     name: String,
     what: Option<String>,
-    kind: Kind,
+    kind: FileKind,
     old: PathBuf,
     new: PathBuf,
 }
 
 impl PairReport {
     #[must_use]
-    pub fn figures(&self, tool: Tool) -> Option<&Figures> {
+    pub fn figures(&self, tool: Tool) -> Option<&Measurement> {
         self.tools.iter().find(|report| report.tool == tool)?.figures.as_ref()
     }
 
@@ -136,49 +136,50 @@ impl PairReport {
     /// Our delta's size relative to the best other tool's.
     #[must_use]
     pub fn ratio(&self) -> Option<f64> {
-        Some(goals::part(self.figures(Tool::SwellBest)?.bytes, self.best_peer()?.1))
+        Some(goals::fraction(self.figures(Tool::SwellBest)?.bytes, self.best_peer()?.1))
     }
 }
 
 /// Runs the benchmark. A failing pair or tool is recorded in the report.
 ///
 /// Fails if a requested pair does not exist or the cache is not writable.
-pub fn run(options: &BenchOptions, tell: &dyn Fn(BenchEvent<'_>)) -> Result<BenchReport, Problem> {
+pub fn run(options: &BenchOptions, progress: &dyn Fn(BenchEvent<'_>)) -> Result<BenchReport, Problem> {
     let corpus = if options.corpus { corpus::pairs(&options.only)? } else { Vec::new() };
-    let given = options.pairs.iter().map(|(old, new)| given(old, new)).collect::<Result<Vec<_>, _>>()?;
+    let given =
+        options.pairs.iter().map(|(old, new)| pair_from_paths(old, new)).collect::<Result<Vec<_>, _>>()?;
     fs::create_dir_all(&options.cache).map_err(|error| Problem::writing(&options.cache, &error))?;
     let (work, _lock) = groundswell_release::unfinished::folder(&options.cache)
         .map_err(|error| Problem::writing(&options.cache, &error))?;
     let (tools, missing) = find_tools(options);
-    let of = corpus.len() + given.len();
+    let total = corpus.len() + given.len();
     let mut report =
         BenchReport { pairs: Vec::new(), skipped: Vec::new(), missing, goals: Vec::new(), ok: false };
     let from_corpus = corpus.iter().map(Ok);
     for (number, next) in from_corpus.chain(given.into_iter().map(Err)).enumerate() {
-        let doing = |what: &str| tell(BenchEvent::Doing(what, number, of));
+        let doing = |what: &str| progress(BenchEvent::Step(what, number, total));
         let case = match next {
-            Ok(pair) => fetched(&options.cache, pair, &doing),
+            Ok(pair) => fetch_pair(&options.cache, pair, &doing),
             Err(case) => Ok(case),
         };
         match case.and_then(|case| measure_pair(&case, &tools, work.path(), options, &doing)) {
             Ok(pair) => {
-                tell(BenchEvent::Measured(&pair));
+                progress(BenchEvent::Measured(&pair));
                 report.pairs.push(pair);
             }
             Err(skipped) => {
-                tell(BenchEvent::Skipped(&skipped));
+                progress(BenchEvent::Skipped(&skipped));
                 report.skipped.push(skipped);
             }
         }
     }
-    report.goals = goals::judge(&report.pairs, idle_memory(&options.swell));
+    report.goals = goals::evaluate(&report.pairs, idle_memory(&options.swell));
     let ours = report.pairs.iter().flat_map(|pair| &pair.tools).filter(|report| report.tool.is_ours());
     let all_right = ours.clone().all(|report| report.failure.is_none());
     report.ok = all_right && report.goals.iter().all(|goal| goal.kept != Some(false));
     Ok(report)
 }
 
-fn given(old: &Path, new: &Path) -> Result<Case, Problem> {
+fn pair_from_paths(old: &Path, new: &Path) -> Result<FilePair, Problem> {
     for path in [old, new] {
         let found = fs::metadata(path).map_err(|error| Problem::reading(path, &error))?;
         if !found.is_file() {
@@ -187,16 +188,16 @@ fn given(old: &Path, new: &Path) -> Result<Case, Problem> {
         }
     }
     let name = new.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let kind = Kind::of(new).map_err(|error| Problem::reading(new, &error))?;
-    Ok(Case { name, what: None, kind, old: old.to_owned(), new: new.to_owned() })
+    let kind = FileKind::of(new).map_err(|error| Problem::reading(new, &error))?;
+    Ok(FilePair { name, what: None, kind, old: old.to_owned(), new: new.to_owned() })
 }
 
-fn fetched(cache: &Path, pair: &Pair, tell: &dyn Fn(&str)) -> Result<Case, Skipped> {
-    let skipped = |why| Skipped { name: pair.name.clone(), why };
-    let [old, new] = pair.wanted();
-    Ok(Case {
-        old: fetch::fetch(cache, &old, tell).map_err(skipped)?,
-        new: fetch::fetch(cache, &new, tell).map_err(skipped)?,
+fn fetch_pair(cache: &Path, pair: &Pair, progress: &dyn Fn(&str)) -> Result<FilePair, SkippedPair> {
+    let skipped = |why| SkippedPair { name: pair.name.clone(), why };
+    let [old, new] = pair.files();
+    Ok(FilePair {
+        old: fetch::fetch(cache, &old, progress).map_err(skipped)?,
+        new: fetch::fetch(cache, &new, progress).map_err(skipped)?,
         name: pair.name.clone(),
         what: Some(pair.what.clone()),
         kind: pair.kind,
@@ -204,30 +205,30 @@ fn fetched(cache: &Path, pair: &Pair, tell: &dyn Fn(&str)) -> Result<Case, Skipp
 }
 
 /// Splits the requested tools, ours included, into installed and missing.
-fn find_tools(options: &BenchOptions) -> (Vec<(Tool, Programs)>, Vec<Missing>) {
+fn find_tools(options: &BenchOptions) -> (Vec<(Tool, Programs)>, Vec<MissingTool>) {
     let mut found = Vec::new();
     let mut missing = Vec::new();
     let wanted = |tool: &Tool| tool.is_ours() || options.peers.contains(tool);
     for tool in Tool::ALL.into_iter().filter(wanted) {
         match tool.programs(&options.swell) {
             Ok(programs) => found.push((tool, programs)),
-            Err(why) => missing.push(Missing { tool, why }),
+            Err(why) => missing.push(MissingTool { tool, why }),
         }
     }
     (found, missing)
 }
 
 fn measure_pair(
-    case: &Case,
+    case: &FilePair,
     tools: &[(Tool, Programs)],
     work: &Path,
     options: &BenchOptions,
-    tell: &dyn Fn(&str),
-) -> Result<PairReport, Skipped> {
+    progress: &dyn Fn(&str),
+) -> Result<PairReport, SkippedPair> {
     let size = |path: &Path| {
         let why = |error| format!("{} cannot be read: {error}", path.display());
         let found = fs::metadata(path).map_err(why);
-        found.map(|found| found.len()).map_err(|why| Skipped { name: case.name.clone(), why })
+        found.map(|found| found.len()).map_err(|why| SkippedPair { name: case.name.clone(), why })
     };
     let (old_bytes, new_bytes) = (size(&case.old)?, size(&case.new)?);
     let files = Files {
@@ -237,11 +238,11 @@ fn measure_pair(
         delta: &work.join("delta"),
         output: &work.join("output"),
     };
-    let terms = Terms { runs: options.runs, limit: options.limit };
+    let settings = RunSettings { runs: options.runs, timeout: options.limit };
     let mut reports = Vec::new();
     for (tool, programs) in tools {
-        tell(&format!("{}: {}", case.name, tool.name()));
-        let (figures, failure) = match measure(*tool, programs, &files, terms) {
+        progress(&format!("{}: {}", case.name, tool.name()));
+        let (figures, failure) = match measure(*tool, programs, &files, settings) {
             Ok(figures) => (Some(figures), None),
             Err(why) => (None, Some(why)),
         };

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use wait4::Wait4;
 
 /// Only delays noticing the exit; it does not affect the measurements.
-const LOOK: Duration = Duration::from_millis(5);
-const SAID_BYTES_MAX: u64 = 64 << 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const STDERR_BYTES_MAX: u64 = 64 << 10;
 
 /// Resource usage of a process, as reported by the kernel.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -29,8 +29,8 @@ pub(super) struct Usage {
 pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) -> Result<Usage, String> {
     let name =
         Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let mut said = tempfile::tempfile().map_err(|error| format!("no temporary file: {error}"))?;
-    let errors = said.try_clone().map_err(|error| format!("no temporary file: {error}"))?;
+    let mut stderr = tempfile::tempfile().map_err(|error| format!("no temporary file: {error}"))?;
+    let errors = stderr.try_clone().map_err(|error| format!("no temporary file: {error}"))?;
     let output = output.map_or_else(Stdio::null, Stdio::from);
     let mut child = command
         .stdin(Stdio::null())
@@ -48,23 +48,24 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
                 let _ = child.wait();
                 return Err(format!("{name} took longer than {} s", limit.as_secs()));
             }
-            None => thread::sleep(LOOK),
+            None => thread::sleep(POLL_INTERVAL),
         }
     };
     if !ended.status.success() {
-        return Err(format!("{name} {}{}", end_of(ended.status), last_line(&mut said)));
+        return Err(format!("{name} {}{}", describe_exit(ended.status), last_line(&mut stderr)));
     }
     Ok(Usage { cpu: ended.rusage.utime + ended.rusage.stime, memory_bytes: ended.rusage.maxrss })
 }
 
-fn end_of(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     status.code().map_or_else(|| format!("was killed: {status}"), |code| format!("failed with code {code}"))
 }
 
 /// The last non-blank line prefixed with `: `, or an empty string.
-fn last_line(said: &mut File) -> String {
+fn last_line(stderr: &mut File) -> String {
     let mut bytes = Vec::new();
-    let read = said.seek(SeekFrom::Start(0)).and_then(|_| said.take(SAID_BYTES_MAX).read_to_end(&mut bytes));
+    let read =
+        stderr.seek(SeekFrom::Start(0)).and_then(|_| stderr.take(STDERR_BYTES_MAX).read_to_end(&mut bytes));
     let text = String::from_utf8_lossy(&bytes);
     let line = text.lines().rev().find(|line| !line.trim().is_empty());
     match (read, line) {
@@ -74,12 +75,12 @@ fn last_line(said: &mut File) -> String {
 }
 
 /// Looks a program up in `PATH`.
-pub(super) fn find(program: &str) -> Option<PathBuf> {
+pub(super) fn find_program(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|directory| directory.join(program)).find(|path| is_program(path))
+    std::env::split_paths(&path).map(|directory| directory.join(program)).find(|path| is_executable(path))
 }
 
-fn is_program(path: &Path) -> bool {
+fn is_executable(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }
 
@@ -117,18 +118,18 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(60);
 
-    fn shell(words: &str, limit: Duration) -> Result<Usage, String> {
-        run(Command::new("sh").args(["-c", words]), None, limit)
+    fn shell(script: &str, limit: Duration) -> Result<Usage, String> {
+        run(Command::new("sh").args(["-c", script]), None, limit)
     }
 
     #[test]
-    fn a_program_that_ends_well_is_counted() {
+    fn successful_program_reports_resource_usage() {
         let usage = shell("i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done", LIMIT).expect("runs");
         assert!(usage.cpu > Duration::ZERO && usage.memory_bytes > 100_000);
     }
 
     #[test]
-    fn a_program_that_fails_is_quoted() {
+    fn failure_quotes_the_last_line_of_stderr() {
         let why = shell("echo once >&2; echo so it is >&2; exit 7", LIMIT).expect_err("fails");
         assert_eq!(why, "sh failed with code 7: so it is");
         let why = run(&mut Command::new("/nowhere/program"), None, LIMIT).expect_err("is not there");
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_takes_too_long_is_ended() {
+    fn program_is_killed_on_timeout() {
         let began = Instant::now();
         let why = shell("sleep 60", Duration::from_millis(50)).expect_err("too long");
         assert!(why.contains("longer") && began.elapsed() < Duration::from_secs(30), "{why}");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Serialize, Serializer};
 
-use super::process::find;
+use super::process::find_program;
 
 /// From this file size on, only one argument set is tried per tool.
 const LARGE_BYTES: u64 = 100 << 20;
@@ -85,32 +85,33 @@ impl Tool {
             Self::Zstd => ("zstd", "zstd"),
             Self::Hdiffpatch => ("hdiffz", "hpatchz"),
         };
-        let locate = |program: &str| find(program).ok_or_else(|| format!("{program} is not installed"));
+        let locate =
+            |program: &str| find_program(program).ok_or_else(|| format!("{program} is not installed"));
         Ok(Programs { maker: locate(maker)?, applier: locate(applier)? })
     }
 
     /// Argument sets for making a delta. The smallest result counts.
-    pub(super) fn makings(self, files: &Files<'_>) -> Vec<Vec<OsString>> {
+    pub(super) fn diff_arg_sets(self, files: &Files<'_>) -> Vec<Vec<OsString>> {
         let Files { old, new, bytes, delta, .. } = *files;
         let is_large = bytes >= LARGE_BYTES;
         match self {
             Self::SwellBest | Self::SwellFast => {
                 let effort = if self == Self::SwellFast { "--fast" } else { "--best" };
-                let mut making = words("delta diff --quiet --force --threads 1");
-                making.extend([effort.into(), old.into(), new.into(), "-o".into(), delta.into()]);
-                vec![making]
+                let mut args = split_args("delta diff --quiet --force --threads 1");
+                args.extend([effort.into(), old.into(), new.into(), "-o".into(), delta.into()]);
+                vec![args]
             }
             Self::Bsdiff => vec![vec![old.into(), new.into(), delta.into()]],
             // Without -D, compressed input is decompressed and then recompressed to different bytes.
             Self::Xdelta3 => {
-                let mut making = words("-9 -D -f -e -B");
-                making.push(xdelta_window(bytes).into());
-                making.extend(["-s".into(), old.into(), new.into(), delta.into()]);
-                vec![making]
+                let mut args = split_args("-9 -D -f -e -B");
+                args.push(xdelta_window(bytes).into());
+                args.extend(["-s".into(), old.into(), new.into(), delta.into()]);
+                vec![args]
             }
             Self::Zstd => {
                 let levels: &[&str] = if is_large { &["-19"] } else { &["-19", "--ultra -22"] };
-                levels.iter().map(|level| zstd_making(level, files)).collect()
+                levels.iter().map(|level| zstd_diff_args(level, files)).collect()
             }
             Self::Hdiffpatch => {
                 let matchings: &[&str] = if is_large {
@@ -118,37 +119,37 @@ impl Tool {
                 } else {
                     &["-m-6 -SD", "-m-1 -SD -block-0", "-m-1 -cache -block-0"]
                 };
-                let making = |matching: &&str| {
-                    let mut making = words(matching);
-                    making.extend(words("-p-1 -c-lzma2-9-64m -f"));
-                    making.extend([old.into(), new.into(), delta.into()]);
-                    making
+                let args_for = |matching: &&str| {
+                    let mut args = split_args(matching);
+                    args.extend(split_args("-p-1 -c-lzma2-9-64m -f"));
+                    args.extend([old.into(), new.into(), delta.into()]);
+                    args
                 };
-                matchings.iter().map(making).collect()
+                matchings.iter().map(args_for).collect()
             }
         }
     }
 
-    pub(super) fn applying(self, files: &Files<'_>) -> Vec<OsString> {
+    pub(super) fn apply_args(self, files: &Files<'_>) -> Vec<OsString> {
         let Files { old, bytes, delta, output, .. } = *files;
         match self {
             Self::SwellBest | Self::SwellFast => {
-                let mut applying = words("delta apply --quiet --force");
-                applying.extend([old.into(), delta.into(), "-o".into(), output.into()]);
-                applying
+                let mut args = split_args("delta apply --quiet --force");
+                args.extend([old.into(), delta.into(), "-o".into(), output.into()]);
+                args
             }
             Self::Bsdiff => vec![old.into(), output.into(), delta.into()],
             Self::Xdelta3 => {
-                let mut applying = words("-D -f -d -B");
-                applying.push(xdelta_window(bytes).into());
-                applying.extend(["-s".into(), old.into(), delta.into(), output.into()]);
-                applying
+                let mut args = split_args("-D -f -d -B");
+                args.push(xdelta_window(bytes).into());
+                args.extend(["-s".into(), old.into(), delta.into(), output.into()]);
+                args
             }
             Self::Zstd => {
-                let mut applying = words("-q -f -d --memory=2048MB");
-                applying.push(format!("--long={}", zstd_window_log(bytes)).into());
-                applying.extend([reference(old), delta.into(), "-o".into(), output.into()]);
-                applying
+                let mut args = split_args("-q -f -d --memory=2048MB");
+                args.push(format!("--long={}", zstd_window_log(bytes)).into());
+                args.extend([patch_from_arg(old), delta.into(), "-o".into(), output.into()]);
+                args
             }
             Self::Hdiffpatch => vec!["-f".into(), old.into(), delta.into(), output.into()],
         }
@@ -161,17 +162,17 @@ impl Serialize for Tool {
     }
 }
 
-fn words(text: &str) -> Vec<OsString> {
+fn split_args(text: &str) -> Vec<OsString> {
     text.split(' ').map(OsString::from).collect()
 }
 
-fn zstd_making(level: &str, files: &Files<'_>) -> Vec<OsString> {
-    let mut making = words(level);
+fn zstd_diff_args(level: &str, files: &Files<'_>) -> Vec<OsString> {
+    let mut args = split_args(level);
     // One thread compresses slightly better here, and keeps the times comparable.
-    making.extend(words("-q -f --single-thread"));
-    making.push(format!("--long={}", zstd_window_log(files.bytes)).into());
-    making.extend([reference(files.old), files.new.into(), "-o".into(), files.delta.into()]);
-    making
+    args.extend(split_args("-q -f --single-thread"));
+    args.push(format!("--long={}", zstd_window_log(files.bytes)).into());
+    args.extend([patch_from_arg(files.old), files.new.into(), "-o".into(), files.delta.into()]);
+    args
 }
 
 /// Log2 of a window that covers the entire old file.
@@ -180,7 +181,7 @@ fn zstd_window_log(bytes: u64) -> u32 {
     log.clamp(ZSTD_WINDOW_LOG_MIN, ZSTD_WINDOW_LOG_MAX)
 }
 
-fn reference(old: &Path) -> OsString {
+fn patch_from_arg(old: &Path) -> OsString {
     let mut reference = OsString::from("--patch-from=");
     reference.push(old);
     reference
@@ -196,19 +197,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_see_the_whole_old_file() {
+    fn windows_cover_the_entire_old_file() {
         assert_eq!([1, 1 << 27, (1 << 27) + 1, u64::MAX].map(zstd_window_log), [27, 27, 28, 31]);
         assert_eq!(xdelta_window(1), "67108864");
         assert_eq!(xdelta_window(u64::MAX), "2147483648");
     }
 
     #[test]
-    fn large_files_are_tried_in_one_way() {
+    fn large_files_get_a_single_argument_set() {
         let path = Path::new("x");
         let files = Files { old: path, new: path, bytes: 1, delta: path, output: path };
         let large = Files { bytes: 1 << 30, ..files };
         for tool in Tool::ALL {
-            assert!(!tool.makings(&files).is_empty() && tool.makings(&large).len() == 1);
+            assert!(!tool.diff_arg_sets(&files).is_empty() && tool.diff_arg_sets(&large).len() == 1);
         }
     }
 }

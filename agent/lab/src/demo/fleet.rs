@@ -10,7 +10,7 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
 use tokio::time::{Instant, sleep};
 
-use super::machine::{ComponentSection, Machine, end_all};
+use super::machine::{ComponentSection, Machine, shut_down_all};
 use super::publisher::valid_until;
 use groundswell_agent::control::Client;
 use groundswell_agent::control::api::AgentStatus;
@@ -20,8 +20,8 @@ use groundswell_release::problem::Problem;
 
 const BOOTSTRAP_NODES: usize = 3;
 /// Links that a node needs to count as ready. Smaller fleets must be fully meshed.
-const LINKS_ENOUGH: usize = 8;
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const READY_LINKS: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Dropping it shuts down all agents and kills any services left over.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub struct Fleet {
 impl Fleet {
     /// Creates and enrols `count` machines under `root`, without starting them. `components` gives each machine's
     /// components.
-    pub fn found(
+    pub fn create(
         root: &Path,
         binary: &Path,
         count: usize,
@@ -45,7 +45,7 @@ impl Fleet {
             .into_iter()
             .map(|role| NewRole { role, keys: 1, trusted: Vec::new(), threshold: 1 })
             .collect();
-        let (mut bundle, _) = directory.found("demo", &roles, valid_until(), &KeyStorage::default())?;
+        let (mut bundle, _) = directory.create("demo", &roles, valid_until(), &KeyStorage::default())?;
         let mut machines = Vec::new();
         for number in 1..=count {
             machines.push(Machine::new(root, &format!("n{number:02}"))?);
@@ -76,8 +76,8 @@ impl Fleet {
         &self.machines
     }
 
-    pub fn machine(&mut self, place: usize) -> &mut Machine {
-        &mut self.machines[place]
+    pub fn machine(&mut self, index: usize) -> &mut Machine {
+        &mut self.machines[index]
     }
 
     /// Adds an existing machine and returns its index.
@@ -86,16 +86,16 @@ impl Fleet {
         self.machines.len() - 1
     }
 
-    pub fn place_of(&self, node: &NodeId) -> Option<usize> {
+    pub fn index_of(&self, node: &NodeId) -> Option<usize> {
         self.machines.iter().position(|machine| machine.node() == *node)
     }
 
-    pub fn client(&self, place: usize) -> Client {
-        self.machines[place].client()
+    pub fn client(&self, index: usize) -> Client {
+        self.machines[index].client()
     }
 
-    pub fn start(&mut self, place: usize) -> Result<(), Problem> {
-        self.machines[place].start(&self.binary)
+    pub fn start(&mut self, index: usize) -> Result<(), Problem> {
+        self.machines[index].start(&self.binary)
     }
 
     pub fn start_all(&mut self) -> Result<(), Problem> {
@@ -103,8 +103,8 @@ impl Fleet {
     }
 
     /// Shuts down all agents gracefully and kills any services left over.
-    pub fn end(&mut self) {
-        end_all(&mut self.machines);
+    pub fn shut_down(&mut self) {
+        shut_down_all(&mut self.machines);
     }
 
     /// Statuses by machine index; `None` for an agent that does not answer.
@@ -119,13 +119,13 @@ impl Fleet {
     /// Waits until every agent has enough links and may sign. `progress` receives the number of ready agents.
     ///
     /// Fails on timeout or if an agent exits, naming the agent and its log.
-    pub async fn until_ready(
+    pub async fn wait_until_ready(
         &mut self,
-        patience: Duration,
-        mut tell: impl FnMut(usize),
+        timeout: Duration,
+        mut progress: impl FnMut(usize),
     ) -> Result<(), Problem> {
-        let deadline = Instant::now() + patience;
-        let links = (self.machines.len() - 1).min(LINKS_ENOUGH) as u64;
+        let deadline = Instant::now() + timeout;
+        let links = (self.machines.len() - 1).min(READY_LINKS) as u64;
         loop {
             let statuses = self.statuses().await;
             let unready = |status: &Option<AgentStatus>| {
@@ -134,20 +134,20 @@ impl Fleet {
                     .is_none_or(|status| status.node.signing != Signing::Yes || status.counters.links < links)
             };
             let waiting: Vec<usize> = (0..statuses.len()).filter(|at| unready(&statuses[*at])).collect();
-            tell(statuses.len() - waiting.len());
+            progress(statuses.len() - waiting.len());
             let Some(first) = waiting.first() else { return Ok(()) };
-            self.all_run()?;
+            self.check_running()?;
             if Instant::now() >= deadline {
                 return Err(self.not_ready(*first, statuses[*first].as_ref()));
             }
-            sleep(ASK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Fails if an agent has exited, quoting the last line of its log.
-    pub fn all_run(&mut self) -> Result<(), Problem> {
+    pub fn check_running(&mut self) -> Result<(), Problem> {
         for machine in &mut self.machines {
-            if let Some(status) = machine.process().and_then(super::process::AgentProcess::ended) {
+            if let Some(status) = machine.process().and_then(super::process::AgentProcess::exit_status) {
                 let log = machine.log();
                 let last = last_line(&log);
                 return Err(Problem::local(
@@ -160,8 +160,8 @@ impl Fleet {
         Ok(())
     }
 
-    fn not_ready(&self, place: usize, status: Option<&AgentStatus>) -> Problem {
-        let machine = &self.machines[place];
+    fn not_ready(&self, index: usize, status: Option<&AgentStatus>) -> Problem {
+        let machine = &self.machines[index];
         let why = match status {
             None => "it does not answer".to_owned(),
             Some(status) => {
@@ -181,7 +181,7 @@ impl Fleet {
 
 impl Drop for Fleet {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use super::course::Wave;
 use super::promises::Promise;
+use super::timeline::Wave;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]

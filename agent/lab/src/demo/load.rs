@@ -11,23 +11,23 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-const PAUSE: Duration = Duration::from_millis(20);
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
-const ANSWER_MAX: u64 = 4 * 1024;
+const REQUEST_PAUSE: Duration = Duration::from_millis(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: u64 = 4 * 1024;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: demo\r\nConnection: close\r\n\r\n";
-const GOOD: &str = "HTTP/1.1 200 ";
+const OK_PREFIX: &str = "HTTP/1.1 200 ";
 
 #[derive(Debug, Default)]
-struct Counts {
+struct ClientStats {
     served: AtomicU64,
     failed: AtomicU64,
-    last: Mutex<Last>,
+    last: Mutex<LastResults>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Last {
+struct LastResults {
     /// Body of the last successful response.
-    said: String,
+    body: String,
     /// Why the last failed request failed.
     failure: Option<String>,
 }
@@ -44,16 +44,18 @@ pub(super) struct Requests {
 /// The clients stop on drop.
 #[derive(Debug)]
 pub(super) struct Load {
-    counts: Vec<Arc<Counts>>,
+    counts: Vec<Arc<ClientStats>>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Load {
     /// Starts a client for each of these services.
     pub(super) fn start(services: &[SocketAddr]) -> Self {
-        let counts: Vec<Arc<Counts>> = services.iter().map(|_| Arc::default()).collect();
-        let clients =
-            services.iter().zip(&counts).map(|(at, counts)| tokio::spawn(ask(*at, Arc::clone(counts))));
+        let counts: Vec<Arc<ClientStats>> = services.iter().map(|_| Arc::default()).collect();
+        let clients = services
+            .iter()
+            .zip(&counts)
+            .map(|(at, counts)| tokio::spawn(run_client(*at, Arc::clone(counts))));
         Self { clients: clients.collect(), counts }
     }
 
@@ -64,7 +66,7 @@ impl Load {
 
     /// Request counts so far, by machine index.
     pub(super) fn requests(&self) -> Vec<Requests> {
-        let read = |counts: &Arc<Counts>| Requests {
+        let read = |counts: &Arc<ClientStats>| Requests {
             served: counts.served.load(Ordering::Relaxed),
             failed: counts.failed.load(Ordering::Relaxed),
         };
@@ -72,13 +74,13 @@ impl Load {
     }
 
     /// Each service's last successful response, by machine index.
-    pub(super) fn said(&self) -> Vec<String> {
-        self.counts.iter().map(|counts| last(counts).said).collect()
+    pub(super) fn last_bodies(&self) -> Vec<String> {
+        self.counts.iter().map(|counts| last(counts).body).collect()
     }
 
     /// The error of the last failed request to this machine.
-    pub(super) fn failure(&self, place: usize) -> Option<String> {
-        last(&self.counts[place]).failure
+    pub(super) fn failure(&self, index: usize) -> Option<String> {
+        last(&self.counts[index]).failure
     }
 }
 
@@ -90,31 +92,31 @@ impl Drop for Load {
     }
 }
 
-fn last(counts: &Counts) -> Last {
+fn last(counts: &ClientStats) -> LastResults {
     counts.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-async fn ask(service: SocketAddr, counts: Arc<Counts>) {
+async fn run_client(service: SocketAddr, counts: Arc<ClientStats>) {
     loop {
-        let outcome = match timeout(REQUEST_TIME_MAX, request(service)).await {
+        let outcome = match timeout(REQUEST_TIMEOUT, request(service)).await {
             Ok(outcome) => outcome.map_err(|error| error.to_string()),
             Err(_) => Err("no answer in time".to_owned()),
         };
         let outcome = outcome.and_then(|answer| match answer.split_once("\r\n\r\n") {
-            Some((head, body)) if head.starts_with(GOOD) => Ok(body.trim_end().to_owned()),
+            Some((head, body)) if head.starts_with(OK_PREFIX) => Ok(body.trim_end().to_owned()),
             _ => Err(answer.lines().next().unwrap_or("an empty answer").to_owned()),
         });
-        note(&counts, outcome);
-        sleep(PAUSE).await;
+        record(&counts, outcome);
+        sleep(REQUEST_PAUSE).await;
     }
 }
 
-fn note(counts: &Counts, outcome: Result<String, String>) {
+fn record(counts: &ClientStats, outcome: Result<String, String>) {
     let mut last = counts.last.lock().unwrap_or_else(PoisonError::into_inner);
     match outcome {
-        Ok(said) => {
+        Ok(body) => {
             counts.served.fetch_add(1, Ordering::Relaxed);
-            last.said = said;
+            last.body = body;
         }
         Err(failure) => {
             counts.failed.fetch_add(1, Ordering::Relaxed);
@@ -127,7 +129,7 @@ async fn request(service: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect(service).await?;
     stream.write_all(REQUEST).await?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_MAX).read_to_end(&mut answer).await?;
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn good_answers_are_told_from_bad_ones_and_from_none() {
+    async fn only_status_200_counts_as_served() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let address = listener.local_addr().expect("address");
         let load = Load::start(&[address]);
@@ -162,7 +164,7 @@ mod tests {
         };
         answer("HTTP/1.1 200 OK\r\n\r\n2.0\n").await;
         assert_eq!(until(&load, |requests| requests.served == 1).await.failed, 0);
-        assert_eq!(load.said(), ["2.0"]);
+        assert_eq!(load.last_bodies(), ["2.0"]);
         answer("HTTP/1.1 500 Internal Server Error\r\n\r\nno\n").await;
         until(&load, |requests| requests.failed == 1).await;
         assert!(load.failure(0).expect("failed").contains("500"));

@@ -16,7 +16,7 @@ use groundswell_release::problem::Problem;
 /// Longest path of a Unix socket: sun_path of unix(7), with its final zero.
 const SOCKET_PATH_MAX: usize = 107;
 
-const NAME_LIKE: &str = "stranger";
+const LONGEST_NAME: &str = "stranger";
 
 /// The subset of the agent's configuration file that a loopback fleet needs.
 #[derive(Clone, Debug, Serialize)]
@@ -85,7 +85,7 @@ pub struct ReadySection {
 
 /// Keeps two ports bound so that no other process takes them.
 #[derive(Debug)]
-struct HeldPorts {
+struct ReservedPorts {
     _link: UdpSocket,
     _service: TcpListener,
 }
@@ -98,7 +98,7 @@ pub struct Machine {
     key: KeyPair,
     link: SocketAddr,
     service: SocketAddr,
-    held: Option<HeldPorts>,
+    reserved_ports: Option<ReservedPorts>,
     records: bool,
     process: Option<AgentProcess>,
 }
@@ -112,7 +112,7 @@ impl Machine {
         let data = directory.join("data");
         fs::create_dir_all(&data).map_err(|error| Problem::writing(&data, &error))?;
         let (key, _) = keys::read_or_make(&data.join("identity.key"))?;
-        let (held, link, service) = hold_ports().map_err(|error| {
+        let (reserved_ports, link, service) = reserve_ports().map_err(|error| {
             Problem::local("cannot find free ports", error.to_string(), "check that loopback is up")
         })?;
         Ok(Self {
@@ -121,7 +121,7 @@ impl Machine {
             key,
             link,
             service,
-            held: Some(held),
+            reserved_ports: Some(reserved_ports),
             records: false,
             process: None,
         })
@@ -227,7 +227,7 @@ impl Machine {
     /// Spawns the agent unless it is already running. Does not check that it stays up.
     pub fn start(&mut self, binary: &Path) -> Result<(), Problem> {
         if self.process.is_none() {
-            self.let_go_of_ports();
+            self.release_ports();
             let recordings = self.recordings();
             let recordings = self.records.then_some(recordings.as_path());
             let process = AgentProcess::start(binary, &self.config(), &self.data(), &self.log(), recordings)?;
@@ -237,8 +237,8 @@ impl Machine {
     }
 
     /// Lets another process bind this machine's ports.
-    pub fn let_go_of_ports(&mut self) {
-        self.held = None;
+    pub fn release_ports(&mut self) {
+        self.reserved_ports = None;
     }
 
     /// The running agent.
@@ -261,7 +261,7 @@ impl Machine {
 
 /// Checks that control socket paths under `parent` fit the Unix socket length limit.
 pub fn check_socket_path(parent: &Path) -> Result<(), Problem> {
-    let length = parent.join(NAME_LIKE).join("agent.sock").as_os_str().len();
+    let length = parent.join(LONGEST_NAME).join("agent.sock").as_os_str().len();
     if length <= SOCKET_PATH_MAX {
         return Ok(());
     }
@@ -273,7 +273,7 @@ pub fn check_socket_path(parent: &Path) -> Result<(), Problem> {
 }
 
 /// Shuts down all agents gracefully and kills any services left over.
-pub fn end_all(machines: &mut [Machine]) {
+pub fn shut_down_all(machines: &mut [Machine]) {
     for machine in &mut *machines {
         if let Some(process) = &machine.process {
             // A stopped process cannot handle SIGTERM.
@@ -283,17 +283,17 @@ pub fn end_all(machines: &mut [Machine]) {
     }
     for machine in machines {
         if let Some(mut process) = machine.process.take() {
-            process.wait_for_end();
+            process.wait_for_exit();
         }
-        super::process::end_services(&machine.data());
+        super::process::kill_services(&machine.data());
     }
 }
 
-fn hold_ports() -> std::io::Result<(HeldPorts, SocketAddr, SocketAddr)> {
+fn reserve_ports() -> std::io::Result<(ReservedPorts, SocketAddr, SocketAddr)> {
     let link = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     let service = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let (link_address, service_address) = (link.local_addr()?, service.local_addr()?);
-    Ok((HeldPorts { _link: link, _service: service }, link_address, service_address))
+    Ok((ReservedPorts { _link: link, _service: service }, link_address, service_address))
 }
 
 #[cfg(test)]
@@ -301,9 +301,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_configuration_is_one_that_agents_read() {
-        let place = tempfile::tempdir().expect("directory");
-        let machine = Machine::new(place.path(), "n01").expect("machine");
+    fn agent_accepts_the_generated_configuration() {
+        let dir = tempfile::tempdir().expect("directory");
+        let machine = Machine::new(dir.path(), "n01").expect("machine");
         let component = ComponentSection {
             name: "web".to_owned(),
             run: vec!["./server".to_owned()],
@@ -311,7 +311,7 @@ mod tests {
             grace_ms: Some(100),
             ready: Some(ReadySection { notify_within_ms: 200 }),
         };
-        let fleet = place.path().join("it's a \"fleet\".bundle");
+        let fleet = dir.path().join("it's a \"fleet\".bundle");
         let file = machine.agent_file(&fleet, vec![machine.peer_address()], vec![component]);
         machine.configure(&file).expect("written");
         let config = groundswell_agent::config::Config::read(&machine.config()).expect("valid");
@@ -322,8 +322,8 @@ mod tests {
 
     #[test]
     fn a_path_too_long_for_sockets_is_refused_before_anything_is_made() {
-        let place = tempfile::tempdir().expect("directory");
-        let deep = place.path().join("d".repeat(100));
+        let dir = tempfile::tempdir().expect("directory");
+        let deep = dir.path().join("d".repeat(100));
         let problem = Machine::new(&deep, "n01").expect_err("too long");
         assert!(problem.todo.contains("shorter") && !deep.exists(), "{problem}");
     }

@@ -19,22 +19,22 @@
 //!
 //! The demo deliberately has no special access to agents. Like an operator, it uses only the control API and signals.
 
-mod chronicle;
-mod course;
+mod event_streams;
 pub mod fleet;
 mod json;
 mod load;
 pub mod machine;
 mod narrator;
 mod plans;
+mod preflight;
 pub mod process;
 mod promises;
 pub mod publisher;
-mod rehearsal;
+mod scenario;
 pub mod service;
-mod stage;
-mod story;
 mod table;
+mod testbed;
+mod timeline;
 mod tree;
 
 use std::fs;
@@ -47,16 +47,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::json::{Outcome, Report};
 use self::narrator::Narrator;
-use self::promises::{Terms, judge};
-use self::stage::{Stage, prepare};
-use self::story::Story;
+use self::promises::{RunConditions, evaluate};
+use self::scenario::Scenario;
+use self::testbed::{Testbed, prepare_releases};
 use groundswell_release::problem::Problem;
 
 /// More agents on one machine would show nothing new.
 pub const NODES_MAX: usize = 64;
 /// Time allowed for the agents to connect to each other.
-const READY_PATIENCE: Duration = Duration::from_secs(30);
-const READY_PATIENCE_PER_NODE: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const READY_TIMEOUT_PER_NODE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct DemoOptions {
@@ -67,12 +67,12 @@ pub struct DemoOptions {
     /// Keep the demo's files in this directory, which must not exist yet.
     pub keep: Option<PathBuf>,
     /// The user's own versions instead of the demo's service.
-    pub own: Option<OwnVersions>,
+    pub own: Option<UserVersions>,
 }
 
 /// Directories supplied by the user, to be released as versions.
 #[derive(Clone, Debug)]
-pub struct OwnVersions {
+pub struct UserVersions {
     pub old: PathBuf,
     pub new: PathBuf,
     /// If `None`, a copy of `new` is damaged so that the health check fails.
@@ -85,33 +85,33 @@ pub struct OwnVersions {
 ///
 /// Fails if the demo cannot start or is interrupted. No process is left, and no file unless `keep` is set.
 pub async fn run(options: DemoOptions) -> Result<bool, Problem> {
-    check(&options)?;
-    let root = Root::make(options.keep.as_deref())?;
+    check_options(&options)?;
+    let root = WorkDirectory::make(options.keep.as_deref())?;
     let mut narrator = Narrator::new();
-    let mut stage = None;
+    let mut testbed = None;
     let report = tokio::select! {
-        report = play(&root, &options, &mut narrator, &mut stage) => report,
+        report = set_up_and_run(&root, &options, &mut narrator, &mut testbed) => report,
         () = interrupted() => Err(Problem::local(
             "the demo was interrupted",
             "it was told to end",
             "run it again; nothing of it is left running",
         )),
     };
-    if let Some(stage) = stage {
+    if let Some(testbed) = testbed {
         narrator.live("the agents end");
-        stage.end().await;
-        narrator.hush();
+        testbed.shut_down().await;
+        narrator.clear_live_line();
     }
     let report = report?;
     print(&report, options.json)?;
-    if let Root::Kept(path) = &root {
+    if let WorkDirectory::Persistent(path) = &root {
         narrator
             .line(&format!("everything is in {}; the agents' logs are */agent.log there", path.display()));
     }
     Ok(report.ok)
 }
 
-fn check(options: &DemoOptions) -> Result<(), Problem> {
+fn check_options(options: &DemoOptions) -> Result<(), Problem> {
     if !(1..=NODES_MAX).contains(&options.nodes) {
         return Err(Problem::usage(
             format!("cannot run a demo of {} nodes", options.nodes),
@@ -125,41 +125,41 @@ fn check(options: &DemoOptions) -> Result<(), Problem> {
     }
 }
 
-enum Root {
+enum WorkDirectory {
     /// Removed when the demo ends.
     Temporary(TempDir),
     /// Named with `--keep`.
-    Kept(PathBuf),
+    Persistent(PathBuf),
 }
 
-impl Root {
+impl WorkDirectory {
     fn make(keep: Option<&Path>) -> Result<Self, Problem> {
         let Some(keep) = keep else {
-            let place = std::env::temp_dir();
-            let directory = tempfile::Builder::new().prefix("swell-").tempdir_in(&place);
-            return directory.map(Self::Temporary).map_err(|error| Problem::writing(&place, &error));
+            let dir = std::env::temp_dir();
+            let directory = tempfile::Builder::new().prefix("swell-").tempdir_in(&dir);
+            return directory.map(Self::Temporary).map_err(|error| Problem::writing(&dir, &error));
         };
         let path = std::path::absolute(keep).map_err(|error| Problem::writing(keep, &error))?;
         // Check before creating anything.
         machine::check_socket_path(&path)?;
         fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
-        Ok(Self::Kept(path))
+        Ok(Self::Persistent(path))
     }
 
     fn path(&self) -> &Path {
         match self {
             Self::Temporary(directory) => directory.path(),
-            Self::Kept(path) => path,
+            Self::Persistent(path) => path,
         }
     }
 }
 
 /// Stores the testbed in `testbed`, so that the caller can shut it down even if this future is cancelled.
-async fn play(
-    root: &Root,
+async fn set_up_and_run(
+    root: &WorkDirectory,
     options: &DemoOptions,
     narrator: &mut Narrator,
-    stage: &mut Option<Stage>,
+    testbed: &mut Option<Testbed>,
 ) -> Result<Report, Problem> {
     let binary = std::env::current_exe()
         .map_err(|error| Problem::local("cannot find this program", error.to_string(), "mount /proc"))?;
@@ -170,94 +170,95 @@ async fn play(
     ));
     let own = match &options.own {
         Some(own) => {
-            let place = root.path().join("rehearsal");
-            fs::create_dir(&place).map_err(|error| Problem::writing(&place, &error))?;
-            Some((own.clone(), rehearsal::find_bad(own, &place, narrator).await?))
+            let dir = root.path().join("rehearsal");
+            fs::create_dir(&dir).map_err(|error| Problem::writing(&dir, &error))?;
+            Some((own.clone(), preflight::find_bad_version(own, &dir, narrator).await?))
         }
         None => None,
     };
-    let stage = stage.insert(Stage::set(root.path(), &binary, options)?);
-    let building = tokio::spawn(prepare(root.path().to_owned(), stage.fleet.directory().clone(), own));
+    let testbed = testbed.insert(Testbed::start(root.path(), &binary, options)?);
+    let building =
+        tokio::spawn(prepare_releases(root.path().to_owned(), testbed.fleet.directory().clone(), own));
     let mut report = Report { nodes: options.nodes, ..Report::default() };
-    let patience =
-        READY_PATIENCE + READY_PATIENCE_PER_NODE * u32::try_from(options.nodes).unwrap_or(u32::MAX);
+    let timeout = READY_TIMEOUT + READY_TIMEOUT_PER_NODE * u32::try_from(options.nodes).unwrap_or(u32::MAX);
     let nodes = options.nodes;
-    stage
+    testbed
         .fleet
-        .until_ready(patience, |ready| narrator.live(&format!("{ready} of {nodes} agents are ready")))
+        .wait_until_ready(timeout, |ready| narrator.live(&format!("{ready} of {nodes} agents are ready")))
         .await?;
     narrator.line("all agents run, know each other and may sign");
-    stage.read().await;
-    report.agent_idle_rss_bytes_max = stage.peak_bytes();
+    testbed.snapshot().await;
+    report.agent_idle_rss_bytes_max = testbed.peak_bytes();
     narrator.line("the publisher builds four releases and signs them");
     let releases = building.await.map_err(|panic| {
         Problem::local("the releases were not built", format!("BUG: {panic}"), "report this, with the output")
     })??;
     narrator.line("they are 1.0, 2.0, 3.0 and 4.0");
-    let outcome = tell(&mut Story { stage, narrator, report: &mut report }, &releases, options).await;
-    conclude(&mut report, stage, narrator, options, outcome).await;
+    let outcome =
+        run_scenario(&mut Scenario { testbed, narrator, report: &mut report }, &releases, options).await;
+    finish_report(&mut report, testbed, narrator, options, outcome).await;
     Ok(report)
 }
 
-async fn tell(
-    story: &mut Story<'_>,
-    releases: &stage::Releases,
+async fn run_scenario(
+    scenario: &mut Scenario<'_>,
+    releases: &testbed::Releases,
     options: &DemoOptions,
 ) -> Result<(), Problem> {
-    let quorum = story.quorum();
-    story.narrator.line(&format!(
+    let quorum = scenario.quorum();
+    scenario.narrator.line(&format!(
         "{} jurors: {} must agree to go on, {} to stop, {} may lie",
         quorum.jurors,
         quorum.quorum,
         quorum.stoppers(),
         quorum.faulty
     ));
-    story.install(&releases.first).await?;
+    scenario.install(&releases.first).await?;
     if options.own.is_none() {
-        story.stage.start_load();
-        story.narrator.line("a client for each node asks for a page 50 times a second from now on");
+        scenario.testbed.start_load();
+        scenario.narrator.line("a client for each node asks for a page 50 times a second from now on");
     }
-    story.good(&releases.good).await?;
-    story.bad(&releases.bad).await?;
-    story.leader_lost(&releases.fixed).await
+    scenario.run_good_release(&releases.good).await?;
+    scenario.run_bad_release(&releases.bad).await?;
+    scenario.run_leader_failover(&releases.fixed).await
 }
 
-async fn conclude(
+async fn finish_report(
     report: &mut Report,
-    stage: &mut Stage,
+    testbed: &mut Testbed,
     narrator: &mut Narrator,
     options: &DemoOptions,
     outcome: Result<(), Problem>,
 ) {
-    let reading = stage.read().await;
+    let reading = testbed.snapshot().await;
     report.requests_total = reading.requests.iter().map(|requests| requests.served + requests.failed).sum();
     report.requests_failed = reading.requests.iter().map(|requests| requests.failed).sum();
-    report.agent_rss_bytes_max = stage.peak_bytes();
+    report.agent_rss_bytes_max = testbed.peak_bytes();
     let completed = report.releases.last().is_some_and(|last| last.outcome == Outcome::Completed);
     report.trouble = match outcome {
         Err(problem) => Some(problem.to_string()),
-        Ok(()) if completed && options.own.is_none() => wrong_answer(stage),
+        Ok(()) if completed && options.own.is_none() => find_wrong_version(testbed),
         Ok(()) => None,
     };
-    narrator.hush();
+    narrator.clear_live_line();
     report.seconds = narrator.seconds();
     let quorum = groundswell_protocol::rollout::quorum::Quorum::of(u32::try_from(report.nodes).unwrap_or(1));
-    let terms = Terms {
+    let conditions = RunConditions {
         exposed_max: if quorum.faulty == 0 { 1 } else { 2 },
         leader_killed: quorum.quorum < quorum.jurors,
-        own_trees: options.own.is_none(),
+        builtin_trees: options.own.is_none(),
     };
-    report.promises = judge(report, terms);
+    report.promises = evaluate(report, conditions);
     report.ok = report.trouble.is_none()
         && report.releases.len() == 3
         && report.promises.iter().all(|promise| promise.kept);
 }
 
 /// Describes the first service that does not report the final version, if any.
-fn wrong_answer(stage: &Stage) -> Option<String> {
-    let said = stage.load.said();
-    let place = said.iter().position(|said| said != "4.0")?;
-    Some(format!("the service of {} answers {:?}", stage.fleet.machines()[place].name(), said[place]))
+fn find_wrong_version(testbed: &Testbed) -> Option<String> {
+    let said = testbed.load.last_bodies();
+    let index = said.iter().position(|said| said != "4.0")?;
+    Some(format!("the service of {} answers {:?}", testbed.fleet.machines()[index].name(), said[index]))
 }
 
 fn print(report: &Report, json: bool) -> Result<(), Problem> {

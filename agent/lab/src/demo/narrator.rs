@@ -46,7 +46,7 @@ impl Narrator {
         }
     }
 
-    pub(super) fn hush(&mut self) {
+    pub(super) fn clear_live_line(&mut self) {
         self.print("");
     }
 
@@ -66,7 +66,7 @@ impl Default for Narrator {
 
 impl Drop for Narrator {
     fn drop(&mut self) {
-        self.hush();
+        self.clear_live_line();
     }
 }
 
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_have_the_unit_that_fits() {
+    fn bytes_are_formatted_in_the_largest_fitting_unit() {
         for (number, words) in [
             (0, "0 B"),
             (999, "999 B"),

@@ -17,10 +17,10 @@ use groundswell_agent::service::KILL_NOW;
 use groundswell_release::problem::Problem;
 
 /// Covers the services' grace period and the agent's final writes.
-const END_PATIENCE: Duration = Duration::from_secs(6);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time allowed for a keeper to kill its service.
-const KEEPERS_PATIENCE: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const KEEPER_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Read limit for process records and `/proc` files.
 const RECORD_BYTES_MAX: u64 = 4 * 1024;
 
@@ -71,7 +71,7 @@ impl AgentProcess {
     }
 
     /// `None` while it is running.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         // If waiting fails, the child is gone and its status is unknown.
         self.child.try_wait().ok().flatten()
     }
@@ -89,13 +89,13 @@ impl AgentProcess {
     }
 
     /// Waits for the agent to exit, and kills it after the shutdown timeout.
-    pub fn wait_for_end(&mut self) {
-        let deadline = Instant::now() + END_PATIENCE;
-        while self.ended().is_none() {
+    pub fn wait_for_exit(&mut self) {
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        while self.exit_status().is_none() {
             if Instant::now() >= deadline {
                 return self.kill_now();
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -110,7 +110,7 @@ impl Drop for AgentProcess {
     fn drop(&mut self) {
         self.kill_now();
         if !self.spare_services {
-            end_services(&self.data);
+            kill_services(&self.data);
         }
     }
 }
@@ -121,19 +121,19 @@ fn pid_of(number: u32) -> Option<Pid> {
 
 /// Kills all services started from the data directory `data`. A process that merely reuses a recorded PID is left
 /// alone.
-pub fn end_services(data: &Path) {
+pub fn kill_services(data: &Path) {
     let services = entries(&data.join("services")).into_iter();
     let records: Vec<PathBuf> = services.flat_map(|service| entries(&service.join("processes"))).collect();
     let signal_all = |signal| {
-        let running = records.iter().filter_map(|record| recorded(record));
+        let running = records.iter().filter_map(|record| live_recorded_pid(record));
         running.filter(|pid| kill_process(*pid, signal).is_ok()).count()
     };
     // Let each keeper kill its service's processes first. Killing the keeper would orphan them.
-    let deadline = Instant::now() + KEEPERS_PATIENCE;
+    let deadline = Instant::now() + KEEPER_TIMEOUT;
     let mut running = signal_all(KILL_NOW);
     while running > 0 && Instant::now() < deadline {
-        thread::sleep(LOOK_EVERY);
-        running = records.iter().filter_map(|record| recorded(record)).count();
+        thread::sleep(POLL_INTERVAL);
+        running = records.iter().filter_map(|record| live_recorded_pid(record)).count();
     }
     signal_all(Signal::KILL);
 }
@@ -144,7 +144,7 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// The PID recorded at `path`, if that process is alive and its start time matches.
-fn recorded(path: &Path) -> Option<Pid> {
+fn live_recorded_pid(path: &Path) -> Option<Pid> {
     let number: u32 = path.file_name()?.to_str()?.parse().ok()?;
     let text = read_bounded(path).ok()?;
     let (_boot, started) = text.trim_end().split_once(' ')?;
@@ -191,12 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn recorded_processes_end_and_strangers_live() {
+    fn kills_recorded_processes_but_not_reused_pids() {
         let data = tempfile::tempdir().expect("directory");
         let (mut ours, mut other) = (sleeper(), sleeper());
         record(data.path(), ours.id(), &started_ticks(ours.id()).expect("runs"));
         record(data.path(), other.id(), "1");
-        end_services(data.path());
+        kill_services(data.path());
         assert!(!ours.wait().expect("ended").success());
         assert!(other.try_wait().expect("look").is_none(), "its record is of another process");
         other.kill().expect("kill");
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_a_peak() {
+    fn peak_memory_of_this_process_is_readable() {
         assert!(peak_resident_bytes(std::process::id()).expect("runs") > 100_000);
     }
 }

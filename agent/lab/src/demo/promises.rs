@@ -35,36 +35,36 @@ pub(super) struct Promise {
 
 /// Properties of the run that decide which promises apply.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Terms {
+pub(super) struct RunConditions {
     /// Nodes that may run a bad release: one, or two if a single faulty node must not be able to stop it.
     pub(super) exposed_max: usize,
     pub(super) leader_killed: bool,
     /// False for user-supplied trees, whose rollout time is unpredictable.
-    pub(super) own_trees: bool,
+    pub(super) builtin_trees: bool,
 }
 
-pub(super) fn judge(report: &Report, terms: Terms) -> Vec<Promise> {
+pub(super) fn evaluate(report: &Report, conditions: RunConditions) -> Vec<Promise> {
     let mut promises = Vec::new();
-    let timed = terms.own_trees && report.nodes <= SMALL_FLEET;
+    let timed = conditions.builtin_trees && report.nodes <= SMALL_FLEET;
     for release in &report.releases {
         match release.version.as_str() {
-            "3.0" => judge_bad(release, terms, &mut promises),
+            "3.0" => evaluate_bad_release(release, conditions, &mut promises),
             "2.0" => {
-                judge_good(release, report.nodes, &mut promises);
+                evaluate_good_release(release, report.nodes, &mut promises);
                 if timed {
-                    promises.push(within(
+                    promises.push(time_promise(
                         "2.0 from its hand-over to the last node's confirmation",
                         RELEASE_SECONDS_MAX,
                         release.seconds,
                     ));
                 }
             }
-            _ => judge_good(release, report.nodes, &mut promises),
+            _ => evaluate_good_release(release, report.nodes, &mut promises),
         }
     }
-    if terms.leader_killed {
+    if conditions.leader_killed {
         let seconds = report.leader_failover_seconds;
-        promises.push(within("a killed leader is replaced", FAILOVER_SECONDS_MAX, seconds));
+        promises.push(time_promise("a killed leader is replaced", FAILOVER_SECONDS_MAX, seconds));
     }
     promises.push(Promise {
         what: "memory of an idle agent".to_owned(),
@@ -73,24 +73,24 @@ pub(super) fn judge(report: &Report, terms: Terms) -> Vec<Promise> {
         kept: (1..IDLE_BYTES_MAX).contains(&report.agent_idle_rss_bytes_max),
     });
     if timed {
-        promises.push(within("the whole demo", DEMO_SECONDS_MAX, Some(report.seconds)));
+        promises.push(time_promise("the whole demo", DEMO_SECONDS_MAX, Some(report.seconds)));
     }
     promises
 }
 
-fn judge_good(release: &ReleaseReport, nodes: usize, promises: &mut Vec<Promise>) {
+fn evaluate_good_release(release: &ReleaseReport, nodes: usize, promises: &mut Vec<Promise>) {
     let version = &release.version;
     promises.push(Promise {
         what: format!("{version} completes"),
         promised: format!("on {nodes} of {nodes} nodes"),
-        measured: format!("{}, ran on {}", words(release.outcome), release.nodes_exposed),
+        measured: format!("{}, ran on {}", describe_outcome(release.outcome), release.nodes_exposed),
         kept: release.outcome == Outcome::Completed,
     });
     if release.requests_served + release.requests_failed > 0 {
         promises.push(Promise {
             what: format!("no request fails during {version}"),
             promised: "0 failed".to_owned(),
-            measured: requests(release.requests_failed, release),
+            measured: describe_failures(release.requests_failed, release),
             kept: release.requests_failed == 0,
         });
     }
@@ -103,21 +103,21 @@ fn judge_good(release: &ReleaseReport, nodes: usize, promises: &mut Vec<Promise>
     });
 }
 
-fn judge_bad(release: &ReleaseReport, terms: Terms, promises: &mut Vec<Promise>) {
+fn evaluate_bad_release(release: &ReleaseReport, conditions: RunConditions, promises: &mut Vec<Promise>) {
     let version = &release.version;
     promises.push(Promise {
         what: format!("{version} is caught and rolled back"),
-        promised: format!("at most {} nodes ever run it", terms.exposed_max),
-        measured: format!("{}, ran on {}", words(release.outcome), release.nodes_exposed),
+        promised: format!("at most {} nodes ever run it", conditions.exposed_max),
+        measured: format!("{}, ran on {}", describe_outcome(release.outcome), release.nodes_exposed),
         kept: release.outcome == Outcome::RolledBack
-            && (1..=terms.exposed_max).contains(&release.nodes_exposed),
+            && (1..=conditions.exposed_max).contains(&release.nodes_exposed),
     });
-    promises.push(within(
+    promises.push(time_promise(
         "from the first failing probe to that node being back",
         REVERT_SECONDS_MAX,
         release.revert_seconds,
     ));
-    promises.push(within(
+    promises.push(time_promise(
         "from there to every node back and the release stopped",
         ROLLBACK_SECONDS_MAX,
         release.rollback_seconds,
@@ -126,13 +126,13 @@ fn judge_bad(release: &ReleaseReport, terms: Terms, promises: &mut Vec<Promise>)
         promises.push(Promise {
             what: format!("no request fails where {version} never ran"),
             promised: "0 failed".to_owned(),
-            measured: requests(release.requests_failed_elsewhere, release),
+            measured: describe_failures(release.requests_failed_elsewhere, release),
             kept: release.requests_failed_elsewhere == 0,
         });
     }
 }
 
-fn words(outcome: Outcome) -> &'static str {
+fn describe_outcome(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::Completed => "completed",
         Outcome::RolledBack => "rolled back",
@@ -140,7 +140,7 @@ fn words(outcome: Outcome) -> &'static str {
     }
 }
 
-fn requests(failed: u64, release: &ReleaseReport) -> String {
+fn describe_failures(failed: u64, release: &ReleaseReport) -> String {
     let of = release.requests_served + release.requests_failed;
     match &release.request_failure {
         Some(why) if failed > 0 => format!("{failed} of {of}: {why}"),
@@ -148,7 +148,7 @@ fn requests(failed: u64, release: &ReleaseReport) -> String {
     }
 }
 
-fn within(what: &str, most: f64, measured: Option<f64>) -> Promise {
+fn time_promise(what: &str, most: f64, measured: Option<f64>) -> Promise {
     Promise {
         what: what.to_owned(),
         promised: format!("under {most} s"),
@@ -196,10 +196,15 @@ mod tests {
         }
     }
 
-    const TERMS: Terms = Terms { exposed_max: 2, leader_killed: true, own_trees: true };
+    const CONDITIONS: RunConditions =
+        RunConditions { exposed_max: 2, leader_killed: true, builtin_trees: true };
 
     fn broken(report: &Report) -> Vec<String> {
-        judge(report, TERMS).into_iter().filter(|promise| !promise.kept).map(|promise| promise.what).collect()
+        evaluate(report, CONDITIONS)
+            .into_iter()
+            .filter(|promise| !promise.kept)
+            .map(|promise| promise.what)
+            .collect()
     }
 
     #[test]

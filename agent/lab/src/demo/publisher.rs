@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::time::UnixSeconds;
-use groundswell_protocol::trust::manifest::{Kind, Select};
+use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::RoleName;
@@ -14,14 +14,14 @@ use groundswell_protocol::version::AgentVersion;
 use tokio::runtime::Handle;
 
 use groundswell_agent::control::Client;
-use groundswell_agent::control::api::Submitted;
+use groundswell_agent::control::api::SubmitOutcome;
 use groundswell_agent::control::client::{ClientError, ClientErrorKind};
 use groundswell_release::build::{BuildRequest, build};
 use groundswell_release::directory::{NamedBlob, ReleaseDirectory};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_release::publish::{Published, Recipient, publish};
+use groundswell_release::publish::{PublishSummary, Recipient, publish};
 use groundswell_release::sign::sign;
 
 /// How long documents of a fleet on loopback are valid.
@@ -31,7 +31,7 @@ const VALID_FOR: Duration = Duration::from_secs(24 * 3600);
 #[derive(Clone, Debug)]
 pub struct Draft {
     pub component: ComponentName,
-    pub kind: Kind,
+    pub kind: ComponentKind,
     /// Human-readable version.
     pub version: String,
     /// The directory to release.
@@ -87,8 +87,11 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
 }
 
 /// Publishes `release` to an agent. The publisher is not needed afterwards.
-pub async fn hand_over(release: &ReleaseDirectory, client: &Client) -> Result<Published, Problem> {
-    let mut recipient = Agent { client: client.clone(), runtime: Handle::current() };
+pub async fn publish_to_agent(
+    release: &ReleaseDirectory,
+    client: &Client,
+) -> Result<PublishSummary, Problem> {
+    let mut recipient = BlockingClient { client: client.clone(), runtime: Handle::current() };
     let release = release.clone();
     blocking(move || publish(&release, &mut recipient, None, &|_, _| {})).await
 }
@@ -108,43 +111,43 @@ pub async fn blocking<T: Send + 'static>(
 }
 
 /// Adapts the async control client to [`Recipient`]. Use it only on a thread that may block.
-struct Agent {
+struct BlockingClient {
     client: Client,
     runtime: Handle,
 }
 
-impl Recipient for Agent {
+impl Recipient for BlockingClient {
     type Error = Problem;
 
     fn trust(&mut self) -> Result<Vec<SignedFact>, Problem> {
-        self.runtime.block_on(self.client.trust()).map_err(problem)
+        self.runtime.block_on(self.client.trust()).map_err(client_problem)
     }
 
     fn missing(&mut self, digests: &[Digest]) -> Result<Vec<Digest>, Problem> {
-        self.runtime.block_on(self.client.missing(digests)).map_err(problem)
+        self.runtime.block_on(self.client.missing(digests)).map_err(client_problem)
     }
 
     fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), Problem> {
         let file = std::fs::File::open(path).map_err(|error| Problem::reading(path, &error))?;
         let upload = self.client.put_blob(blob.digest, blob.bytes, tokio::fs::File::from_std(file));
-        self.runtime.block_on(upload).map_err(problem)
+        self.runtime.block_on(upload).map_err(client_problem)
     }
 
     fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
-        self.runtime.block_on(self.client.put_blobs(blobs)).map_err(problem)
+        self.runtime.block_on(self.client.put_blobs(blobs)).map_err(client_problem)
     }
 
     fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Problem> {
-        self.runtime.block_on(self.client.set_egress(release, permille, blobs)).map_err(problem)
+        self.runtime.block_on(self.client.set_egress(release, permille, blobs)).map_err(client_problem)
     }
 
     fn submit(&mut self, fact: &SignedFact) -> Result<bool, Problem> {
-        let verdict = self.runtime.block_on(self.client.submit(fact)).map_err(problem)?;
-        Ok(verdict == Submitted::Accepted)
+        let verdict = self.runtime.block_on(self.client.submit(fact)).map_err(client_problem)?;
+        Ok(verdict == SubmitOutcome::Accepted)
     }
 }
 
-pub fn problem(error: ClientError) -> Problem {
+pub fn client_problem(error: ClientError) -> Problem {
     let ClientError { kind, what, why, todo } = error;
     match kind {
         ClientErrorKind::Refused => Problem::refused(what, why, todo),

@@ -26,17 +26,14 @@ const HEAD_MAX: usize = 8 * 1024;
 /// Further connections wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
 /// Covers reading the request and writing the response.
-const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the service could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoServiceError {
     /// The release has no valid settings file.
     #[error("{} cannot be used: {what}", path.display())]
-    Settings {
-        path: PathBuf,
-        what: String,
-    },
+    Settings { path: PathBuf, what: String },
     /// It was not started by an agent.
     #[error("no listening socket was handed over (LISTEN_FDS); `swell demo-service` is started by the agent")]
     NoSocket,
@@ -83,7 +80,7 @@ async fn serve(settings: Settings) -> Result<(), DemoServiceError> {
     let service = Arc::new(Service { started: Instant::now(), settings });
     notify_ready()?;
     tokio::select! {
-        () = service.own_end() => {
+        () = service.scheduled_exit() => {
             let version = &service.settings.version;
             let _ = writeln!(io::stderr(), "version {version} ends by itself, as its settings say");
             std::process::exit(1);
@@ -111,9 +108,9 @@ async fn accept_until(
     listener: TcpListener,
     service: &Arc<Service>,
 ) -> io::Result<()> {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let place = Arc::clone(&places).acquire_owned().await.map_err(io::Error::other)?;
+        let permit = Arc::clone(&permits).acquire_owned().await.map_err(io::Error::other)?;
         let stream = tokio::select! {
             // Check the signal first: under load there is always another connection. The next version accepts those
             // still queued.
@@ -129,14 +126,14 @@ async fn accept_until(
         let service = Arc::clone(service);
         tokio::spawn(async move {
             // A slow or disconnected client affects only itself.
-            let _ = timeout(CONNECTION_TIME_MAX, service.answer(stream)).await;
-            drop(place);
+            let _ = timeout(CONNECTION_TIMEOUT, service.answer(stream)).await;
+            drop(permit);
         });
     }
     drop(listener);
     // Holding all permits means that every connection has finished or timed out.
     let every = u32::try_from(CONNECTIONS_MAX).map_err(io::Error::other)?;
-    places.acquire_many(every).await.map(drop).map_err(io::Error::other)
+    permits.acquire_many(every).await.map(drop).map_err(io::Error::other)
 }
 
 struct Service {
@@ -145,7 +142,7 @@ struct Service {
 }
 
 impl Service {
-    async fn own_end(&self) {
+    async fn scheduled_exit(&self) {
         match self.settings.exit_after_ms {
             Some(age) => tokio::time::sleep_until(self.started + Duration::from_millis(age)).await,
             None => std::future::pending().await,
@@ -200,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_of_a_stranger_are_refused_with_their_path() {
+    fn missing_or_invalid_settings_are_rejected() {
         let directory = tempfile::tempdir().expect("directory");
         assert!(run(directory.path()).unwrap_err().to_string().contains("service.toml"));
         for text in ["", "version = 1", "version = \"1\"\nfails = true"] {

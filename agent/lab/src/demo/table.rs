@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_as_wide_as_their_content_and_marks_are_signs_too() {
+    fn columns_fit_their_content_and_plain_output_has_no_escapes() {
         let rows = [["a".to_owned(), "bb".to_owned()], ["✓ccc".to_owned(), "d".to_owned()]];
         assert_eq!(columns(&rows), "a     bb\n✓ccc  d\n");
         let plain = render(&Report::default(), Style { colour: false });

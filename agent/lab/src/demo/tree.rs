@@ -33,8 +33,8 @@ pub(super) struct Trees {
 }
 
 /// Generates the four trees under `root`. The bad version starts failing after `fail_after_ms`.
-pub(super) fn draw(root: &Path, fail_after_ms: u64) -> Result<Trees, Problem> {
-    let trees = places(root);
+pub(super) fn generate(root: &Path, fail_after_ms: u64) -> Result<Trees, Problem> {
+    let trees = tree_paths(root);
     // The fixed version is the bad one without its fault.
     let versions = [
         (&trees.first, "1.0", 0, None),
@@ -42,15 +42,15 @@ pub(super) fn draw(root: &Path, fail_after_ms: u64) -> Result<Trees, Problem> {
         (&trees.bad, "3.0", 2, Some(fail_after_ms)),
         (&trees.fixed, "4.0", 2, None),
     ];
-    for (place, version, number, fails) in versions {
-        draw_version(place, number, version, fails).map_err(|error| Problem::writing(place, &error))?;
+    for (dir, version, number, fails) in versions {
+        generate_version(dir, number, version, fails).map_err(|error| Problem::writing(dir, &error))?;
     }
     Ok(trees)
 }
 
 /// Uses the user's trees, and derives the fixed version from `new` under `root`.
-pub(super) fn adopt(root: &Path, old: &Path, new: &Path, bad: &Path) -> Result<Trees, Problem> {
-    let fixed = places(root).fixed;
+pub(super) fn from_user_versions(root: &Path, old: &Path, new: &Path, bad: &Path) -> Result<Trees, Problem> {
+    let fixed = tree_paths(root).fixed;
     copy_tree(new, &fixed)?;
     let note = fixed.join("groundswell-demo.txt");
     fs::write(&note, "The demo's third release: the second one and this file.\n")
@@ -70,31 +70,31 @@ pub(super) fn check<'a>(trees: impl IntoIterator<Item = &'a PathBuf>) -> Result<
     }
 }
 
-fn places(root: &Path) -> Trees {
-    let place = |version: &str| root.join(version);
-    Trees { first: place("1.0"), good: place("2.0"), bad: place("3.0"), fixed: place("4.0") }
+fn tree_paths(root: &Path) -> Trees {
+    let path = |version: &str| root.join(version);
+    Trees { first: path("1.0"), good: path("2.0"), bad: path("3.0"), fixed: path("4.0") }
 }
 
-fn draw_version(
-    place: &Path,
+fn generate_version(
+    dir: &Path,
     number: usize,
     version: &str,
     fail_after_ms: Option<u64>,
 ) -> std::io::Result<()> {
     for directory in ["bin", "lib", "share"] {
-        fs::create_dir_all(place.join(directory))?;
+        fs::create_dir_all(dir.join(directory))?;
     }
     let mut settings = format!("version = \"{version}\"\n");
     if let Some(age) = fail_after_ms {
         settings.push_str(&format!("fail_after_ms = {age}\n"));
     }
-    fs::write(place.join("service.toml"), settings)?;
-    fs::write(place.join("bin/server"), program(1, PROGRAM_RECORDS, number))?;
-    fs::write(place.join("lib/libwire.so"), program(2, LIBRARY_RECORDS, number))?;
-    fs::write(place.join("lib/libtls.so"), program(3, LIBRARY_RECORDS, number / 2))?;
-    fs::write(place.join("share/model.bin"), model(number))?;
-    fs::write(place.join("share/words.txt"), words(number))?;
-    fs::write(place.join(format!("share/notes-{version}.txt")), format!("What is new in {version}\n"))
+    fs::write(dir.join("service.toml"), settings)?;
+    fs::write(dir.join("bin/server"), program(1, PROGRAM_RECORDS, number))?;
+    fs::write(dir.join("lib/libwire.so"), program(2, LIBRARY_RECORDS, number))?;
+    fs::write(dir.join("lib/libtls.so"), program(3, LIBRARY_RECORDS, number / 2))?;
+    fs::write(dir.join("share/model.bin"), model(number))?;
+    fs::write(dir.join("share/words.txt"), words(number))?;
+    fs::write(dir.join(format!("share/notes-{version}.txt")), format!("What is new in {version}\n"))
 }
 
 /// A synthetic program after `edits` edits. Each record has an opcode, two registers and another record's address, so
@@ -226,9 +226,10 @@ mod tests {
     }
 
     #[test]
-    fn every_run_draws_the_same_trees_and_every_version_differs() {
+    fn generated_trees_are_deterministic_and_differ_between_versions() {
         let (one, two) = (tempfile::tempdir().expect("dir"), tempfile::tempdir().expect("dir"));
-        let (first, second) = (draw(one.path(), 700).expect("drawn"), draw(two.path(), 700).expect("drawn"));
+        let (first, second) =
+            (generate(one.path(), 700).expect("drawn"), generate(two.path(), 700).expect("drawn"));
         assert_eq!(content(&first.fixed), content(&second.fixed));
         let bytes: usize = content(&first.first).iter().map(|(_, bytes)| bytes.len()).sum();
         assert!((3 << 20..6 << 20).contains(&bytes), "{bytes}");
@@ -237,22 +238,22 @@ mod tests {
     }
 
     #[test]
-    fn of_own_trees_only_the_fixed_one_is_made() {
-        let place = tempfile::tempdir().expect("dir");
-        let (old, new) = (place.path().join("old"), place.path().join("new"));
+    fn only_the_fixed_tree_is_created_for_user_versions() {
+        let dir = tempfile::tempdir().expect("dir");
+        let (old, new) = (dir.path().join("old"), dir.path().join("new"));
         fs::create_dir_all(old.join("bin")).expect("dir");
         fs::create_dir_all(new.join("bin")).expect("dir");
         fs::write(old.join("bin/tool"), "old").expect("file");
         fs::write(new.join("bin/tool"), "newer").expect("file");
         fs::write(new.join("a"), "a").expect("file");
         std::os::unix::fs::symlink("bin/tool", new.join("link")).expect("link");
-        let trees = adopt(&place.path().join("made"), &old, &new, &old).expect("adopted");
+        let trees = from_user_versions(&dir.path().join("made"), &old, &new, &old).expect("adopted");
         assert_eq!(trees.bad, old);
         assert!(
             trees.fixed.join("groundswell-demo.txt").exists() && !new.join("groundswell-demo.txt").exists()
         );
         assert_eq!(fs::read(trees.good.join("bin/tool")).expect("read"), b"newer");
         assert!(trees.fixed.join("link").is_symlink());
-        assert!(check([&old, &place.path().join("none")]).is_err());
+        assert!(check([&old, &dir.path().join("none")]).is_err());
     }
 }

@@ -21,17 +21,17 @@ use super::{PUBLIC_PREFIX, Signer};
 use crate::problem::Problem;
 
 pub(super) const FIRST_LINE: &str = "groundswell secret key 2";
-const FUNCTION: &str = "argon2id";
+const KDF_NAME: &str = "argon2id";
 const SALT_BYTES: usize = 16;
 /// Each passphrase attempt takes 64 MiB and a fraction of a second.
-const COST: Cost = Cost { memory_kib: 64 * 1024, passes: 3, lanes: 4 };
+const COST: KdfCost = KdfCost { memory_kib: 64 * 1024, passes: 3, lanes: 4 };
 /// The highest cost accepted from a file: 256 MiB and a few seconds.
-const COST_MAX: Cost = Cost { memory_kib: 256 * 1024, passes: 16, lanes: 16 };
+const COST_MAX: KdfCost = KdfCost { memory_kib: 256 * 1024, passes: 16, lanes: 16 };
 /// Passphrase prompts per key.
 const TRIES_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Cost {
+struct KdfCost {
     memory_kib: u32,
     passes: u32,
     lanes: u32,
@@ -41,7 +41,7 @@ struct Cost {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockedKey {
     public: PublicKey,
-    cost: Cost,
+    cost: KdfCost,
     salt: [u8; SALT_BYTES],
     sealed: Vec<u8>,
 }
@@ -52,25 +52,25 @@ impl LockedKey {
         let mut salt = [0; SALT_BYTES];
         super::fill_with_randomness(&mut salt)?;
         let mut locked = Self { public: key.public(), cost: COST, salt, sealed: key.seed().to_vec() };
-        let (nonce, beside) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(locked.public.0));
+        let (nonce, aad) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(locked.public.0));
         let cipher = locked.cipher(passphrase)?;
         cipher
-            .seal_in_place_append_tag(nonce, beside, &mut locked.sealed)
+            .seal_in_place_append_tag(nonce, aad, &mut locked.sealed)
             .expect("BUG: 32 bytes can be encrypted");
         Ok(locked)
     }
 
     /// `None` if the passphrase is wrong. Fails if memory is short.
     pub fn unlock(&self, passphrase: &str) -> Result<Option<KeyPair>, Problem> {
-        let (nonce, beside) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(self.public.0));
+        let (nonce, aad) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(self.public.0));
         let mut sealed = self.sealed.clone();
-        let opened = self.cipher(passphrase)?.open_in_place(nonce, beside, &mut sealed).ok();
+        let opened = self.cipher(passphrase)?.open_in_place(nonce, aad, &mut sealed).ok();
         let seed = opened.and_then(|seed| <[u8; 32]>::try_from(&*seed).ok());
         Ok(seed.map(|seed| KeyPair::from_seed(&seed)).filter(|key| key.public() == self.public))
     }
 
     fn cipher(&self, passphrase: &str) -> Result<LessSafeKey, Problem> {
-        let Cost { memory_kib, passes, lanes } = self.cost;
+        let KdfCost { memory_kib, passes, lanes } = self.cost;
         let mut key = [0; 32];
         let params = Params::new(memory_kib, passes, lanes, Some(key.len()));
         let argon2 = params.map(|params| Argon2::new(Algorithm::Argon2id, Version::V0x13, params));
@@ -89,9 +89,9 @@ impl LockedKey {
 
     /// The contents of the key file.
     pub(super) fn text(&self) -> String {
-        let Cost { memory_kib, passes, lanes } = self.cost;
+        let KdfCost { memory_kib, passes, lanes } = self.cost;
         format!(
-            "{FIRST_LINE}\n{FUNCTION} {memory_kib} {passes} {lanes} {}\n{}\n{PUBLIC_PREFIX}{}\n",
+            "{FIRST_LINE}\n{KDF_NAME} {memory_kib} {passes} {lanes} {}\n{}\n{PUBLIC_PREFIX}{}\n",
             hex::encode(self.salt),
             hex::encode(&self.sealed),
             self.public
@@ -102,12 +102,12 @@ impl LockedKey {
     pub(super) fn parse<'a>(mut lines: impl Iterator<Item = &'a str>) -> Result<Self, &'static str> {
         let short = "it ends before the key";
         let words: Vec<&str> = lines.next().ok_or(short)?.split_whitespace().collect();
-        let [FUNCTION, memory_kib, passes, lanes, salt] = words[..] else {
+        let [KDF_NAME, memory_kib, passes, lanes, salt] = words[..] else {
             return Err("its second line does not say how it is locked");
         };
         let number = |word: &str, most: u32| word.parse().ok().filter(|number| (1..=most).contains(number));
         let cost = (|| {
-            Some(Cost {
+            Some(KdfCost {
                 memory_kib: number(memory_kib, COST_MAX.memory_kib)?,
                 passes: number(passes, COST_MAX.passes)?,
                 lanes: number(lanes, COST_MAX.lanes)?,
@@ -126,7 +126,7 @@ impl LockedKey {
 }
 
 /// Prompts for a key file's passphrase. The second argument is the number of failed attempts so far.
-pub type Ask = Box<dyn Fn(&Path, u32) -> Result<String, Problem>>;
+pub type PassphrasePrompt = Box<dyn Fn(&Path, u32) -> Result<String, Problem>>;
 
 /// Supplies passphrases from a cache or a prompt.
 #[derive(Default)]
@@ -134,12 +134,12 @@ pub struct Passphrases {
     /// Passphrases given up front, and those that have unlocked a key.
     known: RefCell<Vec<String>>,
     /// `None` when not interactive.
-    ask: Option<Ask>,
+    ask: Option<PassphrasePrompt>,
 }
 
 impl Passphrases {
     /// `known` passphrases are tried before prompting with `ask`.
-    pub fn new(known: Vec<String>, ask: Option<Ask>) -> Self {
+    pub fn new(known: Vec<String>, ask: Option<PassphrasePrompt>) -> Self {
         Self { known: RefCell::new(known), ask }
     }
 
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_cannot_ask_for_all_memory_or_for_ever() {
+    fn excessive_kdf_costs_and_malformed_files_are_rejected() {
         let (_, locked) = locked();
         let text = locked.text();
         let cost = "argon2id 65536 3 4";
@@ -252,11 +252,11 @@ mod tests {
     }
 
     #[test]
-    fn a_passphrase_is_asked_for_once_and_opens_all_that_it_fits() {
+    fn correct_passphrase_is_cached_for_other_keys() {
         let (key, locked) = locked();
         let asked = Rc::new(RefCell::new(Vec::new()));
         let seen = Rc::clone(&asked);
-        let ask: Ask = Box::new(move |_, tried| {
+        let ask: PassphrasePrompt = Box::new(move |_, tried| {
             seen.borrow_mut().push(tried);
             Ok(if tried == 0 { "a typing error" } else { "correct horse" }.to_owned())
         });
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn without_anybody_to_ask_the_way_out_is_named() {
+    fn error_without_a_prompt_suggests_a_passphrase_file() {
         let (_, locked) = locked();
         let problem = Passphrases::default().unlock(Path::new("a.key"), &locked).expect_err("locked");
         assert!(problem.todo.contains("--passphrase-file"), "{problem}");

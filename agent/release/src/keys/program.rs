@@ -20,9 +20,9 @@ use super::Signer;
 use crate::problem::Problem;
 
 /// Long enough for a person to find the token and touch it.
-const PATIENCE: Duration = Duration::from_secs(120);
+const SIGNER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long output is still read after the program exits.
-const LAST_OUTPUT: Duration = Duration::from_millis(200);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Read limit in bytes, for stdout and stderr each.
 const OUTPUT_MAX: u64 = 64 * 1024;
 /// Characters of stderr quoted in an error.
@@ -33,51 +33,54 @@ const QUOTED_MAX: usize = 500;
 pub struct ProgramSigner {
     command: String,
     public: PublicKey,
-    patience: Duration,
+    timeout: Duration,
     /// Pass stderr through instead of capturing it.
-    is_seen: bool,
+    show_stderr: bool,
 }
 
 impl ProgramSigner {
     /// Runs `command` to get its public key. `show_stderr` takes effect only if standard error is a terminal.
-    pub fn find(command: &str, is_seen: bool) -> Result<Self, Problem> {
-        Self::find_within(command, PATIENCE, is_seen && io::stderr().is_terminal())
+    pub fn new(command: &str, show_stderr: bool) -> Result<Self, Problem> {
+        Self::with_timeout(command, SIGNER_TIMEOUT, show_stderr && io::stderr().is_terminal())
     }
 
-    fn find_within(command: &str, patience: Duration, is_seen: bool) -> Result<Self, Problem> {
-        let mut signer = Self { command: command.to_owned(), public: PublicKey([0; 32]), patience, is_seen };
-        signer.public = PublicKey(signer.ask("public-key", b"")?);
+    fn with_timeout(command: &str, timeout: Duration, show_stderr: bool) -> Result<Self, Problem> {
+        let mut signer =
+            Self { command: command.to_owned(), public: PublicKey([0; 32]), timeout, show_stderr };
+        signer.public = PublicKey(signer.query("public-key", b"")?);
         Ok(signer)
     }
 
     /// Runs the program and decodes its hexadecimal output.
-    fn ask<const BYTES: usize>(&self, verb: &str, input: &[u8]) -> Result<[u8; BYTES], Problem> {
+    fn query<const BYTES: usize>(&self, verb: &str, input: &[u8]) -> Result<[u8; BYTES], Problem> {
         // Use a separate thread, because the caller may already be inside a runtime.
-        let talked = std::thread::scope(|scope| {
+        let result = std::thread::scope(|scope| {
             let talk = scope.spawn(|| {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-                runtime.block_on(async { tokio::time::timeout(self.patience, self.talk(verb, input)).await? })
+                runtime.block_on(async {
+                    tokio::time::timeout(self.timeout, self.run_program(verb, input)).await?
+                })
             });
             talk.join().unwrap_or_else(|_| Err(io::Error::other("BUG: the signer thread panicked")))
         });
-        let (status, output, said) = talked.map_err(|error| match error.kind() {
+        let (status, output, stderr) = result.map_err(|error| match error.kind() {
             io::ErrorKind::TimedOut => {
-                let seconds = self.patience.as_secs();
+                let seconds = self.timeout.as_secs();
                 self.problem(verb, format!("it did not answer within {seconds} seconds, and was killed"))
             }
             _ => self.problem(verb, error.to_string()),
         })?;
         if !status.success() {
-            return Err(self.problem(verb, format!("it failed ({status}){}", quoted(&said))));
+            return Err(self.problem(verb, format!("it failed ({status}){}", quoted(&stderr))));
         }
-        digits(&output).ok_or_else(|| {
+        parse_hex_output(&output).ok_or_else(|| {
             let digits = 2 * BYTES;
-            self.problem(verb, format!("it did not print {digits} hexadecimal digits{}", quoted(&said)))
+            self.problem(verb, format!("it did not print {digits} hexadecimal digits{}", quoted(&stderr)))
         })
     }
 
-    async fn talk(&self, verb: &str, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
-        let stderr = if self.is_seen { Stdio::inherit() } else { Stdio::piped() };
+    async fn run_program(&self, verb: &str, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
+        let stderr = if self.show_stderr { Stdio::inherit() } else { Stdio::piped() };
         let mut child = Command::new("sh")
             // `exec` replaces the shell, so that killing the child kills the program.
             .args(["-c", &format!("exec env {} \"$@\"", self.command), "sh", verb])
@@ -93,19 +96,19 @@ impl ProgramSigner {
                 let _ = stdin.write_all(input).await;
             }
         };
-        let (mut output, mut said) = (Vec::new(), Vec::new());
-        let talk = async { tokio::join!(write, read(stdout, &mut output), read(stderr, &mut said)) };
+        let (mut output, mut errors) = (Vec::new(), Vec::new());
+        let exchange = async { tokio::join!(write, read(stdout, &mut output), read(stderr, &mut errors)) };
         // A background helper, such as gpg's agent, may keep the pipes open after the exit.
         let ended = async {
             let _ = child.wait().await;
-            tokio::time::sleep(LAST_OUTPUT).await;
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
         };
         tokio::select! {
             biased;
-            ((), output, said) = talk => output.and(said)?,
+            ((), output, said) = exchange => output.and(said)?,
             () = ended => {}
         }
-        Ok((child.wait().await?, output, said))
+        Ok((child.wait().await?, output, errors))
     }
 
     fn problem(&self, verb: &str, why: String) -> Problem {
@@ -124,7 +127,7 @@ async fn read(from: Option<impl tokio::io::AsyncRead + Unpin>, bytes: &mut Vec<u
 }
 
 /// Decodes exactly `BYTES` bytes from the entire output (tools may wrap it), or else from a single line.
-fn digits<const BYTES: usize>(output: &[u8]) -> Option<[u8; BYTES]> {
+fn parse_hex_output<const BYTES: usize>(output: &[u8]) -> Option<[u8; BYTES]> {
     let text = String::from_utf8_lossy(output);
     let whole: String = text.split_whitespace().collect();
     let mut bytes = [0; BYTES];
@@ -145,7 +148,7 @@ impl Signer for ProgramSigner {
     }
 
     fn sign(&self, message: &[u8]) -> Result<Signature, Problem> {
-        let signature = Signature(self.ask("sign", message)?);
+        let signature = Signature(self.query("sign", message)?);
         if self.public.verify(message, &signature) {
             return Ok(signature);
         }
@@ -164,23 +167,24 @@ mod tests {
 
     /// Signs with a script that runs the given shell code for each verb.
     fn sign(public: &str, signature: &str) -> Result<Signature, Problem> {
-        let place = tempfile::tempdir().expect("a directory");
-        let script = place.path().join("my signer");
+        let dir = tempfile::tempdir().expect("a directory");
+        let script = dir.path().join("my signer");
         let text = format!("case $1 in\npublic-key) {public};;\nsign) {signature};;\nesac\n");
         std::fs::write(&script, text).expect("written");
         let command = format!("sh '{}'", script.display());
-        ProgramSigner::find_within(&command, Duration::from_secs(20), false)?.sign(b"message")
+        ProgramSigner::with_timeout(&command, Duration::from_secs(20), false)?.sign(b"message")
     }
 
     #[test]
     fn a_helper_that_stays_in_the_background_is_not_waited_for() {
         let command = format!("KEY={} sh -c 'sleep 12 & echo $KEY'", "ab".repeat(32));
-        let signer = ProgramSigner::find_within(&command, Duration::from_secs(10), false).expect("an answer");
+        let signer =
+            ProgramSigner::with_timeout(&command, Duration::from_secs(10), false).expect("an answer");
         assert_eq!(signer.public, PublicKey([0xab; 32]));
     }
 
     #[test]
-    fn digits_are_found_however_they_are_printed() {
+    fn hex_output_is_parsed_despite_banners_case_and_wrapping() {
         let key = KeyPair::from_seed(&[7; 32]);
         let (public, signature) = (key.public().to_string(), hex::encode(key.sign(b"message").0));
         let (left, right) = signature.split_at(60);
@@ -194,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_wrong_is_told_with_the_programs_words() {
+    fn errors_explain_the_failure_and_quote_stderr() {
         let key = KeyPair::from_seed(&[7; 32]);
         let public = format!("echo {}", key.public());
         let other = format!("echo {}", hex::encode(key.sign(b"another message").0));
@@ -208,15 +212,15 @@ mod tests {
             let problem = sign(public, signature).expect_err("fails");
             assert!(problem.why.contains(why), "{problem}");
         }
-        let missing = ProgramSigner::find("/no/such/signer", false).expect_err("fails");
+        let missing = ProgramSigner::new("/no/such/signer", false).expect_err("fails");
         assert!(missing.why.contains("exit status: 127"), "{missing}");
     }
 
     #[test]
-    fn a_program_that_hangs_is_ended() {
+    fn hanging_program_times_out() {
         let hangs = "sh -c 'exec sleep 600'";
         let problem =
-            ProgramSigner::find_within(hangs, Duration::from_millis(300), false).expect_err("hangs");
+            ProgramSigner::with_timeout(hangs, Duration::from_millis(300), false).expect_err("hangs");
         assert!(problem.why.contains("did not answer"), "{problem}");
     }
 }

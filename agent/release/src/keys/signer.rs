@@ -43,6 +43,10 @@ pub fn signatures<S: Signer>(message: &[u8], signers: &[&S]) -> Result<Vec<KeySi
 }
 
 /// Creates a fact for `fleet`, signed by all `signers`.
-pub fn state(fleet: FleetId, statement: Statement, signers: &[&impl Signer]) -> Result<Fact, Problem> {
+pub fn sign_statement(
+    fleet: FleetId,
+    statement: Statement,
+    signers: &[&impl Signer],
+) -> Result<Fact, Problem> {
     Fact::sign_elsewhere(fleet, statement, |message| signatures(message, signers))
 }

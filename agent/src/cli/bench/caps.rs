@@ -3,10 +3,10 @@
 use clap::Args;
 
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::bytes;
 use crate::cli::progress::Progress;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::bytes;
-use groundswell_lab::bench::{CapHeld, caps_held, size};
+use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_lab::bench::{CapAccuracy, measure_cap_accuracy, size};
 
 /// Default caps, down to what a slow uplink needs.
 const CAPS: [&str; 4] = ["16KiB", "64KiB", "1MiB", "8MiB"];
@@ -36,7 +36,7 @@ fn parse_cap(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("`{text}` is not a cap between 1KiB and 1GiB, such as 64KiB"))
 }
 
-pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let caps = if args.cap.is_empty() {
         CAPS.iter().filter_map(|cap| size(cap)).collect()
     } else {
@@ -47,16 +47,16 @@ pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<Answer, Failure> {
     let mut held = Vec::new();
     for (done, cap) in (0..).zip(&caps) {
         progress.step(&format!("{} a second", bytes(*cap)), done, caps.len() as u64);
-        held.push(runtime.block_on(caps_held(*cap)).map_err(|error| {
+        held.push(runtime.block_on(measure_cap_accuracy(*cap)).map_err(|error| {
             Failure::new(Code::Local, "cannot measure caps", error.to_string(), "try again")
         })?);
     }
     drop(progress);
     let good = held.iter().all(|held| held.is_within(GOAL_PERMILLE));
-    Ok(Answer::new(words(&held, screen), &held).judged(good))
+    Ok(CommandOutput::new(render(&held, screen), &held).with_success(good))
 }
 
-fn words(held: &[CapHeld], screen: Screen) -> String {
+fn render(held: &[CapAccuracy], screen: Screen) -> String {
     let rows: Vec<[String; 4]> = held
         .iter()
         .map(|held| {

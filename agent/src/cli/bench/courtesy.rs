@@ -5,12 +5,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::ground::{blob_directory, needs_root, stop_on_signal, this_program, unless_interrupted};
+use super::setup::{blob_directory, require_root, stop_on_signal, this_program, unless_interrupted};
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::bytes;
 use crate::cli::progress::Progress;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::bytes;
-use groundswell_lab::bench::{Courtesies, CourtesyOptions, Shared, courtesies};
+use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_lab::bench::{
+    BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
+};
 
 /// Largest allowed increase in p99 latency.
 const GOAL_PERMILLE: u64 = 100;
@@ -38,29 +40,29 @@ pub(in crate::cli) struct CourtesyArgs {
     directory: Option<PathBuf>,
 }
 
-pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<Answer, Failure> {
-    needs_root()?;
+pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    require_root()?;
     let (swell, directory) = (this_program()?, blob_directory(args.directory.as_ref()));
     let progress = Progress::new(screen);
     let stop = stop_on_signal()?;
     let done = std::cell::Cell::new(0);
-    let tell = |what: &str| {
+    let on_step = |what: &str| {
         progress.step(what, done.get(), 3);
         done.set(done.get() + 1);
     };
     let options =
-        CourtesyOptions { swell: &swell, directory: &directory, seconds: args.seconds, stop: &stop };
-    let measured = courtesies(&options, &tell).map_err(|why| {
+        BackgroundLimitOptions { swell: &swell, directory: &directory, seconds: args.seconds, stop: &stop };
+    let measured = measure_background_limit(&options, &on_step).map_err(|why| {
         let todo = "see `swell bench courtesy --help` for what it needs";
         unless_interrupted(&stop, Failure::new(Code::Local, "cannot measure", why, todo))
     })?;
     drop(progress);
     let good = measured.growth_permille() <= GOAL_PERMILLE;
-    Ok(Answer::new(words(&measured, screen), &measured).judged(good))
+    Ok(CommandOutput::new(render(&measured, screen), &measured).with_success(good))
 }
 
-fn words(measured: &Courtesies, screen: Screen) -> String {
-    let row = |what: &str, shared: &Shared| {
+fn render(measured: &BackgroundLimitReport, screen: Screen) -> String {
+    let row = |what: &str, shared: &PhaseResult| {
         let more = (shared.p99_us * 100 / measured.alone.p99_us.max(1)).saturating_sub(100);
         [
             what.to_owned(),

@@ -2,8 +2,8 @@
 
 mod caps;
 mod courtesy;
-mod ground;
 mod scale;
+mod setup;
 mod transfer;
 
 use std::io::Write;

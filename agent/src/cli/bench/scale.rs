@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::ground::{stop_on_signal, this_program, unless_interrupted};
+use super::setup::{stop_on_signal, this_program, unless_interrupted};
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::{bytes, count};
 use crate::cli::progress::Progress;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::{bytes, count};
-use groundswell_lab::bench::{Cost, Workload, cost_of};
+use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_lab::bench::{Cost, Workload, measure_cost};
 
 /// Measures a release at one size and at ten times that: files, bytes, components, machines
 #[derive(Args, Debug)]
@@ -22,7 +22,7 @@ EXAMPLES:
 pub(in crate::cli) struct ScaleArgs {
     /// The dimension to scale; may be repeated [default: each in turn]
     #[arg(long, value_name = "WHAT", ignore_case = true)]
-    only: Vec<Grows>,
+    only: Vec<Dimension>,
     /// Scale all sizes down to this percentage
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
@@ -33,14 +33,14 @@ pub(in crate::cli) struct ScaleArgs {
 
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
-enum Grows {
+enum Dimension {
     Files,
     Bytes,
     Components,
     Machines,
 }
 
-impl Grows {
+impl Dimension {
     fn workload(self, percent: u8, times: usize) -> Workload {
         let size = |usual: usize, least: usize| (usual * usize::from(percent) / 100).max(least) * times;
         let small = Workload { machines: 2, components: 1, files: 1, file_bytes: 1 << 20 };
@@ -55,18 +55,18 @@ impl Grows {
 
 #[derive(Serialize)]
 struct Row {
-    grows: Grows,
+    grows: Dimension,
     #[serde(flatten)]
     load: Workload,
     #[serde(flatten)]
     cost: Cost,
 }
 
-pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<Answer, Failure> {
-    let all = if args.only.is_empty() { Grows::value_variants() } else { &args.only };
+pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    let all = if args.only.is_empty() { Dimension::value_variants() } else { &args.only };
     let directory = args.directory.clone().unwrap_or_else(std::env::temp_dir);
     if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
-        check_room(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
+        check_free_space(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
     }
     let (swell, stop, progress) = (this_program()?, stop_on_signal()?, Progress::new(screen));
     let runtime = crate::cli::run::runtime("measure")?;
@@ -74,16 +74,16 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<Answer, Failure> {
     for &grows in all {
         for load in [1, 10].map(|times| grows.workload(args.percent, times)) {
             progress.step(&name(grows, load), rows.len() as u64, 2 * all.len() as u64);
-            let cost = runtime.block_on(cost_of(load, &swell, &directory, &stop));
+            let cost = runtime.block_on(measure_cost(load, &swell, &directory, &stop));
             let cost = cost.map_err(|problem| unless_interrupted(&stop, problem.into()))?;
             rows.push(Row { grows, load, cost });
         }
     }
-    Ok(Answer::new(words(&rows, screen), &rows))
+    Ok(CommandOutput::new(render(&rows, screen), &rows))
 }
 
 /// Fails early if the run would fill the disk.
-fn check_room(all: &[Grows], percent: u8, directory: &Path, free: u64) -> Result<(), Failure> {
+fn check_free_space(all: &[Dimension], percent: u8, directory: &Path, free: u64) -> Result<(), Failure> {
     let need = |percent| all.iter().map(|grows| grows.workload(percent, 10).disk_bytes()).max().unwrap_or(0);
     if need(percent) <= free {
         return Ok(());
@@ -100,23 +100,25 @@ fn check_room(all: &[Grows], percent: u8, directory: &Path, free: u64) -> Result
     ))
 }
 
-fn name(grows: Grows, load: Workload) -> String {
+fn name(grows: Dimension, load: Workload) -> String {
     match grows {
-        Grows::Files => format!("{} ({})", count(load.files, "file"), bytes(load.files * load.file_bytes)),
-        Grows::Bytes => format!("one file of {}", bytes(load.file_bytes)),
-        Grows::Components => count(load.components as u64, "component"),
-        Grows::Machines => count(load.machines as u64, "machine"),
+        Dimension::Files => {
+            format!("{} ({})", count(load.files, "file"), bytes(load.files * load.file_bytes))
+        }
+        Dimension::Bytes => format!("one file of {}", bytes(load.file_bytes)),
+        Dimension::Components => count(load.components as u64, "component"),
+        Dimension::Machines => count(load.machines as u64, "machine"),
     }
 }
 
-fn words(rows: &[Row], screen: Screen) -> String {
+fn render(rows: &[Row], screen: Screen) -> String {
     let mut lines = Vec::new();
     for pair in rows.chunks(2) {
-        for (place, Row { grows, load, cost }) in pair.iter().enumerate() {
+        for (index, Row { grows, load, cost }) in pair.iter().enumerate() {
             let time = |of: fn(&Cost) -> u128| {
                 let (ms, base) = (of(cost) as f64, of(&pair[0].cost) as f64);
                 let times =
-                    if place > 0 && base > 0.0 { format!(" ({:.1}x)", ms / base) } else { String::new() };
+                    if index > 0 && base > 0.0 { format!(" ({:.1}x)", ms / base) } else { String::new() };
                 format!("{:.2} s{times}", ms / 1e3)
             };
             lines.push([
@@ -142,8 +144,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_disk_is_told_the_need_and_a_percent_that_fits() {
-        let check = |percent| check_room(Grows::value_variants(), percent, Path::new("x"), 1_000_000_000);
+    fn low_disk_error_gives_the_space_needed_and_a_percent_that_fits() {
+        let check =
+            |percent| check_free_space(Dimension::value_variants(), percent, Path::new("x"), 1_000_000_000);
         let said = format!("{:?}", check(100).unwrap_err());
         assert!(said.contains("about 12.") && said.contains("--percent 7 "), "{said}");
         assert!(check(7).is_ok());

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use super::ground::{blob_directory, needs_root, stop_on_signal, this_program, unless_interrupted};
+use super::setup::{blob_directory, require_root, stop_on_signal, this_program, unless_interrupted};
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::bytes;
 use crate::cli::progress::Progress;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::bytes;
-use groundswell_lab::bench::{CAP, Case, Contender, Measured, Options, Spread, draw, run as measure};
+use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_lab::bench::{CAP, Case, Contender, ContenderResult, Options, Spread, draw, run as measure};
 use groundswell_release::nearest::nearest;
 
 /// Default cases; the performance goals refer to these.
@@ -58,7 +58,7 @@ pub(in crate::cli) struct TransferArgs {
 
 #[derive(Serialize)]
 struct Report {
-    measured: Vec<Measured>,
+    measured: Vec<ContenderResult>,
     skipped: Vec<Skipped>,
 }
 
@@ -76,18 +76,18 @@ fn parse_contender(text: &str) -> Result<Contender, String> {
     })
 }
 
-pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<Answer, Failure> {
-    needs_root()?;
+pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    require_root()?;
     let (skipped, options) = args.options()?;
     let progress = Progress::new(screen);
     let stop = stop_on_signal()?;
     let total = options.cases.len() * (options.against.len() + 1) * options.runs as usize;
     let done = std::cell::Cell::new(0);
-    let tell = |what: &str| {
+    let on_step = |what: &str| {
         progress.step(what, done.get(), total as u64);
         done.set(done.get() + 1);
     };
-    let measured = measure(&options, &stop, &tell).map_err(|why| {
+    let measured = measure(&options, &stop, &on_step).map_err(|why| {
         let todo = "see `swell bench transfer --help` for what it needs";
         unless_interrupted(&stop, Failure::new(Code::Local, "cannot measure", why, todo))
     })?;
@@ -106,7 +106,7 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<Answer, Failure
         .iter()
         .any(|measured| measured.contender == Contender::Swell && !measured.failures.is_empty());
     let report = Report { measured, skipped };
-    Ok(Answer::new(words(&report, screen), &report).judged(!failed))
+    Ok(CommandOutput::new(render(&report, screen), &report).with_success(!failed))
 }
 
 impl TransferArgs {
@@ -115,7 +115,7 @@ impl TransferArgs {
         let mut skipped = Vec::new();
         let mut against = Vec::new();
         for contender in &self.against {
-            match contender.missing() {
+            match contender.unavailable_reason() {
                 Some(why) => skipped.push(Skipped { contender: *contender, why }),
                 None => against.push(*contender),
             }
@@ -130,7 +130,7 @@ impl TransferArgs {
     }
 }
 
-fn words(report: &Report, screen: Screen) -> String {
+fn render(report: &Report, screen: Screen) -> String {
     let mut text = String::new();
     let rows: Vec<[String; 10]> = report.measured.iter().map(row).collect();
     let heading = [
@@ -175,21 +175,21 @@ fn words(report: &Report, screen: Screen) -> String {
     text
 }
 
-fn row(measured: &Measured) -> [String; 10] {
-    let middle = |figure: Option<Spread>, unit: &str| {
+fn row(measured: &ContenderResult) -> [String; 10] {
+    let median = |figure: Option<Spread>, unit: &str| {
         figure.map_or("-".to_owned(), |it| format!("{:.2}{unit}", it.median))
     };
     let ratio = measured.ratio().or(measured.seconds());
     [
         measured.case.to_string(),
         measured.contender.name().to_owned(),
-        middle(measured.seconds(), " s"),
-        middle(measured.ratio(), ""),
-        ratio.map_or("-".to_owned(), |it| format!("{:.2}–{:.2}", it.least, it.most)),
-        middle(measured.publisher_payload(), " F"),
-        middle(measured.publisher_wire(), " F"),
+        median(measured.seconds(), " s"),
+        median(measured.ratio(), ""),
+        ratio.map_or("-".to_owned(), |it| format!("{:.2}–{:.2}", it.min, it.max)),
+        median(measured.publisher_payload(), " F"),
+        median(measured.publisher_wire(), " F"),
         measured.duplicates().map_or("-".to_owned(), |it| format!("{:.2} %", it.median * 100.0)),
         measured.uplinks_used().map_or("-".to_owned(), |used| format!("{:.0} %", used * 100.0)),
-        middle(measured.cpu_per_gib(), " s"),
+        median(measured.cpu_per_gib(), " s"),
     ]
 }

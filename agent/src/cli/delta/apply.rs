@@ -7,10 +7,10 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::{bytes, span};
 use crate::cli::progress::Progress;
-use crate::cli::screen::{Answer, Screen};
-use crate::cli::words::{bytes, span};
-use crate::deltas::engine::{self, Ends, Tell};
+use crate::cli::screen::{CommandOutput, Screen};
+use crate::deltas::engine::{self, DeltaKind, ProgressFn};
 use crate::deltas::output::NewFile;
 use groundswell_release::disk::NewDirectory;
 use groundswell_release::problem::Problem;
@@ -45,57 +45,57 @@ pub(in crate::cli) struct ApplyArgs {
 }
 
 #[derive(Serialize)]
-struct AppliedAnswer {
+struct ApplyReport {
     new: PathBuf,
     new_bytes: u64,
     seconds: f64,
 }
 
-pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<Answer, Failure> {
-    let ends = engine::ends(&args.delta)?;
-    check_old(&args.old, ends, &args.delta)?;
+pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    let kind = engine::detect_kind(&args.delta)?;
+    check_old(&args.old, kind, &args.delta)?;
     let target = args.target()?;
     let began = Instant::now();
     let progress = Progress::unless(args.quiet, screen);
-    let tell = |label: &str, done, total| progress.tell(label, done, total);
-    let new_bytes = match ends {
-        Ends::Files => file(args, &target, &tell)?,
-        Ends::Directories => directory(args, &target, &tell)?,
+    let on_progress = |label: &str, done, total| progress.set_bytes(label, done, total);
+    let new_bytes = match kind {
+        DeltaKind::Files => apply_file(args, &target, &on_progress)?,
+        DeltaKind::Directories => apply_directory(args, &target, &on_progress)?,
     };
     drop(progress);
     let took = began.elapsed();
-    let answer = AppliedAnswer { new: target, new_bytes, seconds: took.as_secs_f64() };
+    let answer = ApplyReport { new: target, new_bytes, seconds: took.as_secs_f64() };
     let text = format!(
         "{}: {}, verified, took {}\n",
         screen.strong(&answer.new.display().to_string()),
         bytes(new_bytes),
         span(u64::try_from(took.as_millis()).unwrap_or(u64::MAX)),
     );
-    Ok(Answer::new(if args.quiet { String::new() } else { text }, &answer))
+    Ok(CommandOutput::new(if args.quiet { String::new() } else { text }, &answer))
 }
 
-fn file(args: &ApplyArgs, target: &Path, tell: Tell<'_>) -> Result<u64, Failure> {
+fn apply_file(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, Failure> {
     let mut out = NewFile::begin(target, args.force, engine::mode_of(&args.old)?)?;
-    let new_bytes = engine::apply_file(&args.old, &args.delta, target, &mut out, tell)?;
+    let new_bytes = engine::apply_file(&args.old, &args.delta, target, &mut out, on_progress)?;
     out.finish()?;
     Ok(new_bytes)
 }
 
-fn directory(args: &ApplyArgs, target: &Path, tell: Tell<'_>) -> Result<u64, Failure> {
-    let making = NewDirectory::begin(target)?;
-    let new_bytes = engine::apply_directory(&args.old, &args.delta, target, making.path(), tell)?;
-    making.finish()?;
+fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, Failure> {
+    let out = NewDirectory::begin(target)?;
+    let new_bytes = engine::apply_directory(&args.old, &args.delta, target, out.path(), on_progress)?;
+    out.finish()?;
     Ok(new_bytes)
 }
 
 /// Rejects a file where the delta needs a directory, and vice versa.
-fn check_old(old: &Path, ends: Ends, delta: &Path) -> Result<(), Failure> {
+fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), Failure> {
     if !old.exists() {
         return Err(Problem::reading(old, &std::io::ErrorKind::NotFound.into()).into());
     }
-    let (wanted, is_directory) = match ends {
-        Ends::Files => ("a file", false),
-        Ends::Directories => ("a directory", true),
+    let (wanted, is_directory) = match kind {
+        DeltaKind::Files => ("a file", false),
+        DeltaKind::Directories => ("a directory", true),
     };
     if old.is_dir() == is_directory {
         return Ok(());

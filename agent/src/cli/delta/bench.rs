@@ -7,11 +7,11 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::bytes;
 use crate::cli::progress::Progress;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::bytes;
+use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::delta_bench::{
-    BenchEvent, BenchOptions, BenchReport, Figures, Goal, PairReport, Tool, run as measure,
+    BenchEvent, BenchOptions, BenchReport, Goal, Measurement, PairReport, Tool, run as measure,
 };
 use groundswell_release::nearest::nearest;
 
@@ -64,7 +64,7 @@ fn parse_peer(text: &str) -> Result<Tool, String> {
     })
 }
 
-pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     if !args.corpus && args.pair.is_empty() {
         return Err(Failure::new(
             Code::Usage,
@@ -75,10 +75,10 @@ pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<Answer, Failure> {
     }
     let options = args.options()?;
     let progress = Progress::new(screen);
-    let report = measure(&options, &|event| tell(&progress, screen, &event))?;
+    let report = measure(&options, &|event| report_progress(&progress, screen, &event))?;
     drop(progress);
     let ok = report.ok;
-    Ok(Answer::new(words(&report, screen), &report).judged(ok))
+    Ok(CommandOutput::new(render(&report, screen), &report).with_success(ok))
 }
 
 impl BenchArgs {
@@ -114,31 +114,33 @@ fn default_cache() -> Result<PathBuf, Failure> {
     })
 }
 
-fn tell(progress: &Progress, screen: Screen, event: &BenchEvent<'_>) {
+fn report_progress(progress: &Progress, screen: Screen, event: &BenchEvent<'_>) {
     match event {
-        BenchEvent::Doing(what, number, of) => progress.step(what, *number as u64, *of as u64),
+        BenchEvent::Step(what, number, of) => progress.step(what, *number as u64, *of as u64),
         _ if screen.json => {}
         BenchEvent::Measured(pair) => {
             let ours = pair.figures(Tool::SwellBest).map_or("failed".to_owned(), |it| bytes(it.bytes));
             let peer = pair.best_peer().map_or_else(String::new, |(tool, theirs)| {
                 format!(", {} of {}'s {}", ratio(pair.ratio()), tool.name(), bytes(theirs))
             });
-            progress.say(&format!("{}: {ours}{peer}", pair.name));
+            progress.print_line(&format!("{}: {ours}{peer}", pair.name));
         }
-        BenchEvent::Skipped(skipped) => progress.say(&format!("{}: skipped: {}", skipped.name, skipped.why)),
+        BenchEvent::Skipped(skipped) => {
+            progress.print_line(&format!("{}: skipped: {}", skipped.name, skipped.why));
+        }
     }
 }
 
-fn words(report: &BenchReport, screen: Screen) -> String {
+fn render(report: &BenchReport, screen: Screen) -> String {
     let mut text = String::new();
     if !report.pairs.is_empty() {
         let _ = writeln!(text, "{}", screen.strong("Bytes of the delta"));
         text.push_str(&sizes(report, screen));
         let per_tool = [
-            ("Seconds of processor time to make it", of_make as fn(&PairReport, &Figures) -> String),
-            ("Megabytes of the new file in a second of processor time to apply it", of_apply),
-            ("Memory to make it", of_make_memory),
-            ("Memory to apply it", of_apply_memory),
+            ("Seconds of processor time to make it", diff_seconds as fn(&PairReport, &Measurement) -> String),
+            ("Megabytes of the new file in a second of processor time to apply it", apply_speed),
+            ("Memory to make it", diff_memory),
+            ("Memory to apply it", apply_memory),
         ];
         for (heading, figure) in per_tool {
             let _ = writeln!(text, "\n{}", screen.strong(heading));
@@ -147,7 +149,7 @@ fn words(report: &BenchReport, screen: Screen) -> String {
         let _ = writeln!(text, "\n{}", screen.strong("Goals"));
         text.push_str(&goals(&report.goals, screen));
     }
-    troubles(report, screen, &mut text);
+    write_failures(report, screen, &mut text);
     text
 }
 
@@ -165,7 +167,7 @@ fn sizes(report: &BenchReport, screen: Screen) -> String {
     table(screen, heading, &rows)
 }
 
-fn by_tool(report: &BenchReport, figure: fn(&PairReport, &Figures) -> String, screen: Screen) -> String {
+fn by_tool(report: &BenchReport, figure: fn(&PairReport, &Measurement) -> String, screen: Screen) -> String {
     let row = |pair: &PairReport| {
         let of = |tool| pair.figures(tool).map_or("-".to_owned(), |it| figure(pair, it));
         let [best, fast, bsdiff, xdelta3, zstd, hdiffpatch] = Tool::ALL.map(of);
@@ -176,20 +178,20 @@ fn by_tool(report: &BenchReport, figure: fn(&PairReport, &Figures) -> String, sc
     table(screen, ["PAIR", best, fast, bsdiff, xdelta3, zstd, hdiffpatch], &rows)
 }
 
-fn of_make(_: &PairReport, figures: &Figures) -> String {
+fn diff_seconds(_: &PairReport, figures: &Measurement) -> String {
     format!("{:.2}", figures.make_seconds)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "display only")]
-fn of_apply(pair: &PairReport, figures: &Figures) -> String {
+fn apply_speed(pair: &PairReport, figures: &Measurement) -> String {
     format!("{:.0}", pair.new_bytes as f64 / 1e6 / figures.apply_seconds.max(1e-6))
 }
 
-fn of_make_memory(_: &PairReport, figures: &Figures) -> String {
+fn diff_memory(_: &PairReport, figures: &Measurement) -> String {
     bytes(figures.make_memory_bytes)
 }
 
-fn of_apply_memory(_: &PairReport, figures: &Figures) -> String {
+fn apply_memory(_: &PairReport, figures: &Measurement) -> String {
     bytes(figures.apply_memory_bytes)
 }
 
@@ -219,7 +221,7 @@ fn goals(goals: &[Goal], screen: Screen) -> String {
 }
 
 /// Lists what was not measured, and why.
-fn troubles(report: &BenchReport, screen: Screen, text: &mut String) {
+fn write_failures(report: &BenchReport, screen: Screen, text: &mut String) {
     for missing in &report.missing {
         let _ = writeln!(
             text,

@@ -8,10 +8,10 @@ use serde::Serialize;
 
 use super::picture::percent;
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::{bytes, span};
 use crate::cli::progress::Progress;
-use crate::cli::screen::{Answer, Screen};
-use crate::cli::words::{bytes, span};
-use crate::deltas::engine::{self, Effort, Making};
+use crate::cli::screen::{CommandOutput, Screen};
+use crate::deltas::engine::{self, DiffSettings, Effort};
 use crate::deltas::output::NewFile;
 
 const MODE: u32 = 0o644;
@@ -53,7 +53,7 @@ pub(in crate::cli) struct DiffArgs {
 }
 
 #[derive(Serialize)]
-struct MadeAnswer {
+struct DiffReport {
     delta: PathBuf,
     old_bytes: u64,
     new_bytes: u64,
@@ -62,25 +62,25 @@ struct MadeAnswer {
     seconds: f64,
 }
 
-pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let directories = are_directories(&args.old, &args.new)?;
     let target = args.target()?;
     let began = Instant::now();
     let mut out = NewFile::begin(&target, args.force, MODE)?;
     let progress = Progress::unless(args.quiet, screen);
-    let tell = |label: &str, done, total| progress.tell(label, done, total);
+    let on_progress = |label: &str, done, total| progress.set_bytes(label, done, total);
     let diff = if directories { engine::diff_directories } else { engine::diff_files };
-    let made = diff(&args.old, &args.new, &args.making(), &mut out, &target, &tell)?;
+    let sizes = diff(&args.old, &args.new, &args.diff_settings(), &mut out, &target, &on_progress)?;
     out.finish()?;
     drop(progress);
     let took = began.elapsed();
     #[expect(clippy::cast_precision_loss, reason = "display only")]
-    let answer = MadeAnswer {
-        ratio: made.delta_bytes as f64 / made.new_bytes.max(1) as f64,
+    let answer = DiffReport {
+        ratio: sizes.delta_bytes as f64 / sizes.new_bytes.max(1) as f64,
         delta: target,
-        old_bytes: made.old_bytes,
-        new_bytes: made.new_bytes,
-        delta_bytes: made.delta_bytes,
+        old_bytes: sizes.old_bytes,
+        new_bytes: sizes.new_bytes,
+        delta_bytes: sizes.delta_bytes,
         seconds: took.as_secs_f64(),
     };
     let took = span(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
@@ -88,13 +88,13 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<Answer, Failure> {
     let text = format!(
         "{}: {} to {} in {}, {} of the new size, took {took}\n{}\n",
         screen.strong(&answer.delta.display().to_string()),
-        bytes(made.old_bytes),
-        bytes(made.new_bytes),
-        bytes(made.delta_bytes),
-        percent(made.delta_bytes, made.new_bytes),
+        bytes(sizes.old_bytes),
+        bytes(sizes.new_bytes),
+        bytes(sizes.delta_bytes),
+        percent(sizes.delta_bytes, sizes.new_bytes),
         screen.faint(&next),
     );
-    Ok(Answer::new(if args.quiet { String::new() } else { text }, &answer))
+    Ok(CommandOutput::new(if args.quiet { String::new() } else { text }, &answer))
 }
 
 /// True for two directories, false for two files, an error for one of each.
@@ -139,8 +139,8 @@ impl DiffArgs {
         Ok(name.into())
     }
 
-    fn making(&self) -> Making {
-        Making {
+    fn diff_settings(&self) -> DiffSettings {
+        DiffSettings {
             effort: if self.fast { Effort::Fast } else { Effort::Best },
             threads: self.threads.map(usize::from),
             apply_memory_bytes: self.apply_memory,

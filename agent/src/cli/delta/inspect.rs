@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::picture::{self, percent};
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::{bytes, count};
+use crate::cli::formatting::{bytes, count};
+use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::deltas::engine;
 use crate::deltas::output::NewFile;
 use groundswell_release::problem::Problem;
@@ -40,34 +40,39 @@ pub(in crate::cli) struct InspectArgs {
     force: bool,
 }
 
-pub(super) fn run(args: &InspectArgs, screen: Screen) -> Result<Answer, Failure> {
-    let found = engine::inspect(&args.delta, args.old.as_deref())?;
-    let mut text = words(&found, screen);
+pub(super) fn run(args: &InspectArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    let inspection = engine::inspect(&args.delta, args.old.as_deref())?;
+    let mut text = render(&inspection, screen);
     if let Some(path) = &args.svg {
         let name =
             args.delta.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
         let mut file = NewFile::begin(path, args.force, MODE)?;
-        file.write_all(picture::draw(&name, &found).as_bytes())
+        file.write_all(picture::draw(&name, &inspection).as_bytes())
             .map_err(|error| Problem::writing(path, &error))?;
         file.finish()?;
         let _ = writeln!(text, "{}", screen.faint(&format!("drawn in {}", path.display())));
     }
-    Ok(Answer::new(text, &View::of(&found)))
+    Ok(CommandOutput::new(text, &InspectionJson::of(&inspection)))
 }
 
-fn words(found: &Inspection, screen: Screen) -> String {
+fn render(inspection: &Inspection, screen: Screen) -> String {
     let mut text = String::new();
-    let new_size = percent(found.delta_bytes, found.new_bytes);
-    let _ = writeln!(text, "delta       {}, {new_size} of the new size", bytes(found.delta_bytes));
-    let _ = writeln!(text, "engine      {}, format {}", found.engine, found.format);
-    let old = found.old_bytes.map_or_else(|| "unknown".to_owned(), bytes);
-    let _ = writeln!(text, "size        from {old} to {}{}", bytes(found.new_bytes), subject(found.subject));
-    let regions = found.windows.iter().map(|window| window.regions).sum::<u64>();
-    let windows = count(found.windows.len() as u64, "window");
+    let new_size = percent(inspection.delta_bytes, inspection.new_bytes);
+    let _ = writeln!(text, "delta       {}, {new_size} of the new size", bytes(inspection.delta_bytes));
+    let _ = writeln!(text, "engine      {}, format {}", inspection.engine, inspection.format);
+    let old = inspection.old_bytes.map_or_else(|| "unknown".to_owned(), bytes);
+    let _ = writeln!(
+        text,
+        "size        from {old} to {}{}",
+        bytes(inspection.new_bytes),
+        subject(inspection.subject)
+    );
+    let regions = inspection.windows.iter().map(|window| window.regions).sum::<u64>();
+    let windows = count(inspection.windows.len() as u64, "window");
     let _ = writeln!(text, "made of     {windows}, {}", count(regions, "region"));
-    let _ = writeln!(text, "memory      {} to apply it", bytes(found.apply_memory_bytes));
+    let _ = writeln!(text, "memory      {} to apply it", bytes(inspection.apply_memory_bytes));
 
-    let mut rows: Vec<[String; 5]> = found
+    let mut rows: Vec<[String; 5]> = inspection
         .streams
         .iter()
         .map(|stream| {
@@ -76,7 +81,7 @@ fn words(found: &Inspection, screen: Screen) -> String {
                 stream.method.clone(),
                 bytes(stream.raw_bytes),
                 bytes(stream.packed_bytes),
-                percent(stream.packed_bytes, found.delta_bytes),
+                percent(stream.packed_bytes, inspection.delta_bytes),
             ]
         })
         .collect();
@@ -84,23 +89,23 @@ fn words(found: &Inspection, screen: Screen) -> String {
         "header and tables".to_owned(),
         String::new(),
         String::new(),
-        bytes(found.framing_bytes),
-        percent(found.framing_bytes, found.delta_bytes),
+        bytes(inspection.framing_bytes),
+        percent(inspection.framing_bytes, inspection.delta_bytes),
     ]);
     let _ = write!(text, "\n{}", table(screen, ["STREAM", "COMPRESSION", "RAW", "BYTES", "SHARE"], &rows));
 
-    if let Some(map) = &found.map {
+    if let Some(map) = &inspection.map {
         // The map counts containers decompressed, so the total may exceed the new file's size.
         let all = Origin::ALL.map(|origin| map.of(origin)).iter().sum();
         let row = |words: &str, amount| [words.to_owned(), bytes(amount), percent(amount, all)];
         let mut rows: Vec<[String; 3]> =
-            Origin::ALL.map(|origin| row(picture::words_of(origin), map.of(origin))).into();
+            Origin::ALL.map(|origin| row(picture::label_of(origin), map.of(origin))).into();
         rows.push(row("in opened containers", map.opened()));
         rows.retain(|[_, amount, _]| *amount != bytes(0));
         let _ = write!(text, "\n{}", table(screen, ["THE NEW FILE IS", "BYTES", "SHARE"], &rows));
     }
-    if !found.references.is_empty() {
-        let rows: Vec<_> = found
+    if !inspection.references.is_empty() {
+        let rows: Vec<_> = inspection
             .references
             .iter()
             .map(|each| {
@@ -111,8 +116,8 @@ fn words(found: &Inspection, screen: Screen) -> String {
             .collect();
         let _ = write!(text, "\n{}", table(screen, ["REFERENCES", "PREDICTED", "WRONG", "RIGHT"], &rows));
     }
-    if !found.containers.is_empty() {
-        let rows: Vec<_> = found
+    if !inspection.containers.is_empty() {
+        let rows: Vec<_> = inspection
             .containers
             .iter()
             .map(|each| [each.kind.clone(), each.count.to_string(), bytes(each.bytes)])
@@ -132,7 +137,7 @@ fn subject(subject: Subject) -> String {
 }
 
 #[derive(Serialize)]
-struct View {
+struct InspectionJson {
     engine: String,
     format: u16,
     subject: Value,
@@ -148,8 +153,8 @@ struct View {
     containers: Vec<Value>,
 }
 
-impl View {
-    fn of(found: &Inspection) -> Self {
+impl InspectionJson {
+    fn of(inspection: &Inspection) -> Self {
         let origins = |of: &dyn Fn(Origin) -> u64| -> Value {
             let figures = Origin::ALL.map(|origin| (picture::class_of(origin).to_owned(), of(origin).into()));
             Value::Object(figures.into_iter().collect())
@@ -159,20 +164,20 @@ impl View {
             value
         };
         Self {
-            engine: found.engine.clone(),
-            format: found.format,
-            subject: match found.subject {
+            engine: inspection.engine.clone(),
+            format: inspection.format,
+            subject: match inspection.subject {
                 Subject::File => json!("file"),
                 Subject::Tree { same, patched, whole } => {
                     json!({ "tree": { "same": same, "patched": patched, "whole": whole } })
                 }
             },
-            delta_bytes: found.delta_bytes,
-            old_bytes: found.old_bytes,
-            new_bytes: found.new_bytes,
-            framing_bytes: found.framing_bytes,
-            apply_memory_bytes: found.apply_memory_bytes,
-            streams: found
+            delta_bytes: inspection.delta_bytes,
+            old_bytes: inspection.old_bytes,
+            new_bytes: inspection.new_bytes,
+            framing_bytes: inspection.framing_bytes,
+            apply_memory_bytes: inspection.apply_memory_bytes,
+            streams: inspection
                 .streams
                 .iter()
                 .map(|it| {
@@ -184,7 +189,7 @@ impl View {
                     })
                 })
                 .collect(),
-            windows: found
+            windows: inspection
                 .windows
                 .iter()
                 .map(|it| {
@@ -195,18 +200,18 @@ impl View {
                     })
                 })
                 .collect(),
-            map: found.map.as_ref().map(|map| {
+            map: inspection.map.as_ref().map(|map| {
                 let parts = map.parts().iter();
                 let parts: Vec<_> =
                     parts.map(|part| with_opened(origins(&|origin| part.of(origin)), part.opened)).collect();
                 json!({ "total": with_opened(origins(&|origin| map.of(origin)), map.opened()), "parts": parts })
             }),
-            references: found
+            references: inspection
                 .references
                 .iter()
                 .map(|it| json!({ "kind": it.kind, "predicted": it.predicted, "wrong": it.wrong }))
                 .collect(),
-            containers: found
+            containers: inspection
                 .containers
                 .iter()
                 .map(|it| json!({ "kind": it.kind, "count": it.count, "bytes": it.bytes }))

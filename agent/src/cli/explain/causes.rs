@@ -7,8 +7,8 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status};
 
 use super::{NODES_SHOWN, name};
-use crate::cli::words::some_of;
-use groundswell_agent::telemetry::words::{ending_words, hold_words};
+use crate::cli::formatting::truncated_list;
+use groundswell_agent::telemetry::describe::{describe_ending, describe_hold};
 
 /// A line for each requirement that is not met, in the fleet or on this node.
 pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
@@ -36,7 +36,7 @@ fn is_unconfirmed_here(status: &Status, required: &RequirementStatus) -> bool {
 /// Describes the best release that could meet the requirement, preferring one in progress.
 fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
     let RequirementStatus { component, min_sequence, .. } = required;
-    let kept = status
+    let tracked = status
         .rollouts
         .iter()
         .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
@@ -46,16 +46,16 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
         .iter()
         .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
         .max_by_key(|other| other.order);
-    let (release, ending, why) = match (kept, past) {
+    let (release, ending, why) = match (tracked, past) {
         (Some(other), _) => match other.ending {
-            None => return format!("{} has not ended ({})", name(other), hold_words(other.hold)),
+            None => return format!("{} has not ended ({})", name(other), describe_hold(other.hold)),
             Some(ending) => (name(other), ending, other.stopped_why.as_deref()),
         },
         (None, Some(other)) => (format!("sequence {}", other.order.sequence), other.ending, None),
         (None, None) => return "no such release is known here".to_owned(),
     };
     let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
-    format!("{release} was {}{why}, so a new release of {component} is needed", ending_words(ending))
+    format!("{release} was {}{why}, so a new release of {component} is needed", describe_ending(ending))
 }
 
 /// Other open nodes that have not begun. Their votes do not say why.
@@ -71,7 +71,7 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<Stri
         format!(
             "No trial is known to have begun on {}: a node may still be fetching, or be queued behind other \
              trials (`trials_at_once`). Run `swell rollout explain {}` on that machine.",
-            some_of(&nodes, NODES_SHOWN),
+            truncated_list(&nodes, NODES_SHOWN),
             rollout.rollout.0.short()
         )
     })

@@ -12,13 +12,13 @@ use groundswell_release::sample::{component, node, opened, rollout, status};
 const HEALTHY: VoteState = VoteState::Healthy;
 const BAD: VoteState = VoteState::Failed(Failure::Recovered);
 
-fn said(rollout: &RolloutStatus) -> String {
+fn explanation(rollout: &RolloutStatus) -> String {
     explain(&status(vec![rollout.clone()]), rollout)
 }
 
 /// The line that says what the rollout waits for.
-fn waits(rollout: &RolloutStatus) -> String {
-    said(rollout).lines().nth(2).expect("a third line").to_owned()
+fn hold_line(rollout: &RolloutStatus) -> String {
+    explanation(rollout).lines().nth(2).expect("a third line").to_owned()
 }
 
 fn held(hold: Hold) -> RolloutStatus {
@@ -28,7 +28,7 @@ fn held(hold: Hold) -> RolloutStatus {
 }
 
 #[test]
-fn waiting_for_health_is_told_in_full() {
+fn waiting_for_health_is_explained_in_full() {
     let mut rollout = held(Hold::WaitingForHealth);
     rollout.tally.good = 2;
     rollout.my_rank = Some(2);
@@ -36,7 +36,7 @@ fn waiting_for_health_is_told_in_full() {
     rollout.trial_left_ms = Some(90_000);
     rollout.allowed = 3;
     assert_eq!(
-        said(&rollout),
+        explanation(&rollout),
         "web 1.2.0 (sequence 2) is in wave 2 of 3 waves: 3 of 12 members open.
 This node has rank 2 in wave 2, which brings it to 3 nodes: open, on trial, 90 s left.
 It waits for health: of the 3 open 2 count as good (healthy for the bake of 10 min and heard from), and 3 are needed to go on. 8 of 12 jurors must agree to open more.
@@ -47,7 +47,7 @@ An operator can wait, pause it, abort it, or promote it past the jury."
 }
 
 #[test]
-fn failures_are_named_with_their_words() {
+fn failures_are_listed_with_their_notes() {
     let mut rollout = held(Hold::Failures);
     rollout.votes[1].state = Some(BAD);
     rollout.votes[1].note = "GET /health answered 500 three times".to_owned();
@@ -64,11 +64,11 @@ fn failures_are_named_with_their_words() {
     };
     rollout.ballots[0].stop = Some(StopReason::Evidence);
     assert_eq!(
-        waits(&rollout),
+        hold_line(&rollout),
         "It is held by failures: 1 bad and 1 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 8 of 12 jurors must agree to open more. 1 of the 4 needed say stop: 00000000 (enough nodes failed)."
     );
     assert_eq!(
-        said(&rollout).lines().nth(3),
+        explanation(&rollout).lines().nth(3),
         Some(
             "Votes of the open nodes: 1 failed, and the old version is healthy: 01010101 (GET /health answered 500 three times); 1 failed, and no old version proved healthy: 02020202; 1 healthy: 00000000."
         )
@@ -76,7 +76,7 @@ fn failures_are_named_with_their_words() {
 }
 
 #[test]
-fn an_outage_is_told_apart_from_failures() {
+fn outage_is_distinguished_from_failures() {
     let mut rollout = held(Hold::Failures);
     rollout.tally = Tally {
         doubt: 2,
@@ -88,26 +88,26 @@ fn an_outage_is_told_apart_from_failures() {
         ..Tally::default()
     };
     assert_eq!(
-        waits(&rollout),
+        hold_line(&rollout),
         "It is held by failures: 0 bad and 2 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 2 of the doubtful fell silent together with most of their zone, which looks like an outage and stops nothing: it goes on when they are back. 8 of 12 jurors must agree to open more."
     );
 }
 
 #[test]
-fn a_leader_that_waits_is_named_with_its_silence() {
+fn awaited_leader_is_named_with_its_last_contact() {
     let mut rollout = held(Hold::WaitingForLeader);
     rollout.allowed = 12;
     for ballot in &mut rollout.ballots[..5] {
         ballot.open = 12;
     }
     assert_eq!(
-        waits(&rollout),
+        hold_line(&rollout),
         "It waits for its leader: this juror allows 12 nodes open, and 07070707, who leads term 2, was heard 400 ms ago and has proposed nothing; a leader that stays silent is replaced. 5 of the 8 jurors needed have opened 12."
     );
     rollout.leader = node(5);
     rollout.proposed = Some(13);
-    assert!(waits(&rollout).contains("is this node and has proposed 13"), "{}", waits(&rollout));
-    assert!(waits(&rollout).ends_with("0 of the 8 jurors needed say that it is done."));
+    assert!(hold_line(&rollout).contains("is this node and has proposed 13"), "{}", hold_line(&rollout));
+    assert!(hold_line(&rollout).ends_with("0 of the 8 jurors needed say that it is done."));
 }
 
 #[test]
@@ -119,10 +119,10 @@ fn silent_jurors_are_named() {
         ballot.fresh = false;
     }
     assert_eq!(
-        waits(&rollout),
+        hold_line(&rollout),
         "It is held because only 7 of 12 jurors can be heard and 8 must agree: all timers are paused until more come back (silent: 00000000, 01010101, 02020202, 03030303, 04040404). 8 of 12 jurors must agree to open more."
     );
-    assert!(said(&rollout).contains("by no progress for 60 min (this timer is paused)"));
+    assert!(explanation(&rollout).contains("by no progress for 60 min (this timer is paused)"));
 }
 
 #[test]
@@ -142,8 +142,8 @@ fn every_other_reason_has_its_sentence_and_its_advice() {
         (Hold::Ended, "It has ended.", "higher sequence"),
     ] {
         let rollout = held(hold);
-        assert!(waits(&rollout).starts_with(sentence), "{hold:?}: {}", waits(&rollout));
-        let last = said(&rollout).lines().last().expect("a last line").to_owned();
+        assert!(hold_line(&rollout).starts_with(sentence), "{hold:?}: {}", hold_line(&rollout));
+        let last = explanation(&rollout).lines().last().expect("a last line").to_owned();
         assert!(last.starts_with("An operator can ") && last.contains(advice), "{hold:?}: {last}");
     }
 }
@@ -161,7 +161,7 @@ fn before_the_first_wave_nobody_has_voted() {
     let mut rollout = rollout("web", 1);
     rollout.hold = Hold::WaitingForLeader;
     rollout.allowed = 1;
-    let said = said(&rollout);
+    let said = explanation(&rollout);
     assert!(
         said.starts_with("web 1.1.0 (sequence 1) has not begun: none of its 12 members is open"),
         "{said}"
@@ -173,20 +173,20 @@ fn before_the_first_wave_nobody_has_voted() {
 }
 
 #[test]
-fn a_node_without_a_rank_is_told_so() {
+fn node_without_a_rank_is_reported_as_non_member() {
     let mut rollout = held(Hold::WaitingForHealth);
     rollout.my_rank = None;
-    assert!(said(&rollout).contains("This node is not among its members."));
+    assert!(explanation(&rollout).contains("This node is not among its members."));
 }
 
 #[test]
-fn the_end_is_told_with_its_reason() {
+fn ending_is_reported_with_its_reason() {
     let mut stopped = held(Hold::Ended);
     stopped.ending = Some(Ending::Stopped);
     stopped.stopped_why = Some("4 jurors saw enough nodes fail".to_owned());
     stopped.votes[0].state = Some(BAD);
     assert_eq!(
-        said(&stopped),
+        explanation(&stopped),
         "web 1.2.0 (sequence 2) was stopped with 3 of 12 members open: 4 jurors saw enough nodes fail.
 This node has rank 5 in wave 3, which brings it to 12 nodes: never opened, staged.
 Votes of the open nodes: 1 failed, and the old version is healthy: 00000000; 1 healthy: 01010101; 1 trying: 02020202.
@@ -194,11 +194,13 @@ Nodes on it go back to the version before, the failing ones at once; a fixed rel
     );
     let mut done = opened(rollout("web", 2), 13, &[HEALTHY; 12]);
     (done.ending, done.my_stage) = (Some(Ending::Done), Stage::Confirmed);
-    assert!(said(&done).starts_with("web 1.2.0 (sequence 2) is done: all of its 12 members were opened"));
-    assert!(said(&done).contains("rank 5 in wave 3, which brings it to 12 nodes: open, confirmed."));
+    assert!(
+        explanation(&done).starts_with("web 1.2.0 (sequence 2) is done: all of its 12 members were opened")
+    );
+    assert!(explanation(&done).contains("rank 5 in wave 3, which brings it to 12 nodes: open, confirmed."));
     let mut superseded = held(Hold::Ended);
     superseded.ending = Some(Ending::Superseded);
-    assert!(said(&superseded).contains("was superseded by a later release with 3 of 12 members open"));
+    assert!(explanation(&superseded).contains("was superseded by a later release with 3 of 12 members open"));
 }
 
 #[test]
@@ -207,35 +209,35 @@ fn a_large_step_waits_for_what_the_quorum_can_spare() {
     let mut rollout = opened(rollout("web", 2), 7, &[HEALTHY, HEALTHY, HEALTHY]);
     rollout.hold = Hold::WaitingForHealth;
     rollout.tally.good = 3;
-    assert!(waits(&rollout).contains("of the 7 open 3 count as good"), "{}", waits(&rollout));
-    assert!(waits(&rollout).contains("and 4 are needed to go on"), "{}", waits(&rollout));
+    assert!(hold_line(&rollout).contains("of the 7 open 3 count as good"), "{}", hold_line(&rollout));
+    assert!(hold_line(&rollout).contains("and 4 are needed to go on"), "{}", hold_line(&rollout));
 }
 
 #[test]
-fn a_local_error_is_told_to_members_and_to_nodes_enrolled_later() {
+fn local_error_is_shown_on_members_and_on_nodes_enrolled_later() {
     let mut done = opened(rollout("py", 1), 13, &[]);
     (done.ending, done.my_stage) = (Some(Ending::Done), Stage::Fetching);
-    assert!(!said(&done).contains("Nothing is left"));
+    assert!(!explanation(&done).contains("Nothing is left"));
     done.local_error = Some(LocalError { what: "no inodes".to_owned(), retry_in_ms: Some(0) });
     for rank in [Some(5), None] {
         done.my_rank = rank;
-        let said = said(&done);
+        let said = explanation(&done);
         assert!(said.contains("here: no inodes. It is being retried now."), "{said}");
         assert!(!said.contains("Nothing is left") && !said.contains("not among"), "{said}");
     }
 }
 
 #[test]
-fn a_first_release_that_fails_is_told_with_the_way_out() {
-    let said = said(&opened(rollout("web", 1), 1, &[VoteState::Failed(Failure::Doubt)]));
+fn failing_first_release_suggests_abort() {
+    let said = explanation(&opened(rollout("web", 1), 1, &[VoteState::Failed(Failure::Doubt)]));
     assert!(said.contains("first release") && said.contains("swell rollout abort"), "{said}");
 }
 
 #[test]
-fn a_requirement_is_named_with_what_became_of_it() {
+fn unmet_requirement_is_shown_with_its_state() {
     let (mut web, mut db) = (held(Hold::RequirementNotDone), rollout("db", 1));
     web.requires = vec![RequirementStatus { component: db.component.clone(), min_sequence: 1, done: false }];
-    assert!(said(&web).contains("requires db with sequence 1 or higher: no such release"));
+    assert!(explanation(&web).contains("requires db with sequence 1 or higher: no such release"));
     db.ending = Some(Ending::Stopped);
     let mut status = status(vec![db]);
     assert!(explain(&status, &web).contains("db 1.1.0 (sequence 1) was stopped"));
@@ -248,9 +250,9 @@ fn a_requirement_is_named_with_what_became_of_it() {
 }
 
 #[test]
-fn a_canary_that_does_not_begin_is_the_machine_to_ask() {
+fn points_to_the_canary_that_has_not_started() {
     let mut rollout = opened(rollout("web", 2), 1, &[VoteState::Staged; 12]);
     rollout.hold = Hold::WaitingForHealth;
-    let said = said(&rollout);
+    let said = explanation(&rollout);
     assert!(said.contains("begun on 00000000:") && said.contains("on that machine"), "{said}");
 }

@@ -8,12 +8,12 @@ use groundswell_protocol::trust::census::Enrolment;
 use serde::Serialize;
 
 use super::handover::Handover;
-use super::least_agent::LeastAgent;
+use super::min_agent::MinAgentArgs;
 use crate::cli::failure::Failure;
+use crate::cli::formatting::count;
 use crate::cli::identity::parse_node;
-use crate::cli::screen::Answer;
+use crate::cli::screen::CommandOutput;
 use crate::cli::signers::SignerArgs;
-use crate::cli::words::count;
 use groundswell_release::bundle::Bundle;
 use groundswell_release::census::{CensusChange, enrol};
 use groundswell_release::fleet::FleetDirectory;
@@ -59,11 +59,11 @@ pub(in crate::cli) struct EnrolArgs {
     #[command(flatten)]
     signers: SignerArgs,
     #[command(flatten)]
-    least_agent: LeastAgent,
+    least_agent: MinAgentArgs,
 }
 
 #[derive(Serialize)]
-pub(super) struct CensusAnswer {
+pub(super) struct CensusReport {
     census: u32,
     nodes: usize,
     added: usize,
@@ -73,14 +73,14 @@ pub(super) struct CensusAnswer {
     handed_over: bool,
 }
 
-pub(super) fn run(args: &EnrolArgs) -> Result<Answer, Failure> {
+pub(super) fn run(args: &EnrolArgs) -> Result<CommandOutput, Failure> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(args.socket.as_deref())?;
     let _lock = directory.lock()?;
     let mut bundle = handover.newest(directory.read_bundle()?)?;
     let keys = args.signers.read_or_all(&args.key, &directory)?;
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-    let needs = args.least_agent.after(before, &handover, &[])?;
+    let needs = args.least_agent.resolve(before, &handover, &[])?;
     let nodes: Vec<Enrolment> = args.nodes.iter().map(|node| args.enrolment(*node, &bundle)).collect();
     let change = enrol(&mut bundle, &nodes, needs, &keys)?;
     finish(&directory, &bundle, change, &handover)
@@ -92,11 +92,11 @@ pub(super) fn finish(
     bundle: &Bundle,
     change: CensusChange,
     handover: &Handover,
-) -> Result<Answer, Failure> {
+) -> Result<CommandOutput, Failure> {
     bundle.write(&directory.bundle_path())?;
-    let handed_over = handover.hand_over(bundle)?;
+    let handed_over = handover.submit(bundle)?;
     let census = bundle.census().expect("BUG: a census was just made");
-    let answer = CensusAnswer {
+    let answer = CensusReport {
         census: census.version,
         nodes: census.members.len(),
         added: change.added,
@@ -105,10 +105,10 @@ pub(super) fn finish(
         bundle: directory.bundle_path(),
         handed_over,
     };
-    Ok(Answer::new(words(&answer, change), &answer))
+    Ok(CommandOutput::new(render(&answer, change), &answer))
 }
 
-fn words(answer: &CensusAnswer, change: CensusChange) -> String {
+fn render(answer: &CensusReport, change: CensusChange) -> String {
     let nodes = count(answer.nodes as u64, "node");
     let what = if change.is_empty() {
         format!("census {} of {nodes} already matches: nothing was changed", answer.census)

@@ -36,9 +36,9 @@ impl Handover {
     }
 
     /// Returns false if no agent was given.
-    pub(super) fn hand_over(&self, bundle: &Bundle) -> Result<bool, Failure> {
+    pub(super) fn submit(&self, bundle: &Bundle) -> Result<bool, Failure> {
         let Some(daemon) = &self.daemon else { return Ok(false) };
-        daemon.hand_over_bundle(bundle).map_err(|mut failure| {
+        daemon.submit_bundle(bundle).map_err(|mut failure| {
             failure.todo = format!(
                 "{}; the fleet bundle on disk has the change: `swell fleet sync` hands it over",
                 failure.todo

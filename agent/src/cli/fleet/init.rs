@@ -9,10 +9,10 @@ use groundswell_protocol::trust::policy::{FleetId, RoleName};
 use serde::Serialize;
 
 use super::arguments::{parse_role_key, parse_role_number};
-use super::questions::{NewKeyArgs, settle};
+use super::questions::{NewKeyArgs, prompt_for_missing};
 use crate::cli::clock;
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen};
+use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::fleet::{FleetDirectory, NewRole};
 
@@ -56,7 +56,7 @@ pub(in crate::cli) struct InitArgs {
 }
 
 #[derive(Serialize)]
-struct Founded {
+struct InitReport {
     fleet: FleetId,
     name: String,
     directory: PathBuf,
@@ -64,15 +64,15 @@ struct Founded {
     keys: Vec<PathBuf>,
 }
 
-pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let directory = FleetDirectory::at(&args.dir);
     let may_ask = !screen.json && args.keys.is_empty() && args.trust.is_empty();
-    let settled = settle(&args.threshold, &args.places, &args.passphrases, &directory, may_ask)?;
-    let role = |role| args.role(role, &settled.thresholds);
+    let choices = prompt_for_missing(&args.threshold, &args.places, &args.passphrases, &directory, may_ask)?;
+    let role = |role| args.role(role, &choices.thresholds);
     let roles: Vec<NewRole> = RoleName::ALL.into_iter().map(role).collect();
     let expires = clock::in_days(args.expires_days);
-    let (bundle, keys) = directory.found(&args.name, &roles, expires, &settled.storage)?;
-    let founded = Founded {
+    let (bundle, keys) = directory.create(&args.name, &roles, expires, &choices.storage)?;
+    let report = InitReport {
         fleet: bundle.fleet(),
         name: args.name.clone(),
         directory: args.dir.clone(),
@@ -80,13 +80,13 @@ pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<Answer, Failure> {
         keys,
     };
     let mut text = String::new();
-    let _ = writeln!(text, "fleet   {} {}", screen.strong(&founded.name), founded.fleet.0);
-    let _ = writeln!(text, "bundle  {} (public: give each node a copy)", founded.bundle.display());
-    for key in &founded.keys {
+    let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
+    let _ = writeln!(text, "bundle  {} (public: give each node a copy)", report.bundle.display());
+    for key in &report.keys {
         let _ = writeln!(text, "key     {}", key.display());
     }
     let _ = writeln!(text, "{}", screen.faint("next: swell fleet enrol NODE...; keep root.key offline"));
-    Ok(Answer::new(text, &founded))
+    Ok(CommandOutput::new(text, &report))
 }
 
 impl InitArgs {

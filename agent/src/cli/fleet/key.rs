@@ -6,9 +6,9 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use serde::Serialize;
 
-use super::questions::{NewKeyArgs, storage_of_new};
+use super::questions::{NewKeyArgs, new_key_storage};
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen};
+use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::keys::{self, ProgramSigner, Signer};
 
@@ -38,20 +38,20 @@ pub(in crate::cli) struct KeyArgs {
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct KeyReport {
     key: PublicKey,
 }
 
-pub(super) fn run(args: &KeyArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &KeyArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let key = match &args.file {
         Some(file) if args.new => {
-            let storage = storage_of_new(&NewKeyArgs::default(), &args.passphrases, !screen.json)?;
+            let storage = new_key_storage(&NewKeyArgs::default(), &args.passphrases, !screen.json)?;
             let key = keys::generate()?;
             keys::write_locked(file, &key, storage.passphrase.as_deref())?;
             key.public()
         }
         Some(file) => keys::read_file(file)?.public(),
-        None => ProgramSigner::find(args.signer.as_deref().unwrap_or_default(), true)?.public(),
+        None => ProgramSigner::new(args.signer.as_deref().unwrap_or_default(), true)?.public(),
     };
-    Ok(Answer::new(format!("{key}\n"), &Shown { key }))
+    Ok(CommandOutput::new(format!("{key}\n"), &KeyReport { key }))
 }

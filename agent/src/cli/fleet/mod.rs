@@ -1,24 +1,24 @@
 //! `swell fleet`: manages membership, keys and the signing policy.
 
 mod arguments;
+mod ended_rollouts;
 mod enrol;
 mod handover;
 mod init;
 mod key;
-mod least_agent;
+mod min_agent;
 mod notes;
 mod passphrase;
 mod questions;
 mod retire;
 mod rotate;
-mod settled;
 mod show;
 mod sync;
 
 use clap::Subcommand;
 
 use super::failure::Failure;
-use super::screen::{Answer, Screen};
+use super::screen::{CommandOutput, Screen};
 
 /// Makes and changes the fleet's keys, policy and census
 #[derive(Subcommand, Debug)]
@@ -33,7 +33,7 @@ pub(super) enum FleetVerb {
     Passphrase(passphrase::LockArgs),
 }
 
-pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<CommandOutput, Failure> {
     match verb {
         FleetVerb::Init(args) => init::run(&args, screen),
         FleetVerb::Enrol(args) => enrol::run(&args),

@@ -71,7 +71,7 @@ mod tests {
     use groundswell_release::testing::small_fleet;
 
     #[test]
-    fn a_release_that_a_higher_threshold_ends_is_named() {
+    fn warns_of_a_release_that_misses_the_new_threshold() {
         let mut policy = Policy::clone(small_fleet().1.newest_policy());
         let signed_by = vec![SignedBy { key: policy.roles.release.keys[0], role: "release".to_owned() }];
         let status = sample::status(vec![RolloutStatus { signed_by, ..sample::rollout("web", 1) }]);

@@ -6,9 +6,9 @@ use clap::Args;
 use groundswell_protocol::identity::KeyPair;
 use serde::Serialize;
 
-use crate::cli::ask;
 use crate::cli::failure::{Code, Failure};
-use crate::cli::screen::Answer;
+use crate::cli::prompt;
+use crate::cli::screen::CommandOutput;
 use crate::cli::signers::{PassphraseArgs, read_passphrase};
 use groundswell_release::keys;
 
@@ -38,15 +38,15 @@ pub(in crate::cli) struct LockArgs {
 }
 
 #[derive(Serialize)]
-struct Changed {
+struct PassphraseReport {
     keys: Vec<PathBuf>,
     locked: bool,
 }
 
-pub(super) fn run(args: &LockArgs) -> Result<Answer, Failure> {
+pub(super) fn run(args: &LockArgs) -> Result<CommandOutput, Failure> {
     let is_identity = |path: &&PathBuf| path.file_name().is_some_and(|name| name == IDENTITY);
     if let Some(path) = args.key.iter().find(is_identity).filter(|_| !args.remove) {
-        return Err(refused(
+        return Err(usage_error(
             format!("cannot lock {}", path.display()),
             "an agent starts unattended and cannot ask for a passphrase",
             "keep the machine's disk encrypted instead",
@@ -59,10 +59,10 @@ pub(super) fn run(args: &LockArgs) -> Result<Answer, Failure> {
     for (path, key) in args.key.iter().zip(&opened) {
         keys::replace(path, key, new.as_deref())?;
     }
-    let changed = Changed { keys: args.key.clone(), locked: new.is_some() };
+    let changed = PassphraseReport { keys: args.key.clone(), locked: new.is_some() };
     let what = if changed.locked { "locked with the new passphrase" } else { "no passphrase any more" };
     let line = |path: &Path| format!("{}: {what}\n", path.display());
-    Ok(Answer::new(changed.keys.iter().map(|path| line(path)).collect(), &changed))
+    Ok(CommandOutput::new(changed.keys.iter().map(|path| line(path)).collect(), &changed))
 }
 
 impl LockArgs {
@@ -74,14 +74,14 @@ impl LockArgs {
             return Ok(Some(read_passphrase(path)?));
         }
         let (what, todo) = ("nothing was changed", "name a file with --new-passphrase-file, or use --remove");
-        if !ask::is_possible() {
-            return Err(refused(what, "there is no terminal to ask for the new passphrase", todo));
+        if !prompt::is_interactive() {
+            return Err(usage_error(what, "there is no terminal to ask for the new passphrase", todo));
         }
-        let new = ask::new_passphrase("New passphrase: ")?;
-        new.map(Some).ok_or_else(|| refused(what, "the new passphrase is empty", todo))
+        let new = prompt::new_passphrase("New passphrase: ")?;
+        new.map(Some).ok_or_else(|| usage_error(what, "the new passphrase is empty", todo))
     }
 }
 
-fn refused(what: impl Into<String>, why: &str, todo: &str) -> Failure {
+fn usage_error(what: impl Into<String>, why: &str, todo: &str) -> Failure {
     Failure::new(Code::Usage, what, why, todo)
 }

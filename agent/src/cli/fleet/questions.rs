@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::trust::policy::RoleName;
 
-use crate::cli::ask;
 use crate::cli::failure::{Code, Failure};
+use crate::cli::prompt;
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::fleet::{FleetDirectory, KeyStorage};
 use groundswell_release::problem::Problem;
@@ -19,67 +19,67 @@ pub(super) struct NewKeyArgs {
     pub(super) root_keys: Option<PathBuf>,
 }
 
-pub(super) struct Settled {
+pub(super) struct InitChoices {
     pub(super) thresholds: Vec<(RoleName, u8)>,
     pub(super) storage: KeyStorage,
 }
 
-pub(super) fn settle(
+pub(super) fn prompt_for_missing(
     thresholds: &[(RoleName, u8)],
-    places: &NewKeyArgs,
+    locations: &NewKeyArgs,
     passphrases: &PassphraseArgs,
     directory: &FleetDirectory,
     may_ask: bool,
-) -> Result<Settled, Failure> {
+) -> Result<InitChoices, Failure> {
     let mut thresholds = thresholds.to_vec();
     let mut storage = KeyStorage {
-        root_keys: places.root_keys.clone(),
+        root_keys: locations.root_keys.clone(),
         passphrase: passphrases.given()?.into_iter().next(),
     };
-    if !may_ask || !ask::is_possible() {
-        return Ok(Settled { thresholds, storage });
+    if !may_ask || !prompt::is_interactive() {
+        return Ok(InitChoices { thresholds, storage });
     }
     let given: Vec<RoleName> = thresholds.iter().map(|(role, _)| *role).collect();
-    let open: Vec<RoleName> = ASKED.into_iter().filter(|role| !given.contains(role)).collect();
+    let open: Vec<RoleName> = PROMPT_ORDER.into_iter().filter(|role| !given.contains(role)).collect();
     if !open.is_empty() {
-        ask::tell(
+        prompt::print_note(
             "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\
              both. Each key is a separate file, for a different person. Enter accepts the default in brackets.",
         );
     }
     for role in open {
-        thresholds.push((role, threshold(role)?));
+        thresholds.push((role, ask_threshold(role)?));
     }
     if storage.root_keys.is_none() {
-        ask::tell(
+        prompt::print_note(
             "\nRoot keys decide who holds all others, and are rarely needed: they are safest on a medium that you lock away.",
         );
-        storage.root_keys = root_keys(directory)?;
+        storage.root_keys = ask_root_key_folder(directory)?;
     }
     if storage.passphrase.is_none() {
-        ask::tell("\nWith a passphrase a stolen key file is of no use.");
-        storage.passphrase = ask::new_passphrase("  Passphrase for the new keys [none]: ")?;
+        prompt::print_note("\nWith a passphrase a stolen key file is of no use.");
+        storage.passphrase = prompt::new_passphrase("  Passphrase for the new keys [none]: ")?;
     }
-    Ok(Settled { thresholds, storage })
+    Ok(InitChoices { thresholds, storage })
 }
 
 /// Chooses the folder and passphrase for new keys, prompting if needed.
-pub(super) fn storage_of_new(
-    places: &NewKeyArgs,
+pub(super) fn new_key_storage(
+    locations: &NewKeyArgs,
     passphrases: &PassphraseArgs,
     makes_keys: bool,
 ) -> Result<KeyStorage, Problem> {
     let mut passphrase = passphrases.given()?.into_iter().next();
-    if makes_keys && passphrase.is_none() && ask::is_possible() {
-        passphrase = ask::new_passphrase("Passphrase for the new keys [none]: ")?;
+    if makes_keys && passphrase.is_none() && prompt::is_interactive() {
+        passphrase = prompt::new_passphrase("Passphrase for the new keys [none]: ")?;
     }
-    Ok(KeyStorage { root_keys: places.root_keys.clone(), passphrase })
+    Ok(KeyStorage { root_keys: locations.root_keys.clone(), passphrase })
 }
 
 /// Most frequently used role first.
-const ASKED: [RoleName; 4] = [RoleName::Release, RoleName::Operator, RoleName::Enrol, RoleName::Root];
+const PROMPT_ORDER: [RoleName; 4] = [RoleName::Release, RoleName::Operator, RoleName::Enrol, RoleName::Root];
 
-fn threshold(role: RoleName) -> Result<u8, Failure> {
+fn ask_threshold(role: RoleName) -> Result<u8, Failure> {
     let signs = match role {
         RoleName::Release => "release, for what machines run",
         RoleName::Operator => "operator, for pause, promote and abort",
@@ -91,12 +91,12 @@ fn threshold(role: RoleName) -> Result<u8, Failure> {
         match answer.parse() {
             _ if answer.is_empty() => return Ok(1),
             Ok(number) if (1..=16).contains(&number) => return Ok(number),
-            _ => ask::tell("  That is not a number from 1 to 16."),
+            _ => prompt::print_note("  That is not a number from 1 to 16."),
         }
     }
 }
 
-fn root_keys(directory: &FleetDirectory) -> Result<Option<PathBuf>, Failure> {
+fn ask_root_key_folder(directory: &FleetDirectory) -> Result<Option<PathBuf>, Failure> {
     loop {
         let answer = answer(&format!("  Folder for them [{}]: ", directory.keys_path().display()))?;
         if answer.is_empty() {
@@ -106,12 +106,12 @@ fn root_keys(directory: &FleetDirectory) -> Result<Option<PathBuf>, Failure> {
         if path.is_dir() {
             return Ok(Some(path));
         }
-        ask::tell("  There is no such folder. Is the medium mounted?");
+        prompt::print_note("  There is no such folder. Is the medium mounted?");
     }
 }
 
 fn answer(question: &str) -> Result<String, Failure> {
-    ask::line(question)?.ok_or_else(|| {
+    prompt::line(question)?.ok_or_else(|| {
         Failure::new(
             Code::Usage,
             "nothing was made",

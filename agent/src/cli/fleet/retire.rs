@@ -7,10 +7,10 @@ use groundswell_protocol::identity::NodeId;
 
 use super::enrol::finish;
 use super::handover::Handover;
-use super::least_agent::LeastAgent;
+use super::min_agent::MinAgentArgs;
 use crate::cli::failure::Failure;
 use crate::cli::identity::parse_node;
-use crate::cli::screen::Answer;
+use crate::cli::screen::CommandOutput;
 use crate::cli::signers::SignerArgs;
 use groundswell_release::census::retire;
 use groundswell_release::fleet::FleetDirectory;
@@ -38,17 +38,17 @@ pub(in crate::cli) struct RetireArgs {
     #[command(flatten)]
     signers: SignerArgs,
     #[command(flatten)]
-    least_agent: LeastAgent,
+    least_agent: MinAgentArgs,
 }
 
-pub(super) fn run(args: &RetireArgs) -> Result<Answer, Failure> {
+pub(super) fn run(args: &RetireArgs) -> Result<CommandOutput, Failure> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(args.socket.as_deref())?;
     let _lock = directory.lock()?;
     let mut bundle = handover.newest(directory.read_bundle()?)?;
     let keys = args.signers.read_or_all(&args.key, &directory)?;
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-    let needs = args.least_agent.after(before, &handover, &args.nodes)?;
+    let needs = args.least_agent.resolve(before, &handover, &args.nodes)?;
     let change = retire(&mut bundle, &args.nodes, needs, &keys)?;
     finish(&directory, &bundle, change, &handover)
 }

@@ -9,14 +9,14 @@ use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
+use super::ended_rollouts::PolicyEndings;
 use super::handover::Handover;
-use super::least_agent::LeastAgent;
+use super::min_agent::MinAgentArgs;
 use super::notes;
-use super::questions::{NewKeyArgs, storage_of_new};
-use super::settled::Settled;
+use super::questions::{NewKeyArgs, new_key_storage};
 use crate::cli::clock;
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen};
+use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::SignerArgs;
 use groundswell_release::fleet::{FleetDirectory, NewKeys};
 use groundswell_release::keys::AnySigner;
@@ -95,11 +95,11 @@ pub(in crate::cli) struct RotateArgs {
     #[command(flatten)]
     places: NewKeyArgs,
     #[command(flatten)]
-    least_agent: LeastAgent,
+    least_agent: MinAgentArgs,
 }
 
 #[derive(Serialize)]
-struct Rotated {
+struct RotateReport {
     policy: u32,
     epoch: u32,
     bundle: PathBuf,
@@ -111,7 +111,7 @@ struct Rotated {
     advice: Vec<String>,
 }
 
-pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(args.socket.as_deref())?;
     let _lock = directory.lock()?;
@@ -123,22 +123,23 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     let before = bundle.newest_policy();
     // Agents that cannot read limits could not enforce the policy.
     let needs_of_limits = limits.as_ref().map(|_| AgentVersion::EXTENSIBLE);
-    let needs_agent = args.least_agent.with(needs_of_limits).after(before.needs_agent, &handover, &[])?;
+    let needs_agent =
+        args.least_agent.at_least(needs_of_limits).resolve(before.needs_agent, &handover, &[])?;
     let without_old_agents = needs_agent >= AgentVersion::EXTENSIBLE || args.least_agent.force;
     let status = handover.status()?.map(|status| status.node);
-    let settled = Settled::by(&args.remove, &bundle, status.as_ref(), without_old_agents);
+    let endings = PolicyEndings::for_rotation(&args.remove, &bundle, status.as_ref(), without_old_agents);
     let mut rotation = Rotation {
         add: args.add.clone(),
         remove: args.remove.clone(),
         thresholds: args.threshold.clone(),
         raise_epoch: args.raise_epoch,
         needs_agent,
-        ended: settled.ended,
+        ended: endings.ended,
         limits: if args.no_limits { Some(None) } else { limits.map(Some) },
     };
     let mut new_keys = NewKeys::default();
     let storage =
-        storage_of_new(&args.places, args.signers.passphrases(), !args.new.is_empty() && !screen.json)?;
+        new_key_storage(&args.places, args.signers.passphrases(), !args.new.is_empty() && !screen.json)?;
     for role in &args.new {
         let key = directory.add_key(*role, &storage, &mut new_keys)?;
         rotation.add.push((*role, key.public()));
@@ -147,7 +148,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     let references: Vec<&AnySigner> = signers.iter().collect();
     rotate(&mut bundle, &rotation, clock::in_days(args.expires_days), &references)?;
     limits::check_approvers(bundle.newest_policy())?;
-    let mut advice = settled.advice;
+    let mut advice = endings.advice;
     // A census under the new policy outranks anything that a removed enrol key signs.
     let census_renewed = census::renew(&mut bundle, &signers).unwrap_or_else(|_| {
         advice.push(
@@ -159,14 +160,15 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
     advice.extend(notes::of_census(&own, &bundle));
     advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
     if args.new.contains(&RoleName::Root) && args.places.root_keys.is_none() {
-        advice
-            .push("the new root key is stored with the others: move it to a medium that you lock away".to_owned());
+        advice.push(
+            "the new root key is stored with the others: move it to a medium that you lock away".to_owned(),
+        );
     }
     bundle.write(&directory.bundle_path())?;
     let new_keys = new_keys.keep();
-    let handed_over = handover.hand_over(&bundle)?;
+    let handed_over = handover.submit(&bundle)?;
     let policy = bundle.newest_policy();
-    let rotated = Rotated {
+    let rotated = RotateReport {
         policy: policy.version,
         epoch: policy.epoch,
         bundle: directory.bundle_path(),
@@ -175,10 +177,10 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<Answer, Failure> 
         census_renewed,
         advice,
     };
-    Ok(Answer::new(words(&rotated), &rotated))
+    Ok(CommandOutput::new(render(&rotated), &rotated))
 }
 
-fn words(rotated: &Rotated) -> String {
+fn render(rotated: &RotateReport) -> String {
     let mut text = format!("policy {} holds, epoch {}\n", rotated.policy, rotated.epoch);
     for path in &rotated.new_keys {
         text.push_str(&format!("new key {}\n", path.display()));

@@ -15,8 +15,8 @@ use serde::Serialize;
 
 use crate::cli::clock;
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::{KINDS, count, seconds, thousandths, when};
+use crate::cli::formatting::{KINDS, count, seconds, thousandths, when};
+use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_release::bundle::Bundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;
@@ -34,7 +34,7 @@ pub(in crate::cli) struct ShowArgs {
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct FleetReport {
     fleet: FleetId,
     name: String,
     policy: u32,
@@ -44,13 +44,13 @@ struct Shown {
     needs_agent: AgentVersion,
     #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<ReleaseLimits>,
-    roles: Vec<ShownRole>,
+    roles: Vec<RoleReport>,
     census: Option<u32>,
     nodes: Vec<Enrolment>,
 }
 
 #[derive(Serialize)]
-struct ShownRole {
+struct RoleReport {
     role: RoleName,
     threshold: u8,
     keys: Vec<PublicKey>,
@@ -58,7 +58,7 @@ struct ShownRole {
     here: Vec<PublicKey>,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let directory = FleetDirectory::at(&args.dir);
     let bundle = directory.read_bundle()?;
     let here = match keys::read_all(&directory.keys_path()) {
@@ -67,17 +67,17 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
         Err(problem) if problem.kind == ProblemKind::NotFound => BTreeSet::new(),
         Err(problem) => return Err(problem.into()),
     };
-    let shown = Shown::of(&bundle, &here);
-    Ok(Answer::new(words(&shown, screen), &shown))
+    let shown = FleetReport::of(&bundle, &here);
+    Ok(CommandOutput::new(render(&shown, screen), &shown))
 }
 
-impl Shown {
+impl FleetReport {
     fn of(bundle: &Bundle, here: &BTreeSet<PublicKey>) -> Self {
         let policy = bundle.newest_policy();
         let role = |role: RoleName| {
             let keys = policy.role(role).keys.clone();
             let here = keys.iter().filter(|key| here.contains(key)).copied().collect();
-            ShownRole { role, threshold: policy.role(role).threshold, keys, here }
+            RoleReport { role, threshold: policy.role(role).threshold, keys, here }
         };
         Self {
             fleet: bundle.fleet(),
@@ -97,7 +97,7 @@ impl Shown {
     }
 }
 
-fn limits_words(limits: &ReleaseLimits) -> String {
+fn describe_limits(limits: &ReleaseLimits) -> String {
     let size = |rung: &Rung| match *rung {
         Rung::Nodes(nodes) => nodes.to_string(),
         Rung::Permille(permille) => format!("{} %", thousandths(u64::from(permille) * 100)),
@@ -119,23 +119,23 @@ fn limits_words(limits: &ReleaseLimits) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-fn words(shown: &Shown, screen: Screen) -> String {
+fn render(report: &FleetReport, screen: Screen) -> String {
     let mut text = String::new();
-    let _ = writeln!(text, "fleet   {} {}", screen.strong(&shown.name), shown.fleet.0);
-    let expires = when(shown.expires, clock::now());
-    let expires = if shown.expired {
+    let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
+    let expires = when(report.expires, clock::now());
+    let expires = if report.expired {
         screen.warn(&format!("expired {expires}: nothing stops, but rotate it"))
     } else {
         format!("expires {expires}")
     };
-    let _ = writeln!(text, "policy  {}, epoch {}, {expires}", shown.policy, shown.epoch);
-    if !shown.needs_agent.is_first() {
-        let _ = writeln!(text, "agents  {} or later", shown.needs_agent);
+    let _ = writeln!(text, "policy  {}, epoch {}, {expires}", report.policy, report.epoch);
+    if !report.needs_agent.is_first() {
+        let _ = writeln!(text, "agents  {} or later", report.needs_agent);
     }
-    if let Some(limits) = &shown.limits {
-        let _ = writeln!(text, "limits  for every release: {}", limits_words(limits));
+    if let Some(limits) = &report.limits {
+        let _ = writeln!(text, "limits  for every release: {}", describe_limits(limits));
     }
-    for role in &shown.roles {
+    for role in &report.roles {
         let keys: Vec<String> = role
             .keys
             .iter()
@@ -150,23 +150,23 @@ fn words(shown: &Shown, screen: Screen) -> String {
             keys.join(", ")
         );
     }
-    for Approval { name, keys, threshold } in shown.limits.iter().flat_map(|limits| &limits.approvals) {
+    for Approval { name, keys, threshold } in report.limits.iter().flat_map(|limits| &limits.approvals) {
         let keys: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
         let _ =
             writeln!(text, "  approval {name}, {threshold} of {} must sign: {}", keys.len(), keys.join(", "));
     }
-    let Some(census) = shown.census else {
+    let Some(census) = report.census else {
         text.push_str("census  none: enrol nodes with `swell fleet enrol`\n");
         return text;
     };
-    let electors = shown.nodes.iter().filter(|node| node.elector).count();
+    let electors = report.nodes.iter().filter(|node| node.elector).count();
     let _ = writeln!(
         text,
         "census  {census}: {}, {}",
-        count(shown.nodes.len() as u64, "node"),
+        count(report.nodes.len() as u64, "node"),
         count(electors as u64, "elector")
     );
-    let rows: Vec<[String; 5]> = shown
+    let rows: Vec<[String; 5]> = report
         .nodes
         .iter()
         .map(|node| {

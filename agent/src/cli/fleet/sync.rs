@@ -9,15 +9,17 @@ use super::handover::Handover;
 use super::notes;
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::Failure;
-use crate::cli::screen::Answer;
+use crate::cli::screen::CommandOutput;
 use groundswell_release::fleet::FleetDirectory;
 
 /// Fetches newer policies and the census from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
-#[command(after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
+#[command(
+    after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
 
 EXAMPLES:
-  swell fleet sync --socket data/agent.sock")]
+  swell fleet sync --socket data/agent.sock"
+)]
 pub(in crate::cli) struct SyncArgs {
     /// The fleet directory
     #[arg(long, value_name = "DIR", default_value = "fleet")]
@@ -27,24 +29,24 @@ pub(in crate::cli) struct SyncArgs {
 }
 
 #[derive(Serialize)]
-struct Synced {
+struct SyncReport {
     policy: u32,
     census: Option<u32>,
     advice: Vec<String>,
 }
 
-pub(super) fn run(args: &SyncArgs) -> Result<Answer, Failure> {
+pub(super) fn run(args: &SyncArgs) -> Result<CommandOutput, Failure> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(Some(&args.socket.path()))?;
     let _lock = directory.lock()?;
     let own = directory.read_bundle()?;
     let bundle = handover.newest(own.clone())?;
     bundle.write(&directory.bundle_path())?;
-    handover.hand_over(&bundle)?;
+    handover.submit(&bundle)?;
     let (policy, census) = (bundle.newest_policy().version, bundle.census().map(|census| census.version));
     let advice = notes::of_census(&own, &bundle);
     let mut text =
         format!("this directory and the agent have policy {policy}, census {}\n", census.unwrap_or(0));
     text.extend(advice.iter().map(|line| format!("note: {line}\n")));
-    Ok(Answer::new(text, &Synced { policy, census, advice }))
+    Ok(CommandOutput::new(text, &SyncReport { policy, census, advice }))
 }

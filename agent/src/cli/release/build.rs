@@ -9,23 +9,25 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
-use groundswell_protocol::trust::manifest::{Kind, Requirement, Select};
+use groundswell_protocol::trust::manifest::{ComponentKind, Requirement, Select};
 use groundswell_protocol::trust::names::{ComponentName, is_label, is_note};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
-use crate::cli::agents::{Agents, members, parse_agent};
+use crate::cli::agents::{OutdatedAgents, describe_members, parse_agent};
 use crate::cli::clock;
 use crate::cli::daemon::{Daemon, named_socket};
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::{KINDS, bytes, count};
 use crate::cli::identity::parse_node;
 use crate::cli::progress::Progress;
-use crate::cli::release::known::{check_component, check_required, check_written};
-use crate::cli::release::{check_knows_all, known_releases};
-use crate::cli::screen::{Answer, Screen};
-use crate::cli::words::{KINDS, bytes, count};
-use groundswell_release::build::{BuildProgress, BuildRequest, BuildStep, Built, build, needs_of_tree};
+use crate::cli::release::component_checks::{check_component, check_required, check_written};
+use crate::cli::release::{check_agent_knows_all_releases, known_releases};
+use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_release::build::{
+    BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree,
+};
 use groundswell_release::bundle::Bundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::nearest::nearest;
@@ -63,7 +65,7 @@ pub(in crate::cli) struct BuildArgs {
     plan: Option<PathBuf>,
     /// service, application, ai-model, config, kernel or security-patch
     #[arg(long, default_value = "service", value_parser = parse_kind)]
-    kind: Kind,
+    kind: ComponentKind,
     /// The release's sequence number [default: one more than the highest known from --from and --socket]
     #[arg(long, value_name = "N")]
     sequence: Option<u64>,
@@ -126,7 +128,7 @@ fn parse_note(text: &str) -> Result<String, String> {
     }
 }
 
-fn parse_kind(text: &str) -> Result<Kind, String> {
+fn parse_kind(text: &str) -> Result<ComponentKind, String> {
     let names = KINDS.map(|(name, _)| name);
     KINDS.into_iter().find(|(name, _)| *name == text).map(|(_, kind)| kind).ok_or_else(|| {
         let hint = nearest(text, &names).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
@@ -144,14 +146,19 @@ fn parse_requirement(text: &str) -> Result<Requirement, String> {
 }
 
 /// Describes the minimum agent version and the members that it excludes.
-fn agent_words(needs: AgentVersion, left_out: usize, agents: Option<&Agents>, screen: Screen) -> String {
+fn describe_min_agent(
+    needs: AgentVersion,
+    left_out: usize,
+    agents: Option<&OutdatedAgents>,
+    screen: Screen,
+) -> String {
     let mut text = format!("agents  {needs} or later; {} left out\n", count(left_out as u64, "member"));
     let warning = match agents {
         None => "nobody was asked which agents the members run: name an agent with --socket, or old ones with --leave-out".to_owned(),
         Some(agents) if agents.unknown.is_empty() => return text,
         Some(agents) => format!(
             "the agent does not know what is run by {}: they count as able to take part",
-            members(&agents.unknown)
+            describe_members(&agents.unknown)
         ),
     };
     let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
@@ -159,13 +166,13 @@ fn agent_words(needs: AgentVersion, left_out: usize, agents: Option<&Agents>, sc
 }
 
 #[derive(Serialize)]
-struct BuiltAnswer {
+struct BuildReport {
     directory: PathBuf,
     rollout: RolloutId,
     sequence: u64,
     full_bytes: u64,
     chunks: usize,
-    deltas: Vec<DeltaAnswer>,
+    deltas: Vec<DeltaReport>,
     needs_agent: AgentVersion,
     left_out: usize,
     /// Members with an unknown agent version. `None` if no agent was queried.
@@ -173,13 +180,13 @@ struct BuiltAnswer {
 }
 
 #[derive(Serialize)]
-struct DeltaAnswer {
+struct DeltaReport {
     from: PathBuf,
     bytes: Option<u64>,
     why_none: Option<String>,
 }
 
-pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let plan = args.plan.as_deref().map_or_else(|| Ok(Plan::default()), plan_file::read)?;
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
@@ -195,7 +202,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
         })?;
         let status = daemon.status()?;
         if args.sequence.is_none() {
-            check_knows_all(&status, "cannot number the release")?;
+            check_agent_knows_all_releases(&status, "cannot number the release")?;
         }
         warnings.extend(check_component(
             &status.node,
@@ -211,8 +218,9 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
     }
     let releases = node.iter().flat_map(|node| known_releases(node, &args.component));
     let known_sequence = releases.map(|(order, _)| order.sequence).max();
-    let required = node.as_ref().map(|node| needs_of_required(node, &args.requires)).unwrap_or_default();
-    let needs_agent = least_agent(args.needs_agent, &fleet).max(required).max(needs_of_tree(&args.tree)?);
+    let required =
+        node.as_ref().map(|node| min_agent_for_requirements(node, &args.requires)).unwrap_or_default();
+    let needs_agent = min_agent(args.needs_agent, &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
     let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
     if let Some(stranger) = args.leave_out.iter().find(|node| !is_member(node)) {
         return Err(Failure::new(
@@ -230,7 +238,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
             format!("say which agent it needs, with --needs-agent {} or later", AgentVersion::EXTENSIBLE),
         ));
     }
-    let agents = node.as_ref().map(|node| Agents::of(node, needs_agent));
+    let agents = node.as_ref().map(|node| OutdatedAgents::of(node, needs_agent));
     if let Some(agents) = agents.as_ref().filter(|_| !needs_agent.is_first()) {
         check_jury(&fleet, agents, &args.leave_out, needs_agent)?;
     }
@@ -259,20 +267,20 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<Answer, Failure> {
         out: &out,
     };
     let progress = Progress::new(screen);
-    let built = build(&request, &|at| tell(&progress, at))?;
+    let built = build(&request, &|at| report_progress(&progress, at))?;
     drop(progress);
     warnings.extend(built.deltas.iter().filter_map(|delta| {
         let (from, why) = (delta.from.display(), delta.why_quick.as_ref()?);
         Some(format!("the smallest delta from {from} was not made, so a quicker one was tried: {why}"))
     }));
-    Ok(answer(&out, &built, agents.as_ref(), &warnings, screen))
+    Ok(build_output(&out, &built, agents.as_ref(), &warnings, screen))
 }
 
 /// Rejects a release that might never reach a quorum. Outdated jurors never receive it, and jurors of unknown version
 /// may be outdated.
 fn check_jury(
     fleet: &Bundle,
-    agents: &Agents,
+    agents: &OutdatedAgents,
     leave_out: &[NodeId],
     needs: AgentVersion,
 ) -> Result<(), Failure> {
@@ -291,14 +299,14 @@ fn check_jury(
              what runs on {}",
             quorum.quorum,
             able.len(),
-            members(&unknown)
+            describe_members(&unknown)
         ),
         "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members with --leave-out",
     ))
 }
 
 /// Older agents would never see the required releases as done.
-fn needs_of_required(node: &Status, requires: &[Requirement]) -> AgentVersion {
+fn min_agent_for_requirements(node: &Status, requires: &[Requirement]) -> AgentVersion {
     let needs = |requirement: &Requirement| {
         let suffices = |rollout: &&RolloutStatus| {
             rollout.component == requirement.component && rollout.order.sequence >= requirement.min_sequence
@@ -309,16 +317,16 @@ fn needs_of_required(node: &Status, requires: &[Requirement]) -> AgentVersion {
 }
 
 /// The highest of the requested version and those that the policy and census need.
-fn least_agent(asked: Option<AgentVersion>, fleet: &Bundle) -> AgentVersion {
+fn min_agent(asked: Option<AgentVersion>, fleet: &Bundle) -> AgentVersion {
     let census = fleet.census().map(|census| census.needs_agent).unwrap_or_default();
     asked.unwrap_or_default().max(fleet.newest_policy().needs_agent).max(census)
 }
 
-fn tell(progress: &Progress, at: BuildProgress) {
+fn report_progress(progress: &Progress, at: BuildProgress) {
     if let BuildStep::Diff { left, .. } = at.step {
-        progress.ends_within(left);
+        progress.set_deadline(left);
     }
-    progress.tell(&label(at), at.done, at.total);
+    progress.set_bytes(&label(at), at.done, at.total);
 }
 
 fn label(at: BuildProgress) -> String {
@@ -331,9 +339,15 @@ fn label(at: BuildProgress) -> String {
     }
 }
 
-fn answer(out: &Path, built: &Built, agents: Option<&Agents>, warnings: &[String], screen: Screen) -> Answer {
+fn build_output(
+    out: &Path,
+    built: &BuiltRelease,
+    agents: Option<&OutdatedAgents>,
+    warnings: &[String],
+    screen: Screen,
+) -> CommandOutput {
     let manifest = built.release.manifest();
-    let answer = BuiltAnswer {
+    let answer = BuildReport {
         directory: out.to_owned(),
         rollout: built.rollout(),
         sequence: manifest.order.sequence,
@@ -342,14 +356,14 @@ fn answer(out: &Path, built: &Built, agents: Option<&Agents>, warnings: &[String
         deltas: built
             .deltas
             .iter()
-            .map(|delta| DeltaAnswer {
+            .map(|delta| DeltaReport {
                 from: delta.from.clone(),
                 bytes: delta.bytes,
                 why_none: delta.why_none.clone(),
             })
             .collect(),
         needs_agent: manifest.needs_agent,
-        left_out: manifest.left_out.places().count(),
+        left_out: manifest.left_out.indexes().count(),
         unknown_agents: agents.map(|agents| agents.unknown.len()),
     };
     let mut text = String::new();
@@ -377,11 +391,11 @@ fn answer(out: &Path, built: &Built, agents: Option<&Agents>, warnings: &[String
             writeln!(text, "private {what} that others may not read: agents before 0.2.0 cannot take them");
     }
     if !manifest.needs_agent.is_first() {
-        text.push_str(&agent_words(answer.needs_agent, answer.left_out, agents, screen));
+        text.push_str(&describe_min_agent(answer.needs_agent, answer.left_out, agents, screen));
     }
     let next = format!("next: swell release sign {} --key FILE", out.display());
     let _ = writeln!(text, "{}", screen.faint(&next));
-    Answer::new(text, &answer)
+    CommandOutput::new(text, &answer)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `swell release`: builds, reviews, signs and publishes releases.
 
 mod build;
-mod known;
+mod component_checks;
 mod plan;
 mod publish;
 mod review;
@@ -19,7 +19,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 
 use super::failure::{Code, Failure};
-use super::screen::{Answer, Screen};
+use super::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
 
 /// Builds, shows, signs and publishes releases
@@ -32,7 +32,7 @@ pub(super) enum ReleaseVerb {
     Plan(plan::PlanArgs),
 }
 
-pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, Failure> {
     match verb {
         ReleaseVerb::Build(args) => build::run(&args, screen),
         ReleaseVerb::Show(args) => show::run(&args, screen),
@@ -64,7 +64,7 @@ fn known_releases(
 
 /// Rejects an older agent that does not know every release its members run. Relying on it could reuse a sequence, and
 /// two releases with one sequence stop each other. Current agents also report releases that they are too old for.
-fn check_knows_all(agent: &AgentStatus, what: &str) -> Result<(), Failure> {
+fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), Failure> {
     if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::OWN) {
         return Ok(());
     }

@@ -9,8 +9,8 @@ use groundswell_protocol::trust::plan::Plan;
 use serde::Serialize;
 
 use crate::cli::failure::Failure;
-use crate::cli::screen::Answer;
-use crate::cli::words::span;
+use crate::cli::formatting::span;
+use crate::cli::screen::CommandOutput;
 use groundswell_release::plan_file::{DEFAULT_PLAN, read};
 
 /// Prints the default plan with every field explained, or checks one
@@ -28,7 +28,7 @@ pub(in crate::cli) struct PlanArgs {
 }
 
 #[derive(Serialize)]
-struct PlanAnswer {
+struct PlanReport {
     plan: Plan,
     targets: Option<Vec<u32>>,
     /// How many nodes are open after each step of a rollout in which all goes well.
@@ -39,11 +39,11 @@ struct PlanAnswer {
     least_seconds: Option<u64>,
 }
 
-pub(super) fn run(args: &PlanArgs) -> Result<Answer, Failure> {
+pub(super) fn run(args: &PlanArgs) -> Result<CommandOutput, Failure> {
     let Some(path) = &args.check else {
-        return Ok(Answer::new(
+        return Ok(CommandOutput::new(
             DEFAULT_PLAN.to_owned(),
-            &PlanAnswer { plan: Plan::default(), targets: None, steps: None, least_seconds: None },
+            &PlanReport { plan: Plan::default(), targets: None, steps: None, least_seconds: None },
         ));
     };
     let plan = read(path)?;
@@ -61,15 +61,15 @@ pub(super) fn run(args: &PlanArgs) -> Result<Answer, Failure> {
         let (each, all) = (span(step_seconds * 1000), span(seconds * 1000));
         text.push_str(&format!("if all goes well: {all}, in steps of {each} to {}\n", sizes.join(", ")));
     }
-    Ok(Answer::new(text, &PlanAnswer { plan, targets, steps, least_seconds }))
+    Ok(CommandOutput::new(text, &PlanReport { plan, targets, steps, least_seconds }))
 }
 
 /// How many nodes are open after each step when every one proves healthy. While members are jurors, a step puts no
 /// more of them on trial than the quorum can spare.
 fn steps(plan: &Plan, members: u32) -> Vec<u32> {
     let quorum = Quorum::of(members);
-    let everybody_judges = usize::try_from(members).is_ok_and(|members| members <= JURY_MAX);
-    let spare = if everybody_judges { members.saturating_sub(quorum.quorum).max(1) } else { members };
+    let all_are_jurors = usize::try_from(members).is_ok_and(|members| members <= JURY_MAX);
+    let spare = if all_are_jurors { members.saturating_sub(quorum.quorum).max(1) } else { members };
     let mut steps = Vec::new();
     let mut open = 0;
     for target in plan.targets(members) {

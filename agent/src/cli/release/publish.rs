@@ -11,14 +11,14 @@ use serde::Serialize;
 
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::{bytes, count};
 use crate::cli::progress::Progress;
-use crate::cli::release::known::{check_component, check_written};
-use crate::cli::release::{check_knows_all, known_releases};
-use crate::cli::screen::{Answer, Screen};
-use crate::cli::words::{bytes, count};
+use crate::cli::release::component_checks::{check_component, check_written};
+use crate::cli::release::{check_agent_knows_all_releases, known_releases};
+use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::limits;
-use groundswell_release::publish::{Published, publish};
+use groundswell_release::publish::{PublishSummary, publish};
 
 /// Uploads a signed release to an agent, which spreads it; this machine may then go offline
 #[derive(Args, Debug)]
@@ -39,7 +39,7 @@ pub(in crate::cli) struct PublishArgs {
     #[arg(value_name = "DIR")]
     release: PathBuf,
     /// Let the agent send at most this many copies of the payload while others can serve it
-    #[arg(long, value_name = "MULTIPLE", value_parser = multiple)]
+    #[arg(long, value_name = "MULTIPLE", value_parser = parse_multiple)]
     egress: Option<u32>,
     /// Publish even if the component's name looks like a typo
     #[arg(long)]
@@ -49,7 +49,7 @@ pub(in crate::cli) struct PublishArgs {
 }
 
 /// Reads `1.05x`, or `1.05`, as thousandths.
-fn multiple(text: &str) -> Result<u32, String> {
+fn parse_multiple(text: &str) -> Result<u32, String> {
     let number = text.strip_suffix('x').unwrap_or(text);
     let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -65,19 +65,19 @@ fn multiple(text: &str) -> Result<u32, String> {
 }
 
 #[derive(Serialize)]
-struct PublishedAnswer {
+struct PublishReport {
     rollout: RolloutId,
     #[serde(flatten)]
-    published: Published,
+    published: PublishSummary,
 }
 
-pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let release = ReleaseDirectory::open(&args.release)?;
     let mut daemon = args.socket.daemon()?;
     let status = daemon.status()?;
-    refuse_old_agent(&release, &status.version)?;
-    check_knows_all(&status, "the release was not published")?;
-    refuse_twin(&release, &status.node)?;
+    reject_old_agent(&release, &status.version)?;
+    check_agent_knows_all_releases(&status, "the release was not published")?;
+    reject_duplicate_sequence(&release, &status.node)?;
     if let Statement::Census(census) = &release.pinned_census()?.statement {
         let what = "the release was not published";
         limits::check(daemon.bundle()?.newest_policy(), release.manifest(), census, what)?;
@@ -89,7 +89,7 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<Answer, Failure>
         warnings.map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect();
     let progress = Progress::new(screen);
     let published = publish(&release, &mut daemon, args.egress, &|done, total| {
-        progress.tell("sending", done, Some(total));
+        progress.set_bytes("sending", done, Some(total));
     })?;
     drop(progress);
     let manifest = release.manifest();
@@ -105,11 +105,11 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<Answer, Failure>
         warnings,
         screen.faint(&format!("next: swell rollout explain {}", release.rollout().0.short())),
     );
-    Ok(Answer::new(text, &PublishedAnswer { rollout: release.rollout(), published }))
+    Ok(CommandOutput::new(text, &PublishReport { rollout: release.rollout(), published }))
 }
 
 /// An agent that is too old for a release could not forward it.
-fn refuse_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Failure> {
+fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Failure> {
     let (manifest, agent) = (release.manifest(), agent.parse::<AgentVersion>().unwrap_or_default());
     let needs = Statement::Manifest(manifest.clone()).needs();
     if agent >= needs {
@@ -124,12 +124,12 @@ fn refuse_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Failu
 }
 
 /// Two releases with the same sequence stop each other permanently.
-fn refuse_twin(release: &ReleaseDirectory, node: &Status) -> Result<(), Failure> {
+fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Result<(), Failure> {
     let manifest = release.manifest();
     let component = &manifest.component;
-    let twin = known_releases(node, component)
+    let duplicate = known_releases(node, component)
         .find(|(order, rollout)| *order == manifest.order && *rollout != release.rollout());
-    let Some((order, rollout)) = twin else { return Ok(()) };
+    let Some((order, rollout)) = duplicate else { return Ok(()) };
     Err(Failure::new(
         Code::Refused,
         format!("{component} {} was not published", manifest.version),
@@ -150,10 +150,10 @@ mod tests {
     #[test]
     fn multiples_are_read_as_thousandths_and_bounded() {
         for (text, permille) in [("1.05x", 1_050), ("1x", 1_000), ("2.5", 2_500), ("1000x", 1_000_000)] {
-            assert_eq!(multiple(text), Ok(permille), "{text}");
+            assert_eq!(parse_multiple(text), Ok(permille), "{text}");
         }
         for text in ["", "x", "0.9x", "1.0001x", "-1", "1,05x", "1000.001x", "99999999999x", "1.x"] {
-            assert!(multiple(text).is_err(), "{text}");
+            assert!(parse_multiple(text).is_err(), "{text}");
         }
     }
 }

@@ -5,13 +5,13 @@ use std::fmt::Write;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::manifest::Manifest;
 
-use crate::cli::agents::members;
+use crate::cli::agents::describe_members;
 use crate::cli::clock;
+use crate::cli::formatting::{bytes, count, when};
 use crate::cli::screen::Screen;
-use crate::cli::words::{bytes, count, when};
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview};
 
-pub(super) fn words(review: &Review, screen: Screen) -> String {
+pub(super) fn render_review(review: &Review, screen: Screen) -> String {
     let manifest = &review.manifest;
     let mut text = String::new();
     let name = format!("{} {}", manifest.component, manifest.version);
@@ -34,7 +34,7 @@ pub(super) fn words(review: &Review, screen: Screen) -> String {
     if !manifest.needs_agent.is_first() || !review.left_out.is_empty() {
         let left_out = match review.left_out.as_slice() {
             [] => "leaves nobody out".to_owned(),
-            nodes => screen.warn(&format!("leaves out {}, whose agents are older", members(nodes))),
+            nodes => screen.warn(&format!("leaves out {}, whose agents are older", describe_members(nodes))),
         };
         let _ = writeln!(text, "agents    {} or later: {left_out}", manifest.needs_agent);
     }
@@ -47,9 +47,9 @@ pub(super) fn words(review: &Review, screen: Screen) -> String {
     }
     let _ = writeln!(text, "census    {}", census(&review.census));
     let _ = writeln!(text, "expires   {}", when(manifest.expires, clock::now()));
-    let _ = writeln!(text, "signed    {}", signatures(&review.signatures, screen));
+    let _ = writeln!(text, "signed    {}", describe_signatures(&review.signatures, screen));
     for approval in &review.signatures.approvals {
-        let _ = writeln!(text, "approved  {}", approval_words(approval, screen));
+        let _ = writeln!(text, "approved  {}", describe_approval(approval, screen));
     }
     for warning in &review.warnings {
         let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
@@ -90,26 +90,26 @@ fn census(census: &CensusReview) -> String {
     format!("version {version}: {}, {}; {change}", count(nodes, "node"), count(electors, "elector"))
 }
 
-fn approval_words(approval: &ApprovalReview, screen: Screen) -> String {
+fn describe_approval(approval: &ApprovalReview, screen: Screen) -> String {
     let ApprovalReview { name, valid, threshold } = approval;
-    let text = format!("{name}: {} of {threshold} signatures{}", valid.len(), who(valid));
+    let text = format!("{name}: {} of {threshold} signatures{}", valid.len(), key_list(valid));
     if approval.is_enough() { screen.good(&text) } else { screen.warn(&text) }
 }
 
-fn who(keys: &[PublicKey]) -> String {
+fn key_list(keys: &[PublicKey]) -> String {
     match keys {
         [] => String::new(),
         keys => format!(": {}", keys.iter().map(PublicKey::short).collect::<Vec<_>>().join(", ")),
     }
 }
 
-pub(super) fn signatures(signatures: &SignatureReview, screen: Screen) -> String {
+pub(super) fn describe_signatures(signatures: &SignatureReview, screen: Screen) -> String {
     let text = format!(
         "{} of {} release keys of policy {}{}",
         signatures.valid.len(),
         signatures.threshold,
         signatures.policy,
-        who(&signatures.valid)
+        key_list(&signatures.valid)
     );
     if signatures.has_release_keys() { screen.good(&text) } else { screen.warn(&text) }
 }

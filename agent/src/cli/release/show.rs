@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::review::words;
+use super::review::render_review;
 use crate::cli::clock;
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen};
+use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::review::review;
@@ -26,9 +26,9 @@ pub(in crate::cli) struct ShowArgs {
     dir: PathBuf,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let release = ReleaseDirectory::open(&args.release)?;
     let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
     let review = review(&release, &bundle, clock::now())?;
-    Ok(Answer::new(words(&review, screen), &review))
+    Ok(CommandOutput::new(render_review(&review, screen), &review))
 }

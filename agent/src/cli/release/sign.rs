@@ -7,10 +7,10 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use serde::Serialize;
 
-use super::review::words;
+use super::review::render_review;
 use crate::cli::clock;
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen};
+use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::SignerArgs;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::fleet::FleetDirectory;
@@ -43,13 +43,13 @@ pub(in crate::cli) struct SignArgs {
 }
 
 #[derive(Serialize)]
-struct Signed {
+struct SignReport {
     added: Vec<PublicKey>,
     enough: bool,
     review: Review,
 }
 
-pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let mut release = ReleaseDirectory::open(&args.release)?;
     let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
     // Do not sign a release whose census or index is damaged.
@@ -58,13 +58,13 @@ pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<Answer, Failure> {
     let keys = args.signers.read(&args.key, &[])?;
     let signing = sign(&mut release, &bundle, &keys)?;
     let review = review(&release, &bundle, clock::now())?;
-    let mut text = words(&review, screen);
+    let mut text = render_review(&review, screen);
     let next = if signing.signatures.is_enough() {
         format!("next: swell release publish {}", args.release.display())
     } else {
         format!("next: another signer runs swell release sign {} --key FILE", args.release.display())
     };
     let _ = writeln!(text, "{}", screen.faint(&next));
-    let signed = Signed { added: signing.added, enough: signing.signatures.is_enough(), review };
-    Ok(Answer::new(text, &signed))
+    let signed = SignReport { added: signing.added, enough: signing.signatures.is_enough(), review };
+    Ok(CommandOutput::new(text, &signed))
 }

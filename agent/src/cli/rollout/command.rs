@@ -12,21 +12,21 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::names::{ComponentName, is_note};
 use serde::Serialize;
 
-use super::find::{Which, has_ended};
+use super::find::{RolloutSelector, ended_error};
 use super::past;
 use crate::cli::failure::{Code, Failure};
+use crate::cli::formatting::count;
 use crate::cli::operator::OperatorArgs;
-use crate::cli::screen::{Answer, Screen, harmless};
+use crate::cli::screen::{CommandOutput, Screen, sanitise};
 use crate::cli::status::rollout_line;
-use crate::cli::words::count;
 use groundswell_agent::control::command;
-use groundswell_agent::telemetry::words::instruction_words;
+use groundswell_agent::telemetry::describe::describe_instruction;
 
 /// Arguments shared by the four commands.
 #[derive(Args, Debug)]
-struct Order {
+struct CommandArgs {
     #[command(flatten)]
-    which: Which,
+    which: RolloutSelector,
     /// The reason, recorded with the command
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     note: String,
@@ -49,7 +49,7 @@ fn parse_note(text: &str) -> Result<String, String> {
   swell rollout pause web --key operator.key")]
 pub(in crate::cli) struct PauseArgs {
     #[command(flatten)]
-    order: Order,
+    order: CommandArgs,
 }
 
 /// Resumes a paused rollout
@@ -59,7 +59,7 @@ pub(in crate::cli) struct PauseArgs {
   swell rollout resume web --key operator.key")]
 pub(in crate::cli) struct ResumeArgs {
     #[command(flatten)]
-    order: Order,
+    order: CommandArgs,
 }
 
 /// Opens more nodes without waiting for the jury
@@ -70,10 +70,10 @@ pub(in crate::cli) struct ResumeArgs {
   swell rollout promote web --to done              # ends the rollout as done")]
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
-    order: Order,
+    order: CommandArgs,
     /// How many nodes, or `all`, or `done` [default: the next wave]
     #[arg(long, value_name = "N", value_parser = parse_target)]
-    to: Option<Target>,
+    to: Option<PromoteTarget>,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -88,48 +88,47 @@ EXAMPLES:
   swell rollout abort 3f2a91 --key operator.key --yes")]
 pub(in crate::cli) struct AbortArgs {
     #[command(flatten)]
-    order: Order,
+    order: CommandArgs,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target {
+enum PromoteTarget {
     Nodes(u32),
     All,
     Done,
 }
 
-fn parse_target(text: &str) -> Result<Target, String> {
+fn parse_target(text: &str) -> Result<PromoteTarget, String> {
     match text {
-        "all" => Ok(Target::All),
-        "done" => Ok(Target::Done),
+        "all" => Ok(PromoteTarget::All),
+        "done" => Ok(PromoteTarget::Done),
         number => match number.parse() {
-            Ok(number) if number > 0 => Ok(Target::Nodes(number)),
+            Ok(number) if number > 0 => Ok(PromoteTarget::Nodes(number)),
             _ => Err("expected a number of nodes, `all` or `done`".to_owned()),
         },
     }
 }
 
-pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<Answer, Failure> {
-    order(&args.order, true, screen, |rollout| {
+pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    send_command(&args.order, true, screen, |rollout| {
         Ok((
             command::pause(rollout),
-            "nothing more is opened; running trials finish normally; resume continues the rollout"
-                .to_owned(),
+            "nothing more is opened; running trials finish normally; resume continues the rollout".to_owned(),
         ))
     })
 }
 
-pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<Answer, Failure> {
-    order(&args.order, true, screen, |rollout| {
+pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    send_command(&args.order, true, screen, |rollout| {
         Ok((command::resume(rollout), "jurors open the next nodes as soon as the evidence allows".to_owned()))
     })
 }
 
-pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<Answer, Failure> {
-    order(&args.order, args.yes, screen, |rollout| {
+pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    send_command(&args.order, args.yes, screen, |rollout| {
         let open = promotion(rollout, args.to)?;
         let next = if open > rollout.members {
             "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
@@ -144,8 +143,8 @@ pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<Answer, Fail
     })
 }
 
-pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<Answer, Failure> {
-    order(&args.order, args.yes, screen, |_| {
+pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+    send_command(&args.order, args.yes, screen, |_| {
         Ok((
             Instruction::Stop,
             "every node on it goes back, the failing ones at once; a fix needs a higher sequence".to_owned(),
@@ -154,7 +153,7 @@ pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<Answer, Failure>
 }
 
 /// How many ranks a promotion opens.
-fn promotion(rollout: &RolloutStatus, to: Option<Target>) -> Result<u32, Failure> {
+fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, Failure> {
     let refuse = |why: String| {
         Failure::new(
             Code::Usage,
@@ -166,12 +165,12 @@ fn promotion(rollout: &RolloutStatus, to: Option<Target>) -> Result<u32, Failure
     let done = rollout.members.saturating_add(1);
     let open = match to {
         None => rollout.targets.iter().copied().find(|target| *target > rollout.open).unwrap_or(done),
-        Some(Target::All) => rollout.members,
-        Some(Target::Done) => done,
-        Some(Target::Nodes(number)) if number > rollout.members => {
+        Some(PromoteTarget::All) => rollout.members,
+        Some(PromoteTarget::Done) => done,
+        Some(PromoteTarget::Nodes(number)) if number > rollout.members => {
             return Err(refuse(format!("{number} nodes are asked for, and it has {}", rollout.members)));
         }
-        Some(Target::Nodes(number)) => number,
+        Some(PromoteTarget::Nodes(number)) => number,
     };
     if open <= rollout.open {
         return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
@@ -180,7 +179,7 @@ fn promotion(rollout: &RolloutStatus, to: Option<Target>) -> Result<u32, Failure
 }
 
 #[derive(Serialize)]
-struct Ordered {
+struct CommandReport {
     rollout: RolloutId,
     component: ComponentName,
     version: String,
@@ -193,19 +192,19 @@ struct Ordered {
 }
 
 /// `choose` returns the instruction and a description of its effect. `confirmed` skips the prompt.
-fn order(
-    order: &Order,
-    agreed: bool,
+fn send_command(
+    args: &CommandArgs,
+    confirmed: bool,
     screen: Screen,
     choose: impl FnOnce(&RolloutStatus) -> Result<(Instruction, String), Failure>,
-) -> Result<Answer, Failure> {
-    let daemon = order.which.socket.daemon()?;
+) -> Result<CommandOutput, Failure> {
+    let daemon = args.which.socket.daemon()?;
     let status = daemon.status()?.node;
-    let claimed = order.which.find_for_order(&status, || past::records(&order.which.socket))?;
+    let claimed = args.which.find_for_command(&status, || past::records(&args.which.socket))?;
     check_live(claimed)?;
-    let keys = order.operator.keys()?;
+    let keys = args.operator.keys()?;
     let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
-    let own = order.operator.own(&public, status.fleet)?;
+    let own = args.operator.local_bundle(&public, status.fleet)?;
     let subject = daemon.subject(claimed, own.as_ref().map(|own| &own.bundle))?;
     let rollout = &subject.rollout;
     let (instruction, next) = choose(rollout)?;
@@ -214,35 +213,35 @@ fn order(
     if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
         now.push_str(&format!("\n  {vouched}, by {}", own.path.display()));
     }
-    let what = instruction_words(instruction);
-    if !agreed {
+    let what = describe_instruction(instruction);
+    if !confirmed {
         let paused = if rollout.paused { " (it is paused)" } else { "" };
         confirm(&format!("{now}\n{what}{paused}: {next}"))?;
     }
-    let news = daemon.hand_over(&subject.sign(instruction, &order.note, policy, &signers)?)?;
+    let is_new = daemon.submit_fact(&subject.sign(instruction, &args.note, policy, &signers)?)?;
     if subject.vouched.is_none() {
-        order.operator.tell_of_trust(own.is_some());
+        args.operator.warn_unverified(own.is_some());
     }
-    let verdict = if news { "accepted" } else { "known already" };
+    let verdict = if is_new { "accepted" } else { "known already" };
     let text = format!("{now}\n{what} {verdict}: {next}\n");
-    let ordered = Ordered {
+    let ordered = CommandReport {
         rollout: rollout.rollout,
         component: rollout.component.clone(),
         version: rollout.version.clone(),
         members: rollout.members,
         signed_by: subject.vouched.as_ref().map(|vouched| vouched.signed_by.clone()).unwrap_or_default(),
         instruction,
-        news,
+        news: is_new,
         next,
     };
-    Ok(Answer::new(text, &ordered))
+    Ok(CommandOutput::new(text, &ordered))
 }
 
 fn check_live(rollout: &RolloutStatus) -> Result<(), Failure> {
     if rollout.ending.is_none() {
         return Ok(());
     }
-    Err(has_ended(&rollout.component, &rollout.version))
+    Err(ended_error(&rollout.component, &rollout.version))
 }
 
 /// Asks for confirmation. Fails without a terminal.
@@ -254,7 +253,7 @@ fn confirm(question: &str) -> Result<(), Failure> {
         return Err(refuse("this must be confirmed, and there is no terminal to ask on"));
     }
     let mut out = io::stderr().lock();
-    let asked = write!(out, "{}\nDo it? [y/N] ", harmless(question)).and_then(|()| out.flush());
+    let asked = write!(out, "{}\nDo it? [y/N] ", sanitise(question)).and_then(|()| out.flush());
     let mut answer = String::new();
     let answered = asked.and_then(|()| io::stdin().lock().read_line(&mut answer));
     match answered {
@@ -274,17 +273,23 @@ mod tests {
         let mut rollout = rollout("web", 1);
         rollout.open = 1;
         assert_eq!(promotion(&rollout, None), Ok(3));
-        assert_eq!(promotion(&rollout, Some(Target::All)), Ok(12));
-        assert_eq!(promotion(&rollout, Some(Target::Done)), Ok(13));
-        assert_eq!(promotion(&rollout, Some(Target::Nodes(5))), Ok(5));
-        assert_eq!(promotion(&rollout, Some(Target::Nodes(1))).expect_err("open already").code, Code::Usage);
-        assert_eq!(promotion(&rollout, Some(Target::Nodes(13))).expect_err("too many").code, Code::Usage);
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::All)), Ok(12));
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::Done)), Ok(13));
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::Nodes(5))), Ok(5));
+        assert_eq!(
+            promotion(&rollout, Some(PromoteTarget::Nodes(1))).expect_err("open already").code,
+            Code::Usage
+        );
+        assert_eq!(
+            promotion(&rollout, Some(PromoteTarget::Nodes(13))).expect_err("too many").code,
+            Code::Usage
+        );
         rollout.open = 12;
         assert_eq!(promotion(&rollout, None), Ok(13));
     }
 
     #[test]
-    fn an_ended_rollout_takes_no_orders() {
+    fn ended_rollout_rejects_commands() {
         let mut rollout = rollout("web", 1);
         assert!(check_live(&rollout).is_ok());
         rollout.ending = Some(Ending::Stopped);
@@ -293,8 +298,8 @@ mod tests {
 
     #[test]
     fn targets_are_numbers_or_words() {
-        assert_eq!(parse_target("7"), Ok(Target::Nodes(7)));
-        assert_eq!(parse_target("done"), Ok(Target::Done));
+        assert_eq!(parse_target("7"), Ok(PromoteTarget::Nodes(7)));
+        assert_eq!(parse_target("done"), Ok(PromoteTarget::Done));
         assert!(parse_target("0").is_err() && parse_target("most").is_err());
     }
 }

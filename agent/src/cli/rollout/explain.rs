@@ -7,11 +7,11 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RequirementStatus};
 use serde::Serialize;
 
-use super::find::{Found, Which};
+use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
 use crate::cli::explain::{explain, missing_lines};
 use crate::cli::failure::Failure;
-use crate::cli::screen::Answer;
+use crate::cli::screen::CommandOutput;
 
 /// Explains a rollout's state as this node sees it
 #[derive(Args, Debug)]
@@ -22,11 +22,11 @@ EXAMPLES:
   swell rollout explain web --socket data/agent.sock")]
 pub(in crate::cli) struct ExplainArgs {
     #[command(flatten)]
-    which: Which,
+    which: RolloutSelector,
 }
 
 #[derive(Serialize)]
-struct Explained {
+struct ExplainReport {
     rollout: RolloutId,
     hold: Hold,
     explanation: String,
@@ -36,16 +36,18 @@ struct Explained {
     requires: Vec<RequirementStatus>,
 }
 
-pub(super) fn run(args: &ExplainArgs) -> Result<Answer, Failure> {
+pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, Failure> {
     let agent = args.which.socket.daemon()?.status()?;
     let (status, transfers) = (agent.node, agent.transfers);
     let rollout = match args.which.find(&status, || past::records(&args.which.socket))? {
-        Found::Kept(rollout) => rollout,
-        Found::Past(record) => {
+        RolloutMatch::Tracked(rollout) => rollout,
+        RolloutMatch::Past(record) => {
             let explanation = past::explain(&record);
             let text = format!("{explanation}\n");
-            let explained = past::Explained { record: &record, explanation };
-            return Ok(Answer::new(text, &explained).judged(record.ending != Some(Ending::Stopped)));
+            let explained = past::PastExplainReport { record: &record, explanation };
+            return Ok(
+                CommandOutput::new(text, &explained).with_success(record.ending != Some(Ending::Stopped))
+            );
         }
     };
     let mut explanation = explain(&status, rollout);
@@ -58,12 +60,12 @@ pub(super) fn run(args: &ExplainArgs) -> Result<Answer, Failure> {
         ));
     }
     let text = format!("{explanation}\n");
-    let explained = Explained {
+    let explained = ExplainReport {
         rollout: rollout.rollout,
         hold: rollout.hold,
         explanation,
         local_error: rollout.local_error.clone(),
         requires: rollout.requires.clone(),
     };
-    Ok(Answer::new(text, &explained).judged(rollout.ending != Some(Ending::Stopped)))
+    Ok(CommandOutput::new(text, &explained).with_success(rollout.ending != Some(Ending::Stopped)))
 }

@@ -7,7 +7,7 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{Code, Failure};
-use crate::cli::words::some_of;
+use crate::cli::formatting::truncated_list;
 use groundswell_agent::history::RolloutRecord;
 
 /// Candidates named in an error.
@@ -15,7 +15,7 @@ const CANDIDATES_SHOWN: usize = 6;
 
 /// Selects a rollout and the agent to query.
 #[derive(Args, Debug)]
-pub(super) struct Which {
+pub(super) struct RolloutSelector {
     /// A component (its newest rollout), a version, or a prefix of a rollout id [default: the newest, preferring those
     /// in progress; pause, resume, promote and abort need it if several components have rollouts]
     #[arg(value_name = "ID")]
@@ -26,53 +26,53 @@ pub(super) struct Which {
 
 /// A rollout that the node still tracks, or its record in the agent's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found<'a> {
-    Kept(&'a RolloutStatus),
+pub(super) enum RolloutMatch<'a> {
+    Tracked(&'a RolloutStatus),
     Past(Box<RolloutRecord>),
 }
 
 /// Sort key across components, newest last. A live rollout without a start time counts as newest.
-pub(super) fn newness(began_unix_ms: Option<u64>, goes_on: bool, sequence: u64) -> (u64, u64) {
-    (began_unix_ms.unwrap_or(if goes_on { u64::MAX } else { 0 }), sequence)
+pub(super) fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u64) -> (u64, u64) {
+    (began_unix_ms.unwrap_or(if is_live { u64::MAX } else { 0 }), sequence)
 }
 
-impl Which {
+impl RolloutSelector {
     /// Also searches `history`, which must return the newest record first.
     pub(super) fn find<'a>(
         &self,
         status: &'a Status,
         history: impl FnOnce() -> Result<Vec<RolloutRecord>, Failure>,
-    ) -> Result<Found<'a>, Failure> {
+    ) -> Result<RolloutMatch<'a>, Failure> {
         match &self.id {
             None => newest(&status.rollouts, history()?),
-            Some(id) => named(&status.rollouts, id.trim(), history),
+            Some(id) => find_by_name(&status.rollouts, id.trim(), history),
         }
     }
 
     /// Finds the target of a command. If several components have rollouts one must be named, since a guess could abort
     /// the wrong one.
-    pub(super) fn find_for_order<'a>(
+    pub(super) fn find_for_command<'a>(
         &self,
         status: &'a Status,
         history: impl FnOnce() -> Result<Vec<RolloutRecord>, Failure>,
     ) -> Result<&'a RolloutStatus, Failure> {
         let Some(id) = &self.id else {
             let candidates = live_or_all(&status.rollouts);
-            let first = candidates.first().ok_or_else(none)?;
+            let first = candidates.first().ok_or_else(no_rollouts_error)?;
             if candidates.iter().all(|rollout| rollout.component == first.component) {
                 return Ok(highest(&candidates));
             }
-            let choices: Vec<Found<'_>> = candidates.into_iter().map(Found::Kept).collect();
+            let choices: Vec<RolloutMatch<'_>> = candidates.into_iter().map(RolloutMatch::Tracked).collect();
             return Err(ambiguous("several components have rollouts", &choices));
         };
-        match named(&status.rollouts, id.trim(), history)? {
-            Found::Kept(rollout) => Ok(rollout),
-            Found::Past(record) => Err(has_ended(&record.component, &record.version)),
+        match find_by_name(&status.rollouts, id.trim(), history)? {
+            RolloutMatch::Tracked(rollout) => Ok(rollout),
+            RolloutMatch::Past(record) => Err(ended_error(&record.component, &record.version)),
         }
     }
 }
 
-pub(super) fn has_ended(component: &ComponentName, version: &str) -> Failure {
+pub(super) fn ended_error(component: &ComponentName, version: &str) -> Failure {
     Failure::new(
         Code::Refused,
         format!("cannot change {component} {version}"),
@@ -81,7 +81,7 @@ pub(super) fn has_ended(component: &ComponentName, version: &str) -> Failure {
     )
 }
 
-fn none() -> Failure {
+fn no_rollouts_error() -> Failure {
     Failure::new(
         Code::NotFound,
         "cannot show a rollout",
@@ -95,49 +95,55 @@ fn live_or_all(all: &[RolloutStatus]) -> Vec<&RolloutStatus> {
     if live.is_empty() { all.iter().collect() } else { live }
 }
 
-fn newest(all: &[RolloutStatus], records: Vec<RolloutRecord>) -> Result<Found<'_>, Failure> {
+fn newest(all: &[RolloutStatus], records: Vec<RolloutRecord>) -> Result<RolloutMatch<'_>, Failure> {
     let newness = |rollout: &&RolloutStatus| {
         let record = records.iter().find(|record| record.rollout == rollout.rollout);
         let began = record.and_then(|record| record.began_unix_ms);
-        newness(began, rollout.ending.is_none(), rollout.order.sequence)
+        recency_key(began, rollout.ending.is_none(), rollout.order.sequence)
     };
     match live_or_all(all).into_iter().max_by_key(newness) {
-        Some(rollout) => Ok(Found::Kept(rollout)),
-        None => records.into_iter().next().map(|record| Found::Past(Box::new(record))).ok_or_else(none),
+        Some(rollout) => Ok(RolloutMatch::Tracked(rollout)),
+        None => records
+            .into_iter()
+            .next()
+            .map(|record| RolloutMatch::Past(Box::new(record)))
+            .ok_or_else(no_rollouts_error),
     }
 }
 
 /// An exact name wins over an id prefix, and a tracked rollout over a history record.
-fn named<'a>(
+fn find_by_name<'a>(
     all: &'a [RolloutStatus],
     id: &str,
     history: impl FnOnce() -> Result<Vec<RolloutRecord>, Failure>,
-) -> Result<Found<'a>, Failure> {
-    let kept = |is_meant: &dyn Fn(&RolloutStatus) -> bool| -> Vec<&'a RolloutStatus> {
+) -> Result<RolloutMatch<'a>, Failure> {
+    let tracked = |is_meant: &dyn Fn(&RolloutStatus) -> bool| -> Vec<&'a RolloutStatus> {
         all.iter().filter(|rollout| is_meant(rollout)).collect()
     };
-    let of_component = kept(&|rollout| rollout.component.as_str() == id);
+    let of_component = tracked(&|rollout| rollout.component.as_str() == id);
     if !of_component.is_empty() {
-        return Ok(Found::Kept(highest(&of_component)));
+        return Ok(RolloutMatch::Tracked(highest(&of_component)));
     }
-    let mut found: Vec<Found<'_>> =
-        kept(&|rollout| rollout.version == id).into_iter().map(Found::Kept).collect();
+    let mut found: Vec<RolloutMatch<'_>> =
+        tracked(&|rollout| rollout.version == id).into_iter().map(RolloutMatch::Tracked).collect();
     if found.is_empty() {
         let mut records = history()?;
         records.retain(|record| all.iter().all(|kept| kept.rollout != record.rollout));
-        let past = |record: &RolloutRecord| Found::Past(Box::new(record.clone()));
+        let past = |record: &RolloutRecord| RolloutMatch::Past(Box::new(record.clone()));
         if let Some(newest) = records.iter().find(|record| record.component.as_str() == id) {
             return Ok(past(newest));
         }
         found.extend(records.iter().filter(|record| record.version == id).map(past));
         if found.is_empty() {
-            found.extend(kept(&|rollout| begins(rollout.rollout, id)).into_iter().map(Found::Kept));
-            found.extend(records.iter().filter(|record| begins(record.rollout, id)).map(past));
+            found.extend(
+                tracked(&|rollout| has_prefix(rollout.rollout, id)).into_iter().map(RolloutMatch::Tracked),
+            );
+            found.extend(records.iter().filter(|record| has_prefix(record.rollout, id)).map(past));
         }
     }
     match found.len() {
         0 => {
-            let all: Vec<Found<'_>> = all.iter().map(Found::Kept).collect();
+            let all: Vec<RolloutMatch<'_>> = all.iter().map(RolloutMatch::Tracked).collect();
             let there = if all.is_empty() { "none".to_owned() } else { list(&all) };
             Err(Failure::new(
                 Code::NotFound,
@@ -151,15 +157,15 @@ fn named<'a>(
     }
 }
 
-fn begins(id: RolloutId, written: &str) -> bool {
-    !written.is_empty() && id.to_string().starts_with(&written.to_ascii_lowercase())
+fn has_prefix(id: RolloutId, prefix: &str) -> bool {
+    !prefix.is_empty() && id.to_string().starts_with(&prefix.to_ascii_lowercase())
 }
 
 fn highest<'a>(rollouts: &[&'a RolloutStatus]) -> &'a RolloutStatus {
     rollouts.iter().max_by_key(|rollout| rollout.order).expect("BUG: there is at least one")
 }
 
-fn ambiguous(why: &str, candidates: &[Found<'_>]) -> Failure {
+fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> Failure {
     Failure::new(
         Code::Usage,
         "cannot tell which rollout is meant",
@@ -168,15 +174,15 @@ fn ambiguous(why: &str, candidates: &[Found<'_>]) -> Failure {
     )
 }
 
-fn list(rollouts: &[Found<'_>]) -> String {
-    let name = |rollout: &Found<'_>| {
+fn list(rollouts: &[RolloutMatch<'_>]) -> String {
+    let name = |rollout: &RolloutMatch<'_>| {
         let (id, component, version) = match rollout {
-            Found::Kept(kept) => (kept.rollout, &kept.component, &kept.version),
-            Found::Past(record) => (record.rollout, &record.component, &record.version),
+            RolloutMatch::Tracked(kept) => (kept.rollout, &kept.component, &kept.version),
+            RolloutMatch::Past(record) => (record.rollout, &record.component, &record.version),
         };
         format!("{} ({component} {version})", id.0.short())
     };
-    some_of(&rollouts.iter().map(name).collect::<Vec<_>>(), CANDIDATES_SHOWN)
+    truncated_list(&rollouts.iter().map(name).collect::<Vec<_>>(), CANDIDATES_SHOWN)
 }
 
 #[cfg(test)]
@@ -186,14 +192,14 @@ mod tests {
     use groundswell_protocol::node::record::Ending;
     use groundswell_release::sample::{rollout, status};
 
-    fn which(id: Option<&str>) -> Which {
-        Which { id: id.map(ToOwned::to_owned), socket: SocketArgs::default() }
+    fn which(id: Option<&str>) -> RolloutSelector {
+        RolloutSelector { id: id.map(ToOwned::to_owned), socket: SocketArgs::default() }
     }
 
     fn find<'a>(id: Option<&str>, status: &'a Status) -> Result<&'a RolloutStatus, Failure> {
         which(id).find(status, || Ok(Vec::new())).map(|found| match found {
-            Found::Kept(rollout) => rollout,
-            Found::Past(record) => panic!("nothing was recorded, and {record:?} was found"),
+            RolloutMatch::Tracked(rollout) => rollout,
+            RolloutMatch::Past(record) => panic!("nothing was recorded, and {record:?} was found"),
         })
     }
 
@@ -213,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_wins_over_the_beginning_of_an_id() {
+    fn version_wins_over_an_id_prefix() {
         let (mut web, mut files) = (rollout("web", 1), rollout("files", 2));
         web.rollout = RolloutId(Digest([0x23; 32]));
         files.rollout = RolloutId(Digest([0x45; 32]));
@@ -224,39 +230,39 @@ mod tests {
         // Even if that version is only in the history, a command for it must not hit the other rollout.
         let status = status(vec![web]);
         let history = || Ok(vec![RolloutRecord::of(&files)]);
-        let past = Found::Past(Box::new(RolloutRecord::of(&files)));
+        let past = RolloutMatch::Past(Box::new(RolloutRecord::of(&files)));
         assert_eq!(which(Some("2")).find(&status, history), Ok(past));
-        let refused = which(Some("2")).find_for_order(&status, history).expect_err("it has ended");
+        let refused = which(Some("2")).find_for_command(&status, history).expect_err("it has ended");
         assert_eq!(refused.code, Code::Refused);
     }
 
     #[test]
-    fn what_the_fleet_no_longer_keeps_is_found_in_this_agents_records() {
+    fn retired_rollout_is_found_in_the_history() {
         let status = status(vec![rollout("web", 3)]);
         let past = RolloutRecord::of(&rollout("web", 1));
         let find = |id: &str| which(Some(id)).find(&status, || Ok(vec![past.clone()]));
-        assert_eq!(find("web"), Ok(Found::Kept(&status.rollouts[0])));
-        let found = Ok(Found::Past(Box::new(past.clone())));
+        assert_eq!(find("web"), Ok(RolloutMatch::Tracked(&status.rollouts[0])));
+        let found = Ok(RolloutMatch::Past(Box::new(past.clone())));
         assert_eq!((find("1.1.0"), find(&past.rollout.to_string()[..8])), (found.clone(), found));
         assert_eq!(find("zz").expect_err("unknown").code, Code::NotFound);
     }
 
     #[test]
-    fn without_a_name_the_newest_is_shown_and_no_order_is_given() {
+    fn without_an_id_the_newest_is_shown_but_commands_are_rejected() {
         let status = status(vec![rollout("web", 1), rollout("database", 1)]);
-        let began = |place: usize, began| RolloutRecord {
+        let began = |index: usize, began| RolloutRecord {
             began_unix_ms: Some(began),
-            ..RolloutRecord::of(&status.rollouts[place])
+            ..RolloutRecord::of(&status.rollouts[index])
         };
         let history = || Ok(vec![began(0, 2_000), began(1, 1_000)]);
-        assert_eq!(which(None).find(&status, history), Ok(Found::Kept(&status.rollouts[0])));
-        let failure = which(None).find_for_order(&status, history).expect_err("two components");
+        assert_eq!(which(None).find(&status, history), Ok(RolloutMatch::Tracked(&status.rollouts[0])));
+        let failure = which(None).find_for_command(&status, history).expect_err("two components");
         assert_eq!(failure.code, Code::Usage);
         assert!(failure.why.contains("web") && failure.why.contains("database"), "{failure}");
     }
 
     #[test]
-    fn what_is_not_clear_is_asked_back() {
+    fn ambiguous_id_lists_the_candidates() {
         let status = status(vec![rollout("web", 1), rollout("database", 1)]);
         let failure = find(Some("1.1.0"), &status).expect_err("two of that version");
         assert_eq!(failure.code, Code::Usage);
@@ -265,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_without_rollouts_says_so() {
+    fn agent_without_rollouts_gives_not_found() {
         assert_eq!(find(None, &status(Vec::new())).expect_err("none").code, Code::NotFound);
         assert_eq!(find(Some("web"), &status(Vec::new())).expect_err("none").code, Code::NotFound);
     }

@@ -8,15 +8,15 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
 use serde::Serialize;
 
-use super::find::newness;
+use super::find::recency_key;
 use super::past;
 use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen, table};
-use crate::cli::words::when;
+use crate::cli::formatting::when;
+use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_agent::history::RolloutRecord;
-use groundswell_agent::telemetry::words::{ending_words, hold_words, state_words};
+use groundswell_agent::telemetry::describe::{describe_ending, describe_hold, describe_rollout_state};
 
 /// Rows shown without `--all`. Live rollouts are always shown.
 const SHOWN: usize = 20;
@@ -36,7 +36,7 @@ pub(in crate::cli) struct ListArgs {
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct ListReport<'a> {
     /// Rollouts that the node still tracks.
     rollouts: &'a [RolloutStatus],
     /// Endings of retired rollouts.
@@ -54,72 +54,72 @@ struct Row {
     /// Unix time in milliseconds.
     began: Option<u64>,
     sequence: u64,
-    goes_on: bool,
+    is_live: bool,
 }
 
-pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let (status, history) = (args.socket.daemon()?.status()?.node, past::records(&args.socket)?);
     let rows = rows(&status, &history);
     let most = if args.all { usize::MAX } else { SHOWN };
-    let text = words(&rows, most, screen, clock::now());
+    let text = render(&rows, most, screen, clock::now());
     let history = &history[..history.len().min(most)];
-    Ok(Answer::new(text, &Listed { rollouts: &status.rollouts, ended: &status.ended, history }))
+    Ok(CommandOutput::new(text, &ListReport { rollouts: &status.rollouts, ended: &status.ended, history }))
 }
 
 /// Merges tracked rollouts, history records and bare endings, in that order of preference.
 fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<Row> {
     let records: BTreeMap<RolloutId, &RolloutRecord> =
         history.iter().map(|record| (record.rollout, record)).collect();
-    let kept: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
+    let tracked: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
     let began = |rollout: &RolloutId| records.get(rollout).and_then(|record| record.began_unix_ms);
     let of_fleet = status.rollouts.iter().map(|rollout| Row {
         rollout: rollout.rollout,
         release: format!("{} {}", rollout.component, rollout.version),
-        state: state_words(rollout),
+        state: describe_rollout_state(rollout),
         open: format!("{}/{}", rollout.open.min(rollout.members), rollout.members),
         why: match rollout.ending {
-            None => hold_words(rollout.hold).trim_start_matches("held: ").to_owned(),
+            None => describe_hold(rollout.hold).trim_start_matches("held: ").to_owned(),
             Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
         },
         began: began(&rollout.rollout),
         sequence: rollout.order.sequence,
-        goes_on: rollout.ending.is_none(),
+        is_live: rollout.ending.is_none(),
     });
-    let recorded = history.iter().filter(|record| !kept.contains(&record.rollout)).map(|record| Row {
+    let recorded = history.iter().filter(|record| !tracked.contains(&record.rollout)).map(|record| Row {
         rollout: record.rollout,
         release: format!("{} {}", record.component, record.version),
-        state: record.ending.map_or("not known", ending_words),
+        state: record.ending.map_or("not known", describe_ending),
         open: format!("{}/{}", record.open, record.members),
         why: record.stopped_why.clone().unwrap_or_default(),
         began: record.began_unix_ms,
         sequence: record.order.sequence,
-        goes_on: false,
+        is_live: false,
     });
     let unrecorded =
-        |ended: &&EndedStatus| !kept.contains(&ended.rollout) && !records.contains_key(&ended.rollout);
+        |ended: &&EndedStatus| !tracked.contains(&ended.rollout) && !records.contains_key(&ended.rollout);
     let left = status.ended.iter().filter(unrecorded).map(|ended| Row {
         rollout: ended.rollout,
         release: format!("{} sequence {}", ended.component, ended.order.sequence),
-        state: ending_words(ended.ending),
+        state: describe_ending(ended.ending),
         open: String::new(),
         why: String::new(),
         began: None,
         sequence: ended.order.sequence,
-        goes_on: false,
+        is_live: false,
     });
     let mut rows: Vec<Row> = of_fleet.chain(recorded).chain(left).collect();
-    rows.sort_by_key(|row| std::cmp::Reverse(newness(row.began, row.goes_on, row.sequence)));
+    rows.sort_by_key(|row| std::cmp::Reverse(recency_key(row.began, row.is_live, row.sequence)));
     rows
 }
 
 /// All that have not ended, since they may need an operator, and the newest others up to `most` rows.
 fn shown(rows: &[Row], most: usize) -> Vec<&Row> {
-    let live = rows.iter().filter(|row| row.goes_on).count();
-    let mut places = live..most;
-    rows.iter().filter(|row| row.goes_on || places.next().is_some()).collect()
+    let live = rows.iter().filter(|row| row.is_live).count();
+    let mut spare_rows = live..most;
+    rows.iter().filter(|row| row.is_live || spare_rows.next().is_some()).collect()
 }
 
-fn words(rows: &[Row], most: usize, screen: Screen, now: u64) -> String {
+fn render(rows: &[Row], most: usize, screen: Screen, now: u64) -> String {
     if rows.is_empty() {
         return "no rollouts yet\n".to_owned();
     }
@@ -166,7 +166,7 @@ mod tests {
             ending: Ending::Superseded,
         }];
         let rows = rows(&status, &history);
-        let text = words(&rows, 4, Screen { json: false, colour: false }, 100);
+        let text = render(&rows, 4, Screen { json: false, colour: false }, 100);
         let lines: Vec<&str> = text.lines().map(|line| line.split_at(10).1).collect();
         assert_eq!(
             lines,
@@ -184,10 +184,10 @@ mod tests {
     #[test]
     fn only_rollouts_that_ended_are_hidden() {
         let mut rows = rows(&status((1..=5).map(|sequence| rollout("web", sequence)).collect()), &[]);
-        rows[..3].iter_mut().for_each(|row| row.goes_on = false);
+        rows[..3].iter_mut().for_each(|row| row.is_live = false);
         let sequences = |most| shown(&rows, most).iter().map(|row| row.sequence).collect::<Vec<_>>();
         assert_eq!(sequences(3), [5, 2, 1]);
         assert_eq!(sequences(1), [2, 1]);
-        assert!(words(&rows, 1, Screen::new(true), 0).contains("and 3 earlier"));
+        assert!(render(&rows, 1, Screen::new(true), 0).contains("and 3 earlier"));
     }
 }

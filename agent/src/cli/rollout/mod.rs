@@ -11,7 +11,7 @@ mod votes;
 use clap::Subcommand;
 
 use super::failure::Failure;
-use super::screen::{Answer, Screen};
+use super::screen::{CommandOutput, Screen};
 
 /// Shows and controls rollouts
 #[derive(Subcommand, Debug)]
@@ -25,7 +25,7 @@ pub(super) enum RolloutVerb {
     Abort(command::AbortArgs),
 }
 
-pub(super) fn run(verb: RolloutVerb, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(verb: RolloutVerb, screen: Screen) -> Result<CommandOutput, Failure> {
     match verb {
         RolloutVerb::List(args) => list::run(&args, screen),
         RolloutVerb::Show(args) => show::run(&args, screen),

@@ -9,12 +9,12 @@ use super::votes;
 use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::Failure;
+use crate::cli::formatting::{count, span, when};
 use crate::cli::run::runtime;
 use crate::cli::screen::Screen;
-use crate::cli::words::{count, span, when};
 use groundswell_agent::control::Client;
 use groundswell_agent::history::{RolloutRecord, Stopper};
-use groundswell_agent::telemetry::words::{ending_words, signer_words};
+use groundswell_agent::telemetry::describe::{describe_ending, describe_signers};
 
 /// The agent's history, newest first.
 pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, Failure> {
@@ -23,7 +23,7 @@ pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, Failure
 
 /// Uses the same JSON keys as a tracked rollout.
 #[derive(Serialize)]
-pub(super) struct Explained<'a> {
+pub(super) struct PastExplainReport<'a> {
     #[serde(flatten)]
     pub(super) record: &'a RolloutRecord,
     pub(super) explanation: String,
@@ -32,11 +32,11 @@ pub(super) struct Explained<'a> {
 pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let release = screen.strong(&format!("{component} {version}"));
-    let state = record.ending.map_or("not known", ending_words);
+    let state = record.ending.map_or("not known", describe_ending);
     let mut text = format!("{release}  sequence {}  {state}  {open}/{members} open\n", order.sequence);
     let _ = writeln!(text, "rollout  {}", record.rollout);
     if !record.signed_by.is_empty() {
-        let _ = writeln!(text, "signed   {}", signer_words(&record.signed_by));
+        let _ = writeln!(text, "signed   {}", describe_signers(&record.signed_by));
     }
     if !record.note.is_empty() {
         let _ = writeln!(text, "note     {}", record.note);

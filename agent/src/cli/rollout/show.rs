@@ -6,13 +6,13 @@ use clap::Args;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 
-use super::find::{Found, Which};
+use super::find::{RolloutMatch, RolloutSelector};
 use super::{past, votes};
 use crate::cli::failure::Failure;
-use crate::cli::screen::{Answer, Screen, table};
+use crate::cli::formatting::{bytes, seconds};
+use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::status::rollout_line;
-use crate::cli::words::{bytes, seconds};
-use groundswell_agent::telemetry::words::{signer_words, stage_words, stop_words};
+use groundswell_agent::telemetry::describe::{describe_signers, describe_stage, describe_stop_reason};
 
 /// Shows one rollout: waves, votes with their numbers, jurors
 #[derive(Args, Debug)]
@@ -25,15 +25,15 @@ EXAMPLES:
   swell rollout show 3f2a91 --json")]
 pub(in crate::cli) struct ShowArgs {
     #[command(flatten)]
-    which: Which,
+    which: RolloutSelector,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
+pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, Failure> {
     let status = args.which.socket.daemon()?.status()?.node;
     let stopped = Some(Ending::Stopped);
     Ok(match args.which.find(&status, || past::records(&args.which.socket))? {
-        Found::Kept(rollout) => {
-            let mut text = words(rollout, screen);
+        RolloutMatch::Tracked(rollout) => {
+            let mut text = render(rollout, screen);
             // An agent before 0.2.0 has no records.
             let records =
                 (rollout.ending == stopped).then(|| past::records(&args.which.socket).ok()).flatten();
@@ -41,19 +41,19 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<Answer, Failure> {
                 let why = record.stopped_why.as_deref().unwrap_or_default();
                 let _ = writeln!(text, "\nstopped: {why}{}", past::stoppers(record));
             }
-            Answer::new(text, rollout).judged(rollout.ending != stopped)
+            CommandOutput::new(text, rollout).with_success(rollout.ending != stopped)
         }
-        Found::Past(record) => {
-            Answer::new(past::show(&record, screen), &record).judged(record.ending != stopped)
+        RolloutMatch::Past(record) => {
+            CommandOutput::new(past::show(&record, screen), &record).with_success(record.ending != stopped)
         }
     })
 }
 
-fn words(rollout: &RolloutStatus, screen: Screen) -> String {
+fn render(rollout: &RolloutStatus, screen: Screen) -> String {
     let mut text = format!("{}\n", rollout_line(rollout, screen));
     let _ = writeln!(text, "rollout  {}", rollout.rollout);
     if !rollout.signed_by.is_empty() {
-        let _ = writeln!(text, "signed   {}", signer_words(&rollout.signed_by));
+        let _ = writeln!(text, "signed   {}", describe_signers(&rollout.signed_by));
     }
     if !rollout.note.is_empty() {
         let _ = writeln!(text, "note     {}", rollout.note);
@@ -68,7 +68,7 @@ fn words(rollout: &RolloutStatus, screen: Screen) -> String {
         seconds(rollout.plan.bake_s)
     );
     let rank = rollout.my_rank.map_or_else(|| "no rank".to_owned(), |rank| format!("rank {rank}"));
-    let _ = writeln!(text, "here     {rank}: {}", stage_words(rollout.my_stage));
+    let _ = writeln!(text, "here     {rank}: {}", describe_stage(rollout.my_stage));
     let proposed = rollout.proposed.map_or_else(|| "nothing yet".to_owned(), |open| open.to_string());
     let _ = writeln!(
         text,
@@ -94,7 +94,7 @@ fn ballots(rollout: &RolloutStatus, screen: Screen) -> String {
                 if ballot.fresh { "fresh" } else { "silent" }.to_owned(),
                 ballot.term.to_string(),
                 ballot.open.to_string(),
-                ballot.stop.map_or_else(|| "-".to_owned(), |reason| stop_words(reason).to_owned()),
+                ballot.stop.map_or_else(|| "-".to_owned(), |reason| describe_stop_reason(reason).to_owned()),
             ]
         })
         .collect();

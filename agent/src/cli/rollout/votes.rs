@@ -3,7 +3,7 @@
 use groundswell_protocol::node::status::VoteStatus;
 
 use crate::cli::screen::{Screen, table};
-use groundswell_agent::telemetry::words::{numbers_words, vote_words};
+use groundswell_agent::telemetry::describe::{describe_health_numbers, describe_vote};
 
 /// Ranks below `open` are marked as open.
 pub(super) fn table_of(votes: &[VoteStatus], open: u32, screen: Screen) -> String {
@@ -11,8 +11,8 @@ pub(super) fn table_of(votes: &[VoteStatus], open: u32, screen: Screen) -> Strin
         .iter()
         .map(|vote| {
             let open = if vote.rank < open { "open" } else { "" };
-            let state = vote.state.map_or("-", vote_words);
-            let numbers = numbers_words(&vote.numbers);
+            let state = vote.state.map_or("-", describe_vote);
+            let numbers = describe_health_numbers(&vote.numbers);
             let why = [numbers, vote.note.clone()].into_iter().filter(|part| !part.is_empty());
             [
                 vote.rank.to_string(),

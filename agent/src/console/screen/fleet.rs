@@ -14,7 +14,7 @@ use super::text::{bytes, fit, fit_name};
 use super::{heading, panel};
 use crate::console::model::Model;
 use groundswell_agent::control::api::{AgentStatus, ServiceView};
-use groundswell_agent::telemetry::standing::Standing;
+use groundswell_agent::telemetry::member_health::MemberHealth;
 
 /// Three times the longest beacon interval.
 const SILENT_AFTER_MS: u64 = 180_000;
@@ -23,7 +23,7 @@ const NAME_COLUMNS: usize = 15;
 
 /// How many nodes run a release.
 #[derive(Default)]
-struct Running {
+struct VersionCount {
     nodes: usize,
     unhealthy: usize,
 }
@@ -94,16 +94,16 @@ fn version_lines(
     rows: usize,
     palette: Palette,
 ) -> Vec<Line<'static>> {
-    let mut running: BTreeMap<RolloutId, Running> = BTreeMap::new();
+    let mut running: BTreeMap<RolloutId, VersionCount> = BTreeMap::new();
     for member in &status.node.members {
         for installed in &member.installed {
             let entry = running.entry(installed.rollout).or_default();
             entry.nodes += 1;
-            let standing = Standing::of(&status.node, member, installed);
-            entry.unhealthy += usize::from(standing == Standing::Unhealthy);
+            let standing = MemberHealth::of(&status.node, member, installed);
+            entry.unhealthy += usize::from(standing == MemberHealth::Unhealthy);
         }
     }
-    let mut named: Vec<(String, Running)> = running
+    let mut named: Vec<(String, VersionCount)> = running
         .into_iter()
         .map(|(id, running)| (model.name_of(id).unwrap_or_else(|| id.0.short()), running))
         .collect();
@@ -125,7 +125,7 @@ fn version_lines(
 
 fn version_line(
     name: &str,
-    running: &Running,
+    running: &VersionCount,
     members: usize,
     columns: usize,
     palette: Palette,

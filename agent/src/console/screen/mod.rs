@@ -24,17 +24,17 @@ use palette::Palette;
 use text::{clock, cut, wrap};
 
 /// Minimum terminal size, as columns and rows.
-pub const SMALLEST: (u16, u16) = (72, 20);
+pub const TERMINAL_SIZE_MIN: (u16, u16) = (72, 20);
 /// From this height on, the top panels are taller.
-const ROOMY_ROWS: u16 = 32;
+const TALL_ROWS: u16 = 32;
 /// Rows that an alarm may take.
 const ALARM_ROWS: usize = 2;
 
 pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let palette = Palette::new(model.colour);
     let area = frame.area();
-    if area.width < SMALLEST.0 || area.height < SMALLEST.1 {
-        let (width, height) = SMALLEST;
+    if area.width < TERMINAL_SIZE_MIN.0 || area.height < TERMINAL_SIZE_MIN.1 {
+        let (width, height) = TERMINAL_SIZE_MIN;
         let words = format!(
             "The console needs {width} columns and {height} rows; this terminal has {} and {}. q quits.",
             area.width, area.height
@@ -45,7 +45,7 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let alarm =
         alarm(model).map_or(Vec::new(), |words| wrap(&words, usize::from(area.width) - 4, ALARM_ROWS));
     let alarm_rows = u16::try_from(alarm.len()).unwrap_or(0);
-    let top = if area.height >= ROOMY_ROWS { 9 } else { 6 };
+    let top = if area.height >= TALL_ROWS { 9 } else { 6 };
     let waves = model.selected().map_or(1, |rollout| rollout.targets.len());
     let detail = u16::try_from(waves + 5).unwrap_or(u16::MAX);
     let fixed = 2 + alarm_rows + top;
@@ -74,7 +74,7 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     rollout::draw_list(frame, rollouts_area, model, palette);
     rollout::draw_details(frame, detail_rows, model, palette);
     tails::draw_votes(frame, votes_area, model, palette);
-    tails::draw_gossip(frame, gossip_area, model, palette);
+    tails::draw_events(frame, gossip_area, model, palette);
     draw_keys(frame, key_row, model, palette);
     overlay::draw(frame, area, model, palette);
 }
@@ -109,8 +109,8 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette
         let node = &status.node;
         left.push(Span::styled(node.fleet_name.clone(), palette.accent()));
         let about = format!("  node {}  policy {}  census {}", node.node.short(), node.policy, node.census);
-        let room = usize::from(left_area.width).saturating_sub(Line::from(left.clone()).width() + 1);
-        left.push(Span::styled(cut(&about, room), palette.dim()));
+        let available = usize::from(left_area.width).saturating_sub(Line::from(left.clone()).width() + 1);
+        left.push(Span::styled(cut(&about, available), palette.dim()));
     }
     frame.render_widget(Line::from(left), left_area);
     frame.render_widget(right, right_area);
@@ -141,7 +141,7 @@ fn alarm(model: &Model) -> Option<String> {
 
 fn draw_keys(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     if let Some(notice) = &model.notice {
-        let (mark, style) = if notice.bad { ("✗", palette.bad()) } else { ("›", palette.accent()) };
+        let (mark, style) = if notice.is_error { ("✗", palette.bad()) } else { ("›", palette.accent()) };
         frame.render_widget(Line::from(Span::styled(format!(" {mark} {}", notice.text), style)), area);
         return;
     }

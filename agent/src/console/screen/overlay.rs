@@ -7,7 +7,7 @@ use ratatui::widgets::{Block, BorderType, Clear, Padding, Paragraph, Wrap};
 
 use super::palette::Palette;
 use super::text::wrap;
-use super::waves::Standing;
+use super::waves::NodeProgress;
 use crate::console::model::{Model, Overlay};
 
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
@@ -90,9 +90,9 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
         "A wave's bar shows its nodes in the order of their turn:",
         palette.dim(),
     )));
-    let standings = Standing::ALL.map(|standing| {
+    let standings = NodeProgress::ALL.map(|standing| {
         let (symbol, style) = (standing.symbol(), standing.style(palette));
-        [Span::styled(format!("{symbol} "), style), Span::raw(format!("{:<13}", standing.word()))]
+        [Span::styled(format!("{symbol} "), style), Span::raw(format!("{:<13}", standing.label()))]
     });
     for row in standings.chunks(3) {
         lines.push(Line::from_iter(row.iter().flatten().cloned()));

@@ -12,7 +12,7 @@ use super::palette::Palette;
 use super::text::{bytes, cut, fit_name, span};
 use super::{heading, panel, waves};
 use crate::console::model::Model;
-use groundswell_agent::telemetry::words::{hold_words, stage_words, state_words};
+use groundswell_agent::telemetry::describe::{describe_hold, describe_rollout_state, describe_stage};
 
 /// From this width on, the list shows the wave.
 const WIDE_COLUMNS: usize = 50;
@@ -26,9 +26,9 @@ pub(super) fn draw_list(frame: &mut Frame<'_>, area: Rect, model: &Model, palett
         return;
     }
     let selected = model.selected().map(|rollout| rollout.rollout);
-    let place = rollouts.iter().position(|rollout| Some(rollout.rollout) == selected).unwrap_or(0);
+    let index = rollouts.iter().position(|rollout| Some(rollout.rollout) == selected).unwrap_or(0);
     let rows = usize::from(inside.height);
-    let first = (place + 1).saturating_sub(rows);
+    let first = (index + 1).saturating_sub(rows);
     let lines = rollouts.iter().skip(first).take(rows).map(|rollout| {
         list_line(rollout, Some(rollout.rollout) == selected, usize::from(inside.width), palette)
     });
@@ -37,7 +37,7 @@ pub(super) fn draw_list(frame: &mut Frame<'_>, area: Rect, model: &Model, palett
 
 /// A rollout's state as a symbol, a word and a style.
 fn state_of(rollout: &RolloutStatus, palette: Palette) -> (&'static str, &'static str, Style) {
-    let word = state_words(rollout);
+    let word = describe_rollout_state(rollout);
     let (symbol, style) = match (rollout.ending, word) {
         (Some(Ending::Done), _) => ("✓", palette.good()),
         (Some(Ending::Stopped), _) => ("■", palette.bad()),
@@ -58,7 +58,7 @@ fn list_line(rollout: &RolloutStatus, chosen: bool, columns: usize, palette: Pal
     let open = rollout.open.min(rollout.members);
     let waves = rollout.targets.len();
     let wave = match rollout.ending {
-        None if open > 0 => format!("wave {} of {waves}", waves::reached(rollout)),
+        None if open > 0 => format!("wave {} of {waves}", waves::current_wave(rollout)),
         _ => String::new(),
     };
     let mut spans = vec![
@@ -133,17 +133,17 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
         Some(Ending::Stopped) => {
             format!("stopped: {}", rollout.stopped_why.as_deref().unwrap_or("the reason is not known here"))
         }
-        None if rollout.ballots.iter().any(|ballot| ballot.stop.is_some()) => stop_words(rollout),
+        None if rollout.ballots.iter().any(|ballot| ballot.stop.is_some()) => describe_stop_ballots(rollout),
         None if rollout.paused => format!("{word} by an operator"),
         None => {
             let clock = rollout.hold_left_ms.map_or(String::new(), |left| format!(" or in {}", span(left)));
-            format!("{}; stops at {} bad{clock}", hold_words(rollout.hold), rollout.tally.stop_at)
+            format!("{}; stops at {} bad{clock}", describe_hold(rollout.hold), rollout.tally.stop_at)
         }
     };
     Line::from(Span::styled(cut(&format!("{symbol} {words}"), columns), style))
 }
 
-fn stop_words(rollout: &RolloutStatus) -> String {
+fn describe_stop_ballots(rollout: &RolloutStatus) -> String {
     let stops = rollout.ballots.iter().filter(|ballot| ballot.stop.is_some()).count();
     let needed = rollout.quorum.stoppers();
     let jurors = if stops == 1 { "juror says" } else { "jurors say" };
@@ -153,7 +153,7 @@ fn stop_words(rollout: &RolloutStatus) -> String {
 fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Palette) -> Line<'static> {
     let mut words = match rollout.my_rank {
         Some(rank) => {
-            format!("this node: rank {rank}, {}", stage_words(rollout.my_stage))
+            format!("this node: rank {rank}, {}", describe_stage(rollout.my_stage))
         }
         None => "this node: takes no part".to_owned(),
     };

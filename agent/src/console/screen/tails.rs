@@ -15,7 +15,9 @@ use super::text::{clock, cut, wrap};
 use super::{heading, panel};
 use crate::console::model::{Model, TailLine};
 use groundswell_agent::control::api::EventLine;
-use groundswell_agent::telemetry::words::{hold_words, instruction_words, rollout_of, sentence};
+use groundswell_agent::telemetry::describe::{
+    describe_event, describe_hold, describe_instruction, rollout_of,
+};
 
 /// Lines that one vote's reason or one event may take.
 const WRAP_LINES: usize = 3;
@@ -47,14 +49,14 @@ pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palet
         frame.render_widget(Line::from(Span::styled("none yet", palette.dim())), inside);
         return;
     }
-    frame.render_widget(Paragraph::new(bottom(blocks, rows)), inside);
+    frame.render_widget(Paragraph::new(newest_that_fit(blocks, rows)), inside);
 }
 
 /// Draws all events but votes.
-pub(super) fn draw_gossip(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
+pub(super) fn draw_events(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let inside = panel(frame, area, heading("Events", palette), palette);
     let (columns, rows) = (usize::from(inside.width), usize::from(inside.height));
-    let blocks = model.gossip.iter().rev().take(rows).map(|line| match line {
+    let blocks = model.events.iter().rev().take(rows).map(|line| match line {
         TailLine::Event(line) => event_lines(line, model, columns, palette),
         TailLine::Missed(missed) => {
             let words = format!("… {missed} events were missed");
@@ -66,11 +68,11 @@ pub(super) fn draw_gossip(frame: &mut Frame<'_>, area: Rect, model: &Model, pale
         frame.render_widget(Line::from(Span::styled("none yet", palette.dim())), inside);
         return;
     }
-    frame.render_widget(Paragraph::new(bottom(blocks, rows)), inside);
+    frame.render_widget(Paragraph::new(newest_that_fit(blocks, rows)), inside);
 }
 
 /// Fits blocks, given newest first, into `rows` lines with the oldest on top. Only the newest may be truncated.
-fn bottom(blocks: Vec<Vec<Line<'static>>>, rows: usize) -> Vec<Line<'static>> {
+fn newest_that_fit(blocks: Vec<Vec<Line<'static>>>, rows: usize) -> Vec<Line<'static>> {
     let mut kept: Vec<Vec<Line<'static>>> = Vec::new();
     let mut left = rows;
     for mut block in blocks {
@@ -84,7 +86,7 @@ fn bottom(blocks: Vec<Vec<Line<'static>>>, rows: usize) -> Vec<Line<'static>> {
     kept.into_iter().rev().flatten().collect()
 }
 
-fn vote_look(state: VoteState, palette: Palette) -> (&'static str, &'static str, Style) {
+fn vote_style(state: VoteState, palette: Palette) -> (&'static str, &'static str, Style) {
     match state {
         VoteState::Staged => ("▪", "staged", palette.dim()),
         VoteState::Skip(_) => ("−", "skips", palette.dim()),
@@ -105,7 +107,7 @@ fn vote_lines(
     columns: usize,
     palette: Palette,
 ) -> Vec<Line<'static>> {
-    let (symbol, word, style) = vote_look(state, palette);
+    let (symbol, word, style) = vote_style(state, palette);
     let mut first = vec![
         Span::styled(format!("{lead} "), palette.dim()),
         Span::styled(format!("{symbol} "), style),
@@ -127,8 +129,8 @@ fn vote_lines(
 }
 
 fn event_lines(line: &EventLine, model: &Model, columns: usize, palette: Palette) -> Vec<Line<'static>> {
-    let (symbol, style) = event_look(&line.event, palette);
-    let words = event_words(&line.event, model);
+    let (symbol, style) = event_style(&line.event, palette);
+    let words = summarise_event(&line.event, model);
     let mut wrapped = wrap(&words, columns.saturating_sub(LEAD_COLUMNS), WRAP_LINES).into_iter();
     let mut lines = vec![Line::from(vec![
         Span::styled(format!("{} ", clock(line.unix_ms)), palette.dim()),
@@ -139,7 +141,7 @@ fn event_lines(line: &EventLine, model: &Model, columns: usize, palette: Palette
     lines
 }
 
-fn event_look(event: &Event, palette: Palette) -> (&'static str, Style) {
+fn event_style(event: &Event, palette: Palette) -> (&'static str, Style) {
     match event {
         Event::Done { .. } | Event::Recovered { .. } => ("✓", palette.good()),
         Event::Health { report, .. } => match report.health {
@@ -161,7 +163,7 @@ fn event_look(event: &Event, palette: Palette) -> (&'static str, Style) {
 }
 
 /// A short description, with the rollout's name instead of its id.
-fn event_words(event: &Event, model: &Model) -> String {
+fn summarise_event(event: &Event, model: &Model) -> String {
     let name = rollout_of(event).map(|id| model.name_of(id).unwrap_or_else(|| id.0.short()));
     let name = name.unwrap_or_default();
     match event {
@@ -177,13 +179,13 @@ fn event_words(event: &Event, model: &Model) -> String {
         Event::StopBallot { .. } => format!("{name}: this node votes to stop"),
         Event::Commanded { instruction, note, .. } => {
             let why = if note.is_empty() { String::new() } else { format!(": {note}") };
-            format!("{name}: operator orders {}{why}", instruction_words(*instruction))
+            format!("{name}: operator orders {}{why}", describe_instruction(*instruction))
         }
-        Event::Holding { hold, .. } => format!("{name}: {}", hold_words(*hold)),
+        Event::Holding { hold, .. } => format!("{name}: {}", describe_hold(*hold)),
         Event::Synced { with, learned } => format!("synced with {}, {learned} new", with.short()),
         Event::Vote { .. } => String::new(),
         _ => {
-            let sentence = sentence(event);
+            let sentence = describe_event(event);
             let sentence = sentence.trim_end_matches('.');
             if name.is_empty() { sentence.to_owned() } else { format!("{name}: {sentence}") }
         }

@@ -69,8 +69,8 @@ pub(super) fn fit_name(name: &str, columns: usize) -> String {
         return fit(name, columns);
     };
     let version = cut(version, columns.saturating_sub(4));
-    let room = columns.saturating_sub(width(&version) + 1);
-    fit(&format!("{} {version}", cut(component, room)), columns)
+    let available = columns.saturating_sub(width(&version) + 1);
+    fit(&format!("{} {version}", cut(component, available)), columns)
 }
 
 /// `text` broken into at most `lines` lines of `columns` at spaces; the last is cut.
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_texts() {
+    fn values_are_formatted_and_text_fits_its_columns() {
         assert_eq!(clock(86_400_000 + 3_723_999), "01:02:03");
         assert_eq!([bytes(999), bytes(1_250), bytes(21_400_000)], ["999 B", "1.2 kB", "21.4 MB"]);
         assert_eq!([span(1_500), span(3_540_000)], ["1 s", "59 min"]);

@@ -11,13 +11,13 @@ use super::text::cut;
 /// Columns of a wave's label.
 const LABEL_COLUMNS: usize = 10;
 /// Width of the summary after a bar.
-const WORDS_COLUMNS: usize = 30;
+const SUMMARY_COLUMNS: usize = 30;
 /// The widest cell of one node.
 const CELL_COLUMNS_MAX: usize = 4;
 
 /// A node's progress in a rollout, in the order of a bar's segments.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Standing {
+pub(super) enum NodeProgress {
     Healthy,
     Trying,
     Failed,
@@ -30,7 +30,7 @@ pub(super) enum Standing {
     Closed,
 }
 
-impl Standing {
+impl NodeProgress {
     pub(super) const ALL: [Self; 7] =
         [Self::Healthy, Self::Trying, Self::Failed, Self::Skips, Self::Open, Self::Staged, Self::Closed];
 
@@ -46,7 +46,7 @@ impl Standing {
         }
     }
 
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn label(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
             Self::Trying => "trying",
@@ -70,7 +70,7 @@ impl Standing {
 }
 
 /// The number of the wave that is open, counted from 1; 0 before the first.
-pub(super) fn reached(rollout: &RolloutStatus) -> usize {
+pub(super) fn current_wave(rollout: &RolloutStatus) -> usize {
     if rollout.open == 0 {
         return 0;
     }
@@ -78,24 +78,24 @@ pub(super) fn reached(rollout: &RolloutStatus) -> usize {
     (full + 1).min(rollout.targets.len())
 }
 
-fn standings(rollout: &RolloutStatus) -> Vec<Standing> {
-    let closed = |rank: u32| if rank < rollout.open { Standing::Open } else { Standing::Closed };
-    let mut standings: Vec<_> = (0..rollout.members).map(closed).collect();
+fn progress_by_rank(rollout: &RolloutStatus) -> Vec<NodeProgress> {
+    let closed = |rank: u32| if rank < rollout.open { NodeProgress::Open } else { NodeProgress::Closed };
+    let mut states: Vec<_> = (0..rollout.members).map(closed).collect();
     for vote in &rollout.votes {
         let open = vote.rank < rollout.open;
-        let standing = match vote.state {
-            Some(VoteState::Healthy) => Standing::Healthy,
-            Some(VoteState::Trying) => Standing::Trying,
-            Some(VoteState::Failed(_)) => Standing::Failed,
-            Some(VoteState::Skip(_)) => Standing::Skips,
-            Some(VoteState::Staged) if !open => Standing::Staged,
+        let state = match vote.state {
+            Some(VoteState::Healthy) => NodeProgress::Healthy,
+            Some(VoteState::Trying) => NodeProgress::Trying,
+            Some(VoteState::Failed(_)) => NodeProgress::Failed,
+            Some(VoteState::Skip(_)) => NodeProgress::Skips,
+            Some(VoteState::Staged) if !open => NodeProgress::Staged,
             Some(VoteState::Staged) | None => continue,
         };
-        if let Some(place) = standings.get_mut(vote.rank as usize) {
-            *place = standing;
+        if let Some(entry) = states.get_mut(vote.rank as usize) {
+            *entry = state;
         }
     }
-    standings
+    states
 }
 
 /// One line for each wave, at most `rows`; around the open one if they do not fit.
@@ -105,32 +105,32 @@ pub(super) fn lines(
     rows: usize,
     palette: Palette,
 ) -> Vec<Line<'static>> {
-    let standings = standings(rollout);
-    let bar_columns = columns.saturating_sub(LABEL_COLUMNS + WORDS_COLUMNS).max(10);
+    let states = progress_by_rank(rollout);
+    let bar_columns = columns.saturating_sub(LABEL_COLUMNS + SUMMARY_COLUMNS).max(10);
     let mut waves = Vec::new();
     let mut from = 0;
     for target in &rollout.targets {
-        let to = (*target as usize).clamp(from, standings.len());
-        waves.push(&standings[from..to]);
+        let to = (*target as usize).clamp(from, states.len());
+        waves.push(&states[from..to]);
         from = to;
     }
     let largest = waves.iter().map(|wave| wave.len()).max().unwrap_or(0);
     let cell = (bar_columns / largest.max(1)).clamp(1, CELL_COLUMNS_MAX);
-    let open = reached(rollout);
+    let open = current_wave(rollout);
     let first = open.saturating_sub(rows / 2 + 1).min(waves.len().saturating_sub(rows));
     let ended = rollout.ending.is_some();
-    let line = |(place, wave): (usize, &&[Standing])| {
-        let mark = if place + 1 == open && !ended { "▸" } else { " " };
-        let label = format!("wave {:<2}{mark} ", place + 1);
+    let line = |(index, wave): (usize, &&[NodeProgress])| {
+        let mark = if index + 1 == open && !ended { "▸" } else { " " };
+        let label = format!("wave {:<2}{mark} ", index + 1);
         let mut spans = vec![Span::raw(format!("{label:<LABEL_COLUMNS$}"))];
         spans.extend(bar(wave, cell, bar_columns, palette));
-        spans.push(Span::styled(cut(&words(wave), WORDS_COLUMNS), palette.dim()));
+        spans.push(Span::styled(cut(&summary(wave), SUMMARY_COLUMNS), palette.dim()));
         Line::from(spans)
     };
     waves.iter().enumerate().skip(first).take(rows).map(line).collect()
 }
 
-fn bar(wave: &[Standing], cell: usize, columns: usize, palette: Palette) -> Vec<Span<'static>> {
+fn bar(wave: &[NodeProgress], cell: usize, columns: usize, palette: Palette) -> Vec<Span<'static>> {
     let mut spans: Vec<_> = if wave.len() <= columns {
         wave.iter().map(|standing| node_cell(*standing, cell, palette)).collect()
     } else {
@@ -147,19 +147,20 @@ fn bar(wave: &[Standing], cell: usize, columns: usize, palette: Palette) -> Vec<
 }
 
 /// Wide cells leave a gap, so that nodes can be counted.
-fn node_cell(standing: Standing, columns: usize, palette: Palette) -> Span<'static> {
-    let filled = matches!(standing, Standing::Healthy | Standing::Trying);
+fn node_cell(state: NodeProgress, columns: usize, palette: Palette) -> Span<'static> {
+    let filled = matches!(state, NodeProgress::Healthy | NodeProgress::Trying);
     let text = match (columns, filled) {
-        (1, _) => standing.symbol().to_owned(),
-        (columns, true) => standing.symbol().repeat(columns - 1) + " ",
-        (columns, false) => format!("{:<columns$}", format!("{:>1$}", standing.symbol(), columns / 2)),
+        (1, _) => state.symbol().to_owned(),
+        (columns, true) => state.symbol().repeat(columns - 1) + " ",
+        (columns, false) => format!("{:<columns$}", format!("{:>1$}", state.symbol(), columns / 2)),
     };
-    Span::styled(text, standing.style(palette))
+    Span::styled(text, state.style(palette))
 }
 
 /// Divides `columns` proportionally, with at least one for each state that occurs.
-fn shares(wave: &[Standing], columns: usize) -> Vec<(Standing, usize)> {
-    let counts = Standing::ALL.map(|standing| (standing, wave.iter().filter(|it| **it == standing).count()));
+fn shares(wave: &[NodeProgress], columns: usize) -> Vec<(NodeProgress, usize)> {
+    let counts =
+        NodeProgress::ALL.map(|standing| (standing, wave.iter().filter(|it| **it == standing).count()));
     let mut shares: Vec<_> = counts
         .into_iter()
         .filter(|(_, count)| *count > 0)
@@ -172,10 +173,10 @@ fn shares(wave: &[Standing], columns: usize) -> Vec<(Standing, usize)> {
     shares
 }
 
-fn words(wave: &[Standing]) -> String {
-    let counts = Standing::ALL.into_iter().filter_map(|standing| {
+fn summary(wave: &[NodeProgress]) -> String {
+    let counts = NodeProgress::ALL.into_iter().filter_map(|standing| {
         let count = wave.iter().filter(|it| **it == standing).count();
-        (count > 0).then(|| format!("{count} {}", standing.word()))
+        (count > 0).then(|| format!("{count} {}", standing.label()))
     });
     Vec::from_iter(counts).join(", ")
 }
@@ -186,10 +187,10 @@ mod tests {
 
     #[test]
     fn shares_fill_the_bar_and_show_even_one_failure() {
-        let mut wave = vec![Standing::Healthy; 9_000];
-        wave.extend([Standing::Failed, Standing::Open]);
+        let mut wave = vec![NodeProgress::Healthy; 9_000];
+        wave.extend([NodeProgress::Failed, NodeProgress::Open]);
         let shares = shares(&wave, 40);
         assert_eq!(shares.iter().map(|(_, columns)| columns).sum::<usize>(), 40);
-        assert!(shares.iter().any(|(standing, columns)| *standing == Standing::Failed && *columns == 1));
+        assert!(shares.iter().any(|(standing, columns)| *standing == NodeProgress::Failed && *columns == 1));
     }
 }

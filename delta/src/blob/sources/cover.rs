@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::limits::SOURCES_MAX;
 
-use super::marks::Hit;
+use super::fingerprints::Hit;
 
 /// Each source must add at least 1/N of the new file.
-const GAIN_PART: u64 = 64;
+const GAIN_DIVISOR: u64 = 64;
 /// Each source must also add this many bytes, or half of a tiny file.
 const GAIN_BYTES_MIN: u64 = 256;
 /// The file at the same path gets a bonus of 1/N, because sampling is inexact.
-const SAME_PATH_PART: u64 = 16;
+const SAME_PATH_DIVISOR: u64 = 16;
 
 /// Sources, best first, and the estimated bytes that they cover.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(super) fn cover(
     same_path: Option<u32>,
     admits: &dyn Fn(u32) -> bool,
 ) -> Cover {
-    let least = (bytes / GAIN_PART).max(GAIN_BYTES_MIN.min(bytes / 2));
+    let least = (bytes / GAIN_DIVISOR).max(GAIN_BYTES_MIN.min(bytes / 2));
     let mut cover = Cover::default();
     while cover.sources.len() < SOURCES_MAX {
         let Some((best, gain)) = best(&hits, same_path, admits) else { break };
@@ -36,7 +36,7 @@ pub(super) fn cover(
         }
         cover.sources.push(best);
         cover.bytes += gain;
-        hits.retain(|hit| hit.places.iter().all(|place| place.entry != best));
+        hits.retain(|hit| hit.occurrences.iter().all(|place| place.entry != best));
     }
     cover
 }
@@ -44,12 +44,12 @@ pub(super) fn cover(
 /// The file that covers the most bytes, and that count. Ties go to the same path, then the lowest index.
 fn best(hits: &[Hit], same_path: Option<u32>, admits: &dyn Fn(u32) -> bool) -> Option<(u32, u64)> {
     let mut sums = BTreeMap::new();
-    for place in hits.iter().flat_map(|hit| &hit.places) {
+    for place in hits.iter().flat_map(|hit| &hit.occurrences) {
         *sums.entry(place.entry).or_insert(0) += place.bytes;
     }
     let worth = |entry: u32, bytes: u64| {
         let same = same_path == Some(entry);
-        (if same { bytes + bytes / SAME_PATH_PART } else { bytes }, same)
+        (if same { bytes + bytes / SAME_PATH_DIVISOR } else { bytes }, same)
     };
     let admitted = sums.into_iter().filter(|(entry, _)| admits(*entry));
     admitted.min_by_key(|(entry, bytes)| (std::cmp::Reverse(worth(*entry, *bytes)), *entry))
@@ -57,25 +57,25 @@ fn best(hits: &[Hit], same_path: Option<u32>, admits: &dyn Fn(u32) -> bool) -> O
 
 #[cfg(test)]
 mod tests {
-    use super::super::marks::Place;
+    use super::super::fingerprints::Occurrence;
     use super::*;
 
     fn hits(groups: &[(usize, &[u32])]) -> Vec<Hit> {
         let hit = |entries: &&[u32]| Hit {
-            places: entries.iter().map(|entry| Place { entry: *entry, bytes: 10 }).collect(),
+            occurrences: entries.iter().map(|entry| Occurrence { entry: *entry, bytes: 10 }).collect(),
         };
         groups.iter().flat_map(|(count, entries)| (0..*count).map(move |_| hit(entries))).collect()
     }
 
     #[test]
-    fn each_source_has_most_of_what_the_others_have_not() {
+    fn each_source_covers_the_most_remaining_bytes() {
         let all = hits(&[(50, &[1, 2]), (30, &[1]), (40, &[3]), (1, &[4])]);
         let found = cover(all, 1500, None, &|_| true);
         assert_eq!(found, Cover { sources: vec![1, 3], bytes: 1200 });
     }
 
     #[test]
-    fn what_is_not_admitted_is_no_source() {
+    fn excluded_files_are_never_sources() {
         let found = cover(hits(&[(50, &[1, 2])]), 500, None, &|entry| entry != 1);
         assert_eq!(found.sources, [2]);
     }

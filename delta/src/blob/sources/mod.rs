@@ -4,30 +4,30 @@
 //! names are the fallback. A poor choice makes the delta larger, never wrong.
 
 mod cover;
-mod likeness;
-mod marks;
+mod fingerprints;
+mod names;
 
 use crate::access::{ReadAt, ReadTree};
 use crate::limits::{SOURCES_BYTES_MAX, SOURCES_MAX};
 use crate::tree::{Entry, Tree};
 
-use super::files::{ByContent, File, file, files};
+use super::files::{File, FilesByDigest, file, files};
 use super::make::DiffError;
 use cover::cover;
-use likeness::Likeness;
-use marks::{ChunkMarks, OldMarks, marks_of};
+use fingerprints::{ChunkFingerprints, TreeFingerprints, fingerprint_file};
+use names::NameIndex;
 
 /// Sources up to this size are allowed for any new file.
 const SOURCE_BYTES_SMALL: u64 = 8 << 20;
 /// A larger source is worth reading only if it is at most this many times the new file's size.
 const SOURCE_RATIO_MAX: u64 = 64;
 /// Skip sampling if shared chunks cover at least 1/N of the new file.
-const CHUNKS_PART: u64 = 2;
+const CHUNK_COVER_DIVISOR: u64 = 2;
 /// Add a similarly named file if content covers less than 1/N of the new file.
-const NAMED_PART: u64 = 8;
+const NAME_FALLBACK_DIVISOR: u64 = 8;
 
 /// A new or changed file and its sources.
-pub(super) struct Choice<'a> {
+pub(super) struct SourceChoice<'a> {
     pub(super) new: File<'a>,
     pub(super) sources: Vec<File<'a>>,
 }
@@ -38,39 +38,39 @@ pub(super) fn choose<'a>(
     old_files: &impl ReadTree,
     new: &'a Tree,
     new_files: &impl ReadTree,
-) -> Result<Vec<Choice<'a>>, DiffError> {
-    let known = ByContent::new(old);
-    let chunks = ChunkMarks::new(old);
-    let likeness = Likeness::new(old);
-    let mut content: Option<OldMarks> = None;
+) -> Result<Vec<SourceChoice<'a>>, DiffError> {
+    let known = FilesByDigest::new(old);
+    let chunks = ChunkFingerprints::new(old);
+    let by_name = NameIndex::new(old);
+    let mut content: Option<TreeFingerprints> = None;
     let mut choices = Vec::new();
     for new in files(new).filter(|new| new.bytes > 0 && known.get(new.digest).is_none()) {
-        let admits = |at: u32| file(old, at).is_some_and(|old| may_serve(old.bytes, new.bytes));
+        let admits = |at: u32| file(old, at).is_some_and(|old| is_eligible_source(old.bytes, new.bytes));
         let same_path = old.entries().binary_search_by(|entry| entry.path.cmp(&new.entry.path)).ok();
         let same_path = same_path.and_then(|at| u32::try_from(at).ok());
         let mut covered = cover(chunks.hits(new.chunks), new.bytes, same_path, &admits);
-        if covered.bytes < new.bytes / CHUNKS_PART {
+        if covered.bytes < new.bytes / CHUNK_COVER_DIVISOR {
             let known = match &content {
                 Some(known) => known,
-                None => content.insert(OldMarks::read(old, old_files)?),
+                None => content.insert(TreeFingerprints::read(old, old_files)?),
             };
-            let marks = marks_of(new_files, new.entry, known.level_for(new.bytes))?;
+            let marks = fingerprint_file(new_files, new.entry, known.level_for(new.bytes))?;
             covered = cover(known.hits(&marks), new.bytes, same_path, &admits);
         }
         let mut sources = covered.sources;
-        if covered.bytes < new.bytes / NAMED_PART
-            && let Some(named) = likeness.find(new.entry, same_path).filter(|at| admits(*at))
+        if covered.bytes < new.bytes / NAME_FALLBACK_DIVISOR
+            && let Some(named) = by_name.find(new.entry, same_path).filter(|at| admits(*at))
         {
             sources.retain(|at| *at != named);
             sources.insert(0, named);
             sources.truncate(SOURCES_MAX);
         }
-        choices.push(Choice { new, sources: in_one_window(old, &sources) });
+        choices.push(SourceChoice { new, sources: in_one_window(old, &sources) });
     }
     Ok(choices)
 }
 
-fn may_serve(old: u64, new: u64) -> bool {
+fn is_eligible_source(old: u64, new: u64) -> bool {
     let worth = old <= SOURCE_BYTES_SMALL || old / SOURCE_RATIO_MAX <= new;
     old > 0 && worth
 }
@@ -78,11 +78,11 @@ fn may_serve(old: u64, new: u64) -> bool {
 /// The leading sources that fit in one patch window. The first is always included.
 fn in_one_window<'a>(old: &'a Tree, sources: &[u32]) -> Vec<File<'a>> {
     let first = sources.first().and_then(|at| file(old, *at)).map_or(0, |best| best.bytes);
-    let mut room = SOURCES_BYTES_MAX.max(first);
+    let mut capacity = SOURCES_BYTES_MAX.max(first);
     let fitting = sources
         .iter()
         .filter_map(|at| file(old, *at))
-        .take_while(|source| room.checked_sub(source.bytes).inspect(|left| room = *left).is_some());
+        .take_while(|source| capacity.checked_sub(source.bytes).inspect(|left| capacity = *left).is_some());
     fitting.collect()
 }
 

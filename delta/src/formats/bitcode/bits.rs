@@ -60,35 +60,35 @@ impl<'a> BitReader<'a> {
 pub(super) struct BitWriter {
     bytes: Vec<u8>,
     /// Bits that do not fill a word yet.
-    rest: u64,
-    rest_bits: u32,
+    pending: u64,
+    pending_bits: u32,
 }
 
 impl BitWriter {
     /// `value` must fit in `width` bits, which is at most [`WIDTH_MAX`].
     #[inline]
     pub(super) fn write(&mut self, value: u64, width: u32) {
-        self.rest |= value << self.rest_bits;
-        self.rest_bits += width;
-        if self.rest_bits >= 32 {
-            self.bytes.extend_from_slice(&self.rest.to_le_bytes()[..4]);
-            self.rest >>= 32;
-            self.rest_bits -= 32;
+        self.pending |= value << self.pending_bits;
+        self.pending_bits += width;
+        if self.pending_bits >= 32 {
+            self.bytes.extend_from_slice(&self.pending.to_le_bytes()[..4]);
+            self.pending >>= 32;
+            self.pending_bits -= 32;
         }
     }
 
     /// Pads to a word boundary with zeros.
     pub(super) fn align(&mut self) {
-        if self.rest_bits > 0 {
-            self.write(0, 32 - self.rest_bits);
+        if self.pending_bits > 0 {
+            self.write(0, 32 - self.pending_bits);
         }
     }
 
     /// Appends bytes, transforms them in place and pads the last word. The writer must be word-aligned.
-    pub(super) fn extend(&mut self, bytes: &[u8], change: impl FnOnce(&mut [u8])) {
+    pub(super) fn extend(&mut self, bytes: &[u8], transform: impl FnOnce(&mut [u8])) {
         let at = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
-        change(&mut self.bytes[at..]);
+        transform(&mut self.bytes[at..]);
         self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
 
@@ -99,8 +99,8 @@ impl BitWriter {
 
     /// Overwrites the word at byte offset `at`.
     pub(super) fn replace(&mut self, at: usize, word: u32) {
-        if let Some(place) = self.bytes.get_mut(at..).and_then(|rest| rest.first_chunk_mut()) {
-            *place = word.to_le_bytes();
+        if let Some(target) = self.bytes.get_mut(at..).and_then(|rest| rest.first_chunk_mut()) {
+            *target = word.to_le_bytes();
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, Read};
 
-use super::{MAGIC, MEMORY_BYTES, Narrower, Widened, blocks};
+use super::{MAGIC, MEMORY_BYTES, Narrower, WideReader, count_blocks};
 use crate::error::Reason;
 use crate::formats::Format;
 use crate::formats::interface::{EmbeddedCodec, EmbeddedEncoder};
@@ -25,7 +25,7 @@ impl EmbeddedCodec for Bitcode {
     }
 
     fn detect(&self, bytes: &[u8]) -> Option<u8> {
-        blocks(bytes)
+        count_blocks(bytes)
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -33,7 +33,7 @@ impl EmbeddedCodec for Bitcode {
     }
 
     fn decoder<'a>(&self, packed: &'a mut dyn BufRead, blocks: u8) -> Box<dyn Read + 'a> {
-        Box::new(Widened::new(packed, blocks))
+        Box::new(WideReader::new(packed, blocks))
     }
 
     fn encoder(&self) -> Box<dyn EmbeddedEncoder> {

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use super::{Narrower, Widened, samples};
+use super::{Narrower, WideReader, samples};
 use crate::fuzzing::script::{edit, take, take_part};
 
 /// Fuzzes with corrupted modules and with arbitrary bytes as a wide form.
@@ -12,16 +12,16 @@ use crate::fuzzing::script::{edit, take, take_part};
 pub fn bitcode(mut data: &[u8]) {
     let mut module = samples::any(take(&mut data));
     edit(&mut module, take_part(&mut data));
-    comes_back(&module);
+    assert_round_trip(&module);
     if let Some(module) = narrowed(data) {
-        comes_back(&module);
+        assert_round_trip(&module);
     }
 }
 
-fn comes_back(module: &[u8]) {
-    let Some(blocks) = super::blocks(module) else { return };
+fn assert_round_trip(module: &[u8]) {
+    let Some(blocks) = super::count_blocks(module) else { return };
     let (mut wide, mut rest) = (Vec::new(), module);
-    if Widened::new(&mut rest, blocks).read_to_end(&mut wide).is_ok() {
+    if WideReader::new(&mut rest, blocks).read_to_end(&mut wide).is_ok() {
         let packed = &module[..module.len() - rest.len()];
         assert_eq!(narrowed(&wide).as_deref(), Some(packed), "module does not round-trip");
     }
@@ -33,10 +33,10 @@ fn narrowed(wide: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The wide form of a sample module other than `samples::any(seed)`.
-pub(crate) fn wide(lot: u8) -> Vec<u8> {
-    let module = samples::any(lot + 8);
-    let blocks = super::blocks(&module).expect("BUG: sample is not a module");
+pub(crate) fn wide(seed: u8) -> Vec<u8> {
+    let module = samples::any(seed + 8);
+    let blocks = super::count_blocks(&module).expect("BUG: sample is not a module");
     let mut wide = Vec::new();
-    Widened::new(&module[..], blocks).read_to_end(&mut wide).expect("BUG: a sample does not widen");
+    WideReader::new(&module[..], blocks).read_to_end(&mut wide).expect("BUG: a sample does not widen");
     wide
 }

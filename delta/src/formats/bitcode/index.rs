@@ -22,19 +22,19 @@ const ORIGINAL_NAME: u64 = 9;
 const VALUES_MAX: usize = 1 << 18;
 
 /// Whether an operand is a value id. `operand` counts from 0, after the record code.
-pub(super) fn names_value(code: u64, place: usize) -> bool {
+pub(super) fn is_value_id(code: u64, operand: usize) -> bool {
     match code {
-        DIGEST => place == 0,
-        FUNCTION => place == 0 || place >= 9,
-        VARIABLE => place == 0 || place >= 4,
-        ALIAS => place == 0 || place == 3,
+        DIGEST => operand == 0,
+        FUNCTION => operand == 0 || operand >= 9,
+        VARIABLE => operand == 0 || operand >= 4,
+        ALIAS => operand == 0 || operand == 3,
         _ => false,
     }
 }
 
 /// The parsed records of an index, with their byte ranges in the wide form.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub(super) struct SummaryIndex {
     modules: Vec<Module>,
     values: Vec<Value>,
     summaries: Vec<Summary>,
@@ -44,7 +44,7 @@ pub(super) struct Index {
 struct Module {
     number: u64,
     /// 16-bit hash of the path.
-    path: u64,
+    path_hash: u64,
 }
 
 #[derive(Debug)]
@@ -63,19 +63,19 @@ struct Summary {
     at: Range<usize>,
 }
 
-impl Index {
+impl SummaryIndex {
     /// None if there are too many modules.
-    pub(super) fn note_module(&mut self, values: &[u64]) -> Option<()> {
+    pub(super) fn add_module_record(&mut self, values: &[u64]) -> Option<()> {
         if let [MODULE, number, letters @ ..] = values {
             let path =
                 letters.iter().fold(0, |sum, letter| (sum ^ letter).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-            self.modules.push(Module { number: *number, path: path >> 48 });
+            self.modules.push(Module { number: *number, path_hash: path >> 48 });
         }
         (self.modules.len() <= VALUES_MAX).then_some(())
     }
 
     /// None if there are too many values or summaries.
-    pub(super) fn note(&mut self, values: &[u64], at: Range<usize>) -> Option<()> {
+    pub(super) fn add_summary_record(&mut self, values: &[u64], at: Range<usize>) -> Option<()> {
         match *values {
             [DIGEST, number, digest, ..] => self.values.push(Value { number, digest, at }),
             [FUNCTION | VARIABLE | ALIAS, number, module, ..] => {
@@ -92,20 +92,20 @@ impl Index {
         (self.values.len().max(self.summaries.len()) <= VALUES_MAX).then_some(())
     }
 
-    pub(super) fn is_any(&self) -> bool {
+    pub(super) fn has_summaries(&self) -> bool {
         !self.summaries.is_empty()
     }
 
     /// The linker's numbering: from 1, in digest order.
-    pub(super) fn by_digest(&self) -> Numbers {
+    pub(super) fn by_digest(&self) -> Renumbering {
         let mut ordered: Vec<_> = self.values.iter().map(|value| (value.digest, value.number)).collect();
         ordered.sort_unstable();
-        Numbers::new(ordered.into_iter().map(|(_, number)| number).zip(1..).collect())
+        Renumbering::new(ordered.into_iter().map(|(_, number)| number).zip(1..).collect())
     }
 
     /// The wide form's numbering: derived from module path and original name, so other values do not affect it.
-    pub(super) fn by_name(&self) -> Numbers {
-        let mut paths: Vec<_> = self.modules.iter().map(|module| (module.number, module.path)).collect();
+    pub(super) fn by_name(&self) -> Renumbering {
+        let mut paths: Vec<_> = self.modules.iter().map(|module| (module.number, module.path_hash)).collect();
         paths.sort_unstable();
         let mut known: Vec<_> = self.summaries.iter().map(|one| (one.number, one.module, one.name)).collect();
         known.sort_unstable();
@@ -123,24 +123,24 @@ impl Index {
             free = given + 1;
             (number, given)
         });
-        Numbers::new(given.collect())
+        Renumbering::new(given.collect())
     }
 
     /// Sorts the value and summary records by their new ids. None if either set is not contiguous.
-    pub(super) fn arranged(&self, wide: &[u8], numbers: &Numbers) -> Option<Vec<u8>> {
+    pub(super) fn reorder(&self, wide: &[u8], numbers: &Renumbering) -> Option<Vec<u8>> {
         let mut arranged = Vec::with_capacity(wide.len());
-        let values = self.values.iter().map(|value| (numbers.of(value.number), value.at.clone()));
-        let summaries = self.summaries.iter().map(|one| (numbers.of(one.number), one.at.clone()));
+        let values = self.values.iter().map(|value| (numbers.apply(value.number), value.at.clone()));
+        let summaries = self.summaries.iter().map(|one| (numbers.apply(one.number), one.at.clone()));
         let mut done = 0;
-        for mut stretch in [values.collect::<Vec<_>>(), summaries.collect()] {
-            let are_together = stretch.windows(2).all(|two| two[0].1.end == two[1].1.start);
-            let (first, last) = (stretch.first()?.1.start, stretch.last()?.1.end);
-            if !are_together {
+        for mut records in [values.collect::<Vec<_>>(), summaries.collect()] {
+            let is_contiguous = records.windows(2).all(|two| two[0].1.end == two[1].1.start);
+            let (first, last) = (records.first()?.1.start, records.last()?.1.end);
+            if !is_contiguous {
                 return None;
             }
-            stretch.sort_by_key(|(number, _)| *number);
+            records.sort_by_key(|(number, _)| *number);
             arranged.extend_from_slice(wide.get(done..first)?);
-            stretch.into_iter().for_each(|(_, at)| arranged.extend_from_slice(&wide[at]));
+            records.into_iter().for_each(|(_, at)| arranged.extend_from_slice(&wide[at]));
             done = last;
         }
         arranged.extend_from_slice(&wide[done..]);
@@ -150,17 +150,17 @@ impl Index {
 
 /// Sorted pairs of current id and new id.
 #[derive(Debug, Default)]
-pub(super) struct Numbers(Vec<(u64, u64)>);
+pub(super) struct Renumbering(Vec<(u64, u64)>);
 
-impl Numbers {
+impl Renumbering {
     fn new(mut pairs: Vec<(u64, u64)>) -> Self {
         pairs.sort_unstable();
         Self(pairs)
     }
 
     /// Unknown ids map to themselves.
-    pub(super) fn of(&self, number: u64) -> u64 {
-        let place = self.0.binary_search_by_key(&number, |(number, _)| *number);
-        place.ok().and_then(|place| self.0.get(place)).map_or(number, |(_, given)| *given)
+    pub(super) fn apply(&self, number: u64) -> u64 {
+        let index = self.0.binary_search_by_key(&number, |(number, _)| *number);
+        index.ok().and_then(|place| self.0.get(place)).map_or(number, |(_, given)| *given)
     }
 }

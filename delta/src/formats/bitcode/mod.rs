@@ -26,27 +26,27 @@ mod format;
 #[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
 pub(super) mod fuzzing;
 mod index;
-mod known;
-mod meaning;
+mod operands;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod samples;
+mod state;
 mod symbols;
 #[cfg(test)]
 mod tests;
+mod transcode;
 mod walk;
-mod way;
 
 pub(super) use format::Bitcode;
 
 use std::io::{self, BufRead, Cursor, Read};
 
-use index::{Index, Numbers};
+use index::{Renumbering, SummaryIndex};
+use transcode::{Narrowing, Widening};
 use walk::walk;
-use way::{Narrowing, Widening};
 
 pub(crate) const MAGIC: [u8; 4] = *b"BC\xc0\xde";
 /// Larger modules are not expanded.
-const PACKED_BYTES_MAX: usize = 16 << 20;
+const MODULE_BYTES_MAX: usize = 16 << 20;
 /// Modules with a larger wide form are not expanded.
 const WIDE_BYTES_MAX: usize = 32 << 20;
 /// Trailing byte of a wide form: an ordinary module, or a renumbered index.
@@ -56,21 +56,21 @@ const INDEX: u8 = 1;
 /// Indexes have a lower limit because several copies are held in memory.
 const INDEX_BYTES_MAX: usize = 8 << 20;
 /// Upper bound on the memory for module state.
-const KNOWN_BYTES: usize = 32 << 20;
+const STATE_BYTES: usize = 32 << 20;
 /// Peak memory of a conversion: the state plus both forms, in vectors that grow by doubling.
-pub(crate) const MEMORY_BYTES: u64 = (2 * (PACKED_BYTES_MAX + WIDE_BYTES_MAX) + KNOWN_BYTES) as u64;
+pub(crate) const MEMORY_BYTES: u64 = (2 * (MODULE_BYTES_MAX + WIDE_BYTES_MAX) + STATE_BYTES) as u64;
 
 /// Top-level block ids: module, identification, string table, symbol table.
 const OUTER_BLOCKS: [u32; 4] = [8, 13, 23, 25];
 /// A block header holds the block's id and length.
-const HEAD_BYTES: usize = 8;
+const HEADER_BYTES: usize = 8;
 
 /// Counts the top-level blocks of the module at the start of `bytes`. None if there is no module.
-pub(crate) fn blocks(bytes: &[u8]) -> Option<u8> {
+pub(crate) fn count_blocks(bytes: &[u8]) -> Option<u8> {
     let mut rest = bytes.strip_prefix(&MAGIC)?;
     let mut count = 0;
     while let Some((head, after)) = rest.split_first_chunk()
-        && let Some(size) = size(head)
+        && let Some(size) = block_size(head)
         && let Some(after) = after.get(size..)
         && count < u8::MAX
     {
@@ -81,32 +81,32 @@ pub(crate) fn blocks(bytes: &[u8]) -> Option<u8> {
 }
 
 /// Length in bytes of a top-level block. None if the header is invalid.
-fn size(head: &[u8; HEAD_BYTES]) -> Option<usize> {
+fn block_size(head: &[u8; HEADER_BYTES]) -> Option<usize> {
     let [begin, words] =
         [0, 4].map(|at| head[at..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word)));
     // Two bits for ENTER_SUBBLOCK, eight for the block id, four for the abbreviation id width.
     let is_outer = begin & 3 == 1 && OUTER_BLOCKS.contains(&(begin >> 2 & 0xff)) && begin >> 13 == 0;
     let bytes = usize::try_from(words).ok()?.checked_mul(4)?;
-    (is_outer && bytes <= PACKED_BYTES_MAX).then_some(bytes)
+    (is_outer && bytes <= MODULE_BYTES_MAX).then_some(bytes)
 }
 
 /// Yields the wide form of a module, consuming only `blocks` top-level blocks of the input.
-pub(crate) struct Widened<R> {
-    packed: Option<R>,
+pub(crate) struct WideReader<R> {
+    input: Option<R>,
     blocks: u8,
     wide: Cursor<Vec<u8>>,
 }
 
-impl<R: BufRead> Widened<R> {
-    pub(crate) fn new(packed: R, blocks: u8) -> Self {
-        Self { packed: Some(packed), blocks, wide: Cursor::default() }
+impl<R: BufRead> WideReader<R> {
+    pub(crate) fn new(input: R, blocks: u8) -> Self {
+        Self { input: Some(input), blocks, wide: Cursor::default() }
     }
 }
 
-impl<R: BufRead> Read for Widened<R> {
+impl<R: BufRead> Read for WideReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if let Some(packed) = self.packed.take() {
-            let module = load(packed, self.blocks)?;
+        if let Some(input) = self.input.take() {
+            let module = load(input, self.blocks)?;
             self.wide = Cursor::new(widen(&module).ok_or(io::ErrorKind::InvalidData)?);
         }
         self.wide.read(buffer)
@@ -114,17 +114,17 @@ impl<R: BufRead> Read for Widened<R> {
 }
 
 /// Reads a module's top-level blocks, including their headers.
-fn load(mut packed: impl Read, blocks: u8) -> io::Result<Vec<u8>> {
+fn load(mut input: impl Read, blocks: u8) -> io::Result<Vec<u8>> {
     let mut magic = [0; MAGIC.len()];
-    packed.read_exact(&mut magic)?;
+    input.read_exact(&mut magic)?;
     let mut module = Vec::new();
     for _ in 0..blocks {
-        let mut head = [0; HEAD_BYTES];
-        packed.read_exact(&mut head)?;
+        let mut head = [0; HEADER_BYTES];
+        input.read_exact(&mut head)?;
         module.extend_from_slice(&head);
-        let size = size(&head).filter(|size| module.len() + size <= PACKED_BYTES_MAX);
+        let size = block_size(&head).filter(|size| module.len() + size <= MODULE_BYTES_MAX);
         let size = size.ok_or(io::ErrorKind::InvalidData)?;
-        if packed.by_ref().take(size as u64).read_to_end(&mut module)? < size {
+        if input.by_ref().take(size as u64).read_to_end(&mut module)? < size {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
@@ -133,11 +133,11 @@ fn load(mut packed: impl Read, blocks: u8) -> io::Result<Vec<u8>> {
 
 /// Converts top-level blocks to the wide form.
 fn widen(blocks: &[u8]) -> Option<Vec<u8>> {
-    let (mut wide, index) = widen_with(blocks, &Numbers::default())?;
-    if index.is_any() && wide.len() <= INDEX_BYTES_MAX {
+    let (mut wide, index) = widen_with(blocks, &Renumbering::default())?;
+    if index.has_summaries() && wide.len() <= INDEX_BYTES_MAX {
         let numbers = index.by_name();
         let (renumbered, index) = widen_with(blocks, &numbers)?;
-        if let Some(mut arranged) = index.arranged(&renumbered, &numbers) {
+        if let Some(mut arranged) = index.reorder(&renumbered, &numbers) {
             arranged.push(INDEX);
             // The producer may not have numbered values by digest, so check the round trip.
             if narrow(&arranged).is_some_and(|module| module.strip_prefix(&MAGIC) == Some(blocks)) {
@@ -149,30 +149,30 @@ fn widen(blocks: &[u8]) -> Option<Vec<u8>> {
     Some(wide)
 }
 
-fn widen_with(blocks: &[u8], numbers: &Numbers) -> Option<(Vec<u8>, Index)> {
-    let mut way = Widening::new(blocks, WIDE_BYTES_MAX);
-    let index = walk(&mut way, numbers)?;
-    Some((way.into_bytes(), index))
+fn widen_with(blocks: &[u8], numbers: &Renumbering) -> Option<(Vec<u8>, SummaryIndex)> {
+    let mut transcoder = Widening::new(blocks, WIDE_BYTES_MAX);
+    let index = walk(&mut transcoder, numbers)?;
+    Some((transcoder.into_bytes(), index))
 }
 
 /// Inverse of `widen`; also restores the magic.
 fn narrow(wide: &[u8]) -> Option<Vec<u8>> {
     let (kind, wide) = wide.split_last()?;
-    let (module, index) = narrow_with(wide, &Numbers::default())?;
+    let (module, index) = narrow_with(wide, &Renumbering::default())?;
     match *kind {
         MODULE => Some(module),
         INDEX if wide.len() <= 2 * INDEX_BYTES_MAX => {
             let numbers = index.by_digest();
-            Some(narrow_with(&index.arranged(wide, &numbers)?, &numbers)?.0)
+            Some(narrow_with(&index.reorder(wide, &numbers)?, &numbers)?.0)
         }
         _ => None,
     }
 }
 
-fn narrow_with(wide: &[u8], numbers: &Numbers) -> Option<(Vec<u8>, Index)> {
-    let mut way = Narrowing::new(wide, MAGIC);
-    let index = walk(&mut way, numbers)?;
-    Some((way.into_bytes(), index))
+fn narrow_with(wide: &[u8], numbers: &Renumbering) -> Option<(Vec<u8>, SummaryIndex)> {
+    let mut transcoder = Narrowing::new(wide, MAGIC);
+    let index = walk(&mut transcoder, numbers)?;
+    Some((transcoder.into_bytes(), index))
 }
 
 /// Rebuilds a module from its wide form.

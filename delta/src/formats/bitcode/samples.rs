@@ -6,13 +6,13 @@
 use super::bits::BitWriter;
 use super::{MAGIC, OUTER_BLOCKS};
 
-struct Maker {
-    lot: u64,
+struct Generator {
+    seed: u64,
     bits: BitWriter,
     /// Remaining record budget.
     left: u32,
     /// Abbreviations that BLOCKINFO defines for constants blocks.
-    told: Vec<Abbreviation>,
+    block_info: Vec<Abbreviation>,
 }
 
 /// Id of the constants block.
@@ -21,38 +21,38 @@ const CONSTANTS: u64 = 11;
 /// Encoding of an abbreviation operand.
 #[derive(Clone, Copy)]
 enum Field {
-    Always,
+    Literal,
     Fixed(u32),
-    Pieces(u32),
-    Letter,
+    Vbr(u32),
+    Char6,
 }
 
 #[derive(Clone)]
 struct Abbreviation {
     fields: Vec<Field>,
     array: Option<Field>,
-    has_bytes: bool,
+    has_blob: bool,
 }
 
 /// A pseudo-random module.
-pub(crate) fn module(lot: u64) -> Vec<u8> {
-    let mut maker = Maker { lot, bits: BitWriter::default(), left: 200, told: Vec::new() };
+pub(crate) fn module(seed: u64) -> Vec<u8> {
+    let mut maker = Generator { seed, bits: BitWriter::default(), left: 200, block_info: Vec::new() };
     maker.bits.extend(&MAGIC, |_| {});
     for _ in 0..=maker.below(4) {
         let id = OUTER_BLOCKS[maker.below(4) as usize % OUTER_BLOCKS.len()];
         maker.bits.write(1, 2);
-        maker.told.clear();
+        maker.block_info.clear();
         maker.block(id.into(), 1);
     }
     maker.bits.into_bytes()
 }
 
 /// One of a few modules and small indexes.
-pub(crate) fn any(lot: u8) -> Vec<u8> {
-    match lot % 8 {
-        6 => function(lot & 8 == 0),
-        7 => index(20 + u64::from(lot / 8), 1),
-        _ => module(lot.into()),
+pub(crate) fn any(seed: u8) -> Vec<u8> {
+    match seed % 8 {
+        6 => function(seed & 8 == 0),
+        7 => index(20 + u64::from(seed / 8), 1),
+        _ => module(seed.into()),
     }
 }
 
@@ -61,11 +61,11 @@ pub(crate) fn any(lot: u8) -> Vec<u8> {
 pub(crate) fn function(more: bool) -> Vec<u8> {
     let first = u64::from(more);
     let [number, pointer, kind] = [first, first + 1, first + 2];
-    let mut maker = Maker { lot: 0, bits: BitWriter::default(), left: 0, told: Vec::new() };
+    let mut maker = Generator { seed: 0, bits: BitWriter::default(), left: 0, block_info: Vec::new() };
     maker.bits.extend(&MAGIC, |_| {});
     maker.bits.write(1, 2);
     let module_at = maker.enter(8, 3);
-    let records = |maker: &mut Maker, id, records: &[(u64, &[u64])]| {
+    let records = |maker: &mut Generator, id, records: &[(u64, &[u64])]| {
         maker.bits.write(1, 3);
         let at = maker.enter(id, 3);
         records.iter().for_each(|(code, values)| maker.plain(3, *code, values));
@@ -113,7 +113,7 @@ pub(crate) fn index(values: u64, version: u64) -> Vec<u8> {
     digests.sort_unstable();
     let number =
         |value| digests.iter().position(|(_, found)| *found == value % values).map_or(0, |at| at as u64 + 1);
-    let mut maker = Maker { lot: 0, bits: BitWriter::default(), left: 0, told: Vec::new() };
+    let mut maker = Generator { seed: 0, bits: BitWriter::default(), left: 0, block_info: Vec::new() };
     maker.bits.extend(&MAGIC, |_| {});
     maker.bits.write(1, 2);
     let module_at = maker.enter(8, 3);
@@ -144,10 +144,10 @@ pub(crate) fn index(values: u64, version: u64) -> Vec<u8> {
 /// Number of modules in a sample index.
 const MODULES: u64 = 5;
 
-impl Maker {
+impl Generator {
     fn below(&mut self, limit: u64) -> u64 {
-        self.lot = self.lot.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.lot >> 33) % limit
+        self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.seed >> 33) % limit
     }
 
     /// Mostly small numbers.
@@ -157,7 +157,7 @@ impl Maker {
         (high << 32 | self.below(1 << 31)) & ((1 << bits) - 1)
     }
 
-    fn pieces(&mut self, mut value: u64, width: u32) {
+    fn write_vbr(&mut self, mut value: u64, width: u32) {
         let more = 1 << (width - 1);
         while value >= more {
             self.bits.write((value % more) | more, width);
@@ -169,7 +169,7 @@ impl Maker {
     fn block(&mut self, id: u64, depth: u32) {
         let width = 3 + u32::from(self.below(3) == 0);
         let size_at = self.enter(id, width);
-        let mut abbreviations = if id == CONSTANTS { self.told.clone() } else { Vec::new() };
+        let mut abbreviations = if id == CONSTANTS { self.block_info.clone() } else { Vec::new() };
         for _ in 0..self.below(30) {
             match self.below(8) {
                 0 if abbreviations.len() < 3 => {
@@ -181,9 +181,9 @@ impl Maker {
                     self.bits.write(1, width);
                     self.block(inner, depth + 1);
                 }
-                2 if depth == 1 && self.told.is_empty() => {
+                2 if depth == 1 && self.block_info.is_empty() => {
                     self.bits.write(1, width);
-                    self.about();
+                    self.write_block_info();
                 }
                 3 if !abbreviations.is_empty() => {
                     let which = self.below(abbreviations.len() as u64);
@@ -200,8 +200,8 @@ impl Maker {
 
     /// Starts a block and returns the offset of its length word.
     fn enter(&mut self, id: u64, width: u32) -> usize {
-        self.pieces(id, 8);
-        self.pieces(width.into(), 4);
+        self.write_vbr(id, 8);
+        self.write_vbr(width.into(), 4);
         self.bits.align();
         let size_at = self.bits.len();
         self.bits.write(0, 32);
@@ -215,13 +215,13 @@ impl Maker {
         self.bits.replace(size_at, words as u32);
     }
 
-    fn about(&mut self) {
+    fn write_block_info(&mut self) {
         let size_at = self.enter(0, 2);
         self.plain(2, 1, &[CONSTANTS]);
         for _ in 0..2 {
             self.bits.write(2, 2);
-            let told = self.define();
-            self.told.push(told);
+            let abbreviation = self.define();
+            self.block_info.push(abbreviation);
         }
         self.end(2, size_at);
     }
@@ -229,9 +229,9 @@ impl Maker {
     fn define(&mut self) -> Abbreviation {
         let count = 1 + self.below(4);
         let rest = self.below(3);
-        self.pieces(count + [0, 2, 1][rest as usize], 5);
+        self.write_vbr(count + [0, 2, 1][rest as usize], 5);
         let fields = (0..count).map(|_| self.field(true)).collect();
-        let mut abbreviation = Abbreviation { fields, array: None, has_bytes: false };
+        let mut abbreviation = Abbreviation { fields, array: None, has_blob: false };
         match rest {
             0 => {}
             1 => {
@@ -240,50 +240,50 @@ impl Maker {
             }
             _ => {
                 self.bits.write(0b1010, 4);
-                abbreviation.has_bytes = true;
+                abbreviation.has_blob = true;
             }
         }
         abbreviation
     }
 
-    fn field(&mut self, may_be_always: bool) -> Field {
+    fn field(&mut self, allow_literal: bool) -> Field {
         let width = 2 + self.below(31);
-        match self.below(if may_be_always { 4 } else { 3 }) {
+        match self.below(if allow_literal { 4 } else { 3 }) {
             0 => {
                 self.bits.write(0b0010, 4);
-                self.pieces(width, 5);
+                self.write_vbr(width, 5);
                 Field::Fixed(width as u32)
             }
             1 => {
                 self.bits.write(0b0100, 4);
-                self.pieces(width, 5);
-                Field::Pieces(width as u32)
+                self.write_vbr(width, 5);
+                Field::Vbr(width as u32)
             }
             2 => {
                 self.bits.write(0b1000, 4);
-                Field::Letter
+                Field::Char6
             }
             _ => {
                 let value = self.value();
                 self.bits.write(1, 1);
-                self.pieces(value, 8);
-                Field::Always
+                self.write_vbr(value, 8);
+                Field::Literal
             }
         }
     }
 
     fn put(&mut self, field: Field) {
         match field {
-            Field::Always => {}
+            Field::Literal => {}
             Field::Fixed(width) => {
                 let value = self.value() & ((1 << width) - 1);
                 self.bits.write(value, width);
             }
-            Field::Pieces(width) => {
+            Field::Vbr(width) => {
                 let value = self.value();
-                self.pieces(value, width);
+                self.write_vbr(value, width);
             }
-            Field::Letter => {
+            Field::Char6 => {
                 let letter = self.below(64);
                 self.bits.write(letter, 6);
             }
@@ -294,11 +294,11 @@ impl Maker {
         abbreviation.fields.iter().for_each(|field| self.put(*field));
         let count = self.below(20);
         if let Some(field) = abbreviation.array {
-            self.pieces(count, 6);
+            self.write_vbr(count, 6);
             (0..count).for_each(|_| self.put(field));
         }
-        if abbreviation.has_bytes {
-            self.pieces(count, 6);
+        if abbreviation.has_blob {
+            self.write_vbr(count, 6);
             self.bits.align();
             let bytes: Vec<u8> = (0..count).map(|_| self.below(256) as u8).collect();
             self.bits.extend(&bytes, |_| {});
@@ -313,8 +313,8 @@ impl Maker {
 
     fn plain(&mut self, width: u32, code: u64, values: &[u64]) {
         self.bits.write(3, width);
-        self.pieces(code, 6);
-        self.pieces(values.len() as u64, 6);
-        values.iter().for_each(|value| self.pieces(*value, 6));
+        self.write_vbr(code, 6);
+        self.write_vbr(values.len() as u64, 6);
+        values.iter().for_each(|value| self.write_vbr(*value, 6));
     }
 }

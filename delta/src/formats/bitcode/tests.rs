@@ -6,9 +6,9 @@ use super::samples::{function, index, module};
 use super::*;
 
 fn wide_of(mut packed: &[u8]) -> Option<Vec<u8>> {
-    let blocks = blocks(packed)?;
+    let blocks = count_blocks(packed)?;
     let mut wide = Vec::new();
-    Widened::new(&mut packed, blocks).read_to_end(&mut wide).ok()?;
+    WideReader::new(&mut packed, blocks).read_to_end(&mut wide).ok()?;
     Some(wide)
 }
 
@@ -20,15 +20,15 @@ fn narrow_of(wide: &[u8]) -> Option<Vec<u8>> {
 
 proptest! {
     #[test]
-    fn a_module_comes_back(lot: u64) {
-        let module = module(lot);
+    fn module_round_trips(seed: u64) {
+        let module = module(seed);
         let wide = wide_of(&module).expect("it is a module");
         prop_assert_eq!(narrow_of(&wide), Some(module));
     }
 
     #[test]
-    fn what_is_changed_or_cut_off_is_refused_or_comes_back(lot: u64, at: usize, bit in 0..9) {
-        let mut module = module(lot);
+    fn corrupt_module_is_rejected_or_round_trips(seed: u64, at: usize, bit in 0..9) {
+        let mut module = module(seed);
         let at = at % module.len();
         match bit {
             8 => module.truncate(at),
@@ -41,8 +41,8 @@ proptest! {
     }
 
     #[test]
-    fn no_wide_form_is_believed(lot: u64, at: usize, byte: u8) {
-        let mut wide = wide_of(&module(lot)).expect("it is a module");
+    fn corrupt_wide_form_is_rejected_or_round_trips(seed: u64, at: usize, byte: u8) {
+        let mut wide = wide_of(&module(seed)).expect("it is a module");
         let at = at % wide.len();
         wide[at] = byte;
         if let Some(module) = narrow_of(&wide)
@@ -56,17 +56,17 @@ proptest! {
 }
 
 #[test]
-fn only_the_outermost_blocks_are_taken() {
+fn reader_stops_after_the_last_top_level_block() {
     let module = module(7);
     let followed = [&module[..], b"./the next member of an archive"].concat();
-    let blocks = blocks(&followed).unwrap();
+    let blocks = count_blocks(&followed).unwrap();
     let mut rest = &followed[..];
-    Widened::new(&mut rest, blocks).read_to_end(&mut Vec::new()).unwrap();
+    WideReader::new(&mut rest, blocks).read_to_end(&mut Vec::new()).unwrap();
     assert_eq!(rest, &followed[module.len()..]);
 }
 
 #[test]
-fn a_number_in_more_pieces_than_it_needs_is_refused() {
+fn overlong_vbr_is_rejected() {
     let module = |version: &[u64]| {
         let mut bits = bits::BitWriter::default();
         bits.extend(&MAGIC, |_| {});
@@ -94,7 +94,7 @@ fn one_more_type_or_value_changes_no_instruction() {
 }
 
 #[test]
-fn an_index_comes_back_and_its_order_does_not_matter() {
+fn index_round_trips_and_widens_independently_of_digest_order() {
     let (old, new) = (index(300, 1), index(300, 2));
     let (old_wide, new_wide) = (wide_of(&old).unwrap(), wide_of(&new).unwrap());
     assert_eq!(narrow_of(&old_wide), Some(old));
@@ -106,13 +106,13 @@ fn an_index_comes_back_and_its_order_does_not_matter() {
 }
 
 #[test]
-fn an_index_in_another_order_comes_back() {
+fn index_out_of_digest_order_round_trips() {
     let index = index(300, 1);
-    let mut turned = index.clone();
+    let mut corrupted = index.clone();
     // These bytes hold digests, which determine the order.
     for at in 400..1_000 {
-        turned.copy_from_slice(&index);
-        turned[at] ^= 0x55;
-        assert!(wide_of(&turned).is_none_or(|wide| narrow_of(&wide).as_ref() == Some(&turned)));
+        corrupted.copy_from_slice(&index);
+        corrupted[at] ^= 0x55;
+        assert!(wide_of(&corrupted).is_none_or(|wide| narrow_of(&wide).as_ref() == Some(&corrupted)));
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::index::{self, Index, Numbers};
-use super::known::Known;
-use super::meaning::{Meaning, block};
+use super::index::{self, Renumbering, SummaryIndex};
+use super::operands::{OperandKind, block};
+use super::state::ModuleState;
 use super::symbols;
-use super::way::{Coding, Room, Way};
+use super::transcode::{BitCoding, ByteCoding, Transcoder};
 
 /// Maximum block nesting.
 const DEPTH_MAX: usize = 16;
@@ -18,18 +18,18 @@ const ABBREVIATIONS_MAX: usize = 64;
 /// Maximum operands of a record that are kept for interpretation.
 const VALUES_MAX: usize = 1 << 12;
 /// Maximum bits in an abbreviation id.
-const NUMBER_WIDTH_MAX: u64 = 16;
+const ID_WIDTH_MAX: u64 = 16;
 
 /// Built-in abbreviation ids.
 const END_BLOCK: u64 = 0;
 const ENTER_BLOCK: u64 = 1;
-const DEFINE: u64 = 2;
-const PLAIN_RECORD: u64 = 3;
-const FIRST_OWN: u64 = 4;
+const DEFINE_ABBREV: u64 = 2;
+const UNABBREV_RECORD: u64 = 3;
+const FIRST_DEFINED_ABBREV: u64 = 4;
 
 /// BLOCKINFO predefines abbreviations for other blocks; its SETBID record selects the block.
-const ABOUT_BLOCKS: u64 = 0;
-const ABOUT_BLOCK: u64 = 1;
+const BLOCK_INFO: u64 = 0;
+const SET_BLOCK_ID: u64 = 1;
 
 /// Abbreviation id width at the top level.
 const OUTER_WIDTH: u32 = 2;
@@ -38,27 +38,27 @@ const OUTER_WIDTH: u32 = 2;
 #[derive(Debug)]
 struct Abbreviation {
     fields: Vec<Field>,
-    rest: Rest,
+    tail: Tail,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Field {
     /// A constant, which is not stored in the record.
-    Always(u64),
-    Number(Coding),
+    Literal(u64),
+    Number(BitCoding),
 }
 
 /// The variable-length operand after the scalar fields.
 #[derive(Clone, Copy, Debug)]
-enum Rest {
+enum Tail {
     Nothing,
-    Array(Coding),
-    Bytes,
+    Array(BitCoding),
+    Blob,
 }
 
-const LETTER: Coding = Coding::Fixed(6);
+const CHAR6: BitCoding = BitCoding::Fixed(6);
 /// Used for lengths in abbreviated records and for everything in unabbreviated ones.
-const SIX: Coding = Coding::Pieces(6);
+const VBR6: BitCoding = BitCoding::Vbr(6);
 
 /// An open block.
 struct Block {
@@ -69,21 +69,21 @@ struct Block {
 }
 
 /// Transcodes the entire input, renumbering the value ids of a summary index.
-pub(super) fn walk(way: &mut impl Way, numbers: &Numbers) -> Option<Index> {
+pub(super) fn walk(transcoder: &mut impl Transcoder, numbers: &Renumbering) -> Option<SummaryIndex> {
     let mut walker = Walker {
-        way,
-        about: BTreeMap::new(),
+        transcoder,
+        block_info: BTreeMap::new(),
         block: 0,
         values: Vec::new(),
-        place: 0,
-        known: Known::new(),
-        index: Index::default(),
+        operand_count: 0,
+        state: ModuleState::new(),
+        index: SummaryIndex::default(),
         numbers,
     };
-    while !walker.way.is_at_end() {
+    while !walker.transcoder.is_at_end() {
         // BLOCKINFO does not carry over between top-level blocks.
-        walker.about.clear();
-        if walker.way.number(Coding::Fixed(OUTER_WIDTH), Room::Small)? != ENTER_BLOCK {
+        walker.block_info.clear();
+        if walker.transcoder.number(BitCoding::Fixed(OUTER_WIDTH), ByteCoding::Small)? != ENTER_BLOCK {
             return None;
         }
         walker.block()?;
@@ -92,43 +92,43 @@ pub(super) fn walk(way: &mut impl Way, numbers: &Numbers) -> Option<Index> {
 }
 
 struct Walker<'a, W> {
-    way: &'a mut W,
+    transcoder: &'a mut W,
     /// Predefined abbreviations by block id.
-    about: BTreeMap<u64, Vec<Rc<Abbreviation>>>,
+    block_info: BTreeMap<u64, Vec<Rc<Abbreviation>>>,
     /// Id of the current block.
     block: u64,
     /// Code and leading operands of the current record.
     values: Vec<u64>,
-    place: usize,
-    known: Known,
-    index: Index,
-    numbers: &'a Numbers,
+    operand_count: usize,
+    state: ModuleState,
+    index: SummaryIndex,
+    numbers: &'a Renumbering,
 }
 
-impl<W: Way> Walker<'_, W> {
+impl<W: Transcoder> Walker<'_, W> {
     /// Transcodes a block and those nested in it.
     fn block(&mut self) -> Option<()> {
         let mut open = vec![self.enter()?];
         // The block id selected by the last SETBID.
-        let mut told = None;
+        let mut selected = None;
         while let Some(block) = open.last_mut() {
             self.block = block.id;
-            let at = self.way.at();
-            match self.way.number(Coding::Fixed(block.width), Room::Small)? {
+            let at = self.transcoder.wide_offset();
+            match self.transcoder.number(BitCoding::Fixed(block.width), ByteCoding::Small)? {
                 END_BLOCK => {
-                    self.way.align()?;
-                    self.way.end()?;
-                    self.known.leave(block.id);
+                    self.transcoder.align()?;
+                    self.transcoder.end_block()?;
+                    self.state.exit_block(block.id);
                     open.pop();
                 }
                 ENTER_BLOCK => {
                     let inner = self.enter().filter(|_| open.len() < DEPTH_MAX)?;
                     open.push(inner);
                 }
-                DEFINE => {
-                    let defined = Rc::new(self.define()?);
+                DEFINE_ABBREV => {
+                    let defined = Rc::new(self.define_abbreviation()?);
                     let abbreviations = match block.id {
-                        ABOUT_BLOCKS => self.about.entry(told?).or_default(),
+                        BLOCK_INFO => self.block_info.entry(selected?).or_default(),
                         _ => &mut block.abbreviations,
                     };
                     abbreviations.push(defined);
@@ -136,18 +136,18 @@ impl<W: Way> Walker<'_, W> {
                         return None;
                     }
                 }
-                PLAIN_RECORD => {
-                    self.plain_record()?;
-                    self.note(at)?;
-                    if let (ABOUT_BLOCKS, [ABOUT_BLOCK, id, ..]) = (block.id, &self.values[..]) {
-                        told = Some(*id);
+                UNABBREV_RECORD => {
+                    self.unabbreviated_record()?;
+                    self.end_record(at)?;
+                    if let (BLOCK_INFO, [SET_BLOCK_ID, id, ..]) = (block.id, &self.values[..]) {
+                        selected = Some(*id);
                     }
                 }
-                own => {
-                    let place = usize::try_from(own - FIRST_OWN).ok()?;
-                    let abbreviation = Rc::clone(block.abbreviations.get(place)?);
-                    self.record(&abbreviation)?;
-                    self.note(at)?;
+                id => {
+                    let index = usize::try_from(id - FIRST_DEFINED_ABBREV).ok()?;
+                    let abbreviation = Rc::clone(block.abbreviations.get(index)?);
+                    self.abbreviated_record(&abbreviation)?;
+                    self.end_record(at)?;
                 }
             }
         }
@@ -155,89 +155,96 @@ impl<W: Way> Walker<'_, W> {
     }
 
     fn enter(&mut self) -> Option<Block> {
-        let id = self.way.number(Coding::Pieces(8), Room::Small)?;
-        let width = self.way.number(Coding::Pieces(4), Room::Small)?;
-        let width = u32::try_from(width).ok().filter(|_| (2..=NUMBER_WIDTH_MAX).contains(&width))?;
-        self.way.align()?;
-        self.way.begin()?;
-        self.known.enter(id, self.way.word())?;
-        Some(Block { id, width, abbreviations: self.about.get(&id).cloned().unwrap_or_default() })
+        let id = self.transcoder.number(BitCoding::Vbr(8), ByteCoding::Small)?;
+        let width = self.transcoder.number(BitCoding::Vbr(4), ByteCoding::Small)?;
+        let width = u32::try_from(width).ok().filter(|_| (2..=ID_WIDTH_MAX).contains(&width))?;
+        self.transcoder.align()?;
+        self.transcoder.begin_block()?;
+        self.state.enter_block(id, self.transcoder.word_offset())?;
+        Some(Block { id, width, abbreviations: self.block_info.get(&id).cloned().unwrap_or_default() })
     }
 
-    fn define(&mut self) -> Option<Abbreviation> {
-        let count = self.way.number(Coding::Pieces(5), Room::Small).filter(|count| *count <= FIELDS_MAX)?;
+    fn define_abbreviation(&mut self) -> Option<Abbreviation> {
+        let count = self
+            .transcoder
+            .number(BitCoding::Vbr(5), ByteCoding::Small)
+            .filter(|count| *count <= FIELDS_MAX)?;
         let mut fields = Vec::new();
-        for place in 1..=count {
+        for position in 1..=count {
             match self.field()? {
-                Told::Field(field) => fields.push(field),
-                Told::Array if place + 1 == count => {
-                    let Told::Field(Field::Number(coding)) = self.field()? else { return None };
-                    return Some(Abbreviation { fields, rest: Rest::Array(coding) });
+                AbbrevOperand::Field(field) => fields.push(field),
+                AbbrevOperand::Array if position + 1 == count => {
+                    let AbbrevOperand::Field(Field::Number(coding)) = self.field()? else { return None };
+                    return Some(Abbreviation { fields, tail: Tail::Array(coding) });
                 }
-                Told::Bytes if place == count => return Some(Abbreviation { fields, rest: Rest::Bytes }),
+                AbbrevOperand::Blob if position == count => {
+                    return Some(Abbreviation { fields, tail: Tail::Blob });
+                }
                 _ => return None,
             }
         }
-        Some(Abbreviation { fields, rest: Rest::Nothing })
+        Some(Abbreviation { fields, tail: Tail::Nothing })
     }
 
     /// Transcodes one operand of an abbreviation definition.
-    fn field(&mut self) -> Option<Told> {
-        if self.way.number(Coding::Fixed(1), Room::Small)? == 1 {
-            return Some(Told::Field(Field::Always(self.way.number(Coding::Pieces(8), Room::Small)?)));
+    fn field(&mut self) -> Option<AbbrevOperand> {
+        if self.transcoder.number(BitCoding::Fixed(1), ByteCoding::Small)? == 1 {
+            return Some(AbbrevOperand::Field(Field::Literal(
+                self.transcoder.number(BitCoding::Vbr(8), ByteCoding::Small)?,
+            )));
         }
-        let kind = self.way.number(Coding::Fixed(3), Room::Small)?;
-        let mut width = || u32::try_from(self.way.number(Coding::Pieces(5), Room::Small)?).ok();
+        let kind = self.transcoder.number(BitCoding::Fixed(3), ByteCoding::Small)?;
+        let mut width = || u32::try_from(self.transcoder.number(BitCoding::Vbr(5), ByteCoding::Small)?).ok();
         let coding = match kind {
-            1 => Coding::Fixed(width()?),
-            2 => Coding::Pieces(width()?),
-            3 => return Some(Told::Array),
-            4 => LETTER,
-            5 => return Some(Told::Bytes),
+            1 => BitCoding::Fixed(width()?),
+            2 => BitCoding::Vbr(width()?),
+            3 => return Some(AbbrevOperand::Array),
+            4 => CHAR6,
+            5 => return Some(AbbrevOperand::Blob),
             _ => return None,
         };
-        if matches!(coding, Coding::Fixed(0) | Coding::Pieces(0)) {
-            return Some(Told::Field(Field::Always(0)));
+        if matches!(coding, BitCoding::Fixed(0) | BitCoding::Vbr(0)) {
+            return Some(AbbrevOperand::Field(Field::Literal(0)));
         }
-        coding.checked().map(|coding| Told::Field(Field::Number(coding)))
+        coding.checked().map(|coding| AbbrevOperand::Field(Field::Number(coding)))
     }
 
-    fn plain_record(&mut self) -> Option<()> {
-        self.begin();
-        self.value(SIX)?;
-        let count = self.way.number(SIX, Room::Small)?;
+    fn unabbreviated_record(&mut self) -> Option<()> {
+        self.begin_record();
+        self.operand(VBR6)?;
+        let count = self.transcoder.number(VBR6, ByteCoding::Small)?;
         for _ in 0..count {
-            self.value(SIX)?;
+            self.operand(VBR6)?;
         }
         Some(())
     }
 
-    fn record(&mut self, abbreviation: &Abbreviation) -> Option<()> {
-        self.begin();
+    fn abbreviated_record(&mut self, abbreviation: &Abbreviation) -> Option<()> {
+        self.begin_record();
         for field in &abbreviation.fields {
             match field {
-                Field::Always(value) => self.always(*value)?,
-                Field::Number(coding) => self.value(*coding)?,
+                Field::Literal(value) => self.literal(*value)?,
+                Field::Number(coding) => self.operand(*coding)?,
             }
         }
-        match abbreviation.rest {
-            Rest::Nothing => {}
-            Rest::Array(coding) => {
-                let count = self.way.number(SIX, Room::Small)?;
+        match abbreviation.tail {
+            Tail::Nothing => {}
+            Tail::Array(coding) => {
+                let count = self.transcoder.number(VBR6, ByteCoding::Small)?;
                 for _ in 0..count {
-                    self.value(coding)?;
+                    self.operand(coding)?;
                 }
             }
-            Rest::Bytes => {
-                let count = self.way.number(SIX, Room::Small)?;
-                self.way.align()?;
+            Tail::Blob => {
+                let count = self.transcoder.number(VBR6, ByteCoding::Small)?;
+                self.transcoder.align()?;
                 let count = usize::try_from(count).ok()?;
-                let names_end = self.known.names_end();
+                let names_end = self.state.names_end();
                 if self.block == block::SYMBOL_TABLE {
-                    let hide = |table: &mut [u8]| symbols::hide(table, names_end);
-                    self.way.bytes(count, hide, |table| symbols::show(table, names_end))?;
+                    let encode = |table: &mut [u8]| symbols::encode(table, names_end);
+                    self.transcoder.blob(count, encode, |table| symbols::decode(table, names_end))?;
                 } else {
-                    self.way.bytes(count, |_| {}, |_| {})?;
+                    self.transcoder.blob(count, |_| {}, |_| {})?;
                 }
             }
         }
@@ -245,64 +252,68 @@ impl<W: Way> Walker<'_, W> {
     }
 
     /// Tracks a literal operand, which is stored in neither form.
-    fn always(&mut self, value: u64) -> Option<()> {
-        let is = self.known.meaning();
-        let wide = self.known.hide(is, value)?;
-        self.keep(is, value, wide);
+    fn literal(&mut self, value: u64) -> Option<()> {
+        let kind = self.state.next_operand_kind();
+        let wide = self.state.encode(kind, value)?;
+        self.push_operand(kind, value, wide);
         Some(())
     }
 
-    fn begin(&mut self) {
-        self.known.begin(self.block);
+    fn begin_record(&mut self) {
+        self.state.begin_record(self.block);
         self.values.clear();
-        self.place = 0;
+        self.operand_count = 0;
     }
 
     /// Transcodes the next operand of the current record.
-    fn value(&mut self, coding: Coding) -> Option<()> {
-        let is = self.known.meaning();
+    fn operand(&mut self, coding: BitCoding) -> Option<()> {
+        let kind = self.state.next_operand_kind();
         let (value, wide) = match self.values.first() {
-            Some(code) if self.block == index::SUMMARY && index::names_value(*code, self.place - 1) => {
-                let number = |number| Some(self.numbers.of(number));
-                self.way.changed(coding, Room::Code, number, number)?
+            Some(code)
+                if self.block == index::SUMMARY && index::is_value_id(*code, self.operand_count - 1) =>
+            {
+                let number = |number| Some(self.numbers.apply(number));
+                self.transcoder.mapped(coding, ByteCoding::Code, number, number)?
             }
-            _ if is == Meaning::Plain => self.way.number(coding, Room::Small).map(|value| (value, value))?,
+            _ if kind == OperandKind::Plain => {
+                self.transcoder.number(coding, ByteCoding::Small).map(|value| (value, value))?
+            }
             _ => {
-                let known = &self.known;
-                self.way.changed(
+                let state = &self.state;
+                self.transcoder.mapped(
                     coding,
-                    Room::Code,
-                    |value| known.hide(is, value),
-                    |wide| known.show(is, wide),
+                    ByteCoding::Code,
+                    |value| state.encode(kind, value),
+                    |wide| state.decode(kind, wide),
                 )?
             }
         };
-        self.keep(is, value, wide);
+        self.push_operand(kind, value, wide);
         Some(())
     }
 
-    fn keep(&mut self, is: Meaning, value: u64, wide: u64) {
-        self.known.took(is, value, wide);
-        self.place += 1;
+    fn push_operand(&mut self, kind: OperandKind, value: u64, wide: u64) {
+        self.state.push_operand(kind, value, wide);
+        self.operand_count += 1;
         if self.values.len() < VALUES_MAX {
             self.values.push(value);
         }
     }
 
     /// `at` is the record's start in the wide form.
-    fn note(&mut self, at: usize) -> Option<()> {
-        self.known.end(&self.values)?;
+    fn end_record(&mut self, at: usize) -> Option<()> {
+        self.state.end_record(&self.values)?;
         match self.block {
-            index::SUMMARY => self.index.note(&self.values, at..self.way.at()),
-            index::MODULES => self.index.note_module(&self.values),
+            index::SUMMARY => self.index.add_summary_record(&self.values, at..self.transcoder.wide_offset()),
+            index::MODULES => self.index.add_module_record(&self.values),
             _ => Some(()),
         }
     }
 }
 
 /// An operand of an abbreviation definition.
-enum Told {
+enum AbbrevOperand {
     Field(Field),
     Array,
-    Bytes,
+    Blob,
 }

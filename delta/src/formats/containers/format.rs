@@ -6,24 +6,24 @@
 
 use std::io::{self, Write};
 
-use super::{Chain, Closed, Method, unpack};
+use super::{ContainerLayout, Method, RecompressingReader, decompress};
 use crate::access::{ReadAt, Scratch, ScratchFile, view};
 use crate::codec::{Section, Stream};
 use crate::error::Reason;
 use crate::formats::Format;
-use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, pump};
+use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, copy_all_exact};
 use crate::limits::{CHAIN_BYTES_MAX, NUMBERS_WINDOW_LOG, OPENED_FILE_BYTES_MAX, PLAIN_BYTES_MAX};
-use crate::patch::{BodyApplier, BodyWriter, Seen};
+use crate::patch::{BodyApplier, BodyWriter, Inspector};
 
 /// Maximum size of either plain form while diffing.
 const OPENED_PLAIN_BYTES_MAX: u64 = 768 << 20;
 
 /// If the layouts exceed both this size and 1/`LAYOUT_DIVISOR` of the body, the files are also diffed unopened.
-const TOLD_BYTES_SMALL: usize = 4 << 10;
-const TOLD_PART: usize = 64;
+const SMALL_LAYOUT_BYTES: usize = 4 << 10;
+const LAYOUT_DIVISOR: usize = 64;
 /// Small files with a tiny body are also diffed unopened, because the layouts may be most of it.
 const TINY_BODY_BYTES: usize = 1 << 10;
-const QUICKLY_COMPARED_BYTES: u64 = 4 << 20;
+const SMALL_FILE_BYTES: u64 = 4 << 20;
 
 pub(crate) struct Containers;
 
@@ -44,22 +44,22 @@ impl BodyCodec for Containers {
         if old.size().max(new.size()) > OPENED_FILE_BYTES_MAX {
             return Ok(None);
         }
-        let may = super::Options {
+        let limits = super::OpenLimits {
             plain_bytes_max: OPENED_PLAIN_BYTES_MAX,
             memory_bytes_max: body.options.container_memory_bytes,
         };
-        let opened = super::open(&view(old, 0..old.size())?, &view(new, 0..new.size())?, may)?;
+        let opened = super::open(&view(old, 0..old.size())?, &view(new, 0..new.size())?, limits)?;
         let new_bytes = new.size();
         let Some((old, new)) = opened else { return Ok(None) };
-        for chain in [&old.chain, &new.chain] {
+        for layout in [&old.layout, &new.layout] {
             let mut encoded = Vec::new();
-            chain.put(&mut encoded);
+            layout.encode(&mut encoded);
             body.put_stream(&encoded)?;
         }
-        let told_bytes = body.bytes.len();
+        let layout_bytes = body.bytes.len();
         let body = body.finish(&old.plain, &new.plain, None)?;
-        let is_final = told_bytes <= (body.len() / TOLD_PART).max(TOLD_BYTES_SMALL)
-            && (body.len() > TINY_BODY_BYTES || new_bytes > QUICKLY_COMPARED_BYTES);
+        let is_final = layout_bytes <= (body.len() / LAYOUT_DIVISOR).max(SMALL_LAYOUT_BYTES)
+            && (body.len() > TINY_BODY_BYTES || new_bytes > SMALL_FILE_BYTES);
         Ok(Some(if is_final { Candidate::Final(body) } else { Candidate::IfSmaller(body) }))
     }
 
@@ -70,23 +70,29 @@ impl BodyCodec for Containers {
         _: u64,
         new_bytes: u64,
     ) -> Result<Box<dyn BodyHeader>, Reason> {
-        let (old, old_stream) = read_chain(section, delta)?;
-        let (new, new_stream) = read_chain(section, delta)?;
+        let (old, old_stream) = read_layout(section, delta)?;
+        let (new, new_stream) = read_layout(section, delta)?;
         let plain = new.plain_bytes().filter(|bytes| *bytes <= PLAIN_BYTES_MAX);
         let new_plain_bytes = plain.ok_or(Reason::Malformed("a plain form is too large"))?;
-        Ok(Box::new(Opened { old, new, streams: [old_stream, new_stream], new_plain_bytes, new_bytes }))
+        Ok(Box::new(ContainersHeader {
+            old,
+            new,
+            streams: [old_stream, new_stream],
+            new_plain_bytes,
+            new_bytes,
+        }))
     }
 }
 
-struct Opened {
-    old: Chain,
-    new: Chain,
+struct ContainersHeader {
+    old: ContainerLayout,
+    new: ContainerLayout,
     streams: [Stream; 2],
     new_plain_bytes: u64,
     new_bytes: u64,
 }
 
-impl BodyHeader for Opened {
+impl BodyHeader for ContainersHeader {
     fn window_bytes(&self) -> u64 {
         self.new_plain_bytes
     }
@@ -95,36 +101,38 @@ impl BodyHeader for Opened {
         self.old.plain_bytes().unwrap_or(u64::MAX).saturating_add(self.new_plain_bytes)
     }
 
-    fn inspect(&self, seen: &mut Seen) {
+    fn inspect(&self, report: &mut Inspector) {
         for (name, stream) in ["old containers", "new containers"].into_iter().zip(&self.streams) {
-            seen.stream(name, stream);
+            report.add_stream(name, stream);
         }
-        count_containers(&self.new, seen);
+        count_containers(&self.new, report);
         let mut at = 0_u64;
-        for shell in &self.new.shells {
-            at = at.saturating_add(shell.gap);
-            let bytes = shell.chain.plain_bytes().unwrap_or_default();
-            seen.mark_opened(at, bytes);
+        for container in &self.new.containers {
+            at = at.saturating_add(container.gap);
+            let bytes = container.layout.plain_bytes().unwrap_or_default();
+            report.mark_opened(at, bytes);
             at = at.saturating_add(bytes);
         }
-        seen.container_memory(self.memory_bytes());
+        report.container_memory(self.memory_bytes());
     }
 
-    fn follow(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
-        let plain = self.unpack_old(applier.old, applier.scratch, applier.container_memory_bytes)?;
-        let follower = applier.follower(&*plain);
-        pump(Closed::new(self.new, follower), new, self.new_bytes)
+    fn apply(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
+        let plain = self.decompress_old(applier.old, applier.scratch, applier.container_memory_bytes)?;
+        let reader = applier.into_reader(&*plain);
+        copy_all_exact(RecompressingReader::new(self.new, reader), new, self.new_bytes)
     }
 }
 
-impl Opened {
+impl ContainersHeader {
     /// Peak memory for decompressing the old file or recompressing the new one.
     fn memory_bytes(&self) -> u64 {
-        self.old.memory_bytes(Method::unpacking_bytes).max(self.new.memory_bytes(Method::packing_bytes))
+        self.old
+            .memory_bytes(Method::decoder_memory_bytes)
+            .max(self.new.memory_bytes(Method::encoder_memory_bytes))
     }
 
     /// Writes the plain form of the old file to scratch space.
-    fn unpack_old(
+    fn decompress_old(
         &self,
         old: &dyn ReadAt,
         scratch: &dyn Scratch,
@@ -138,24 +146,28 @@ impl Opened {
             return Err(Reason::Malformed("a plain form is too large"));
         }
         let mut plain = scratch.file().map_err(Reason::Write)?;
-        unpack(old, &self.old, &mut *plain)?;
+        decompress(old, &self.old, &mut *plain)?;
         plain.flush().map_err(Reason::Write)?;
         Ok(plain)
     }
 }
 
-fn read_chain(section: &mut Section<'_>, delta: &dyn ReadAt) -> Result<(Chain, Stream), Reason> {
+fn read_layout(section: &mut Section<'_>, delta: &dyn ReadAt) -> Result<(ContainerLayout, Stream), Reason> {
     let stream = Stream::locate(section, CHAIN_BYTES_MAX)?;
-    let encoded = stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)?;
+    let encoded = stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG)?;
     let mut rest = &encoded[..];
-    let chain = Chain::take(&mut rest)?;
-    if rest.is_empty() { Ok((chain, stream)) } else { Err(Reason::Malformed("trailing bytes after the container layout")) }
+    let layout = ContainerLayout::decode(&mut rest)?;
+    if rest.is_empty() {
+        Ok((layout, stream))
+    } else {
+        Err(Reason::Malformed("trailing bytes after the container layout"))
+    }
 }
 
 /// Counts containers by kind.
-fn count_containers(chain: &Chain, seen: &mut Seen) {
-    for shell in &chain.shells {
-        seen.container(shell.method.name(), shell.size);
-        count_containers(&shell.chain, seen);
+fn count_containers(layout: &ContainerLayout, report: &mut Inspector) {
+    for container in &layout.containers {
+        report.add_container(container.method.name(), container.size);
+        count_containers(&container.layout, report);
     }
 }

@@ -78,10 +78,10 @@ pub(super) fn lzma_alone(bytes: &[u8]) -> Option<(usize, Method)> {
     if bytes.get(5..13)? != [0xff; 8] || bytes.get(13)? != &0 || properties >= 225 {
         return None;
     }
-    Some((13, Method::Lzma(lzma(power_of_two(dictionary.into())?, properties))))
+    Some((13, Method::Lzma(lzma(dictionary_log(dictionary.into())?, properties))))
 }
 
-fn power_of_two(dictionary: u64) -> Option<u8> {
+fn dictionary_log(dictionary: u64) -> Option<u8> {
     (12..=WINDOW_LOG_MAX).find(|log| dictionary <= 1 << log)
 }
 
@@ -97,38 +97,38 @@ pub(super) fn xz(bytes: &[u8]) -> Option<(usize, usize)> {
 /// The header size and method of an xz block. Also `None` at the index that follows the last block.
 pub(super) fn xz_block(bytes: &[u8]) -> Option<(usize, Method)> {
     let size = usize::from(*bytes.first().filter(|size| **size > 0)?) * 4 + 4;
-    let head = bytes.get(..size)?;
-    let flags = head[1];
+    let header = bytes.get(..size)?;
+    let flags = header[1];
     let mut at = 2;
-    for told in [0x40, 0x80] {
-        if flags & told != 0 {
-            at += head.get(at..)?.iter().position(|byte| byte & 0x80 == 0)? + 1;
+    for size_flag in [0x40, 0x80] {
+        if flags & size_flag != 0 {
+            at += header.get(at..)?.iter().position(|byte| byte & 0x80 == 0)? + 1;
         }
     }
     let mut filter = 0;
     if flags & 3 == 1 {
         // Only filters with start offset 0, which have no properties.
-        filter = *head.get(at)?;
-        if filter == 0 || !is_filter(filter) || head.get(at + 1)? != &0 {
+        filter = *header.get(at)?;
+        if filter == 0 || !is_filter(filter) || header.get(at + 1)? != &0 {
             return None;
         }
         at += 2;
     }
-    let dictionary = *head.get(at + 2)?;
-    if flags & 3 > 1 || head.get(at..at + 2)? != [0x21, 1] || dictionary > 40 {
+    let dictionary = *header.get(at + 2)?;
+    if flags & 3 > 1 || header.get(at..at + 2)? != [0x21, 1] || dictionary > 40 {
         return None;
     }
     let bytes_of_dictionary = (2 | u64::from(dictionary & 1)) << (dictionary / 2 + 11);
     let properties = lzma2_properties(bytes.get(size..)?)?;
-    Some((size, Method::Lzma2 { filter, lzma: lzma(power_of_two(bytes_of_dictionary)?, properties) }))
+    Some((size, Method::Lzma2 { filter, lzma: lzma(dictionary_log(bytes_of_dictionary)?, properties) }))
 }
 
 /// The properties of the first LZMA chunk in LZMA2 data, or the defaults if there is none.
 fn lzma2_properties(bytes: &[u8]) -> Option<u8> {
     let mut at = 0;
     loop {
-        let size = |place: usize| {
-            Some((usize::from(*bytes.get(place)?) << 8 | usize::from(*bytes.get(place + 1)?)) + 1)
+        let size = |position: usize| {
+            Some((usize::from(*bytes.get(position)?) << 8 | usize::from(*bytes.get(position + 1)?)) + 1)
         };
         match *bytes.get(at)? {
             0 => return Some(0x5d),

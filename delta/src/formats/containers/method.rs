@@ -16,7 +16,7 @@ use flate2::bufread::DeflateDecoder;
 use liblzma::bufread::XzDecoder;
 use liblzma::stream::{Filters, LzmaOptions, PRESET_EXTREME, Stream};
 
-use super::deflate::{self, Habits};
+use super::deflate::{self, EncoderSettings};
 use crate::error::Reason;
 use crate::formats::interface::EmbeddedCodec;
 use crate::formats::registry;
@@ -28,18 +28,15 @@ pub(crate) const WINDOW_LOG_MAX: u8 = 27;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Method {
     /// A raw deflate stream and its trailer.
-    Deflate {
-        habits: Habits,
-        check: Check,
-    },
+    Deflate { settings: EncoderSettings, check: Trailer },
     /// The payload of an xz block.
     Lzma2 {
         /// The ID of the preceding filter, or 0.
         filter: u8,
-        lzma: Lzma,
+        lzma: LzmaSettings,
     },
     /// The payload of a `.lzma` file.
-    Lzma(Lzma),
+    Lzma(LzmaSettings),
     /// The level, 1 to 9.
     Bzip2(u8),
     Zstd {
@@ -79,7 +76,7 @@ impl Embedded {
 
 /// The checksum that follows a deflate stream and can be recomputed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Check {
+pub(crate) enum Trailer {
     None,
     /// As in zlib streams.
     Adler,
@@ -87,7 +84,7 @@ pub(crate) enum Check {
     Crc,
 }
 
-impl Check {
+impl Trailer {
     pub(crate) fn bytes(self) -> usize {
         match self {
             Self::None => 0,
@@ -98,7 +95,7 @@ impl Check {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Lzma {
+pub(crate) struct LzmaSettings {
     /// Log2 of the dictionary size.
     pub(crate) dictionary: u8,
     /// 9 × (5 × pb + lp) + lc.
@@ -110,10 +107,10 @@ pub(crate) struct Lzma {
 /// The preset flag for `xz -e`.
 pub(crate) const EXTREME: u8 = 128;
 
-impl Lzma {
+impl LzmaSettings {
     fn checked(dictionary: u8, properties: u8, preset: u8) -> Option<Self> {
-        let fine = (12..=WINDOW_LOG_MAX).contains(&dictionary) && properties < 225 && preset & 127 <= 9;
-        fine.then_some(Self { dictionary, properties, preset })
+        let is_valid = (12..=WINDOW_LOG_MAX).contains(&dictionary) && properties < 225 && preset & 127 <= 9;
+        is_valid.then_some(Self { dictionary, properties, preset })
     }
 
     fn dictionary_bytes(self) -> u64 {
@@ -121,7 +118,7 @@ impl Lzma {
     }
 
     /// Hash chains need half the memory of binary trees.
-    fn by_chains(self) -> bool {
+    fn uses_hash_chains(self) -> bool {
         self.preset <= 3
     }
 
@@ -143,11 +140,11 @@ impl Lzma {
 }
 
 impl Method {
-    pub(crate) fn put(self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
         match self {
-            Self::Deflate { habits, check } => {
-                let level = habits.level | u8::from(habits.by_four) << 4;
-                out.extend([0, level, habits.memory, check as u8]);
+            Self::Deflate { settings, check } => {
+                let level = settings.level | u8::from(settings.hash_four) << 4;
+                out.extend([0, level, settings.memory, check as u8]);
             }
             Self::Lzma2 { filter, lzma } => {
                 out.extend([1, filter, lzma.dictionary, lzma.properties, lzma.preset]);
@@ -174,7 +171,7 @@ impl Method {
     }
 
     /// Decodes a method and advances `bytes` past it.
-    pub(crate) fn take(bytes: &mut &[u8]) -> Result<Self, Reason> {
+    pub(crate) fn decode(bytes: &mut &[u8]) -> Result<Self, Reason> {
         if let [tag @ FIRST_EMBEDDED_TAG..=u8::MAX, parameter, ref rest @ ..] = **bytes {
             registry::embedded_codec(tag)?;
             *bytes = rest;
@@ -189,21 +186,21 @@ impl Method {
             Some(match byte()? {
                 0 => {
                     let level = byte()?;
-                    let habits = Habits::checked(level & !16, byte()?, level & 16 != 0)?;
+                    let settings = EncoderSettings::checked(level & !16, byte()?, level & 16 != 0)?;
                     let check = match byte()? {
-                        0 => Check::None,
-                        1 => Check::Adler,
-                        2 => Check::Crc,
+                        0 => Trailer::None,
+                        1 => Trailer::Adler,
+                        2 => Trailer::Crc,
                         _ => return None,
                     };
-                    Self::Deflate { habits, check }
+                    Self::Deflate { settings, check }
                 }
                 1 => {
                     let filter = byte()?;
-                    let lzma = Lzma::checked(byte()?, byte()?, byte()?)?;
+                    let lzma = LzmaSettings::checked(byte()?, byte()?, byte()?)?;
                     return is_filter(filter).then_some(Self::Lzma2 { filter, lzma });
                 }
-                2 => Self::Lzma(Lzma::checked(byte()?, byte()?, byte()?)?),
+                2 => Self::Lzma(LzmaSettings::checked(byte()?, byte()?, byte()?)?),
                 3 => Self::Bzip2(byte().filter(|level| (1..=9).contains(level))?),
                 4 => {
                     let level = byte().filter(|level| (1..=22).contains(level))?;
@@ -242,24 +239,26 @@ impl Method {
     }
 
     /// A decoder that consumes nothing past the end of the stream.
-    pub(crate) fn unpacked<'a>(self, packed: &'a mut dyn BufRead) -> Result<Box<dyn Read + 'a>, Reason> {
+    pub(crate) fn decoder<'a>(self, compressed: &'a mut dyn BufRead) -> Result<Box<dyn Read + 'a>, Reason> {
         Ok(match self {
-            Self::Deflate { .. } => Box::new(DeflateDecoder::new(packed)),
+            Self::Deflate { .. } => Box::new(DeflateDecoder::new(compressed)),
             Self::Lzma2 { .. } | Self::Lzma(_) => {
                 let stream = Stream::new_raw_decoder(&self.filters()?)
                     .map_err(|_| Reason::Malformed("invalid LZMA properties in a container"))?;
-                Box::new(XzDecoder::new_stream(packed, stream))
+                Box::new(XzDecoder::new_stream(compressed, stream))
             }
-            Self::Bzip2(_) => Box::new(BzDecoder::new(packed)),
-            Self::Zstd { window, .. } => Box::new(zstd_decoder(packed, window).map_err(Reason::from_delta)?),
-            Self::Embedded(embedded) => embedded.codec().decoder(packed, embedded.parameter),
+            Self::Bzip2(_) => Box::new(BzDecoder::new(compressed)),
+            Self::Zstd { window, .. } => {
+                Box::new(zstd_decoder(compressed, window).map_err(Reason::from_delta)?)
+            }
+            Self::Embedded(embedded) => embedded.codec().decoder(compressed, embedded.parameter),
         })
     }
 
     /// Shrinks the dictionary to what decompressing `plain_bytes` needs.
-    pub(crate) fn for_unpacking(self, plain_bytes: u64) -> Self {
-        let most = dictionary_for(plain_bytes);
-        let small = |lzma: Lzma| Lzma { dictionary: lzma.dictionary.min(most), ..lzma };
+    pub(crate) fn for_decompression(self, plain_bytes: u64) -> Self {
+        let max = dictionary_for(plain_bytes);
+        let small = |lzma: LzmaSettings| LzmaSettings { dictionary: lzma.dictionary.min(max), ..lzma };
         match self {
             Self::Lzma2 { filter, lzma } => Self::Lzma2 { filter, lzma: small(lzma) },
             Self::Lzma(lzma) => Self::Lzma(small(lzma)),
@@ -268,15 +267,15 @@ impl Method {
     }
 
     /// Whether the encoder's cost is proportionate to the input. A delta may hold many small containers.
-    pub(crate) fn suits(self, plain_bytes: u64) -> bool {
+    pub(crate) fn is_proportionate_to(self, plain_bytes: u64) -> bool {
         match self {
             // LZMA does not touch unused memory, so it costs nothing.
-            Self::Zstd { sized: false, .. } => self.packing_bytes() <= (48 << 20) + plain_bytes * 64,
+            Self::Zstd { sized: false, .. } => self.encoder_memory_bytes() <= (48 << 20) + plain_bytes * 64,
             _ => true,
         }
     }
 
-    pub(crate) fn unpacking_bytes(self) -> u64 {
+    pub(crate) fn decoder_memory_bytes(self) -> u64 {
         match self {
             Self::Deflate { .. } => 256 << 10,
             Self::Lzma2 { lzma, .. } | Self::Lzma(lzma) => lzma.dictionary_bytes() + (1 << 20),
@@ -286,12 +285,12 @@ impl Method {
         }
     }
 
-    pub(crate) fn packing_bytes(self) -> u64 {
+    pub(crate) fn encoder_memory_bytes(self) -> u64 {
         match self {
             Self::Deflate { .. } => deflate::ENCODER_BYTES,
             // 1.5 times the dictionary, the hash tables, and 4 (chains) or 8 (trees) bytes per dictionary byte.
             Self::Lzma2 { lzma, .. } | Self::Lzma(lzma) => {
-                lzma.dictionary_bytes() * if lzma.by_chains() { 8 } else { 12 } + (2 << 20)
+                lzma.dictionary_bytes() * if lzma.uses_hash_chains() { 8 } else { 12 } + (2 << 20)
             }
             Self::Bzip2(_) => 9 << 20,
             Self::Zstd { level, .. } => match level {
@@ -318,8 +317,11 @@ pub(crate) fn is_filter(number: u8) -> bool {
 }
 
 /// Decodes a single frame.
-fn zstd_decoder<R: BufRead>(packed: R, window: u8) -> io::Result<zstd::stream::read::Decoder<'static, R>> {
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)?;
+fn zstd_decoder<R: BufRead>(
+    compressed: R,
+    window: u8,
+) -> io::Result<zstd::stream::read::Decoder<'static, R>> {
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(compressed)?;
     decoder.window_log_max(window.into())?;
     Ok(decoder.single_frame())
 }

@@ -3,17 +3,17 @@
 
 use std::collections::HashMap;
 
-use super::aliases::Aliases;
-use super::found::References;
+use super::aliases::GotAliases;
 use super::kallsyms::TOKENS;
-use super::kind::{Kind, Reference};
-use super::layout::{BEYOND, Layout};
+use super::kind::{Reference, ReferenceKind};
+use super::layout::{Layout, VIRTUAL_START};
 use super::projection::Projection;
+use super::references::References;
 use super::target::{Address, Locator};
 
 /// Zeroes every reference.
 pub(crate) fn blank(mut window: Vec<u8>, references: &References) -> Vec<u8> {
-    each(references, &mut window, |reference, field| {
+    for_each_field(references, &mut window, |reference, field| {
         let value = read(field);
         write(field, reference.kind.blanked(value));
     });
@@ -27,21 +27,21 @@ pub(crate) fn comparable_old(
     references: &References,
     projection: &Projection,
 ) -> Vec<u8> {
-    let aliases = Aliases::read(layout, window);
-    comparable(window, layout, references, |place| {
-        let place = aliases.resolve(place);
-        if place >= BEYOND {
-            place
+    let aliases = GotAliases::read(layout, window);
+    comparable(window, layout, references, |position| {
+        let position = aliases.resolve(position);
+        if position >= VIRTUAL_START {
+            position
         } else {
-            projection.project(place).map_or(place, |projected| projected.place)
+            projection.project(position).map_or(position, |projected| projected.position)
         }
     })
 }
 
 /// Replaces each reference in the new window with its target's position.
 pub(crate) fn comparable_new(window: &[u8], layout: &Layout, references: &References) -> Vec<u8> {
-    let aliases = Aliases::read(layout, window);
-    comparable(window, layout, references, |place| aliases.resolve(place))
+    let aliases = GotAliases::read(layout, window);
+    comparable(window, layout, references, |position| aliases.resolve(position))
 }
 
 fn comparable(
@@ -54,37 +54,44 @@ fn comparable(
     let mut locator = Locator::new(layout);
     let mut before: Option<(u32, Address)> = None;
     let mut tokens = HashMap::new();
-    each(references, &mut image, |reference, field| {
-        let was = read(field);
+    for_each_field(references, &mut image, |reference, field| {
+        let old_value = read(field);
         let address = before.take().filter(|(at, _)| reference.at.wrapping_sub(*at) <= 8);
         let address = address.map(|(_, address)| address);
         match reference.kind {
-            Kind::Type => return write(field, moved(reference.base).into()),
-            Kind::Name => {
-                let place = u32::try_from(was).map_or(0, |name| reference.base.wrapping_add(name));
-                return write(field, moved(place).into());
+            ReferenceKind::Type => return write(field, moved(reference.base).into()),
+            ReferenceKind::Name => {
+                let position = u32::try_from(old_value).map_or(0, |name| reference.base.wrapping_add(name));
+                return write(field, moved(position).into());
             }
-            kind if kind.is_of_tokens() => {
-                let names = tokens.entry(reference.base).or_insert_with(|| ranks(window, reference.base));
-                let ranked = was.to_le_bytes().map(|token| names[usize::from(token)]);
+            kind if kind.is_token() => {
+                let names =
+                    tokens.entry(reference.base).or_insert_with(|| token_ranks(window, reference.base));
+                let ranked = old_value.to_le_bytes().map(|token| names[usize::from(token)]);
                 return write(field, u64::from_le_bytes(ranked));
             }
-            Kind::ForeignType | Kind::ForeignName | Kind::Checksum => return write(field, 0),
+            ReferenceKind::ForeignType | ReferenceKind::ForeignName | ReferenceKind::Checksum => {
+                return write(field, 0);
+            }
             _ => {}
         }
-        if let Some(target) = locator.named_by(&reference, was, reference.base, address) {
+        if let Some(target) = locator.decode_target(&reference, old_value, reference.base, address) {
             if !reference.kind.is_length() {
                 before = Some((reference.at, locator.target(target)));
             }
             // A target surrounded by zeros is only an index into a table and identifies nothing.
-            let is_told = reference.kind != Kind::LongBased || !is_empty(window, target);
-            write(field, if is_told { reference.kind.standing_for(was, moved(target)) } else { 0 });
+            let is_distinctive =
+                reference.kind != ReferenceKind::LongBased || !is_zero_around(window, target);
+            write(
+                field,
+                if is_distinctive { reference.kind.normalised(old_value, moved(target)) } else { 0 },
+            );
         }
     });
     image
 }
 
-fn each(references: &References, image: &mut [u8], mut visit: impl FnMut(Reference, &mut [u8])) {
+fn for_each_field(references: &References, image: &mut [u8], mut visit: impl FnMut(Reference, &mut [u8])) {
     for reference in references.within(0..u32::MAX) {
         let at = reference.at as usize;
         if let Some(field) = image.get_mut(at..at + usize::from(reference.bytes())) {
@@ -93,14 +100,14 @@ fn each(references: &References, image: &mut [u8], mut visit: impl FnMut(Referen
     }
 }
 
-fn is_empty(window: &[u8], place: u32) -> bool {
-    let at = place as usize;
+fn is_zero_around(window: &[u8], position: u32) -> bool {
+    let at = position as usize;
     window.get(at.saturating_sub(4)..at + 12).is_some_and(|around| around.iter().all(|byte| *byte == 0))
 }
 
 /// Ranks kallsyms tokens by their text, because their ids differ in every build.
-fn ranks(window: &[u8], place: u32) -> [u8; TOKENS] {
-    let table = window.get(place as usize..).unwrap_or_default();
+fn token_ranks(window: &[u8], position: u32) -> [u8; TOKENS] {
+    let table = window.get(position as usize..).unwrap_or_default();
     let mut order: Vec<(&[u8], usize)> = table.split(|byte| *byte == 0).take(TOKENS).zip(0..).collect();
     order.sort();
     let mut ranks = std::array::from_fn(|token| token.to_le_bytes()[0]);

@@ -34,7 +34,7 @@ pub(super) struct Header {
     segments: u16,
     pub(super) sections_at: u64,
     pub(super) sections: u16,
-    names: u16,
+    names_section: u16,
 }
 
 /// A loadable segment. `at` is relative to the ELF file.
@@ -63,7 +63,7 @@ pub(super) const KIND_SYMBOLS: u32 = 2;
 pub(super) const KIND_RELOCATIONS: u32 = 4;
 pub(super) const KIND_HASH: u32 = 5;
 pub(super) const KIND_DYNAMIC: u32 = 6;
-pub(super) const KIND_NOTHING: u32 = 8;
+pub(super) const KIND_NOBITS: u32 = 8;
 pub(super) const KIND_DYNAMIC_SYMBOLS: u32 = 11;
 pub(super) const KIND_PACKED_RELOCATIONS: u32 = 19;
 pub(super) const KIND_GNU_HASH: u32 = 0x6fff_fff6;
@@ -81,7 +81,7 @@ impl Section {
 
     /// Its byte range in the source; empty if it has no stored bytes.
     pub(super) fn range(&self) -> Range<u64> {
-        if matches!(self.kind, 0 | KIND_NOTHING) {
+        if matches!(self.kind, 0 | KIND_NOBITS) {
             return 0..0;
         }
         self.at..self.at.saturating_add(self.bytes)
@@ -119,7 +119,7 @@ impl Header {
             segments: short(56),
             sections_at: long(40),
             sections: short(60),
-            names: short(62),
+            names_section: short(62),
         };
         let known = bytes.starts_with(&MAGIC) && matches!(short(16), 1..=3);
         let sizes = short(52) == 64 && (header.segments == 0 || short(54) == 56);
@@ -142,7 +142,7 @@ impl Header {
             let loaded = bytes.starts_with(&[1, 0, 0, 0]);
             let segment =
                 Segment { at: long(8), address: long(16), file_bytes: long(32), memory_bytes: long(40) };
-            if loaded && segment.is_sane() && found.len() < SEGMENTS_MAX {
+            if loaded && segment.is_valid() && found.len() < SEGMENTS_MAX {
                 found.push(segment);
             }
         }
@@ -153,7 +153,7 @@ impl Header {
     /// All sections in header order, so that section indexes stay valid.
     pub(super) fn sections(&self, source: &Source<'_>) -> io::Result<Vec<Section>> {
         let mut found = Vec::new();
-        let Some(names) = self.section(source, self.names, 0)? else { return Ok(found) };
+        let Some(names) = self.section(source, self.names_section, 0)? else { return Ok(found) };
         for index in 0..self.sections {
             let Some(section) = self.section(source, index, names.at)? else { break };
             found.push(section);
@@ -161,7 +161,7 @@ impl Header {
         Ok(found)
     }
 
-    pub(super) fn section_at(&self, index: u16) -> u64 {
+    pub(super) fn section_header_at(&self, index: u16) -> u64 {
         self.at
             .saturating_add(self.sections_at)
             .saturating_add(u64::from(index) * u64::from(SECTION_HEADER_BYTES))
@@ -171,7 +171,8 @@ impl Header {
         if self.sections_at == 0 || index >= self.sections {
             return Ok(None);
         }
-        let Some(bytes) = source.get::<{ SECTION_HEADER_BYTES as usize }>(self.section_at(index))? else {
+        let Some(bytes) = source.get::<{ SECTION_HEADER_BYTES as usize }>(self.section_header_at(index))?
+        else {
             return Ok(None);
         };
         let short = |at: usize| bytes[at..].first_chunk().map_or(0, |short| u32::from_le_bytes(*short));
@@ -210,7 +211,7 @@ impl Header {
 
 impl Segment {
     /// Whether its fields can be added without overflow and fit 32-bit positions.
-    pub(super) fn is_sane(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         const BYTES_MAX: u64 = 1 << 32;
         self.file_bytes <= self.memory_bytes
             && self.memory_bytes <= BYTES_MAX
@@ -220,7 +221,7 @@ impl Segment {
 }
 
 /// Empties sections that overlap earlier ones, so that a crafted file cannot have the same bytes scanned repeatedly.
-pub(super) fn part(sections: &mut [Section]) {
+pub(super) fn clear_overlapping(sections: &mut [Section]) {
     let mut order: Vec<usize> = (0..sections.len()).collect();
     order.sort_by_key(|index| sections[*index].range().start);
     let mut end = 0;

@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::elf::{self, Header, Machine, Section};
-use super::found::{Part, References};
-use super::kind::Kind;
+use super::jump_tables::JumpTableStarts;
+use super::kind::ReferenceKind;
 use super::layout::Layout;
-use super::prepared::Prepared;
+use super::prepared::PreparedReferences;
+use super::references::{ReferenceSource, References};
 use super::source::Source;
 use super::store::{Dialect, Writer};
-use super::tables::Tables;
 use super::{aarch64, btf, data, dynamic, go, kallsyms, kernel, objects, unwind, x86};
 use crate::access::ReadAt;
 
@@ -22,27 +22,28 @@ impl References {
     }
 
     /// Like `find`, but x86-64 code is scanned on demand.
-    pub(crate) fn find_but_code(layout: &Layout, bytes: &dyn ReadAt) -> io::Result<Self> {
+    pub(crate) fn find_lazily(layout: &Layout, bytes: &dyn ReadAt) -> io::Result<Self> {
         Self::find_all(layout, bytes, false)
     }
 
-    fn find_all(layout: &Layout, bytes: &dyn ReadAt, code_too: bool) -> io::Result<Self> {
+    fn find_all(layout: &Layout, bytes: &dyn ReadAt, eager: bool) -> io::Result<Self> {
         let source = Source::new(bytes, 0..bytes.size());
         let mut parts = Vec::new();
         for (index, element) in (0..).zip(&layout.elements) {
             let Some(header) = Header::read(&source, element.at)? else { continue };
             let mut sections = header.sections(&source)?;
-            elf::part(&mut sections);
+            elf::clear_overlapping(&mut sections);
             if !element.is_relocatable() {
                 sections.truncate(LINKED_SECTIONS_MAX);
             }
             let bounds = layout.bounds(index);
-            let mut file = File { source: &source, layout, header, sections, bounds, holds_addresses: true };
+            let mut file =
+                ElfFile { source: &source, layout, header, sections, bounds, holds_addresses: true };
             if element.is_relocatable() {
-                parts.extend(objects::find(&file)?.into_iter().map(Part::Kept));
+                parts.extend(objects::find(&file)?.into_iter().map(ReferenceSource::Stored));
             } else {
                 file.holds_addresses = dynamic::holds_addresses(&file)?;
-                find_linked(&file, code_too, &mut parts)?;
+                find_linked(&file, eager, &mut parts)?;
             }
         }
         Ok(Self::new(parts))
@@ -53,7 +54,7 @@ impl References {
 const LINKED_SECTIONS_MAX: usize = 256;
 
 /// An ELF file being scanned.
-pub(super) struct File<'a> {
+pub(super) struct ElfFile<'a> {
     pub(super) source: &'a Source<'a>,
     pub(super) layout: &'a Layout,
     pub(super) header: Header,
@@ -64,14 +65,14 @@ pub(super) struct File<'a> {
     pub(super) holds_addresses: bool,
 }
 
-impl File<'_> {
+impl ElfFile<'_> {
     pub(super) fn section(&self, name: &[u8]) -> Option<&Section> {
         self.sections.iter().find(|section| section.name() == name)
     }
 
     /// Converts a file offset to a window position.
-    pub(super) fn place(&self, file_at: u64) -> Option<u32> {
-        self.layout.place_in_window(file_at)
+    pub(super) fn position(&self, file_at: u64) -> Option<u32> {
+        self.layout.position_in_window(file_at)
     }
 
     /// The file range of a section, clipped to the window. Never starts before the section, even if empty.
@@ -82,8 +83,8 @@ impl File<'_> {
     }
 
     /// Position of a section's first byte.
-    pub(super) fn place_of(&self, section: Option<&Section>) -> Option<u32> {
-        self.place(section.filter(|section| !section.range().is_empty())?.at)
+    pub(super) fn section_position(&self, section: Option<&Section>) -> Option<u32> {
+        self.position(section.filter(|section| !section.range().is_empty())?.at)
     }
 
     /// Converts an address to a file offset.
@@ -96,7 +97,7 @@ impl File<'_> {
     }
 
     /// Whether addresses are large enough to be distinguished from small integers.
-    pub(super) fn is_high(&self) -> bool {
+    pub(super) fn has_high_addresses(&self) -> bool {
         const HIGH: u64 = 1 << 20;
         let loaded = self.sections.iter().filter(|section| section.is_loaded() && section.address > 0);
         loaded.map(|section| section.address).min().is_some_and(|lowest| lowest >= HIGH)
@@ -109,61 +110,66 @@ impl File<'_> {
 
     /// A writer for references from `file_at` onwards.
     pub(super) fn writer(&self, file_at: u64, dialect: Dialect) -> Option<Writer> {
-        Some(Writer::new(self.place(file_at)?, self.layout.window_bytes(), dialect))
+        Some(Writer::new(self.position(file_at)?, self.layout.window_bytes(), dialect))
     }
 }
 
-fn find_linked(file: &File<'_>, code_too: bool, parts: &mut Vec<Part>) -> io::Result<()> {
-    let mut tables = Tables::new(file);
-    find_code(file, code_too, &mut tables, parts)?;
-    let mut prepared = Prepared::default();
+fn find_linked(file: &ElfFile<'_>, eager: bool, parts: &mut Vec<ReferenceSource>) -> io::Result<()> {
+    let mut tables = JumpTableStarts::new(file);
+    find_code(file, eager, &mut tables, parts)?;
+    let mut prepared = PreparedReferences::default();
     go::prepare(file, &mut prepared)?;
     kallsyms::prepare(file, &mut prepared)?;
     prepared.sort();
-    let mut catches = Vec::new();
+    let mut lsdas = Vec::new();
     let data = file.sections.iter().filter(|section| !section.is_code());
     // The exception table goes last, because its entries are found through `.eh_frame`.
-    let (later, first): (Vec<_>, Vec<_>) = data.partition(|section| section.name() == CATCHES);
+    let (later, first): (Vec<_>, Vec<_>) = data.partition(|section| section.name() == EXCEPTION_TABLE);
     for section in first.into_iter().chain(later) {
         if file.visible(section).is_empty() {
             continue;
         }
         if let Some(mut writer) = file.writer(file.visible(section).start, Dialect::Data) {
-            find_data(file, section, &tables, &prepared, &mut catches, &mut writer)?;
-            parts.push(Part::Kept(writer.finish()));
+            find_data(file, section, &tables, &prepared, &mut lsdas, &mut writer)?;
+            parts.push(ReferenceSource::Stored(writer.finish()));
         }
     }
     if let Some(writer) = find_headers(file) {
-        parts.push(Part::Kept(writer.finish()));
+        parts.push(ReferenceSource::Stored(writer.finish()));
     }
     if file.is_kernel()
         && let Some(writer) = kernel::find_relocations(file)?
     {
-        parts.push(Part::Kept(writer.finish()));
+        parts.push(ReferenceSource::Stored(writer.finish()));
     }
     Ok(())
 }
 
-fn find_code(file: &File<'_>, code_too: bool, tables: &mut Tables, parts: &mut Vec<Part>) -> io::Result<()> {
-    let surroundings = Rc::new(x86::Surroundings::new(file));
+fn find_code(
+    file: &ElfFile<'_>,
+    eager: bool,
+    tables: &mut JumpTableStarts,
+    parts: &mut Vec<ReferenceSource>,
+) -> io::Result<()> {
+    let context = Rc::new(x86::FileContext::new(file));
     for section in file.sections.iter().filter(|section| section.is_code()) {
         let start = file.visible(section).start;
         match file.header.machine {
             _ if file.visible(section).is_empty() => {}
             Machine::X86 => {
-                x86::mark(file, section, tables)?;
-                let Some(code) = x86::Code::new(file, section, &surroundings) else { continue };
-                if !code_too {
-                    parts.push(Part::Code(code));
+                x86::mark_lea_targets(file, section, tables)?;
+                let Some(code) = x86::CodeSection::new(file, section, &context) else { continue };
+                if !eager {
+                    parts.push(ReferenceSource::Code(code));
                 } else if let Some(mut writer) = file.writer(start, Dialect::X86) {
                     x86::find(file, &code, &mut writer)?;
-                    parts.push(Part::Kept(writer.finish()));
+                    parts.push(ReferenceSource::Stored(writer.finish()));
                 }
             }
             Machine::Aarch64 => {
                 if let Some(mut writer) = file.writer(start, Dialect::Aarch64) {
                     aarch64::find(file, section, tables, &mut writer)?;
-                    parts.push(Part::Kept(writer.finish()));
+                    parts.push(ReferenceSource::Stored(writer.finish()));
                 }
             }
         }
@@ -171,14 +177,14 @@ fn find_code(file: &File<'_>, code_too: bool, tables: &mut Tables, parts: &mut V
     Ok(())
 }
 
-const CATCHES: &[u8] = b".gcc_except_table";
+const EXCEPTION_TABLE: &[u8] = b".gcc_except_table";
 
 fn find_data(
-    file: &File<'_>,
+    file: &ElfFile<'_>,
     section: &Section,
-    tables: &Tables,
-    prepared: &Prepared,
-    catches: &mut Vec<u64>,
+    tables: &JumpTableStarts,
+    prepared: &PreparedReferences,
+    lsdas: &mut Vec<u64>,
     out: &mut Writer,
 ) -> io::Result<()> {
     match (section.kind, section.name()) {
@@ -188,34 +194,36 @@ fn find_data(
         (elf::KIND_GNU_HASH, _) => dynamic::find_gnu_hash(file, section, out),
         (elf::KIND_HASH, _) => dynamic::find_hash(file, section, out),
         (elf::KIND_DYNAMIC, _) => dynamic::find_dynamic(file, section, out),
-        (_, b".eh_frame") => unwind::find_frames(file, section, catches, out),
+        (_, b".eh_frame") => unwind::find_frames(file, section, lsdas, out),
         (_, b".eh_frame_hdr") => unwind::find_frame_index(file, section, out),
         (_, b".BTF") => btf::find(file, section, out),
-        (_, CATCHES) => unwind::find_catches(file, section, catches, out),
+        (_, EXCEPTION_TABLE) => unwind::find_lsda_types(file, section, lsdas, out),
         (_, name) if go::SECTIONS.contains(&name) => go::find_function_table(file, prepared, out),
         _ if !section.is_loaded() => Ok(()),
-        _ if file.is_kernel() && kernel::is_table(file, section)? => kernel::find_table(file, section, out),
+        _ if file.is_kernel() && kernel::is_offset_table(file, section)? => {
+            kernel::find_table(file, section, out)
+        }
         _ => data::find(file, section, tables, prepared, out),
     }
 }
 
 /// Finds the addresses and offsets in the section headers.
-fn find_headers(file: &File<'_>) -> Option<Writer> {
-    let mut writer = file.writer(file.header.section_at(0), Dialect::Object)?;
+fn find_headers(file: &ElfFile<'_>) -> Option<Writer> {
+    let mut writer = file.writer(file.header.section_header_at(0), Dialect::Object)?;
     push_headers(file, &mut writer);
     Some(writer)
 }
 
-pub(super) fn push_headers(file: &File<'_>, out: &mut Writer) {
-    let Some(base) = file.place(file.header.at) else { return };
+pub(super) fn push_headers(file: &ElfFile<'_>, out: &mut Writer) {
+    let Some(base) = file.position(file.header.at) else { return };
     for (index, section) in (0..).zip(&file.sections) {
-        let Some(at) = file.place(file.header.section_at(index)) else { break };
+        let Some(at) = file.position(file.header.section_header_at(index)) else { break };
         if section.kind == 0 || at.checked_add(elf::SECTION_HEADER_BYTES.into()).is_none() {
             continue;
         }
         if section.is_loaded() && section.address > 0 {
-            out.push(at + 16, Kind::Pointer, 0);
+            out.push(at + 16, ReferenceKind::Pointer, 0);
         }
-        out.push(at + 24, Kind::Offset, base);
+        out.push(at + 24, ReferenceKind::FileOffset, base);
     }
 }

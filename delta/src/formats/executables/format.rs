@@ -4,13 +4,15 @@
 use std::io;
 use std::rc::Rc;
 
-use super::{ElfModel, Ground, Layout, Projection, References, blank, comparable_new, comparable_old};
+use super::{
+    ElfModel, Layout, PredictorInputs, Projection, References, blank, comparable_new, comparable_old,
+};
 use crate::access::ReadAt;
 use crate::error::Reason;
 use crate::formats::Format;
 use crate::formats::interface::FieldPredictor;
 use crate::matching::{self, Region};
-use crate::patch::{Options, Pair, Rebuilder, Resemblance, Windows};
+use crate::patch::{Options, Rebuilder, WindowMatches, WindowPair, WindowRanges};
 
 pub(crate) struct Executables;
 
@@ -24,10 +26,10 @@ impl FieldPredictor for Executables {
     /// Matches first with all references zeroed, then refines with targets projected through the regions found so far.
     fn find_regions<'a>(
         &self,
-        pair: &Pair<'a>,
+        pair: &WindowPair<'a>,
         options: &Options,
-        looked: &mut dyn FnMut(),
-    ) -> io::Result<Option<Resemblance<'a>>> {
+        on_pass: &mut dyn FnMut(),
+    ) -> io::Result<Option<WindowMatches<'a>>> {
         let old = Layout::read(pair.old_file, pair.windows.old.clone())?;
         let new = Layout::read(pair.new_file, pair.windows.new.clone())?;
         let (Some(old), Some(new)) = (&old, &new) else { return Ok(None) };
@@ -38,7 +40,7 @@ impl FieldPredictor for Executables {
         let new_blank = blank(pair.new_bytes()?.into_owned(), &new_references);
         let mut regions = find(&old_blank, &new_blank);
         drop((old_blank, new_blank));
-        looked();
+        on_pass();
         let new_image = comparable_new(&pair.new_bytes()?, new, &new_references);
         drop(new_references);
         let mut old_image = Vec::new();
@@ -46,25 +48,26 @@ impl FieldPredictor for Executables {
             drop(old_image);
             old_image = comparable_old(&pair.old_bytes()?, old, &old_references, &Projection::new(&regions));
             regions = find(&old_image, &new_image);
-            looked();
+            on_pass();
         }
         let layout = Some(new.encode(old));
-        Ok(Some(Resemblance { regions, old_image: old_image.into(), new_image: new_image.into(), layout }))
+        Ok(Some(WindowMatches { regions, old_image: old_image.into(), new_image: new_image.into(), layout }))
     }
 
     fn rebuilder<'a>(
         &'a self,
         old: &'a dyn ReadAt,
-        windows: Windows,
-        told: Option<&[u8]>,
+        windows: WindowRanges,
+        encoded: Option<&[u8]>,
         regions: &Rc<[Region]>,
     ) -> Result<Rebuilder<'a>, Reason> {
-        let told = told.ok_or(Reason::Malformed("a window of executables has no layout"))?;
+        let encoded = encoded.ok_or(Reason::Malformed("a window of executables has no layout"))?;
         let layout = Layout::read(old, windows.old.clone()).map_err(Reason::from_old)?;
         let layout = layout.ok_or(Reason::Malformed("got an ELF layout but the old file has none"))?;
-        let new = Layout::decode(told, &layout, windows.new)?;
-        let references = References::find_but_code(&layout, old).map_err(Reason::from_old)?;
-        let model = ElfModel::new(references, Ground { old: layout, new, regions: Rc::clone(regions) });
+        let new = Layout::decode(encoded, &layout, windows.new)?;
+        let references = References::find_lazily(&layout, old).map_err(Reason::from_old)?;
+        let model =
+            ElfModel::new(references, PredictorInputs { old: layout, new, regions: Rc::clone(regions) });
         Rebuilder::with_model_and_tar(model, old, windows.old)
     }
 }

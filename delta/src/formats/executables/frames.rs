@@ -3,13 +3,13 @@
 //! When a function gains a local, its frame grows and all slots past the new one shift equally. One observed
 //! displacement therefore predicts its neighbours until the function ends.
 
-use super::kind::{Kind, signed, signed_byte};
-use crate::models::cut;
+use super::kind::{ReferenceKind, signed, signed_byte};
+use crate::models::truncate_to_width;
 
 /// Maximum displacements remembered per function.
 const SLOTS_MAX: usize = 48;
 /// Maximum displacements buffered before sorting.
-const WAITING_MAX: usize = 256;
+const PENDING_MAX: usize = 256;
 /// A larger change is taken to be a different instruction.
 const MOVE_MAX: u64 = 64 << 10;
 /// Fields further apart are assumed to be in different functions.
@@ -17,13 +17,13 @@ const FUNCTION_BYTES_MAX: u32 = 16 << 10;
 
 /// State for the current function.
 #[derive(Default)]
-pub(super) struct Frames {
+pub(super) struct FramePredictor {
     /// Displacements from the stack pointer.
     stack: Slots,
     /// Displacements from the frame pointer.
     frame: Slots,
     /// Old and new frame size.
-    size: Option<Moved>,
+    size: Option<SlotMove>,
     last_at: u32,
 }
 
@@ -31,31 +31,31 @@ pub(super) struct Frames {
 #[derive(Default)]
 struct Slots {
     /// Sorted by old displacement; excludes `pending`.
-    known: Vec<Moved>,
+    known: Vec<SlotMove>,
     /// Unchanged displacements, the common case. Sorting is deferred until one changes.
-    waiting: Vec<i64>,
-    moved: bool,
+    pending: Vec<i64>,
+    any_moved: bool,
 }
 
 #[derive(Clone, Copy)]
-struct Moved {
+struct SlotMove {
     old: i64,
     new: i64,
 }
 
-impl Frames {
+impl FramePredictor {
     /// None if the field is predicted unchanged or is not a frame field.
     #[inline]
-    pub(super) fn predict(&mut self, kind: Kind, was: u64, at: u32) -> Option<u64> {
+    pub(super) fn predict(&mut self, kind: ReferenceKind, old_value: u64, at: u32) -> Option<u64> {
         if at.wrapping_sub(self.last_at) > FUNCTION_BYTES_MAX {
-            self.forget();
+            self.reset();
         }
         self.last_at = at;
-        let old = value(kind, was);
+        let old = value(kind, old_value);
         let new = match kind {
-            Kind::Slot | Kind::LongSlot => self.stack.guess(old)?,
-            Kind::FrameSlot | Kind::LongFrameSlot => self.frame.guess(old)?,
-            Kind::Leave | Kind::LongLeave => self.size.filter(|size| size.old == old)?.new,
+            ReferenceKind::Slot | ReferenceKind::LongSlot => self.stack.guess(old)?,
+            ReferenceKind::FrameSlot | ReferenceKind::LongFrameSlot => self.frame.guess(old)?,
+            ReferenceKind::Leave | ReferenceKind::LongLeave => self.size.filter(|size| size.old == old)?.new,
             _ => return None,
         };
         let fits = kind.bytes() > 1 || i8::try_from(new).is_ok();
@@ -63,15 +63,15 @@ impl Frames {
     }
 
     #[inline]
-    pub(super) fn learn(&mut self, kind: Kind, was: u64, is: u64) {
-        let moved = Moved { old: value(kind, was), new: value(kind, is) };
+    pub(super) fn learn(&mut self, kind: ReferenceKind, old_value: u64, new_value: u64) {
+        let moved = SlotMove { old: value(kind, old_value), new: value(kind, new_value) };
         match kind {
-            Kind::Slot | Kind::LongSlot => self.stack.remember(moved),
-            Kind::FrameSlot | Kind::LongFrameSlot => self.frame.remember(moved),
-            Kind::Enter | Kind::LongEnter => {
-                self.forget();
+            ReferenceKind::Slot | ReferenceKind::LongSlot => self.stack.remember(moved),
+            ReferenceKind::FrameSlot | ReferenceKind::LongFrameSlot => self.frame.remember(moved),
+            ReferenceKind::Enter | ReferenceKind::LongEnter => {
+                self.reset();
                 self.size = Some(moved);
-                self.stack.remember(Moved { old: 0, new: 0 });
+                self.stack.remember(SlotMove { old: 0, new: 0 });
                 self.stack.remember(moved);
             }
             _ => {}
@@ -80,64 +80,71 @@ impl Frames {
 
     /// Predicts and learns a slot whose prediction is known to be right. None means unchanged.
     #[inline]
-    pub(super) fn confirm(&mut self, kind: Kind, was: u64, at: u32) -> Option<u64> {
+    pub(super) fn confirm(&mut self, kind: ReferenceKind, old_value: u64, at: u32) -> Option<u64> {
         if at.wrapping_sub(self.last_at) > FUNCTION_BYTES_MAX {
-            self.forget();
+            self.reset();
         }
-        let slots =
-            if matches!(kind, Kind::Slot | Kind::LongSlot) { &mut self.stack } else { &mut self.frame };
-        if !slots.moved && slots.waiting.len() < WAITING_MAX {
+        let slots = if matches!(kind, ReferenceKind::Slot | ReferenceKind::LongSlot) {
+            &mut self.stack
+        } else {
+            &mut self.frame
+        };
+        if !slots.any_moved && slots.pending.len() < PENDING_MAX {
             self.last_at = at;
-            slots.waiting.push(value(kind, was));
+            slots.pending.push(value(kind, old_value));
             return None;
         }
-        let predicted = self.predict(kind, was, at);
-        self.learn(kind, was, predicted.map_or(was, |predicted| cut(predicted, kind.bytes())));
+        let predicted = self.predict(kind, old_value, at);
+        self.learn(
+            kind,
+            old_value,
+            predicted.map_or(old_value, |predicted| truncate_to_width(predicted, kind.bytes())),
+        );
         predicted
     }
 
-    fn forget(&mut self) {
+    fn reset(&mut self) {
         self.stack.clear();
         self.frame.clear();
         self.size = None;
     }
 }
 
-fn value(kind: Kind, field: u64) -> i64 {
+fn value(kind: ReferenceKind, field: u64) -> i64 {
     (if kind.bytes() == 1 { signed_byte(field) } else { signed(field) }).cast_signed()
 }
 
 impl Slots {
     fn clear(&mut self) {
         self.known.clear();
-        self.waiting.clear();
-        self.moved = false;
+        self.pending.clear();
+        self.any_moved = false;
     }
 
     /// Shifts a slot like the nearest known one. None means unchanged.
     #[inline]
     fn guess(&self, old: i64) -> Option<i64> {
-        if self.moved { nearest(&self.known, old) } else { None }
+        if self.any_moved { nearest(&self.known, old) } else { None }
     }
 
     #[inline]
-    fn remember(&mut self, moved: Moved) {
+    fn remember(&mut self, moved: SlotMove) {
         if moved.old.abs_diff(moved.new) > MOVE_MAX {
             return;
         }
-        if !self.moved && moved.old == moved.new && self.waiting.len() < WAITING_MAX {
-            self.waiting.push(moved.old);
+        if !self.any_moved && moved.old == moved.new && self.pending.len() < PENDING_MAX {
+            self.pending.push(moved.old);
             return;
         }
-        self.moved |= moved.old != moved.new;
-        for old in self.waiting.drain(..) {
-            insert(&mut self.known, Moved { old, new: old });
+        self.any_moved |= moved.old != moved.new;
+        for old in self.pending.drain(..) {
+            insert(&mut self.known, SlotMove { old, new: old });
         }
         insert(&mut self.known, moved);
     }
 }
 
-fn nearest(known: &[Moved], old: i64) -> Option<i64> {
+fn nearest(known: &[SlotMove], old: i64) -> Option<i64> {
     let next = known.partition_point(|moved| moved.old < old);
     let after = known.get(next);
     let before = next.checked_sub(1).and_then(|before| known.get(before));
@@ -154,11 +161,11 @@ fn nearest(known: &[Moved], old: i64) -> Option<i64> {
     Some(old - nearest.old + nearest.new)
 }
 
-fn insert(known: &mut Vec<Moved>, moved: Moved) {
-    let place = known.partition_point(|known| known.old < moved.old);
-    if let Some(known) = known.get_mut(place).filter(|known| known.old == moved.old) {
+fn insert(known: &mut Vec<SlotMove>, moved: SlotMove) {
+    let index = known.partition_point(|known| known.old < moved.old);
+    if let Some(known) = known.get_mut(index).filter(|known| known.old == moved.old) {
         known.new = moved.new;
     } else if known.len() < SLOTS_MAX {
-        known.insert(place, moved);
+        known.insert(index, moved);
     }
 }

@@ -16,8 +16,8 @@ pub fn references(mut data: &[u8]) {
     let layout = Layout::read(&old, window.clone()).expect("memory can be read");
     let Some(layout) = layout else { return };
     let _ = Layout::decode(data, &layout, window.clone());
-    let told = layout.encode(&layout);
-    assert!(told.is_empty(), "an unchanged layout must encode to nothing");
+    let encoded = layout.encode(&layout);
+    assert!(encoded.is_empty(), "an unchanged layout must encode to nothing");
     let found = References::find(&layout, &old).expect("memory can be read");
     let bytes = u32::try_from(window.end - window.start).expect("BUG: samples are small");
     let mut end = 0;

@@ -8,14 +8,14 @@
 use std::io;
 
 use super::elf::Section;
-use super::find::File;
-use super::kind::Kind;
-use super::prepared::Prepared;
+use super::find::ElfFile;
+use super::kind::ReferenceKind;
+use super::prepared::PreparedReferences;
 
 /// Plausible range of the symbol count.
 const SYMBOLS_MIN: u32 = 1000;
 const SYMBOLS_MAX: u32 = 2_000_000;
-const MARKED: u32 = 256;
+const NAMES_PER_MARKER: u32 = 256;
 pub(super) const TOKENS: usize = 256;
 const TOKEN_BYTES_MAX: u64 = 64;
 /// Maximum occurrences of the base address that are tried.
@@ -23,7 +23,7 @@ const CANDIDATES_MAX: usize = 16;
 const RANK_BYTES: u64 = 3;
 
 /// The symbol count and the file offset of each table.
-struct Tables {
+struct Kallsyms {
     count: u32,
     offsets: u64,
     names: u64,
@@ -32,14 +32,14 @@ struct Tables {
     ranks: Option<u64>,
 }
 
-pub(super) fn prepare(file: &File<'_>, out: &mut Prepared) -> io::Result<()> {
+pub(super) fn prepare(file: &ElfFile<'_>, out: &mut PreparedReferences) -> io::Result<()> {
     if !file.is_kernel() {
         return Ok(());
     }
     let (Some(data), Some(text)) = (file.section(b".rodata"), file.section(b".text")) else { return Ok(()) };
     for at in find_address(file, data, text.address)? {
-        let tables = match Tables::before_names(file, at)? {
-            None => Tables::after_names(file, data, at)?,
+        let tables = match Kallsyms::read_old_layout(file, at)? {
+            None => Kallsyms::read_new_layout(file, data, at)?,
             found => found,
         };
         if let Some(tables) = tables {
@@ -50,14 +50,14 @@ pub(super) fn prepare(file: &File<'_>, out: &mut Prepared) -> io::Result<()> {
 }
 
 /// File offsets at which a section contains `address`.
-fn find_address(file: &File<'_>, section: &Section, address: u64) -> io::Result<Vec<u64>> {
+fn find_address(file: &ElfFile<'_>, section: &Section, address: u64) -> io::Result<Vec<u64>> {
     let mut found = Vec::new();
     let range = file.visible(section);
-    file.source.pieces(range.start.next_multiple_of(8)..range.end, 0, |at, bytes, _| {
+    file.source.for_each_piece(range.start.next_multiple_of(8)..range.end, 0, |at, bytes, _| {
         let (words, _) = bytes.as_chunks();
-        for (place, word) in (at..).step_by(8).zip(words) {
+        for (offset, word) in (at..).step_by(8).zip(words) {
             if u64::from_le_bytes(*word) == address && found.len() < CANDIDATES_MAX {
-                found.push(place);
+                found.push(offset);
             }
         }
         8 * words.len()
@@ -65,9 +65,9 @@ fn find_address(file: &File<'_>, section: &Section, address: u64) -> io::Result<
     Ok(found)
 }
 
-impl Tables {
+impl Kallsyms {
     /// Layout up to Linux 6.3: offsets, base address, symbol count, names, markers, optional ranks, tokens.
-    fn before_names(file: &File<'_>, address_at: u64) -> io::Result<Option<Self>> {
+    fn read_old_layout(file: &ElfFile<'_>, address_at: u64) -> io::Result<Option<Self>> {
         let count = file.source.u32(address_at + 8)?.unwrap_or(0);
         if !(SYMBOLS_MIN..SYMBOLS_MAX).contains(&count) {
             return Ok(None);
@@ -77,7 +77,7 @@ impl Tables {
         let (Some(offsets), Some(markers)) = (offsets, markers_after(file, names, count)?) else {
             return Ok(None);
         };
-        let end = markers + 4 * u64::from(count.div_ceil(MARKED));
+        let end = markers + 4 * u64::from(count.div_ceil(NAMES_PER_MARKER));
         let ranks = end.next_multiple_of(8);
         let after_ranks = (ranks + RANK_BYTES * u64::from(count)).next_multiple_of(8);
         for (tokens, ranks) in [(ranks, None), (after_ranks, Some(ranks))] {
@@ -89,7 +89,7 @@ impl Tables {
     }
 
     /// Later layout: symbol count, names, markers, tokens, offsets, base address, ranks.
-    fn after_names(file: &File<'_>, data: &Section, address_at: u64) -> io::Result<Option<Self>> {
+    fn read_new_layout(file: &ElfFile<'_>, data: &Section, address_at: u64) -> io::Result<Option<Self>> {
         let range = file.visible(data);
         let mut offsets = address_at.saturating_sub(4 * u64::from(SYMBOLS_MIN)) & !7;
         let floor = address_at.saturating_sub(4 * u64::from(SYMBOLS_MAX)).max(range.start + 1024);
@@ -109,40 +109,48 @@ impl Tables {
         Ok(None)
     }
 
-    fn prepare(&self, file: &File<'_>, text: &Section, out: &mut Prepared) -> io::Result<()> {
-        let place = |at| file.place(at);
-        let (Some(text), Some(offsets)) = (file.place_of(Some(text)), place(self.offsets)) else {
+    fn prepare(&self, file: &ElfFile<'_>, text: &Section, out: &mut PreparedReferences) -> io::Result<()> {
+        let position = |at| file.position(at);
+        let (Some(text), Some(offsets)) = (file.section_position(Some(text)), position(self.offsets)) else {
             return Ok(());
         };
-        let (Some(names), Some(tokens)) = (place(self.names), place(self.tokens)) else { return Ok(()) };
+        let (Some(names), Some(tokens)) = (position(self.names), position(self.tokens)) else {
+            return Ok(());
+        };
         for number in 0..u64::from(self.count) {
             let at = self.offsets + 4 * number;
-            let (Some(offset), Some(place)) = (file.source.u32(at)?, place(at)) else { break };
+            let (Some(offset), Some(position)) = (file.source.u32(at)?, position(at)) else { break };
             // Per-CPU symbols are absolute; the others are stored as `base - 1 - address`.
-            let kind = if offset.cast_signed() < 0 { Kind::Down } else { Kind::ShortPointer };
-            out.add(place, kind, text);
+            let kind = if offset.cast_signed() < 0 {
+                ReferenceKind::Complement
+            } else {
+                ReferenceKind::ShortPointer
+            };
+            out.add(position, kind, text);
         }
         let mut at = self.names;
         for _ in 0..self.count {
-            let Some(name) = Name::read(file, at)? else { break };
-            for (kind, size) in [(Kind::Tokens8, 8), (Kind::Tokens4, 4), (Kind::Token, 1)] {
+            let Some(name) = CompressedName::read(file, at)? else { break };
+            for (kind, size) in
+                [(ReferenceKind::Tokens8, 8), (ReferenceKind::Tokens4, 4), (ReferenceKind::Token, 1)]
+            {
                 while name.end - at.max(name.start) >= size {
                     at = at.max(name.start);
-                    let Some(place) = place(at) else { return Ok(()) };
-                    out.add(place, kind, tokens);
+                    let Some(position) = position(at) else { return Ok(()) };
+                    out.add(position, kind, tokens);
                     at += size;
                 }
             }
             at = name.end;
         }
-        for number in 0..u64::from(self.count.div_ceil(MARKED)) {
-            if let Some(place) = place(self.markers + 4 * number) {
-                out.add(place, Kind::Based, names);
+        for number in 0..u64::from(self.count.div_ceil(NAMES_PER_MARKER)) {
+            if let Some(position) = position(self.markers + 4 * number) {
+                out.add(position, ReferenceKind::Based, names);
             }
         }
         for (number, ranks) in (0..u64::from(self.count)).zip(self.ranks.into_iter().cycle()) {
-            if let Some(place) = place(ranks + RANK_BYTES * number) {
-                out.add(place, Kind::Rank, offsets);
+            if let Some(position) = position(ranks + RANK_BYTES * number) {
+                out.add(position, ReferenceKind::Rank, offsets);
             }
         }
         Ok(())
@@ -150,14 +158,14 @@ impl Tables {
 }
 
 /// The file range of a name's tokens.
-struct Name {
+struct CompressedName {
     start: u64,
     end: u64,
 }
 
-impl Name {
+impl CompressedName {
     /// The tokens follow a one- or two-byte length.
-    fn read(file: &File<'_>, at: u64) -> io::Result<Option<Self>> {
+    fn read(file: &ElfFile<'_>, at: u64) -> io::Result<Option<Self>> {
         let Some(first) = file.source.u8(at)?.filter(|first| *first > 0) else { return Ok(None) };
         if first < 0x80 {
             return Ok(Some(Self { start: at + 1, end: at + 1 + u64::from(first) }));
@@ -169,14 +177,14 @@ impl Name {
 }
 
 /// Offset of the markers after `count` names. None if they do not match the names.
-fn markers_after(file: &File<'_>, names: u64, count: u32) -> io::Result<Option<u64>> {
+fn markers_after(file: &ElfFile<'_>, names: u64, count: u32) -> io::Result<Option<u64>> {
     let mut at = names;
     let mut marked = Vec::new();
     for number in 0..count {
-        if number % MARKED == 0 {
+        if number % NAMES_PER_MARKER == 0 {
             marked.push(at - names);
         }
-        let Some(name) = Name::read(file, at)? else { return Ok(None) };
+        let Some(name) = CompressedName::read(file, at)? else { return Ok(None) };
         at = name.end;
     }
     let markers = at.next_multiple_of(8);
@@ -189,7 +197,7 @@ fn markers_after(file: &File<'_>, names: u64, count: u32) -> io::Result<Option<u
 }
 
 /// Offset of the token index, if a valid token table starts at `tokens`.
-fn token_index_after(file: &File<'_>, tokens: u64) -> io::Result<Option<u64>> {
+fn token_index_after(file: &ElfFile<'_>, tokens: u64) -> io::Result<Option<u64>> {
     let mut starts = Vec::new();
     let mut at = tokens;
     for _ in 0..TOKENS {
@@ -211,7 +219,7 @@ fn token_index_after(file: &File<'_>, tokens: u64) -> io::Result<Option<u64>> {
 }
 
 /// Offset of the token table whose index ends at `end`.
-fn tokens_before(file: &File<'_>, end: u64) -> io::Result<Option<u64>> {
+fn tokens_before(file: &ElfFile<'_>, end: u64) -> io::Result<Option<u64>> {
     const INDEX_BYTES: u64 = 2 * TOKENS as u64;
     let index = end.saturating_sub(INDEX_BYTES);
     let Some([0, 0, 1..=32, 0]) = file.source.get::<4>(index)? else { return Ok(None) };
@@ -227,15 +235,15 @@ fn tokens_before(file: &File<'_>, end: u64) -> io::Result<Option<u64>> {
 }
 
 /// Offsets of `count` names and of their markers, which end at `end`.
-fn names_before(file: &File<'_>, end: u64, count: u32) -> io::Result<Option<(u64, u64)>> {
+fn names_before(file: &ElfFile<'_>, end: u64, count: u32) -> io::Result<Option<(u64, u64)>> {
     /// Maximum size of the names after the last marker.
     const REST_BYTES: u64 = 64 << 10;
     const TRIED_MAX: usize = 4;
     if !(SYMBOLS_MIN..SYMBOLS_MAX).contains(&count) {
         return Ok(None);
     }
-    let markers = end.saturating_sub((4 * u64::from(count.div_ceil(MARKED))).next_multiple_of(8));
-    let last = file.source.u32(markers + 4 * u64::from((count - 1) / MARKED))?.map_or(0, u64::from);
+    let markers = end.saturating_sub((4 * u64::from(count.div_ceil(NAMES_PER_MARKER))).next_multiple_of(8));
+    let last = file.source.u32(markers + 4 * u64::from((count - 1) / NAMES_PER_MARKER))?.map_or(0, u64::from);
     let latest = markers.saturating_sub(last) & !7;
     let mut tried = 0;
     for back in (0..REST_BYTES).step_by(8) {

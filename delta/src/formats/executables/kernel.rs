@@ -5,8 +5,8 @@ use std::io;
 use std::ops::Range;
 
 use super::elf::Section;
-use super::find::File;
-use super::kind::{Kind, signed};
+use super::find::ElfFile;
+use super::kind::{ReferenceKind, signed};
 use super::store::{Dialect, Writer};
 
 /// Known tables, which the heuristic may miss: section name, words per entry, and a bit mask of the words that are
@@ -25,7 +25,7 @@ const TABLES: [(&[u8], usize, u8); 8] = [
 const SHORTEST_DISTANCE: i64 = 256;
 
 /// Whether a section is a known table or over 30% of its words are self-relative offsets into code.
-pub(super) fn is_table(file: &File<'_>, section: &Section) -> io::Result<bool> {
+pub(super) fn is_offset_table(file: &ElfFile<'_>, section: &Section) -> io::Result<bool> {
     if TABLES.iter().any(|(name, ..)| section.name() == *name) {
         return Ok(true);
     }
@@ -35,59 +35,63 @@ pub(super) fn is_table(file: &File<'_>, section: &Section) -> io::Result<bool> {
         .filter(|section| section.is_code() && section.is_loaded())
         .map(|section| section.address..section.address.saturating_add(section.bytes))
         .collect();
-    let (mut all, mut leading) = (0_u64, 0_u64);
-    words(file, section, |_, address, word| {
+    let (mut all, mut into_code) = (0_u64, 0_u64);
+    for_each_word(file, section, |_, address, word| {
         let target = address.wrapping_add(signed(u64::from(word)));
         all += 1;
-        leading += u64::from(word != 0 && code.iter().any(|code| code.contains(&target)));
+        into_code += u64::from(word != 0 && code.iter().any(|code| code.contains(&target)));
     })?;
-    Ok(all > 8 && leading * 10 > all * 3)
+    Ok(all > 8 && into_code * 10 > all * 3)
 }
 
-pub(super) fn find_table(file: &File<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
+pub(super) fn find_table(file: &ElfFile<'_>, section: &Section, out: &mut Writer) -> io::Result<()> {
     let known = TABLES.iter().find(|(name, ..)| section.name() == *name);
     let (words_each, distances) = known.map_or((1, 1), |(_, words, distances)| (*words, *distances));
     let mut number = 0;
-    words(file, section, |place, address, word| {
+    for_each_word(file, section, |position, address, word| {
         let is_distance = distances >> (number % words_each) & 1 == 1;
         number += 1;
         let distance = signed(u64::from(word));
         let target = address.wrapping_add(distance);
         if is_distance && distance.cast_signed().abs() > SHORTEST_DISTANCE && file.bounds.contains(&target) {
-            out.push(place, Kind::Here, 0);
+            out.push(position, ReferenceKind::SelfRelative, 0);
         }
     })
 }
 
-fn words(file: &File<'_>, section: &Section, mut visit: impl FnMut(u32, u64, u32)) -> io::Result<()> {
-    let stretch = file.visible(section);
-    let address = section.address.wrapping_add(stretch.start - section.at);
-    let first = stretch.start + address.wrapping_neg() % 4;
-    file.source.pieces(first..stretch.end, 0, |at, bytes, _| {
+fn for_each_word(
+    file: &ElfFile<'_>,
+    section: &Section,
+    mut visit: impl FnMut(u32, u64, u32),
+) -> io::Result<()> {
+    let range = file.visible(section);
+    let address = section.address.wrapping_add(range.start - section.at);
+    let first = range.start + address.wrapping_neg() % 4;
+    file.source.for_each_piece(first..range.end, 0, |at, bytes, _| {
         let address = section.address.wrapping_add(at - section.at);
-        let places = file.place(at).map_or(0..0, |place| place..u32::MAX).step_by(4);
+        let positions = file.position(at).map_or(0..0, |position| position..u32::MAX).step_by(4);
         let (words, _) = bytes.as_chunks();
-        for ((place, word), distance) in places.zip(words).zip((0..).step_by(4)) {
-            visit(place, address.wrapping_add(distance), u32::from_le_bytes(*word));
+        for ((position, word), distance) in positions.zip(words).zip((0..).step_by(4)) {
+            visit(position, address.wrapping_add(distance), u32::from_le_bytes(*word));
         }
         4 * words.len()
     })
 }
 
 /// The payload of a compressed kernel has relocations after the ELF file: sign-extended 32-bit addresses.
-pub(super) fn find_relocations(file: &File<'_>) -> io::Result<Option<Writer>> {
+pub(super) fn find_relocations(file: &ElfFile<'_>) -> io::Result<Option<Writer>> {
     let sections = file.sections.iter().map(|section| section.range().end);
-    let headers = file.header.section_at(file.header.sections);
+    let headers = file.header.section_header_at(file.header.sections);
     let start = sections.fold(headers, u64::max).next_multiple_of(4);
     let end = file.layout.window.end.min(file.source.size());
     let alone = start < end && file.layout.elements.len() == 1;
     let Some(mut writer) = file.writer(start, Dialect::X86).filter(|_| alone) else { return Ok(None) };
-    file.source.pieces(start..end, 0, |at, bytes, _| {
-        let places = file.place(at).map_or(0..0, |place| place..u32::MAX).step_by(4);
+    file.source.for_each_piece(start..end, 0, |at, bytes, _| {
+        let positions = file.position(at).map_or(0..0, |position| position..u32::MAX).step_by(4);
         let (words, _) = bytes.as_chunks();
-        for (place, word) in places.zip(words) {
+        for (position, word) in positions.zip(words) {
             if file.bounds.contains(&signed(u64::from(u32::from_le_bytes(*word)))) {
-                writer.push(place, Kind::SignedPointer, 0);
+                writer.push(position, ReferenceKind::SignedPointer, 0);
             }
         }
         4 * words.len()

@@ -2,8 +2,8 @@
 
 /// A [`Reference`] without its position.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Name {
-    kind: Kind,
+pub(crate) struct ReferenceTag {
+    kind: ReferenceKind,
     base: u32,
 }
 
@@ -12,7 +12,7 @@ pub(crate) struct Name {
 pub(crate) struct Reference {
     /// Position in the window.
     pub(crate) at: u32,
-    pub(super) kind: Kind,
+    pub(super) kind: ReferenceKind,
     /// Depends on the kind; usually the position that the value is relative to. Zero if unused.
     pub(super) base: u32,
 }
@@ -23,20 +23,20 @@ impl Reference {
         self.kind.bytes()
     }
 
-    pub(crate) fn name(&self) -> Name {
-        Name { kind: self.kind, base: self.base }
+    pub(crate) fn tag(&self) -> ReferenceTag {
+        ReferenceTag { kind: self.kind, base: self.base }
     }
 
-    pub(crate) fn named(at: u32, name: Name) -> Self {
-        Self { at, kind: name.kind, base: name.base }
+    pub(crate) fn from_tag(at: u32, tag: ReferenceTag) -> Self {
+        Self { at, kind: tag.kind, base: tag.base }
     }
 }
 
 /// Selects the predictor for a kind of field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sort {
+pub(super) enum FieldClass {
     /// Refers to a position, which is projected through the regions.
-    Place,
+    Position,
     /// Stack slot or frame size.
     Frame,
     /// Source line number.
@@ -44,7 +44,7 @@ pub(super) enum Sort {
     /// Struct member offset.
     Member,
     /// BTF id or name offset, or symbol checksum.
-    Number,
+    Id,
     /// Kallsyms tokens.
     Token,
 }
@@ -52,19 +52,19 @@ pub(super) enum Sort {
 /// How a field encodes its target. Fields are signed 32-bit values unless noted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Kind {
+pub(super) enum ReferenceKind {
     /// Displacement from the end of the field.
-    Ahead,
+    Rel32,
     /// Displacement from the end of the instruction, followed by a one-byte immediate.
-    Ahead1,
+    Rel32Imm8,
     /// Displacement followed by a two-byte immediate.
-    Ahead2,
+    Rel32Imm16,
     /// Displacement followed by a four-byte immediate.
-    Ahead4,
+    Rel32Imm32,
     /// Offset from the start of the field.
-    Here,
+    SelfRelative,
     /// Backward offset from the start of the field.
-    Back,
+    Backward,
     /// 64-bit address.
     Pointer,
     /// Zero-extended 32-bit address.
@@ -76,9 +76,9 @@ pub(super) enum Kind {
     /// 64-bit offset from the base.
     LongBased,
     /// Index of a 24-byte entry from the base.
-    Symbol,
+    SymbolIndex,
     /// Index of a four-byte word from the base.
-    Word,
+    WordIndex,
     /// Length in bytes, starting at the previous field's target.
     Length,
     /// 64-bit `Length`.
@@ -90,15 +90,15 @@ pub(super) enum Kind {
     /// AArch64: 14-bit displacement of TBZ or TBNZ.
     Branch14,
     /// AArch64: 21-bit displacement.
-    Near,
+    Adr,
     /// AArch64: 21-bit page displacement. The base is the target's page offset.
-    Page,
+    Adrp,
     /// AArch64: the target's page offset. The base is the page number.
-    InPage,
+    PageOffset,
     /// 64-bit file offset from the base.
-    Offset,
+    FileOffset,
     /// 8-bit displacement from the end of the field.
-    Short,
+    Rel8,
     /// 8-bit displacement from the stack pointer.
     Slot,
     /// 32-bit displacement from the stack pointer.
@@ -116,9 +116,9 @@ pub(super) enum Kind {
     /// 32-bit frame size in an epilogue.
     LongLeave,
     /// An immediate that may be a source line number.
-    Number,
+    LineNumber,
     /// Index of an eight-byte entry from the base.
-    Function,
+    FunctionIndex,
     /// Displacement from any other register: a struct member offset.
     Member,
     /// BTF type id. The base is the position of the type's definition.
@@ -132,7 +132,7 @@ pub(super) enum Kind {
     /// Symbol version CRC.
     Checksum,
     /// Bitwise complement of the offset from the base.
-    Down,
+    Complement,
     /// 24-bit big-endian index of a word from the base.
     Rank,
     /// One-byte kallsyms token. The base is the token table.
@@ -143,33 +143,33 @@ pub(super) enum Kind {
     Tokens8,
 }
 
-impl Kind {
+impl ReferenceKind {
     pub(super) const COUNT: usize = 44;
 
     const ALL: [Self; Self::COUNT] = [
-        Self::Ahead,
-        Self::Ahead1,
-        Self::Ahead2,
-        Self::Ahead4,
-        Self::Here,
-        Self::Back,
+        Self::Rel32,
+        Self::Rel32Imm8,
+        Self::Rel32Imm16,
+        Self::Rel32Imm32,
+        Self::SelfRelative,
+        Self::Backward,
         Self::Pointer,
         Self::ShortPointer,
         Self::SignedPointer,
         Self::Based,
         Self::LongBased,
-        Self::Symbol,
-        Self::Word,
+        Self::SymbolIndex,
+        Self::WordIndex,
         Self::Length,
         Self::LongLength,
         Self::Branch26,
         Self::Branch19,
         Self::Branch14,
-        Self::Near,
-        Self::Page,
-        Self::InPage,
-        Self::Offset,
-        Self::Short,
+        Self::Adr,
+        Self::Adrp,
+        Self::PageOffset,
+        Self::FileOffset,
+        Self::Rel8,
         Self::Slot,
         Self::LongSlot,
         Self::FrameSlot,
@@ -178,15 +178,15 @@ impl Kind {
         Self::LongEnter,
         Self::Leave,
         Self::LongLeave,
-        Self::Number,
-        Self::Function,
+        Self::LineNumber,
+        Self::FunctionIndex,
         Self::Member,
         Self::Type,
         Self::ForeignType,
         Self::Name,
         Self::ForeignName,
         Self::Checksum,
-        Self::Down,
+        Self::Complement,
         Self::Rank,
         Self::Token,
         Self::Tokens4,
@@ -203,9 +203,9 @@ impl Kind {
 
     pub(super) fn bytes(self) -> u8 {
         match self {
-            Self::Pointer | Self::LongBased | Self::LongLength | Self::Offset | Self::Tokens8 => 8,
+            Self::Pointer | Self::LongBased | Self::LongLength | Self::FileOffset | Self::Tokens8 => 8,
             Self::Rank => 3,
-            Self::Token | Self::Short | Self::Slot | Self::FrameSlot | Self::Enter | Self::Leave => 1,
+            Self::Token | Self::Rel8 | Self::Slot | Self::FrameSlot | Self::Enter | Self::Leave => 1,
             _ => 4,
         }
     }
@@ -216,15 +216,15 @@ impl Kind {
             self,
             Self::Based
                 | Self::LongBased
-                | Self::Symbol
-                | Self::Word
-                | Self::Page
-                | Self::InPage
-                | Self::Offset
-                | Self::Function
+                | Self::SymbolIndex
+                | Self::WordIndex
+                | Self::Adrp
+                | Self::PageOffset
+                | Self::FileOffset
+                | Self::FunctionIndex
                 | Self::Type
                 | Self::Name
-                | Self::Down
+                | Self::Complement
                 | Self::Rank
                 | Self::Token
                 | Self::Tokens4
@@ -237,23 +237,26 @@ impl Kind {
     pub(super) fn distance(self, value: u64) -> Option<u32> {
         let [a, b, c, d, ..] = value.to_le_bytes();
         match self {
-            Self::Ahead => Some(u32::from_le_bytes([a, b, c, d]).wrapping_add(4)),
-            Self::Branch26 => Some(bits(value, 0, 26)),
-            Self::Branch19 => Some(bits(value, 5, 19)),
-            Self::Branch14 => Some(bits(value, 5, 14)),
-            Self::Short => Some(i32::from(a.cast_signed()).cast_unsigned().wrapping_add(1)),
+            Self::Rel32 => Some(u32::from_le_bytes([a, b, c, d]).wrapping_add(4)),
+            Self::Branch26 => Some(branch_offset(value, 0, 26)),
+            Self::Branch19 => Some(branch_offset(value, 5, 19)),
+            Self::Branch14 => Some(branch_offset(value, 5, 14)),
+            Self::Rel8 => Some(i32::from(a.cast_signed()).cast_unsigned().wrapping_add(1)),
             _ => None,
         }
     }
 
     /// Whether `actual` equals `predicted` in an encoding where that implies the same target.
     #[inline]
-    pub(super) fn is_one_to_one(self, named: u64, is: u64) -> bool {
+    pub(super) fn has_same_target(self, predicted: u64, actual: u64) -> bool {
         match self {
-            Self::Pointer => named == is,
-            Self::Ahead | Self::Ahead1 | Self::Ahead2 | Self::Ahead4 | Self::Here | Self::Based => {
-                named == signed(is)
-            }
+            Self::Pointer => predicted == actual,
+            Self::Rel32
+            | Self::Rel32Imm8
+            | Self::Rel32Imm16
+            | Self::Rel32Imm32
+            | Self::SelfRelative
+            | Self::Based => predicted == signed(actual),
             _ => false,
         }
     }
@@ -264,15 +267,20 @@ impl Kind {
 
     /// Whether a following length may start at this field's target. Never true of x86 rel32 displacements.
     #[inline]
-    pub(super) fn is_before_length(self) -> bool {
+    pub(super) fn may_precede_length(self) -> bool {
         !matches!(
             self,
-            Self::Ahead | Self::Ahead1 | Self::Ahead2 | Self::Ahead4 | Self::Length | Self::LongLength
+            Self::Rel32
+                | Self::Rel32Imm8
+                | Self::Rel32Imm16
+                | Self::Rel32Imm32
+                | Self::Length
+                | Self::LongLength
         )
     }
 
     #[inline]
-    pub(super) fn sort(self) -> Sort {
+    pub(super) fn class(self) -> FieldClass {
         match self {
             Self::Slot
             | Self::LongSlot
@@ -281,27 +289,29 @@ impl Kind {
             | Self::Enter
             | Self::LongEnter
             | Self::Leave
-            | Self::LongLeave => Sort::Frame,
-            Self::Number => Sort::Line,
-            Self::Member => Sort::Member,
-            Self::Type | Self::ForeignType | Self::Name | Self::ForeignName | Self::Checksum => Sort::Number,
-            Self::Token | Self::Tokens4 | Self::Tokens8 => Sort::Token,
-            _ => Sort::Place,
+            | Self::LongLeave => FieldClass::Frame,
+            Self::LineNumber => FieldClass::Line,
+            Self::Member => FieldClass::Member,
+            Self::Type | Self::ForeignType | Self::Name | Self::ForeignName | Self::Checksum => {
+                FieldClass::Id
+            }
+            Self::Token | Self::Tokens4 | Self::Tokens8 => FieldClass::Token,
+            _ => FieldClass::Position,
         }
     }
 
-    pub(super) fn is_of_tokens(self) -> bool {
-        self.sort() == Sort::Token
+    pub(super) fn is_token(self) -> bool {
+        self.class() == FieldClass::Token
     }
 
     /// Bytes from the start of the field to the origin of its displacement.
-    pub(super) fn ahead(self) -> u64 {
+    pub(super) fn pc_offset(self) -> u64 {
         match self {
-            Self::Short => 1,
-            Self::Ahead => 4,
-            Self::Ahead1 => 5,
-            Self::Ahead2 => 6,
-            Self::Ahead4 => 8,
+            Self::Rel8 => 1,
+            Self::Rel32 => 4,
+            Self::Rel32Imm8 => 5,
+            Self::Rel32Imm16 => 6,
+            Self::Rel32Imm32 => 8,
             _ => 0,
         }
     }
@@ -309,7 +319,7 @@ impl Kind {
 
 /// Extracts a signed word displacement of `count` bits at `shift` and converts it to bytes.
 #[inline]
-pub(super) fn bits(word: u64, shift: u32, count: u32) -> u32 {
+pub(super) fn branch_offset(word: u64, shift: u32, count: u32) -> u32 {
     let [a, b, c, d, ..] = word.to_le_bytes();
     let value = (u32::from_le_bytes([a, b, c, d]) >> shift) << (32 - count);
     (value.cast_signed() >> (32 - count - 2)).cast_unsigned() & !3
@@ -332,11 +342,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_kinds_lead_back_to_them() {
-        for (number, kind) in Kind::ALL.into_iter().enumerate() {
+    fn kind_numbers_round_trip() {
+        for (number, kind) in ReferenceKind::ALL.into_iter().enumerate() {
             assert_eq!(usize::from(kind.number()), number);
-            assert_eq!(Kind::from_number(kind.number()), Some(kind));
+            assert_eq!(ReferenceKind::from_number(kind.number()), Some(kind));
         }
-        assert_eq!(Kind::from_number(u8::MAX), None);
+        assert_eq!(ReferenceKind::from_number(u8::MAX), None);
     }
 }

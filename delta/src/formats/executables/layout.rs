@@ -17,7 +17,7 @@ use super::source::Source;
 use crate::access::ReadAt;
 
 /// First position for memory that has no byte in the window.
-pub(super) const BEYOND: u32 = crate::limits::WINDOW_BYTES_MAX;
+pub(super) const VIRTUAL_START: u32 = crate::limits::WINDOW_BYTES_MAX;
 /// Further ELF files in a window are ignored.
 pub(super) const ELEMENTS_MAX: usize = 16 << 10;
 /// Maximum file and section headers read per window.
@@ -33,9 +33,9 @@ pub(crate) struct Layout {
     /// Sorted by element, then address.
     spans: Vec<Span>,
     /// Indexes into `spans`, sorted by position.
-    by_place: Vec<u32>,
+    by_position: Vec<u32>,
     /// In a decoded layout: for each element, the index of the old linked file it was encoded against.
-    pub(super) likes: Vec<usize>,
+    pub(super) predecessors: Vec<usize>,
 }
 
 /// An ELF file.
@@ -55,7 +55,7 @@ pub(super) struct Element {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) address: u64,
-    pub(super) place: u32,
+    pub(super) position: u32,
     pub(super) bytes: u32,
     pub(super) element: u32,
     /// `segment index * PARTS + part index`.
@@ -63,8 +63,8 @@ pub(super) struct Span {
 }
 
 impl Span {
-    pub(super) fn has_place(&self, place: u32) -> bool {
-        place.wrapping_sub(self.place) < self.bytes
+    pub(super) fn has_position(&self, position: u32) -> bool {
+        position.wrapping_sub(self.position) < self.bytes
     }
 
     pub(super) fn has_address(&self, address: u64) -> bool {
@@ -102,66 +102,76 @@ impl Layout {
             at = found + element.bytes;
             layout.elements.push(element);
         }
-        layout.lay();
+        layout.build_spans();
         Ok((!layout.elements.is_empty()).then_some(layout))
     }
 
-    pub(super) fn told(window: Range<u64>, elements: Vec<Element>, likes: Vec<usize>) -> Self {
-        let mut layout = Self { window, elements, likes, ..Self::default() };
-        layout.lay();
+    pub(super) fn from_elements(
+        window: Range<u64>,
+        elements: Vec<Element>,
+        predecessors: Vec<usize>,
+    ) -> Self {
+        let mut layout = Self { window, elements, predecessors, ..Self::default() };
+        layout.build_spans();
         layout
     }
 
     /// Assigns positions to every segment.
-    fn lay(&mut self) {
+    fn build_spans(&mut self) {
         self.spans.clear();
-        let mut free = u64::from(BEYOND);
+        let mut free = u64::from(VIRTUAL_START);
         for (index, element) in self.elements.iter_mut().enumerate() {
             let first = self.spans.len();
             for (number, segment) in element.segments.iter().enumerate() {
                 for (part, bytes) in parts(element.at, segment, &self.window).into_iter().enumerate() {
-                    let place = match part {
+                    let position = match part {
                         1 => (element.at + segment.at + (bytes.start - segment.address))
                             .saturating_sub(self.window.start),
                         _ => {
-                            let place = free;
+                            let position = free;
                             // Leave a one-page gap for addresses just past the end.
                             free += (bytes.end - bytes.start).div_ceil(PAGE_BYTES) * PAGE_BYTES + PAGE_BYTES;
-                            place
+                            position
                         }
                     };
                     let stored = bytes.end - bytes.start;
                     // References may also point at the end of a segment.
                     let length = if part == PARTS - 1 { stored + END_BYTES } else { stored };
-                    let (Ok(place), Ok(length)) = (u32::try_from(place), u32::try_from(length)) else {
+                    let (Ok(position), Ok(length)) = (u32::try_from(position), u32::try_from(length)) else {
                         continue;
                     };
-                    if length > 0 && place.checked_add(length).is_some() {
+                    if length > 0 && position.checked_add(length).is_some() {
                         let role = u8::try_from(number * PARTS + part).unwrap_or(u8::MAX);
                         let element = u32::try_from(index).unwrap_or(u32::MAX);
-                        self.spans.push(Span { address: bytes.start, place, bytes: length, element, role });
+                        self.spans.push(Span {
+                            address: bytes.start,
+                            position,
+                            bytes: length,
+                            element,
+                            role,
+                        });
                     }
                 }
             }
             let spans = self.spans.get_mut(first..).unwrap_or_default();
             // Of spans with the same address, the one in the window sorts last, so lookups find it.
-            spans.sort_by_key(|span| (span.address, Reverse(span.place)));
+            spans.sort_by_key(|span| (span.address, Reverse(span.position)));
             let short = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
             element.spans = short(first)..short(self.spans.len());
         }
-        self.by_place = (0..u32::try_from(self.spans.len()).unwrap_or(u32::MAX)).collect();
-        self.by_place.sort_by_key(|index| self.spans[*index as usize].place);
+        self.by_position = (0..u32::try_from(self.spans.len()).unwrap_or(u32::MAX)).collect();
+        self.by_position.sort_by_key(|index| self.spans[*index as usize].position);
     }
 
     /// None if the file offset is outside the window.
-    pub(super) fn place_in_window(&self, file_at: u64) -> Option<u32> {
-        let place = file_at.checked_sub(self.window.start)?;
-        u32::try_from(place).ok().filter(|place| *place < self.window_bytes())
+    pub(super) fn position_in_window(&self, file_at: u64) -> Option<u32> {
+        let position = file_at.checked_sub(self.window.start)?;
+        u32::try_from(position).ok().filter(|position| *position < self.window_bytes())
     }
 
     pub(super) fn window_bytes(&self) -> u32 {
         let bytes = self.window.end.saturating_sub(self.window.start);
-        u32::try_from(bytes).map_or(BEYOND, |bytes| bytes.min(BEYOND))
+        u32::try_from(bytes).map_or(VIRTUAL_START, |bytes| bytes.min(VIRTUAL_START))
     }
 
     pub(super) fn element(&self, index: u32) -> Option<&Element> {
@@ -178,10 +188,10 @@ impl Layout {
     }
 
     #[inline]
-    pub(super) fn span_at(&self, place: u32) -> Option<Span> {
-        let at = self.by_place.partition_point(|index| self.spans[*index as usize].place <= place);
-        let index = *self.by_place.get(at.checked_sub(1)?)?;
-        self.spans.get(index as usize).copied().filter(|span| span.has_place(place))
+    pub(super) fn span_at(&self, position: u32) -> Option<Span> {
+        let at = self.by_position.partition_point(|index| self.spans[*index as usize].position <= position);
+        let index = *self.by_position.get(at.checked_sub(1)?)?;
+        self.spans.get(index as usize).copied().filter(|span| span.has_position(position))
     }
 
     #[inline]
@@ -192,14 +202,14 @@ impl Layout {
         span.has_address(address).then_some(*span)
     }
 
-    pub(super) fn place_of(&self, element: u32, address: u64) -> Option<u32> {
+    pub(super) fn position_of(&self, element: u32, address: u64) -> Option<u32> {
         let span = self.span_of(element, address)?;
-        span.place.checked_add(u32::try_from(address.wrapping_sub(span.address)).ok()?)
+        span.position.checked_add(u32::try_from(address.wrapping_sub(span.address)).ok()?)
     }
 
     /// The element containing a window position, whether or not that byte is loaded.
-    pub(super) fn element_at(&self, place: u32) -> u32 {
-        let at = self.window.start.saturating_add(u64::from(place));
+    pub(super) fn element_at(&self, position: u32) -> u32 {
+        let at = self.window.start.saturating_add(u64::from(position));
         let next = self.elements.partition_point(|element| element.at <= at);
         u32::try_from(next.saturating_sub(1)).unwrap_or(u32::MAX)
     }
@@ -242,13 +252,13 @@ fn parts(element_at: u64, segment: &Segment, window: &Range<u64>) -> [Range<u64>
 }
 
 /// Reads the ELF file at `at`, charging its headers to `budget`. None if it is invalid or over budget.
-fn read_element(source: &Source<'_>, at: u64, work: &mut usize) -> io::Result<Option<Element>> {
+fn read_element(source: &Source<'_>, at: u64, budget: &mut usize) -> io::Result<Option<Element>> {
     let header = Header::read(source, at)?;
     let cost = header.map(|header| 1 + usize::from(header.sections));
-    let Some((header, left)) = header.zip(cost.and_then(|cost| work.checked_sub(cost))) else {
+    let Some((header, left)) = header.zip(cost.and_then(|cost| budget.checked_sub(cost))) else {
         return Ok(None);
     };
-    *work = left;
+    *budget = left;
     let segments = header.segments(source)?;
     let sections = header.sections(source)?;
     let bytes = header.extent(&segments, &sections);

@@ -2,59 +2,59 @@
 //!
 //! The input is untrusted, so all tables have a fixed size and new entries evict old ones.
 
-use crate::blocks::Blocks;
+use crate::block_filter::BlockFilter;
 
 /// Log2 of the entries in the exception table and in each neighbour table.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct TableSizes {
     pub(super) exceptions_log: u32,
     pub(super) near_log: u32,
 }
 
 /// For reference targets: 2.9 MB.
-pub(super) const FOR_TARGETS: Room = Room { exceptions_log: 18, near_log: 14 };
+pub(super) const FOR_TARGETS: TableSizes = TableSizes { exceptions_log: 18, near_log: 14 };
 /// For one class of ids: 600 kB.
-pub(super) const FOR_NUMBERS: Room = Room { exceptions_log: 16, near_log: 10 };
+pub(super) const FOR_IDS: TableSizes = TableSizes { exceptions_log: 16, near_log: 10 };
 
 /// Log2 of each neighbour table's block size, finest first.
 const NEAR_SHIFTS: [u32; 5] = [6, 9, 12, 16, 20];
 
 /// `(!old, new)`. The complement makes an empty entry all zeros, so untouched pages cost neither memory nor
 /// initialisation.
-type Moved = (u32, u32);
+type MoveEntry = (u32, u32);
 
 /// A position that no layout assigns.
-const NOWHERE: u32 = u32::MAX;
+const NO_POSITION: u32 = u32::MAX;
 
-pub(super) struct Learned {
-    room: Room,
-    exceptions: Vec<Moved>,
+pub(super) struct LearnedMoves {
+    sizes: TableSizes,
+    exceptions: Vec<MoveEntry>,
     /// A 32 KiB filter of the 256-position blocks that may contain an exception. Most contain none.
-    blocks: Blocks<18, 8>,
+    blocks: BlockFilter<18, 8>,
     /// A hash tag per exception, or zero. Rejects most lookups without a cache miss.
     tags: Vec<u8>,
-    near: [Vec<Moved>; NEAR_SHIFTS.len()],
+    near: [Vec<MoveEntry>; NEAR_SHIFTS.len()],
 }
 
-impl Learned {
-    pub(super) fn new(room: Room) -> Self {
-        let table = |log: u32| vec![(!NOWHERE, 0); 1 << log];
+impl LearnedMoves {
+    pub(super) fn new(sizes: TableSizes) -> Self {
+        let table = |log: u32| vec![(!NO_POSITION, 0); 1 << log];
         Self {
-            room,
-            exceptions: table(room.exceptions_log),
-            blocks: Blocks::new(),
-            tags: vec![0; 1 << room.exceptions_log],
-            near: NEAR_SHIFTS.map(|_| table(room.near_log)),
+            sizes,
+            exceptions: table(sizes.exceptions_log),
+            blocks: BlockFilter::new(),
+            tags: vec![0; 1 << sizes.exceptions_log],
+            near: NEAR_SHIFTS.map(|_| table(sizes.near_log)),
         }
     }
 
     /// The target's observed new position, if it differed from the projection.
     #[inline]
     pub(super) fn exception(&self, old: u32) -> Option<u32> {
-        if !self.blocks.may_hold(old) {
+        if !self.blocks.may_contain(old) {
             return None;
         }
-        let slot = slot(old, self.room.exceptions_log);
+        let slot = slot(old, self.sizes.exceptions_log);
         if self.tags.get(slot) != Some(&tag(old)) {
             return None;
         }
@@ -65,7 +65,7 @@ impl Learned {
     /// Records an exception if `new` differs from the projection, and clears it otherwise.
     #[inline]
     pub(super) fn learn(&mut self, old: u32, projected: Option<u32>, new: u32) {
-        let slot = slot(old, self.room.exceptions_log);
+        let slot = slot(old, self.sizes.exceptions_log);
         let Some(known) = self.tags.get_mut(slot) else { return };
         if projected != Some(new) {
             *known = tag(old);
@@ -77,7 +77,7 @@ impl Learned {
             if projected != Some(new) {
                 *entry = (!old, new);
             } else if !entry.0 == old {
-                entry.0 = !NOWHERE;
+                entry.0 = !NO_POSITION;
                 *known = 0;
             }
         }
@@ -92,8 +92,8 @@ impl Learned {
             let block = old >> shift;
             let around = [block.wrapping_sub(1), block, block.wrapping_add(1)];
             let known = around.iter().filter_map(|block| {
-                let (known, new) = table.get(slot(*block, self.room.near_log))?;
-                (!known != NOWHERE && !known >> shift == *block).then_some((!known, *new))
+                let (known, new) = table.get(slot(*block, self.sizes.near_log))?;
+                (!known != NO_POSITION && !known >> shift == *block).then_some((!known, *new))
             });
             let nearest = known.min_by_key(|(known, _)| (known.abs_diff(old), *known));
             if let Some((known, new)) = nearest {
@@ -105,7 +105,7 @@ impl Learned {
 
     pub(super) fn learn_near(&mut self, old: u32, new: u32) {
         for (table, shift) in self.near.iter_mut().zip(NEAR_SHIFTS) {
-            if let Some(entry) = table.get_mut(slot(old >> shift, self.room.near_log)) {
+            if let Some(entry) = table.get_mut(slot(old >> shift, self.sizes.near_log)) {
                 *entry = (!old, new);
             }
         }
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn an_exception_holds_until_the_projection_is_right_again() {
-        let mut learned = Learned::new(FOR_TARGETS);
+        let mut learned = LearnedMoves::new(FOR_TARGETS);
         learned.learn(7, Some(10), 20);
         assert_eq!(learned.exception(7), Some(20));
         learned.learn(7, Some(10), 10);
@@ -139,8 +139,8 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_neighbour_says_where_a_target_went() {
-        let mut learned = Learned::new(FOR_TARGETS);
+    fn target_moves_like_its_nearest_neighbour() {
+        let mut learned = LearnedMoves::new(FOR_TARGETS);
         assert_eq!(learned.neighbour(5000, u32::MAX), None);
         learned.learn_near(5000, 6000);
         learned.learn_near(5100, 6200);

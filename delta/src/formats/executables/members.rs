@@ -12,40 +12,40 @@ const NEAR_SHIFT: u32 = 6;
 const MOVE_MAX: u32 = 4096;
 
 #[derive(Clone, Copy, Default)]
-struct Moved {
+struct MemberMove {
     old: u32,
     new: u32,
     at: u32,
 }
 
 /// Recent displacements, hashed by exact value and by 64-byte block.
-pub(super) struct Members {
-    same: Vec<Moved>,
-    near: Vec<Moved>,
+pub(super) struct MemberPredictor {
+    same: Vec<MemberMove>,
+    near: Vec<MemberMove>,
 }
 
-impl Members {
+impl MemberPredictor {
     pub(super) fn new() -> Self {
-        let table = |log: u32| vec![Moved::default(); 1 << log];
+        let table = |log: u32| vec![MemberMove::default(); 1 << log];
         Self { same: table(SAME_LOG), near: table(NEAR_LOG) }
     }
 
-    pub(super) fn predict(&self, was: u64, at: u32) -> Option<u64> {
-        let old = u32::try_from(was).ok()?;
-        let lately = |moved: &&Moved| moved.old > 0 && at.abs_diff(moved.at) < REACH_BYTES;
-        let same = self.same.get(slot(old, SAME_LOG)).filter(lately).filter(|moved| moved.old == old);
-        let near = self.near.get(slot(old >> NEAR_SHIFT, NEAR_LOG)).filter(lately);
+    pub(super) fn predict(&self, old_value: u64, at: u32) -> Option<u64> {
+        let old = u32::try_from(old_value).ok()?;
+        let is_recent = |moved: &&MemberMove| moved.old > 0 && at.abs_diff(moved.at) < REACH_BYTES;
+        let same = self.same.get(slot(old, SAME_LOG)).filter(is_recent).filter(|moved| moved.old == old);
+        let near = self.near.get(slot(old >> NEAR_SHIFT, NEAR_LOG)).filter(is_recent);
         let near = near.filter(|moved| moved.old >> NEAR_SHIFT == old >> NEAR_SHIFT);
         let moved = same.or(near)?;
         Some(u64::from(old.wrapping_sub(moved.old).wrapping_add(moved.new)))
     }
 
-    pub(super) fn learn(&mut self, was: u64, at: u32, is: u64) {
-        let (Ok(old), Ok(new)) = (u32::try_from(was), u32::try_from(is)) else { return };
+    pub(super) fn learn(&mut self, old_value: u64, at: u32, new_value: u64) {
+        let (Ok(old), Ok(new)) = (u32::try_from(old_value), u32::try_from(new_value)) else { return };
         if old.abs_diff(new) > MOVE_MAX {
             return;
         }
-        let moved = Moved { old, new, at };
+        let moved = MemberMove { old, new, at };
         if let Some(entry) = self.same.get_mut(slot(old, SAME_LOG)) {
             *entry = moved;
         }
@@ -64,8 +64,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_moves_like_the_same_one_elsewhere_or_one_next_to_it() {
-        let mut members = Members::new();
+    fn member_offset_shifts_like_an_equal_or_nearby_one() {
+        let mut members = MemberPredictor::new();
         assert_eq!(members.predict(0x508, 0), None);
         members.learn(0x508, 0, 0x4b0);
         assert_eq!(members.predict(0x508, 9), Some(0x4b0));

@@ -31,46 +31,46 @@ mod dynamic;
 mod elf;
 mod find;
 mod format;
-mod found;
 mod frames;
 #[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
 pub(super) mod fuzzing;
 mod go;
+mod ids;
+mod jump_tables;
 mod kallsyms;
 mod kernel;
 mod kind;
 mod layout;
+mod layout_codec;
 mod learning;
 mod lines;
 mod members;
 mod model;
-mod numbers;
 mod objects;
 mod pages;
 mod predictor;
 mod prepared;
 mod projection;
+mod references;
 #[cfg(test)]
 #[expect(clippy::cast_possible_truncation, reason = "samples are small")]
 mod samples;
 mod shifts;
 mod source;
 mod store;
-mod tables;
 mod target;
 #[cfg(test)]
 #[expect(clippy::cast_possible_truncation, reason = "samples are small")]
 mod tests;
-mod told;
 mod unwind;
 mod x86;
 
 pub(super) use format::Executables;
 
 use comparable::{blank, comparable_new, comparable_old};
-use found::References;
-use kind::{Name, Reference};
+use kind::{Reference, ReferenceTag};
 use layout::Layout;
-use model::{ElfModel, Ground};
+use model::{ElfModel, PredictorInputs};
 use predictor::Predictor;
 use projection::Projection;
+use references::References;

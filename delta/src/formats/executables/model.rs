@@ -4,12 +4,12 @@ use std::rc::Rc;
 
 use self_cell::self_cell;
 
-use super::{Layout, Name, Predictor, Reference, References};
+use super::{Layout, Predictor, Reference, ReferenceTag, References};
 use crate::matching::Region;
 use crate::models::{Field, Model, Piece};
 
 /// The data that a predictor borrows.
-pub(crate) struct Ground {
+pub(crate) struct PredictorInputs {
     pub(crate) old: Layout,
     pub(crate) new: Layout,
     pub(crate) regions: Rc<[Region]>,
@@ -17,7 +17,7 @@ pub(crate) struct Ground {
 
 self_cell!(
     struct Prediction {
-        owner: Ground,
+        owner: PredictorInputs,
         #[not_covariant]
         dependent: Predictor,
     }
@@ -31,37 +31,38 @@ pub(crate) struct ElfModel {
 
 impl ElfModel {
     /// `references` are those of the old window.
-    pub(crate) fn new(references: References, ground: Ground) -> Self {
+    pub(crate) fn new(references: References, inputs: PredictorInputs) -> Self {
         let prediction =
-            Prediction::new(ground, |ground| Predictor::new(&ground.old, &ground.new, &ground.regions));
+            Prediction::new(inputs, |inputs| Predictor::new(&inputs.old, &inputs.new, &inputs.regions));
         Self { references, prediction }
     }
 }
 
 impl Model for ElfModel {
-    type Name = Name;
-    const LOOKS_BEFORE: bool = true;
+    type Name = ReferenceTag;
+    const NEEDS_LOOKBEHIND: bool = true;
 
     #[inline]
-    fn fields(&mut self, piece: &Piece<'_>, out: &mut Vec<Field<Name>>) {
+    fn fields(&mut self, piece: &Piece<'_>, out: &mut Vec<Field<ReferenceTag>>) {
         self.references.visit(piece, |reference| {
-            out.push(Field { at: reference.at, bytes: reference.bytes(), name: reference.name() });
+            out.push(Field { at: reference.at, bytes: reference.bytes(), name: reference.tag() });
         });
     }
 
     #[inline]
-    fn predict(&mut self, field: &Field<Name>, was: u64, new_at: u32) -> Option<u64> {
-        let reference = Reference::named(field.at, field.name);
-        self.prediction.with_dependent_mut(|_, predictor| predictor.predict(&reference, was, new_at))
+    fn predict(&mut self, field: &Field<ReferenceTag>, old_value: u64, new_at: u32) -> Option<u64> {
+        let reference = Reference::from_tag(field.at, field.name);
+        self.prediction.with_dependent_mut(|_, predictor| predictor.predict(&reference, old_value, new_at))
     }
 
-    fn confirm_all(&mut self, fields: &[Field<Name>], at: (u32, u32), piece: &mut [u8]) -> u64 {
+    fn confirm_all(&mut self, fields: &[Field<ReferenceTag>], at: (u32, u32), piece: &mut [u8]) -> u64 {
         self.prediction.with_dependent_mut(|_, predictor| predictor.confirm_all(fields, at, piece))
     }
 
     #[inline]
-    fn learn(&mut self, field: &Field<Name>, was: u64, new_at: u32, is: u64) {
-        let reference = Reference::named(field.at, field.name);
-        self.prediction.with_dependent_mut(|_, predictor| predictor.learn(&reference, was, new_at, is));
+    fn learn(&mut self, field: &Field<ReferenceTag>, old_value: u64, new_at: u32, new_value: u64) {
+        let reference = Reference::from_tag(field.at, field.name);
+        self.prediction
+            .with_dependent_mut(|_, predictor| predictor.learn(&reference, old_value, new_at, new_value));
     }
 }

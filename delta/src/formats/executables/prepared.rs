@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::kind::{Kind, Reference};
+use super::kind::{Reference, ReferenceKind};
 use super::store::Writer;
 
 /// Further references are dropped.
@@ -10,12 +10,12 @@ const PREPARED_MAX: usize = 768 << 10;
 
 /// The buffered references of one ELF file.
 #[derive(Default)]
-pub(super) struct Prepared {
+pub(super) struct PreparedReferences {
     references: Vec<Reference>,
 }
 
-impl Prepared {
-    pub(super) fn add(&mut self, at: u32, kind: Kind, base: u32) {
+impl PreparedReferences {
+    pub(super) fn add(&mut self, at: u32, kind: ReferenceKind, base: u32) {
         if self.references.len() < PREPARED_MAX {
             self.references.push(Reference { at, kind, base });
         }

@@ -8,7 +8,7 @@ use crate::matching::Region;
 const PIECES_MAX: usize = 384 << 10;
 const BLOCK_SHIFT: u32 = 11;
 /// Pieces checked linearly before falling back to binary search.
-const LOOKED_AT: usize = 4;
+const LINEAR_SCAN_MAX: usize = 4;
 
 /// A range of the old window and its new position. Where regions overlap, the longest wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) struct Projection {
 /// A position in the new window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Projected {
-    pub(super) place: u32,
+    pub(super) position: u32,
     /// Whether a region covers it. Otherwise it is assumed to move with the nearest one.
     pub(super) covered: bool,
 }
@@ -61,13 +61,13 @@ impl Projection {
     }
 
     /// The new start of a range, if a single piece covers it.
-    pub(super) fn project_as_one(&self, old: u32, bytes: u32) -> Option<u32> {
+    pub(super) fn project_range(&self, old: u32, bytes: u32) -> Option<u32> {
         let piece = self.pieces.get(self.piece_over(old)?)?;
         let within = old - piece.old;
         (piece.bytes - within >= bytes).then(|| piece.new + within)
     }
 
-    pub(super) fn pieces(&self) -> usize {
+    pub(super) fn piece_count(&self) -> usize {
         self.pieces.len()
     }
 
@@ -79,7 +79,7 @@ impl Projection {
         let until = self.blocks.get(block + 1).map_or(self.pieces.len(), |next| *next as usize + 1);
         let candidates = self.pieces.get(from..until.min(self.pieces.len())).unwrap_or_default();
         // Most blocks have few pieces.
-        for (number, piece) in candidates.iter().take(LOOKED_AT).enumerate() {
+        for (number, piece) in candidates.iter().take(LINEAR_SCAN_MAX).enumerate() {
             if piece.old + (piece.bytes - 1) >= old {
                 return from + number;
             }
@@ -93,7 +93,7 @@ impl Projection {
         let next = self.piece_from(old);
         let after = self.pieces.get(next);
         if let Some(piece) = after.filter(|piece| piece.old <= old) {
-            return Some(Projected { place: piece.new + (old - piece.old), covered: true });
+            return Some(Projected { position: piece.new + (old - piece.old), covered: true });
         }
         let before = next.checked_sub(1).and_then(|before| self.pieces.get(before));
         let nearest = match (before, after) {
@@ -103,7 +103,7 @@ impl Projection {
             }
             (before, after) => before.or(after)?,
         };
-        Some(Projected { place: nearest.new.wrapping_add(old.wrapping_sub(nearest.old)), covered: false })
+        Some(Projected { position: nearest.new.wrapping_add(old.wrapping_sub(nearest.old)), covered: false })
     }
 }
 
@@ -187,18 +187,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_covered_place_goes_with_the_longest_region_that_covers_it(
+        fn position_moves_with_the_longest_covering_region(
             regions in regions(),
-            places in proptest::collection::vec(0_u32..30_000, 40),
+            positions in proptest::collection::vec(0_u32..30_000, 40),
         ) {
             let projection = Projection::new(&regions);
-            for place in places {
-                let covers = |r: &&Region| r.old <= place && place < r.old + r.bytes;
+            for position in positions {
+                let covers = |r: &&Region| r.old <= position && position < r.old + r.bytes;
                 let longest = regions.iter().filter(covers).map(|region| region.bytes).max();
-                let found = projection.project(place);
+                let found = projection.project(position);
                 let is_right = |projected: Projected| {
                     regions.iter().any(|r| {
-                        covers(&r) && Some(r.bytes) == longest && r.new + (place - r.old) == projected.place
+                        covers(&r) && Some(r.bytes) == longest && r.new + (position - r.old) == projected.position
                     })
                 };
                 prop_assert_eq!(found.is_some_and(|found| found.covered), longest.is_some());
@@ -209,11 +209,11 @@ mod tests {
     }
 
     #[test]
-    fn regions_at_the_end_of_all_places_are_kept_and_those_beyond_left_out() {
+    fn only_regions_that_overflow_are_dropped() {
         let last = Region { old: u32::MAX - 4, new: 0, bytes: 4 };
         let beyond = Region { old: u32::MAX - 4, new: 8, bytes: 5 };
         let projection = Projection::new(&[last, beyond]);
         assert_eq!(projection.pieces.len(), 1);
-        assert_eq!(projection.project(u32::MAX - 2), Some(Projected { place: 2, covered: true }));
+        assert_eq!(projection.project(u32::MAX - 2), Some(Projected { position: 2, covered: true }));
     }
 }

@@ -1,6 +1,6 @@
 //! Small ELF files for tests.
 
-pub(super) struct Part {
+pub(super) struct SectionSpec {
     pub(super) name: &'static str,
     pub(super) kind: u32,
     pub(super) flags: u64,
@@ -16,30 +16,30 @@ pub(super) const CODE: u64 = 6;
 pub(super) const ADDRESS: u64 = 0x40_0000;
 pub(super) const KERNEL_ADDRESS: u64 = 0xffff_ffff_8100_0000;
 /// Size of the zero-filled memory after the file contents.
-pub(super) const ZEROS: u64 = 0x3000;
+pub(super) const BSS_BYTES: u64 = 0x3000;
 
 /// An executable with a single segment: all sections, then zero-filled memory.
-pub(super) fn linked(machine: u16, parts: &[Part]) -> Vec<u8> {
+pub(super) fn linked(machine: u16, parts: &[SectionSpec]) -> Vec<u8> {
     elf(machine, 2, parts, ADDRESS)
 }
 
 /// Like `linked`, at a kernel address.
-pub(super) fn kernel(parts: &[Part]) -> Vec<u8> {
+pub(super) fn kernel(parts: &[SectionSpec]) -> Vec<u8> {
     elf(62, 2, parts, KERNEL_ADDRESS)
 }
 
 /// A relocatable object.
-pub(super) fn object(parts: &[Part]) -> Vec<u8> {
+pub(super) fn object(parts: &[SectionSpec]) -> Vec<u8> {
     elf(62, 1, parts, 0)
 }
 
 /// File offset of a section.
-pub(super) fn offset(parts: &[Part], index: usize) -> u64 {
+pub(super) fn offset(parts: &[SectionSpec], index: usize) -> u64 {
     let before = parts[..index].iter().map(|part| part.bytes.len().next_multiple_of(16) as u64);
     128 + before.sum::<u64>()
 }
 
-fn elf(machine: u16, kind: u16, parts: &[Part], start: u64) -> Vec<u8> {
+fn elf(machine: u16, kind: u16, parts: &[SectionSpec], start: u64) -> Vec<u8> {
     let mut names = vec![0];
     let mut headers = vec![[0; 8]];
     let mut body = Vec::new();
@@ -77,7 +77,7 @@ fn elf(machine: u16, kind: u16, parts: &[Part], start: u64) -> Vec<u8> {
     let bytes = 128 + body.len() as u64;
     out.extend(1_u32.to_le_bytes());
     out.extend(7_u32.to_le_bytes());
-    for long in [0, start, start, bytes, bytes + ZEROS, 4096] {
+    for long in [0, start, start, bytes, bytes + BSS_BYTES, 4096] {
         out.extend(long.to_le_bytes());
     }
     out.resize(128, 0);

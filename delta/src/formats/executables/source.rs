@@ -19,7 +19,7 @@ pub(super) struct Source<'a> {
 #[derive(Default)]
 struct Block {
     /// Block number plus one; zero if empty.
-    name: u64,
+    tag: u64,
     bytes: Vec<u8>,
 }
 
@@ -56,9 +56,9 @@ impl<'a> Source<'a> {
         while done < N {
             let at = at + done as u64;
             let number = at / BLOCK_BYTES as u64;
-            let place = usize::try_from(number % BLOCKS as u64).unwrap_or_default();
+            let index = usize::try_from(number % BLOCKS as u64).unwrap_or_default();
             let within = usize::try_from(at % BLOCK_BYTES as u64).unwrap_or_default();
-            let block = blocks.get_mut(place).expect("BUG: cache index out of range");
+            let block = blocks.get_mut(index).expect("BUG: cache index out of range");
             self.load(block, number)?;
             let part = block.bytes.get(within..).unwrap_or_default();
             let taken = part.len().min(N - done);
@@ -69,15 +69,15 @@ impl<'a> Source<'a> {
     }
 
     fn load(&self, block: &mut Block, number: u64) -> io::Result<()> {
-        if block.name == number + 1 {
+        if block.tag == number + 1 {
             return Ok(());
         }
-        block.name = 0;
+        block.tag = 0;
         let start = number * BLOCK_BYTES as u64;
         let bytes = (self.size() - start).min(BLOCK_BYTES as u64);
         block.bytes.resize(usize::try_from(bytes).unwrap_or_default(), 0);
         self.bytes.read_exact_at(&mut block.bytes, self.window.start + start)?;
-        block.name = number + 1;
+        block.tag = number + 1;
         Ok(())
     }
 
@@ -95,17 +95,17 @@ impl<'a> Source<'a> {
 
     /// Reads `range` in pieces, each with up to `lookahead` extra bytes. `visit` gets the offset, the bytes and whether
     /// the piece is the last, and returns how many bytes it consumed.
-    pub(super) fn pieces(
+    pub(super) fn for_each_piece(
         &self,
-        stretch: Range<u64>,
-        beyond: usize,
+        range: Range<u64>,
+        lookahead: usize,
         mut visit: impl FnMut(u64, &[u8], bool) -> usize,
     ) -> io::Result<()> {
-        let end = stretch.end.min(self.size());
-        let mut at = stretch.start;
+        let end = range.end.min(self.size());
+        let mut at = range.start;
         let mut buffer = Vec::new();
         while at < end {
-            let bytes = (end - at).min((PIECE_BYTES + beyond) as u64);
+            let bytes = (end - at).min((PIECE_BYTES + lookahead) as u64);
             buffer.resize(usize::try_from(bytes).unwrap_or_default(), 0);
             self.bytes.read_exact_at(&mut buffer, self.window.start + at)?;
             let last = at + bytes == end;

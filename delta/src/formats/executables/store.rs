@@ -13,14 +13,14 @@
 
 use std::ops::Range;
 
-use super::kind::{Kind, Reference};
+use super::kind::{Reference, ReferenceKind};
 use crate::limits::REFERENCES_BYTES_MAX;
 
 const BLOCK_BYTES: u32 = 512;
 /// Upper bound on one block's encoding: each reference covers at least one byte.
 const BLOCK_REFERENCES_BYTES: usize = 12 * BLOCK_BYTES as usize;
 const ANY_KIND: u8 = 7;
-const FAR: u32 = 31;
+const GAP_ESCAPE: u32 = 31;
 const NEW_BASE: u8 = 0x80;
 
 /// Selects the kinds that get a three-bit code.
@@ -34,20 +34,20 @@ pub(super) enum Dialect {
 }
 
 impl Dialect {
-    fn kinds(self) -> [Kind; ANY_KIND as usize] {
-        use Kind::*;
+    fn kinds(self) -> [ReferenceKind; ANY_KIND as usize] {
+        use ReferenceKind::*;
         match self {
-            Self::X86 => [Ahead, Slot, LongSlot, Short, FrameSlot, Number, Ahead1],
-            Self::Aarch64 => [Branch26, Branch19, Branch14, Near, Page, InPage, Pointer],
-            Self::Data => [Pointer, Based, Here, Length, LongLength, Symbol, Back],
-            Self::Object => [LongBased, Symbol, Based, LongLength, Name, ForeignType, ForeignName],
+            Self::X86 => [Rel32, Slot, LongSlot, Rel8, FrameSlot, LineNumber, Rel32Imm8],
+            Self::Aarch64 => [Branch26, Branch19, Branch14, Adr, Adrp, PageOffset, Pointer],
+            Self::Data => [Pointer, Based, SelfRelative, Length, LongLength, SymbolIndex, Backward],
+            Self::Object => [LongBased, SymbolIndex, Based, LongLength, Name, ForeignType, ForeignName],
         }
     }
 }
 
 /// The encoded references in one range of the window, in order.
 #[derive(Debug)]
-pub(super) struct Stretch {
+pub(super) struct ReferenceList {
     range: Range<u32>,
     dialect: Dialect,
     /// Offset into `bytes` for each block, starting with the one containing `range.start`.
@@ -56,7 +56,7 @@ pub(super) struct Stretch {
     count: u32,
 }
 
-impl Stretch {
+impl ReferenceList {
     /// Starts at or before the first reference and ends with the last.
     pub(super) fn range(&self) -> &Range<u32> {
         &self.range
@@ -66,14 +66,14 @@ impl Stretch {
         self.count
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.bytes.len() + 4 * self.blocks.len() + size_of::<Self>()
     }
 
     /// Visits the references entirely within `range`, in order.
     #[inline]
     pub(super) fn visit(&self, range: &Range<u32>, visit: &mut impl FnMut(Reference)) {
-        for reference in self.from(range.start) {
+        for reference in self.iter_from(range.start) {
             if reference.at >= range.end {
                 break;
             }
@@ -84,7 +84,7 @@ impl Stretch {
     }
 
     /// Iterates from the start of the block containing `at`.
-    pub(super) fn from(&self, at: u32) -> Reader<'_> {
+    pub(super) fn iter_from(&self, at: u32) -> Reader<'_> {
         let first = self.range.start / BLOCK_BYTES;
         let block = (at / BLOCK_BYTES).saturating_sub(first);
         let start = self.blocks.get(block as usize).map_or(self.bytes.len(), |start| *start as usize);
@@ -95,8 +95,8 @@ impl Stretch {
             bytes: self.bytes.len(),
             block: first + block,
             end: 0,
-            bases: [0; Kind::COUNT],
-            based: false,
+            bases: [0; ReferenceKind::COUNT],
+            has_bases: false,
             kinds: self.dialect.kinds(),
         };
         reader.begin_block();
@@ -106,74 +106,82 @@ impl Stretch {
 
 /// Builds a [`ReferenceList`].
 pub(super) struct Writer {
-    stretch: Stretch,
+    list: ReferenceList,
     limit: u32,
     end: u32,
-    bases: [Option<u32>; Kind::COUNT],
+    bases: [Option<u32>; ReferenceKind::COUNT],
     /// Whether any of `bases` is set.
-    based: bool,
-    short: [u8; Kind::COUNT],
+    has_bases: bool,
+    short_codes: [u8; ReferenceKind::COUNT],
 }
 
 impl Writer {
     /// Accepts references from `start` to the end of the window.
     pub(super) fn new(start: u32, window_bytes: u32, dialect: Dialect) -> Self {
-        let mut short = [ANY_KIND; Kind::COUNT];
+        let mut short = [ANY_KIND; ReferenceKind::COUNT];
         for (number, kind) in (0..).zip(dialect.kinds()) {
             short[usize::from(kind.number())] = number;
         }
-        let stretch = Stretch { range: start..start, dialect, blocks: vec![0], bytes: Vec::new(), count: 0 };
+        let list =
+            ReferenceList { range: start..start, dialect, blocks: vec![0], bytes: Vec::new(), count: 0 };
         let end = block_start(start / BLOCK_BYTES);
-        Self { stretch, limit: window_bytes, end, bases: [None; Kind::COUNT], based: false, short }
+        Self {
+            list,
+            limit: window_bytes,
+            end,
+            bases: [None; ReferenceKind::COUNT],
+            has_bases: false,
+            short_codes: short,
+        }
     }
 
     /// Adds a reference, unless it begins before the end of the last one or reaches past the window.
     #[inline]
-    pub(super) fn push(&mut self, at: u32, kind: Kind, base: u32) {
+    pub(super) fn push(&mut self, at: u32, kind: ReferenceKind, base: u32) {
         let Some(end) = at.checked_add(u32::from(kind.bytes())) else { return };
-        if at < self.stretch.range.end || end > self.limit {
+        if at < self.list.range.end || end > self.limit {
             return;
         }
-        if self.stretch.bytes.len() >= REFERENCES_BYTES_MAX {
+        if self.list.bytes.len() >= REFERENCES_BYTES_MAX {
             return;
         }
         self.enter_block(at / BLOCK_BYTES);
         let distance = at.saturating_sub(self.end);
         let number = usize::from(kind.number());
         let new_base = kind.has_base() && self.bases[number] != Some(base);
-        let short = if new_base { ANY_KIND } else { self.short[number] };
-        let bytes = &mut self.stretch.bytes;
-        bytes.push(short << 5 | distance.min(FAR).to_le_bytes()[0]);
-        if distance >= FAR {
-            put(bytes, distance - FAR);
+        let short = if new_base { ANY_KIND } else { self.short_codes[number] };
+        let bytes = &mut self.list.bytes;
+        bytes.push(short << 5 | distance.min(GAP_ESCAPE).to_le_bytes()[0]);
+        if distance >= GAP_ESCAPE {
+            put_varint(bytes, distance - GAP_ESCAPE);
         }
         if short == ANY_KIND {
             bytes.push(if new_base { kind.number() | NEW_BASE } else { kind.number() });
         }
         if new_base {
             let difference = base.wrapping_sub(self.bases[number].unwrap_or(0)).cast_signed();
-            put(bytes, ((difference << 1) ^ (difference >> 31)).cast_unsigned());
+            put_varint(bytes, ((difference << 1) ^ (difference >> 31)).cast_unsigned());
             self.bases[number] = Some(base);
-            self.based = true;
+            self.has_bases = true;
         }
-        self.stretch.count += 1;
-        self.stretch.range.end = end;
+        self.list.count += 1;
+        self.list.range.end = end;
         self.end = end;
     }
 
     fn enter_block(&mut self, block: u32) {
-        let first = self.stretch.range.start / BLOCK_BYTES;
+        let first = self.list.range.start / BLOCK_BYTES;
         let entered = (block - first) as usize + 1;
-        if self.stretch.blocks.len() < entered {
-            let start = u32::try_from(self.stretch.bytes.len()).unwrap_or(u32::MAX);
-            self.stretch.blocks.resize(entered, start);
+        if self.list.blocks.len() < entered {
+            let start = u32::try_from(self.list.bytes.len()).unwrap_or(u32::MAX);
+            self.list.blocks.resize(entered, start);
             self.end = block_start(block);
-            if self.based {
-                self.bases = [None; Kind::COUNT];
-                self.based = false;
+            if self.has_bases {
+                self.bases = [None; ReferenceKind::COUNT];
+                self.has_bases = false;
             }
             // Grow by a quarter instead of doubling: spare capacity counts as memory use too.
-            let bytes = &mut self.stretch.bytes;
+            let bytes = &mut self.list.bytes;
             if bytes.capacity() - bytes.len() < BLOCK_REFERENCES_BYTES {
                 bytes.reserve_exact(BLOCK_REFERENCES_BYTES.max(bytes.len() / 4));
             }
@@ -182,14 +190,14 @@ impl Writer {
 
     /// Where the last reference ends.
     pub(super) fn end(&self) -> u32 {
-        self.stretch.range.end
+        self.list.range.end
     }
 
     /// Releases spare capacity, since a window may have tens of thousands of lists.
-    pub(super) fn finish(mut self) -> Stretch {
-        self.stretch.bytes.shrink_to_fit();
-        self.stretch.blocks.shrink_to_fit();
-        self.stretch
+    pub(super) fn finish(mut self) -> ReferenceList {
+        self.list.bytes.shrink_to_fit();
+        self.list.blocks.shrink_to_fit();
+        self.list
     }
 }
 
@@ -205,17 +213,17 @@ pub(super) struct Reader<'a> {
     bytes: usize,
     block: u32,
     end: u32,
-    bases: [u32; Kind::COUNT],
+    bases: [u32; ReferenceKind::COUNT],
     /// Whether any of `bases` is non-zero.
-    based: bool,
-    kinds: [Kind; ANY_KIND as usize],
+    has_bases: bool,
+    kinds: [ReferenceKind; ANY_KIND as usize],
 }
 
 impl Reader<'_> {
     fn begin_block(&mut self) {
-        if self.based {
-            self.bases = [0; Kind::COUNT];
-            self.based = false;
+        if self.has_bases {
+            self.bases = [0; ReferenceKind::COUNT];
+            self.has_bases = false;
         }
         self.end = block_start(self.block);
         self.next_block = self.blocks.first().map_or(0, |start| self.bytes - *start as usize);
@@ -227,7 +235,7 @@ impl Reader<'_> {
         Some(*first)
     }
 
-    fn number(&mut self) -> Option<u32> {
+    fn varint(&mut self) -> Option<u32> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
             let byte = self.byte()?;
@@ -251,21 +259,21 @@ impl Iterator for Reader<'_> {
             self.begin_block();
         }
         let first = self.byte()?;
-        let mut distance = u32::from(first) & FAR;
-        if distance == FAR {
-            distance = self.number()?.wrapping_add(FAR);
+        let mut distance = u32::from(first) & GAP_ESCAPE;
+        if distance == GAP_ESCAPE {
+            distance = self.varint()?.wrapping_add(GAP_ESCAPE);
         }
         let kind = match self.kinds.get(usize::from(first >> 5)) {
             Some(kind) => *kind,
             None => {
                 let number = self.byte()?;
-                let kind = Kind::from_number(number & !NEW_BASE)?;
+                let kind = ReferenceKind::from_number(number & !NEW_BASE)?;
                 if number & NEW_BASE != 0 {
-                    let zigzag = self.number()?;
+                    let zigzag = self.varint()?;
                     let difference = (zigzag >> 1) ^ (zigzag & 1).wrapping_neg();
                     let base = &mut self.bases[usize::from(kind.number())];
                     *base = base.wrapping_add(difference);
-                    self.based = true;
+                    self.has_bases = true;
                 }
                 kind
             }
@@ -277,7 +285,7 @@ impl Iterator for Reader<'_> {
     }
 }
 
-fn put(out: &mut Vec<u8>, mut value: u32) {
+fn put_varint(out: &mut Vec<u8>, mut value: u32) {
     while value >= 0x80 {
         out.push(value.to_le_bytes()[0] | 0x80);
         value >>= 7;
@@ -290,11 +298,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn written(gaps: &[(u32, u8, u32)], start: u32, dialect: Dialect) -> (Stretch, Vec<Reference>) {
+    fn written(gaps: &[(u32, u8, u32)], start: u32, dialect: Dialect) -> (ReferenceList, Vec<Reference>) {
         let mut writer = Writer::new(start, u32::MAX, dialect);
         let mut expected = Vec::new();
         for (gap, kind, base) in gaps {
-            let kind = Kind::from_number(kind % Kind::Number.number()).unwrap();
+            let kind = ReferenceKind::from_number(kind % ReferenceKind::LineNumber.number()).unwrap();
             let at = writer.end() + gap;
             let base = if kind.has_base() { *base } else { 0 };
             writer.push(at, kind, base);
@@ -305,16 +313,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn references_read_back_from_any_place(
+        fn references_read_back_from_any_position(
             gaps in proptest::collection::vec((0_u32..9000, any::<u8>(), any::<u32>()), 0..60),
             start in 0_u32..20_000,
             ask in (0_u32..300_000, 0_u32..20_000),
         ) {
-            let (stretch, expected) = written(&gaps, start, Dialect::Data);
-            prop_assert_eq!(stretch.count() as usize, expected.len());
+            let (list, expected) = written(&gaps, start, Dialect::Data);
+            prop_assert_eq!(list.count() as usize, expected.len());
             let range = ask.0..ask.0 + ask.1;
             let mut found = Vec::new();
-            stretch.visit(&range, &mut |reference| found.push(reference));
+            list.visit(&range, &mut |reference| found.push(reference));
             let inside = |r: &&Reference| r.at >= range.start && r.at + u32::from(r.bytes()) <= range.end;
             let expected: Vec<_> = expected.iter().filter(inside).copied().collect();
             prop_assert_eq!(found, expected);
@@ -323,8 +331,8 @@ mod tests {
 
     #[test]
     fn a_common_reference_takes_one_byte() {
-        let gaps = vec![(7, Kind::Ahead.number(), 0); 1000];
-        let (stretch, _) = written(&gaps, 0, Dialect::X86);
-        assert_eq!(stretch.bytes.len(), 1000);
+        let gaps = vec![(7, ReferenceKind::Rel32.number(), 0); 1000];
+        let (list, _) = written(&gaps, 0, Dialect::X86);
+        assert_eq!(list.bytes.len(), 1000);
     }
 }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::samples::{
-    ADDRESS, CODE, DATA, KERNEL_ADDRESS, Part, READ, WRITE, ZEROS, kernel, linked, object, offset,
+    ADDRESS, BSS_BYTES, CODE, DATA, KERNEL_ADDRESS, READ, SectionSpec, WRITE, kernel, linked, object, offset,
 };
 use super::*;
 use crate::matching::Region;
@@ -11,21 +11,21 @@ use crate::matching::Region;
 /// Runs the predictor over all regions. Returns each mispredicted field with its predicted and actual values.
 fn mispredicted(old: &[u8], new: &[u8], regions: &[Region]) -> Vec<(Reference, u64, u64)> {
     let (old_layout, new_layout) = (read(old), read(new));
-    let told = new_layout.encode(&old_layout);
-    let told = Layout::decode(&told, &old_layout, 0..new.len() as u64).unwrap();
+    let encoded = new_layout.encode(&old_layout);
+    let decoded = Layout::decode(&encoded, &old_layout, 0..new.len() as u64).unwrap();
     let references = References::find(&old_layout, &old).unwrap();
-    let mut predictor = Predictor::new(&old_layout, &told, regions);
+    let mut predictor = Predictor::new(&old_layout, &decoded, regions);
     let mut wrong = Vec::new();
     for region in regions {
         for reference in references.within(region.old..region.old + region.bytes) {
             let new_at = region.new + (reference.at - region.old);
-            let was = field(old, reference.at, reference.bytes());
-            let is = field(new, new_at, reference.bytes());
-            let predicted = predictor.predict(&reference, was, new_at).unwrap_or(was);
+            let old_value = field(old, reference.at, reference.bytes());
+            let new_value = field(new, new_at, reference.bytes());
+            let predicted = predictor.predict(&reference, old_value, new_at).unwrap_or(old_value);
             let mask = u64::MAX >> (64 - 8 * u32::from(reference.bytes()));
-            predictor.learn(&reference, was, new_at, is);
-            if predicted & mask != is {
-                wrong.push((reference, predicted & mask, is));
+            predictor.learn(&reference, old_value, new_at, new_value);
+            if predicted & mask != new_value {
+                wrong.push((reference, predicted & mask, new_value));
             }
         }
     }
@@ -41,12 +41,12 @@ fn field(bytes: &[u8], at: u32, size: u8) -> u64 {
     field.iter().rev().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-fn part(name: &'static str, kind: u32, flags: u64, bytes: Vec<u8>) -> Part {
-    Part { name, kind, flags, bytes }
+fn part(name: &'static str, kind: u32, flags: u64, bytes: Vec<u8>) -> SectionSpec {
+    SectionSpec { name, kind, flags, bytes }
 }
 
 /// A program whose functions call each other and use data; `gap` bytes are added after the first function.
-fn program(gap: usize) -> Vec<Part> {
+fn program(gap: usize) -> Vec<SectionSpec> {
     let mut parts = vec![
         part(".text", DATA, CODE, Vec::new()),
         part(".rodata", DATA, READ, vec![0; 64]),
@@ -59,7 +59,7 @@ fn program(gap: usize) -> Vec<Part> {
     let zeros = {
         let all = linked(62, &parts);
         let end = field(&all, 64 + 32, 8);
-        ADDRESS + end + ZEROS - 16
+        ADDRESS + end + BSS_BYTES - 16
     };
     let mut code = Vec::new();
     let relative = |code: &mut Vec<u8>, opcode: &[u8], target: u64| {
@@ -85,7 +85,7 @@ fn program(gap: usize) -> Vec<Part> {
 }
 
 #[test]
-fn what_moved_is_predicted_but_for_what_regions_do_not_say() {
+fn references_to_moved_targets_are_predicted() {
     let (old_parts, new_parts) = (program(0), program(80));
     let (old, new) = (linked(62, &old_parts), linked(62, &new_parts));
     let region = |old: u64, new: u64, bytes: usize| Region {
@@ -104,7 +104,7 @@ fn what_moved_is_predicted_but_for_what_regions_do_not_say() {
 }
 
 #[test]
-fn in_images_for_matching_moved_code_is_equal() {
+fn moved_code_is_equal_in_normalised_images() {
     let (old, new) = (linked(62, &program(0)), linked(62, &program(80)));
     let (old_layout, new_layout) = (read(&old), read(&new));
     let old_references = References::find(&old_layout, &&old[..]).unwrap();
@@ -123,7 +123,7 @@ fn in_images_for_matching_moved_code_is_equal() {
 }
 
 /// Kallsyms tables with token ids rotated by `rotated`.
-fn symbols(count: u32, rotated: u8, later: bool) -> Vec<u8> {
+fn symbols(count: u32, rotated: u8, new_layout: bool) -> Vec<u8> {
     let align = |out: &mut Vec<u8>| out.resize(out.len().next_multiple_of(8), 0);
     let token = |token: u8| token.wrapping_add(rotated);
     let (mut names, mut marks) = (Vec::new(), Vec::new());
@@ -150,7 +150,7 @@ fn symbols(count: u32, rotated: u8, later: bool) -> Vec<u8> {
     let ranks: Vec<u8> = (0..count).flat_map(|number| number.to_be_bytes()[1..].to_vec()).collect();
     let base = (KERNEL_ADDRESS + 128).to_le_bytes().to_vec();
     let counted = u64::from(count).to_le_bytes().to_vec();
-    let parts = if later {
+    let parts = if new_layout {
         vec![counted, names, marks, tokens, index, offsets, base, ranks]
     } else {
         vec![offsets, base, counted, names, marks, tokens, index]
@@ -159,12 +159,12 @@ fn symbols(count: u32, rotated: u8, later: bool) -> Vec<u8> {
 }
 
 #[test]
-fn a_kernels_symbols_are_predicted_though_tokens_have_other_numbers() {
-    for later in [false, true] {
+fn kallsyms_is_predicted_despite_renumbered_tokens() {
+    for new_layout in [false, true] {
         let parts = |rotated| {
             vec![
                 part(".text", DATA, CODE, vec![0x90; 4096]),
-                part(".rodata", DATA, READ, symbols(1500, rotated, later)),
+                part(".rodata", DATA, READ, symbols(1500, rotated, new_layout)),
             ]
         };
         let (old, new) = (kernel(&parts(0)), kernel(&parts(5)));
@@ -178,7 +178,7 @@ fn a_kernels_symbols_are_predicted_though_tokens_have_other_numbers() {
 }
 
 /// One section of every kind, filled with the given bytes.
-fn any_parts(fill: &[u8]) -> Vec<Part> {
+fn any_parts(fill: &[u8]) -> Vec<SectionSpec> {
     let mut fill = fill.iter().copied().cycle();
     let mut bytes = |count: usize| fill.by_ref().take(count).collect::<Vec<u8>>();
     let mut parts = vec![
@@ -212,8 +212,9 @@ fn any_parts(fill: &[u8]) -> Vec<Part> {
     parts.push(part(".BTF", DATA, READ, types));
     parts.push(part("__versions", DATA, READ, bytes(128)));
     let addresses: Vec<u64> = (0..parts.len()).map(|index| ADDRESS + offset(&parts, index)).collect();
-    let put =
-        |part: &mut Part, at: usize, value: u64| part.bytes[at..at + 8].copy_from_slice(&value.to_le_bytes());
+    let put = |part: &mut SectionSpec, at: usize, value: u64| {
+        part.bytes[at..at + 8].copy_from_slice(&value.to_le_bytes());
+    };
     // Go: five functions, tables of names, units, files and values.
     for (word, value) in [0x0801_0000_ffff_fff1, 5, 1, 0, 72, 80, 96, 104, 120].into_iter().enumerate() {
         put(&mut parts[15], 8 * word, value);
@@ -248,23 +249,23 @@ fn any_regions() -> impl Strategy<Value = Vec<Region>> {
 }
 
 /// Runs scanning, prediction and normalisation on untrusted input.
-fn follow(old: &[u8], told: &Layout, regions: &[Region], fields: u64) {
+fn exercise(old: &[u8], new_layout: &Layout, regions: &[Region], seed: u64) {
     let layout = read(old);
     let references = References::find(&layout, &old).unwrap();
-    let mut predictor = Predictor::new(&layout, told, regions);
-    let mut is = fields;
+    let mut predictor = Predictor::new(&layout, new_layout, regions);
+    let mut new_value = seed;
     for region in regions {
         for reference in references.within(region.old..region.old.saturating_add(region.bytes)) {
-            let was = field(old, reference.at, reference.bytes());
+            let old_value = field(old, reference.at, reference.bytes());
             let new_at = region.new + (reference.at - region.old);
-            let predicted = predictor.predict(&reference, was, new_at);
-            is = is.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(predicted.unwrap_or(1));
-            let is = if is & 3 == 0 { is } else { predicted.unwrap_or(was) };
+            let predicted = predictor.predict(&reference, old_value, new_at);
+            new_value = new_value.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(predicted.unwrap_or(1));
+            let new_value = if new_value & 3 == 0 { new_value } else { predicted.unwrap_or(old_value) };
             predictor.learn(
                 &reference,
-                was,
+                old_value,
                 new_at,
-                is & (u64::MAX >> (64 - 8 * u32::from(reference.bytes()))),
+                new_value & (u64::MAX >> (64 - 8 * u32::from(reference.bytes()))),
             );
         }
     }
@@ -276,7 +277,7 @@ fn follow(old: &[u8], told: &Layout, regions: &[Region], fields: u64) {
 
 proptest! {
     #[test]
-    fn a_layout_decodes_as_it_was_encoded(
+    fn layout_round_trips(
         gaps in proptest::collection::vec(0_usize..300, 1..4),
         new_gaps in proptest::collection::vec(0_usize..300, 1..4),
     ) {
@@ -284,8 +285,8 @@ proptest! {
             gaps.iter().flat_map(|gap| linked(62, &program(*gap))).collect::<Vec<u8>>()
         };
         let (old, new) = (read(&archive(&gaps)), read(&archive(&new_gaps)));
-        let told = new.encode(&old);
-        let decoded = Layout::decode(&told, &old, new.window.clone()).unwrap();
+        let encoded = new.encode(&old);
+        let decoded = Layout::decode(&encoded, &old, new.window.clone()).unwrap();
         prop_assert_eq!(decoded.elements.len(), new_gaps.len());
         for (decoded, new) in decoded.elements.iter().zip(&new.elements) {
             prop_assert_eq!((decoded.at, &decoded.segments), (new.at, &new.segments));
@@ -294,20 +295,20 @@ proptest! {
     }
 
     #[test]
-    fn a_layout_from_a_stranger_is_refused_or_followed(
-        told in proptest::collection::vec(any::<u8>(), 0..60),
+    fn arbitrary_layouts_do_not_panic(
+        encoded in proptest::collection::vec(any::<u8>(), 0..60),
         fill in proptest::collection::vec(any::<u8>(), 1..200),
         regions in any_regions(),
         fields: u64,
     ) {
         let old = linked(62, &any_parts(&fill));
-        if let Ok(layout) = Layout::decode(&told, &read(&old), 0..20_000) {
-            follow(&old, &layout, &regions, fields);
+        if let Ok(layout) = Layout::decode(&encoded, &read(&old), 0..20_000) {
+            exercise(&old, &layout, &regions, fields);
         }
     }
 
     #[test]
-    fn files_of_any_content_are_followed_without_harm(
+    fn corrupt_files_do_not_panic(
         fill in proptest::collection::vec(any::<u8>(), 1..400),
         broken in proptest::collection::vec((any::<u16>(), any::<u8>()), 0..40),
         shape in 0_u8..5,
@@ -329,8 +330,8 @@ proptest! {
             old[at] = byte;
         }
         let layout = read(&old);
-        let told = Layout::decode(&layout.encode(&layout), &layout, 0..old.len() as u64).unwrap();
-        follow(&old, &told, &regions, fields);
+        let decoded = Layout::decode(&layout.encode(&layout), &layout, 0..old.len() as u64).unwrap();
+        exercise(&old, &decoded, &regions, fields);
     }
 
     #[test]

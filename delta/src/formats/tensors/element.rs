@@ -2,7 +2,7 @@
 
 /// Any bytes can be coded as any type: a wrong guess affects size, never correctness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Element {
+pub(crate) enum ElementType {
     Bf16,
     F16,
     F32,
@@ -12,10 +12,10 @@ pub(crate) enum Element {
 }
 
 /// Indexed by the type tag used in deltas.
-pub(crate) const ELEMENTS: [Element; 5] =
-    [Element::Bf16, Element::F16, Element::F32, Element::F64, Element::I8];
+pub(crate) const ELEMENT_TYPES: [ElementType; 5] =
+    [ElementType::Bf16, ElementType::F16, ElementType::F32, ElementType::F64, ElementType::I8];
 
-impl Element {
+impl ElementType {
     pub(crate) const fn bytes(self) -> usize {
         self.bits() as usize / 8
     }
@@ -29,7 +29,7 @@ impl Element {
         }
     }
 
-    pub(super) const fn fraction(self) -> u32 {
+    pub(super) const fn fraction_bits(self) -> u32 {
         match self {
             Self::I8 => 0,
             Self::Bf16 => 7,
@@ -73,38 +73,38 @@ impl Element {
 
     #[inline(always)]
     pub(super) fn exponent(self, raw: u64) -> u64 {
-        (raw & (self.sign() - 1)) >> self.fraction()
+        (raw & (self.sign_mask() - 1)) >> self.fraction_bits()
     }
 
     #[inline(always)]
-    pub(super) const fn sign(self) -> u64 {
+    pub(super) const fn sign_mask(self) -> u64 {
         1 << (self.bits() - 1)
     }
 
     #[inline(always)]
     pub(super) fn is_negative(self, raw: u64) -> bool {
-        raw & self.sign() != 0
+        raw & self.sign_mask() != 0
     }
 
     /// Maps to an integer with the same ordering. -0 is just below 0; infinities and NaNs are at the extremes.
     #[inline(always)]
-    pub(super) fn rank(self, raw: u64) -> i64 {
+    pub(super) fn ordinal(self, raw: u64) -> i64 {
         let spare = 64 - self.bits();
-        let rank = (raw << spare).cast_signed() >> spare;
+        let ordinal = (raw << spare).cast_signed() >> spare;
         match self {
-            Self::I8 => rank,
-            _ => rank ^ ((rank >> 63) & (self.sign() - 1).cast_signed()),
+            Self::I8 => ordinal,
+            _ => ordinal ^ ((ordinal >> 63) & (self.sign_mask() - 1).cast_signed()),
         }
     }
 
     /// Inverse of `ordinal`. Out-of-range values wrap.
     #[inline(always)]
-    pub(super) fn of_rank(self, rank: i64) -> u64 {
+    pub(super) fn raw_from_ordinal(self, ordinal: i64) -> u64 {
         let spare = 64 - self.bits();
-        let rank = (rank << spare) >> spare;
+        let ordinal = (ordinal << spare) >> spare;
         let raw = match self {
-            Self::I8 => rank,
-            _ => rank ^ ((rank >> 63) & (self.sign() - 1).cast_signed()),
+            Self::I8 => ordinal,
+            _ => ordinal ^ ((ordinal >> 63) & (self.sign_mask() - 1).cast_signed()),
         };
         (raw.cast_unsigned() << spare) >> spare
     }

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use super::element::{ELEMENTS, Element};
+use super::element::{ELEMENT_TYPES, ElementType};
 use super::model::{GROUP_ELEMENTS, Model};
-use super::pair::Pair;
-use super::range::Writer;
+use super::pair::TensorPair;
+use super::range::RangeEncoder;
 use crate::access::ReadAt;
 use crate::numbers;
 
@@ -15,14 +15,14 @@ const READ_BYTES: usize = 64 << 10;
 const _: () = assert!(READ_BYTES.is_multiple_of(8 * GROUP_ELEMENTS as usize));
 
 /// Encodes the pairs in the given order. Fails if a pair's bytes cannot be read.
-pub(crate) fn encode(old: &dyn ReadAt, new: &dyn ReadAt, pairs: &[Pair]) -> io::Result<Vec<u8>> {
+pub(crate) fn encode(old: &dyn ReadAt, new: &dyn ReadAt, pairs: &[TensorPair]) -> io::Result<Vec<u8>> {
     let mut encoder = Encoder::new();
     for pair in pairs {
         let mut done = 0;
         while done < pair.bytes {
-            let room = encoder.room(pair.element);
-            let bytes = usize::try_from(pair.bytes - done).map_or(room, |left| left.min(room));
-            let (old_block, new_block) = encoder.more(bytes);
+            let free = encoder.make_space(pair.element);
+            let bytes = usize::try_from(pair.bytes - done).map_or(free, |left| left.min(free));
+            let (old_block, new_block) = encoder.grow(bytes);
             old.read_exact_at(old_block, pair.old_at + done)?;
             new.read_exact_at(new_block, pair.new_at + done)?;
             done += bytes as u64;
@@ -32,10 +32,10 @@ pub(crate) fn encode(old: &dyn ReadAt, new: &dyn ReadAt, pairs: &[Pair]) -> io::
 }
 
 struct Encoder {
-    writer: Writer,
-    models: [Option<Box<Model>>; ELEMENTS.len()],
+    writer: RangeEncoder,
+    models: [Option<Box<Model>>; ELEMENT_TYPES.len()],
     /// Type of the buffered elements. A group's mode depends on all its elements, even across pairs.
-    element: Element,
+    element: ElementType,
     old: Vec<u8>,
     new: Vec<u8>,
 }
@@ -43,18 +43,18 @@ struct Encoder {
 impl Encoder {
     fn new() -> Self {
         Self {
-            writer: Writer::new(),
-            models: [const { None }; ELEMENTS.len()],
-            element: Element::Bf16,
+            writer: RangeEncoder::new(),
+            models: [const { None }; ELEMENT_TYPES.len()],
+            element: ElementType::Bf16,
             old: Vec::new(),
             new: Vec::new(),
         }
     }
 
     /// Flushes if the buffers are full or the type changes. Returns the free bytes.
-    fn room(&mut self, element: Element) -> usize {
+    fn make_space(&mut self, element: ElementType) -> usize {
         if self.element != element || self.old.len() >= READ_BYTES {
-            self.write();
+            self.flush();
         }
         if self.element != element {
             self.element = element;
@@ -66,39 +66,39 @@ impl Encoder {
     }
 
     /// Extends the old and new buffers and returns the added slices.
-    fn more(&mut self, bytes: usize) -> (&mut [u8], &mut [u8]) {
+    fn grow(&mut self, bytes: usize) -> (&mut [u8], &mut [u8]) {
         let from = self.old.len();
         self.old.resize(from + bytes, 0);
         self.new.resize(from + bytes, 0);
         (&mut self.old[from..], &mut self.new[from..])
     }
 
-    fn write(&mut self) {
+    fn flush(&mut self) {
         let Self { writer, models, element, old, new } = self;
         let model = models[element.index()].get_or_insert_with(|| Box::new(Model::new(*element)));
         match element {
-            Element::I8 => follow::<1>(model, writer, old, new),
-            Element::Bf16 | Element::F16 => follow::<2>(model, writer, old, new),
-            Element::F32 => follow::<4>(model, writer, old, new),
-            Element::F64 => follow::<8>(model, writer, old, new),
+            ElementType::I8 => encode_elements::<1>(model, writer, old, new),
+            ElementType::Bf16 | ElementType::F16 => encode_elements::<2>(model, writer, old, new),
+            ElementType::F32 => encode_elements::<4>(model, writer, old, new),
+            ElementType::F64 => encode_elements::<8>(model, writer, old, new),
         }
         old.clear();
         new.clear();
     }
 
     fn finish(mut self) -> Vec<u8> {
-        self.write();
-        let (chosen, plain) = self.writer.finish();
-        let mut out = Vec::with_capacity(2 * numbers::NUMBER_BYTES_MAX + chosen.len() + plain.len());
-        numbers::put(&mut out, chosen.len() as u64);
+        self.flush();
+        let (coded, plain) = self.writer.finish();
+        let mut out = Vec::with_capacity(2 * numbers::NUMBER_BYTES_MAX + coded.len() + plain.len());
+        numbers::put(&mut out, coded.len() as u64);
         numbers::put(&mut out, plain.len() as u64);
-        out.extend_from_slice(&chosen);
+        out.extend_from_slice(&coded);
         out.extend_from_slice(&plain);
         out
     }
 }
 
-fn follow<const N: usize>(model: &mut Model, writer: &mut Writer, old: &[u8], new: &[u8]) {
+fn encode_elements<const N: usize>(model: &mut Model, writer: &mut RangeEncoder, old: &[u8], new: &[u8]) {
     let mut elements =
         old.as_chunks::<N>().0.iter().zip(new.as_chunks::<N>().0).map(|(old, new)| (raw(*old), raw(*new)));
     loop {
@@ -107,11 +107,11 @@ fn follow<const N: usize>(model: &mut Model, writer: &mut Writer, old: &[u8], ne
             if ahead.len() == 0 {
                 return;
             }
-            let way = model.best_way(ahead);
-            model.begin_group(writer, way);
+            let mode = model.best_mode(ahead);
+            model.begin_group(writer, mode);
         }
         let Some((old, new)) = elements.next() else { return };
-        model.element(writer, old, new);
+        model.code_element(writer, old, new);
     }
 }
 

@@ -9,7 +9,7 @@
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
-use super::{Decoder, Pair};
+use super::{Decoder, TensorPair};
 use crate::access::ReadAt;
 use crate::codec::{Section, Stream};
 use crate::error::Reason;
@@ -17,7 +17,7 @@ use crate::formats::Format;
 use crate::formats::interface::{BodyCodec, BodyHeader, Candidate};
 use crate::limits::{NUMBERS_WINDOW_LOG, PAIRS_BYTES_MAX};
 use crate::numbers;
-use crate::patch::{BodyApplier, BodyWriter, Seen};
+use crate::patch::{BodyApplier, BodyWriter, Inspector};
 
 pub(crate) struct Tensors;
 
@@ -36,14 +36,14 @@ impl BodyCodec for Tensors {
         mut body: BodyWriter<'_, '_>,
     ) -> io::Result<Option<Candidate>> {
         /// Repetitive or merely moved weights do better with the generic diff.
-        const PAYS_PART: u64 = 10;
+        const SAVING_DIVISOR: u64 = 10;
         let pairs = super::pairs(&super::find(old), &super::find(new));
         let in_tensors = pairs.iter().map(|pair| pair.bytes).sum::<u64>();
         if in_tensors < new.size() / 2 {
             return Ok(None);
         }
         let coded = super::encode(old, new, &pairs)?;
-        if coded.len() as u64 > in_tensors - in_tensors / PAYS_PART {
+        if coded.len() as u64 > in_tensors - in_tensors / SAVING_DIVISOR {
             return Ok(None);
         }
         let mut encoded = Vec::new();
@@ -52,8 +52,8 @@ impl BodyCodec for Tensors {
         numbers::put(&mut body.bytes, coded.len() as u64);
         body.bytes.extend_from_slice(&coded);
         drop(coded);
-        let old_rest = Without::new(old, pairs.iter().map(Pair::old_range).collect());
-        let new_rest = Without::new(new, pairs.iter().map(Pair::new_range).collect());
+        let old_rest = Remainder::new(old, pairs.iter().map(TensorPair::old_range).collect());
+        let new_rest = Remainder::new(new, pairs.iter().map(TensorPair::new_range).collect());
         let body = body.finish(&old_rest, &new_rest, None)?;
         Ok(Some(Candidate::Final(body)))
     }
@@ -66,21 +66,21 @@ impl BodyCodec for Tensors {
         new_bytes: u64,
     ) -> Result<Box<dyn BodyHeader>, Reason> {
         let stream = Stream::locate(section, PAIRS_BYTES_MAX)?;
-        let encoded = stream.unpack_all(delta, &[], NUMBERS_WINDOW_LOG)?;
+        let encoded = stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG)?;
         let mut rest = &encoded[..];
-        let pairs = super::take_pairs(&mut rest, old_bytes, new_bytes)?;
+        let pairs = super::read_pairs(&mut rest, old_bytes, new_bytes)?;
         if !rest.is_empty() {
             return Err(Reason::Malformed("trailing bytes after the tensor pairs"));
         }
         let coded_bytes = section.number()?;
-        let start = section.at();
-        section.pass(coded_bytes)?;
-        Ok(Box::new(Weights { pairs, coded: start..start + coded_bytes, new_bytes }))
+        let start = section.position();
+        section.skip(coded_bytes)?;
+        Ok(Box::new(TensorHeader { pairs, coded: start..start + coded_bytes, new_bytes }))
     }
 }
 
-struct Weights {
-    pairs: Vec<Pair>,
+struct TensorHeader {
+    pairs: Vec<TensorPair>,
     /// Location of the coded differences in the delta.
     coded: Range<u64>,
     new_bytes: u64,
@@ -89,13 +89,13 @@ struct Weights {
 /// Bytes decoded at a time; a multiple of every element size.
 const BLOCK_BYTES: usize = 64 << 10;
 
-impl Weights {
+impl TensorHeader {
     fn tensor_bytes(&self) -> u64 {
         self.pairs.iter().map(|pair| pair.bytes).sum()
     }
 }
 
-impl BodyHeader for Weights {
+impl BodyHeader for TensorHeader {
     fn window_bytes(&self) -> u64 {
         self.new_bytes - self.tensor_bytes()
     }
@@ -104,34 +104,38 @@ impl BodyHeader for Weights {
         0
     }
 
-    fn inspect(&self, seen: &mut Seen) {
-        seen.part("tensors", self.tensor_bytes(), self.coded.end - self.coded.start, "range coder");
+    fn inspect(&self, seen: &mut Inspector) {
+        seen.add_part("tensors", self.tensor_bytes(), self.coded.end - self.coded.start, "range coder");
     }
 
-    fn follow(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
+    fn apply(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
         let BodyApplier { old, delta, .. } = applier;
-        let rest = Without::new(old, self.pairs.iter().map(Pair::old_range).collect());
-        let mut around = applier.follower(&rest).counted(None);
+        let rest = Remainder::new(old, self.pairs.iter().map(TensorPair::old_range).collect());
+        let mut remainder = applier.into_reader(&rest).with_counts(None);
         let mut decoder = Decoder::new(delta, self.coded)?;
-        let (mut was, mut is) = (vec![0; BLOCK_BYTES], vec![0; BLOCK_BYTES]);
+        let (mut old_block, mut new_block) = (vec![0; BLOCK_BYTES], vec![0; BLOCK_BYTES]);
         let mut done = 0;
         for pair in &self.pairs {
-            copy(&mut around, new, pair.new_at - done)?;
+            copy(&mut remainder, new, pair.new_at - done)?;
             let mut at = pair.old_at;
             while at < pair.old_at + pair.bytes {
                 let bytes =
                     usize::try_from(pair.old_at + pair.bytes - at).unwrap_or(BLOCK_BYTES).min(BLOCK_BYTES);
-                let (Some(was), Some(is)) = (was.get_mut(..bytes), is.get_mut(..bytes)) else { break };
-                old.read_exact_at(was, at).map_err(Reason::from_old)?;
-                decoder.decode(pair.element, was, is)?;
-                new.write_all(is).map_err(Reason::Write)?;
+                let (Some(old_block), Some(new_block)) =
+                    (old_block.get_mut(..bytes), new_block.get_mut(..bytes))
+                else {
+                    break;
+                };
+                old.read_exact_at(old_block, at).map_err(Reason::from_old)?;
+                decoder.decode(pair.element, old_block, new_block)?;
+                new.write_all(new_block).map_err(Reason::Write)?;
                 at += bytes as u64;
             }
             done = pair.new_at + pair.bytes;
         }
-        decoder.end()?;
-        copy(&mut around, new, self.new_bytes - done)?;
-        around.end()
+        decoder.finish()?;
+        copy(&mut remainder, new, self.new_bytes - done)?;
+        remainder.end()
     }
 }
 
@@ -149,25 +153,25 @@ fn copy(from: &mut impl Read, to: &mut dyn Write, bytes: u64) -> Result<(), Reas
 }
 
 /// A view of a file with some ranges cut out.
-struct Without<'a> {
+struct Remainder<'a> {
     file: &'a dyn ReadAt,
     /// For each remaining range, its offset in the view and its location in the file.
     kept: Vec<(u64, Range<u64>)>,
     size: u64,
 }
 
-impl<'a> Without<'a> {
+impl<'a> Remainder<'a> {
     /// `cuts` must lie within the file and may be in any order.
-    fn new(file: &'a dyn ReadAt, mut stretches: Vec<Range<u64>>) -> Self {
-        stretches.sort_unstable_by_key(|stretch| (stretch.start, stretch.end));
-        let mut without = Self { file, kept: Vec::new(), size: 0 };
+    fn new(file: &'a dyn ReadAt, mut cuts: Vec<Range<u64>>) -> Self {
+        cuts.sort_unstable_by_key(|cut| (cut.start, cut.end));
+        let mut remainder = Self { file, kept: Vec::new(), size: 0 };
         let mut at = 0;
-        for stretch in stretches {
-            without.keep(at..stretch.start);
-            at = at.max(stretch.end);
+        for cut in cuts {
+            remainder.keep(at..cut.start);
+            at = at.max(cut.end);
         }
-        without.keep(at..file.size());
-        without
+        remainder.keep(at..file.size());
+        remainder
     }
 
     fn keep(&mut self, range: Range<u64>) {
@@ -178,7 +182,7 @@ impl<'a> Without<'a> {
     }
 }
 
-impl ReadAt for Without<'_> {
+impl ReadAt for Remainder<'_> {
     fn size(&self) -> u64 {
         self.size
     }
@@ -209,16 +213,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_file_without_stretches_reads_as_what_is_left(
+        fn remainder_skips_the_cut_ranges(
             cuts in proptest::collection::vec((0_u64..200, 0_u64..60), 0..6),
             from in 0_u64..200,
             bytes in 0_usize..200,
         ) {
             let file: Vec<u8> = (0..200).collect();
-            let stretches: Vec<_> = cuts.iter().map(|(at, bytes)| *at..(at + bytes).min(200)).collect();
-            let is_cut = |at: u64| stretches.iter().any(|stretch| stretch.contains(&at));
+            let ranges: Vec<_> = cuts.iter().map(|(at, bytes)| *at..(at + bytes).min(200)).collect();
+            let is_cut = |at: u64| ranges.iter().any(|range| range.contains(&at));
             let left: Vec<u8> = (0..200).filter(|at| !is_cut(u64::from(*at))).collect();
-            let without = Without::new(&file, stretches.clone());
+            let without = Remainder::new(&file, ranges.clone());
             prop_assert_eq!(without.size(), left.len() as u64);
             let mut read = vec![0; bytes];
             let expected = usize::try_from(from).ok().and_then(|from| left.get(from..from + bytes));
@@ -246,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn weights_that_moved_a_little_cost_a_part_of_themselves() {
+    fn small_weight_changes_give_a_small_patch() {
         let (old, new) = (weights(0), weights(1));
         let mut patch = Vec::new();
         diff(&old, &new, &Options::default(), &mut |_| {}, &mut patch).unwrap();
         assert!(patch.len() < new.len() * 2 / 5, "{} of {}", patch.len(), new.len());
-        let mut made = Vec::new();
-        apply(&old, &patch, &mut made, &ScratchMemory, &Limits::default()).unwrap();
-        assert!(made == new);
+        let mut rebuilt = Vec::new();
+        apply(&old, &patch, &mut rebuilt, &ScratchMemory, &Limits::default()).unwrap();
+        assert!(rebuilt == new);
         for length in (0..patch.len()).step_by(97) {
             let truncated = &patch[..length];
             assert!(apply(&old, &truncated, &mut Vec::new(), &ScratchMemory, &Limits::default()).is_err());

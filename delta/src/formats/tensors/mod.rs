@@ -32,7 +32,7 @@ pub(super) use format::Tensors;
 use decode::Decoder;
 use encode::encode;
 use find::find;
-use pair::{Pair, pairs, take_pairs, write_pairs};
+use pair::{TensorPair, pairs, read_pairs, write_pairs};
 
 /// Upper bound on a [`Decoder`]'s memory.
 const TENSORS_MEMORY_BYTES: usize = 2 << 20;

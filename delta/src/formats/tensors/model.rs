@@ -8,77 +8,77 @@
 //! Each group of elements is coded as unchanged, as differences, or as literals if the differences are as large as the
 //! elements.
 
-use super::element::{CLASSES, Element};
-use super::range::{Chance, Coder};
+use super::element::{CLASSES, ElementType};
+use super::range::{Coder, Probability};
 
 /// Number of elements that share one [`GroupMode`].
 pub(super) const GROUP_ELEMENTS: u32 = 2048;
 
 /// How a group is coded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    Same,
-    Apart,
+pub(super) enum GroupMode {
+    Unchanged,
+    Difference,
     /// Coded without reference to the old values.
-    Alone,
+    Literal,
 }
 
 /// Adaptive state for one element type.
 pub(super) struct Model {
-    element: Element,
+    element: ElementType,
     /// Elements left in the current group.
     group_left: u32,
-    way: Way,
-    same: Chance,
-    alone: Chance,
-    lively: Lively,
+    mode: GroupMode,
+    is_unchanged: Probability,
+    is_literal: Probability,
+    activity: Activity,
     drift: Drift,
     /// Whether the difference was mispredicted. Context: class, long- and short-term activity.
-    moved: Vec<Chance>,
+    missed: Vec<Probability>,
     /// Whether the second guess is right. Context: class.
-    second: Vec<Chance>,
+    second: Vec<Probability>,
     /// Sign of the difference. Context: class, and whether the difference is one ULP.
-    sign: Vec<Chance>,
+    sign: Vec<Probability>,
     /// Bit length of the difference, as a bit tree or in unary. Context: class and long-term activity.
-    length: Vec<Chance>,
+    length: Vec<Probability>,
     /// The two bits below the leading one. Context: bit length and class.
-    top: Vec<Chance>,
-    own: Own,
+    top: Vec<Probability>,
+    literals: LiteralModel,
 }
 
 /// Size of the bit tree for lengths, which range from 0 to 64.
 const LENGTHS: usize = 128;
 /// Types up to this width have short differences, whose length is coded in unary.
-const STEPPED_BITS: u32 = 16;
+const UNARY_BITS_MAX: u32 = 16;
 
 impl Model {
-    pub(super) fn new(element: Element) -> Self {
-        let chances = |count: usize| vec![Chance::EVEN; count];
+    pub(super) fn new(element: ElementType) -> Self {
+        let table = |count: usize| vec![Probability::EVEN; count];
         Self {
             element,
             group_left: 0,
-            way: Way::Same,
-            same: Chance::EVEN,
-            alone: Chance::EVEN,
-            lively: Lively::new(),
+            mode: GroupMode::Unchanged,
+            is_unchanged: Probability::EVEN,
+            is_literal: Probability::EVEN,
+            activity: Activity::new(),
             drift: Drift::new(element),
-            moved: chances(CLASSES * LONG_LEVELS * SHORT_LEVELS),
-            second: chances(CLASSES),
-            sign: chances(CLASSES * 2),
-            length: chances(CLASSES * LONG_LEVELS * LENGTHS),
-            top: chances(LENGTHS * CLASSES * 4),
-            own: Own::new(element),
+            missed: table(CLASSES * LONG_LEVELS * SHORT_LEVELS),
+            second: table(CLASSES),
+            sign: table(CLASSES * 2),
+            length: table(CLASSES * LONG_LEVELS * LENGTHS),
+            top: table(LENGTHS * CLASSES * 4),
+            literals: LiteralModel::new(element),
         }
     }
 
     #[cfg(test)]
-    pub(super) fn memory_bytes(element: Element) -> usize {
+    pub(super) fn memory_bytes(element: ElementType) -> usize {
         let model = Self::new(element);
-        let tables = [&model.moved, &model.second, &model.sign, &model.length, &model.top];
-        let own = model.own.exponent.capacity() + model.own.top.capacity();
-        let chances = own + tables.map(Vec::capacity).iter().sum::<usize>();
+        let tables = [&model.missed, &model.second, &model.sign, &model.length, &model.top];
+        let own = model.literals.exponent.capacity() + model.literals.top.capacity();
+        let entries = own + tables.map(Vec::capacity).iter().sum::<usize>();
         size_of::<Self>()
-            + chances * size_of::<Chance>()
+            + entries * size_of::<Probability>()
             + model.drift.cells.capacity() * size_of::<(i64, i64)>()
     }
 
@@ -92,103 +92,111 @@ impl Model {
     }
 
     /// Starts a group and codes its mode. `mode` is ignored when decoding.
-    pub(super) fn begin_group<C: Coder>(&mut self, coder: &mut C, way: Way) {
+    pub(super) fn begin_group<C: Coder>(&mut self, coder: &mut C, mode: GroupMode) {
         self.group_left = GROUP_ELEMENTS;
-        self.way = if coder.bit(&mut self.same, way == Way::Same) {
-            Way::Same
-        } else if coder.bit(&mut self.alone, way == Way::Alone) {
-            Way::Alone
+        self.mode = if coder.bit(&mut self.is_unchanged, mode == GroupMode::Unchanged) {
+            GroupMode::Unchanged
+        } else if coder.bit(&mut self.is_literal, mode == GroupMode::Literal) {
+            GroupMode::Literal
         } else {
-            Way::Apart
+            GroupMode::Difference
         };
     }
 
     /// Codes one element of the current group and returns its new value. `new` is ignored when decoding.
     #[inline(always)]
-    pub(super) fn element<C: Coder>(&mut self, coder: &mut C, old: u64, new: u64) -> u64 {
+    pub(super) fn code_element<C: Coder>(&mut self, coder: &mut C, old: u64, new: u64) -> u64 {
         self.group_left = self.group_left.saturating_sub(1);
-        match self.way {
-            Way::Same => old,
-            Way::Apart => self.follow(coder, old, new),
-            Way::Alone => self.own.element(coder, new),
+        match self.mode {
+            GroupMode::Unchanged => old,
+            GroupMode::Difference => self.code_difference(coder, old, new),
+            GroupMode::Literal => self.literals.code_element(coder, new),
         }
     }
 
     /// Picks the cheapest mode, estimating costs in half bits.
-    pub(super) fn best_way(&self, elements: impl Iterator<Item = (u64, u64)>) -> Way {
-        let (mut apart, mut alone, mut same) = (0_u64, 0_u64, true);
+    pub(super) fn best_mode(&self, elements: impl Iterator<Item = (u64, u64)>) -> GroupMode {
+        let (mut difference_cost, mut literal_cost, mut same) = (0_u64, 0_u64, true);
         for (old, new) in elements {
-            let moved = self.element.rank(new).wrapping_sub(self.element.rank(old));
+            let moved = self.element.ordinal(new).wrapping_sub(self.element.ordinal(old));
             same &= moved == 0;
-            apart += 2 * u64::from(length_of(moved.unsigned_abs())) + if moved == 0 { 1 } else { 4 };
-            alone += 2 * u64::from(self.element.fraction()) + 8;
+            difference_cost +=
+                2 * u64::from(bit_length(moved.unsigned_abs())) + if moved == 0 { 1 } else { 4 };
+            literal_cost += 2 * u64::from(self.element.fraction_bits()) + 8;
         }
-        match (same, apart > alone) {
-            (true, _) => Way::Same,
-            (false, false) => Way::Apart,
-            (false, true) => Way::Alone,
+        match (same, difference_cost > literal_cost) {
+            (true, _) => GroupMode::Unchanged,
+            (false, false) => GroupMode::Difference,
+            (false, true) => GroupMode::Literal,
         }
     }
 
     #[inline(always)]
-    fn follow<C: Coder>(&mut self, coder: &mut C, old: u64, new: u64) -> u64 {
+    fn code_difference<C: Coder>(&mut self, coder: &mut C, old: u64, new: u64) -> u64 {
         let element = self.element;
         let class = element.class(old);
         let negative = element.is_negative(old);
         let toward = |rank_moved: i64| if negative { rank_moved.wrapping_neg() } else { rank_moved };
-        let (long, short) = self.lively.levels();
-        let place = class * LONG_LEVELS + long;
+        let (long, short) = self.activity.levels();
+        let context = class * LONG_LEVELS + long;
 
         // A positive difference points away from zero.
-        let is = toward(element.rank(new).wrapping_sub(element.rank(old)));
+        let actual = toward(element.ordinal(new).wrapping_sub(element.ordinal(old)));
         let expected = self.drift.expected(old);
-        let moved = coder.bit(&mut self.moved[place * SHORT_LEVELS + short], is != expected);
-        let by = if !moved {
-            self.lively.learn(class, 0);
+        let missed = coder.bit(&mut self.missed[context * SHORT_LEVELS + short], actual != expected);
+        let by = if !missed {
+            self.activity.learn(class, 0);
             expected
         } else {
-            let by = self.how_far(coder, old, class, place, is);
-            self.lively.learn(class, 1 + length_of(by.unsigned_abs()));
+            let by = self.code_miss(coder, old, class, context, actual);
+            self.activity.learn(class, 1 + bit_length(by.unsigned_abs()));
             by
         };
-        element.of_rank(element.rank(old).wrapping_add(toward(by)))
+        element.raw_from_ordinal(element.ordinal(old).wrapping_add(toward(by)))
     }
 
     /// Codes a difference that the first guess missed.
     #[inline(always)]
-    fn how_far<C: Coder>(&mut self, coder: &mut C, old: u64, class: usize, place: usize, is: i64) -> i64 {
+    fn code_miss<C: Coder>(
+        &mut self,
+        coder: &mut C,
+        old: u64,
+        class: usize,
+        context: usize,
+        actual: i64,
+    ) -> i64 {
         if let Some(guess) = self.drift.second(old)
-            && coder.bit(&mut self.second[class], is == guess)
+            && coder.bit(&mut self.second[class], actual == guess)
         {
             self.drift.confirm(old);
             return guess;
         }
-        let length = self.length(coder, place, length_of(is.unsigned_abs()));
-        let far = if length <= 1 {
+        let length = self.code_length(coder, context, bit_length(actual.unsigned_abs()));
+        let magnitude = if length <= 1 {
             u64::from(length)
         } else {
             let below = length - 1;
-            let chances = &mut self.top[(length as usize * CLASSES + class) * 4..][..4];
-            (1 << below) | bits_of(coder, chances, below, is.unsigned_abs())
+            let probabilities = &mut self.top[(length as usize * CLASSES + class) * 4..][..4];
+            (1 << below) | code_bits(coder, probabilities, below, actual.unsigned_abs())
         };
-        let sign = &mut self.sign[class * 2 + usize::from(far == 1)];
-        let back = length > 0 && coder.bit(sign, is < 0);
-        let by = far.cast_signed();
-        let by = if back { by.wrapping_neg() } else { by };
+        let sign = &mut self.sign[class * 2 + usize::from(magnitude == 1)];
+        let is_negative = length > 0 && coder.bit(sign, actual < 0);
+        let by = magnitude.cast_signed();
+        let by = if is_negative { by.wrapping_neg() } else { by };
         self.drift.learn(old, by);
         by
     }
 
     #[inline(always)]
-    fn length<C: Coder>(&mut self, coder: &mut C, place: usize, length: u32) -> u32 {
-        let chances = &mut self.length[place * LENGTHS..][..LENGTHS];
-        if self.element.bits() > STEPPED_BITS {
-            let length = tree(coder, chances, LENGTHS.ilog2(), u64::from(length));
+    fn code_length<C: Coder>(&mut self, coder: &mut C, context: usize, length: u32) -> u32 {
+        let probabilities = &mut self.length[context * LENGTHS..][..LENGTHS];
+        if self.element.bits() > UNARY_BITS_MAX {
+            let length = code_bit_tree(coder, probabilities, LENGTHS.ilog2(), u64::from(length));
             return u32::try_from(length).map_or(u64::BITS, |length| length.min(u64::BITS));
         }
         // These types always predict no change, so a miss has a length of at least one.
         let mut at = 1;
-        while at < STEPPED_BITS + 1 && coder.bit(&mut chances[at as usize], length > at) {
+        while at < UNARY_BITS_MAX + 1 && coder.bit(&mut probabilities[at as usize], length > at) {
             at += 1;
         }
         at
@@ -196,16 +204,16 @@ impl Model {
 }
 
 #[inline(always)]
-fn length_of(value: u64) -> u32 {
+fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
 }
 
 /// Codes a small value, highest bit first, with the preceding bits as context.
 #[inline(always)]
-fn tree<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u64) -> u64 {
+fn code_bit_tree<C: Coder>(coder: &mut C, probabilities: &mut [Probability], bits: u32, value: u64) -> u64 {
     let mut node = 1;
     for bit in (0..bits).rev() {
-        let bit = coder.bit(&mut chances[node], (value >> bit) & 1 != 0);
+        let bit = coder.bit(&mut probabilities[node], (value >> bit) & 1 != 0);
         node = (node << 1) | usize::from(bit);
     }
     node as u64 - (1 << bits)
@@ -213,10 +221,10 @@ fn tree<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u64) 
 
 /// Range-codes the top two of `bits` bits and stores the rest uncoded.
 #[inline(always)]
-fn bits_of<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u64) -> u64 {
+fn code_bits<C: Coder>(coder: &mut C, probabilities: &mut [Probability], bits: u32, value: u64) -> u64 {
     let upper = bits.min(2);
     let mut lower = bits - upper;
-    let mut found = tree(coder, chances, upper, value >> lower);
+    let mut found = code_bit_tree(coder, probabilities, upper, value >> lower);
     while lower > 0 {
         let count = lower.min(32);
         lower -= count;
@@ -226,9 +234,9 @@ fn bits_of<C: Coder>(coder: &mut C, chances: &mut [Chance], bits: u32, value: u6
 }
 
 /// Moving averages of how much recent elements changed, relative to their class.
-struct Lively {
+struct Activity {
     /// Mean bit length per class, with 16 fractional bits.
-    usual: [i32; CLASSES],
+    mean: [i32; CLASSES],
     long: i32,
     short: i32,
 }
@@ -236,9 +244,9 @@ struct Lively {
 const LONG_LEVELS: usize = 12;
 const SHORT_LEVELS: usize = 8;
 
-impl Lively {
+impl Activity {
     fn new() -> Self {
-        Self { usual: [0; CLASSES], long: 0, short: 0 }
+        Self { mean: [0; CLASSES], long: 0, short: 0 }
     }
 
     #[inline(always)]
@@ -253,7 +261,7 @@ impl Lively {
     #[inline(always)]
     fn learn(&mut self, class: usize, length: u32) {
         let length = length.cast_signed() << 16;
-        let usual = &mut self.usual[class];
+        let usual = &mut self.mean[class];
         let over = length - *usual;
         *usual += over >> 8;
         let over = over.clamp(-(4 << 16), 4 << 16);
@@ -273,12 +281,12 @@ struct Drift {
 const DRIFT_BITS: u32 = 8;
 
 impl Drift {
-    fn new(element: Element) -> Self {
+    fn new(element: ElementType) -> Self {
         match element {
             // Decay is less than half a ULP for these types.
-            Element::Bf16 | Element::F16 | Element::I8 => Self { shift: 0, cells: Vec::new() },
-            Element::F32 | Element::F64 => {
-                Self { shift: element.fraction() - DRIFT_BITS, cells: vec![(0, 0); 1 << DRIFT_BITS] }
+            ElementType::Bf16 | ElementType::F16 | ElementType::I8 => Self { shift: 0, cells: Vec::new() },
+            ElementType::F32 | ElementType::F64 => {
+                Self { shift: element.fraction_bits() - DRIFT_BITS, cells: vec![(0, 0); 1 << DRIFT_BITS] }
             }
         }
     }
@@ -317,33 +325,33 @@ impl Drift {
 }
 
 /// Codes sign, exponent and fraction without reference to the old element.
-struct Own {
-    element: Element,
-    sign: Chance,
-    exponent: Vec<Chance>,
-    top: Vec<Chance>,
+struct LiteralModel {
+    element: ElementType,
+    sign: Probability,
+    exponent: Vec<Probability>,
+    top: Vec<Probability>,
 }
 
-impl Own {
-    fn new(element: Element) -> Self {
-        let exponents = 1 << (element.bits() - 1 - element.fraction());
+impl LiteralModel {
+    fn new(element: ElementType) -> Self {
+        let exponents = 1 << (element.bits() - 1 - element.fraction_bits());
         Self {
             element,
-            sign: Chance::EVEN,
-            exponent: vec![Chance::EVEN; exponents],
-            top: vec![Chance::EVEN; CLASSES * 4],
+            sign: Probability::EVEN,
+            exponent: vec![Probability::EVEN; exponents],
+            top: vec![Probability::EVEN; CLASSES * 4],
         }
     }
 
     #[inline(always)]
-    fn element<C: Coder>(&mut self, coder: &mut C, new: u64) -> u64 {
+    fn code_element<C: Coder>(&mut self, coder: &mut C, new: u64) -> u64 {
         let element = self.element;
-        let fraction_bits = element.fraction();
+        let fraction_bits = element.fraction_bits();
         let negative = coder.bit(&mut self.sign, element.is_negative(new));
         let exponent_bits = element.bits() - 1 - fraction_bits;
-        let exponent = tree(coder, &mut self.exponent, exponent_bits, element.exponent(new));
-        let without_fraction = (exponent << fraction_bits) | if negative { element.sign() } else { 0 };
-        let chances = &mut self.top[element.class(without_fraction) * 4..][..4];
-        without_fraction | bits_of(coder, chances, fraction_bits, new)
+        let exponent = code_bit_tree(coder, &mut self.exponent, exponent_bits, element.exponent(new));
+        let without_fraction = (exponent << fraction_bits) | if negative { element.sign_mask() } else { 0 };
+        let probabilities = &mut self.top[element.class(without_fraction) * 4..][..4];
+        without_fraction | code_bits(coder, probabilities, fraction_bits, new)
     }
 }

@@ -13,21 +13,21 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use super::element::{ELEMENTS, Element};
+use super::element::{ELEMENT_TYPES, ElementType};
 use super::find::{TENSORS_MAX, Tensor};
 use crate::error::Reason;
 use crate::numbers;
 
 /// A new tensor and the old one it is coded against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct TensorPair {
     pub(crate) old_at: u64,
     pub(crate) new_at: u64,
     pub(crate) bytes: u64,
-    pub(crate) element: Element,
+    pub(crate) element: ElementType,
 }
 
-impl Pair {
+impl TensorPair {
     pub(crate) fn old_range(&self) -> Range<u64> {
         self.old_at..self.old_at + self.bytes
     }
@@ -42,7 +42,7 @@ impl Pair {
 ///
 /// Duplicate names, which occur in subgraphs, pair in order. If sizes differ the common prefix is paired, because
 /// embedding tables grow at the end.
-pub(crate) fn pairs(old: &[Tensor], new: &[Tensor]) -> Vec<Pair> {
+pub(crate) fn pairs(old: &[Tensor], new: &[Tensor]) -> Vec<TensorPair> {
     let mut by_name: BTreeMap<(&[u8], usize), VecDeque<&Tensor>> = BTreeMap::new();
     for tensor in old.iter().filter(|tensor| !tensor.name.is_empty()) {
         by_name.entry((&tensor.name, tensor.element.index())).or_default().push_back(tensor);
@@ -63,14 +63,14 @@ pub(crate) fn pairs(old: &[Tensor], new: &[Tensor]) -> Vec<Pair> {
         let in_turn = || by_size.get_mut(&(tensor.bytes, tensor.element.index()))?.pop_front();
         if let Some(old) = named.or_else(in_turn) {
             let bytes = tensor.bytes.min(old.bytes);
-            found.push(Pair { old_at: old.at, new_at: tensor.at, bytes, element: tensor.element });
+            found.push(TensorPair { old_at: old.at, new_at: tensor.at, bytes, element: tensor.element });
         }
     }
     found
 }
 
 /// `pairs` must be sorted and non-overlapping in the new file.
-pub(crate) fn write_pairs(pairs: &[Pair], out: &mut Vec<u8>) {
+pub(crate) fn write_pairs(pairs: &[TensorPair], out: &mut Vec<u8>) {
     numbers::put(out, pairs.len() as u64);
     let (mut old_end, mut new_end) = (0, 0);
     for pair in pairs {
@@ -83,7 +83,11 @@ pub(crate) fn write_pairs(pairs: &[Pair], out: &mut Vec<u8>) {
 }
 
 /// Parses pairs and advances `bytes`. They lie within both files, sorted and non-overlapping in the new one.
-pub(crate) fn take_pairs(bytes: &mut &[u8], old_bytes: u64, new_bytes: u64) -> Result<Vec<Pair>, Reason> {
+pub(crate) fn read_pairs(
+    bytes: &mut &[u8],
+    old_bytes: u64,
+    new_bytes: u64,
+) -> Result<Vec<TensorPair>, Reason> {
     const OUTSIDE: Reason = Reason::Malformed("a tensor is outside its file");
     let count = numbers::take_at_most(bytes, TENSORS_MAX as u64, "tensors")?;
     let (mut old_end, mut new_end) = (0_u64, 0_u64);
@@ -91,14 +95,14 @@ pub(crate) fn take_pairs(bytes: &mut &[u8], old_bytes: u64, new_bytes: u64) -> R
     for _ in 0..count {
         let (number, rest) = bytes.split_first().ok_or(Reason::Truncated)?;
         *bytes = rest;
-        let element = ELEMENTS.get(usize::from(*number)).copied();
+        let element = ELEMENT_TYPES.get(usize::from(*number)).copied();
         let element = element.ok_or(Reason::Malformed("a tensor has elements of an unknown type"))?;
         let new_at = new_end.checked_add(numbers::take(bytes)?).ok_or(OUTSIDE)?;
         let old_at = old_end.checked_add_signed(numbers::take_signed(bytes)?).ok_or(OUTSIDE)?;
         let bytes = numbers::take(bytes)?.checked_mul(element.bytes() as u64).ok_or(OUTSIDE)?;
         new_end = new_at.checked_add(bytes).filter(|end| *end <= new_bytes).ok_or(OUTSIDE)?;
         old_end = old_at.checked_add(bytes).filter(|end| *end <= old_bytes).ok_or(OUTSIDE)?;
-        pairs.push(Pair { old_at, new_at, bytes, element });
+        pairs.push(TensorPair { old_at, new_at, bytes, element });
     }
     Ok(pairs)
 }
@@ -109,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn tensors(described: &[(&str, u64, Element)]) -> Vec<Tensor> {
+    fn tensors(described: &[(&str, u64, ElementType)]) -> Vec<Tensor> {
         let mut at = 100;
         let tensors = described.iter().map(|(name, bytes, element)| {
             at += bytes;
@@ -119,24 +123,24 @@ mod tests {
     }
 
     #[test]
-    fn pairs_are_made_by_name_and_else_in_turn() {
+    fn tensors_pair_by_name_then_by_size_in_order() {
         let old = tensors(&[
-            ("a", 8, Element::F32),
-            ("b", 8, Element::F32),
-            ("c", 16, Element::F32),
-            ("d", 8, Element::Bf16),
-            ("", 8, Element::F32),
-            ("twice", 8, Element::I8),
-            ("twice", 4, Element::I8),
+            ("a", 8, ElementType::F32),
+            ("b", 8, ElementType::F32),
+            ("c", 16, ElementType::F32),
+            ("d", 8, ElementType::Bf16),
+            ("", 8, ElementType::F32),
+            ("twice", 8, ElementType::I8),
+            ("twice", 4, ElementType::I8),
         ]);
         let new = tensors(&[
-            ("c", 24, Element::F32),
-            ("a", 8, Element::F32),
-            ("renamed", 8, Element::F32),
-            ("another", 8, Element::F32),
-            ("d", 8, Element::F16),
-            ("twice", 8, Element::I8),
-            ("twice", 4, Element::I8),
+            ("c", 24, ElementType::F32),
+            ("a", 8, ElementType::F32),
+            ("renamed", 8, ElementType::F32),
+            ("another", 8, ElementType::F32),
+            ("d", 8, ElementType::F16),
+            ("twice", 8, ElementType::I8),
+            ("twice", 4, ElementType::I8),
         ]);
         let found: Vec<_> =
             pairs(&old, &new).iter().map(|pair| (pair.old_at, pair.new_at, pair.bytes)).collect();
@@ -146,15 +150,15 @@ mod tests {
         );
     }
 
-    fn some_pairs() -> impl Strategy<Value = Vec<Pair>> {
-        let pair = (0_u64..100, 0_u64..9000, 0_u64..50, proptest::sample::select(&ELEMENTS[..]));
+    fn some_pairs() -> impl Strategy<Value = Vec<TensorPair>> {
+        let pair = (0_u64..100, 0_u64..9000, 0_u64..50, proptest::sample::select(&ELEMENT_TYPES[..]));
         proptest::collection::vec(pair, 0..20).prop_map(|pairs| {
             let mut new_end = 0;
             let placed = pairs.into_iter().map(|(gap, old_at, count, element)| {
                 let bytes = count * element.bytes() as u64;
                 let new_at = new_end + gap;
                 new_end = new_at + bytes;
-                Pair { old_at, new_at, bytes, element }
+                TensorPair { old_at, new_at, bytes, element }
             });
             placed.collect()
         })
@@ -166,12 +170,12 @@ mod tests {
             let mut bytes = Vec::new();
             write_pairs(&pairs, &mut bytes);
             let mut rest = &bytes[..];
-            prop_assert_eq!(take_pairs(&mut rest, 10_000, 20_000).unwrap(), pairs);
+            prop_assert_eq!(read_pairs(&mut rest, 10_000, 20_000).unwrap(), pairs);
             prop_assert!(rest.is_empty());
         }
 
         #[test]
-        fn pairs_that_are_taken_lie_within_the_files(
+        fn parsed_pairs_lie_within_the_files(
             pairs in some_pairs(), at in any::<prop::sample::Index>(), byte: u8, old: u16, new: u16,
         ) {
             let mut bytes = Vec::new();
@@ -179,7 +183,7 @@ mod tests {
             let at = at.index(bytes.len());
             bytes[at] = byte;
             let mut end = 0;
-            for pair in take_pairs(&mut &bytes[..], old.into(), new.into()).unwrap_or_default() {
+            for pair in read_pairs(&mut &bytes[..], old.into(), new.into()).unwrap_or_default() {
                 prop_assert!(pair.new_at >= end && pair.old_at + pair.bytes <= old.into());
                 end = pair.new_at + pair.bytes;
             }

@@ -9,7 +9,7 @@ use crate::error::Reason;
 
 /// Probability of a zero bit, out of 65,536: the mean of a fast- and a slow-adapting estimate.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chance {
+pub(super) struct Probability {
     fast: u16,
     slow: u16,
 }
@@ -17,7 +17,7 @@ pub(super) struct Chance {
 const FAST: u32 = 5;
 const SLOW: u32 = 7;
 
-impl Chance {
+impl Probability {
     pub(super) const EVEN: Self = Self { fast: 1 << 15, slow: 1 << 15 };
 
     /// Never 0 or 65,536, because updates round to zero before an estimate reaches either end.
@@ -27,7 +27,7 @@ impl Chance {
     }
 
     #[inline(always)]
-    fn learn(&mut self, bit: bool) {
+    fn update(&mut self, bit: bool) {
         if bit {
             self.fast -= self.fast >> FAST;
             self.slow -= self.slow >> SLOW;
@@ -42,30 +42,30 @@ impl Chance {
 /// returns what it reads.
 pub(super) trait Coder {
     /// Codes one bit and updates its probability.
-    fn bit(&mut self, chance: &mut Chance, bit: bool) -> bool;
+    fn bit(&mut self, probability: &mut Probability, bit: bool) -> bool;
     /// Passes up to 32 uncoded bits, lowest first.
     fn plain(&mut self, count: u32, bits: u64) -> u64;
 }
 
 /// Buffers all output in memory.
-pub(super) struct Writer {
+pub(super) struct RangeEncoder {
     low: u64,
     range: u64,
-    pub(super) chosen: Vec<u8>,
+    pub(super) coded: Vec<u8>,
     /// Plain bits not yet flushed.
-    waiting: u64,
-    waiting_count: u32,
+    pending: u64,
+    pending_bits: u32,
     pub(super) plain: Vec<u8>,
 }
 
-impl Writer {
+impl RangeEncoder {
     pub(super) fn new() -> Self {
-        Self { low: 0, range: u64::MAX, chosen: Vec::new(), waiting: 0, waiting_count: 0, plain: Vec::new() }
+        Self { low: 0, range: u64::MAX, coded: Vec::new(), pending: 0, pending_bits: 0, plain: Vec::new() }
     }
 
     /// Propagates an overflow of `low` into the bytes already written.
     fn carry(&mut self) {
-        for byte in self.chosen.iter_mut().rev() {
+        for byte in self.coded.iter_mut().rev() {
             *byte = byte.wrapping_add(1);
             if *byte != 0 {
                 return;
@@ -75,17 +75,17 @@ impl Writer {
 
     /// Returns the range-coded stream and the plain bits.
     pub(super) fn finish(mut self) -> (Vec<u8>, Vec<u8>) {
-        self.chosen.extend_from_slice(&self.low.to_be_bytes());
-        let bytes = self.waiting_count.div_ceil(8) as usize;
-        self.plain.extend_from_slice(&self.waiting.to_le_bytes()[..bytes]);
-        (self.chosen, self.plain)
+        self.coded.extend_from_slice(&self.low.to_be_bytes());
+        let bytes = self.pending_bits.div_ceil(8) as usize;
+        self.plain.extend_from_slice(&self.pending.to_le_bytes()[..bytes]);
+        (self.coded, self.plain)
     }
 }
 
-impl Coder for Writer {
+impl Coder for RangeEncoder {
     #[inline(always)]
-    fn bit(&mut self, chance: &mut Chance, bit: bool) -> bool {
-        let zero = (self.range >> 16) * chance.of_zero();
+    fn bit(&mut self, probability: &mut Probability, bit: bool) -> bool {
+        let zero = (self.range >> 16) * probability.of_zero();
         if bit {
             let (low, carry) = self.low.overflowing_add(zero);
             self.low = low;
@@ -96,9 +96,9 @@ impl Coder for Writer {
         } else {
             self.range = zero;
         }
-        chance.learn(bit);
+        probability.update(bit);
         if self.range >> 32 == 0 {
-            self.chosen.extend_from_slice(&self.low.to_be_bytes()[..4]);
+            self.coded.extend_from_slice(&self.low.to_be_bytes()[..4]);
             self.low <<= 32;
             self.range <<= 32;
         }
@@ -108,63 +108,63 @@ impl Coder for Writer {
     #[inline(always)]
     fn plain(&mut self, count: u32, bits: u64) -> u64 {
         let bits = bits & ((1 << count) - 1);
-        self.waiting |= bits << self.waiting_count;
-        self.waiting_count += count;
-        if self.waiting_count >= 32 {
-            self.plain.extend_from_slice(&self.waiting.to_le_bytes()[..4]);
-            self.waiting >>= 32;
-            self.waiting_count -= 32;
+        self.pending |= bits << self.pending_bits;
+        self.pending_bits += count;
+        if self.pending_bits >= 32 {
+            self.plain.extend_from_slice(&self.pending.to_le_bytes()[..4]);
+            self.pending >>= 32;
+            self.pending_bits -= 32;
         }
         bits
     }
 }
 
 /// Reads zeros past the end and records the overrun, so that individual reads need no error check.
-pub(super) struct Reader<'a> {
+pub(super) struct RangeDecoder<'a> {
     code: u64,
     range: u64,
-    chosen: Bytes<'a>,
-    waiting: u64,
-    waiting_count: u32,
-    plain: Bytes<'a>,
+    coded: WordReader<'a>,
+    pending: u64,
+    pending_bits: u32,
+    plain: WordReader<'a>,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(chosen: Section<'a>, plain: Section<'a>) -> Self {
+impl<'a> RangeDecoder<'a> {
+    pub(super) fn new(coded: Section<'a>, plain: Section<'a>) -> Self {
         let mut reader = Self {
             code: 0,
             range: u64::MAX,
-            chosen: Bytes::new(chosen),
-            waiting: 0,
-            waiting_count: 0,
-            plain: Bytes::new(plain),
+            coded: WordReader::new(coded),
+            pending: 0,
+            pending_bits: 0,
+            plain: WordReader::new(plain),
         };
-        reader.code = u64::from(u32::from_be_bytes(reader.chosen.next())) << 32;
-        reader.code |= u64::from(u32::from_be_bytes(reader.chosen.next()));
+        reader.code = u64::from(u32::from_be_bytes(reader.coded.next())) << 32;
+        reader.code |= u64::from(u32::from_be_bytes(reader.coded.next()));
         reader
     }
 
     /// Reports any read error or overrun so far.
     pub(super) fn check(&mut self) -> Result<(), Reason> {
-        self.chosen.check(0)?;
+        self.coded.check(0)?;
         // The plain stream is not padded to a multiple of four bytes.
-        self.plain.check(self.waiting_count as usize / 8)
+        self.plain.check(self.pending_bits as usize / 8)
     }
 
     /// Fails unless both streams were fully consumed.
-    pub(super) fn end(mut self) -> Result<(), Reason> {
+    pub(super) fn finish(mut self) -> Result<(), Reason> {
         self.check()?;
-        if self.chosen.is_at_end() && self.plain.is_at_end() && self.waiting == 0 {
+        if self.coded.is_at_end() && self.plain.is_at_end() && self.pending == 0 {
             return Ok(());
         }
         Err(Reason::Malformed("trailing data in the tensor streams"))
     }
 }
 
-impl Coder for Reader<'_> {
+impl Coder for RangeDecoder<'_> {
     #[inline(always)]
-    fn bit(&mut self, chance: &mut Chance, _: bool) -> bool {
-        let zero = (self.range >> 16) * chance.of_zero();
+    fn bit(&mut self, probability: &mut Probability, _: bool) -> bool {
+        let zero = (self.range >> 16) * probability.of_zero();
         let bit = self.code >= zero;
         if bit {
             self.code -= zero;
@@ -172,9 +172,9 @@ impl Coder for Reader<'_> {
         } else {
             self.range = zero;
         }
-        chance.learn(bit);
+        probability.update(bit);
         if self.range >> 32 == 0 {
-            self.code = (self.code << 32) | u64::from(u32::from_be_bytes(self.chosen.next()));
+            self.code = (self.code << 32) | u64::from(u32::from_be_bytes(self.coded.next()));
             self.range <<= 32;
         }
         bit
@@ -182,19 +182,19 @@ impl Coder for Reader<'_> {
 
     #[inline(always)]
     fn plain(&mut self, count: u32, _: u64) -> u64 {
-        if self.waiting_count < count {
-            self.waiting |= u64::from(u32::from_le_bytes(self.plain.next())) << self.waiting_count;
-            self.waiting_count += 32;
+        if self.pending_bits < count {
+            self.pending |= u64::from(u32::from_le_bytes(self.plain.next())) << self.pending_bits;
+            self.pending_bits += 32;
         }
-        let bits = self.waiting & ((1 << count) - 1);
-        self.waiting >>= count;
-        self.waiting_count -= count;
+        let bits = self.pending & ((1 << count) - 1);
+        self.pending >>= count;
+        self.pending_bits -= count;
         bits
     }
 }
 
 /// Reads a range of the delta four bytes at a time.
-struct Bytes<'a> {
+struct WordReader<'a> {
     section: Section<'a>,
     buffer: Vec<u8>,
     used: usize,
@@ -205,7 +205,7 @@ struct Bytes<'a> {
 
 const BUFFER_BYTES: usize = 16 << 10;
 
-impl<'a> Bytes<'a> {
+impl<'a> WordReader<'a> {
     fn new(section: Section<'a>) -> Self {
         Self { section, buffer: Vec::new(), used: 0, missing: 0, failed: None }
     }
@@ -216,11 +216,11 @@ impl<'a> Bytes<'a> {
             self.used += 4;
             return *four;
         }
-        self.next_of_more()
+        self.refill_and_next()
     }
 
     #[cold]
-    fn next_of_more(&mut self) -> [u8; 4] {
+    fn refill_and_next(&mut self) -> [u8; 4] {
         self.buffer.drain(..self.used);
         self.used = 0;
         let kept = self.buffer.len();
@@ -229,10 +229,10 @@ impl<'a> Bytes<'a> {
             self.failed.get_or_insert(Reason::from_delta(error));
         }
         let mut four = [0; 4];
-        let there = self.buffer.len().min(four.len());
-        four[..there].copy_from_slice(&self.buffer[..there]);
-        self.used = there;
-        self.missing = self.missing.saturating_add(four.len() - there);
+        let available = self.buffer.len().min(four.len());
+        four[..available].copy_from_slice(&self.buffer[..available]);
+        self.used = available;
+        self.missing = self.missing.saturating_add(four.len() - available);
         four
     }
 

@@ -2,14 +2,14 @@
 
 use proptest::prelude::*;
 
-use super::element::ELEMENTS;
-use super::element::Element;
+use super::element::ELEMENT_TYPES;
+use super::element::ElementType;
 use super::*;
 use crate::access::load;
 use crate::error::Reason;
 
-fn element() -> impl Strategy<Value = Element> {
-    proptest::sample::select(&ELEMENTS[..])
+fn element() -> impl Strategy<Value = ElementType> {
+    proptest::sample::select(&ELEMENT_TYPES[..])
 }
 
 /// Mostly similar old and new bytes. The length is a multiple of every element size.
@@ -37,27 +37,27 @@ fn weights() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
     })
 }
 
-fn pair(element: Element, at: u64, bytes: usize) -> Pair {
-    Pair { old_at: at, new_at: at, bytes: bytes as u64, element }
+fn pair(element: ElementType, at: u64, bytes: usize) -> TensorPair {
+    TensorPair { old_at: at, new_at: at, bytes: bytes as u64, element }
 }
 
-fn decode_all(delta: &[u8], pieces: &[(Element, &[u8])]) -> Result<Vec<u8>, Reason> {
+fn decode_all(delta: &[u8], pieces: &[(ElementType, &[u8])]) -> Result<Vec<u8>, Reason> {
     let mut decoder = Decoder::new(&delta, 0..delta.len() as u64)?;
-    let mut made = Vec::new();
+    let mut decoded = Vec::new();
     for (element, old) in pieces {
         let mut new = vec![0; old.len()];
         decoder.decode(*element, old, &mut new)?;
-        made.extend_from_slice(&new);
+        decoded.extend_from_slice(&new);
     }
-    decoder.end()?;
-    Ok(made)
+    decoder.finish()?;
+    Ok(decoded)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_decoded_is_what_was_encoded_however_it_is_cut(
+    fn round_trips_with_any_block_size(
         (old, new) in weights(), element in element(), elements_each in 1_usize..5000,
     ) {
         let delta = encode(&old, &new, &[pair(element, 0, old.len())]).unwrap();
@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn tensors_of_several_types_follow_each_other(
+    fn mixed_element_types_round_trip(
         (old, new) in weights(), elements in proptest::collection::vec(element(), 1..6),
     ) {
         let each = old.len() / elements.len() / 8 * 8;
@@ -82,7 +82,7 @@ proptest! {
     }
 
     #[test]
-    fn hostile_streams_give_an_error_or_bytes(
+    fn corrupt_streams_do_not_panic(
         (old, new) in weights(), element in element(), at in any::<prop::sample::Index>(), by in 1_u8..,
         cut in any::<prop::sample::Index>(), junk in proptest::collection::vec(any::<u8>(), 0..64),
     ) {
@@ -97,33 +97,40 @@ proptest! {
 }
 
 #[test]
-fn a_stream_that_ends_early_is_said_to_be_truncated() {
+fn short_stream_is_reported_as_truncated() {
     let old = vec![0; 4096];
     let new: Vec<u8> = (0..4096_u32).map(|at| (at * at * 31).to_le_bytes()[1]).collect();
-    let delta = encode(&old, &new, &[pair(Element::F32, 0, 4096)]).unwrap();
+    let delta = encode(&old, &new, &[pair(ElementType::F32, 0, 4096)]).unwrap();
     // More elements are asked for than were written.
-    let twice = [(Element::F32, &old[..]), (Element::F32, &old[..])];
+    let twice = [(ElementType::F32, &old[..]), (ElementType::F32, &old[..])];
     assert!(matches!(decode_all(&delta, &twice), Err(Reason::Truncated)));
-    assert!(matches!(decode_all(&delta, &[(Element::F32, &old[..4092])]), Err(Reason::Malformed(_))));
-    assert!(matches!(decode_all(&delta, &[(Element::F32, &old[..4090])]), Err(Reason::Malformed(_))));
+    assert!(matches!(decode_all(&delta, &[(ElementType::F32, &old[..4092])]), Err(Reason::Malformed(_))));
+    assert!(matches!(decode_all(&delta, &[(ElementType::F32, &old[..4090])]), Err(Reason::Malformed(_))));
 }
 
 #[test]
-fn groups_in_which_nothing_changes_may_end_anywhere() {
+fn unchanged_groups_may_end_anywhere() {
     let old: Vec<u8> = (0..300_000_u32).map(|at| (at * 31).to_le_bytes()[1]).collect();
     let mut new = old.clone();
     for at in (0..old.len()).step_by(41_233) {
         new[at] ^= 1;
     }
-    let elements = [Element::Bf16, Element::F32, Element::Bf16, Element::Bf16, Element::I8, Element::F32];
+    let elements = [
+        ElementType::Bf16,
+        ElementType::F32,
+        ElementType::Bf16,
+        ElementType::Bf16,
+        ElementType::I8,
+        ElementType::F32,
+    ];
     let mut pairs = Vec::new();
     for (element, (at, between)) in elements.into_iter().zip((0..).step_by(50_000).zip([0, 8].repeat(3))) {
         pairs.push(pair(element, at, 49_992));
-        pairs.push(pair(Element::F64, at + 49_992, between));
+        pairs.push(pair(ElementType::F64, at + 49_992, between));
     }
     let delta = encode(&old, &new, &pairs).unwrap();
     assert!(delta.len() < 400, "{}", delta.len());
-    let part = |of: &Vec<u8>, pair: &Pair| load(of, pair.old_at..pair.old_at + pair.bytes).unwrap();
+    let part = |of: &Vec<u8>, pair: &TensorPair| load(of, pair.old_at..pair.old_at + pair.bytes).unwrap();
     let olds: Vec<_> = pairs.iter().map(|pair| part(&old, pair)).collect();
     let blocks: Vec<_> = pairs.iter().zip(&olds).map(|(pair, old)| (pair.element, &old[..])).collect();
     let news: Vec<_> = pairs.iter().flat_map(|pair| part(&new, pair)).collect();
@@ -131,7 +138,7 @@ fn groups_in_which_nothing_changes_may_end_anywhere() {
 }
 
 #[test]
-fn weights_moved_by_training_cost_far_less_than_themselves() {
+fn trained_weights_encode_to_under_a_quarter_of_their_size() {
     let mut seed = 1_u32;
     let mut random = || {
         seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -145,11 +152,11 @@ fn weights_moved_by_training_cost_far_less_than_themselves() {
             out.extend_from_slice(&(f32::to_bits(weight) >> 16).to_le_bytes()[..2]);
         }
     }
-    let delta = encode(&old, &new, &[pair(Element::Bf16, 0, old.len())]).unwrap();
+    let delta = encode(&old, &new, &[pair(ElementType::Bf16, 0, old.len())]).unwrap();
     assert!(delta.len() < new.len() / 4, "{} of {}", delta.len(), new.len());
-    let alone = encode(&vec![0; old.len()], &new, &[pair(Element::Bf16, 0, old.len())]).unwrap();
+    let alone = encode(&vec![0; old.len()], &new, &[pair(ElementType::Bf16, 0, old.len())]).unwrap();
     assert!(alone.len() < new.len() * 3 / 4, "{} of {}", alone.len(), new.len());
-    let still = encode(&old, &old, &[pair(Element::Bf16, 0, old.len())]).unwrap();
+    let still = encode(&old, &old, &[pair(ElementType::Bf16, 0, old.len())]).unwrap();
     assert!(still.len() < 200, "{}", still.len());
 }
 
@@ -169,7 +176,7 @@ fn safetensors_file(tensors: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 #[test]
-fn a_model_is_made_of_the_old_one_tensor_by_tensor() {
+fn reordered_and_grown_tensors_round_trip() {
     let weights = |from: u32, count: u32| -> Vec<u8> {
         let bits = (from..from + count).map(|at| 0x3c00 + (at * 37) % 900);
         bits.flat_map(|bits| bits.to_le_bytes().into_iter().take(2).collect::<Vec<_>>()).collect()
@@ -182,7 +189,7 @@ fn a_model_is_made_of_the_old_one_tensor_by_tensor() {
     let mut written = Vec::new();
     write_pairs(&found, &mut written);
     let (old_bytes, new_bytes) = (old_file.len() as u64, new_file.len() as u64);
-    assert_eq!(take_pairs(&mut &written[..], old_bytes, new_bytes).unwrap(), found);
+    assert_eq!(read_pairs(&mut &written[..], old_bytes, new_bytes).unwrap(), found);
 
     let delta = encode(&old_file, &new_file, &found).unwrap();
     let part = |file: &Vec<u8>, at: u64, bytes: u64| load(file, at..at + bytes).unwrap();
@@ -194,6 +201,6 @@ fn a_model_is_made_of_the_old_one_tensor_by_tensor() {
 
 #[test]
 fn decoding_takes_no_more_memory_than_promised() {
-    let models: usize = ELEMENTS.map(model::Model::memory_bytes).iter().sum();
+    let models: usize = ELEMENT_TYPES.map(model::Model::memory_bytes).iter().sum();
     assert!(models + (64 << 10) <= TENSORS_MEMORY_BYTES, "{models}");
 }

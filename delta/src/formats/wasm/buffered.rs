@@ -4,14 +4,14 @@ use std::io::{self, Read};
 
 /// Bytes buffered after [`LookaheadReader::refill`], unless the source ends. Enough for any list item, or any
 /// instruction without a list.
-pub(super) const AT_HAND_BYTES: usize = 64;
+pub(super) const LOOKAHEAD_BYTES: usize = 64;
 /// The read size for long sources.
-pub(super) const PIECE_BYTES: usize = 64 << 10;
+pub(super) const READ_BYTES: usize = 64 << 10;
 
-pub(super) struct Buffered<R> {
+pub(super) struct LookaheadReader<R> {
     source: R,
     bytes: Vec<u8>,
-    piece: usize,
+    read_size: usize,
     /// Index of the next byte.
     at: usize,
     /// End of the available bytes: the fence, or else `filled`.
@@ -26,13 +26,13 @@ pub(super) struct Buffered<R> {
     failure: Option<io::Error>,
 }
 
-impl<R: Read> Buffered<R> {
+impl<R: Read> LookaheadReader<R> {
     /// `position` is that of the source's first byte.
-    pub(super) fn new(source: R, position: u64, piece: usize) -> Self {
+    pub(super) fn new(source: R, position: u64, read_size: usize) -> Self {
         Self {
             source,
             bytes: Vec::new(),
-            piece,
+            read_size,
             at: 0,
             end: 0,
             filled: 0,
@@ -46,7 +46,7 @@ impl<R: Read> Buffered<R> {
     /// Switches to another source, reusing the buffer.
     pub(super) fn restart(&mut self, source: R, position: u64) {
         let bytes = std::mem::take(&mut self.bytes);
-        *self = Self { bytes, ..Self::new(source, position, self.piece) };
+        *self = Self { bytes, ..Self::new(source, position, self.read_size) };
     }
 
     /// Source position of the next byte.
@@ -61,9 +61,9 @@ impl<R: Read> Buffered<R> {
 
     /// Tops the buffer up to at least `LOOKAHEAD_BYTES`.
     #[inline]
-    pub(super) fn more(&mut self) {
-        if self.filled - self.at < AT_HAND_BYTES && !self.ended && !self.fenced {
-            self.fill(AT_HAND_BYTES);
+    pub(super) fn refill(&mut self) {
+        if self.filled - self.at < LOOKAHEAD_BYTES && !self.ended && !self.fenced {
+            self.fill(LOOKAHEAD_BYTES);
         }
     }
 
@@ -81,7 +81,7 @@ impl<R: Read> Buffered<R> {
         self.dropped += self.at as u64;
         self.filled -= self.at;
         self.at = 0;
-        let size = bytes.max(self.piece);
+        let size = bytes.max(self.read_size);
         if self.bytes.len() < size {
             self.bytes.resize(size, 0);
         }
@@ -114,7 +114,7 @@ impl<R: Read> Buffered<R> {
     }
 
     /// Cannot go back past the last refill.
-    pub(super) fn back(&mut self, bytes: usize) {
+    pub(super) fn rewind(&mut self, bytes: usize) {
         self.at = self.at.saturating_sub(bytes);
     }
 
@@ -139,8 +139,8 @@ impl<R: Read> Buffered<R> {
     }
 
     /// Consumes up to `bytes` buffered bytes. `None` at the end.
-    pub(super) fn some(&mut self, bytes: usize) -> Option<&[u8]> {
-        self.more();
+    pub(super) fn read_up_to(&mut self, bytes: usize) -> Option<&[u8]> {
+        self.refill();
         let taken = bytes.min(self.end - self.at);
         let at = self.at;
         self.at += taken;

@@ -7,16 +7,16 @@
 use std::io::{self, Write};
 use std::rc::Rc;
 
-use super::{Hints, Index, Indices, Map, Narrowed, NotWasm, Survey};
+use super::{BlockMap, FieldIndex, Hints, IndexModel, NarrowingReader, ShiftSurvey, WidenError};
 use crate::access::{ReadAt, Scratch, ScratchFile, view};
 use crate::codec::Section;
 use crate::error::Reason;
 use crate::formats::Format;
-use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, FieldPredictor, pump};
+use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, FieldPredictor, copy_all_exact};
 use crate::limits::{OPENED_FILE_BYTES_MAX, PLAIN_BYTES_MAX};
 use crate::matching::{self, Region};
 use crate::numbers;
-use crate::patch::{BodyApplier, BodyWriter, Options, Pair, Rebuilder, Resemblance, Windows};
+use crate::patch::{BodyApplier, BodyWriter, Options, Rebuilder, WindowMatches, WindowPair, WindowRanges};
 use crate::reading::Reading;
 
 pub(crate) struct Wasm;
@@ -78,67 +78,69 @@ impl BodyHeader for ModuleSizes {
         self.wide_bytes
     }
 
-    fn follow(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
+    fn apply(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason> {
         let (wide, map) = widen_old(applier.old, applier.scratch)?;
-        let follower = applier.follower(&*wide).with_predictor(&map);
-        pump(Narrowed::new(follower), new, self.new_bytes)
+        let reader = applier.into_reader(&*wide).with_predictor(&map);
+        copy_all_exact(NarrowingReader::new(reader), new, self.new_bytes)
     }
 }
 
 /// Writes the old module's wide form to scratch space. It parsed when the patch was made, so it must parse now.
-fn widen_old(old: &dyn ReadAt, scratch: &dyn Scratch) -> Result<(Box<dyn ScratchFile>, Map), Reason> {
+fn widen_old(old: &dyn ReadAt, scratch: &dyn Scratch) -> Result<(Box<dyn ScratchFile>, BlockMap), Reason> {
     let mut wide = scratch.file().map_err(Reason::Write)?;
     // `widen` does its own buffering.
     let widened =
         super::widen(&mut Reading::new(old), old.size(), &mut *wide).map_err(|error| match error {
-            NotWasm::Write(error) => Reason::Write(error),
-            NotWasm::Read(error) => Reason::from_old(error),
+            WidenError::Write(error) => Reason::Write(error),
+            WidenError::Read(error) => Reason::from_old(error),
             _ => Reason::Malformed("the old file is not a WebAssembly module"),
         })?;
     wide.flush().map_err(Reason::Write)?;
     Ok((wide, widened.map))
 }
 
-impl FieldPredictor for Map {
+impl FieldPredictor for BlockMap {
     /// Matches the modules as they are, then again with the old one's references rewritten to their likely new values.
     fn find_regions<'a>(
         &self,
-        pair: &Pair<'a>,
+        pair: &WindowPair<'a>,
         options: &Options,
-        looked: &mut dyn FnMut(),
-    ) -> io::Result<Option<Resemblance<'a>>> {
+        on_pass: &mut dyn FnMut(),
+    ) -> io::Result<Option<WindowMatches<'a>>> {
         let new_image = pair.new_bytes()?;
         let at = pair.windows.old.start;
         let find = |old: &[u8]| matching::find(old, &new_image, options.matching(), options.threads);
         let mut regions = find(&pair.old_bytes()?);
-        looked();
+        on_pass();
         let mut image = Vec::new();
         for _ in 0..options.passes() {
             drop(image);
-            let mut index = Index::new(pair.old_file, self);
+            let mut index = FieldIndex::new(pair.old_file, self);
             let old = pair.old_bytes()?;
-            let survey = Survey::new(&mut index, at, &old, &new_image, &regions)?;
+            let survey = ShiftSurvey::new(&mut index, at, &old, &new_image, &regions)?;
             image = survey.project(&mut index, at, &old)?;
             drop((survey, old));
             regions = find(&image);
-            looked();
+            on_pass();
         }
-        let mut index = Index::new(pair.old_file, self);
-        let mut told = Vec::new();
-        Survey::new(&mut index, at, &pair.old_bytes()?, &new_image, &regions)?.hints().encode(&mut told);
-        Ok(Some(Resemblance { regions, old_image: image.into(), new_image, layout: Some(told) }))
+        let mut index = FieldIndex::new(pair.old_file, self);
+        let mut encoded_hints = Vec::new();
+        ShiftSurvey::new(&mut index, at, &pair.old_bytes()?, &new_image, &regions)?
+            .hints()
+            .encode(&mut encoded_hints);
+        Ok(Some(WindowMatches { regions, old_image: image.into(), new_image, layout: Some(encoded_hints) }))
     }
 
     fn rebuilder<'a>(
         &'a self,
         old: &'a dyn ReadAt,
-        windows: Windows,
-        told: Option<&[u8]>,
+        windows: WindowRanges,
+        encoded_hints: Option<&[u8]>,
         _: &Rc<[Region]>,
     ) -> Result<Rebuilder<'a>, Reason> {
-        let mut rest = told.ok_or(Reason::Malformed("a module's renumbering hints are missing"))?;
+        let mut rest = encoded_hints.ok_or(Reason::Malformed("a module's renumbering hints are missing"))?;
         let hints = Hints::decode(&mut rest)?;
-        let indices = Indices::new(Index::new(old, self), windows.old.start, hints);
+        let indices = IndexModel::new(FieldIndex::new(old, self), windows.old.start, hints);
         Ok(Rebuilder::with_model(indices))
     }
 }

@@ -3,130 +3,142 @@
 use std::io::{self, Read};
 use std::ops::Range;
 
-use super::buffered::Buffered;
-use super::module::Module;
-use super::notes::{self, Notes};
-use super::reading::{Found, Listener, Reading};
-use super::tape::Kind;
+use super::buffered::LookaheadReader;
+use super::field_cache::{self, FieldCache};
+use super::module::ModuleParser;
+use super::transcoder::FieldKind;
+use super::wide_reader::{Listener, WideField, WideReader};
 use crate::access::ReadAt;
 use crate::limits::NOTES_BYTES_MAX;
 
 /// Minimum block size.
 const BLOCK_BYTES: u64 = 2 << 10;
 /// Approximate maximum block count; larger forms get larger blocks.
-const BLOCKS: u64 = 1 << 16;
-const PIECE_BYTES: usize = 16 << 10;
+const BLOCKS_MAX: u64 = 1 << 16;
+const READ_BYTES: usize = 16 << 10;
 
 /// A predictable field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reference {
     pub(super) at: u64,
     pub(super) bytes: u8,
-    pub(super) kind: Kind,
+    pub(super) kind: FieldKind,
     /// Identifies the enclosing function body.
     pub(super) body: u32,
 }
 
 /// The parser state at the start of a block.
 #[derive(Clone, Copy, Debug)]
-struct Beginning {
+struct Checkpoint {
     at: u64,
-    module: Module,
-    before: u8,
+    module: ModuleParser,
+    previous_opcode: u8,
     /// Offset of the block's entries in the field cache.
-    notes: usize,
-    is_noted: bool,
+    cache_offset: usize,
+    is_cached: bool,
 }
 
 /// The checkpoints and cached fields of a wide form, recorded while widening.
 #[derive(Debug)]
-pub(crate) struct Map {
-    beginnings: Vec<Beginning>,
-    notes: Notes,
+pub(crate) struct BlockMap {
+    checkpoints: Vec<Checkpoint>,
+    cache: FieldCache,
     stride: u64,
     end: u64,
     data_end: u64,
 }
 
-impl Map {
+impl BlockMap {
     /// `bytes` is the module's size.
     pub(super) fn new(bytes: u64) -> Self {
-        Self::with_stride(BLOCK_BYTES.max(bytes / BLOCKS), NOTES_BYTES_MAX)
+        Self::with_stride(BLOCK_BYTES.max(bytes / BLOCKS_MAX), NOTES_BYTES_MAX)
     }
 
     /// `stride` is the minimum block size.
-    pub(super) fn with_stride(stride: u64, notes_bytes: usize) -> Self {
-        let first = Beginning { at: 0, module: Module::new(), before: 0, notes: 0, is_noted: false };
-        Self { beginnings: vec![first], notes: Notes::new(notes_bytes), stride, end: 0, data_end: 0 }
+    pub(super) fn with_stride(stride: u64, cache_bytes: usize) -> Self {
+        let first = Checkpoint {
+            at: 0,
+            module: ModuleParser::new(),
+            previous_opcode: 0,
+            cache_offset: 0,
+            is_cached: false,
+        };
+        Self { checkpoints: vec![first], cache: FieldCache::new(cache_bytes), stride, end: 0, data_end: 0 }
     }
 
     #[inline]
-    pub(super) fn notes(&mut self) -> &mut Notes {
-        &mut self.notes
+    pub(super) fn cache(&mut self) -> &mut FieldCache {
+        &mut self.cache
     }
 
     /// Starts a new block at `at` if the current one is full. Returns whether it did.
     #[inline]
-    pub(super) fn pass(&mut self, at: u64, module: &Module, before: u8) -> bool {
-        let is_due = self.beginnings.last().is_none_or(|last| at >= last.at + self.stride);
+    pub(super) fn checkpoint_if_due(&mut self, at: u64, module: &ModuleParser, previous_opcode: u8) -> bool {
+        let is_due = self.checkpoints.last().is_none_or(|last| at >= last.at + self.stride);
         if is_due {
             self.end_block();
-            let notes = self.notes.begin_block(at);
-            self.beginnings.push(Beginning { at, module: *module, before, notes, is_noted: false });
+            let cache_offset = self.cache.begin_block(at);
+            self.checkpoints.push(Checkpoint {
+                at,
+                module: *module,
+                previous_opcode,
+                cache_offset,
+                is_cached: false,
+            });
         }
         is_due
     }
 
     fn end_block(&mut self) {
-        let is_noted = self.notes.end_block();
-        if let Some(last) = self.beginnings.last_mut() {
-            last.is_noted = is_noted;
+        let is_cached = self.cache.end_block();
+        if let Some(last) = self.checkpoints.last_mut() {
+            last.is_cached = is_cached;
         }
     }
 
     /// Discards the checkpoints and cached fields after `at`.
-    pub(super) fn roll_back(&mut self, at: u64, taken: notes::Taken) {
-        let ended = self.beginnings.len();
-        while self.beginnings.len() > 1 && self.beginnings.last().is_some_and(|last| last.at > at) {
-            self.beginnings.pop();
+    pub(super) fn roll_back(&mut self, at: u64, savepoint: field_cache::Savepoint) {
+        let ended = self.checkpoints.len();
+        while self.checkpoints.len() > 1 && self.checkpoints.last().is_some_and(|last| last.at > at) {
+            self.checkpoints.pop();
         }
-        self.notes.give_up(taken);
-        if let Some(last) = self.beginnings.last().filter(|_| self.beginnings.len() < ended) {
-            self.notes.reopen_block(last.notes, last.is_noted);
+        self.cache.roll_back(savepoint);
+        if let Some(last) = self.checkpoints.last().filter(|_| self.checkpoints.len() < ended) {
+            self.cache.reopen_block(last.cache_offset, last.is_cached);
         }
     }
 
     /// Ends the form at `at`. `data_end` is an upper bound on the memory addresses of the data.
-    pub(super) fn end(&mut self, at: u64, data_end: u64) {
+    pub(super) fn finish(&mut self, at: u64, data_end: u64) {
         self.end_block();
         (self.end, self.data_end) = (at, data_end);
     }
 
     /// Forces every block to be parsed again.
     #[cfg(test)]
-    pub(super) fn without_notes(mut self) -> Self {
-        self.beginnings.iter_mut().for_each(|beginning| beginning.is_noted = false);
+    pub(super) fn without_cache(mut self) -> Self {
+        self.checkpoints.iter_mut().for_each(|checkpoint| checkpoint.is_cached = false);
         self
     }
 }
 
 /// Looks up the fields in any range of a wide form.
-pub(crate) struct Index<'a> {
+pub(crate) struct FieldIndex<'a> {
     wide: &'a dyn ReadAt,
-    map: &'a Map,
-    reading: Reading<From<'a>, Finding>,
+    map: &'a BlockMap,
+    reader: WideReader<OffsetReader<'a>, ReferenceCollector>,
     /// Which block was read last.
     block: usize,
     /// How many bytes may still be read.
     budget: u64,
 }
 
-impl<'a> Index<'a> {
+impl<'a> FieldIndex<'a> {
     /// `map` must have been built for `wide`.
-    pub(crate) fn new(wide: &'a dyn ReadAt, map: &'a Map) -> Self {
-        let source = Buffered::new(From { wide, at: 0 }, 0, PIECE_BYTES);
-        let reading = Reading::new(source, Finding::default());
-        Self { wide, map, reading, block: usize::MAX, budget: u64::MAX }
+    pub(crate) fn new(wide: &'a dyn ReadAt, map: &'a BlockMap) -> Self {
+        let source = LookaheadReader::new(OffsetReader { wide, at: 0 }, 0, READ_BYTES);
+        let reader = WideReader::new(source, ReferenceCollector::default());
+        Self { wide, map, reader, block: usize::MAX, budget: u64::MAX }
     }
 
     /// An upper bound on the memory addresses of the data.
@@ -144,22 +156,22 @@ impl<'a> Index<'a> {
 
     /// Only data words with a value in this range count as references.
     pub(super) fn set_words(&mut self, words: Range<u32>) {
-        self.reading.listener.words = words;
+        self.reader.listener.words = words;
         self.block = usize::MAX;
     }
 
     /// Visits the references that lie entirely within `range`, in order.
-    pub(super) fn visit(&mut self, stretch: Range<u64>, mut visit: impl FnMut(&Reference)) -> io::Result<()> {
+    pub(super) fn visit(&mut self, range: Range<u64>, mut visit: impl FnMut(&Reference)) -> io::Result<()> {
         let mut block =
-            self.map.beginnings.partition_point(|begin| begin.at <= stretch.start).saturating_sub(1);
-        while self.map.beginnings.get(block).is_some_and(|begin| begin.at < stretch.end) {
-            if !self.read(block)? {
+            self.map.checkpoints.partition_point(|begin| begin.at <= range.start).saturating_sub(1);
+        while self.map.checkpoints.get(block).is_some_and(|begin| begin.at < range.end) {
+            if !self.load_block(block)? {
                 return Ok(());
             }
-            let found = &self.reading.listener.found;
-            let first = found.partition_point(|found| found.at < stretch.start);
+            let found = &self.reader.listener.found;
+            let first = found.partition_point(|found| found.at < range.start);
             for reference in found.get(first..).unwrap_or_default() {
-                if reference.at + u64::from(reference.bytes) > stretch.end {
+                if reference.at + u64::from(reference.bytes) > range.end {
                     return Ok(());
                 }
                 visit(reference);
@@ -170,36 +182,36 @@ impl<'a> Index<'a> {
     }
 
     /// Returns false if the block does not exist or the budget is spent.
-    fn read(&mut self, block: usize) -> io::Result<bool> {
+    fn load_block(&mut self, block: usize) -> io::Result<bool> {
         if self.block == block {
             return Ok(true);
         }
-        let Some(Beginning { at, mut module, before, notes, is_noted }) =
-            self.map.beginnings.get(block).copied()
+        let Some(Checkpoint { at, mut module, previous_opcode, cache_offset, is_cached }) =
+            self.map.checkpoints.get(block).copied()
         else {
             return Ok(false);
         };
-        let next = self.map.beginnings.get(block + 1);
+        let next = self.map.checkpoints.get(block + 1);
         let end = next.map_or(self.map.end, |next| next.at);
         let Some(budget) = self.budget.checked_sub(end.saturating_sub(at)) else { return Ok(false) };
         self.budget = budget;
-        let goes_on = self.block.wrapping_add(1) == block;
-        self.reading.listener.found.clear();
-        if is_noted {
-            let notes = self.map.notes.of_block(notes, next.map(|next| next.notes));
-            notes::read(notes, at, goes_on, &mut self.reading.listener.found);
+        let is_sequential = self.block.wrapping_add(1) == block;
+        self.reader.listener.found.clear();
+        if is_cached {
+            let entries = self.map.cache.block_entries(cache_offset, next.map(|next| next.cache_offset));
+            field_cache::read(entries, at, is_sequential, &mut self.reader.listener.found);
             self.block = block;
             return Ok(true);
         }
-        if !goes_on || self.reading.source.position() != at {
-            let before = if goes_on { before } else { 0 };
-            self.reading.restart(From { wide: self.wide, at }, at, before);
+        if !is_sequential || self.reader.source.position() != at {
+            let previous_opcode = if is_sequential { previous_opcode } else { 0 };
+            self.reader.restart(OffsetReader { wide: self.wide, at }, at, previous_opcode);
         }
         self.block = usize::MAX;
-        while self.reading.source.position() < end {
-            self.reading.listener.body = module.body();
-            let step = module.step(&mut self.reading);
-            if let Some(error) = self.reading.source.take_failure() {
+        while self.reader.source.position() < end {
+            self.reader.listener.body = module.body_id();
+            let step = module.step(&mut self.reader);
+            if let Some(error) = self.reader.source.take_failure() {
                 return Err(error);
             }
             if step.is_none() {
@@ -215,12 +227,12 @@ impl<'a> Index<'a> {
 }
 
 /// Adapts [`ReadAt`] to [`Read`], starting at an offset.
-struct From<'a> {
+struct OffsetReader<'a> {
     wide: &'a dyn ReadAt,
     at: u64,
 }
 
-impl Read for From<'_> {
+impl Read for OffsetReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let left = self.wide.size().saturating_sub(self.at);
         let bytes = usize::try_from(left).map_or(buffer.len(), |left| left.min(buffer.len()));
@@ -231,23 +243,23 @@ impl Read for From<'_> {
 }
 
 #[derive(Default)]
-struct Finding {
+struct ReferenceCollector {
     found: Vec<Reference>,
     body: u32,
     words: Range<u32>,
 }
 
-impl Listener for Finding {
+impl Listener for ReferenceCollector {
     #[inline]
-    fn copied(&mut self, _: &[u8]) {}
+    fn verbatim(&mut self, _: &[u8]) {}
 
     #[inline]
     fn number(&mut self, _: i64, _: usize) {}
 
     #[inline]
-    fn field(&mut self, found: Found) {
-        let Found { at, bytes, kind } = found;
-        if kind != Kind::Plain {
+    fn field(&mut self, found: WideField) {
+        let WideField { at, bytes, kind } = found;
+        if kind != FieldKind::Plain {
             self.found.push(Reference { at, bytes, kind, body: self.body });
         }
     }
@@ -258,7 +270,7 @@ impl Listener for Finding {
         for (number, word) in words.iter().enumerate() {
             if self.words.contains(&u32::from_le_bytes(*word)) {
                 let at = at + (lead + 4 * number) as u64;
-                self.found.push(Reference { at, bytes: 4, kind: Kind::Word, body: 0 });
+                self.found.push(Reference { at, bytes: 4, kind: FieldKind::Word, body: 0 });
             }
         }
     }

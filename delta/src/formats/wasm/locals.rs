@@ -2,44 +2,44 @@
 
 const LOCALS: usize = 1 << 10;
 /// An unseen local takes the shift of the nearest seen one, up to this many indices below it.
-const NEAR: usize = 32;
+const NEIGHBOURS_MAX: usize = 32;
 
-pub(super) struct Locals {
+pub(super) struct LocalPredictor {
     body: u32,
     /// Each local's shift and the round that recorded it. Every body starts a new round.
-    moved: Vec<(u32, u32)>,
+    shifts: Vec<(u32, u32)>,
     round: u32,
     /// Whether any local has moved in this round.
-    any: bool,
+    any_moved: bool,
 }
 
-impl Locals {
+impl LocalPredictor {
     pub(super) fn new() -> Self {
-        Self { body: u32::MAX, moved: vec![(0, 0); LOCALS], round: 1, any: false }
+        Self { body: u32::MAX, shifts: vec![(0, 0); LOCALS], round: 1, any_moved: false }
     }
 
     #[inline]
-    pub(super) fn predict(&mut self, body: u32, was: u32) -> Option<u32> {
+    pub(super) fn predict(&mut self, body: u32, old_value: u32) -> Option<u32> {
         if body != self.body {
             self.body = body;
             self.round = self.round.wrapping_add(1);
-            self.any = false;
+            self.any_moved = false;
         }
-        if !self.any {
-            return Some(was);
+        if !self.any_moved {
+            return Some(old_value);
         }
-        let at = was as usize;
-        let near = self.moved.get(at.saturating_sub(NEAR)..=at).unwrap_or_default();
+        let at = old_value as usize;
+        let near = self.shifts.get(at.saturating_sub(NEIGHBOURS_MAX)..=at).unwrap_or_default();
         let seen = near.iter().rev().find(|(_, round)| *round == self.round);
-        Some(was.wrapping_add(seen.map_or(0, |(shift, _)| *shift)))
+        Some(old_value.wrapping_add(seen.map_or(0, |(shift, _)| *shift)))
     }
 
     /// Records a local's actual index in the body last passed to `predict`.
     #[inline]
-    pub(super) fn learn(&mut self, was: u32, is: u32) {
-        if let Some(slot) = self.moved.get_mut(was as usize) {
-            *slot = (is.wrapping_sub(was), self.round);
-            self.any |= is != was;
+    pub(super) fn learn(&mut self, old_value: u32, new_value: u32) {
+        if let Some(slot) = self.shifts.get_mut(old_value as usize) {
+            *slot = (new_value.wrapping_sub(old_value), self.round);
+            self.any_moved |= new_value != old_value;
         }
     }
 }
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn locals_move_like_the_one_before_them_until_the_body_ends() {
-        let mut locals = Locals::new();
+        let mut locals = LocalPredictor::new();
         assert_eq!(locals.predict(7, 4), Some(4));
         locals.learn(4, 5);
         assert_eq!(locals.predict(7, 9), Some(10));

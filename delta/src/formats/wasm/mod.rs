@@ -2,7 +2,7 @@
 //! have fixed sizes, so changing one shifts nothing else. The wide form records the original encodings and converts
 //! back byte for byte.
 //!
-//! - [`widen`] and [`NarrowingReader`] convert to and from the wide form.
+//! - [`widen()`] and [`NarrowingReader`] convert to and from the wide form.
 //! - [`FieldIndex`] locates its fields, using the [`BlockMap`] built while widening.
 //! - [`ShiftSurvey`] works out how their values shifted between two modules. It runs only when diffing.
 //! - [`IndexModel`] predicts fields from those shifts and from earlier values, both when diffing and when applying.
@@ -26,31 +26,31 @@
 //! body larger than [`BODY_BYTES_MAX`](module::BODY_BYTES_MAX).
 
 mod buffered;
+mod field_cache;
 mod format;
 mod hints;
 mod index;
-mod indices;
 mod instructions;
 mod leb;
 mod locals;
+mod model;
 mod module;
 mod narrow;
-mod notes;
-mod reading;
-mod seen;
-mod space;
+mod overrides;
+mod predictor;
 mod spaces;
 mod survey;
-mod tape;
 #[cfg(test)]
 mod tests;
+mod transcoder;
+mod wide_reader;
 mod widen;
 
 pub(super) use format::Wasm;
 
 use hints::Hints;
-use index::{Index, Map};
-use indices::Indices;
-use narrow::Narrowed;
-use survey::Survey;
-use widen::{NotWasm, widen};
+use index::{BlockMap, FieldIndex};
+use model::IndexModel;
+use narrow::NarrowingReader;
+use survey::ShiftSurvey;
+use widen::{WidenError, widen};

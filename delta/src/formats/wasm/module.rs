@@ -1,7 +1,7 @@
 //! The module grammar as a resumable parser. Each step is short, and the caller can pause after any of them.
 
-use super::instructions::{LIST_MAX, Seen, instruction, value_type};
-use super::tape::{Body, Kind, Tape};
+use super::instructions::{LIST_MAX, ParsedInstruction, instruction, value_type};
+use super::transcoder::{BodyEncoding, FieldKind, Transcoder};
 
 /// A module with a larger function body is not widened.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
@@ -12,21 +12,21 @@ const EXPRESSION_MAX: u32 = 1 << 10;
 /// Maximum local declarations per body.
 const DECLARATIONS_MAX: u32 = LIST_MAX;
 /// Bytes copied per step.
-const PIECE_BYTES: u32 = 1 << 10;
+const STEP_BYTES: u32 = 1 << 10;
 /// Instructions parsed per step, not counting the verbatim run before each.
 const STEP_INSTRUCTIONS: u32 = 32;
 const PREAMBLE: [u8; 8] = *b"\0asm\x01\0\0\0";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Module {
-    place: Place,
+pub(super) struct ModuleParser {
+    state: ParserState,
     /// Items left in the section's list.
     left: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    Beginning,
+enum ParserState {
+    Preamble,
     /// Before a section, or at the end.
     Section,
     End,
@@ -35,7 +35,7 @@ enum Place {
         bytes: u32,
     },
     /// In a section's list of items.
-    List(List),
+    List(SectionList),
     /// In the functions or expressions of an element segment.
     Elements {
         elements: u32,
@@ -61,7 +61,7 @@ enum Place {
     /// In a name map: the names left, the previous index, and the section's bytes after the map.
     Name {
         names: u32,
-        before: u32,
+        previous: u32,
         bytes: u32,
     },
     /// In an indirect name map. `lists` and `previous` track the outer map, `names` and `inner` the inner one.
@@ -71,14 +71,14 @@ enum Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct InnerName {
     lists: u32,
-    before: u32,
+    previous: u32,
     names: u32,
     inner: u32,
     bytes: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum List {
+enum SectionList {
     Imports,
     Functions,
     Globals,
@@ -88,352 +88,367 @@ enum List {
     Data,
 }
 
-impl Module {
+impl ModuleParser {
     pub(super) fn new() -> Self {
-        Self { place: Place::Beginning, left: 0 }
+        Self { state: ParserState::Preamble, left: 0 }
     }
 
     pub(super) fn is_at_end(&self) -> bool {
-        self.place == Place::End
+        self.state == ParserState::End
     }
 
     /// Identifies the current body within the module. Valid only inside a body.
-    pub(super) fn body(&self) -> u32 {
+    pub(super) fn body_id(&self) -> u32 {
         self.left
     }
 
     /// Switches to copying the current body, of size `bytes`, verbatim.
-    pub(super) fn leave_body(&mut self, bytes: u32) {
-        self.place = Place::RawBody { bytes };
+    pub(super) fn fall_back_to_raw_body(&mut self, bytes: u32) {
+        self.state = ParserState::RawBody { bytes };
     }
 
     /// `None` if the input is malformed.
-    pub(super) fn step<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
-        tape.more();
-        match self.place {
-            Place::Beginning => self.beginning(tape),
-            Place::Section => self.section(tape),
-            Place::End => None,
-            Place::Raw { bytes } => self.raw(tape, bytes),
-            Place::List(_) if self.left == 0 => self.end_section(tape),
-            Place::List(list) => self.thing(tape, list),
-            Place::Elements { elements, expressions } => self.elements(tape, elements, expressions),
-            Place::Data { bytes, address } => self.data(tape, bytes, address),
-            Place::Instructions { depth } => self.instructions(tape, depth),
-            Place::RawBody { bytes } => self.raw_body(tape, bytes),
-            Place::Names { bytes } => self.names(tape, bytes),
-            Place::Name { names, before, bytes } => self.name(tape, names, before, bytes),
-            Place::InnerName(at) => self.inner_name(tape, at),
+    pub(super) fn step<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
+        transcoder.refill();
+        match self.state {
+            ParserState::Preamble => self.preamble(transcoder),
+            ParserState::Section => self.section(transcoder),
+            ParserState::End => None,
+            ParserState::Raw { bytes } => self.raw(transcoder, bytes),
+            ParserState::List(_) if self.left == 0 => self.end_section(transcoder),
+            ParserState::List(list) => self.list_item(transcoder, list),
+            ParserState::Elements { elements, expressions } => {
+                self.elements(transcoder, elements, expressions)
+            }
+            ParserState::Data { bytes, address } => self.data(transcoder, bytes, address),
+            ParserState::Instructions { depth } => self.instructions(transcoder, depth),
+            ParserState::RawBody { bytes } => self.raw_body(transcoder, bytes),
+            ParserState::Names { bytes } => self.names(transcoder, bytes),
+            ParserState::Name { names, previous, bytes } => self.name(transcoder, names, previous, bytes),
+            ParserState::InnerName(at) => self.inner_name(transcoder, at),
         }
     }
 
-    fn beginning<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
+    fn preamble<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
         for expected in PREAMBLE {
-            (tape.byte()? == expected).then_some(())?;
+            (transcoder.byte()? == expected).then_some(())?;
         }
-        self.place = Place::Section;
+        self.state = ParserState::Section;
         Some(())
     }
 
-    fn section<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
-        if tape.is_at_end() {
-            self.place = Place::End;
+    fn section<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
+        if transcoder.is_at_end() {
+            self.state = ParserState::End;
             return Some(());
         }
-        let id = tape.byte()?;
-        let bytes = tape.section_size()?;
+        let id = transcoder.byte()?;
+        let bytes = transcoder.section_size()?;
         let list = match id {
-            0 => return self.custom(tape, bytes),
-            2 => List::Imports,
-            3 => List::Functions,
-            6 => List::Globals,
-            7 => List::Exports,
+            0 => return self.custom(transcoder, bytes),
+            2 => SectionList::Imports,
+            3 => SectionList::Functions,
+            6 => SectionList::Globals,
+            7 => SectionList::Exports,
             8 => {
-                tape.field(Kind::Function, 0)?;
-                return self.end_section(tape);
+                transcoder.field(FieldKind::Function, 0)?;
+                return self.end_section(transcoder);
             }
-            9 => List::Elements,
-            10 => List::Bodies,
-            11 => List::Data,
+            9 => SectionList::Elements,
+            10 => SectionList::Bodies,
+            11 => SectionList::Data,
             _ => {
-                self.place = Place::Raw { bytes };
+                self.state = ParserState::Raw { bytes };
                 return Some(());
             }
         };
-        self.left = tape.field(Kind::Plain, 0)?;
-        self.place = Place::List(list);
+        self.left = transcoder.field(FieldKind::Plain, 0)?;
+        self.state = ParserState::List(list);
         Some(())
     }
 
-    fn end_section<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
-        self.place = Place::Section;
-        tape.end_section()
+    fn end_section<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
+        self.state = ParserState::Section;
+        transcoder.end_section()
     }
 
-    fn raw<T: Tape>(&mut self, tape: &mut T, bytes: u32) -> Option<()> {
-        let piece = bytes.min(PIECE_BYTES);
-        tape.bytes(piece)?;
-        self.place = Place::Raw { bytes: bytes - piece };
-        if bytes == piece { self.end_section(tape) } else { Some(()) }
+    fn raw<T: Transcoder>(&mut self, transcoder: &mut T, bytes: u32) -> Option<()> {
+        let count = bytes.min(STEP_BYTES);
+        transcoder.bytes(count)?;
+        self.state = ParserState::Raw { bytes: bytes - count };
+        if bytes == count { self.end_section(transcoder) } else { Some(()) }
     }
 
-    fn thing<T: Tape>(&mut self, tape: &mut T, list: List) -> Option<()> {
+    fn list_item<T: Transcoder>(&mut self, transcoder: &mut T, list: SectionList) -> Option<()> {
         self.left -= 1;
         match list {
-            List::Imports => import(tape),
-            List::Functions => tape.field(Kind::Type, 0).map(drop),
-            List::Globals => global(tape),
-            List::Exports => export(tape),
-            List::Elements => self.element_segment(tape),
-            List::Bodies => self.begin_body(tape),
-            List::Data => self.data_segment(tape),
+            SectionList::Imports => import(transcoder),
+            SectionList::Functions => transcoder.field(FieldKind::Type, 0).map(drop),
+            SectionList::Globals => global(transcoder),
+            SectionList::Exports => export(transcoder),
+            SectionList::Elements => self.element_segment(transcoder),
+            SectionList::Bodies => self.begin_body(transcoder),
+            SectionList::Data => self.data_segment(transcoder),
         }
     }
 
-    fn element_segment<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
-        let (flags, _) = tape.number().filter(|(flags, _)| *flags < 8)?;
+    fn element_segment<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
+        let (flags, _) = transcoder.number().filter(|(flags, _)| *flags < 8)?;
         let (active, explicit, expressions) = (flags & 1 == 0, flags & 2 != 0, flags & 4 != 0);
         if active {
             if explicit {
-                tape.number()?;
+                transcoder.number()?;
             }
-            expression(tape)?;
+            expression(transcoder)?;
         }
         if !active || explicit {
-            value_type(tape)?;
+            value_type(transcoder)?;
         }
-        let elements = tape.field(Kind::Plain, 0)?;
-        self.place = Place::Elements { elements, expressions };
+        let elements = transcoder.field(FieldKind::Plain, 0)?;
+        self.state = ParserState::Elements { elements, expressions };
         Some(())
     }
 
-    fn elements<T: Tape>(&mut self, tape: &mut T, elements: u32, expressions: bool) -> Option<()> {
+    fn elements<T: Transcoder>(
+        &mut self,
+        transcoder: &mut T,
+        elements: u32,
+        expressions: bool,
+    ) -> Option<()> {
         let Some(elements) = elements.checked_sub(1) else {
-            self.place = Place::List(List::Elements);
+            self.state = ParserState::List(SectionList::Elements);
             return Some(());
         };
         if expressions {
-            expression(tape)?;
+            expression(transcoder)?;
         } else {
-            tape.field(Kind::Function, 0)?;
+            transcoder.field(FieldKind::Function, 0)?;
         }
-        self.place = Place::Elements { elements, expressions };
+        self.state = ParserState::Elements { elements, expressions };
         Some(())
     }
 
-    fn data_segment<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
-        let (flags, _) = tape.number().filter(|(flags, _)| *flags < 3)?;
+    fn data_segment<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
+        let (flags, _) = transcoder.number().filter(|(flags, _)| *flags < 3)?;
         if flags == 2 {
-            tape.number()?;
+            transcoder.number()?;
         }
-        let address = if flags == 1 { 0 } else { expression(tape)? };
-        let bytes = tape.field(Kind::Plain, 0)?;
-        self.place = Place::Data { bytes, address };
+        let address = if flags == 1 { 0 } else { expression(transcoder)? };
+        let bytes = transcoder.field(FieldKind::Plain, 0)?;
+        self.state = ParserState::Data { bytes, address };
         Some(())
     }
 
-    fn data<T: Tape>(&mut self, tape: &mut T, bytes: u32, address: u32) -> Option<()> {
+    fn data<T: Transcoder>(&mut self, transcoder: &mut T, bytes: u32, address: u32) -> Option<()> {
         // End each step on a word boundary.
-        let piece = bytes.min(PIECE_BYTES - address % 4);
-        tape.data(piece, address)?;
-        self.place = match bytes - piece {
-            0 => Place::List(List::Data),
-            bytes => Place::Data { bytes, address: address.wrapping_add(piece) },
+        let count = bytes.min(STEP_BYTES - address % 4);
+        transcoder.data(count, address)?;
+        self.state = match bytes - count {
+            0 => ParserState::List(SectionList::Data),
+            bytes => ParserState::Data { bytes, address: address.wrapping_add(count) },
         };
         Some(())
     }
 
-    fn begin_body<T: Tape>(&mut self, tape: &mut T) -> Option<()> {
-        self.place = match tape.begin_body()? {
-            Body::Raw(bytes) => Place::RawBody { bytes },
-            Body::Open => Place::Instructions { depth: u32::MAX },
+    fn begin_body<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
+        self.state = match transcoder.begin_body()? {
+            BodyEncoding::Raw(bytes) => ParserState::RawBody { bytes },
+            BodyEncoding::Parsed => ParserState::Instructions { depth: u32::MAX },
         };
         Some(())
     }
 
-    fn raw_body<T: Tape>(&mut self, tape: &mut T, bytes: u32) -> Option<()> {
-        let piece = bytes.min(PIECE_BYTES);
-        tape.bytes(piece)?;
-        self.place = match bytes - piece {
-            0 => Place::List(List::Bodies),
-            bytes => Place::RawBody { bytes },
+    fn raw_body<T: Transcoder>(&mut self, transcoder: &mut T, bytes: u32) -> Option<()> {
+        let count = bytes.min(STEP_BYTES);
+        transcoder.bytes(count)?;
+        self.state = match bytes - count {
+            0 => ParserState::List(SectionList::Bodies),
+            bytes => ParserState::RawBody { bytes },
         };
         Some(())
     }
 
-    fn instructions<T: Tape>(&mut self, tape: &mut T, depth: u32) -> Option<()> {
+    fn instructions<T: Transcoder>(&mut self, transcoder: &mut T, depth: u32) -> Option<()> {
         let mut depth = if depth == u32::MAX {
-            declarations(tape)?;
+            declarations(transcoder)?;
             0
         } else {
             depth
         };
         for _ in 0..STEP_INSTRUCTIONS {
-            tape.more();
-            tape.copied_instructions();
-            match instruction(tape, &mut depth)? {
-                Seen::End => {
-                    self.place = Place::List(List::Bodies);
-                    return tape.end_body();
+            transcoder.refill();
+            transcoder.copy_verbatim_instructions();
+            match instruction(transcoder, &mut depth)? {
+                ParsedInstruction::End => {
+                    self.state = ParserState::List(SectionList::Bodies);
+                    return transcoder.end_body();
                 }
-                Seen::List => break,
-                Seen::Constant(_) | Seen::Other => {}
+                ParsedInstruction::List => break,
+                ParsedInstruction::Constant(_) | ParsedInstruction::Other => {}
             }
         }
-        self.place = Place::Instructions { depth };
+        self.state = ParserState::Instructions { depth };
         Some(())
     }
 
-    fn custom<T: Tape>(&mut self, tape: &mut T, bytes: u32) -> Option<()> {
-        let (length, encoding) = tape.number()?;
+    fn custom<T: Transcoder>(&mut self, transcoder: &mut T, bytes: u32) -> Option<()> {
+        let (length, encoding) = transcoder.number()?;
         let bytes = bytes.checked_sub(encoding)?.checked_sub(length)?;
         const NAME: [u8; 4] = *b"name";
         let mut is_name = length == 4;
         if is_name {
             for expected in NAME {
-                is_name &= tape.byte()? == expected;
+                is_name &= transcoder.byte()? == expected;
             }
         } else {
-            tape.bytes((length <= NAME_BYTES_MAX).then_some(length)?)?;
+            transcoder.bytes((length <= NAME_BYTES_MAX).then_some(length)?)?;
         }
-        self.place = if is_name { Place::Names { bytes } } else { Place::Raw { bytes } };
+        self.state = if is_name { ParserState::Names { bytes } } else { ParserState::Raw { bytes } };
         Some(())
     }
 
-    fn names<T: Tape>(&mut self, tape: &mut T, bytes: u32) -> Option<()> {
+    fn names<T: Transcoder>(&mut self, transcoder: &mut T, bytes: u32) -> Option<()> {
         if bytes == 0 {
-            return self.end_section(tape);
+            return self.end_section(transcoder);
         }
-        let id = tape.byte()?;
-        let (size, encoding) = tape.number()?;
+        let id = transcoder.byte()?;
+        let (size, encoding) = transcoder.number()?;
         let bytes = bytes.checked_sub(1)?.checked_sub(encoding)?.checked_sub(size)?;
-        self.place = match id {
-            1 | 4..=9 | 11 => Place::Name { names: tape.field(Kind::Plain, 0)?, before: u32::MAX, bytes },
+        self.state = match id {
+            1 | 4..=9 | 11 => {
+                ParserState::Name { names: transcoder.field(FieldKind::Plain, 0)?, previous: u32::MAX, bytes }
+            }
             2 | 3 | 10 => {
-                let lists = tape.field(Kind::Plain, 0)?;
-                Place::InnerName(InnerName { lists, before: u32::MAX, names: 0, inner: 0, bytes })
+                let lists = transcoder.field(FieldKind::Plain, 0)?;
+                ParserState::InnerName(InnerName { lists, previous: u32::MAX, names: 0, inner: 0, bytes })
             }
             _ => {
-                tape.bytes((size <= NAME_BYTES_MAX).then_some(size)?)?;
-                Place::Names { bytes }
+                transcoder.bytes((size <= NAME_BYTES_MAX).then_some(size)?)?;
+                ParserState::Names { bytes }
             }
         };
         Some(())
     }
 
-    fn name<T: Tape>(&mut self, tape: &mut T, names: u32, before: u32, bytes: u32) -> Option<()> {
-        self.place = match names.checked_sub(1) {
-            None => Place::Names { bytes },
+    fn name<T: Transcoder>(
+        &mut self,
+        transcoder: &mut T,
+        names: u32,
+        previous: u32,
+        bytes: u32,
+    ) -> Option<()> {
+        self.state = match names.checked_sub(1) {
+            None => ParserState::Names { bytes },
             Some(names) => {
-                let before = tape.field(Kind::Plain, before.wrapping_add(1))?;
-                name(tape)?;
-                Place::Name { names, before, bytes }
+                let previous = transcoder.field(FieldKind::Plain, previous.wrapping_add(1))?;
+                name(transcoder)?;
+                ParserState::Name { names, previous, bytes }
             }
         };
         Some(())
     }
 
-    fn inner_name<T: Tape>(&mut self, tape: &mut T, at: InnerName) -> Option<()> {
-        let InnerName { lists, before, names, inner, bytes } = at;
-        self.place = if let Some(names) = names.checked_sub(1) {
-            let inner = tape.field(Kind::Plain, inner.wrapping_add(1))?;
-            name(tape)?;
-            Place::InnerName(InnerName { lists, before, names, inner, bytes })
+    fn inner_name<T: Transcoder>(&mut self, transcoder: &mut T, at: InnerName) -> Option<()> {
+        let InnerName { lists, previous, names, inner, bytes } = at;
+        self.state = if let Some(names) = names.checked_sub(1) {
+            let inner = transcoder.field(FieldKind::Plain, inner.wrapping_add(1))?;
+            name(transcoder)?;
+            ParserState::InnerName(InnerName { lists, previous, names, inner, bytes })
         } else if let Some(lists) = lists.checked_sub(1) {
-            let before = tape.field(Kind::Plain, before.wrapping_add(1))?;
-            let names = tape.field(Kind::Plain, 0)?;
-            Place::InnerName(InnerName { lists, before, names, inner: u32::MAX, bytes })
+            let previous = transcoder.field(FieldKind::Plain, previous.wrapping_add(1))?;
+            let names = transcoder.field(FieldKind::Plain, 0)?;
+            ParserState::InnerName(InnerName { lists, previous, names, inner: u32::MAX, bytes })
         } else {
-            Place::Names { bytes }
+            ParserState::Names { bytes }
         };
         Some(())
     }
 }
 
-fn name<T: Tape>(tape: &mut T) -> Option<()> {
-    tape.more();
-    let (length, _) = tape.number()?;
-    tape.bytes((length <= NAME_BYTES_MAX).then_some(length)?)
+fn name<T: Transcoder>(transcoder: &mut T) -> Option<()> {
+    transcoder.refill();
+    let (length, _) = transcoder.number()?;
+    transcoder.bytes((length <= NAME_BYTES_MAX).then_some(length)?)
 }
 
-fn import<T: Tape>(tape: &mut T) -> Option<()> {
-    name(tape)?;
-    name(tape)?;
-    tape.more();
-    match tape.byte()? {
-        0 => _ = tape.field(Kind::Type, 0)?,
+fn import<T: Transcoder>(transcoder: &mut T) -> Option<()> {
+    name(transcoder)?;
+    name(transcoder)?;
+    transcoder.refill();
+    match transcoder.byte()? {
+        0 => _ = transcoder.field(FieldKind::Type, 0)?,
         1 => {
-            value_type(tape)?;
-            limits(tape)?;
+            value_type(transcoder)?;
+            limits(transcoder)?;
         }
-        2 => limits(tape)?,
+        2 => limits(transcoder)?,
         3 => {
-            value_type(tape)?;
-            tape.byte()?;
+            value_type(transcoder)?;
+            transcoder.byte()?;
         }
         4 => {
-            tape.byte()?;
-            tape.field(Kind::Type, 0)?;
+            transcoder.byte()?;
+            transcoder.field(FieldKind::Type, 0)?;
         }
         _ => return None,
     }
     Some(())
 }
 
-fn limits<T: Tape>(tape: &mut T) -> Option<()> {
-    let flags = tape.byte().filter(|flags| *flags < 16)?;
-    tape.any_number()?;
+fn limits<T: Transcoder>(transcoder: &mut T) -> Option<()> {
+    let flags = transcoder.byte().filter(|flags| *flags < 16)?;
+    transcoder.any_number()?;
     if flags & 1 != 0 {
-        tape.any_number()?;
+        transcoder.any_number()?;
     }
     if flags & 8 != 0 {
-        tape.any_number()?;
+        transcoder.any_number()?;
     }
     Some(())
 }
 
-fn global<T: Tape>(tape: &mut T) -> Option<()> {
-    value_type(tape)?;
-    tape.byte()?;
-    expression(tape).map(drop)
+fn global<T: Transcoder>(transcoder: &mut T) -> Option<()> {
+    value_type(transcoder)?;
+    transcoder.byte()?;
+    expression(transcoder).map(drop)
 }
 
-fn export<T: Tape>(tape: &mut T) -> Option<()> {
-    name(tape)?;
-    tape.more();
-    let kind = match tape.byte()? {
-        0 => Kind::Function,
-        3 => Kind::Global,
-        _ => Kind::Plain,
+fn export<T: Transcoder>(transcoder: &mut T) -> Option<()> {
+    name(transcoder)?;
+    transcoder.refill();
+    let kind = match transcoder.byte()? {
+        0 => FieldKind::Function,
+        3 => FieldKind::Global,
+        _ => FieldKind::Plain,
     };
-    tape.field(kind, 0).map(drop)
+    transcoder.field(kind, 0).map(drop)
 }
 
 /// Parses an expression outside a body. Returns its first `i32.const`, or 0.
-fn expression<T: Tape>(tape: &mut T) -> Option<u32> {
+fn expression<T: Transcoder>(transcoder: &mut T) -> Option<u32> {
     let mut depth = 0;
     let mut first = None;
     for _ in 0..EXPRESSION_MAX {
-        match instruction(tape, &mut depth)? {
-            Seen::Constant(value) => first = first.or(Some(value)),
-            Seen::End => {
-                tape.more();
+        match instruction(transcoder, &mut depth)? {
+            ParsedInstruction::Constant(value) => first = first.or(Some(value)),
+            ParsedInstruction::End => {
+                transcoder.refill();
                 return Some(first.unwrap_or(0));
             }
-            Seen::List => return None,
-            Seen::Other => {}
+            ParsedInstruction::List => return None,
+            ParsedInstruction::Other => {}
         }
     }
     None
 }
 
 /// The local declarations at the start of a body.
-fn declarations<T: Tape>(tape: &mut T) -> Option<()> {
-    let (count, _) = tape.number()?;
+fn declarations<T: Transcoder>(transcoder: &mut T) -> Option<()> {
+    let (count, _) = transcoder.number()?;
     for _ in 0..(count <= DECLARATIONS_MAX).then_some(count)? {
-        tape.more();
-        tape.number()?;
-        value_type(tape)?;
+        transcoder.refill();
+        transcoder.number()?;
+        value_type(transcoder)?;
     }
     Some(())
 }

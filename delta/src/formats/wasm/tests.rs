@@ -15,10 +15,10 @@ mod modules;
 use modules::{Dice, body, code, module};
 
 fn wide_of(module: &[u8]) -> Option<Vec<u8>> {
-    mapped(module).map(|(wide, _)| wide)
+    wide_and_map(module).map(|(wide, _)| wide)
 }
 
-fn mapped(module: &[u8]) -> Option<(Vec<u8>, Map)> {
+fn wide_and_map(module: &[u8]) -> Option<(Vec<u8>, BlockMap)> {
     let mut wide = Vec::new();
     let Widened { bytes, map } = widen(&mut &module[..], module.len() as u64, &mut wide).ok()?;
     assert_eq!(bytes, wide.len() as u64);
@@ -27,16 +27,16 @@ fn mapped(module: &[u8]) -> Option<(Vec<u8>, Map)> {
 
 fn narrow_of(wide: &[u8]) -> Option<Vec<u8>> {
     let mut narrow = Vec::new();
-    Narrowed::new(wide).read_to_end(&mut narrow).ok()?;
+    NarrowingReader::new(wide).read_to_end(&mut narrow).ok()?;
     Some(narrow)
 }
 
 /// The offset, size and kind of every reference in `range`.
-fn fields((wide, map): &(Vec<u8>, Map), stretch: std::ops::Range<u64>) -> Vec<(u64, u8, u8)> {
-    let mut index = Index::new(wide, map);
+fn fields((wide, map): &(Vec<u8>, BlockMap), range: std::ops::Range<u64>) -> Vec<(u64, u8, u8)> {
+    let mut index = FieldIndex::new(wide, map);
     index.set_words(1..1 << 20);
     let mut found = Vec::new();
-    index.visit(stretch, |field| found.push((field.at, field.bytes, field.kind as u8))).unwrap();
+    index.visit(range, |field| found.push((field.at, field.bytes, field.kind as u8))).unwrap();
     found
 }
 
@@ -44,14 +44,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_module_comes_back_from_its_wide_form(entropy in vec(any::<u8>(), 0..600)) {
+    fn modules_round_trip_through_the_wide_form(entropy in vec(any::<u8>(), 0..600)) {
         let module = module(&mut Dice::new(&entropy));
         let wide = wide_of(&module).expect("a well-formed module");
         prop_assert!(narrow_of(&wide).unwrap() == module);
     }
 
     #[test]
-    fn a_damaged_module_is_refused_or_comes_back(
+    fn damaged_modules_round_trip_or_are_rejected(
         entropy in vec(any::<u8>(), 0..600), at: prop::sample::Index, byte: u8, cut: Option<prop::sample::Index>
     ) {
         let mut module = module(&mut Dice::new(&entropy));
@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_refused_or_come_back(bytes in vec(any::<u8>(), 0..200), id in 0_u8..14) {
+    fn arbitrary_bytes_round_trip_or_are_rejected(bytes in vec(any::<u8>(), 0..200), id in 0_u8..14) {
         let mut module = b"\0asm\x01\0\0\0".to_vec();
         module.push(id);
         module.push(u8::try_from(bytes.len().min(127)).unwrap());
@@ -82,19 +82,19 @@ proptest! {
     fn a_damaged_wide_form_never_panics(
         entropy in vec(any::<u8>(), 0..600), at: prop::sample::Index, byte: u8
     ) {
-        let (mut wide, map) = mapped(&module(&mut Dice::new(&entropy))).unwrap();
+        let (mut wide, map) = wide_and_map(&module(&mut Dice::new(&entropy))).unwrap();
         let at = at.index(wide.len());
         wide[at] = byte;
         narrow_of(&wide);
         let end = wide.len() as u64;
-        _ = Index::new(&wide, &map).visit(0..end, |field| assert!(field.at + u64::from(field.bytes) <= end));
+        _ = FieldIndex::new(&wide, &map).visit(0..end, |field| assert!(field.at + u64::from(field.bytes) <= end));
     }
 
     #[test]
-    fn the_fields_of_a_stretch_are_those_of_the_whole(
+    fn range_lookup_matches_a_full_scan(
         entropy in vec(any::<u8>(), 0..600), from: prop::sample::Index, to: prop::sample::Index
     ) {
-        let wide = mapped(&module(&mut Dice::new(&entropy))).unwrap();
+        let wide = wide_and_map(&module(&mut Dice::new(&entropy))).unwrap();
         let bytes = wide.0.len();
         let (from, to) = (from.index(bytes) as u64, to.index(bytes) as u64);
         let mut all = fields(&wide, 0..bytes as u64);
@@ -103,11 +103,11 @@ proptest! {
     }
 
     #[test]
-    fn notes_tell_what_reading_again_finds(
+    fn cached_fields_match_parsed_fields(
         entropy in vec(any::<u8>(), 0..600),
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 0..3),
-        (stride, room) in (1_u64..300, prop_oneof![0_usize..400, Just(usize::MAX)]),
-        stretches in vec((any::<prop::sample::Index>(), any::<prop::sample::Index>()), 1..9),
+        (stride, capacity) in (1_u64..300, prop_oneof![0_usize..400, Just(usize::MAX)]),
+        ranges in vec((any::<prop::sample::Index>(), any::<prop::sample::Index>()), 1..9),
     ) {
         let mut module = module(&mut Dice::new(&entropy));
         for (at, byte) in damage {
@@ -115,40 +115,40 @@ proptest! {
             module[at] = byte;
         }
         let mapped = || {
-            let (map, mut wide) = (Map::with_stride(stride, room), Vec::new());
+            let (map, mut wide) = (BlockMap::with_stride(stride, capacity), Vec::new());
             let widened = widen_with(map, &mut &module[..], module.len() as u64, &mut wide).ok()?;
             Some((wide, widened.map))
         };
         let Some((wide, map)) = mapped() else { return Ok(()) };
-        let without = mapped().unwrap().1.without_notes();
-        let (mut noted, mut again) = (Index::new(&wide, &map), Index::new(&wide, &without));
-        noted.set_words(1..1 << 20);
-        again.set_words(1..1 << 20);
+        let without = mapped().unwrap().1.without_cache();
+        let (mut cached, mut parsed) = (FieldIndex::new(&wide, &map), FieldIndex::new(&wide, &without));
+        cached.set_words(1..1 << 20);
+        parsed.set_words(1..1 << 20);
         let bytes = wide.len() as u64;
-        let stretches = stretches.iter().map(|(from, to)| {
+        let ranges = ranges.iter().map(|(from, to)| {
             let (from, to) = (from.index(wide.len()) as u64, to.index(wide.len()) as u64);
             from.min(to)..from.max(to)
         });
-        for stretch in std::iter::once(0..bytes).chain(stretches) {
-            let fields = |index: &mut Index<'_>| {
+        for range in std::iter::once(0..bytes).chain(ranges) {
+            let fields = |index: &mut FieldIndex<'_>| {
                 let mut found = Vec::new();
-                index.visit(stretch.clone(), |field| {
-                    let body = if field.kind == tape::Kind::Local { field.body } else { 0 };
+                index.visit(range.clone(), |field| {
+                    let body = if field.kind == transcoder::FieldKind::Local { field.body } else { 0 };
                     found.push((field.at, field.bytes, field.kind, body));
                 }).unwrap();
                 found
             };
-            prop_assert_eq!(fields(&mut noted), fields(&mut again));
+            prop_assert_eq!(fields(&mut cached), fields(&mut parsed));
         }
     }
 
     #[test]
     fn hints_read_back_as_written(
-        pieces in prop::collection::btree_map(any::<u32>(), any::<u32>(), 0..9), start: u32, end: u32
+        runs in prop::collection::btree_map(any::<u32>(), any::<u32>(), 0..9), start: u32, end: u32
     ) {
         let mut hints = Hints { words: start.min(end)..start.max(end), ..Hints::default() };
-        hints.moves[3].pieces =
-            pieces.into_iter().map(|(from, shift)| spaces::Piece { from, shift }).collect();
+        hints.shifts[3].runs =
+            runs.into_iter().map(|(from, shift)| spaces::ShiftRun { from, shift }).collect();
         let mut bytes = Vec::new();
         hints.encode(&mut bytes);
         let mut rest = &bytes[..];
@@ -194,31 +194,35 @@ const INSTRUCTIONS: [&[u8]; 24] = [
 ];
 
 #[test]
-fn instructions_of_every_proposal_are_opened() {
+fn instructions_of_every_proposal_are_parsed() {
     for instructions in INSTRUCTIONS {
         // The trailing call is found only if they were parsed correctly.
         let module = code(&[body(&[instructions, &[0x10, 0x01]].concat())]);
-        let wide = mapped(&module).unwrap();
+        let wide = wide_and_map(&module).unwrap();
         assert_eq!(narrow_of(&wide.0).unwrap(), module);
         let at = wide.0.len() as u64 - 5;
-        assert_eq!(fields(&wide, at..at + 4), [(at, 4, tape::Kind::Function as u8)], "{instructions:02x?}");
+        assert_eq!(
+            fields(&wide, at..at + 4),
+            [(at, 4, transcoder::FieldKind::Function as u8)],
+            "{instructions:02x?}"
+        );
     }
 }
 
 #[test]
-fn a_body_that_is_not_understood_is_left_as_it_is() {
+fn unparsable_bodies_are_copied_verbatim() {
     for instructions in
         [&[0xf0, 1, 2, 3, 4][..], &[0x0b], &[0x10], &[0x41, 0xff, 0xff, 0xff, 0xff, 0x3f], &[0xff]]
     {
         let module = code(&[body(instructions), body(&[0x10, 0x01])]);
-        let wide = mapped(&module).unwrap();
+        let wide = wide_and_map(&module).unwrap();
         assert_eq!(narrow_of(&wide.0).unwrap(), module);
         assert_eq!(fields(&wide, 0..wide.0.len() as u64).len(), 1);
     }
 }
 
 #[test]
-fn what_is_too_large_is_not_opened() {
+fn oversized_bodies_are_rejected() {
     let mut long = vec![0x01; BODY_BYTES_MAX - 2];
     let module = code(&[body(&long)]);
     let wide = wide_of(&module).unwrap();
@@ -234,7 +238,7 @@ fn what_is_too_large_is_not_opened() {
 }
 
 #[test]
-fn failures_of_files_are_told_from_bad_modules() {
+fn io_errors_are_distinguished_from_malformed_modules() {
     struct Failing;
     impl Read for Failing {
         fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
@@ -252,16 +256,21 @@ fn failures_of_files_are_told_from_bad_modules() {
     let module = code(&[body(&[0x10, 0x01])]);
     let bytes = module.len() as u64;
     let read = widen(&mut (&module[..12]).chain(Failing), bytes, &mut Vec::new());
-    assert!(matches!(read, Err(NotWasm::Read(_))));
+    assert!(matches!(read, Err(WidenError::Read(_))));
     let short = widen(&mut &module[..], bytes + 1, &mut Vec::new());
-    assert!(matches!(short, Err(NotWasm::Read(_))));
+    assert!(matches!(short, Err(WidenError::Read(_))));
     let write = widen(&mut &module[..], bytes, &mut Failing);
-    assert!(matches!(write, Err(NotWasm::Write(_))));
+    assert!(matches!(write, Err(WidenError::Write(_))));
 }
 
 /// Predicts every field in the regions. Returns (mispredicted, total).
-fn mispredicted((old, map): &(Vec<u8>, Map), new: &[u8], regions: &[Region], hints: Hints) -> (usize, usize) {
-    let mut indices = Indices::new(Index::new(old, map), 0, hints);
+fn mispredicted(
+    (old, map): &(Vec<u8>, BlockMap),
+    new: &[u8],
+    regions: &[Region],
+    hints: Hints,
+) -> (usize, usize) {
+    let mut indices = IndexModel::new(FieldIndex::new(old, map), 0, hints);
     let mut fields: Vec<Field<u64>> = Vec::new();
     let (mut wrong, mut all) = (0, 0);
     for region in regions {
@@ -277,20 +286,20 @@ fn mispredicted((old, map): &(Vec<u8>, Map), new: &[u8], regions: &[Region], hin
                 u64::from_le_bytes(bytes)
             };
             let new_at = field.at - region.old + region.new;
-            let (was, is) = (value(old, field.at), value(new, new_at));
-            wrong += usize::from(indices.predict(field, was, new_at).unwrap_or(was) != is);
+            let (old_value, new_value) = (value(old, field.at), value(new, new_at));
+            wrong += usize::from(indices.predict(field, old_value, new_at).unwrap_or(old_value) != new_value);
             all += 1;
-            indices.learn(field, was, new_at, is);
+            indices.learn(field, old_value, new_at, new_value);
         }
     }
     (wrong, all)
 }
 
 #[test]
-fn calls_are_predicted_after_a_function_was_put_in() {
+fn calls_are_predicted_after_a_function_is_inserted() {
     let call = |function: u8| body(&[0x10, function, 0x20, 0x01, 0x1a]);
     let bodies: Vec<_> = (0..100).map(call).collect();
-    let mapped_old = mapped(&code(&bodies)).unwrap();
+    let mapped_old = wide_and_map(&code(&bodies)).unwrap();
     let (old, map) = &mapped_old;
     // Function 40 is new, so calls to all later functions change.
     let mut moved: Vec<_> = (0..100).map(|function| call(function + u8::from(function >= 40))).collect();
@@ -302,11 +311,11 @@ fn calls_are_predicted_after_a_function_was_put_in() {
         Region { old: 0, new: 0, bytes: after },
         Region { old: after, new: after + inserted, bytes: 60 * 11 },
     ];
-    let survey = Survey::new(&mut Index::new(old, map), 0, old, &new, &regions).unwrap();
+    let survey = ShiftSurvey::new(&mut FieldIndex::new(old, map), 0, old, &new, &regions).unwrap();
     let hints = survey.hints();
-    assert_eq!(hints.moves[0].pieces, [spaces::Piece { from: 40, shift: 1 }]);
+    assert_eq!(hints.shifts[0].runs, [spaces::ShiftRun { from: 40, shift: 1 }]);
     assert_eq!(mispredicted(&mapped_old, &new, &regions, hints), (0, 200));
     assert_eq!(mispredicted(&mapped_old, &new, &regions, Hints::default()).1, 200);
-    let image = survey.project(&mut Index::new(old, map), 0, old).unwrap();
+    let image = survey.project(&mut FieldIndex::new(old, map), 0, old).unwrap();
     assert!(image[after as usize..] == new[(after + inserted) as usize..]);
 }

@@ -2,21 +2,23 @@
 
 use std::io::{self, Read, Write};
 
-use super::buffered::{self, Buffered};
-use super::index::Map;
-use super::instructions::copied;
+use super::buffered::{self, LookaheadReader};
+use super::field_cache::{CachedField, Savepoint};
+use super::index::BlockMap;
+use super::instructions::verbatim_prefix;
 use super::leb;
-use super::module::{BODY_BYTES_MAX, Module};
-use super::notes::{Note, Taken};
-use super::tape::{self, Body, GLOBAL_GET, I32_CONST, I64_CONST, INDEX_BITS, INDEX_MASK, Kind, Tape, wide};
+use super::module::{BODY_BYTES_MAX, ModuleParser};
+use super::transcoder::{
+    self, BodyEncoding, FieldKind, GLOBAL_GET, I32_CONST, I64_CONST, INDEX_BITS, INDEX_MASK, Transcoder, wide,
+};
 
 /// Approximate size of each write.
-const PIECE_BYTES: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotWasm {
+pub(crate) enum WidenError {
     #[error("not a supported WebAssembly module")]
-    Form,
+    Unsupported,
     #[error("reading a module")]
     Read(#[source] io::Error),
     #[error("writing a module's wide form")]
@@ -26,91 +28,91 @@ pub(crate) enum NotWasm {
 pub(crate) struct Widened {
     /// The size of the wide form.
     pub(crate) bytes: u64,
-    pub(crate) map: Map,
+    pub(crate) map: BlockMap,
 }
 
 /// Widens the next `bytes` of `module`. Buffers one body at a time, up to [`BODY_BYTES_MAX`].
-pub(crate) fn widen(module: &mut dyn Read, bytes: u64, out: &mut dyn Write) -> Result<Widened, NotWasm> {
-    widen_with(Map::new(bytes), module, bytes, out)
+pub(crate) fn widen(module: &mut dyn Read, bytes: u64, out: &mut dyn Write) -> Result<Widened, WidenError> {
+    widen_with(BlockMap::new(bytes), module, bytes, out)
 }
 
 /// Like [`widen`], but fills the given empty map.
 pub(super) fn widen_with(
-    map: Map,
+    map: BlockMap,
     module: &mut dyn Read,
     bytes: u64,
     out: &mut dyn Write,
-) -> Result<Widened, NotWasm> {
-    let mut widening = Widening::new(module.take(bytes), map);
-    let mut module = Module::new();
+) -> Result<Widened, WidenError> {
+    let mut widener = Widener::new(module.take(bytes), map);
+    let mut module = ModuleParser::new();
     while !module.is_at_end() {
-        widening.body_number = module.body();
-        if module.step(&mut widening).is_none() {
-            if let Some(error) = widening.source.take_failure() {
-                return Err(NotWasm::Read(error));
+        widener.body_id = module.body_id();
+        if module.step(&mut widener).is_none() {
+            if let Some(error) = widener.source.take_failure() {
+                return Err(WidenError::Read(error));
             }
-            module.leave_body(widening.roll_back().ok_or(NotWasm::Form)?);
+            module.fall_back_to_raw_body(widener.roll_back().ok_or(WidenError::Unsupported)?);
         }
-        let at = widening.at();
-        if widening.map.pass(at, &module, widening.opcode) {
-            widening.is_first = true;
+        let at = widener.at();
+        if widener.map.checkpoint_if_due(at, &module, widener.opcode) {
+            widener.at_block_start = true;
         }
-        if widening.out.len() >= PIECE_BYTES && widening.body.is_none() || module.is_at_end() {
-            out.write_all(&widening.out).map_err(NotWasm::Write)?;
-            widening.written = at;
-            widening.out.clear();
+        if widener.out.len() >= BATCH_BYTES && widener.body.is_none() || module.is_at_end() {
+            out.write_all(&widener.out).map_err(WidenError::Write)?;
+            widener.written = at;
+            widener.out.clear();
         }
     }
-    widening.map.end(widening.written, widening.data_end);
-    if let Some(error) = widening.source.take_failure() {
-        return Err(NotWasm::Read(error));
+    widener.map.finish(widener.written, widener.data_end);
+    if let Some(error) = widener.source.take_failure() {
+        return Err(WidenError::Read(error));
     }
-    if widening.source.position() != bytes {
-        return Err(NotWasm::Read(io::ErrorKind::UnexpectedEof.into()));
+    if widener.source.position() != bytes {
+        return Err(WidenError::Read(io::ErrorKind::UnexpectedEof.into()));
     }
-    Ok(Widened { bytes: widening.written, map: widening.map })
+    Ok(Widened { bytes: widener.written, map: widener.map })
 }
 
-struct Widening<R> {
-    source: Buffered<R>,
+struct Widener<R> {
+    source: LookaheadReader<R>,
     out: Vec<u8>,
     /// Bytes already flushed from `out`.
     written: u64,
-    map: Map,
+    map: BlockMap,
     section_end: u64,
     /// The end address of the data in memory; at least the total data size.
     data_end: u64,
     data_bytes: u64,
-    body: Option<Opened>,
+    body: Option<BodyInProgress>,
     /// The current body's ID, as a parser of the wide form will see it.
-    body_number: u32,
+    body_id: u32,
     /// The last opcode, or 0 after a verbatim run.
     opcode: u8,
-    before: u8,
+    previous_opcode: u8,
     /// No instruction of the current block has been read yet.
-    is_first: bool,
+    at_block_start: bool,
     /// The current instruction is the first of its block.
-    carries: bool,
+    is_first_in_block: bool,
 }
 
 /// The state needed to roll the current body back.
-struct Opened {
+struct BodyInProgress {
     /// Output offset of the body's size tag.
     out: usize,
     /// Source position of the body.
     begin: u64,
     bytes: u32,
-    kept: u8,
+    size_tag: u8,
     /// This and the fields below hold the state before the body.
-    taken: Taken,
+    savepoint: Savepoint,
     opcode: u8,
-    is_first: bool,
+    at_block_start: bool,
 }
 
-impl<R: Read> Widening<R> {
-    fn new(source: R, map: Map) -> Self {
-        let out = Vec::with_capacity(2 * PIECE_BYTES);
-        let source = Buffered::new(source, 0, buffered::PIECE_BYTES);
+impl<R: Read> Widener<R> {
+    fn new(source: R, map: BlockMap) -> Self {
+        let out = Vec::with_capacity(2 * BATCH_BYTES);
+        let source = LookaheadReader::new(source, 0, buffered::READ_BYTES);
         Self {
             source,
             out,
@@ -120,11 +122,11 @@ impl<R: Read> Widening<R> {
             data_end: 0,
             data_bytes: 0,
             body: None,
-            body_number: 0,
+            body_id: 0,
             opcode: 0,
-            before: 0,
-            is_first: false,
-            carries: false,
+            previous_opcode: 0,
+            at_block_start: false,
+            is_first_in_block: false,
         }
     }
 
@@ -136,26 +138,29 @@ impl<R: Read> Widening<R> {
 
     /// Records the field about to be written.
     #[inline]
-    fn note(&mut self, kind: Kind, bytes: u8) {
-        let (at, body) = (self.at(), self.body_number);
-        self.map.notes().take(Note { at, bytes, kind, body, carried: self.carries });
+    fn record_field(&mut self, kind: FieldKind, bytes: u8) {
+        let (at, body) = (self.at(), self.body_id);
+        self.map.cache().record(CachedField { at, bytes, kind, body, carried: self.is_first_in_block });
     }
 
     #[inline]
-    fn note_constant(&mut self) {
-        self.note(if self.before == GLOBAL_GET { Kind::Relative } else { Kind::Constant }, 4);
+    fn record_constant(&mut self) {
+        self.record_field(
+            if self.previous_opcode == GLOBAL_GET { FieldKind::Relative } else { FieldKind::Constant },
+            4,
+        );
     }
 
     /// Restarts the current body as a raw one and returns its size.
     fn roll_back(&mut self) -> Option<u32> {
         let body = self.body.take()?;
-        let taken = self.source.position() - body.begin;
-        self.source.back(usize::try_from(taken).ok()?);
+        let consumed = self.source.position() - body.begin;
+        self.source.rewind(usize::try_from(consumed).ok()?);
         self.source.lift_fence();
         self.out.truncate(body.out);
-        self.map.roll_back(self.at(), body.taken);
-        (self.opcode, self.is_first) = (body.opcode, body.is_first);
-        self.out.push(wide::RAW | body.kept);
+        self.map.roll_back(self.at(), body.savepoint);
+        (self.opcode, self.at_block_start) = (body.opcode, body.at_block_start);
+        self.out.push(wide::RAW | body.size_tag);
         self.out.extend_from_slice(&body.bytes.to_le_bytes());
         Some(body.bytes)
     }
@@ -163,31 +168,31 @@ impl<R: Read> Widening<R> {
     /// Reads a `u32` and its encoded size.
     #[inline]
     fn unsigned(&mut self) -> Option<(u32, usize)> {
-        let (value, size) = leb::unsigned(self.source.rest())?;
+        let (value, size) = leb::read_u32(self.source.rest())?;
         self.source.skip(size);
         Some((value, size))
     }
 
-    fn become_opcode(&mut self, opcode: u8) {
+    fn replace_last_opcode(&mut self, opcode: u8) {
         if let Some(last) = self.out.last_mut() {
             *last = opcode;
         }
     }
 
     fn put_size(&mut self, value: u32, size: usize) {
-        self.out.push(tape::size_kept(value, size));
+        self.out.push(transcoder::size_to_tag(value, size));
         self.out.extend_from_slice(&value.to_le_bytes());
     }
 }
 
-impl<R: Read> Tape for Widening<R> {
+impl<R: Read> Transcoder for Widener<R> {
     fn is_at_end(&mut self) -> bool {
         !self.source.has(1)
     }
 
     #[inline]
-    fn more(&mut self) {
-        self.source.more();
+    fn refill(&mut self) {
+        self.source.refill();
     }
 
     #[inline]
@@ -200,7 +205,7 @@ impl<R: Read> Tape for Widening<R> {
     fn bytes(&mut self, count: u32) -> Option<()> {
         let mut left = count as usize;
         while left > 0 {
-            let some = self.source.some(left)?;
+            let some = self.source.read_up_to(left)?;
             self.out.extend_from_slice(some);
             left -= some.len();
         }
@@ -211,14 +216,14 @@ impl<R: Read> Tape for Widening<R> {
         self.data_bytes += u64::from(count);
         let end = u64::from(address) + u64::from(count);
         self.data_end = self.data_end.max(end).max(self.data_bytes);
-        self.map.notes().spoil();
+        self.map.cache().mark_uncacheable();
         self.bytes(count)
     }
 
     #[inline]
     fn number(&mut self) -> Option<(u32, u32)> {
         let rest = self.source.rest();
-        let (value, size) = leb::unsigned(rest)?;
+        let (value, size) = leb::read_u32(rest)?;
         self.out.extend_from_slice(rest.get(..size)?);
         self.source.skip(size);
         Some((value, u32::try_from(size).ok()?))
@@ -234,14 +239,14 @@ impl<R: Read> Tape for Widening<R> {
     }
 
     #[inline]
-    fn field(&mut self, kind: Kind, base: u32) -> Option<u32> {
+    fn field(&mut self, kind: FieldKind, base: u32) -> Option<u32> {
         let (value, size) = self.unsigned()?;
-        if kind != Kind::Plain {
-            self.note(kind, 4);
+        if kind != FieldKind::Plain {
+            self.record_field(kind, 4);
         }
-        let kept = u32::from(tape::size_kept(value, size)) << INDEX_BITS;
+        let size_tag = u32::from(transcoder::size_to_tag(value, size)) << INDEX_BITS;
         let distance = value.wrapping_sub(base) & INDEX_MASK;
-        self.out.extend_from_slice(&(distance | kept).to_le_bytes());
+        self.out.extend_from_slice(&(distance | size_tag).to_le_bytes());
         (value <= INDEX_MASK).then_some(value)
     }
 
@@ -256,20 +261,20 @@ impl<R: Read> Tape for Widening<R> {
         (self.source.position() == self.section_end).then_some(())
     }
 
-    fn begin_body(&mut self) -> Option<Body> {
+    fn begin_body(&mut self) -> Option<BodyEncoding> {
         let (bytes, size) = self.unsigned()?;
-        let whole = bytes as usize <= BODY_BYTES_MAX && self.source.has(bytes as usize);
-        let kept = tape::size_kept(bytes, size);
+        let is_buffered = bytes as usize <= BODY_BYTES_MAX && self.source.has(bytes as usize);
+        let size_tag = transcoder::size_to_tag(bytes, size);
         let begin = self.source.position();
-        if !whole || begin + u64::from(bytes) > self.section_end {
+        if !is_buffered || begin + u64::from(bytes) > self.section_end {
             return None;
         }
         self.source.fence(bytes as usize);
-        let (taken, out) = (self.map.notes().taken(), self.out.len());
-        let (opcode, is_first) = (self.opcode, self.is_first);
-        self.body = Some(Opened { out, begin, bytes, kept, taken, opcode, is_first });
-        self.out.push(kept);
-        Some(Body::Open)
+        let (savepoint, out) = (self.map.cache().savepoint(), self.out.len());
+        let (opcode, at_block_start) = (self.opcode, self.at_block_start);
+        self.body = Some(BodyInProgress { out, begin, bytes, size_tag, savepoint, opcode, at_block_start });
+        self.out.push(size_tag);
+        Some(BodyEncoding::Parsed)
     }
 
     fn end_body(&mut self) -> Option<()> {
@@ -282,32 +287,32 @@ impl<R: Read> Tape for Widening<R> {
     }
 
     #[inline]
-    fn copied_instructions(&mut self) {
-        let (from, body) = (self.at(), self.body_number);
+    fn copy_verbatim_instructions(&mut self) {
+        let (from, body) = (self.at(), self.body_id);
         let rest = self.source.rest();
-        let notes = self.map.notes();
-        let bytes = copied(rest, |at| {
+        let cache = self.map.cache();
+        let bytes = verbatim_prefix(rest, |at| {
             let at = from + at as u64;
-            notes.take(Note { at, bytes: 1, kind: Kind::Local, body, carried: false });
+            cache.record(CachedField { at, bytes: 1, kind: FieldKind::Local, body, carried: false });
         });
         if bytes > 0 {
             self.out.extend_from_slice(rest.get(..bytes).unwrap_or_default());
             self.source.skip(bytes);
-            (self.opcode, self.is_first) = (0, false);
+            (self.opcode, self.at_block_start) = (0, false);
         }
     }
 
     #[inline]
     fn opcode(&mut self) -> Option<u8> {
         let opcode = self.byte()?;
-        (self.before, self.opcode) = (self.opcode, opcode);
-        (self.carries, self.is_first) = (self.is_first, false);
+        (self.previous_opcode, self.opcode) = (self.opcode, opcode);
+        (self.is_first_in_block, self.at_block_start) = (self.at_block_start, false);
         Some(opcode)
     }
 
     #[inline]
     fn constant(&mut self) -> Option<u32> {
-        let (value, size) = leb::signed(self.source.rest())?;
+        let (value, size) = leb::read_i32(self.source.rest())?;
         let shortest = leb::signed_size(i64::from(value));
         self.source.skip(size);
         if size == 1 {
@@ -315,35 +320,35 @@ impl<R: Read> Tape for Widening<R> {
             return Some(value.cast_unsigned());
         }
         match size {
-            _ if size == shortest => self.become_opcode(wide::CONSTANT),
-            leb::SHORT_BYTES_MAX => self.become_opcode(wide::CONSTANT_PADDED),
+            _ if size == shortest => self.replace_last_opcode(wide::CONSTANT),
+            leb::BYTES_32_MAX => self.replace_last_opcode(wide::CONSTANT_PADDED),
             _ => {
-                self.become_opcode(wide::CONSTANT_SIZED);
+                self.replace_last_opcode(wide::CONSTANT_SIZED);
                 self.out.push(u8::try_from(size).ok()?);
             }
         }
-        self.note_constant();
+        self.record_constant();
         self.out.extend_from_slice(&value.to_le_bytes());
         Some(value.cast_unsigned())
     }
 
     #[inline]
     fn long_constant(&mut self) -> Option<()> {
-        let (value, size) = leb::signed_long(self.source.rest())?;
+        let (value, size) = leb::read_i64(self.source.rest())?;
         let shortest = leb::signed_size(value);
         self.source.skip(size);
         if size == 1 {
             self.out.push(value.to_le_bytes()[0] & 0x7f);
         } else if size != shortest {
-            self.become_opcode(wide::LONG_CONSTANT_SIZED);
+            self.replace_last_opcode(wide::LONG_CONSTANT_SIZED);
             self.out.push(u8::try_from(size).ok()?);
             self.out.extend_from_slice(&value.to_le_bytes());
         } else if let Ok(value) = i32::try_from(value) {
-            self.become_opcode(wide::LONG_CONSTANT);
-            self.note_constant();
+            self.replace_last_opcode(wide::LONG_CONSTANT);
+            self.record_constant();
             self.out.extend_from_slice(&value.to_le_bytes());
         } else {
-            self.become_opcode(wide::LONG_CONSTANT_WHOLE);
+            self.replace_last_opcode(wide::LONG_CONSTANT_FULL);
             self.out.extend_from_slice(&value.to_le_bytes());
         }
         Some(())
@@ -353,14 +358,14 @@ impl<R: Read> Tape for Widening<R> {
     fn local(&mut self) -> Option<()> {
         let (value, size) = self.unsigned()?;
         if size == 1 {
-            self.note(Kind::Local, 1);
+            self.record_field(FieldKind::Local, 1);
             self.out.push(value.to_le_bytes()[0]);
             return Some(());
         }
         let short = u16::try_from(value).ok().filter(|_| size == leb::unsigned_size(value))?;
         let opcode = *self.out.last()?;
-        self.become_opcode(opcode - tape::LOCAL_GET + wide::LOCAL_GET);
-        self.note(Kind::Local, 2);
+        self.replace_last_opcode(opcode - transcoder::LOCAL_GET + wide::LOCAL_GET);
+        self.record_field(FieldKind::Local, 2);
         self.out.extend_from_slice(&short.to_le_bytes());
         Some(())
     }
@@ -381,11 +386,11 @@ impl<R: Read> Tape for Widening<R> {
         }
         let flags = match size {
             _ if size == leb::unsigned_size(value) => wide::OFFSET,
-            leb::SHORT_BYTES_MAX => wide::OFFSET | wide::OFFSET_PADDED,
+            leb::BYTES_32_MAX => wide::OFFSET | wide::OFFSET_PADDED,
             _ => return None,
         };
         *self.out.get_mut(at)? |= flags;
-        self.note(Kind::Offset, 4);
+        self.record_field(FieldKind::Offset, 4);
         self.out.extend_from_slice(&value.to_le_bytes());
         Some(())
     }

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Installer, Node, Part};
+use super::{Installer, Node, Participation};
 use crate::bounds::{ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT};
 use crate::facts::health::HealthNumbers;
 use crate::facts::{Key, SkipReason, Statement, VoteState};
@@ -12,9 +12,9 @@ use crate::mutations::swappable;
 use crate::node::event::Stage;
 use crate::node::outbox::Outbox;
 use crate::node::record::{Installed, SlotRecord};
+use crate::node::rollout::Rollout;
 use crate::node::syncing::send_facts;
-use crate::node::tracked::Tracked;
-use crate::sorted::Sorted;
+use crate::sorted::SortedMultimap;
 use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
@@ -24,15 +24,15 @@ impl<O: Outbox> Installer<'_, O> {
     fn may_activate(&self) -> bool {
         let (node, rollout) = (&*self.node, self.rollout());
         let manifest = &rollout.manifest;
-        let is_open = match node.part(rollout) {
-            Part::Member(rank) => rank < rollout.derived.open && !rollout.is_limited_at(rank),
-            Part::Late => rollout.admits_late_joiners(),
-            Part::None => false,
+        let is_open = match node.participation(rollout) {
+            Participation::Member(rank) => rank < rollout.derived.open && !rollout.is_limited_at(rank),
+            Participation::Late => rollout.admits_late_joiners(),
+            Participation::None => false,
         };
         is_open
             && self.component().is_some()
             && self.active_slot().is_none_or(|slot| manifest.order.is_upgrade_from(slot.order))
-            && node.trials_in_the_way(rollout).is_none()
+            && node.blocking_trials(rollout).is_none()
             && rollout.wave_admits_me()
             && self.may_still_switch()
             && node.requirements_confirmed(manifest)
@@ -53,12 +53,12 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(self.now) || !self.may_activate() {
             return;
         }
-        let mut base = Sorted::default();
+        let mut base = SortedMultimap::default();
         for juror in rollout.roster.jury.iter().filter(|juror| **juror != self.node.me) {
-            base.put(*juror, self.node.heard_of(juror), |_| Ordering::Equal);
+            base.put(*juror, self.node.last_beacon_rank(juror), |_| Ordering::Equal);
         }
-        self.state_mut().base = base;
-        self.state_mut().asks_since = Some(self.now);
+        self.state_mut().baseline = base;
+        self.state_mut().freshening_since = Some(self.now);
         self.enter(Stage::Freshening, Some(self.now), "its rank is open");
     }
 
@@ -72,9 +72,9 @@ impl<O: Outbox> Installer<'_, O> {
         self.record_first_beacons();
         let (now, rollout) = (self.now, self.rollout());
         let (mut fresh, mut missing) = (0, Vec::new());
-        for (juror, base) in rollout.install.base.iter() {
+        for (juror, base) in rollout.install.baseline.iter() {
             match base {
-                Some(base) if self.node.gave_news(juror, *base, rollout.needs) => fresh += 1,
+                Some(base) if self.node.has_fresh_beacon(juror, *base, rollout.needs) => fresh += 1,
                 _ => missing.push(*juror),
             }
         }
@@ -84,8 +84,8 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(now) {
             return;
         }
-        let (is_drawn, needed) = (rollout.is_far(), rollout.roster.quorum.confirmers() as usize);
-        if is_drawn && rollout.install.asks_since.is_some_and(|since| now >= since + FRESHEN_TIMEOUT) {
+        let (is_drawn, needed) = (rollout.has_drawn_jury(), rollout.roster.quorum.confirmers() as usize);
+        if is_drawn && rollout.install.freshening_since.is_some_and(|since| now >= since + FRESHEN_TIMEOUT) {
             return self.enter(Stage::Staged, Some(now + FRESHEN_PAUSE), "jurors give no news");
         }
         // Linked jurors answer fastest. Start at a random one to spread the load.
@@ -96,7 +96,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         for juror in missing.into_iter().take(needed + 2) {
             if is_drawn {
-                self.node.ask_for_news(juror, self.out);
+                self.node.request_beacon(juror, self.out);
             } else {
                 self.node.begin_sync(now, juror, self.out);
             }
@@ -106,10 +106,10 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// The first beacon from a juror may be a replay, so it only sets the baseline.
     fn record_first_beacons(&mut self) {
-        let unheard = self.state().base.iter().filter(|(_, base)| base.is_none());
+        let unheard = self.state().baseline.iter().filter(|(_, base)| base.is_none());
         let ranks = unheard.map(|(juror, _)| (*juror, self.node.freshness.rank(juror)));
         for (juror, rank) in ranks.filter(|(_, rank)| *rank > 0).collect::<Vec<_>>() {
-            self.state_mut().base.put(juror, Some(rank), |_| Ordering::Equal);
+            self.state_mut().baseline.put(juror, Some(rank), |_| Ordering::Equal);
         }
     }
 
@@ -118,7 +118,7 @@ impl<O: Outbox> Installer<'_, O> {
         self.save_slots(|slots| (slots.trial, slots.trial_boots, slots.attempts) = (Some(slot), 0, attempt));
         let state = self.state_mut();
         state.announced_at = Some(now);
-        state.base = Sorted::default();
+        state.baseline = SortedMultimap::default();
         state.acknowledged.clear();
         state.old_version_failed = false;
         state.numbers = HealthNumbers::default();
@@ -189,7 +189,7 @@ impl<O: Outbox> Installer<'_, O> {
     }
 }
 
-impl Tracked {
+impl Rollout {
     pub(super) fn stop_blocks_switch(&self) -> bool {
         swappable!(stop_blocks_switch());
         self.is_stopped()
@@ -218,7 +218,7 @@ impl Tracked {
 
     /// True on a node that counts no votes: the jurors decide for it.
     fn wave_admits_me(&self) -> bool {
-        let admits = !self.counts() || self.my_rank.is_none_or(|rank| self.has_place_for(rank));
+        let admits = !self.counts_votes() || self.my_rank.is_none_or(|rank| self.wave_admits(rank));
         mark!(PlaceIsTaken if !admits);
         admits
     }
@@ -247,14 +247,14 @@ impl Node {
         })
     }
 
-    fn heard_of(&self, juror: &NodeId) -> Option<u64> {
+    fn last_beacon_rank(&self, juror: &NodeId) -> Option<u64> {
         let held = self.newest_beacon(juror, |_| true).map_or(0, |fact| fact.rank);
         Some(held.max(self.freshness.rank(juror))).filter(|rank| *rank > 0)
     }
 
     /// Whether a juror's beacon rose above `base` and shows nothing that this node lacks. The beacon must cover
     /// rollouts that need agent version `needs`.
-    fn gave_news(&self, juror: &NodeId, base: u64, needs: AgentVersion) -> bool {
+    fn has_fresh_beacon(&self, juror: &NodeId, base: u64, needs: AgentVersion) -> bool {
         // Fast path: every rise is also recorded in `freshness`.
         if self.freshness.rank(juror) <= base {
             return false;
@@ -263,19 +263,19 @@ impl Node {
         match newest.map(|fact| (&fact.statement, fact.rank)) {
             Some((Statement::Beacon(beacon), rank)) => {
                 let heads = self.heads(beacon.needs_agent);
-                mark!(NewsShowsStop if rank > base && self.stops_what_goes_on_here(beacon));
+                mark!(NewsShowsStop if rank > base && self.shows_stop_of_tracked(beacon));
                 rank > base
                     && beacon.heads.policy <= heads.policy
                     && beacon.heads.census <= heads.census
-                    && !self.stops_what_goes_on_here(beacon)
+                    && !self.shows_stop_of_tracked(beacon)
             }
             _ => false,
         }
     }
 
-    pub(in crate::node) fn acknowledged(&mut self, from: NodeId, entries: &[Entry]) {
+    pub(in crate::node) fn handle_acknowledgement(&mut self, from: NodeId, entries: &[Entry]) {
         let me = self.me;
-        self.rest.stir();
+        self.schedule.mark_changed();
         for tracked in self.rollouts.iter_mut() {
             if tracked.install.stage != Stage::Announcing || !tracked.roster.is_juror(&from) {
                 continue;

@@ -10,29 +10,29 @@
 //! `resume` restores the stage after a restart, and `sharing` decides which trials may run at once.
 
 mod announce;
-mod back;
-mod bytes;
 mod recipes;
 mod resume;
+mod revert;
 mod sharing;
+mod staging;
 mod trial;
 
 use super::Node;
 use super::event::{Event, Stage};
 use super::outbox::{Outbox, Work};
 use super::record::{Installed, Record, SlotRecord};
+use super::rollout::Rollout;
 use super::rollouts::Position;
 use super::status::LocalError;
-use super::tracked::Tracked;
-use super::writes::Then;
+use super::writes::AfterWrite;
 use crate::digest::Digest;
 use crate::facts::health::{HealthNumbers, HealthReport};
 use crate::facts::{Failure, RolloutId, Statement, Vote, VoteState};
-use crate::few::FewOf;
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
-use crate::sorted::Sorted;
+use crate::small_map::SmallSet;
+use crate::sorted::SortedMultimap;
 use crate::time::Time;
 use crate::trust::names::{ComponentName, to_note};
 use crate::trust::plan::Plan;
@@ -42,18 +42,18 @@ use crate::trust::plan::Plan;
 pub(super) struct Component {
     pub(super) installed: Installed,
     /// As last reported by the driver.
-    pub(super) runs: Option<Digest>,
+    pub(super) running_tree: Option<Digest>,
     pub(super) report: Option<HealthReport>,
     /// The write queue was full when `installed` last changed.
     unsaved: bool,
-    pub(super) start_again_at: Option<Time>,
+    pub(super) restart_at: Option<Time>,
 }
 
 impl Component {
     pub(super) fn running(&self) -> Option<&SlotRecord> {
         let slots = &self.installed;
         let all = [&slots.trial, &slots.active, &slots.previous, &slots.anchor];
-        all.into_iter().flatten().find(|slot| Some(slot.tree) == self.runs)
+        all.into_iter().flatten().find(|slot| Some(slot.tree) == self.running_tree)
     }
 
     fn slots(&self) -> impl Iterator<Item = &SlotRecord> {
@@ -71,19 +71,19 @@ pub(super) struct Install {
     /// There is a new holder since the last `fetch`.
     pub(super) holders_grew: bool,
     work: Option<Work>,
-    choice: usize,
+    recipe_index: usize,
     retries: u32,
     /// When fetching or building first failed.
-    trouble_since: Option<Time>,
+    failing_since: Option<Time>,
     last_error: Option<Box<str>>,
     /// Which trial this is, from 1.
     attempt: u8,
     /// Each juror's beacon rank when this node learnt that it is open; `None` if it had no beacon.
-    base: Sorted<NodeId, Option<u64>>,
-    asks_since: Option<Time>,
+    baseline: SortedMultimap<NodeId, Option<u64>>,
+    freshening_since: Option<Time>,
     announced_at: Option<Time>,
     /// Jurors that have seen the `Trying` vote.
-    acknowledged: FewOf<NodeId>,
+    acknowledged: SmallSet<NodeId>,
     /// Cached lower bound on this node's vote rank, which every pass checks.
     voted: u64,
     /// Sent with the next vote, like `note`.
@@ -100,7 +100,7 @@ pub(super) struct Install {
     /// Extended deadline for probes that had no verdict when the trial ended.
     verdict_by: Option<Time>,
     healthy_since: Option<Time>,
-    target: Option<SlotRecord>,
+    revert_to: Option<SlotRecord>,
 }
 
 impl Default for Install {
@@ -110,15 +110,15 @@ impl Default for Install {
             deadline: None,
             holders_grew: false,
             work: None,
-            choice: 0,
+            recipe_index: 0,
             retries: 0,
-            trouble_since: None,
+            failing_since: None,
             last_error: None,
             attempt: 1,
-            base: Sorted::default(),
-            asks_since: None,
+            baseline: SortedMultimap::default(),
+            freshening_since: None,
             announced_at: None,
-            acknowledged: FewOf::default(),
+            acknowledged: SmallSet::default(),
             voted: 0,
             numbers: HealthNumbers::default(),
             note: String::new(),
@@ -129,21 +129,21 @@ impl Default for Install {
             trial_ends: None,
             verdict_by: None,
             healthy_since: None,
-            target: None,
+            revert_to: None,
         }
     }
 }
 
 impl Install {
     /// While true it counts towards the limit on concurrent trials, and the rollout is not retired.
-    pub(super) fn is_under_way(&self) -> bool {
+    pub(super) fn is_in_progress(&self) -> bool {
         matches!(
             self.stage,
             Stage::Announcing | Stage::Activating | Stage::Trial | Stage::Reverting | Stage::Reprobing
         )
     }
 
-    fn cannot_go_back(&self) -> bool {
+    fn cannot_revert(&self) -> bool {
         self.stage == Stage::Reverting && self.old_version_failed
     }
 
@@ -152,11 +152,11 @@ impl Install {
     pub(super) fn is_on_trial(&self, plan: &Plan, since: Time, now: Time) -> bool {
         let bake = plan.bake_time();
         let bakes_until = self.trial_ends.unwrap_or(since) + bake + plan.beacon_period();
-        self.is_under_way() || self.stage == Stage::Healthy && now < bakes_until
+        self.is_in_progress() || self.stage == Stage::Healthy && now < bakes_until
     }
 
     /// Nothing more happens without new facts.
-    fn at_rest(&self, stopped: bool) -> bool {
+    fn is_settled(&self, stopped: bool) -> bool {
         match self.stage {
             Stage::NotMine | Stage::Reverted | Stage::Confirmed | Stage::Stuck => true,
             Stage::Skipped | Stage::Failed => self.deadline.is_none() || stopped,
@@ -196,7 +196,7 @@ impl Install {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum Participation {
     /// With its rank.
     Member(u32),
     /// Enrolled after the manifest's census: takes the release when it is done.
@@ -225,7 +225,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let rollout = self.node.rollouts.at_mut(self.position);
         rollout.install.clear_expired_deadline(self.now);
-        let is_settled = rollout.ended() && rollout.install.at_rest(rollout.is_stopped());
+        let is_settled = rollout.ended() && rollout.install.is_settled(rollout.is_stopped());
         rollout.settled_at = is_settled.then(|| rollout.settled_at.unwrap_or(self.now));
     }
 
@@ -270,7 +270,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    fn rollout(&self) -> &Tracked {
+    fn rollout(&self) -> &Rollout {
         self.node.rollouts.at(self.position)
     }
 
@@ -302,15 +302,15 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(crate) fn save_slots(&mut self, change: impl FnOnce(&mut Installed)) {
-        self.save_slots_then(Then::Nothing, change);
+        self.save_slots_then(AfterWrite::Nothing, change);
     }
 
     /// Changes the component's slots and persists them. Returns whether the write was queued.
-    fn save_slots_then(&mut self, then: Then, change: impl FnOnce(&mut Installed)) -> bool {
+    fn save_slots_then(&mut self, then: AfterWrite, change: impl FnOnce(&mut Installed)) -> bool {
         let Some(component) = self.component_mut() else { return false };
         change(&mut component.installed);
         let name = self.rollout().manifest.component.clone();
-        self.node.keep_installed_then(&name, then, self.out)
+        self.node.persist_installed_then(&name, then, self.out)
     }
 
     fn my_vote(&self) -> Option<&Vote> {
@@ -325,7 +325,7 @@ impl<O: Outbox> Installer<'_, O> {
     fn ensure_vote_with(&mut self, state: VoteState, beat: u32) -> bool {
         let rollout = self.rollout();
         // A drawn jury treats `Staged` like no vote, so it is not worth a signature.
-        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.is_far() {
+        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.has_drawn_jury() {
             return true;
         }
         let Install { attempt, voted, numbers, .. } = rollout.install;
@@ -337,10 +337,10 @@ impl<O: Outbox> Installer<'_, O> {
             self.state_mut().voted = rank;
             return true;
         }
-        if self.node.may_speak_in(rollout) {
+        if self.node.has_recovered_for(rollout) {
             let note = to_note(&rollout.install.note);
             let vote = Vote { rollout: rollout.id, node: self.node.me, state, attempt, beat, numbers, note };
-            self.node.state(Statement::Vote(vote), self.out);
+            self.node.sign_if_new(Statement::Vote(vote), self.out);
         }
         false
     }
@@ -369,27 +369,32 @@ impl Node {
         }
     }
 
-    fn part(&self, tracked: &Tracked) -> Part {
+    fn participation(&self, tracked: &Rollout) -> Participation {
         if let Some(rank) = tracked.my_rank {
-            return Part::Member(rank);
+            return Participation::Member(rank);
         }
         let pinned = self.trust.census(tracked.manifest.census);
         // A node that was left out but tracks the release has since upgraded its agent.
-        let is_left_out = |place| tracked.manifest.left_out.contains(place);
-        let place = pinned.and_then(|census| census.place(&self.me));
-        let was_there = place.is_some_and(|place| !is_left_out(place));
+        let is_left_out = |index| tracked.manifest.left_out.contains(index);
+        let index = pinned.and_then(|census| census.index_of(&self.me));
+        let was_there = index.is_some_and(|index| !is_left_out(index));
         let late = self.trust.newest_census().is_some_and(|(_, census)| {
             census.member(&self.me).is_some_and(|member| tracked.manifest.select.includes(census, member))
         });
-        if late && !was_there { Part::Late } else { Part::None }
+        if late && !was_there { Participation::Late } else { Participation::None }
     }
 
-    fn keep_installed(&mut self, name: &ComponentName, out: &mut impl Outbox) {
-        self.keep_installed_then(name, Then::Nothing, out);
+    fn persist_installed(&mut self, name: &ComponentName, out: &mut impl Outbox) {
+        self.persist_installed_then(name, AfterWrite::Nothing, out);
     }
 
     /// Returns whether the write was queued. If not, it is retried later, without `then`.
-    fn keep_installed_then(&mut self, name: &ComponentName, then: Then, out: &mut impl Outbox) -> bool {
+    fn persist_installed_then(
+        &mut self,
+        name: &ComponentName,
+        then: AfterWrite,
+        out: &mut impl Outbox,
+    ) -> bool {
         let Some(component) = self.components.get_mut(name) else { return false };
         let installed = Box::new(component.installed.clone());
         let record = Record::Installed { component: name.clone(), installed };
@@ -397,11 +402,11 @@ impl Node {
         !component.unsaved
     }
 
-    pub(super) fn keep_unsaved(&mut self, out: &mut impl Outbox) {
+    pub(super) fn persist_unsaved(&mut self, out: &mut impl Outbox) {
         let unsaved = self.components.iter().filter(|(_, component)| component.unsaved);
         let names: Vec<ComponentName> = unsaved.map(|(name, _)| name.clone()).collect();
         for name in names {
-            self.keep_installed(&name, out);
+            self.persist_installed(&name, out);
         }
     }
 }

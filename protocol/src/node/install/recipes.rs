@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bounds::DELTAS_IN_TURN_MAX;
+use crate::bounds::DELTA_CHAIN_MAX;
 use crate::digest::Digest;
 use crate::node::outbox::{DeltaStep, Recipe};
 use crate::trust::manifest::{DeltaOffer, Manifest};
@@ -15,25 +15,26 @@ pub(super) fn recipes(manifest: &Manifest, earlier: &[&Manifest], slots: &[Diges
         return vec![Recipe::Present];
     }
     let offers = manifest.deltas.iter().filter(|delta| slots.contains(&delta.from));
-    let mut ways: Vec<Way> = offers.map(|delta| Way::begin(delta.from).with(manifest, delta)).collect();
-    ways.sort_by_key(|way| way.bytes);
+    let mut direct: Vec<DeltaChain> =
+        offers.map(|delta| DeltaChain::begin(delta.from).with(manifest, delta)).collect();
+    direct.sort_by_key(|way| way.bytes);
     // An upper bound: the real cost of chunks is unknown until the index arrives.
     let whole = manifest.index_bytes.saturating_add(manifest.bytes);
-    let least = ways.first().map_or(whole, |way| way.bytes);
-    let in_turn = in_turn(manifest, earlier, slots).filter(|way| way.bytes < least);
+    let least = direct.first().map_or(whole, |way| way.bytes);
+    let chain = cheapest_chain(manifest, earlier, slots).filter(|way| way.bytes < least);
     let deltas =
-        in_turn.into_iter().chain(ways).map(|way| Recipe::Deltas { from: way.from, steps: way.steps });
+        chain.into_iter().chain(direct).map(|way| Recipe::Deltas { from: way.from, steps: way.steps });
     deltas.chain([Recipe::Chunks]).collect()
 }
 
 #[derive(Clone)]
-struct Way {
+struct DeltaChain {
     from: Digest,
     bytes: u64,
     steps: Vec<DeltaStep>,
 }
 
-impl Way {
+impl DeltaChain {
     fn begin(from: Digest) -> Self {
         Self { from, bytes: 0, steps: Vec::new() }
     }
@@ -46,9 +47,10 @@ impl Way {
 }
 
 /// The cheapest chain of two or more deltas. Each round extends the best chains by one step.
-fn in_turn(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) -> Option<Way> {
-    let mut best: BTreeMap<Digest, Way> = slots.iter().map(|tree| (*tree, Way::begin(*tree))).collect();
-    for _ in 1..DELTAS_IN_TURN_MAX {
+fn cheapest_chain(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) -> Option<DeltaChain> {
+    let mut best: BTreeMap<Digest, DeltaChain> =
+        slots.iter().map(|tree| (*tree, DeltaChain::begin(*tree))).collect();
+    for _ in 1..DELTA_CHAIN_MAX {
         let before = best.clone();
         for (to, delta) in earlier.iter().flat_map(|to| to.deltas.iter().map(move |delta| (*to, delta))) {
             let Some(way) = before.get(&delta.from).map(|way| way.with(to, delta)) else { continue };
@@ -65,7 +67,7 @@ fn in_turn(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) -> Opti
 mod tests {
     use super::*;
     use crate::trust::left_out::LeftOut;
-    use crate::trust::manifest::{Kind, ReleaseOrder, Select};
+    use crate::trust::manifest::{ComponentKind, ReleaseOrder, Select};
     use crate::trust::names::ComponentName;
     use crate::trust::plan::Plan;
     use crate::version::AgentVersion;
@@ -87,7 +89,7 @@ mod tests {
         };
         Manifest {
             component: ComponentName::new("web").unwrap(),
-            kind: Kind::Service,
+            kind: ComponentKind::Service,
             version: number.to_string(),
             order: ReleaseOrder { epoch: 1, sequence: number.into() },
             policy: 1,
@@ -107,7 +109,7 @@ mod tests {
     }
 
     /// Each recipe as the trees that it passes through; empty for chunks.
-    fn ways(manifest: &Manifest, earlier: &[&Manifest], slots: &[u8]) -> Vec<Vec<u8>> {
+    fn paths(manifest: &Manifest, earlier: &[&Manifest], slots: &[u8]) -> Vec<Vec<u8>> {
         let slots: Vec<Digest> = slots.iter().copied().map(tree).collect();
         let over = |recipe: Recipe| match recipe {
             Recipe::Present => vec![0],
@@ -123,30 +125,30 @@ mod tests {
     #[test]
     fn the_cheapest_delta_comes_first_and_chunks_last() {
         let third = release(3, &[(1, 90), (2, 50)]);
-        assert_eq!(ways(&third, &[], &[1, 2]), [vec![2, 3], vec![1, 3], vec![]]);
-        assert_eq!(ways(&third, &[], &[4]), [vec![]]);
-        assert_eq!(ways(&third, &[], &[3, 1]), [[0]]);
+        assert_eq!(paths(&third, &[], &[1, 2]), [vec![2, 3], vec![1, 3], vec![]]);
+        assert_eq!(paths(&third, &[], &[4]), [vec![]]);
+        assert_eq!(paths(&third, &[], &[3, 1]), [[0]]);
     }
 
     #[test]
-    fn deltas_of_earlier_releases_lead_on_where_that_is_cheaper() {
+    fn chains_earlier_deltas_when_that_is_cheaper() {
         let second = release(2, &[(1, 30)]);
         let third = release(3, &[(2, 50)]);
-        assert_eq!(ways(&third, &[&second], &[1]), [vec![1, 2, 3], vec![]]);
+        assert_eq!(paths(&third, &[&second], &[1]), [vec![1, 2, 3], vec![]]);
         let with_direct = release(3, &[(2, 50), (1, 90)]);
-        assert_eq!(ways(&with_direct, &[&second], &[1]), [vec![1, 2, 3], vec![1, 3], vec![]]);
+        assert_eq!(paths(&with_direct, &[&second], &[1]), [vec![1, 2, 3], vec![1, 3], vec![]]);
         let cheap_direct = release(3, &[(2, 50), (1, 80)]);
-        assert_eq!(ways(&cheap_direct, &[&second], &[1]), [vec![1, 3], vec![]]);
+        assert_eq!(paths(&cheap_direct, &[&second], &[1]), [vec![1, 3], vec![]]);
         let dear = release(2, &[(1, 1050)]);
         assert_eq!(
-            ways(&third, &[&dear], &[1]),
+            paths(&third, &[&dear], &[1]),
             [vec![]],
             "chunks are never more than the files and their index"
         );
     }
 
     #[test]
-    fn a_way_names_its_blobs_and_sizes() {
+    fn a_chain_lists_its_blobs_and_sizes() {
         let (second, third) = (release(2, &[(1, 30)]), release(3, &[(2, 50)]));
         let step = |from: u8, to: u8, bytes| DeltaStep {
             tree: tree(to),
@@ -160,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn a_way_has_an_end_whatever_the_manifests_say() {
+    fn chains_are_bounded_even_with_cycles() {
         let rings = [release(2, &[(1, 0), (3, 0)]), release(3, &[(2, 0)]), release(1, &[(3, 0)])];
         let rings: Vec<&Manifest> = rings.iter().collect();
-        assert_eq!(ways(&release(9, &[(3, 1)]), &rings, &[1]), [vec![1, 2, 3, 9], vec![]]);
+        assert_eq!(paths(&release(9, &[(3, 1)]), &rings, &[1]), [vec![1, 2, 3, 9], vec![]]);
         let line: Vec<Manifest> = (2..9).map(|number| release(number, &[(number - 1, 1)])).collect();
         let line: Vec<&Manifest> = line.iter().collect();
-        assert_eq!(ways(&release(9, &[(8, 1)]), &line, &[1]), [vec![]], "too many in turn");
-        assert_eq!(ways(&release(9, &[(8, 1)]), &line, &[5]), [vec![5, 6, 7, 8, 9], vec![]]);
+        assert_eq!(paths(&release(9, &[(8, 1)]), &line, &[1]), [vec![]], "too many in turn");
+        assert_eq!(paths(&release(9, &[(8, 1)]), &line, &[5]), [vec![5, 6, 7, 8, 9], vec![]]);
     }
 }

@@ -8,13 +8,13 @@ use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::node::event::Stage;
 use crate::node::outbox::Outbox;
-use crate::node::writes::Then;
+use crate::node::writes::AfterWrite;
 use crate::time::Time;
 use crate::trust::names::ComponentName;
 
 impl Node {
     pub(in crate::node) fn resume_components(&mut self, now: Time, out: &mut impl Outbox) {
-        self.read_again(now, out);
+        self.rederive_stale(now, out);
         for position in self.rollouts.positions() {
             self.installer(position, now, out).restore_failure();
         }
@@ -35,7 +35,7 @@ impl Node {
             Some(position) => self.installer(position, now, out).resume_active(name, slot.tree),
             None if trial.is_some() => {
                 component.installed.clear_trial();
-                self.keep_installed(name, out);
+                self.persist_installed(name, out);
                 out.revert(name, slots.active.map(|slot| slot.tree));
             }
             None => out.activate(name, slot.tree),
@@ -43,17 +43,18 @@ impl Node {
     }
 
     /// Retries installed versions that failed to start.
-    pub(in crate::node) fn start_again(&mut self, now: Time, out: &mut impl Outbox) {
+    pub(in crate::node) fn restart_if_due(&mut self, now: Time, out: &mut impl Outbox) {
         for (name, component) in self.components.iter_mut() {
-            if component.start_again_at.is_some_and(|at| at <= now) {
-                component.start_again_at = None;
-                let Some(active) = component.installed.active.as_ref().filter(|_| component.runs.is_none())
+            if component.restart_at.is_some_and(|at| at <= now) {
+                component.restart_at = None;
+                let Some(active) =
+                    component.installed.active.as_ref().filter(|_| component.running_tree.is_none())
                 else {
                     continue;
                 };
                 // It would displace a new version that is just starting.
                 if self.rollouts.trials_of(name).next().is_some() {
-                    component.start_again_at = Some(now + START_RETRY);
+                    component.restart_at = Some(now + START_RETRY);
                 } else {
                     out.activate(name, active.tree);
                 }
@@ -108,7 +109,7 @@ impl<O: Outbox> Installer<'_, O> {
             return self.fail(None, "the agent ended too often inside the trial");
         }
         mark!(TrialResumed);
-        let switch = Then::Switch(self.rollout().id);
+        let switch = AfterWrite::Switch(self.rollout().id);
         self.save_slots_then(switch, |slots| slots.trial_boots = boots.saturating_add(1));
         self.await_switch("the agent ended inside the trial");
     }

@@ -8,10 +8,10 @@ use crate::facts::{Vote, VoteState};
 use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::node::event::{Event, Stage};
-use crate::node::input::Trouble;
+use crate::node::input::DriverError;
 use crate::node::outbox::Outbox;
 use crate::node::record::Installed;
-use crate::node::writes::Then;
+use crate::node::writes::AfterWrite;
 use crate::time::Time;
 use crate::trust::names::ComponentName;
 
@@ -19,7 +19,7 @@ impl<O: Outbox> Installer<'_, O> {
     /// Persists the trial before activating, so that boots are counted even if the release crashes the machine.
     pub(super) fn switch(&mut self) {
         swappable!(switch(self));
-        if self.save_slots_then(Then::Switch(self.rollout().id), |slots| slots.trial_boots = 1) {
+        if self.save_slots_then(AfterWrite::Switch(self.rollout().id), |slots| slots.trial_boots = 1) {
             return self.await_switch("enough jurors know");
         }
         if let Some(component) = self.component_mut() {
@@ -61,7 +61,7 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// The latest health report, if it is about this release.
     fn health_report(&self) -> Option<HealthReport> {
-        self.component().filter(|c| c.runs == Some(self.rollout().manifest.tree))?.report.clone()
+        self.component().filter(|c| c.running_tree == Some(self.rollout().manifest.tree))?.report.clone()
     }
 
     fn trial_is_over(&self) -> bool {
@@ -137,7 +137,7 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// For jurors that start later and missed the bake. With a drawn jury it is not worth another vote from every node.
     fn vote_when_baked(&mut self) {
-        if self.rollout().is_far() {
+        if self.rollout().has_drawn_jury() {
             return;
         }
         let (now, bake) = (self.now, self.rollout().manifest.plan.bake_time());
@@ -169,12 +169,12 @@ impl<O: Outbox> Installer<'_, O> {
 }
 
 impl Node {
-    pub(in crate::node) fn activated(
+    pub(in crate::node) fn handle_activated(
         &mut self,
         now: Time,
         name: &ComponentName,
         tree: Option<Digest>,
-        outcome: Result<(), Trouble>,
+        outcome: Result<(), DriverError>,
         out: &mut impl Outbox,
     ) {
         let position = self.rollouts.switching(name);
@@ -182,20 +182,26 @@ impl Node {
         let is_revert = rollout.is_some_and(|rollout| rollout.install.stage == Stage::Reverting);
         let is_trial = rollout.is_some_and(|rollout| tree == Some(rollout.manifest.tree));
         if outcome.is_ok() {
-            self.now_runs(name, tree, is_revert, out);
+            self.record_running(name, tree, is_revert, out);
         }
         match (position.map(|position| self.installer(position, now, out)), outcome) {
             (Some(mut installer), outcome) if is_revert => installer.handle_reverted(tree, outcome),
             (Some(mut installer), Ok(())) if is_trial => installer.begin_trial(),
             (Some(mut installer), Err(error)) if is_trial => installer.fail(None, error.words()),
-            (_, Err(error)) => self.did_not_start(name, &error, now, out),
+            (_, Err(error)) => self.schedule_restart(name, &error, now, out),
             (_, Ok(())) => {}
         }
     }
 
-    fn now_runs(&mut self, name: &ComponentName, tree: Option<Digest>, revert: bool, out: &mut impl Outbox) {
+    fn record_running(
+        &mut self,
+        name: &ComponentName,
+        tree: Option<Digest>,
+        revert: bool,
+        out: &mut impl Outbox,
+    ) {
         let Some(component) = self.components.get_mut(name) else { return };
-        component.runs = tree;
+        component.running_tree = tree;
         component.report = None;
         let Some(tree) = tree else { return };
         if let Some(slot) = component.running() {
@@ -204,15 +210,21 @@ impl Node {
         out.report(Event::Switched { component: name.clone(), tree, revert });
     }
 
-    fn did_not_start(&mut self, name: &ComponentName, trouble: &Trouble, now: Time, out: &mut impl Outbox) {
+    fn schedule_restart(
+        &mut self,
+        name: &ComponentName,
+        error: &DriverError,
+        now: Time,
+        out: &mut impl Outbox,
+    ) {
         let Some(component) = self.components.get_mut(name) else { return };
-        component.start_again_at = Some(now + START_RETRY);
+        component.restart_at = Some(now + START_RETRY);
         if let Some(slot) = &component.installed.active {
-            out.report(Event::Trouble { rollout: slot.rollout, what: trouble.words().to_owned() });
+            out.report(Event::Trouble { rollout: slot.rollout, what: error.words().to_owned() });
         }
     }
 
-    pub(in crate::node) fn probed(
+    pub(in crate::node) fn handle_probed(
         &mut self,
         name: &ComponentName,
         tree: Digest,
@@ -220,7 +232,7 @@ impl Node {
         out: &mut impl Outbox,
     ) {
         let Some(component) = self.components.get_mut(name) else { return };
-        if component.runs != Some(tree) {
+        if component.running_tree != Some(tree) {
             return;
         }
         let note = crate::trust::names::to_note(&report.note);
@@ -228,7 +240,7 @@ impl Node {
         let report = HealthReport { note, ..report.clone() };
         component.report = Some(report.clone());
         if changed {
-            self.rest.stir();
+            self.schedule.mark_changed();
             out.report(Event::Health { component: name.clone(), report });
         }
     }

@@ -1,6 +1,6 @@
 //! Finds the open members whose beacons are overdue, for a juror's inquiries.
 
-use super::{Scene, Seen, View};
+use super::{MemberView, View, ViewContext};
 use crate::bounds::{INQUIRY_RANKS_MAX, MISSED_PERIODS};
 use crate::facts::{Failure, VoteState};
 use crate::time::{Span, Time};
@@ -18,10 +18,10 @@ impl View {
 
     /// Scans `count` open ranks from `first`, wrapping around. Returns up to `INQUIRY_RANKS_MAX` other members that
     /// will soon count as silent, and where to continue.
-    pub fn missed(&self, scene: &Scene<'_>, first: u32, count: u32) -> (Vec<u32>, u32) {
-        let open = u32::try_from(self.seen.len()).unwrap_or(u32::MAX);
+    pub fn missed(&self, context: &ViewContext<'_>, first: u32, count: u32) -> (Vec<u32>, u32) {
+        let open = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
         let first = if first < open { first } else { 0 };
-        let (on_trial, quiet) = (scene.member_period(), scene.quiet_period());
+        let (on_trial, quiet) = (context.member_period(), context.quiet_period());
         let mut missed = Vec::new();
         let mut next = first;
         for step in 0..count.min(open) {
@@ -30,7 +30,7 @@ impl View {
                 break;
             }
             next = rank.wrapping_add(1) % open;
-            if self.is_missed(scene, rank, on_trial, quiet) {
+            if self.is_missed(context, rank, on_trial, quiet) {
                 missed.push(rank);
             }
         }
@@ -38,21 +38,21 @@ impl View {
         (missed, next)
     }
 
-    fn is_missed(&self, scene: &Scene<'_>, rank: u32, on_trial: Span, quiet: Span) -> bool {
-        let place = rank as usize;
-        let Some(seen) = self.seen.get(place).and_then(Option::as_ref) else { return false };
-        if scene.roster.members.get(place) == Some(&scene.me) || is_final(seen) {
+    fn is_missed(&self, context: &ViewContext<'_>, rank: u32, on_trial: Span, quiet: Span) -> bool {
+        let index = rank as usize;
+        let Some(seen) = self.members.get(index).and_then(Option::as_ref) else { return false };
+        if context.roster.members.get(index) == Some(&context.me) || is_final(seen) {
             return false;
         }
         let silence = if seen.is_on_trial() { on_trial } else { quiet }.times(MISSED_PERIODS);
-        let heard = self.member_heard(place);
+        let heard = self.member_heard(index);
         // Its beacons were rare or absent before its current phase.
         self.clock >= Span(seen.since.0.saturating_add(silence.0))
-            && heard.is_none_or(|at| scene.now >= at + silence)
+            && heard.is_none_or(|at| context.now >= at + silence)
     }
 }
 
 /// No later vote can change its class.
-fn is_final(seen: &Seen) -> bool {
-    matches!(seen.what, Some((_, VoteState::Failed(Failure::Recovered))))
+fn is_final(seen: &MemberView) -> bool {
+    matches!(seen.vote, Some((_, VoteState::Failed(Failure::Recovered))))
 }

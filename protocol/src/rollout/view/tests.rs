@@ -4,39 +4,44 @@ use super::*;
 use crate::digest::Digest;
 use crate::identity::PublicKey;
 
-type Word = Option<(u8, VoteState)>;
+type LastVote = Option<(u8, VoteState)>;
 
 /// Recounts every open rank each time.
 #[derive(Default)]
-struct Plain {
-    seen: Vec<Option<(Word, Span, bool)>>,
-    votes: Vec<Word>,
+struct FullRecount {
+    seen: Vec<Option<(LastVote, Span, bool)>>,
+    votes: Vec<LastVote>,
     heard: Vec<Option<Time>>,
     baked: Vec<Option<bool>>,
 }
 
-impl Plain {
-    fn tally(&mut self, scene: &Scene<'_>, clock: Span, open: u32) -> (u32, u32, u32, u32, Option<Span>) {
+impl FullRecount {
+    fn tally(
+        &mut self,
+        context: &ViewContext<'_>,
+        clock: Span,
+        open: u32,
+    ) -> (u32, u32, u32, u32, Option<Span>) {
         let (mut good, mut bad, mut doubt, mut lost, mut next) = (0, 0, 0, 0, None::<Span>);
-        for (place, node) in scene.roster.open_members(open).iter().enumerate() {
+        for (place, node) in context.roster.open_members(open).iter().enumerate() {
             if self.seen.len() <= place {
                 self.seen.resize(place + 1, None);
             }
             let what = self.votes.get(place).copied().flatten();
             let heard = self.heard.get(place).copied().flatten();
             let within = |period: Span| {
-                let lately = |at| scene.now < at + period.times(FRESH_PERIODS);
-                *node == scene.me || heard.is_some_and(lately)
+                let lately = |at| context.now < at + period.times(FRESH_PERIODS);
+                *node == context.me || heard.is_some_and(lately)
             };
-            let (fresh, here) = (within(scene.member_period()), within(scene.quiet_period()));
+            let (fresh, here) = (within(context.member_period()), within(context.quiet_period()));
             let seen = self.seen[place].get_or_insert((what, clock, false));
             if phase(seen.0) != phase(what) {
                 *seen = (what, clock, false);
             }
             let after = |seconds: u32| Span(seen.1.0 + Span::seconds(u64::from(seconds)).0);
-            let silent_limit = Span(after(scene.plan.trial_s).0 + SILENCE.0);
-            let (stage_limit, bake_limit) = (after(scene.plan.stage_s), after(scene.plan.bake_s));
-            let overdue_limit = stage_limit.max(after(scene.plan.hold_s));
+            let silent_limit = Span(after(context.plan.trial_s).0 + SILENCE.0);
+            let (stage_limit, bake_limit) = (after(context.plan.stage_s), after(context.plan.bake_s));
+            let overdue_limit = stage_limit.max(after(context.plan.hold_s));
             let mut passed = |limit: Span| {
                 if limit > clock {
                     next = Some(next.map_or(limit, |next: Span| next.min(limit)));
@@ -51,7 +56,7 @@ impl Plain {
                 }
                 Some(VoteState::Skip(_)) => lost += 1,
                 Some(VoteState::Trying) => {
-                    let endless = passed(Span(after(scene.plan.trial_s * 2).0 + TRIAL_EXTRA.0));
+                    let endless = passed(Span(after(context.plan.trial_s * 2).0 + TRIAL_EXTRA.0));
                     match passed(silent_limit) && !here {
                         true => bad += 1,
                         false => doubt += u32::from(endless),
@@ -75,9 +80,9 @@ impl Plain {
     }
 }
 
-struct Lots(u64);
+struct TestRng(u64);
 
-impl Lots {
+impl TestRng {
     fn below(&mut self, bound: u64) -> u64 {
         let digest = Digest::of(&self.0.to_be_bytes()).0;
         self.0 += 1;
@@ -86,7 +91,7 @@ impl Lots {
 }
 
 #[test]
-fn what_is_kept_is_what_counting_every_rank_finds() {
+fn the_incremental_tally_equals_a_full_recount() {
     let members: Vec<_> = (0_u32..40).map(|n| PublicKey(Digest::of(&n.to_be_bytes()).0)).collect();
     let roster = Roster::of(members.clone(), members[..7].to_vec());
     let plan =
@@ -101,30 +106,30 @@ fn what_is_kept_is_what_counting_every_rank_finds() {
     ];
     let mut found = Tally::default();
     for seed in 0..30 {
-        let mut lots = Lots(seed << 32);
-        let (mut view, mut plain) = (View::default(), Plain::default());
+        let mut rng = TestRng(seed << 32);
+        let (mut view, mut plain) = (View::default(), FullRecount::default());
         let (mut now, mut open) = (Time(50_000), 0);
         for turn in 0..700 {
-            now = now + Span(lots.below(1_500));
-            let rank = u32::try_from(lots.below(40)).expect("BUG: below 40");
-            match lots.below(12) {
+            now = now + Span(rng.below(1_500));
+            let rank = u32::try_from(rng.below(40)).expect("BUG: below 40");
+            match rng.below(12) {
                 0..3 if rank % 3 > 0 => {
-                    let (attempt, state) = (1, states[usize::try_from(lots.below(6)).expect("BUG: below 6")]);
-                    let baked = state == VoteState::Healthy && lots.below(4) == 0;
-                    view.voted(rank, attempt, state, baked);
+                    let (attempt, state) = (1, states[usize::try_from(rng.below(6)).expect("BUG: below 6")]);
+                    let baked = state == VoteState::Healthy && rng.below(4) == 0;
+                    view.record_vote(rank, attempt, state, baked);
                     put(&mut plain.votes, rank, (attempt, state));
                     put(&mut plain.baked, rank, baked);
                 }
                 3..9 => {
-                    view.heard(rank, now);
+                    view.record_beacon(rank, now);
                     put(&mut plain.heard, rank, now);
                     if rank < 7 {
-                        view.jurors().heard(rank as usize, now);
+                        view.jurors().record(rank as usize, now);
                     }
                 }
-                9 => open = (open + u32::from(lots.below(4) == 0)).min(40),
-                10 if lots.below(20) == 0 => {
-                    view.keep_heard(|place| place != rank as usize);
+                9 => open = (open + u32::from(rng.below(4) == 0)).min(40),
+                10 if rng.below(20) == 0 => {
+                    view.retain_heard(|index| index != rank as usize);
                     if let Some(heard) = plain.heard.get_mut(rank as usize) {
                         *heard = None;
                     }
@@ -132,12 +137,16 @@ fn what_is_kept_is_what_counting_every_rank_finds() {
                 _ => {
                     // Pause the clock now and then.
                     if turn % 100 > 10 {
-                        (0..7).for_each(|seat| view.jurors().heard(seat, now));
+                        (0..7).for_each(|seat| view.jurors().record(seat, now));
                     }
-                    let scene = Scene { roster: &roster, plan: &plan, me: members[3], open, now };
-                    let tally = view.tally(&scene, open);
+                    let context = ViewContext { roster: &roster, plan: &plan, me: members[3], open, now };
+                    let tally = view.tally(&context, open);
                     let counted = (tally.good, tally.bad, tally.doubt, tally.lost, tally.next);
-                    assert_eq!(counted, plain.tally(&scene, view.clock(), open), "seed {seed}, turn {turn}");
+                    assert_eq!(
+                        counted,
+                        plain.tally(&context, view.clock(), open),
+                        "seed {seed}, turn {turn}"
+                    );
                     found.good = found.good.max(tally.good);
                     found.bad = found.bad.max(tally.bad);
                     found.lost = found.lost.max(tally.lost - tally.bad - tally.doubt);
@@ -150,7 +159,7 @@ fn what_is_kept_is_what_counting_every_rank_finds() {
 
 /// Found by seed 101097.
 #[test]
-fn a_member_that_had_proved_itself_is_not_held_against_the_release_by_who_started_late() {
+fn a_late_juror_does_not_count_a_silent_baked_member_as_bad() {
     let members: Vec<_> = (0_u32..8).map(|n| PublicKey(Digest::of(&n.to_be_bytes()).0)).collect();
     let roster = Roster::of(members.clone(), members.clone());
     let plan = Plan { bake_s: 60, trial_s: 10, hold_s: 900, beacon_ms: 5_000, ..Plan::default() };
@@ -158,14 +167,14 @@ fn a_member_that_had_proved_itself_is_not_held_against_the_release_by_who_starte
         let mut view = View::default();
         let look = |view: &mut View, second: u64| {
             let now = Time(second * 1_000);
-            (0..8).for_each(|seat| view.jurors().heard(seat, now));
-            view.tally(&Scene { roster: &roster, plan: &plan, me: members[0], open: 2, now }, 2)
+            (0..8).for_each(|seat| view.jurors().record(seat, now));
+            view.tally(&ViewContext { roster: &roster, plan: &plan, me: members[0], open: 2, now }, 2)
         };
-        view.voted(1, 1, VoteState::Healthy, false);
-        view.heard(1, Time(1_000));
+        view.record_vote(1, 1, VoteState::Healthy, false);
+        view.record_beacon(1, Time(1_000));
         look(&mut view, 1);
-        view.heard(1, Time(20_000));
-        view.voted(1, 1, VoteState::Healthy, says_so);
+        view.record_beacon(1, Time(20_000));
+        view.record_vote(1, 1, VoteState::Healthy, says_so);
         let tally = (20..=400).map(|second| look(&mut view, second)).last().expect("BUG: a range");
         assert_eq!((tally.bad, tally.lost), (u32::from(!says_so), 1), "{tally:?}");
     }

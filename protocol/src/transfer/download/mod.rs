@@ -8,42 +8,42 @@
 //! up.
 
 mod arrival;
-mod door;
-mod late;
+mod events;
+mod hash_pages;
+#[cfg(test)]
+mod jitter;
 #[cfg(test)]
 mod model;
-mod nearness;
-mod pages;
 mod peer;
-mod reach;
+mod proximity;
+mod selection;
 mod site;
 #[cfg(test)]
-mod slow;
+mod slow_peer_tests;
 #[cfg(test)]
-mod swarm;
-#[cfg(test)]
-mod weather;
+mod swarm_tests;
+mod timeouts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::groups::{Begun, Parts};
-use super::intake::Intake;
+use super::groups::{PartialPiece, PieceBuffers};
+use super::leases::Leases;
 use super::locality::Locality;
-use super::outline::{Outline, piece_count, piece_range};
+use super::piece_hashes::{PieceHashes, piece_count, piece_range};
 use super::pieces::PieceSet;
-use super::round_trip::Usual;
-use super::turns::Turns;
+use super::receive_window::ReceiveWindow;
+use super::round_trip::TimingsByLocality;
 use super::wire::{Answer, Ask};
 use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use arrival::Group;
-pub use door::{Action, Event};
-pub use late::ENDGAME_PIECES_MAX;
-use pages::OutlineFetch;
-use peer::{Peer, Standing};
-use reach::Whom;
+pub use events::{Action, Event};
+use hash_pages::HashFetch;
+use peer::{Peer, PeerState};
+use selection::AffectedPeers;
+pub use timeouts::ENDGAME_PIECES_MAX;
 
 pub const PEERS_MAX: usize = 64;
 /// Limit on peers learned from other peers, so they cannot crowd out the caller's. Every peer must be told of every new
@@ -52,11 +52,11 @@ pub const REFERRED_MAX: usize = 16;
 /// Referred peers allowed however many the caller named.
 const REFERRED_MIN: usize = 4;
 /// The limit on referred peers shrinks to keep the total near this.
-const ENOUGH_PEERS: usize = 28;
+const PEERS_TARGET: usize = 28;
 /// Requests in flight per peer: 512 KiB, which fills 10 MB/s at a round trip of 50 ms.
 pub const REQUESTS_PER_PEER: usize = 8;
 /// A holder with this many pending referrals is asked for no new pieces.
-pub const REFUSALS_MAX: usize = 512;
+pub const REFERRALS_MAX: usize = 512;
 /// Candidates examined per choice. The start is random, so large blobs are sampled.
 const CANDIDATES_MAX: usize = 1024;
 const BANNED_MAX: usize = 64;
@@ -67,41 +67,41 @@ const ABSENT_PAUSE: Span = Span::seconds(15);
 /// Poll interval while referrals or requests are pending.
 const TICK: Span = Span::milliseconds(200);
 
-const _: () = assert!(CANDIDATES_MAX > REFUSALS_MAX, "one free candidate is always seen");
+const _: () = assert!(CANDIDATES_MAX > REFERRALS_MAX, "one free candidate is always seen");
 const _: () = assert!(REFERRED_MAX < PEERS_MAX);
 
 pub struct Download {
     me: NodeId,
     blob: Digest,
     bytes: u64,
-    outline: Option<Arc<Outline>>,
-    outline_fetches: Vec<OutlineFetch>,
+    hashes: Option<Arc<PieceHashes>>,
+    hash_fetches: Vec<HashFetch>,
     held: PieceSet,
     /// Groups of incomplete pieces.
-    parts: Parts,
+    buffers: PieceBuffers,
     /// Pieces held or requested.
-    taken: PieceSet,
-    asked_of: BTreeMap<u32, Vec<NodeId>>,
+    claimed: PieceSet,
+    requested_from: BTreeMap<u32, Vec<NodeId>>,
     availability: Vec<u16>,
-    usual: Usual,
+    timings: TimingsByLocality,
     /// In order of arrival.
-    came: Vec<u32>,
+    received: Vec<u32>,
     /// Earliest time of the next progress report to seeders.
-    tell_at: Time,
+    report_at: Time,
     /// Over all peers.
-    nearest: Option<Span>,
+    min_round_trip: Option<Span>,
     peers: BTreeMap<NodeId, Peer>,
     banned: VecDeque<NodeId>,
     random: u64,
     requests_max: usize,
     locality: Locality,
     /// Limits requests to peers outside the site.
-    intake: Intake,
+    window: ReceiveWindow,
     /// Requests in flight to peers outside the site. Membership is fixed for the whole download.
-    under_way_outside: usize,
-    turns: Turns,
+    in_flight_outside: usize,
+    leases: Leases,
     /// How many peers of the site have each piece.
-    inside: Vec<u16>,
+    site_availability: Vec<u16>,
     /// Cached wake-up time. It may be early but is never late.
     deadline: Option<Time>,
     complete: bool,
@@ -115,35 +115,35 @@ impl Download {
         blob: Digest,
         bytes: u64,
         held: PieceSet,
-        outline: Option<Arc<Outline>>,
+        hashes: Option<Arc<PieceHashes>>,
         entropy: u64,
     ) -> Self {
         let pieces = piece_count(bytes);
-        let single = Outline::single(blob, bytes).map(Arc::new);
+        let single = PieceHashes::single(blob, bytes).map(Arc::new);
         Self {
             me,
             blob,
             bytes,
-            outline: outline.or(single),
-            outline_fetches: Vec::new(),
-            taken: held.clone(),
+            hashes: hashes.or(single),
+            hash_fetches: Vec::new(),
+            claimed: held.clone(),
             held,
-            parts: Parts::default(),
-            asked_of: BTreeMap::new(),
+            buffers: PieceBuffers::default(),
+            requested_from: BTreeMap::new(),
             availability: vec![0; pieces as usize],
-            usual: Usual::default(),
-            came: Vec::new(),
-            tell_at: Time(0),
-            nearest: None,
+            timings: TimingsByLocality::default(),
+            received: Vec::new(),
+            report_at: Time(0),
+            min_round_trip: None,
             peers: BTreeMap::new(),
             banned: VecDeque::new(),
             random: entropy,
             requests_max: PEERS_MAX * REQUESTS_PER_PEER,
             locality: Locality::default(),
-            intake: Intake::default(),
-            under_way_outside: 0,
-            turns: Turns::default(),
-            inside: Vec::new(),
+            window: ReceiveWindow::default(),
+            in_flight_outside: 0,
+            leases: Leases::default(),
+            site_availability: Vec::new(),
             deadline: None,
             complete: false,
         }
@@ -169,33 +169,33 @@ impl Download {
     }
 
     /// `None` until fetched and verified.
-    pub fn outline(&self) -> Option<&Arc<Outline>> {
-        self.outline.as_ref()
+    pub fn piece_hashes(&self) -> Option<&Arc<PieceHashes>> {
+        self.hashes.as_ref()
     }
 
     pub fn held_bytes(&self) -> u64 {
         let last = self.held.pieces() - 1;
         let missing_of_last = match piece_range(self.bytes, last) {
             Some((_, length)) if self.held.contains(last) => {
-                u64::from(super::outline::PIECE_BYTES) - u64::from(length)
+                u64::from(super::piece_hashes::PIECE_BYTES) - u64::from(length)
             }
             _ => 0,
         };
-        u64::from(self.held.held()) * u64::from(super::outline::PIECE_BYTES) - missing_of_last
+        u64::from(self.held.held()) * u64::from(super::piece_hashes::PIECE_BYTES) - missing_of_last
     }
 
     /// Counts responsive peers that have at least one piece.
     pub fn ready_peers(&self) -> usize {
-        self.peers.values().filter(|peer| peer.standing == Standing::Ready && peer.pieces.held() > 0).count()
+        self.peers.values().filter(|peer| peer.state == PeerState::Ready && peer.pieces.held() > 0).count()
     }
 
-    pub fn knows_to_have(&self, peer: &NodeId, piece: u32) -> bool {
+    pub fn peer_has_piece(&self, peer: &NodeId, piece: u32) -> bool {
         self.peers.get(peer).is_some_and(|peer| peer.pieces.contains(piece))
     }
 
     /// The peers that currently respond.
     pub fn known_peers(&self) -> Vec<NodeId> {
-        let ready = self.peers.iter().filter(|(_, peer)| peer.standing == Standing::Ready);
+        let ready = self.peers.iter().filter(|(_, peer)| peer.state == PeerState::Ready);
         ready.map(|(id, _)| *id).collect()
     }
 
@@ -205,51 +205,53 @@ impl Download {
             return;
         }
         if self.is_only_news(now, &event) {
-            if let Event::Answered { peer: id, answer: Answer::News { gained, begun, .. } } = event {
-                self.told(now, id, &gained, &begun);
-                self.say_of_turns(out);
-                self.peers.get_mut(&id).into_iter().for_each(|peer| peer.heard(now));
+            if let Event::Answered { peer: id, answer: Answer::News { gained, partial, .. } } = event {
+                self.on_news(now, id, &gained, &partial);
+                self.flush_lease_messages(out);
+                self.peers.get_mut(&id).into_iter().for_each(|peer| peer.mark_alive(now));
             }
             return;
         }
-        self.make_up_for_own_sleep(now);
-        let whom = self.concerned(&event);
-        let (in_part, came) = (self.is_only_a_group(now, &event), self.came.len());
+        self.extend_deadlines_after_stall(now);
+        let affected = self.affected_peers(&event);
+        let (group_sender, received_before) = (self.fast_path_group_sender(now, &event), self.received.len());
         match event {
-            Event::Found { peer, hinted } => {
-                let ask_at = if hinted { now } else { self.named_are_asked_at(now) };
-                self.found(peer, hinted, ask_at);
+            Event::PeerFound { peer, hinted } => {
+                let ask_at = if hinted { now } else { self.contact_time(now) };
+                self.add_peer(peer, hinted, ask_at);
             }
-            Event::Answered { peer, answer } => self.answered(now, peer, answer, out),
+            Event::Answered { peer, answer } => self.on_answer(now, peer, answer, out),
             Event::Alive { peer } => {
                 if let Some(peer) = self.peers.get_mut(&peer) {
-                    peer.heard(now);
+                    peer.mark_alive(now);
                 }
                 return;
             }
-            Event::Said { peer, ask } => self.said(now, peer, &ask),
+            Event::LeaseMessage { peer, ask } => self.on_lease_message(now, peer, &ask),
             Event::Lost { peer } => {
-                self.turns.lost(now, peer);
-                self.failed(now, peer);
+                self.leases.on_disconnect(now, peer);
+                self.mark_failed(now, peer);
             }
             Event::Wake => {}
         }
-        if in_part.is_some_and(|id| self.came.len() == came && self.peers.contains_key(&id)) {
+        if group_sender
+            .is_some_and(|id| self.received.len() == received_before && self.peers.contains_key(&id))
+        {
             return;
         }
-        self.tell_what_came(now, out);
+        self.report_received(now, out);
         if self.held.is_full() {
             self.finish(out);
             return;
         }
-        self.mind_the_clock(now, out);
-        self.turns.expire(now);
-        let whom = if self.take_back(now, out) { Whom::All } else { whom };
-        self.ask_outline(now, out);
-        self.ask_pieces(now, whom, out);
-        self.give_unused_back(now);
-        self.say_of_turns(out);
-        self.deadline = self.reckon_deadline(now);
+        self.handle_peer_timeouts(now, out);
+        self.leases.expire(now);
+        let affected = if self.cancel_late_requests(now, out) { AffectedPeers::All } else { affected };
+        self.request_hashes(now, out);
+        self.request_pieces(now, affected, out);
+        self.release_unusable_leases(now);
+        self.flush_lease_messages(out);
+        self.deadline = self.compute_deadline(now);
     }
 
     /// When to call with [`Event::Wake`] at the latest; none when complete or without peers.
@@ -257,26 +259,26 @@ impl Download {
         self.deadline.filter(|_| !self.complete)
     }
 
-    fn reckon_deadline(&self, now: Time) -> Option<Time> {
-        let mut is_watching = !self.asked_of.is_empty()
-            || !self.outline_fetches.is_empty()
-            || !self.locality.is_alone() && !self.taken.is_full();
+    fn compute_deadline(&self, now: Time) -> Option<Time> {
+        let mut is_watching = !self.requested_from.is_empty()
+            || !self.hash_fetches.is_empty()
+            || !self.locality.is_alone() && !self.claimed.is_full();
         let (mut tick, mut next) = (now + TICK, None);
         for (id, peer) in &self.peers {
-            let rests_until = peer.rests_until();
-            is_watching |= rests_until > now || !peer.refusals.is_empty();
+            let rests_until = peer.backoff_until();
+            is_watching |= rests_until > now || !peer.referrals.is_empty();
             if rests_until > now {
                 tick = tick.min(rests_until);
             }
-            let told_at = self.is_to_be_told(peer).then_some(self.tell_at);
-            let silence = peer.silence(self.usual_pause(id));
-            next = [next, peer.deadline(), silence, told_at].into_iter().flatten().min();
+            let report_at = self.needs_report(peer).then_some(self.report_at);
+            let silence = peer.silent_at(self.expected_gap(id));
+            next = [next, peer.deadline(), silence, report_at].into_iter().flatten().min();
         }
         next.into_iter().chain(is_watching.then_some(tick)).min()
     }
 
     /// Adds a possible holder, to be contacted at `ask_at` unless it already was.
-    fn found(&mut self, id: NodeId, hinted: bool, ask_at: Time) {
+    fn add_peer(&mut self, id: NodeId, hinted: bool, ask_at: Time) {
         if id == self.me || self.banned.contains(&id) {
             return;
         }
@@ -284,16 +286,16 @@ impl Download {
             peer.hinted |= hinted;
             if !hinted {
                 // It asks for the blob, or was named by others.
-                self.turns.begins(&id);
+                self.leases.restore_coordinator(&id);
             }
-            if matches!(peer.standing, Standing::Away(until) if until > ask_at && peer.failures == 0) {
-                peer.standing = Standing::Away(ask_at);
+            if matches!(peer.state, PeerState::Backoff(until) if until > ask_at && peer.failures == 0) {
+                peer.state = PeerState::Backoff(ask_at);
             }
             return;
         }
         let referred = self.peers.values().filter(|peer| !peer.hinted).count();
         let full = self.peers.len() >= PEERS_MAX || !hinted && referred >= self.referred_max();
-        if full && !self.make_place(hinted) {
+        if full && !self.evict_peer(hinted) {
             return;
         }
         self.peers.insert(id, Peer::new(hinted, piece_count(self.bytes), ask_at));
@@ -302,31 +304,31 @@ impl Download {
     /// The more peers the caller named, the fewer referred ones are needed.
     fn referred_max(&self) -> usize {
         let hinted = self.peers.values().filter(|peer| peer.hinted).count();
-        ENOUGH_PEERS.saturating_sub(hinted).clamp(REFERRED_MIN, REFERRED_MAX)
+        PEERS_TARGET.saturating_sub(hinted).clamp(REFERRED_MIN, REFERRED_MAX)
     }
 
     /// Evicts the peer with the most failures. A hinted peer is evicted only for another hinted one.
-    fn make_place(&mut self, for_hinted: bool) -> bool {
+    fn evict_peer(&mut self, for_hinted: bool) -> bool {
         let away = self.peers.iter().filter(|(_, peer)| {
-            matches!(peer.standing, Standing::Away(_)) && peer.failures > 0 && (for_hinted || !peer.hinted)
+            matches!(peer.state, PeerState::Backoff(_)) && peer.failures > 0 && (for_hinted || !peer.hinted)
         });
         let worst = away.max_by_key(|(_, peer)| (!peer.hinted, peer.failures)).map(|(id, _)| *id);
         worst.is_some_and(|id| self.peers.remove(&id).is_some())
     }
 
-    fn answered(&mut self, now: Time, id: NodeId, answer: Answer, out: &mut Vec<Action>) {
+    fn on_answer(&mut self, now: Time, id: NodeId, answer: Answer, out: &mut Vec<Action>) {
         let answer = match answer {
-            Answer::Piece { piece, data, .. } => return self.piece_came(now, id, piece, data, out),
+            Answer::Piece { piece, data, .. } => return self.on_piece(now, id, piece, data, out),
             Answer::Group { piece, group, values, data, .. } => {
-                return self.group_came(now, id, Group { piece, group, values, data }, out);
+                return self.on_group(now, id, Group { piece, group, values, data }, out);
             }
             other => other,
         };
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if matches!(peer.standing, Standing::Away(_)) {
+        if matches!(peer.state, PeerState::Backoff(_)) {
             return;
         }
-        let since = peer.since(&answer);
+        let since = peer.requested_at(&answer);
         if let Some(since) = since {
             self.note_round_trip(now, id, since);
         }
@@ -334,97 +336,97 @@ impl Download {
         match answer {
             Answer::Have(have) => match have.pieces().filter(|_| have.bytes == self.bytes) {
                 Some(pieces) => {
-                    peer.standing = Standing::Ready;
-                    self.turns.begins(&id);
+                    peer.state = PeerState::Ready;
+                    self.leases.restore_coordinator(&id);
                     if pieces.is_full() {
-                        peer.whole = true;
-                        self.turns.pass_over(&id);
+                        peer.is_seeder = true;
+                        self.leases.remove_coordinator(&id);
                     }
                     self.set_pieces(now, id, pieces);
-                    let ask_at = self.named_are_asked_at(now);
-                    have.peers.iter().for_each(|other| self.found(*other, false, ask_at));
+                    let ask_at = self.contact_time(now);
+                    have.peers.iter().for_each(|other| self.add_peer(*other, false, ask_at));
                 }
-                None => self.absent(now, id),
+                None => self.mark_absent(now, id),
             },
-            Answer::NotHere { .. } => self.absent(now, id),
-            Answer::Outline { page, values, .. } => self.page_came(now, id, page, values, out),
-            Answer::Refer { piece, peers, .. } => self.referred(now, id, piece, peers),
+            Answer::NotHere { .. } => self.mark_absent(now, id),
+            Answer::Hashes { page, values, .. } => self.on_hash_page(now, id, page, values, out),
+            Answer::Refer { piece, peers, .. } => self.on_referral(now, id, piece, peers),
             Answer::Busy { piece, .. } => {
                 if peer.busy_until <= now {
                     peer.busy_until = now + peer.busy_pause();
                 }
                 self.release(now, id, piece);
             }
-            Answer::News { gained, begun, .. } => self.told(now, id, &gained, &begun),
-            Answer::NoMore { piece, .. } => self.no_more(now, id, piece),
+            Answer::News { gained, partial, .. } => self.on_news(now, id, &gained, &partial),
+            Answer::NoMore { piece, .. } => self.on_no_more(now, id, piece),
             Answer::Piece { .. } | Answer::Group { .. } => {}
         }
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.heard(now);
+            peer.mark_alive(now);
         }
     }
 
-    fn referred(&mut self, now: Time, id: NodeId, piece: u32, peers: Vec<NodeId>) {
+    fn on_referral(&mut self, now: Time, id: NodeId, piece: u32, peers: Vec<NodeId>) {
         let me = self.me;
-        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.asked.contains_key(&piece)) else {
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.requests.contains_key(&piece)) else {
             return;
         };
         let others = peers.into_iter().filter(|other| *other != me && *other != id);
         let (banned, others): (Vec<NodeId>, Vec<NodeId>) =
             others.partition(|other| self.banned.contains(other));
-        let refusal = peer.refusals.entry(piece).or_default();
-        let is_news = refusal.rule_out(banned);
-        if !refusal.refer(now, others.clone()) && !is_news {
+        let referral = peer.referrals.entry(piece).or_default();
+        let is_new = referral.rule_out(banned);
+        if !referral.refer(now, others.clone()) && !is_new {
             peer.busy_until = now + BUSY_PAUSE;
         }
         self.release(now, id, piece);
-        others.into_iter().for_each(|other| self.found(other, false, now));
+        others.into_iter().for_each(|other| self.add_peer(other, false, now));
     }
 
-    fn told(&mut self, now: Time, id: NodeId, gained: &[u32], begun: &[Begun]) {
-        begun.iter().for_each(|piece| self.begun(id, *piece));
-        gained.iter().for_each(|piece| self.gained(now, id, *piece));
+    fn on_news(&mut self, now: Time, id: NodeId, gained: &[u32], partial: &[PartialPiece]) {
+        partial.iter().for_each(|piece| self.on_partial_offer(id, *piece));
+        gained.iter().for_each(|piece| self.on_peer_gained(now, id, *piece));
     }
 
-    fn gained(&mut self, now: Time, id: NodeId, piece: u32) {
+    fn on_peer_gained(&mut self, now: Time, id: NodeId, piece: u32) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if matches!(peer.standing, Standing::Absent(_)) {
-            peer.standing = Standing::Ready;
+        if matches!(peer.state, PeerState::Absent(_)) {
+            peer.state = PeerState::Ready;
         }
-        peer.begun.remove(&piece);
+        peer.partial_offers.remove(&piece);
         if peer.pieces.insert(piece) {
             self.availability[piece as usize] += 1;
-            if self.locality.is_near(&id) {
-                self.inside[piece as usize] += 1;
-                self.turns.is_inside(now, piece);
+            if self.locality.is_member(&id) {
+                self.site_availability[piece as usize] += 1;
+                self.leases.on_piece_in_site(now, piece);
             }
         }
     }
 
-    fn absent(&mut self, now: Time, id: NodeId) {
-        self.turns.is_absent(&id);
-        self.let_go(now, id);
+    fn mark_absent(&mut self, now: Time, id: NodeId) {
+        self.leases.suspend_coordinator(&id);
+        self.reset_peer(now, id);
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.standing = Standing::Absent(now + ABSENT_PAUSE);
+            peer.state = PeerState::Absent(now + ABSENT_PAUSE);
         }
     }
 
     /// Releases the requests to a lost or silent peer and schedules a retry.
-    fn failed(&mut self, now: Time, id: NodeId) {
-        self.let_go(now, id);
+    fn mark_failed(&mut self, now: Time, id: NodeId) {
+        self.reset_peer(now, id);
         let random = self.next_random();
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.standing = Standing::Away(now + peer.retry_pause(random));
+            peer.state = PeerState::Backoff(now + peer.retry_pause(random));
             peer.failures = peer.failures.saturating_add(1);
             peer.silent = false;
-            peer.note_owed(now);
+            peer.update_timers(now);
         }
     }
 
     fn ban(&mut self, now: Time, id: NodeId, out: &mut Vec<Action>) {
-        self.let_go(now, id);
-        self.turns.pass_over(&id);
-        self.turns.lost(now, id);
+        self.reset_peer(now, id);
+        self.leases.remove_coordinator(&id);
+        self.leases.on_disconnect(now, id);
         self.peers.remove(&id);
         self.banned.push_back(id);
         if self.banned.len() > BANNED_MAX {
@@ -435,68 +437,68 @@ impl Download {
     }
 
     /// Releases all requests to a peer and forgets which pieces it has.
-    fn let_go(&mut self, now: Time, id: NodeId) {
-        self.outline_fetches.retain(|fetch| fetch.peer != id);
+    fn reset_peer(&mut self, now: Time, id: NodeId) {
+        self.hash_fetches.retain(|fetch| fetch.peer != id);
         self.set_pieces(now, id, PieceSet::none(piece_count(self.bytes)));
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.pages = 0;
-            peer.refusals.clear();
+            peer.referrals.clear();
         }
     }
 
     /// Replaces a peer's piece set and releases requests for pieces it lacks.
     fn set_pieces(&mut self, now: Time, id: NodeId, pieces: PieceSet) {
-        let is_near = self.locality.is_near(&id);
+        let is_near = self.locality.is_member(&id);
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let before = std::mem::replace(&mut peer.pieces, pieces);
-        peer.begun.clear();
+        peer.partial_offers.clear();
         for piece in before.without(&peer.pieces) {
             self.availability[piece as usize] -= 1;
             if is_near {
-                self.inside[piece as usize] -= 1;
+                self.site_availability[piece as usize] -= 1;
             }
         }
         for piece in peer.pieces.without(&before) {
             self.availability[piece as usize] += 1;
             if is_near {
-                self.inside[piece as usize] += 1;
-                self.turns.is_inside(now, piece);
+                self.site_availability[piece as usize] += 1;
+                self.leases.on_piece_in_site(now, piece);
             }
         }
         let lost: Vec<u32> =
-            peer.asked.keys().copied().filter(|piece| !peer.pieces.contains(*piece)).collect();
+            peer.requests.keys().copied().filter(|piece| !peer.pieces.contains(*piece)).collect();
         lost.into_iter().for_each(|piece| self.release(now, id, piece));
     }
 
     /// Ends a request and returns its lease, so that a missing piece can be requested again.
     fn release(&mut self, now: Time, id: NodeId, piece: u32) {
-        if !self.locality.is_near(&id) {
-            self.turns.give_back(now, piece);
+        if !self.locality.is_member(&id) {
+            self.leases.release(now, piece);
         }
-        self.is_asked_no_more(&id, piece);
-        if let Some(asked) = self.asked_of.get_mut(&piece) {
+        self.remove_peer_request(&id, piece);
+        if let Some(asked) = self.requested_from.get_mut(&piece) {
             asked.retain(|other| *other != id);
             if asked.is_empty() {
-                self.asked_of.remove(&piece);
+                self.requested_from.remove(&piece);
                 if !self.held.contains(piece) {
-                    self.taken.remove(piece);
+                    self.claimed.remove(piece);
                 }
             }
         }
     }
 
     /// Removes a request from the peer's own bookkeeping only.
-    fn is_asked_no_more(&mut self, id: &NodeId, piece: u32) {
-        let was_asked = self.peers.get_mut(id).is_some_and(|peer| peer.asked.remove(&piece).is_some());
+    fn remove_peer_request(&mut self, id: &NodeId, piece: u32) {
+        let was_asked = self.peers.get_mut(id).is_some_and(|peer| peer.requests.remove(&piece).is_some());
         if was_asked && self.is_outside(id) {
-            self.under_way_outside -= 1;
+            self.in_flight_outside -= 1;
         }
     }
 
     fn finish(&mut self, out: &mut Vec<Action>) {
         self.complete = true;
         for (id, peer) in &self.peers {
-            if !matches!(peer.standing, Standing::Away(_)) {
+            if !matches!(peer.state, PeerState::Backoff(_)) {
                 out.push(Action::Send { peer: *id, ask: Ask::Forget { blob: self.blob } });
             }
         }
@@ -507,11 +509,11 @@ impl Download {
         if among.is_empty() {
             return None;
         }
-        let at = self.below(among.len() as u64);
+        let at = self.random_below(among.len() as u64);
         among.get(at).copied()
     }
 
-    fn below(&mut self, bound: u64) -> usize {
+    fn random_below(&mut self, bound: u64) -> usize {
         usize::try_from(self.next_random() % bound.max(1)).unwrap_or(0)
     }
 

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::weather::Weather;
+use super::jitter::Jitter;
 use super::*;
 use crate::identity::PublicKey;
 use crate::transfer::groups::{GroupSet, answers, group_values};
-use crate::transfer::outline::PIECE_BYTES;
+use crate::transfer::piece_hashes::PIECE_BYTES;
 use crate::transfer::serving::{Holding, Serving};
 use crate::transfer::upload::{Serve, Upload};
 use crate::transfer::wire::Have;
-use crate::transfer::{Allowance, upload};
+use crate::transfer::{TokenBucket, upload};
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Fate {
-    Lives,
+pub(super) enum Behaviour {
+    Healthy,
     Dies(Time),
     /// Dies without closing its streams.
     Vanishes(Time),
@@ -24,13 +24,13 @@ pub(super) enum Fate {
     /// Downloads but never answers.
     Mute,
     /// Advertises all pieces from this index on and serves none.
-    Boasts(u32),
+    Withholds(u32),
     /// Serves corrupt bytes.
-    Lies,
+    Corrupts,
 }
 
-impl Fate {
-    fn lives(self, now: Time) -> bool {
+impl Behaviour {
+    fn is_alive(self, now: Time) -> bool {
         match self {
             Self::Dies(at) | Self::Vanishes(at) => now < at,
             _ => true,
@@ -45,37 +45,37 @@ impl Fate {
     }
 }
 
-enum Parcel {
+enum Delivery {
     Ask(Ask),
     Answer(Answer, Option<Serve>),
     Lost,
     /// Part of an answer.
-    Part,
-    LineFree,
+    Fragment,
+    UplinkFree,
 }
 
 /// How often a receiver is notified of a partly received answer.
-const PARTS_EVERY: Span = Span::milliseconds(50);
+const FRAGMENT_INTERVAL: Span = Span::milliseconds(50);
 
 /// Bytes a stream sends per turn.
 const QUANTUM: u64 = 4096;
 
 /// Sends answers round-robin by stream. Asks are small and have their own streams, so they bypass it.
-struct Line {
+struct Uplink {
     bytes_per_second: u64,
     /// Queued messages with their unsent byte counts.
-    waiting: BTreeMap<NodeId, VecDeque<(u64, Parcel)>>,
+    waiting: BTreeMap<NodeId, VecDeque<(u64, Delivery)>>,
     turns: VecDeque<NodeId>,
     is_busy: bool,
     /// When each receiver last got a fragment.
-    told: BTreeMap<NodeId, Time>,
-    leaving: Vec<(NodeId, Parcel)>,
+    notified_at: BTreeMap<NodeId, Time>,
+    transmitting: Vec<(NodeId, Delivery)>,
     /// End of the current transmission, in microseconds.
     free_at: u64,
 }
 
 pub(super) struct Member {
-    pub(super) fate: Fate,
+    pub(super) behaviour: Behaviour,
     pub(super) download: Option<Download>,
     pub(super) held: PieceSet,
     pub(super) serving: Serving,
@@ -83,23 +83,23 @@ pub(super) struct Member {
     pub(super) uploaded: u64,
     pub(super) wasted: u64,
     pub(super) corrupt: BTreeSet<NodeId>,
-    line: Option<Line>,
+    uplink: Option<Uplink>,
 }
 
 pub(super) struct Swarm {
     pub(super) now: Time,
     content: Vec<u8>,
-    pub(super) outline: Arc<Outline>,
+    pub(super) hashes: Arc<PieceHashes>,
     pub(super) members: BTreeMap<NodeId, Member>,
-    mail: BTreeMap<(Time, u64), (NodeId, NodeId, Parcel)>,
+    queue: BTreeMap<(Time, u64), (NodeId, NodeId, Delivery)>,
     posted: u64,
     /// Arrival time of the last message on each stream.
     latest: BTreeMap<(NodeId, NodeId), Time>,
     pub(super) delay: Span,
-    pub(super) weather: Weather,
+    pub(super) jitter: Jitter,
     random: u64,
     /// 0 for no sites.
-    site: usize,
+    site_size: usize,
     /// Bytes that entered each site from outside.
     pub(super) crossed: BTreeMap<usize, u64>,
     /// Members that need not finish.
@@ -112,59 +112,59 @@ pub(super) fn id(number: usize) -> NodeId {
 
 impl Swarm {
     /// Member 0 is the publisher, and the others download.
-    pub(super) fn new(bytes: usize, fates: &[Fate], seed: u64, rate: Option<u64>) -> Self {
+    pub(super) fn new(bytes: usize, behaviours: &[Behaviour], seed: u64, rate: Option<u64>) -> Self {
         let content: Vec<u8> =
             (0..bytes.div_ceil(8) as u64).flat_map(|word| [(mix(word) % 251) as u8; 8]).take(bytes).collect();
-        let outline = Arc::new(Outline::of(&content).unwrap());
+        let hashes = Arc::new(PieceHashes::of(&content).unwrap());
         let mut swarm = Self {
             now: Time(1000),
             content,
             members: BTreeMap::new(),
-            mail: BTreeMap::new(),
+            queue: BTreeMap::new(),
             posted: 0,
             latest: BTreeMap::new(),
             delay: Span(5),
-            weather: Weather::default(),
+            jitter: Jitter::default(),
             random: seed,
-            outline,
-            site: 0,
+            hashes,
+            site_size: 0,
             crossed: BTreeMap::new(),
             ignored: BTreeSet::new(),
         };
-        for (number, fate) in fates.iter().enumerate() {
-            swarm.add(number, *fate, seed, rate);
+        for (number, behaviour) in behaviours.iter().enumerate() {
+            swarm.add(number, *behaviour, seed, rate);
         }
         swarm
     }
 
-    fn add(&mut self, number: usize, fate: Fate, seed: u64, rate: Option<u64>) {
-        let pieces = self.outline.pieces();
-        let (blob, bytes) = (self.outline.blob(), self.outline.bytes());
+    fn add(&mut self, number: usize, behaviour: Behaviour, seed: u64, rate: Option<u64>) {
+        let pieces = self.hashes.pieces();
+        let (blob, bytes) = (self.hashes.blob(), self.hashes.bytes());
         let origin = number == 0;
         let none = PieceSet::none(pieces);
         let download =
             (!origin).then(|| Download::new(id(number), blob, bytes, none, None, mix(seed ^ number as u64)));
         let member = Member {
-            fate,
+            behaviour,
             download,
             held: if origin { PieceSet::all(pieces) } else { PieceSet::none(pieces) },
-            serving: Serving::new(Upload::new(rate.map(|rate| Allowance::new(rate, self.now)))),
+            serving: Serving::new(Upload::new(rate.map(|rate| TokenBucket::new(rate, self.now)))),
             origin,
             uploaded: 0,
             wasted: 0,
             corrupt: BTreeSet::new(),
-            line: None,
+            uplink: None,
         };
         self.members.insert(id(number), member);
     }
 
     fn site_of(&self, member: NodeId) -> usize {
-        usize::from(member.0[0] - 1).checked_div(self.site).unwrap_or(0)
+        usize::from(member.0[0] - 1).checked_div(self.site_size).unwrap_or(0)
     }
 
     /// Splits the members, in order, into fully connected sites of `size`. Site logic is enabled only if `aware`.
     pub(super) fn set_sites(&mut self, size: usize, aware: bool) {
-        self.site = size;
+        self.site_size = size;
         let all: Vec<NodeId> = self.members.keys().copied().collect();
         for member in &all {
             let site: Vec<NodeId> =
@@ -178,106 +178,108 @@ impl Swarm {
                 self.member(*member).download = Some(download);
             }
             for other in site.iter().filter(|other| *other != member) {
-                self.event(*member, Event::Found { peer: *other, hinted: true });
+                self.event(*member, Event::PeerFound { peer: *other, hinted: true });
             }
         }
     }
 
     pub(super) fn set_budget(&mut self, permille: u32) {
-        let blob = (self.outline.blob(), self.outline.bytes());
+        let blob = (self.hashes.blob(), self.hashes.bytes());
         let egress = &mut self.member(id(0)).serving.upload.egress;
         egress.set(Digest([1; 32]), permille, &[blob]).unwrap();
     }
 
-    pub(super) fn tell_all_of_the_publisher(&mut self) {
+    pub(super) fn announce_publisher(&mut self) {
         let all: Vec<NodeId> = self.members.keys().copied().filter(|member| *member != id(0)).collect();
-        all.into_iter().for_each(|member| self.event(member, Event::Found { peer: id(0), hinted: true }));
+        all.into_iter().for_each(|member| self.event(member, Event::PeerFound { peer: id(0), hinted: true }));
     }
 
     fn is_alive(&self, member: NodeId) -> bool {
-        self.members.get(&member).is_some_and(|member| member.fate.lives(self.now))
+        self.members.get(&member).is_some_and(|member| member.behaviour.is_alive(self.now))
     }
 
     /// When a member handles a message that arrives at `at`, allowing for stalls.
     fn awake_at(&self, member: NodeId, at: Time) -> Time {
-        let at = self.members.get(&member).map_or(at, |member| member.fate.awake_at(at));
-        self.weather.awake_at(member.0[0], at)
+        let at = self.members.get(&member).map_or(at, |member| member.behaviour.awake_at(at));
+        self.jitter.awake_at(member.0[0], at)
     }
 
-    pub(super) fn set_line(&mut self, number: usize, bytes_per_second: u64) {
-        let line = Line {
+    pub(super) fn set_uplink(&mut self, number: usize, bytes_per_second: u64) {
+        let uplink = Uplink {
             bytes_per_second,
             waiting: BTreeMap::new(),
             turns: VecDeque::new(),
             is_busy: false,
-            told: BTreeMap::new(),
-            leaving: Vec::new(),
+            notified_at: BTreeMap::new(),
+            transmitting: Vec::new(),
             free_at: 0,
         };
-        self.member(id(number)).line = Some(line);
+        self.member(id(number)).uplink = Some(uplink);
     }
 
-    fn post(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
-        if let Parcel::Answer(..) = parcel
-            && let Some(line) = self.members.get_mut(&from).and_then(|member| member.line.as_mut())
+    fn post(&mut self, from: NodeId, to: NodeId, delivery: Delivery) {
+        if let Delivery::Answer(..) = delivery
+            && let Some(uplink) = self.members.get_mut(&from).and_then(|member| member.uplink.as_mut())
         {
-            let waiting = line.waiting.entry(to).or_default();
+            let waiting = uplink.waiting.entry(to).or_default();
             if waiting.is_empty() {
-                line.turns.push_back(to);
+                uplink.turns.push_back(to);
             }
-            let bytes = match &parcel {
-                Parcel::Answer(answer, _) if answer.payload_bytes() > 0 => answer.payload_bytes(),
+            let bytes = match &delivery {
+                Delivery::Answer(answer, _) if answer.payload_bytes() > 0 => answer.payload_bytes(),
                 _ => 100,
             };
-            waiting.push_back((bytes, parcel));
-            if !line.is_busy {
-                self.use_line(from);
+            waiting.push_back((bytes, delivery));
+            if !uplink.is_busy {
+                self.transmit(from);
             }
             return;
         }
-        self.travel(from, to, parcel);
+        self.schedule_delivery(from, to, delivery);
     }
 
     /// Sends one quantum from the next stream.
-    fn use_line(&mut self, from: NodeId) {
+    fn transmit(&mut self, from: NodeId) {
         let now = self.now;
-        let Some(line) = self.members.get_mut(&from).and_then(|member| member.line.as_mut()) else { return };
-        let Some(to) = line.turns.pop_front() else { return };
-        let waiting = line.waiting.entry(to).or_default();
+        let Some(uplink) = self.members.get_mut(&from).and_then(|member| member.uplink.as_mut()) else {
+            return;
+        };
+        let Some(to) = uplink.turns.pop_front() else { return };
+        let waiting = uplink.waiting.entry(to).or_default();
         let mut used = 0;
         while let Some((left, _)) = waiting.front_mut().filter(|_| used < QUANTUM) {
             let part = (*left).min(QUANTUM - used);
             *left -= part;
             used += part;
             if *left == 0 {
-                line.leaving.extend(waiting.pop_front().map(|(_, parcel)| (to, parcel)));
+                uplink.transmitting.extend(waiting.pop_front().map(|(_, delivery)| (to, delivery)));
             }
         }
         if !waiting.is_empty() {
-            line.turns.push_back(to);
-            let told = line.told.entry(to).or_default();
-            if now.since(*told) >= PARTS_EVERY {
+            uplink.turns.push_back(to);
+            let told = uplink.notified_at.entry(to).or_default();
+            if now.since(*told) >= FRAGMENT_INTERVAL {
                 *told = now;
-                line.leaving.push((to, Parcel::Part));
+                uplink.transmitting.push((to, Delivery::Fragment));
             }
         }
-        line.free_at = line.free_at.max(now.0 * 1000) + used * 1_000_000 / line.bytes_per_second;
-        let free = Time(line.free_at.div_ceil(1000));
-        line.is_busy = true;
+        uplink.free_at = uplink.free_at.max(now.0 * 1000) + used * 1_000_000 / uplink.bytes_per_second;
+        let free = Time(uplink.free_at.div_ceil(1000));
+        uplink.is_busy = true;
         let free = self.awake_at(from, free);
         self.posted += 1;
-        self.mail.insert((free, self.posted), (from, from, Parcel::LineFree));
+        self.queue.insert((free, self.posted), (from, from, Delivery::UplinkFree));
     }
 
-    fn travel(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
+    fn schedule_delivery(&mut self, from: NodeId, to: NodeId, delivery: Delivery) {
         self.random = self.random.wrapping_add(1);
-        let at = self.now + self.delay + Span(mix(self.random) % 3) + self.weather.delay(self.random);
+        let at = self.now + self.delay + Span(mix(self.random) % 3) + self.jitter.delay(self.random);
         // Keep each stream in order.
         let latest = self.latest.get(&(from, to)).copied().unwrap_or_default();
         let at = self.awake_at(to, at.max(latest));
         self.latest.insert((from, to), at);
         self.posted += 1;
-        self.mail.insert((at, self.posted), (from, to, parcel));
+        self.queue.insert((at, self.posted), (from, to, delivery));
     }
 
     pub(super) fn event(&mut self, at: NodeId, event: Event) {
@@ -291,15 +293,18 @@ impl Swarm {
         download.handle(now, event, &mut actions);
         for action in actions {
             match action {
-                Action::Send { peer, ask } => self.post(at, peer, Parcel::Ask(ask)),
-                Action::Keep { piece, data, .. } => self.keep(at, piece, &data),
-                Action::Begun(begun) => {
-                    let blob = self.outline.blob();
-                    self.tell(at, &Answer::News { blob, gained: Vec::new(), begun: vec![begun] });
+                Action::Send { peer, ask } => self.post(at, peer, Delivery::Ask(ask)),
+                Action::StorePiece { piece, data, .. } => self.keep(at, piece, &data),
+                Action::AdvertisePartial(partial) => {
+                    let blob = self.hashes.blob();
+                    self.notify_subscribers(
+                        at,
+                        &Answer::News { blob, gained: Vec::new(), partial: vec![partial] },
+                    );
                 }
                 Action::Wasted { bytes, .. } => self.member(at).wasted += bytes,
                 Action::Corrupt { peer } => assert!(self.member(at).corrupt.insert(peer), "named twice"),
-                Action::Outlined(outline) => assert_eq!(outline, self.outline),
+                Action::StoreHashes(hashes) => assert_eq!(hashes, self.hashes),
                 Action::Complete => {}
             }
         }
@@ -312,61 +317,61 @@ impl Swarm {
     fn keep(&mut self, at: NodeId, piece: u32, data: &[u8]) {
         let from = piece as usize * PIECE_BYTES as usize;
         assert_eq!(data, &self.content[from..from + data.len()], "only right bytes are kept");
-        let blob = self.outline.blob();
+        let blob = self.hashes.blob();
         assert!(self.member(at).held.insert(piece), "a piece is kept once");
-        self.tell(at, &Answer::News { blob, gained: vec![piece], begun: Vec::new() });
+        self.notify_subscribers(at, &Answer::News { blob, gained: vec![piece], partial: Vec::new() });
     }
 
-    fn tell(&mut self, at: NodeId, news: &Answer) {
-        let blob = self.outline.blob();
+    fn notify_subscribers(&mut self, at: NodeId, news: &Answer) {
+        let blob = self.hashes.blob();
         let interested: Vec<NodeId> = self.member(at).serving.interested(&blob).collect();
         for peer in interested {
-            self.post(at, peer, Parcel::Answer(news.clone(), None));
+            self.post(at, peer, Delivery::Answer(news.clone(), None));
         }
     }
 
-    fn asked(&mut self, from: NodeId, at: NodeId, ask: Ask) {
-        let (now, outline) = (self.now, self.outline.clone());
+    fn on_ask(&mut self, from: NodeId, at: NodeId, ask: Ask) {
+        let (now, hashes) = (self.now, self.hashes.clone());
         let member = self.member(at);
-        match (member.fate, &ask) {
-            (Fate::Boasts(first), Ask::Ask { blob }) => {
-                let mut pieces = PieceSet::none(outline.pieces());
-                (first..outline.pieces()).for_each(|piece| assert!(pieces.insert(piece)));
-                let have = Have::new(*blob, outline.bytes(), &pieces, Vec::new());
-                return self.post(at, from, Parcel::Answer(Answer::Have(have), None));
+        match (member.behaviour, &ask) {
+            (Behaviour::Withholds(first), Ask::Subscribe { blob }) => {
+                let mut pieces = PieceSet::none(hashes.pieces());
+                (first..hashes.pieces()).for_each(|piece| assert!(pieces.insert(piece)));
+                let have = Have::new(*blob, hashes.bytes(), &pieces, Vec::new());
+                return self.post(at, from, Delivery::Answer(Answer::Have(have), None));
             }
-            (Fate::Boasts(_) | Fate::Mute, _) => return,
+            (Behaviour::Withholds(_) | Behaviour::Mute, _) => return,
             _ => {}
         }
-        if let Ask::Ask { .. } = ask {
-            self.event(at, Event::Found { peer: from, hinted: false });
+        if let Ask::Subscribe { .. } = ask {
+            self.event(at, Event::PeerFound { peer: from, hinted: false });
         }
         let member = self.member(at);
-        let is_whole = member.held.is_full() && !member.origin;
-        if let Some(brings) = ask.when_it_is_here(at).filter(|_| is_whole) {
-            self.post(at, from, Parcel::Ask(brings));
-        } else if ask.is_of_turns() {
-            self.event(at, Event::Said { peer: from, ask: ask.clone() });
+        let is_complete = member.held.is_full() && !member.origin;
+        if let Some(brings) = ask.lease_reply_when_complete(at).filter(|_| is_complete) {
+            self.post(at, from, Delivery::Ask(brings));
+        } else if ask.is_lease_message() {
+            self.event(at, Event::LeaseMessage { peer: from, ask: ask.clone() });
         }
         let member = self.member(at);
-        let standing = if member.origin { upload::Standing::Origin } else { upload::Standing::Relay };
+        let role = if member.origin { upload::HolderRole::Origin } else { upload::HolderRole::Relay };
         let part = match (&ask, &member.download) {
-            (Ask::Request { piece, .. }, Some(download)) => download.part(*piece),
+            (Ask::Request { piece, .. }, Some(download)) => download.held_groups(*piece),
             _ => GroupSet::NONE,
         };
-        let holding = Holding { bytes: outline.bytes(), pieces: &member.held, part, standing };
+        let holding = Holding { bytes: hashes.bytes(), pieces: &member.held, part, role };
         let answer = match ask {
-            Ask::Outline { page, .. } => Some(Answer::outline_page(&outline, page)),
-            ask => member.serving.asked(now, from, ask, Some(holding)),
+            Ask::Hashes { page, .. } => Some(Answer::hash_page(&hashes, page)),
+            ask => member.serving.on_ask(now, from, ask, Some(holding)),
         };
         let has = matches!(answer, Some(Answer::Have(_)));
         if let Some(answer) = answer {
-            self.post(at, from, Parcel::Answer(answer, None));
+            self.post(at, from, Delivery::Answer(answer, None));
         }
-        let blob = self.outline.blob();
-        let begun = self.member(at).download.as_ref().filter(|_| has).map(Download::begun_pieces);
-        for answer in begun.unwrap_or_default().answers(blob, |_| false) {
-            self.post(at, from, Parcel::Answer(answer, None));
+        let blob = self.hashes.blob();
+        let partial = self.member(at).download.as_ref().filter(|_| has).map(Download::rare_partial_pieces);
+        for answer in partial.unwrap_or_default().answers(blob, |_| false) {
+            self.post(at, from, Delivery::Answer(answer, None));
         }
         self.serve(at);
     }
@@ -380,15 +385,15 @@ impl Swarm {
             if self.site_of(at) != self.site_of(serve.peer) {
                 *self.crossed.entry(self.site_of(serve.peer)).or_default() += length;
             }
-            let on_a_line = self.member(at).line.is_some();
-            if on_a_line {
+            let has_uplink = self.member(at).uplink.is_some();
+            if has_uplink {
                 // Like a real stream, whose buffer accepts the write at once.
                 self.member(at).serving.sent(serve, true);
             }
             let last = answers.len();
             for (number, answer) in (1..).zip(answers) {
-                let sent = (!on_a_line && number == last).then_some(serve);
-                self.post(at, serve.peer, Parcel::Answer(answer, sent));
+                let sent = (!has_uplink && number == last).then_some(serve);
+                self.post(at, serve.peer, Delivery::Answer(answer, sent));
             }
         }
     }
@@ -396,64 +401,67 @@ impl Swarm {
     fn answers(&mut self, at: NodeId, serve: &Serve) -> Vec<Answer> {
         let (blob, piece) = serve.piece;
         if !self.member(at).held.contains(piece) {
-            let part = self.member(at).download.as_ref().and_then(|download| download.pass_on(serve));
+            let part = self.member(at).download.as_ref().and_then(|download| download.relay_groups(serve));
             return part.unwrap_or_else(|| vec![Answer::NoMore { blob, piece }]);
         }
-        let (offset, length) = piece_range(self.outline.bytes(), piece).unwrap();
+        let (offset, length) = piece_range(self.hashes.bytes(), piece).unwrap();
         let from = usize::try_from(offset).unwrap();
         let mut data = self.content[from..from + length as usize].to_vec();
-        if matches!(self.member(at).fate, Fate::Lies) {
+        if matches!(self.member(at).behaviour, Behaviour::Corrupts) {
             data[0] ^= 1;
         }
         answers(serve, data, |data| group_values(offset, data))
     }
 
-    fn deliver(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
-        if let Parcel::Answer(_, Some(serve)) = &parcel {
+    fn deliver(&mut self, from: NodeId, to: NodeId, delivery: Delivery) {
+        if let Delivery::Answer(_, Some(serve)) = &delivery {
             let delivered = self.is_alive(to);
             self.member(from).serving.sent(*serve, delivered);
             if self.is_alive(from) {
                 self.serve(from);
             }
         }
-        if let Parcel::LineFree = parcel {
-            let line = self.members.get_mut(&from).and_then(|member| member.line.as_mut());
-            let left = line.map(|line| {
-                line.is_busy = false;
-                std::mem::take(&mut line.leaving)
+        if let Delivery::UplinkFree = delivery {
+            let uplink = self.members.get_mut(&from).and_then(|member| member.uplink.as_mut());
+            let left = uplink.map(|uplink| {
+                uplink.is_busy = false;
+                std::mem::take(&mut uplink.transmitting)
             });
             if self.is_alive(from) {
-                left.into_iter().flatten().for_each(|(to, parcel)| self.travel(from, to, parcel));
-                self.use_line(from);
+                left.into_iter()
+                    .flatten()
+                    .for_each(|(to, delivery)| self.schedule_delivery(from, to, delivery));
+                self.transmit(from);
             }
             return;
         }
         if !self.is_alive(to) {
-            if self.members.get(&to).is_some_and(|member| matches!(member.fate, Fate::Vanishes(_))) {
+            if self.members.get(&to).is_some_and(|member| matches!(member.behaviour, Behaviour::Vanishes(_)))
+            {
                 return;
             }
             if self.members.contains_key(&from) {
-                self.member(from).serving.lost(to);
-                self.post(to, from, Parcel::Lost);
+                self.member(from).serving.on_disconnect(to);
+                self.post(to, from, Delivery::Lost);
             }
             return;
         }
-        match parcel {
-            Parcel::Ask(ask) => self.asked(from, to, ask),
-            Parcel::Answer(answer, _) => self.event(to, Event::Answered { peer: from, answer }),
-            Parcel::Lost => self.event(to, Event::Lost { peer: from }),
-            Parcel::Part => self.event(to, Event::Alive { peer: from }),
-            Parcel::LineFree => {}
+        match delivery {
+            Delivery::Ask(ask) => self.on_ask(from, to, ask),
+            Delivery::Answer(answer, _) => self.event(to, Event::Answered { peer: from, answer }),
+            Delivery::Lost => self.event(to, Event::Lost { peer: from }),
+            Delivery::Fragment => self.event(to, Event::Alive { peer: from }),
+            Delivery::UplinkFree => {}
         }
     }
 
     fn next_wake(&self) -> Option<Time> {
-        let alive = self.members.iter().filter(|(_, member)| member.fate.lives(self.now));
+        let alive = self.members.iter().filter(|(_, member)| member.behaviour.is_alive(self.now));
         alive
             .filter_map(|(id, member)| {
                 let fetch = member.download.as_ref().and_then(Download::next_deadline);
                 let next = fetch.into_iter().chain(member.serving.upload.next_deadline()).min()?;
-                Some(self.weather.awake_at(id.0[0], member.fate.awake_at(next.max(self.now))))
+                Some(self.jitter.awake_at(id.0[0], member.behaviour.awake_at(next.max(self.now))))
             })
             .min()
     }
@@ -465,7 +473,7 @@ impl Swarm {
             if self.unfinished().next().is_none() {
                 return Ok(self.now.since(start));
             }
-            let mail = self.mail.keys().next().map(|(at, _)| *at);
+            let mail = self.queue.keys().next().map(|(at, _)| *at);
             let Some(next) = mail.into_iter().chain(self.next_wake()).min() else {
                 let unfinished: Vec<NodeId> = self.unfinished().collect();
                 return Err(format!("no events left; {unfinished:?} are incomplete"));
@@ -475,9 +483,9 @@ impl Swarm {
                 let unfinished: Vec<NodeId> = self.unfinished().collect();
                 return Err(format!("{unfinished:?} are not complete after {limit:?}"));
             }
-            if let Some(entry) = self.mail.first_entry().filter(|entry| entry.key().0 <= self.now) {
-                let (from, to, parcel) = entry.remove();
-                self.deliver(from, to, parcel);
+            if let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= self.now) {
+                let (from, to, delivery) = entry.remove();
+                self.deliver(from, to, delivery);
                 continue;
             }
             let all: Vec<NodeId> = self.members.keys().copied().collect();
@@ -499,17 +507,17 @@ impl Swarm {
     fn unfinished(&self) -> impl Iterator<Item = NodeId> {
         let waits = self.members.iter().filter(|(id, member)| {
             let fetches = member.download.is_some() && !member.held.is_full();
-            fetches && member.fate.lives(self.now) && !self.ignored.contains(id)
+            fetches && member.behaviour.is_alive(self.now) && !self.ignored.contains(id)
         });
         waits.map(|(id, _)| *id)
     }
 
     /// Payload sent by a member, in thousandths of the blob.
     pub(super) fn permille_from(&self, number: usize) -> u64 {
-        self.members[&id(number)].uploaded * 1000 / self.outline.bytes()
+        self.members[&id(number)].uploaded * 1000 / self.hashes.bytes()
     }
 }
 
-pub(super) fn healthy(receivers: usize) -> Vec<Fate> {
-    vec![Fate::Lives; receivers + 1]
+pub(super) fn healthy(receivers: usize) -> Vec<Behaviour> {
+    vec![Behaviour::Healthy; receivers + 1]
 }

@@ -4,37 +4,37 @@ use super::peer::Peer;
 use super::{Action, Download};
 use crate::identity::NodeId;
 use crate::time::Time;
+use crate::transfer::leases::Leases;
 use crate::transfer::locality::Locality;
-use crate::transfer::outline::piece_count;
-use crate::transfer::turns::Turns;
+use crate::transfer::piece_hashes::piece_count;
 use crate::transfer::wire::Ask;
 
 /// After this many site timeouts without a piece, a node downloads without leases.
-const FREE_AFTER: u64 = 5;
+const LEASE_BYPASS_TIMEOUTS: u64 = 5;
 /// Higher before the first piece, which takes long on a slow link.
-const FREE_AT_FIRST: u64 = 15;
+const INITIAL_LEASE_BYPASS_TIMEOUTS: u64 = 15;
 
 /// Pieces allowed in flight from outside, on top of the number that arrived recently.
-const BEYOND: usize = 4;
+const WINDOW_HEADROOM: usize = 4;
 
 impl Download {
     /// Coordinates with the members of `site` so that each piece enters it once.
     pub fn with_site(mut self, now: Time, site: &[NodeId]) -> Self {
         self.locality = Locality::new(self.me, site, self.blob, piece_count(self.bytes));
-        self.locality.came(now);
+        self.locality.record_progress(now);
         if !self.locality.is_alone() {
             let others = site.iter().copied().filter(|node| *node != self.me);
-            self.turns = Turns::new(self.me, others, self.blob);
-            self.inside = self.availability.clone();
+            self.leases = Leases::new(self.me, others, self.blob);
+            self.site_availability = self.availability.clone();
         }
         self
     }
 
     /// Up to `most` site members to contact first, starting with the coordinators.
-    pub fn site_to_begin_with(&self, most: usize) -> Vec<NodeId> {
-        let mut named: Vec<NodeId> = self.turns.wardens().filter(|node| *node != self.me).collect();
+    pub fn initial_site_peers(&self, most: usize) -> Vec<NodeId> {
+        let mut named: Vec<NodeId> = self.leases.coordinators().filter(|node| *node != self.me).collect();
         named.truncate(most);
-        for node in self.locality.to_begin_with(self.me, most) {
+        for node in self.locality.initial_peers(self.me, most) {
             if named.len() < most && !named.contains(&node) {
                 named.push(node);
             }
@@ -44,102 +44,106 @@ impl Download {
 
     /// Whether `id` is in another site or in none.
     pub(super) fn is_outside(&self, id: &NodeId) -> bool {
-        !self.locality.is_near(id)
+        !self.locality.is_member(id)
     }
 
     /// Site members are exempt from the receive window.
-    pub(super) fn has_line_to(&self, now: Time, id: &NodeId) -> bool {
-        !self.is_outside(id) || self.line_has_room(now)
+    pub(super) fn window_allows(&self, now: Time, id: &NodeId) -> bool {
+        !self.is_outside(id) || self.window_is_open(now)
     }
 
     /// Whether another piece may be requested from outside.
-    pub(super) fn line_has_room(&self, now: Time) -> bool {
-        self.under_way_outside < self.intake.room(now, BEYOND)
+    pub(super) fn window_is_open(&self, now: Time) -> bool {
+        self.in_flight_outside < self.window.size(now, WINDOW_HEADROOM)
     }
 
-    pub(super) fn say_of_turns(&mut self, out: &mut Vec<Action>) {
-        let said = self.turns.outbox.drain(..);
-        out.extend(said.map(|(peer, ask)| Action::Send { peer, ask }));
+    pub(super) fn flush_lease_messages(&mut self, out: &mut Vec<Action>) {
+        let messages = self.leases.outbox.drain(..);
+        out.extend(messages.map(|(peer, ask)| Action::Send { peer, ask }));
     }
 
     /// Whether downloading from `id` requires a lease. A starved node is exempt.
-    pub(super) fn waits_for_leave(&self, now: Time, id: &NodeId) -> bool {
-        let free_after = if self.came.is_empty() { FREE_AT_FIRST } else { FREE_AFTER };
-        !self.locality.is_alone() && self.is_outside(id) && !self.locality.starves(now, free_after)
+    pub(super) fn needs_lease(&self, now: Time, id: &NodeId) -> bool {
+        let free_after =
+            if self.received.is_empty() { INITIAL_LEASE_BYPASS_TIMEOUTS } else { LEASE_BYPASS_TIMEOUTS };
+        !self.locality.is_alone() && self.is_outside(id) && !self.locality.is_starved(now, free_after)
     }
 
     /// A lease may be requested if no member has `piece`, or if members fail to deliver it.
-    pub(super) fn is_open(&self, now: Time, piece: u32) -> bool {
-        let near = self.inside.get(piece as usize).copied().unwrap_or(0);
+    pub(super) fn may_request_lease(&self, now: Time, piece: u32) -> bool {
+        let near = self.site_availability.get(piece as usize).copied().unwrap_or(0);
         // Ignore a seeder that referred us, since it also refers to other sites. Also ignore peers that failed and
         // have delivered nothing since.
-        let refuses = |peer: &Peer| peer.whole && peer.refusals.contains_key(&piece);
-        let in_vain = |peer: &Peer| peer.pieces.contains(piece) && (peer.failures > 0 || refuses(peer));
-        let claims =
-            || self.peers.iter().filter(|(id, peer)| in_vain(peer) && self.locality.is_near(id)).count();
+        let refuses = |peer: &Peer| peer.is_seeder && peer.referrals.contains_key(&piece);
+        let is_unreliable = |peer: &Peer| peer.pieces.contains(piece) && (peer.failures > 0 || refuses(peer));
+        let claims = || {
+            self.peers.iter().filter(|(id, peer)| is_unreliable(peer) && self.locality.is_member(id)).count()
+        };
         let is_inside = near > 0 && usize::from(near) > claims();
-        self.turns.is_open(now, piece) && (!is_inside || self.locality.starves(now, 1))
+        self.leases.may_request(now, piece) && (!is_inside || self.locality.is_starved(now, 1))
     }
 
     /// Requests a lease for a piece that the outside peer `id` has. Returns whether there was such a piece.
-    pub(super) fn seek_leave(&mut self, now: Time, id: NodeId, out: &mut Vec<Action>) -> bool {
-        if !self.waits_for_leave(now, &id) {
+    pub(super) fn request_lease(&mut self, now: Time, id: NodeId, out: &mut Vec<Action>) -> bool {
+        if !self.needs_lease(now, &id) {
             return false;
         }
-        let Some(piece) = self.choose(now, id, true) else { return false };
-        if self.turns.seek(now, piece, id) {
+        let Some(piece) = self.choose_piece(now, id, true) else { return false };
+        if self.leases.request(now, piece, id) {
             self.request(now, id, piece, out);
         }
         true
     }
 
     /// Returns leases for pieces that no known outside peer will serve now.
-    pub(super) fn give_unused_back(&mut self, now: Time) {
-        for piece in self.turns.unused() {
+    pub(super) fn release_unusable_leases(&mut self, now: Time) {
+        for piece in self.leases.unused() {
             let mut outside = self.peers.iter().filter(|(id, _)| self.is_outside(id));
-            if !outside.any(|(id, peer)| peer.may_be_asked(now) && self.gives(now, id, peer, piece)) {
-                self.turns.give_back(now, piece);
+            if !outside.any(|(id, peer)| peer.may_be_asked(now) && self.will_serve(now, id, peer, piece)) {
+                self.leases.release(now, piece);
             }
         }
     }
 
-    pub(super) fn said(&mut self, now: Time, peer: NodeId, ask: &Ask) {
-        if !self.locality.is_near(&peer) || self.banned.contains(&peer) {
+    pub(super) fn on_lease_message(&mut self, now: Time, peer: NodeId, ask: &Ask) {
+        if !self.locality.is_member(&peer) || self.banned.contains(&peer) {
             return;
         }
-        self.turns.begins(&peer);
+        self.leases.restore_coordinator(&peer);
         match *ask {
-            Ask::MayBring { blob, piece } if piece < self.held.pieces() => {
-                let answer = match self.who_brings(now, peer, piece) {
-                    Some(who) => Ask::Brings { blob, piece, who },
-                    None => Ask::Wait { blob, piece },
+            Ask::RequestLease { blob, piece } if piece < self.held.pieces() => {
+                let answer = match self.resolve_lease_request(now, peer, piece) {
+                    Some(who) => Ask::LeaseHolder { blob, piece, who },
+                    None => Ask::LeaseQueued { blob, piece },
                 };
-                self.turns.outbox.push((peer, answer));
+                self.leases.outbox.push((peer, answer));
             }
-            Ask::Wait { piece, .. } => self.turns.waits(now, peer, piece),
-            Ask::Brings { piece, who, .. } if !self.held.contains(piece) && piece < self.held.pieces() => {
+            Ask::LeaseQueued { piece, .. } => self.leases.on_queued(now, peer, piece),
+            Ask::LeaseHolder { piece, who, .. }
+                if !self.held.contains(piece) && piece < self.held.pieces() =>
+            {
                 // A piece leased to a banned peer must be fetched again.
                 let who = if self.banned.contains(&who) { self.me } else { who };
-                self.turns.told(now, peer, piece, who);
+                self.leases.on_holder(now, peer, piece, who);
             }
-            Ask::Cancel { piece, .. } => self.turns.given_back(now, peer, piece),
+            Ask::Cancel { piece, .. } => self.leases.on_release(now, peer, piece),
             _ => {}
         }
     }
 
     /// The member that has `piece` or its lease, granting it to `peer` if possible. `None` if `peer` must wait.
-    fn who_brings(&mut self, now: Time, peer: NodeId, piece: u32) -> Option<NodeId> {
+    fn resolve_lease_request(&mut self, now: Time, peer: NodeId, piece: u32) -> Option<NodeId> {
         if self.held.contains(piece) {
             return Some(self.me);
         }
-        let is_inside = self.inside.get(piece as usize).is_some_and(|near| *near > 0);
-        let mut near = self.peers.iter().filter(|(id, _)| is_inside && self.locality.is_near(id));
+        let is_inside = self.site_availability.get(piece as usize).is_some_and(|near| *near > 0);
+        let mut near = self.peers.iter().filter(|(id, _)| is_inside && self.locality.is_member(id));
         let has = near
             .find(|(id, other)| {
-                **id != peer && !other.whole && other.failures == 0 && other.pieces.contains(piece)
+                **id != peer && !other.is_seeder && other.failures == 0 && other.pieces.contains(piece)
             })
             .map(|(id, _)| *id);
-        has.or_else(|| self.turns.asked(now, peer, piece))
+        has.or_else(|| self.leases.on_request(now, peer, piece))
     }
 }
 
@@ -151,27 +155,27 @@ mod tests {
     use super::*;
     use crate::digest::Digest;
     use crate::identity::PublicKey;
-    use crate::transfer::outline::PIECE_BYTES;
+    use crate::transfer::piece_hashes::PIECE_BYTES;
     use crate::transfer::wire::{Answer, Have};
-    use crate::transfer::{Outline, PieceSet};
+    use crate::transfer::{PieceHashes, PieceSet};
 
     #[test]
-    fn a_warden_that_was_late_once_minds_turns_again_when_it_speaks() {
+    fn a_skipped_coordinator_is_restored_when_it_responds() {
         let (me, blob) = (PublicKey([1; 32]), Digest([5; 32]));
         let site: Vec<NodeId> = (1..=3).map(|number| PublicKey([number; 32])).collect();
         let mut download = Download::new(me, blob, 9, PieceSet::none(1), None, 1).with_site(Time(0), &site);
-        download.turns.is_absent(&site[1]);
-        assert_eq!(download.turns.wardens().count(), 2);
-        let said = Event::Said { peer: site[1], ask: Ask::Wait { blob, piece: 0 } };
-        download.handle(Time(600), said, &mut Vec::new());
-        assert_eq!(download.turns.wardens().count(), 3);
+        download.leases.suspend_coordinator(&site[1]);
+        assert_eq!(download.leases.coordinators().count(), 2);
+        let messages = Event::LeaseMessage { peer: site[1], ask: Ask::LeaseQueued { blob, piece: 0 } };
+        download.handle(Time(600), messages, &mut Vec::new());
+        assert_eq!(download.leases.coordinators().count(), 3);
     }
 
     const PUBLISHER: NodeId = PublicKey([99; 32]);
 
     fn found(download: &mut Download, now: Time, peer: NodeId, pieces: &PieceSet) -> Vec<Action> {
         let mut out = Vec::new();
-        download.handle(now, Event::Found { peer, hinted: true }, &mut out);
+        download.handle(now, Event::PeerFound { peer, hinted: true }, &mut out);
         let answer = Answer::Have(Have::new(download.blob(), download.bytes(), pieces, Vec::new()));
         download.handle(now, Event::Answered { peer, answer }, &mut out);
         out
@@ -179,13 +183,14 @@ mod tests {
 
     /// A download and another member in a site of nine. Neither is a coordinator.
     fn members() -> (Download, NodeId) {
-        let outline = Arc::new(Outline::of(&vec![7; 16 * PIECE_BYTES as usize]).unwrap());
-        let (blob, bytes) = (outline.blob(), outline.bytes());
+        let hashes = Arc::new(PieceHashes::of(&vec![7; 16 * PIECE_BYTES as usize]).unwrap());
+        let (blob, bytes) = (hashes.blob(), hashes.bytes());
         let site: Vec<NodeId> = (1..=9).map(|number| PublicKey([number; 32])).collect();
-        let turns = Turns::new(site[0], site[1..].iter().copied(), blob);
-        let mut others = site.iter().filter(|node| turns.wardens().all(|warden| warden != **node));
+        let leases = Leases::new(site[0], site[1..].iter().copied(), blob);
+        let mut others =
+            site.iter().filter(|node| leases.coordinators().all(|coordinator| coordinator != **node));
         let (me, other) = (*others.next().unwrap(), *others.next().unwrap());
-        let download = Download::new(me, blob, bytes, PieceSet::none(16), Some(outline), 1);
+        let download = Download::new(me, blob, bytes, PieceSet::none(16), Some(hashes), 1);
         (download.with_site(Time(0), &site), other)
     }
 
@@ -193,8 +198,12 @@ mod tests {
     fn asks_outside(download: &mut Download, now: Time, sought: Vec<Action>, who: NodeId) -> bool {
         let mut out = Vec::new();
         for action in sought {
-            if let Action::Send { peer, ask: Ask::MayBring { blob, piece } } = action {
-                download.handle(now, Event::Said { peer, ask: Ask::Brings { blob, piece, who } }, &mut out);
+            if let Action::Send { peer, ask: Ask::RequestLease { blob, piece } } = action {
+                download.handle(
+                    now,
+                    Event::LeaseMessage { peer, ask: Ask::LeaseHolder { blob, piece, who } },
+                    &mut out,
+                );
             }
         }
         download.handle(now, Event::Wake, &mut out);
@@ -204,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn who_starves_uses_the_room_that_it_kept_for_leaves() {
+    fn a_starved_node_uses_the_capacity_reserved_for_leases() {
         let (mut download, _) = members();
         let sought = found(&mut download, Time(14_900), PUBLISHER, &PieceSet::all(16));
         let me = download.me;
@@ -212,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_what_is_brought_in_by_who_served_wrong_bytes() {
+    fn does_not_wait_for_a_banned_lease_holder() {
         for lies in [false, true] {
             let (mut download, other) = members();
             found(&mut download, Time(0), other, &PieceSet::none(16));

@@ -11,11 +11,11 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::allowance::Allowance;
-use super::egress::{Egress, Purse};
-use super::flight::Flight;
+use super::egress::{BudgetState, Egress};
+use super::first_copies::{DirectSend, FirstCopies};
 use super::groups::Share;
-use super::spread::{Haste, Spread};
+use super::in_flight::InFlight;
+use super::token_bucket::TokenBucket;
 use super::wire::PEERS_NAMED_MAX;
 use crate::digest::Digest;
 use crate::identity::NodeId;
@@ -32,7 +32,7 @@ pub const SMALL_BYTES_MAX: u64 = 256 * 1024;
 pub const COPIES_FROM_RELAY: usize = 3;
 
 /// How long a grant is remembered: longer than a whole fleet takes to start staging a release.
-pub const GRANT_MEMORY: Span = Span::seconds(600);
+pub const GRANT_TTL: Span = Span::seconds(600);
 
 /// Pieces whose receivers are remembered, at most; the oldest are forgotten and may be copied again.
 pub const GRANTS_MAX: usize = 16_384;
@@ -60,7 +60,7 @@ pub fn weight(blob_bytes: u64) -> usize {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum HolderRole {
     /// It had the complete blob without fetching it in this run: a publisher, or a node that updated long ago.
     Origin,
     /// It fetches the blob now or did so in this run.
@@ -68,12 +68,12 @@ pub enum Standing {
 }
 
 /// Blob digest and piece index.
-pub type PieceName = (Digest, u32);
+pub type PieceId = (Digest, u32);
 
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted<'a> {
-    pub piece: PieceName,
-    pub of: u64,
+pub struct PieceRequest<'a> {
+    pub piece: PieceId,
+    pub blob_bytes: u64,
     pub share: Share,
     /// The share's length, as counted against the cap.
     pub bytes: u32,
@@ -81,13 +81,13 @@ pub struct Wanted<'a> {
     pub tried: &'a [NodeId],
     /// The requester accepts no more referrals.
     pub insist: bool,
-    pub standing: Standing,
+    pub role: HolderRole,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum UploadDecision {
     /// Granted. The piece is sent in its turn.
-    Wait,
+    Queued,
     /// Peers that have the piece or soon will: 1 to [`PEERS_NAMED_MAX`].
     Refer(Vec<NodeId>),
     /// Retry later.
@@ -98,32 +98,32 @@ pub enum Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Serve {
     pub peer: NodeId,
-    pub piece: PieceName,
+    pub piece: PieceId,
     pub share: Share,
     /// Send one message per group, so that the receiver can relay the first before the last arrives.
-    pub apart: bool,
+    pub as_groups: bool,
 }
 
 #[derive(Clone, Copy)]
-struct Granted {
-    piece: PieceName,
+struct GrantedRequest {
+    piece: PieceId,
     share: Share,
     bytes: u32,
     weight: usize,
 }
 
-fn total_weight<'a>(requests: impl IntoIterator<Item = &'a Granted>) -> usize {
+fn total_weight<'a>(requests: impl IntoIterator<Item = &'a GrantedRequest>) -> usize {
     requests.into_iter().map(|granted| granted.weight).sum()
 }
 
 #[derive(Default)]
 struct Asker {
-    waiting: VecDeque<Granted>,
-    sending: Vec<Granted>,
+    waiting: VecDeque<GrantedRequest>,
+    sending: Vec<GrantedRequest>,
 }
 
 impl Asker {
-    fn has(&self, piece: PieceName) -> bool {
+    fn has(&self, piece: PieceId) -> bool {
         self.sending.iter().chain(&self.waiting).any(|other| other.piece == piece)
     }
 }
@@ -133,33 +133,33 @@ pub struct Upload {
     pub egress: Egress,
     /// A relay refers site members only to each other, or they would look outside for a piece that is already inside.
     site: BTreeSet<NodeId>,
-    allowance: Option<Allowance>,
+    bucket: Option<TokenBucket>,
     askers: BTreeMap<NodeId, Asker>,
     /// Peers with queued requests.
-    turns: VecDeque<NodeId>,
+    round_robin: VecDeque<NodeId>,
     /// Total weight of the pieces being sent.
     sending: usize,
-    spread: Spread,
-    flight: Flight,
+    first_copies: FirstCopies,
+    in_flight: InFlight,
     /// When slow start allows the next send without an acknowledgement.
-    waits: Option<Time>,
-    grants: BTreeMap<PieceName, Vec<NodeId>>,
-    grant_order: VecDeque<(Time, PieceName)>,
+    blocked_until: Option<Time>,
+    grants: BTreeMap<PieceId, Vec<NodeId>>,
+    grant_order: VecDeque<(Time, PieceId)>,
 }
 
 impl Upload {
     /// With a cap on payload bytes, or none.
-    pub fn new(allowance: Option<Allowance>) -> Self {
+    pub fn new(bucket: Option<TokenBucket>) -> Self {
         Self {
             egress: Egress::default(),
             site: BTreeSet::new(),
-            allowance,
+            bucket,
             askers: BTreeMap::new(),
-            turns: VecDeque::new(),
+            round_robin: VecDeque::new(),
             sending: 0,
-            spread: Spread::default(),
-            flight: Flight::default(),
-            waits: None,
+            first_copies: FirstCopies::default(),
+            in_flight: InFlight::default(),
+            blocked_until: None,
             grants: BTreeMap::new(),
             grant_order: VecDeque::new(),
         }
@@ -171,114 +171,117 @@ impl Upload {
 
     /// `None` removes the cap.
     pub fn set_rate(&mut self, now: Time, bytes_per_second: Option<u64>) {
-        match (&mut self.allowance, bytes_per_second) {
-            (Some(allowance), Some(rate)) => allowance.set_rate(now, rate),
-            (allowance, rate) => *allowance = rate.map(|rate| Allowance::new(rate, now)),
+        match (&mut self.bucket, bytes_per_second) {
+            (Some(bucket), Some(rate)) => bucket.set_rate(now, rate),
+            (bucket, rate) => *bucket = rate.map(|rate| TokenBucket::new(rate, now)),
         }
     }
 
     /// Decides on a request for a piece that we hold.
-    pub fn request(&mut self, now: Time, peer: NodeId, wanted: Wanted<'_>) -> Verdict {
+    pub fn request(&mut self, now: Time, peer: NodeId, wanted: PieceRequest<'_>) -> UploadDecision {
         self.forget_old_grants(now);
         if self.askers.get(&peer).is_some_and(|asker| asker.has(wanted.piece)) {
-            return Verdict::Wait;
+            return UploadDecision::Queued;
         }
-        let spent = self.egress.judge(wanted.piece, wanted.bytes) == Purse::Spent;
-        let has_room = self.allowance.as_mut().is_none_or(|cap| cap.is_open(now));
-        let is_small = wanted.of <= SMALL_BYTES_MAX && has_room && !spent;
-        let is_origin = wanted.standing == Standing::Origin;
-        let is_backlogged = is_origin && self.flight.is_backlogged(now);
+        let spent = self.egress.budget_state(wanted.piece, wanted.bytes) == BudgetState::Spent;
+        let has_capacity = self.bucket.as_mut().is_none_or(|cap| cap.is_open(now));
+        let is_small = wanted.blob_bytes <= SMALL_BYTES_MAX && has_capacity && !spent;
+        let is_origin = wanted.role == HolderRole::Origin;
+        let is_backlogged = is_origin && self.in_flight.is_backlogged(now);
         let is_small = is_small && is_origin && !is_backlogged;
-        let haste = if is_small { self.spread.haste(now, wanted.piece) } else { Haste::None };
-        if haste == Haste::Soon && !wanted.insist {
-            return Verdict::Busy;
+        let direct =
+            if is_small { self.first_copies.check_direct_send(now, wanted.piece) } else { DirectSend::None };
+        if direct == DirectSend::Soon && !wanted.insist {
+            return UploadDecision::Busy;
         }
         // A relay with spare capacity serves at once: the peers it would refer to are just as busy.
-        let is_relay = wanted.standing == Standing::Relay;
-        let gives = is_relay && !spent && self.flight.has_room(now, self.waiting());
-        if !wanted.share.completes && !gives {
+        let is_relay = wanted.role == HolderRole::Relay;
+        let relays_now = is_relay && !spent && self.in_flight.has_capacity(now, self.waiting());
+        if !wanted.share.completes && !relays_now {
             // More groups are on their way. The request can be served in full or referred then.
-            return Verdict::Busy;
+            return UploadDecision::Busy;
         }
-        if haste != Haste::Now
-            && !gives
+        if direct != DirectSend::Now
+            && !relays_now
             && let Some(peers) = self.referral(peer, &wanted, spent)
         {
             if spent {
-                self.egress.referred(&wanted.piece.0);
+                self.egress.count_referral(&wanted.piece.0);
             }
-            return Verdict::Refer(peers);
+            return UploadDecision::Refer(peers);
         }
         if spent
-            && (self.is_on_its_way(peer, wanted.piece) || !self.egress.is_stranded(now, wanted.piece, peer))
+            && (self.is_pending_for_other(peer, wanted.piece)
+                || !self.egress.is_stranded(now, wanted.piece, peer))
         {
-            return Verdict::Busy;
+            return UploadDecision::Busy;
         }
         // A second copy would only queue up behind the first ones.
         if is_backlogged && self.grants.contains_key(&wanted.piece) {
-            return Verdict::Busy;
+            return UploadDecision::Busy;
         }
-        if is_origin && haste != Haste::Now && !wanted.insist && !self.spread.may_have(now, peer) {
-            return Verdict::Busy;
+        if is_origin && direct != DirectSend::Now && !wanted.insist && !self.first_copies.may_grant(now, peer)
+        {
+            return UploadDecision::Busy;
         }
         if !self.askers.contains_key(&peer) && self.askers.len() >= ASKERS_MAX {
-            return Verdict::Busy;
+            return UploadDecision::Busy;
         }
         let asker = self.askers.entry(peer).or_default();
         if total_weight(&asker.waiting) >= WAITING_PER_PEER_MAX * PIECE_WEIGHT {
-            return Verdict::Busy;
+            return UploadDecision::Busy;
         }
         if asker.waiting.is_empty() {
-            self.turns.push_back(peer);
+            self.round_robin.push_back(peer);
         }
-        let Wanted { piece, share, bytes, .. } = wanted;
-        asker.waiting.push_back(Granted { piece, share, bytes, weight: weight(wanted.of) });
+        let PieceRequest { piece, share, bytes, .. } = wanted;
+        asker.waiting.push_back(GrantedRequest { piece, share, bytes, weight: weight(wanted.blob_bytes) });
         self.egress.charge(wanted.piece, wanted.bytes);
         self.grant(now, peer, wanted.piece);
-        if haste == Haste::Now {
-            self.flight.hurries(wanted.piece.0);
-            self.spread.given_in_haste(now, peer, wanted.piece);
+        if direct == DirectSend::Now {
+            self.in_flight.skip_slow_start(wanted.piece.0);
+            self.first_copies.record_direct_send(now, peer, wanted.piece);
         } else if is_origin {
-            self.spread.given(now, peer, wanted.piece);
+            self.first_copies.record_grant(now, peer, wanted.piece);
         }
-        Verdict::Wait
+        UploadDecision::Queued
     }
 
     /// The next piece to send, if the cap and windows allow one. The driver must report each with [`Upload::sent`].
     pub fn next(&mut self, now: Time) -> Option<Serve> {
-        self.waits = None;
-        if self.is_full() || !self.allowance.as_mut().is_none_or(|cap| cap.is_open(now)) {
+        self.blocked_until = None;
+        if self.is_full() || !self.bucket.as_mut().is_none_or(|cap| cap.is_open(now)) {
             return None;
         }
-        let (flight, mut waits) = (&self.flight, None::<Time>);
-        let turn = self.turns.iter().position(|peer| {
+        let (flight, mut waits) = (&self.in_flight, None::<Time>);
+        let turn = self.round_robin.iter().position(|peer| {
             let Some(first) = self.free_asker(peer).and_then(|asker| asker.waiting.front()) else {
                 return false;
             };
-            let until = flight.waits(now, first.piece.0);
+            let until = flight.blocked_until(now, first.piece.0);
             waits = waits.into_iter().chain(until).min();
             until.is_none()
         });
-        self.waits = waits.filter(|_| turn.is_none());
+        self.blocked_until = waits.filter(|_| turn.is_none());
         let turn = turn?;
-        let peer = self.turns.remove(turn)?;
+        let peer = self.round_robin.remove(turn)?;
         let asker = self.askers.get_mut(&peer)?;
         let granted = asker.waiting.pop_front()?;
-        let Granted { piece, share, .. } = granted;
+        let GrantedRequest { piece, share, .. } = granted;
         asker.sending.push(granted);
         if !asker.waiting.is_empty() {
-            self.turns.push_back(peer);
+            self.round_robin.push_back(peer);
         }
         self.sending += granted.weight;
-        if let Some(cap) = &mut self.allowance {
+        if let Some(cap) = &mut self.bucket {
             cap.spend(now, u64::from(granted.bytes));
         }
-        let apart = !share.completes || share.groups.count() > 1 && self.flight.is_slow();
+        let apart = !share.completes || share.groups.count() > 1 && self.in_flight.is_slow();
         if share.completes {
             // Only completed pieces are acknowledged.
-            self.flight.left(now, peer, piece);
+            self.in_flight.on_sent(now, peer, piece);
         }
-        Some(Serve { peer, piece, share, apart })
+        Some(Serve { peer, piece, share, as_groups: apart })
     }
 
     fn is_full(&self) -> bool {
@@ -298,58 +301,58 @@ impl Upload {
         let Some(at) = asker.sending.iter().position(|granted| granted.piece == serve.piece) else {
             return;
         };
-        let Granted { bytes, weight, .. } = asker.sending.swap_remove(at);
+        let GrantedRequest { bytes, weight, .. } = asker.sending.swap_remove(at);
         self.sending -= weight;
         if asker.sending.is_empty() && asker.waiting.is_empty() {
             self.askers.remove(&serve.peer);
         }
         if delivered {
-            self.egress.received(&serve.piece.0, serve.peer);
+            self.egress.add_receiver(&serve.piece.0, serve.peer);
         } else {
-            self.flight.forget(serve.peer, |piece| piece == serve.piece);
+            self.in_flight.forget(serve.peer, |piece| piece == serve.piece);
             self.revoke(serve.peer, serve.piece, bytes, false);
         }
     }
 
     /// The peer reports pieces that it received from any source.
-    pub fn has(&mut self, now: Time, peer: NodeId, blob: Digest, pieces: &[u32]) {
+    pub fn on_report(&mut self, now: Time, peer: NodeId, blob: Digest, pieces: &[u32]) {
         for piece in pieces {
-            self.spread.has(now, peer, (blob, *piece));
-            self.flight.came(now, peer, (blob, *piece));
+            self.first_copies.on_report(now, peer, (blob, *piece));
+            self.in_flight.on_ack(now, peer, (blob, *piece));
         }
     }
 
     /// Drops the request if it is still queued.
-    pub fn cancel(&mut self, peer: NodeId, piece: PieceName) {
+    pub fn cancel(&mut self, peer: NodeId, piece: PieceId) {
         self.drop_waiting(peer, |waiting| waiting == piece);
     }
 
     /// The peer no longer needs anything of `blob`.
     pub fn forget(&mut self, peer: NodeId, blob: Digest) {
         self.drop_waiting(peer, |(waiting, _)| waiting == blob);
-        self.flight.forget(peer, |(left, _)| left == blob);
+        self.in_flight.forget(peer, |(left, _)| left == blob);
     }
 
     /// Revokes the peer's undelivered grants.
-    pub fn lost(&mut self, peer: NodeId) {
+    pub fn on_disconnect(&mut self, peer: NodeId) {
         self.drop_waiting(peer, |_| true);
         if let Some(asker) = self.askers.remove(&peer) {
             self.sending -= total_weight(&asker.sending);
-            for Granted { piece, bytes, .. } in asker.sending {
+            for GrantedRequest { piece, bytes, .. } in asker.sending {
                 self.revoke(peer, piece, bytes, true);
             }
         }
-        self.egress.lost(peer);
-        self.spread.lost(peer);
-        self.flight.forget(peer, |_| true);
+        self.egress.on_disconnect(peer);
+        self.first_copies.on_disconnect(peer);
+        self.in_flight.forget(peer, |_| true);
     }
 
     /// When to call [`Upload::next`] again. `None` if time alone will not unblock anything.
     pub fn next_deadline(&self) -> Option<Time> {
-        if self.is_full() || !self.turns.iter().any(|peer| self.free_asker(peer).is_some()) {
+        if self.is_full() || !self.round_robin.iter().any(|peer| self.free_asker(peer).is_some()) {
             return None;
         }
-        self.allowance.iter().map(Allowance::opens_at).chain(self.waits).max()
+        self.bucket.iter().map(TokenBucket::opens_at).chain(self.blocked_until).max()
     }
 
     /// Counts the queued requests of all peers.
@@ -359,16 +362,16 @@ impl Upload {
 
     /// Untried peers that were granted the piece. `None` means serve it: the requester insists, already has a grant, or
     /// too few copies were sent. With a spent budget it must have tried everyone.
-    fn referral(&self, peer: NodeId, wanted: &Wanted<'_>, spent: bool) -> Option<Vec<NodeId>> {
+    fn referral(&self, peer: NodeId, wanted: &PieceRequest<'_>, spent: bool) -> Option<Vec<NodeId>> {
         if spent {
-            return self.referral_for_all(peer, wanted);
+            return self.referral_over_budget(peer, wanted);
         }
         let granted = self.grants.get(&wanted.piece)?;
-        let copies = match wanted.standing {
-            Standing::Origin => COPIES_FROM_ORIGIN,
-            Standing::Relay => COPIES_FROM_RELAY,
+        let copies = match wanted.role {
+            HolderRole::Origin => COPIES_FROM_ORIGIN,
+            HolderRole::Relay => COPIES_FROM_RELAY,
         };
-        let inside = wanted.standing == Standing::Relay && self.site.contains(&peer);
+        let inside = wanted.role == HolderRole::Relay && self.site.contains(&peer);
         let counts = |other: &&NodeId| !inside || self.site.contains(*other);
         let enough = granted.iter().filter(counts).count() >= copies;
         if wanted.insist || !enough || granted.contains(&peer) {
@@ -380,7 +383,7 @@ impl Upload {
     }
 
     /// Untried peers that were granted the piece or, if none is remembered, that received any of its blob.
-    fn referral_for_all(&self, peer: NodeId, wanted: &Wanted<'_>) -> Option<Vec<NodeId>> {
+    fn referral_over_budget(&self, peer: NodeId, wanted: &PieceRequest<'_>) -> Option<Vec<NodeId>> {
         let granted = self.grants.get(&wanted.piece).into_iter().flatten().rev().copied();
         let mut peers: Vec<NodeId> = granted.filter(|granted| *granted != peer).collect();
         if peers.is_empty() {
@@ -392,12 +395,12 @@ impl Upload {
     }
 
     /// Whether the piece is queued or being sent to another peer, which could then relay it.
-    fn is_on_its_way(&self, peer: NodeId, piece: PieceName) -> bool {
+    fn is_pending_for_other(&self, peer: NodeId, piece: PieceId) -> bool {
         let others = self.grants.get(&piece).into_iter().flatten().filter(|other| **other != peer);
         others.filter_map(|other| self.askers.get(other)).any(|asker| asker.has(piece))
     }
 
-    fn grant(&mut self, now: Time, peer: NodeId, piece: PieceName) {
+    fn grant(&mut self, now: Time, peer: NodeId, piece: PieceId) {
         let granted = self.grants.entry(piece).or_default();
         if granted.is_empty() {
             self.grant_order.push_back((now, piece));
@@ -413,8 +416,8 @@ impl Upload {
     }
 
     /// `maybe_sent` says that part of the piece may have gone out.
-    fn revoke(&mut self, peer: NodeId, piece: PieceName, bytes: u32, unknown: bool) {
-        self.spread.forget(piece);
+    fn revoke(&mut self, peer: NodeId, piece: PieceId, bytes: u32, maybe_sent: bool) {
+        self.first_copies.forget(piece);
         if let Some(granted) = self.grants.get_mut(&piece) {
             granted.retain(|other| *other != peer);
             if granted.is_empty() {
@@ -423,11 +426,11 @@ impl Upload {
                 self.grant_order.retain(|(_, other)| *other != piece);
             }
         }
-        self.egress.refund(piece, bytes, unknown, self.grants.contains_key(&piece));
+        self.egress.refund(piece, bytes, maybe_sent, self.grants.contains_key(&piece));
     }
 
     fn forget_old_grants(&mut self, now: Time) {
-        while self.grant_order.front().is_some_and(|(at, _)| now.since(*at) > GRANT_MEMORY) {
+        while self.grant_order.front().is_some_and(|(at, _)| now.since(*at) > GRANT_TTL) {
             self.forget_oldest_grant();
         }
     }
@@ -435,22 +438,22 @@ impl Upload {
     fn forget_oldest_grant(&mut self) {
         if let Some((_, piece)) = self.grant_order.pop_front() {
             self.grants.remove(&piece);
-            self.spread.forget(piece);
+            self.first_copies.forget(piece);
         }
     }
 
-    fn drop_waiting(&mut self, peer: NodeId, unwanted: impl Fn(PieceName) -> bool) {
+    fn drop_waiting(&mut self, peer: NodeId, unwanted: impl Fn(PieceId) -> bool) {
         let Some(asker) = self.askers.get_mut(&peer) else { return };
         let (dropped, kept) = asker.waiting.drain(..).partition(|granted| unwanted(granted.piece));
         asker.waiting = kept;
-        let dropped: VecDeque<Granted> = dropped;
+        let dropped: VecDeque<GrantedRequest> = dropped;
         if asker.waiting.is_empty() {
-            self.turns.retain(|turn| *turn != peer);
+            self.round_robin.retain(|turn| *turn != peer);
             if asker.sending.is_empty() {
                 self.askers.remove(&peer);
             }
         }
-        for Granted { piece, bytes, .. } in dropped {
+        for GrantedRequest { piece, bytes, .. } in dropped {
             self.revoke(peer, piece, bytes, false);
         }
     }

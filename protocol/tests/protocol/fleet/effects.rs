@@ -3,7 +3,7 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::{Event, Outbox, Record, Verdict, Work, WriteId};
+use groundswell_protocol::node::{Event, InputVerdict, Outbox, Record, Work, WriteId};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::version::AgentVersion;
@@ -14,7 +14,7 @@ pub(crate) enum Effect {
     Send(NodeId, Vec<u8>),
     Broadcast(Vec<u8>),
     BroadcastTo(AgentVersion, Vec<u8>),
-    Verdict(Verdict),
+    Verdict(InputVerdict),
     Persist(WriteId, Record),
     Forget(Vec<u8>),
     Fetch(Work),
@@ -32,7 +32,7 @@ pub(crate) enum Effect {
 pub(crate) struct Effects(pub(crate) Vec<Effect>);
 
 impl Effects {
-    pub(crate) fn verdict(&self) -> Option<Verdict> {
+    pub(crate) fn verdict(&self) -> Option<InputVerdict> {
         self.0.iter().find_map(|effect| match effect {
             Effect::Verdict(verdict) => Some(verdict.clone()),
             _ => None,
@@ -67,8 +67,8 @@ impl Outbox for Effects {
     fn broadcast_to(&mut self, agents: AgentVersion, frame: Vec<u8>) {
         self.0.push(Effect::BroadcastTo(agents, frame));
     }
-    fn verdict(&mut self, verdict: Verdict) {
-        assert!(self.verdict_is_first(), "at most one verdict per input");
+    fn verdict(&mut self, verdict: InputVerdict) {
+        assert!(self.has_no_verdict(), "at most one verdict per input");
         self.0.push(Effect::Verdict(verdict));
     }
     fn persist(&mut self, id: WriteId, record: Record) {
@@ -108,7 +108,7 @@ impl Outbox for Effects {
 }
 
 impl Effects {
-    fn verdict_is_first(&self) -> bool {
+    fn has_no_verdict(&self) -> bool {
         self.verdict().is_none()
     }
 }

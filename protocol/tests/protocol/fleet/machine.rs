@@ -11,22 +11,22 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
 
-use super::reader::Remembering;
+use super::reader::CachingReader;
 
 /// How the disk responds to writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskMode {
     /// Writes become durable.
-    Sound,
+    Healthy,
     /// Writes stay queued and are not acknowledged.
-    Held,
+    Stalled,
     /// Writes are reported as failed.
     Failing,
 }
 
 /// A queued disk operation.
 #[derive(Clone, Debug)]
-pub(crate) enum DiskWork {
+pub(crate) enum DiskOp {
     Write(WriteId, Record),
     Forget(Vec<u8>),
 }
@@ -34,9 +34,9 @@ pub(crate) enum DiskWork {
 pub(crate) struct Disk {
     pub(crate) mode: DiskMode,
     pub(crate) durable: BTreeMap<Vec<u8>, Record>,
-    pub(crate) queue: VecDeque<DiskWork>,
+    pub(crate) queue: VecDeque<DiskOp>,
     /// Counted across restarts.
-    pub(crate) asked: u64,
+    pub(crate) write_count: u64,
 }
 
 impl Disk {
@@ -44,29 +44,29 @@ impl Disk {
     pub(crate) fn flush(&mut self, id: WriteId, fleet: FleetId) {
         while let Some(work) = self.queue.pop_front() {
             match work {
-                DiskWork::Write(number, record) => {
+                DiskOp::Write(number, record) => {
                     self.durable.insert(record.key(fleet), record);
                     if number >= id {
                         break;
                     }
                 }
-                DiskWork::Forget(key) => {
+                DiskOp::Forget(key) => {
                     self.durable.remove(&key);
                 }
             }
         }
     }
 
-    pub(crate) fn newest(&self) -> Option<WriteId> {
+    pub(crate) fn last_pending_write(&self) -> Option<WriteId> {
         self.queue.iter().rev().find_map(|work| match work {
-            DiskWork::Write(id, _) => Some(*id),
-            DiskWork::Forget(_) => None,
+            DiskOp::Write(id, _) => Some(*id),
+            DiskOp::Forget(_) => None,
         })
     }
 
     /// Drops all queued operations except writes before `id`.
     pub(crate) fn fail(&mut self, id: WriteId) {
-        self.queue.retain(|work| matches!(work, DiskWork::Write(number, _) if *number < id));
+        self.queue.retain(|work| matches!(work, DiskOp::Write(number, _) if *number < id));
     }
 }
 
@@ -74,12 +74,12 @@ pub(crate) struct Machine {
     pub(crate) key: KeyPair,
     pub(crate) id: NodeId,
     pub(crate) components: BTreeSet<ComponentName>,
-    pub(crate) reader: Arc<Remembering>,
+    pub(crate) reader: Arc<CachingReader>,
     pub(crate) version: AgentVersion,
     /// Absent while the agent is down.
     pub(crate) node: Option<Node>,
     /// Incremented on each boot and crash, to discard callbacks scheduled earlier.
-    pub(crate) start: u64,
+    pub(crate) generation: u64,
     pub(crate) disk: Disk,
     /// The running tree of each component.
     pub(crate) runs: BTreeMap<ComponentName, Digest>,
@@ -92,7 +92,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(key: KeyPair, components: BTreeSet<ComponentName>, reader: Arc<Remembering>) -> Self {
+    pub(crate) fn new(key: KeyPair, components: BTreeSet<ComponentName>, reader: Arc<CachingReader>) -> Self {
         Self {
             id: key.public(),
             key,
@@ -100,8 +100,13 @@ impl Machine {
             reader,
             version: AgentVersion::OWN,
             node: None,
-            start: 0,
-            disk: Disk { mode: DiskMode::Sound, durable: BTreeMap::new(), queue: VecDeque::new(), asked: 0 },
+            generation: 0,
+            disk: Disk {
+                mode: DiskMode::Healthy,
+                durable: BTreeMap::new(),
+                queue: VecDeque::new(),
+                write_count: 0,
+            },
             runs: BTreeMap::new(),
             slot: BTreeMap::new(),
             stops: BTreeSet::new(),
@@ -111,10 +116,10 @@ impl Machine {
 
     /// Starts the agent from what is durable.
     pub(crate) fn boot(&mut self, fleet: FleetId) {
-        self.start += 1;
+        self.generation += 1;
         self.stops.clear();
         let config = Config { fleet, key: self.key.clone(), components: self.components.clone() };
-        let salt = [&self.id.0[..], &self.start.to_le_bytes()].concat();
+        let salt = [&self.id.0[..], &self.generation.to_le_bytes()].concat();
         let records: Vec<Record> = self.disk.durable.values().rev().cloned().collect();
         let entropy = Entropy(Digest::of(&salt).0);
         let node = Node::reading(config, records, entropy, self.reader.clone());
@@ -124,7 +129,7 @@ impl Machine {
     /// Kills the agent and its services. Pending writes are lost.
     pub(crate) fn crash(&mut self) {
         self.node = None;
-        self.start += 1;
+        self.generation += 1;
         self.disk.queue.clear();
         self.runs.clear();
     }

@@ -1,12 +1,12 @@
 //! An in-memory test fleet: real nodes and keys, virtual time, and injectable network, disk and service faults. The
 //! invariant checker runs on every step.
 
+pub(crate) mod checker;
+mod driver;
 pub(crate) mod effects;
+pub(crate) mod fixtures;
 pub(crate) mod machine;
-pub(crate) mod papers;
-mod performing;
 pub(crate) mod reader;
-pub(crate) mod referee;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,9 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::{Installed, SlotRecord};
 use groundswell_protocol::node::status::{RolloutStatus, Signing, Status};
-use groundswell_protocol::node::{Entropy, Event, Input, Node, Record, Trouble, Verdict, Via, WriteId};
+use groundswell_protocol::node::{
+    DriverError, Entropy, Event, Input, InputVerdict, Node, Record, Via, WriteId,
+};
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::trust::census::Census;
@@ -27,11 +29,11 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::{Entry, Frame};
 
+use self::checker::{Checker, Published};
 use self::effects::{Effect, Effects};
-use self::machine::{DiskMode, DiskWork, Machine};
-use self::papers::{Papers, plan, web};
-use self::reader::Remembering;
-use self::referee::{Published, Referee};
+use self::fixtures::{Fixtures, plan, web};
+use self::machine::{DiskMode, DiskOp, Machine};
+use self::reader::CachingReader;
 
 #[derive(Clone)]
 pub(crate) struct Network {
@@ -44,13 +46,13 @@ pub(crate) struct Network {
     /// Partition of each node. Only nodes in the same partition can communicate.
     pub(crate) group: Vec<usize>,
     /// Two nodes behind NAT have no direct link, but still receive each other's gossip.
-    pub(crate) behind_routers: BTreeSet<usize>,
+    pub(crate) behind_nat: BTreeSet<usize>,
     /// Whether linked nodes exchange their agent versions.
-    pub(crate) tells_versions: bool,
+    pub(crate) exchanges_versions: bool,
 }
 
 /// An event scheduled for a machine.
-enum Happening {
+enum MachineEvent {
     Frame { from: usize, via: Via, bytes: Vec<u8> },
     Flush(WriteId),
     Stored(RolloutId),
@@ -61,28 +63,28 @@ enum Happening {
 }
 
 pub(crate) struct Fleet {
-    pub(crate) papers: Papers,
+    pub(crate) fixtures: Fixtures,
     pub(crate) now: Time,
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Network,
     /// (node, tree) pairs whose probes fail.
-    pub(crate) sick: BTreeSet<(usize, Digest)>,
+    pub(crate) unhealthy: BTreeSet<(usize, Digest)>,
     /// (node, tree) pairs whose probes return no result.
-    pub(crate) mute: BTreeSet<(usize, Digest)>,
+    pub(crate) health_unknown: BTreeSet<(usize, Digest)>,
     /// (node, tree) pairs whose activation fails.
     pub(crate) unstartable: BTreeSet<(usize, Digest)>,
     /// (node, tree) pairs whose activation crashes the machine.
-    pub(crate) deadly: BTreeSet<(usize, Digest)>,
+    pub(crate) crashing: BTreeSet<(usize, Digest)>,
     /// Nodes on which fetching and staging fail for lack of space.
-    pub(crate) full: BTreeSet<usize>,
+    pub(crate) disk_full: BTreeSet<usize>,
     /// Fetch duration by node; the default is 5 ms.
     pub(crate) fetch_ms: BTreeMap<usize, u64>,
     /// How long a version takes to start.
     pub(crate) start_ms: u64,
-    pub(crate) referee: Referee,
+    pub(crate) checker: Checker,
     pub(crate) events: Vec<(Time, usize, Event)>,
-    queue: BTreeMap<(Time, u64), (usize, u64, Happening)>,
-    number: u64,
+    queue: BTreeMap<(Time, u64), (usize, u64, MachineEvent)>,
+    event_counter: u64,
     generator: groundswell_protocol::node::entropy::Generator,
     wakes: BTreeMap<usize, (Time, u32)>,
 }
@@ -115,29 +117,29 @@ impl Fleet {
             Installed { active: Some(first_slot()), anchor: Some(first_slot()), ..Installed::default() };
         let record = Record::Installed { component: web(), installed: Box::new(installed) };
         for machine in &mut self.machines {
-            machine.disk.durable.insert(record.key(self.papers.fleet), record.clone());
+            machine.disk.durable.insert(record.key(self.fixtures.fleet), record.clone());
             machine.slot.insert(web(), first_slot().tree);
         }
     }
 
     /// A fleet of `count` nodes that have nothing installed and have not started.
     pub(crate) fn bare(count: usize) -> Self {
-        let papers = Papers::new(count);
-        let reader = Arc::new(Remembering::default());
-        let mut machines: Vec<Machine> = papers
+        let fixtures = Fixtures::new(count);
+        let reader = Arc::new(CachingReader::default());
+        let mut machines: Vec<Machine> = fixtures
             .nodes
             .iter()
             .map(|key| Machine::new(key.clone(), BTreeSet::from([web()]), Arc::clone(&reader)))
             .collect();
         for machine in &mut machines {
-            for fact in [&papers.policy_fact, &papers.census] {
+            for fact in [&fixtures.policy_fact, &fixtures.census] {
                 let record = Record::Fact(fact.signed.clone());
-                machine.disk.durable.insert(record.key(papers.fleet), record);
+                machine.disk.durable.insert(record.key(fixtures.fleet), record);
             }
         }
         let group = vec![0; count];
         Self {
-            papers,
+            fixtures,
             now: Time(1000),
             machines,
             network: Network {
@@ -146,20 +148,20 @@ impl Fleet {
                 duplicate_permille: 0,
                 jitter_ms: 4,
                 group,
-                behind_routers: BTreeSet::new(),
-                tells_versions: false,
+                behind_nat: BTreeSet::new(),
+                exchanges_versions: false,
             },
-            sick: BTreeSet::new(),
-            mute: BTreeSet::new(),
+            unhealthy: BTreeSet::new(),
+            health_unknown: BTreeSet::new(),
             unstartable: BTreeSet::new(),
-            deadly: BTreeSet::new(),
-            full: BTreeSet::new(),
+            crashing: BTreeSet::new(),
+            disk_full: BTreeSet::new(),
             fetch_ms: BTreeMap::new(),
             start_ms: 10,
-            referee: Referee::default(),
+            checker: Checker::default(),
             events: Vec::new(),
             queue: BTreeMap::new(),
-            number: 0,
+            event_counter: 0,
             generator: groundswell_protocol::node::entropy::Generator::new(&Entropy([7; 32]), "network"),
             wakes: BTreeMap::new(),
         }
@@ -179,7 +181,7 @@ impl Fleet {
 
     /// Starts a machine's agent and its links.
     pub(crate) fn start(&mut self, node: usize) {
-        self.machines[node].boot(self.papers.fleet);
+        self.machines[node].boot(self.fixtures.fleet);
         self.input(node, Input::Wake);
         self.relink(&[node]);
     }
@@ -215,7 +217,7 @@ impl Fleet {
                     let input = if up { Input::LinkUp(peer) } else { Input::LinkDown(peer) };
                     self.input(node, input);
                 }
-                if up && self.network.tells_versions {
+                if up && self.network.exchanges_versions {
                     for (node, peer) in [(a, b), (b, a)] {
                         let Machine { id: peer, version, .. } = self.machines[peer];
                         self.input(node, Input::PeerRuns { peer, version });
@@ -232,74 +234,74 @@ impl Fleet {
     }
 
     fn is_linked(&self, a: usize, b: usize) -> bool {
-        let behind = &self.network.behind_routers;
+        let behind = &self.network.behind_nat;
         !(behind.contains(&a) && behind.contains(&b))
     }
 
-    pub(crate) fn put_behind_routers(&mut self, nodes: impl IntoIterator<Item = usize>) {
-        self.network.behind_routers = nodes.into_iter().collect();
+    pub(crate) fn put_behind_nat(&mut self, nodes: impl IntoIterator<Item = usize>) {
+        self.network.behind_nat = nodes.into_iter().collect();
         self.relink(&(0..self.machines.len()).collect::<Vec<_>>());
     }
 
     /// Signs a release of `web` and registers it with the checker, without submitting it.
     pub(crate) fn release(&mut self, sequence: u64, version: &str) -> (RolloutId, SignedFact) {
-        let manifest = self.papers.manifest(sequence, version);
+        let manifest = self.fixtures.manifest(sequence, version);
         self.sign(manifest)
     }
 
     /// Signs a manifest against the fleet's first census.
     pub(crate) fn sign(&mut self, manifest: Manifest) -> (RolloutId, SignedFact) {
-        let Statement::Census(census) = self.papers.census.statement.clone() else { unreachable!() };
+        let Statement::Census(census) = self.fixtures.census.statement.clone() else { unreachable!() };
         self.sign_for(manifest, &census)
     }
 
     /// Signs a manifest that pins `census`.
     pub(crate) fn sign_for(&mut self, manifest: Manifest, census: &Census) -> (RolloutId, SignedFact) {
-        let (rollout, fact) = self.papers.sign(manifest.clone());
-        self.expect_for(rollout, manifest, census);
+        let (rollout, fact) = self.fixtures.sign(manifest.clone());
+        self.register_release_for(rollout, manifest, census);
         (rollout, fact.signed)
     }
 
     /// Registers an externally signed release with the checker, against the fleet's first census.
-    pub(crate) fn expect(&mut self, rollout: RolloutId, manifest: &Manifest) {
-        let Statement::Census(census) = self.papers.census.statement.clone() else { unreachable!() };
-        self.expect_for(rollout, manifest.clone(), &census);
+    pub(crate) fn register_release(&mut self, rollout: RolloutId, manifest: &Manifest) {
+        let Statement::Census(census) = self.fixtures.census.statement.clone() else { unreachable!() };
+        self.register_release_for(rollout, manifest.clone(), &census);
     }
 
-    fn expect_for(&mut self, rollout: RolloutId, manifest: Manifest, census: &Census) {
+    fn register_release_for(&mut self, rollout: RolloutId, manifest: Manifest, census: &Census) {
         let roster = Roster::draw(rollout, &manifest, census);
         let Manifest { component, order, version, tree, .. } = manifest;
-        self.referee.published.insert(rollout, Published { component, order, version, tree, roster });
+        self.checker.published.insert(rollout, Published { component, order, version, tree, roster });
     }
 
     /// Signs a release and submits it to node `at`.
     pub(crate) fn publish(&mut self, at: usize, sequence: u64, version: &str) -> RolloutId {
         let (rollout, fact) = self.release(sequence, version);
-        assert_eq!(self.submit(at, fact), Verdict::Accepted);
+        assert_eq!(self.submit(at, fact), InputVerdict::Accepted);
         rollout
     }
 
-    pub(crate) fn submit(&mut self, at: usize, fact: SignedFact) -> Verdict {
+    pub(crate) fn submit(&mut self, at: usize, fact: SignedFact) -> InputVerdict {
         let effects = self.input(at, Input::Submitted(fact));
         effects.expect("the node runs").verdict().expect("a verdict on what was submitted")
     }
 
     /// Signs a command and submits it to node `at`.
-    pub(crate) fn order(&mut self, at: usize, rollout: RolloutId, instruction: Instruction) {
-        self.referee.ordered(rollout, instruction);
-        let command = self.papers.command(rollout, instruction);
-        assert_eq!(self.submit(at, command), Verdict::Accepted);
+    pub(crate) fn command(&mut self, at: usize, rollout: RolloutId, instruction: Instruction) {
+        self.checker.record_command(rollout, instruction);
+        let command = self.fixtures.command(rollout, instruction);
+        assert_eq!(self.submit(at, command), InputVerdict::Accepted);
     }
 
     /// Node indices, sorted by their rank in the rollout.
-    pub(crate) fn line(&self, rollout: RolloutId) -> Vec<usize> {
-        let members = &self.referee.published[&rollout].roster.members;
+    pub(crate) fn rank_order(&self, rollout: RolloutId) -> Vec<usize> {
+        let members = &self.checker.published[&rollout].roster.members;
         members.iter().map(|id| self.machines.iter().position(|m| m.id == *id).unwrap()).collect()
     }
 
     /// The node that leads a term.
     pub(crate) fn leader(&self, rollout: RolloutId, term: u32) -> usize {
-        let id = self.referee.published[&rollout].roster.leader(term).unwrap();
+        let id = self.checker.published[&rollout].roster.leader(term).unwrap();
         self.machines.iter().position(|m| m.id == id).unwrap()
     }
 
@@ -322,7 +324,7 @@ impl Fleet {
     }
 
     /// Whether every running node may sign.
-    pub(crate) fn all_sign(&self) -> bool {
+    pub(crate) fn all_can_sign(&self) -> bool {
         self.running().all(|node| self.status(node).signing == Signing::Yes)
     }
 
@@ -331,7 +333,7 @@ impl Fleet {
     }
 
     /// The entries of a node's sync summary, which excludes beacons.
-    pub(crate) fn holds(&mut self, node: usize) -> Vec<Entry> {
+    pub(crate) fn summary_entries(&mut self, node: usize) -> Vec<Entry> {
         let from = self.machines[(node + 1) % self.machines.len()].id;
         let frame =
             Frame::Digest { digest: Digest([1; 32]), beacon: None, yours: None, equal: false }.encode();
@@ -349,9 +351,9 @@ impl Fleet {
     }
 
     /// Whether all running nodes hold the same facts.
-    pub(crate) fn agrees(&mut self) -> bool {
+    pub(crate) fn has_converged(&mut self) -> bool {
         let running: Vec<usize> = self.running().collect();
-        let mut all: Vec<Vec<Entry>> = running.into_iter().map(|node| self.holds(node)).collect();
+        let mut all: Vec<Vec<Entry>> = running.into_iter().map(|node| self.summary_entries(node)).collect();
         all.dedup();
         all.len() <= 1
     }
@@ -362,25 +364,25 @@ impl Fleet {
     }
 
     /// Sets a version's health on a node, and schedules a probe result if the node runs it.
-    pub(crate) fn set_sick(&mut self, node: usize, version: &str, sick: bool) {
+    pub(crate) fn set_unhealthy(&mut self, node: usize, version: &str, unhealthy: bool) {
         let tree = Digest::of(version.as_bytes());
-        if sick {
-            self.sick.insert((node, tree));
+        if unhealthy {
+            self.unhealthy.insert((node, tree));
         } else {
-            self.sick.remove(&(node, tree));
+            self.unhealthy.remove(&(node, tree));
         }
         if self.machines[node].runs.get(&web()) == Some(&tree) {
-            self.later(node, 20, Happening::Probed { component: web(), tree });
+            self.schedule(node, 20, MachineEvent::Probed { component: web(), tree });
         }
     }
 
     /// Sets the disk mode. A healthy disk flushes its backlog.
     pub(crate) fn set_disk(&mut self, node: usize, mode: DiskMode) {
         self.machines[node].disk.mode = mode;
-        if mode == DiskMode::Sound
-            && let Some(newest) = self.machines[node].disk.newest()
+        if mode == DiskMode::Healthy
+            && let Some(newest) = self.machines[node].disk.last_pending_write()
         {
-            self.later(node, 1, Happening::Flush(newest));
+            self.schedule(node, 1, MachineEvent::Flush(newest));
         }
     }
 
@@ -405,8 +407,8 @@ impl Fleet {
             }
             self.now = self.now.max(next);
             if queued == Some(next) {
-                let (_, (to, start, happening)) = self.queue.pop_first().unwrap();
-                self.happen(to, start, happening);
+                let (_, (to, generation, event)) = self.queue.pop_first().unwrap();
+                self.dispatch(to, generation, event);
             } else if let Some((_, node)) = deadline {
                 let wakes = self.wakes.entry(node).or_insert((self.now, 0));
                 *wakes = if wakes.0 == self.now { (self.now, wakes.1 + 1) } else { (self.now, 1) };
@@ -420,54 +422,58 @@ impl Fleet {
         self.machines[node].node.as_ref().and_then(Node::next_deadline)
     }
 
-    fn later(&mut self, to: usize, milliseconds: u64, happening: Happening) {
-        self.number += 1;
+    fn schedule(&mut self, to: usize, milliseconds: u64, event: MachineEvent) {
+        self.event_counter += 1;
         let at = self.now + Span::milliseconds(milliseconds);
-        self.queue.insert((at, self.number), (to, self.machines[to].start, happening));
+        self.queue.insert((at, self.event_counter), (to, self.machines[to].generation, event));
     }
 
-    fn happen(&mut self, to: usize, start: u64, happening: Happening) {
-        if let Happening::Restart = happening {
+    fn dispatch(&mut self, to: usize, generation: u64, event: MachineEvent) {
+        if let MachineEvent::Restart = event {
             return if self.machines[to].node.is_none() {
                 self.start(to);
             };
         }
-        if let Happening::Frame { from, via, bytes } = happening {
+        if let MachineEvent::Frame { from, via, bytes } = event {
             if self.reaches(from, to) {
                 let from = self.machines[from].id;
                 self.input(to, Input::Received { from, via, frame: &bytes });
             }
             return;
         }
-        if self.machines[to].start != start {
+        if self.machines[to].generation != generation {
             return;
         }
-        match happening {
-            Happening::Flush(id) => self.flush(to, id),
-            Happening::Stored(rollout) => {
-                let outcome = self.room(to);
+        match event {
+            MachineEvent::Flush(id) => self.flush(to, id),
+            MachineEvent::Stored(rollout) => {
+                let outcome = self.check_free_space(to);
                 self.input(to, Input::Stored { rollout, outcome });
             }
-            Happening::Staged(rollout) => {
-                let outcome = self.room(to);
+            MachineEvent::Staged(rollout) => {
+                let outcome = self.check_free_space(to);
                 self.input(to, Input::Staged { rollout, outcome });
             }
-            Happening::Activated { component, tree } => self.switched(to, component, tree),
-            Happening::Probed { component, tree } => self.probed(to, component, tree),
-            Happening::Frame { .. } | Happening::Restart => {}
+            MachineEvent::Activated { component, tree } => self.finish_activation(to, component, tree),
+            MachineEvent::Probed { component, tree } => self.finish_probe(to, component, tree),
+            MachineEvent::Frame { .. } | MachineEvent::Restart => {}
         }
     }
 
-    fn room(&self, node: usize) -> Result<(), Trouble> {
-        if self.full.contains(&node) { Err(Trouble::NoSpace("the disk is full".into())) } else { Ok(()) }
+    fn check_free_space(&self, node: usize) -> Result<(), DriverError> {
+        if self.disk_full.contains(&node) {
+            Err(DriverError::NoSpace("the disk is full".into()))
+        } else {
+            Ok(())
+        }
     }
 
     fn flush(&mut self, node: usize, id: WriteId) {
-        let fleet = self.papers.fleet;
+        let fleet = self.fixtures.fleet;
         let disk = &mut self.machines[node].disk;
-        let waits = disk.queue.iter().any(|w| matches!(w, DiskWork::Write(number, _) if *number <= id));
+        let waits = disk.queue.iter().any(|w| matches!(w, DiskOp::Write(number, _) if *number <= id));
         match disk.mode {
-            DiskMode::Sound if waits => {
+            DiskMode::Healthy if waits => {
                 disk.flush(id, fleet);
                 self.input(node, Input::Persisted(id));
             }
@@ -479,11 +485,11 @@ impl Fleet {
         }
     }
 
-    fn switched(&mut self, node: usize, component: ComponentName, tree: Option<Digest>) {
+    fn finish_activation(&mut self, node: usize, component: ComponentName, tree: Option<Digest>) {
         let machine = &mut self.machines[node];
         let outcome = match tree {
             Some(tree) if self.unstartable.contains(&(node, tree)) => {
-                Err(Trouble::Local("it does not start".into()))
+                Err(DriverError::Local("it does not start".into()))
             }
             Some(tree) => {
                 machine.slot.insert(component.clone(), tree);
@@ -496,17 +502,17 @@ impl Fleet {
                 Ok(())
             }
         };
-        if tree.is_some_and(|tree| self.deadly.contains(&(node, tree))) {
+        if tree.is_some_and(|tree| self.crashing.contains(&(node, tree))) {
             self.crash(node);
-            return self.later(node, 500, Happening::Restart);
+            return self.schedule(node, 500, MachineEvent::Restart);
         }
         self.input(node, Input::Activated { component, tree, outcome });
     }
 
-    fn probed(&mut self, node: usize, component: ComponentName, tree: Digest) {
-        let health = if self.mute.contains(&(node, tree)) {
+    fn finish_probe(&mut self, node: usize, component: ComponentName, tree: Digest) {
+        let health = if self.health_unknown.contains(&(node, tree)) {
             Health::Unknown
-        } else if self.sick.contains(&(node, tree)) {
+        } else if self.unhealthy.contains(&(node, tree)) {
             Health::Unhealthy
         } else {
             Health::Healthy
@@ -529,12 +535,12 @@ impl Fleet {
     }
 
     /// Time and node of the first matching event.
-    pub(crate) fn first(&self, like: impl Fn(&Event) -> bool) -> Option<(Time, usize)> {
-        self.events.iter().find(|(_, _, event)| like(event)).map(|(at, node, _)| (*at, *node))
+    pub(crate) fn first_event(&self, predicate: impl Fn(&Event) -> bool) -> Option<(Time, usize)> {
+        self.events.iter().find(|(_, _, event)| predicate(event)).map(|(at, node, _)| (*at, *node))
     }
 
-    pub(crate) fn count(&self, like: impl Fn(usize, &Event) -> bool) -> usize {
-        self.events.iter().filter(|(_, node, event)| like(*node, event)).count()
+    pub(crate) fn count_events(&self, predicate: impl Fn(usize, &Event) -> bool) -> usize {
+        self.events.iter().filter(|(_, node, event)| predicate(*node, event)).count()
     }
 }
 
@@ -544,8 +550,8 @@ fn installed(machine: &Machine, component: &ComponentName) -> Installed {
         _ => None,
     };
     let queued = machine.disk.queue.iter().rev().find_map(|work| match work {
-        DiskWork::Write(_, record) => of(record),
-        DiskWork::Forget(_) => None,
+        DiskOp::Write(_, record) => of(record),
+        DiskOp::Forget(_) => None,
     });
     queued.or_else(|| machine.disk.durable.values().find_map(of)).unwrap_or_default()
 }

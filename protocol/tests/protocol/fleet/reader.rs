@@ -9,20 +9,17 @@ use groundswell_protocol::identity::Signature;
 use groundswell_protocol::node::reader::{Reader, Strict};
 use groundswell_protocol::trust::policy::FleetId;
 
-#[expect(
-    clippy::disallowed_types,
-    reason = "a reader must be thread-safe; the core itself has no threads"
-)]
+#[expect(clippy::disallowed_types, reason = "a reader must be thread-safe; the core itself has no threads")]
 type Mutex<T> = std::sync::Mutex<T>;
 
 /// Facts are looked up by their first signature, then compared in full.
 #[derive(Default)]
-pub(crate) struct Remembering {
+pub(crate) struct CachingReader {
     facts: Mutex<BTreeMap<(FleetId, Signature), Arc<Fact>>>,
     verified: Mutex<BTreeMap<(Digest, KeySignature), bool>>,
 }
 
-impl Reader for Remembering {
+impl Reader for CachingReader {
     fn fact(&self, fleet: FleetId, signed: &SignedFact) -> Result<Arc<Fact>, BadFact> {
         let Some(first) = signed.signatures.first() else { return Strict.fact(fleet, signed) };
         let mut facts = self.facts.lock().unwrap_or_else(PoisonError::into_inner);

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::html::{bytes, count, duration, px};
 use super::scale::{LEFT, WIDTH};
-use crate::report::trace::{Histogram, Kind, Trace};
+use crate::report::trace::{FrameKind, Histogram, Trace};
 
 /// Height of one histogram.
 const ROW: u64 = 52;
@@ -51,7 +51,7 @@ const LOG10: [u64; 90] = [
 pub(super) fn latency(out: &mut String, trace: &Trace) {
     let latency = &trace.latency;
     let all = [
-        ("documents", &latency.papers),
+        ("documents", &latency.documents),
         ("decisions", &latency.decisions),
         ("votes", &latency.votes),
         ("beacons", &latency.beacons),
@@ -69,30 +69,30 @@ pub(super) fn latency(out: &mut String, trace: &Trace) {
         "<svg viewBox=\"0 0 {WIDTH} {}\" role=\"img\" aria-label=\"How long facts took to arrive\">",
         bottom + 26
     );
-    for (x, words) in COLUMNS {
-        let _ = write!(out, "<text class=\"unit\" x=\"{x}\" y=\"14\" text-anchor=\"end\">{words}</text>");
+    for (x, text) in COLUMNS {
+        let _ = write!(out, "<text class=\"unit\" x=\"{x}\" y=\"14\" text-anchor=\"end\">{text}</text>");
     }
     for decade in decades.0..=decades.1 {
         let micros = 10_u64.pow(decade);
         let x = log_x(micros, decades);
-        let words = match micros {
+        let text = match micros {
             0..1_000 => format!("{micros} µs"),
             1_000..1_000_000 => format!("{} ms", micros / 1_000),
             _ => format!("{} s", micros / 1_000_000),
         };
         let _ = write!(
             out,
-            "<path class=\"grid\" d=\"M{x} {TOP}V{bottom}\"/><text class=\"tick\" x=\"{x}\" y=\"{}\" text-anchor=\"middle\">{words}</text>",
+            "<path class=\"grid\" d=\"M{x} {TOP}V{bottom}\"/><text class=\"tick\" x=\"{x}\" y=\"{}\" text-anchor=\"middle\">{text}</text>",
             bottom + 16
         );
     }
-    for (row, (words, histogram)) in (0..).zip(&shown) {
-        one(out, words, histogram, TOP + ROW * row, decades);
+    for (row, (text, histogram)) in (0..).zip(&shown) {
+        draw_histogram(out, text, histogram, TOP + ROW * row, decades);
     }
     out.push_str("</svg>");
 }
 
-fn one(out: &mut String, words: &str, histogram: &Histogram, top: u64, decades: (u32, u32)) {
+fn draw_histogram(out: &mut String, text: &str, histogram: &Histogram, top: u64, decades: (u32, u32)) {
     let base = top + ROW - 8;
     let most = histogram.filled().map(|(.., count)| count).max().unwrap_or(1);
     let mut path = String::new();
@@ -103,11 +103,11 @@ fn one(out: &mut String, words: &str, histogram: &Histogram, top: u64, decades: 
     }
     let _ = write!(
         out,
-        "<path class=\"base\" d=\"M{LEFT} {base}H{PLOT}\"/><path class=\"hist\" d=\"{path}\"/><text class=\"lane\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{words}</text>",
+        "<path class=\"base\" d=\"M{LEFT} {base}H{PLOT}\"/><path class=\"hist\" d=\"{path}\"/><text class=\"lane\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{text}</text>",
         LEFT - 8,
         base - 4
     );
-    let (half, most_of) = (histogram.below_micros(500), histogram.below_micros(990));
+    let (half, most_of) = (histogram.quantile_micros(500), histogram.quantile_micros(990));
     for (micros, class) in [(half, "p50"), (most_of, "p99")] {
         let x = log_x(micros, decades);
         let _ = write!(out, "<path class=\"{class}\" d=\"M{x} {}V{}\"/>", top + 4, base + 3);
@@ -126,12 +126,12 @@ fn one(out: &mut String, words: &str, histogram: &Histogram, top: u64, decades: 
 /// The table of bytes by kind.
 pub(super) fn traffic(out: &mut String, trace: &Trace) {
     let traffic = &trace.traffic;
-    let mut rows: Vec<(&str, &str, u64, u64)> = Kind::ALL
+    let mut rows: Vec<(&str, &str, u64, u64)> = FrameKind::ALL
         .into_iter()
         .map(|kind| {
             let amount = traffic.frames[kind as usize];
             let class = if kind.is_gossip() { "gossip" } else { "sync" };
-            (kind.words(), class, amount.count, amount.bytes)
+            (kind.label(), class, amount.count, amount.bytes)
         })
         .chain([
             (
@@ -148,17 +148,17 @@ pub(super) fn traffic(out: &mut String, trace: &Trace) {
         out.push_str("<p class=\"empty\">Nothing was sent.</p>");
         return;
     }
-    rows.sort_by_key(|(words, _, _, bytes)| (std::cmp::Reverse(*bytes), *words));
+    rows.sort_by_key(|(text, _, _, bytes)| (std::cmp::Reverse(*bytes), *text));
     let total: u64 = rows.iter().map(|row| row.3).sum();
     let most = rows.iter().map(|row| row.3).max().unwrap_or(1).max(1);
     let nodes = u64::from(trace.nodes.max(1));
     out.push_str("<table class=\"bytes\"><thead><tr><th scope=\"col\">what</th><th scope=\"col\">sent</th><th scope=\"col\">bytes</th><th scope=\"col\">per machine</th><th scope=\"col\">share</th><th class=\"wide\" aria-hidden=\"true\"></th></tr></thead><tbody>");
-    for (words, class, number, amount) in rows {
+    for (text, class, number, amount) in rows {
         let permille = u128::from(amount) * 1000 / u128::from(total.max(1));
         let width = u128::from(amount) * 1000 / u128::from(most);
         let _ = write!(
             out,
-            "<tr><th scope=\"row\">{words}</th><td>{}</td><td>{}</td><td>{}</td><td>{}.{} %</td><td class=\"wide\"><svg viewBox=\"0 0 1000 10\" preserveAspectRatio=\"none\" aria-hidden=\"true\"><rect class=\"stack {class}\" width=\"{}\" height=\"10\"/></svg></td></tr>",
+            "<tr><th scope=\"row\">{text}</th><td>{}</td><td>{}</td><td>{}</td><td>{}.{} %</td><td class=\"wide\"><svg viewBox=\"0 0 1000 10\" preserveAspectRatio=\"none\" aria-hidden=\"true\"><rect class=\"stack {class}\" width=\"{}\" height=\"10\"/></svg></td></tr>",
             count(number),
             bytes(amount),
             bytes(amount / nodes),

@@ -2,15 +2,15 @@
 
 use std::fmt::Write as _;
 
-use super::html::{Tenths, Text, bytes, count, px};
+use super::html::{Escaped, Tenths, bytes, count, px};
 use super::scale::{CountAxis, LEFT, RIGHT, TimeAxis, WIDTH, clusters, label_width, spread};
-use crate::report::trace::{Clock, GOSSIP, Journey, PARTITION, PAYLOAD, SYNC, Series, Trace};
+use crate::report::trace::{BucketScale, GOSSIP, PARTITION, PAYLOAD, RolloutHistory, SYNC, Series, Trace};
 use crate::world::queue::Moment;
 
 const TOP: u64 = 40;
 
 /// The SVG step path of a series across the whole time axis.
-fn steps(series: &Series, clock: &Clock, time: &TimeAxis, counts: &CountAxis) -> String {
+fn steps(series: &Series, clock: &BucketScale, time: &TimeAxis, counts: &CountAxis) -> String {
     let mut path = format!("M{LEFT} {}", counts.y(0));
     for point in series.points() {
         let at = clock.begins(point.bucket);
@@ -28,27 +28,27 @@ fn steps(series: &Series, clock: &Clock, time: &TimeAxis, counts: &CountAxis) ->
 }
 
 /// The series' value at the end of the axis.
-fn at_end(series: &Series, clock: &Clock, time: &TimeAxis) -> u64 {
+fn at_end(series: &Series, clock: &BucketScale, time: &TimeAxis) -> u64 {
     let shown = series.points().iter().take_while(|point| time.shows(clock.begins(point.bucket)));
     shown.last().map_or(0, |point| point.last)
 }
 
 /// Writes the opening `<svg>` tag of a time chart.
-pub(super) fn open(out: &mut String, height: u64, words: &str, time: &TimeAxis) {
+pub(super) fn open(out: &mut String, height: u64, text: &str, time: &TimeAxis) {
     let _ = write!(
         out,
         "<svg class=\"time\" viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{}\" data-end=\"{}\">",
-        Text(words),
+        Escaped(text),
         time.end_micros()
     );
 }
 
 /// Draws each gate as a dashed line, labelled with the ranks it opens.
-fn gates(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
+fn gates(out: &mut String, history: &RolloutHistory, time: &TimeAxis, bottom: u64) {
     let shown: Vec<_> =
-        journey.gates.iter().filter(|gate| time.shows(gate.at) && gate.open <= journey.members).collect();
-    let places: Vec<Tenths> = shown.iter().map(|gate| time.x(gate.at)).collect();
-    for (gate, x) in shown.iter().zip(&places) {
+        history.gates.iter().filter(|gate| time.shows(gate.at) && gate.open <= history.members).collect();
+    let positions: Vec<Tenths> = shown.iter().map(|gate| time.x(gate.at)).collect();
+    for (gate, x) in shown.iter().zip(&positions) {
         let _ = write!(
             out,
             "<path class=\"gate\" d=\"M{x} {}V{bottom}\"><title>{} s: open {}, first seen by machine {}</title></path>",
@@ -58,7 +58,7 @@ fn gates(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
             gate.node
         );
     }
-    let number = |place: usize| shown.get(place).map_or(0, |gate| u64::from(gate.open));
+    let number = |index: usize| shown.get(index).map_or(0, |gate| u64::from(gate.open));
     let label = |first: usize, last: usize| {
         if first == last {
             format!("open {}", count(number(first)))
@@ -66,28 +66,28 @@ fn gates(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
             format!("open {} … {}", count(number(first)), count(number(last)))
         }
     };
-    for (first, last) in clusters(&places, label) {
-        let words = label(first, last);
+    for (first, last) in clusters(&positions, label) {
+        let text = label(first, last);
         let _ = write!(
             out,
-            "<text class=\"gate\" x=\"{}\" y=\"{}\">{words}</text>",
-            places[last].plus(px(4)),
+            "<text class=\"gate\" x=\"{}\" y=\"{}\">{text}</text>",
+            positions[last].plus(px(4)),
             TOP - 12
         );
     }
-    end(out, journey, time, bottom);
+    end(out, history, time, bottom);
 }
 
 /// Marks the end of the rollout. The label is at the bottom, clear of the gate labels.
-fn end(out: &mut String, journey: &Journey, time: &TimeAxis, bottom: u64) {
-    let Some(end) = journey.end.as_ref().filter(|end| time.shows(end.at)) else { return };
+fn end(out: &mut String, history: &RolloutHistory, time: &TimeAxis, bottom: u64) {
+    let Some(end) = history.end.as_ref().filter(|end| time.shows(end.at)) else { return };
     let x = time.x(end.at);
-    let (class, words) = if end.stopped.is_some() { ("bad", "stopped") } else { ("good", "done") };
-    let right = px(RIGHT).minus(x) > label_width(words).plus(px(8));
+    let (class, text) = if end.stopped.is_some() { ("bad", "stopped") } else { ("good", "done") };
+    let right = px(RIGHT).minus(x) > label_width(text).plus(px(8));
     let (at, anchor) = if right { (x.plus(px(5)), "start") } else { (x.minus(px(5)), "end") };
     let _ = write!(
         out,
-        "<path class=\"end {class}\" d=\"M{x} {TOP}V{bottom}\"/><text class=\"end {class}\" x=\"{at}\" y=\"{}\" text-anchor=\"{anchor}\">{words}</text>",
+        "<path class=\"end {class}\" d=\"M{x} {TOP}V{bottom}\"/><text class=\"end {class}\" x=\"{at}\" y=\"{}\" text-anchor=\"{anchor}\">{text}</text>",
         bottom - 8
     );
 }
@@ -102,21 +102,21 @@ fn bands(out: &mut String, trace: &Trace, time: &TimeAxis, bottom: u64) {
             "<rect class=\"band\" x=\"{from}\" y=\"{TOP}\" width=\"{}\" height=\"{}\"><title>{}</title></rect>",
             to.minus(from).max(px(1)),
             bottom - TOP,
-            Text(&span.words)
+            Escaped(&span.description)
         );
     }
 }
 
 /// Labels each line at its right end.
 fn names(out: &mut String, lines: &[(String, String, Tenths)], bottom: u64) {
-    let places: Vec<Tenths> = lines.iter().map(|(.., y)| *y).collect();
-    for ((class, words, _), y) in lines.iter().zip(spread(&places, 15, bottom)) {
+    let positions: Vec<Tenths> = lines.iter().map(|(.., y)| *y).collect();
+    for ((class, text, _), y) in lines.iter().zip(spread(&positions, 15, bottom)) {
         let _ = write!(
             out,
             "<text class=\"name {class}\" x=\"{}\" y=\"{}\">{}</text>",
             RIGHT + 8,
             y.plus(px(4)),
-            Text(words)
+            Escaped(text)
         );
     }
 }
@@ -134,31 +134,31 @@ pub(super) fn adoption(out: &mut String, trace: &Trace, time: &TimeAxis) {
     bands(out, trace, time, bottom);
     time.grid(out, TOP, bottom, true);
     counts.grid_of(out, "machines");
-    if let Some(journey) = trace.journeys.get(trace.goal) {
-        gates(out, journey, time, bottom);
+    if let Some(history) = trace.rollouts.get(trace.goal) {
+        gates(out, history, time, bottom);
     }
     let mut lines = Vec::new();
-    let mut order: Vec<usize> = (0..trace.journeys.len()).filter(|r| *r != trace.goal).collect();
-    order.extend((trace.goal < trace.journeys.len()).then_some(trace.goal));
+    let mut order: Vec<usize> = (0..trace.rollouts.len()).filter(|r| *r != trace.goal).collect();
+    order.extend((trace.goal < trace.rollouts.len()).then_some(trace.goal));
     for release in order {
-        let journey = &trace.journeys[release];
-        if journey.running.points().is_empty() {
+        let history = &trace.rollouts[release];
+        if history.running.points().is_empty() {
             continue;
         }
         let class = release_class(trace, release);
-        let path = steps(&journey.running, &trace.clock, time, &counts);
+        let path = steps(&history.running, &trace.clock, time, &counts);
         if release == trace.goal {
             let _ = write!(out, "<path class=\"fill {class}\" d=\"{path}V{}Z\"/>", counts.y(0));
         }
         let _ = write!(out, "<path class=\"line {class}\" d=\"{path}\"/>");
-        let last = at_end(&journey.running, &trace.clock, time);
+        let last = at_end(&history.running, &trace.clock, time);
         lines.push((
             class.to_owned(),
-            format!("{} · {}", clip(&journey.version), count(last)),
+            format!("{} · {}", clip(&history.version), count(last)),
             counts.y(last),
         ));
     }
-    let off = &trace.standing[crate::report::trace::State::Off as usize];
+    let off = &trace.state_counts[crate::report::trace::State::Off as usize];
     if off
         .points()
         .iter()
@@ -181,32 +181,32 @@ fn clip(version: &str) -> String {
 }
 
 /// Draws how many machines ran the release against how many ranks were open.
-pub(super) fn exposure(out: &mut String, trace: &Trace, journey: &Journey, time: &TimeAxis) {
+pub(super) fn exposure(out: &mut String, trace: &Trace, history: &RolloutHistory, time: &TimeAxis) {
     let (bottom, height) = (TOP + 170, TOP + 170 + 26);
-    let reached = journey.open.highest().max(journey.exposed.highest());
-    let next = journey.targets.iter().copied().map(u64::from).find(|target| *target >= reached);
+    let reached = history.open.highest().max(history.exposed.highest());
+    let next = history.targets.iter().copied().map(u64::from).find(|target| *target >= reached);
     let highest = next.unwrap_or(reached).max(reached).max(2);
     let counts = CountAxis::new(TOP, bottom, highest);
     open(out, height, "How many machines have run the release, and how many the plan allowed", time);
     bands(out, trace, time, bottom);
     time.grid(out, TOP, bottom, true);
     counts.grid_of(out, "machines");
-    for target in journey.targets.iter().copied().map(u64::from).filter(|target| *target <= highest) {
+    for target in history.targets.iter().copied().map(u64::from).filter(|target| *target <= highest) {
         let y = counts.y(target);
         let _ = write!(out, "<path class=\"target\" d=\"M{LEFT} {y}H{RIGHT}\"/>");
     }
     let clock = &trace.clock;
-    let allowed = steps(&journey.open, clock, time, &counts);
-    let exposed = steps(&journey.exposed, clock, time, &counts);
+    let allowed = steps(&history.open, clock, time, &counts);
+    let exposed = steps(&history.exposed, clock, time, &counts);
     let _ = write!(out, "<path class=\"fill allowed\" d=\"{allowed}V{}Z\"/>", counts.y(0));
     let _ = write!(out, "<path class=\"fill goal\" d=\"{exposed}V{}Z\"/>", counts.y(0));
     let _ = write!(out, "<path class=\"line allowed\" d=\"{allowed}\"/>");
     let _ = write!(out, "<path class=\"line goal\" d=\"{exposed}\"/>");
     let mut lines = Vec::new();
-    for (class, words, series) in [
-        ("allowed", "allowed", &journey.open),
-        ("goal", "ran it", &journey.exposed),
-        ("bad", "failed", &journey.failed),
+    for (class, text, series) in [
+        ("allowed", "allowed", &history.open),
+        ("goal", "ran it", &history.exposed),
+        ("bad", "failed", &history.failed),
     ] {
         let last = at_end(series, clock, time);
         if class == "bad" {
@@ -215,9 +215,9 @@ pub(super) fn exposure(out: &mut String, trace: &Trace, journey: &Journey, time:
             }
             let _ = write!(out, "<path class=\"line bad\" d=\"{}\"/>", steps(series, clock, time, &counts));
         }
-        lines.push((class.to_owned(), format!("{words} · {}", count(last)), counts.y(last)));
+        lines.push((class.to_owned(), format!("{text} · {}", count(last)), counts.y(last)));
     }
-    gates(out, journey, time, bottom);
+    gates(out, history, time, bottom);
     names(out, &lines, bottom);
     out.push_str("</svg>");
 }
@@ -246,8 +246,8 @@ pub(super) fn bytes_over_time(out: &mut String, trace: &Trace, time: &TimeAxis) 
     counts.grid(out, "bytes a second", bytes);
     for layer in (0..3).rev() {
         let mut path = format!("M{LEFT} {bottom}");
-        for (place, sum) in sums.iter().enumerate() {
-            let begins = Moment(place as u64 * each as u64 * width);
+        for (index, sum) in sums.iter().enumerate() {
+            let begins = Moment(index as u64 * each as u64 * width);
             if !time.shows(begins) {
                 break;
             }

@@ -3,9 +3,9 @@
 use std::fmt::{self, Display, Formatter};
 
 /// Escapes untrusted text for use in an element or a quoted attribute.
-pub(super) struct Text<'a>(pub(super) &'a str);
+pub(super) struct Escaped<'a>(pub(super) &'a str);
 
-impl Display for Text<'_> {
+impl Display for Escaped<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         for letter in self.0.chars() {
             match letter {
@@ -60,8 +60,8 @@ impl Tenths {
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut grouped = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             grouped.push('\u{202f}');
         }
         grouped.push(digit);
@@ -105,7 +105,7 @@ pub(super) fn duration(micros: u64) -> String {
 }
 
 /// A count followed by the singular or plural noun.
-pub(super) fn many(number: u64, one: &str, more: &str) -> String {
+pub(super) fn pluralise(number: u64, one: &str, more: &str) -> String {
     format!("{} {}", count(number), if number == 1 { one } else { more })
 }
 
@@ -114,9 +114,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hostile_text_stays_text() {
+    fn hostile_text_is_escaped() {
         let hostile = "</title><script>alert('1')</script>\"&\u{202e}\u{0}\u{7}";
-        let shown = Text(hostile).to_string();
+        let shown = Escaped(hostile).to_string();
         assert!(!shown.contains(['<', '>', '"', '\'', '\u{0}', '\u{202e}']), "{shown}");
         assert!(shown.starts_with("&lt;/title&gt;&lt;script&gt;"));
     }

@@ -20,7 +20,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use self::html::{Text, count};
+use self::html::{Escaped, count};
 use self::scale::TimeAxis;
 use super::Outcome;
 use super::trace::Trace;
@@ -32,7 +32,7 @@ const SCRIPT: &str = include_str!("page.js");
 /// Charts continue past settling for a twelfth of the run, and at least this long.
 const AFTERMATH_MILLISECONDS: u64 = 3_000;
 
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
     name.push(format!(".{}.new", std::process::id()));
@@ -47,7 +47,7 @@ pub fn check_writable(path: &Path) -> io::Result<()> {
     if path.file_name().is_none() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it names no file"));
     }
-    let probe = beside(path);
+    let probe = temporary_path(path);
     OpenOptions::new().write(true).create(true).truncate(true).open(&probe)?;
     fs::remove_file(&probe)
 }
@@ -55,7 +55,7 @@ pub fn check_writable(path: &Path) -> io::Result<()> {
 /// Writes the page atomically. On error, an existing file at `path` is untouched.
 pub fn write(path: &Path, outcome: &Outcome, trace: &Trace) -> io::Result<()> {
     let page = render(outcome, trace);
-    let new = beside(path);
+    let new = temporary_path(path);
     let written = File::create(&new).and_then(|mut file| {
         file.write_all(page.as_bytes())?;
         file.sync_all()
@@ -86,7 +86,7 @@ pub fn render(outcome: &Outcome, trace: &Trace) -> String {
     let _ = write!(
         page,
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\"/>\n<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"/>\n<meta name=\"color-scheme\" content=\"light dark\"/>\n<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\"/>\n<title>{}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n",
-        Text(&title)
+        Escaped(&title)
     );
     summary::head(&mut page, outcome, trace);
     charts(&mut page, trace, &time);
@@ -111,7 +111,7 @@ const EXPOSURE: &str = "Line: ranks that a quorum of jurors had opened. Filled: 
 const LANES: &str = "Leaders, opened ranks, the jury’s reasons for holding, trial results and faults.";
 
 fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
-    let Some(journey) = trace.journeys.get(trace.goal) else { return };
+    let Some(history) = trace.rollouts.get(trace.goal) else { return };
     let about = if time.end_micros() < trace.ended.0 {
         format!(
             "Machines by the version that runs on them. The run went on to {} s; nothing moved any more, and it is not shown.",
@@ -122,10 +122,10 @@ fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
     };
     section(page, "What runs where", &about, |out| curves::adoption(out, trace, time));
     section(page, "Exposure against the plan", EXPOSURE, |out| {
-        if journey.gates.is_empty() {
+        if history.gates.is_empty() {
             out.push_str("<p class=\"empty\">No gate opened: no machine was allowed to run the release.</p>");
         } else {
-            curves::exposure(out, trace, journey, time);
+            curves::exposure(out, trace, history, time);
         }
     });
     let rows = if trace.is_sampled() {
@@ -141,22 +141,22 @@ fn charts(page: &mut String, trace: &Trace, time: &TimeAxis) {
         raster::legend(out, trace);
         raster::draw(out, trace, time);
     });
-    section(page, "Leaders, verdicts and faults", LANES, |out| lanes::draw(out, trace, journey, time));
+    section(page, "Leaders, verdicts and faults", LANES, |out| lanes::draw(out, trace, history, time));
 }
 
 fn causes(page: &mut String, outcome: &Outcome, trace: &Trace) {
     let about = "Read downwards. ↘ a fact came from the machine above; ↓ the same machine, later.";
     section(page, "The chain of causes", about, |out| {
         if trace.chains.is_empty() {
-            let words = if outcome.ending.is_none() { "The release has not ended" } else { "Nothing failed" };
-            let _ = write!(out, "<p class=\"empty\">{words}: there is no chain to show.</p>");
+            let text = if outcome.ending.is_none() { "The release has not ended" } else { "Nothing failed" };
+            let _ = write!(out, "<p class=\"empty\">{text}: there is no chain to show.</p>");
         }
         trace.chains.iter().for_each(|one| chain::draw(out, one));
     });
 }
 
 fn section(page: &mut String, title: &str, about: &str, body: impl FnOnce(&mut String)) {
-    let _ = writeln!(page, "<section><h2>{title}</h2><p class=\"about\">{}</p>", Text(about));
+    let _ = writeln!(page, "<section><h2>{title}</h2><p class=\"about\">{}</p>", Escaped(about));
     body(page);
     page.push_str("</section>\n");
 }

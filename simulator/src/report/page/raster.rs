@@ -8,10 +8,10 @@ use super::scale::{LEFT, RIGHT, TimeAxis};
 use crate::report::trace::{State, Trace};
 
 /// Maximum row segments on a page; beyond this, short ones are merged with their neighbours.
-const PIECES_MAX: usize = 24_000;
+const SEGMENTS_MAX: usize = 24_000;
 const TOP: u64 = 26;
 
-pub(super) fn words(state: State) -> &'static str {
+pub(super) fn state_label(state: State) -> &'static str {
     match state {
         State::Off => "off",
         State::Idle => "on, old version",
@@ -44,12 +44,12 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
     let each = row_height(rows);
     let bottom = TOP + each * rows as u64;
     open(out, bottom + 26, "The state of each machine, over time", time);
-    let pieces: usize = trace.rows.iter().map(|row| row.runs.len()).sum();
+    let segments: usize = trace.rows.iter().map(|row| row.runs.len()).sum();
     // With too many segments, start one only every `coarse` buckets.
-    let coarse = u32::try_from(pieces.div_ceil(PIECES_MAX)).unwrap_or(u32::MAX).max(1);
+    let coarse = u32::try_from(segments.div_ceil(SEGMENTS_MAX)).unwrap_or(u32::MAX).max(1);
     let mut paths = vec![String::new(); State::ALL.len()];
-    for (place, row) in trace.rows.iter().enumerate() {
-        let y = px(TOP + each * place as u64).plus(super::html::Tenths(each * 5));
+    for (index, row) in trace.rows.iter().enumerate() {
+        let y = px(TOP + each * index as u64).plus(super::html::Tenths(each * 5));
         let mut runs: Vec<(u32, State)> = Vec::with_capacity(row.runs.len());
         for (bucket, state) in &row.runs {
             let bucket = bucket / coarse * coarse;
@@ -68,13 +68,13 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
             }
         }
     }
-    let places: Vec<String> = trace.rows.iter().map(|row| row.node.to_string()).collect();
+    let positions: Vec<String> = trace.rows.iter().map(|row| row.node.to_string()).collect();
     let ranks: Vec<String> =
         trace.rows.iter().map(|row| row.rank.map_or(String::new(), |rank| rank.to_string())).collect();
     let _ = write!(
         out,
         "<g class=\"raster\" stroke-width=\"{each}\" data-top=\"{TOP}\" data-each=\"{each}\" data-nodes=\"{}\" data-ranks=\"{}\">",
-        places.join(","),
+        positions.join(","),
         ranks.join(",")
     );
     for state in State::ALL {
@@ -84,7 +84,7 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
                 out,
                 "<path class=\"s{}\" d=\"{path}\" data-state=\"{}\"/>",
                 state as usize,
-                words(state)
+                state_label(state)
             );
         }
     }
@@ -104,13 +104,13 @@ fn labels(out: &mut String, trace: &Trace, each: u64) {
         TOP - 10
     );
     let every = [1, 2, 5, 10, 20, 50, 100].into_iter().find(|every| every * each >= 14).unwrap_or(100);
-    for place in (0..rows).filter(|place| place % every == 0) {
-        let row = &trace.rows[usize::try_from(place).unwrap_or(0)];
-        let words = row.rank.map_or_else(|| "—".to_owned(), |rank| count(u64::from(rank)));
-        let y = TOP + each * place + each / 2 + 4;
+    for index in (0..rows).filter(|place| place % every == 0) {
+        let row = &trace.rows[usize::try_from(index).unwrap_or(0)];
+        let text = row.rank.map_or_else(|| "—".to_owned(), |rank| count(u64::from(rank)));
+        let y = TOP + each * index + each / 2 + 4;
         let _ = write!(
             out,
-            "<text class=\"tick\" x=\"{}\" y=\"{y}\" text-anchor=\"end\">{words}</text>",
+            "<text class=\"tick\" x=\"{}\" y=\"{y}\" text-anchor=\"end\">{text}</text>",
             LEFT - 8
         );
         if each >= 14 {
@@ -130,7 +130,7 @@ pub(super) fn legend(out: &mut String, trace: &Trace) {
                 out,
                 "<li><svg class=\"key\" viewBox=\"0 0 14 14\" aria-hidden=\"true\"><path class=\"s{}\" stroke-width=\"14\" d=\"M0 7H14\"/></svg>{}</li>",
                 state as usize,
-                words(state)
+                state_label(state)
             );
         }
     }

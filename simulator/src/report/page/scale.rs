@@ -144,7 +144,7 @@ impl CountAxis {
     }
 
     /// Draws grid lines, tick labels and the unit.
-    pub(super) fn grid(&self, out: &mut String, unit: &str, words: impl Fn(u64) -> String) {
+    pub(super) fn grid(&self, out: &mut String, unit: &str, text: impl Fn(u64) -> String) {
         for tick in self.ticks() {
             let y = self.y(tick);
             let class = if tick == 0 { "base" } else { "grid" };
@@ -154,7 +154,7 @@ impl CountAxis {
                 "<text class=\"tick\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{}</text>",
                 LEFT - 8,
                 y.plus(px(4)),
-                words(tick)
+                text(tick)
             );
         }
         let _ = write!(
@@ -172,8 +172,8 @@ impl CountAxis {
 }
 
 /// Estimated width of a label in the small font.
-pub(super) fn label_width(words: &str) -> Tenths {
-    Tenths(words.chars().count() as u64 * 65)
+pub(super) fn label_width(text: &str) -> Tenths {
+    Tenths(text.chars().count() as u64 * 65)
 }
 
 /// Assigns each label the first row in which it overlaps no other; `None` if all `rows` are taken.
@@ -194,30 +194,30 @@ const LABEL_GAP: Tenths = px(12);
 
 /// Groups positions that are too close for separate labels. Returns each group's first and last index; the shared label
 /// goes at the last.
-pub(super) fn clusters(places: &[Tenths], label: impl Fn(usize, usize) -> String) -> Vec<(usize, usize)> {
+pub(super) fn clusters(positions: &[Tenths], label: impl Fn(usize, usize) -> String) -> Vec<(usize, usize)> {
     let mut groups: Vec<(usize, usize)> = Vec::new();
-    for (place, x) in places.iter().enumerate() {
+    for (index, x) in positions.iter().enumerate() {
         match groups.last_mut() {
             Some((first, last))
-                if *x < places[*last].plus(label_width(&label(*first, *last))).plus(LABEL_GAP) =>
+                if *x < positions[*last].plus(label_width(&label(*first, *last))).plus(LABEL_GAP) =>
             {
-                *last = place;
+                *last = index;
             }
-            _ => groups.push((place, place)),
+            _ => groups.push((index, index)),
         }
     }
     groups
 }
 
 /// Moves labels up, starting with the lowest, just enough to leave `apart` pixels between them.
-pub(super) fn spread(places: &[Tenths], apart: u64, bottom: u64) -> Vec<Tenths> {
-    let mut order: Vec<usize> = (0..places.len()).collect();
-    order.sort_by_key(|place| std::cmp::Reverse(places[*place]));
-    let mut spread = places.to_vec();
+pub(super) fn spread(positions: &[Tenths], apart: u64, bottom: u64) -> Vec<Tenths> {
+    let mut order: Vec<usize> = (0..positions.len()).collect();
+    order.sort_by_key(|index| std::cmp::Reverse(positions[*index]));
+    let mut spread = positions.to_vec();
     let mut limit = px(bottom);
-    for place in order {
-        spread[place] = spread[place].min(limit);
-        limit = spread[place].minus(px(apart));
+    for index in order {
+        spread[index] = spread[index].min(limit);
+        limit = spread[index].minus(px(apart));
     }
     spread
 }

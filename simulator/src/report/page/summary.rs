@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::html::{Text, bytes, count, duration, many};
+use super::html::{Escaped, bytes, count, duration, pluralise};
 use crate::checkers::Property;
-use crate::report::trace::{Journey, Trace};
+use crate::report::trace::{RolloutHistory, Trace};
 use crate::report::{EXIT_OK, EXIT_UNSAFE, Outcome};
 
 fn span(milliseconds: u64) -> String {
@@ -13,27 +13,27 @@ fn span(milliseconds: u64) -> String {
 
 /// The overall result as CSS class, symbol and text.
 fn verdict(outcome: &Outcome) -> (&'static str, &'static str, String) {
-    let mut breached: Vec<String> = Property::ALL
+    let mut violated: Vec<String> = Property::ALL
         .iter()
         .filter(|p| outcome.violations.iter().any(|violation| violation.property == **p))
         .map(|property| format!("{property:?}"))
         .collect();
-    breached.dedup();
+    violated.dedup();
     match outcome.exit_code() {
         EXIT_OK if outcome.impossible.is_some() => {
             ("warn", "–", "Every property held, but the scenario could not end".to_owned())
         }
         EXIT_OK => ("good", "✓", "Every property held".to_owned()),
-        EXIT_UNSAFE => ("bad", "✗", format!("Safety was violated: {}", breached.join(", "))),
-        _ => ("warn", "!", format!("Liveness was violated: {}", breached.join(", "))),
+        EXIT_UNSAFE => ("bad", "✗", format!("Safety was violated: {}", violated.join(", "))),
+        _ => ("warn", "!", format!("Liveness was violated: {}", violated.join(", "))),
     }
 }
 
-fn story(outcome: &Outcome, journey: Option<&Journey>) -> String {
-    let Some(journey) = journey else { return "There is no release in this scenario.".to_owned() };
-    let version = &journey.version;
-    let since = journey.published.map(|(at, _)| at);
-    let end = match &journey.end {
+fn describe_rollout(outcome: &Outcome, history: Option<&RolloutHistory>) -> String {
+    let Some(history) = history else { return "There is no release in this scenario.".to_owned() };
+    let version = &history.version;
+    let since = history.published.map(|(at, _)| at);
+    let end = match &history.end {
         Some(end) => {
             let after = duration(end.at.0.saturating_sub(since.unwrap_or_default().0));
             match &end.stopped {
@@ -48,7 +48,7 @@ fn story(outcome: &Outcome, journey: Option<&Journey>) -> String {
         0 => String::new(),
         behind => format!(
             " {} failed with it and stayed behind.",
-            many(u64::from(behind), "machine", "machines")
+            pluralise(u64::from(behind), "machine", "machines")
         ),
     };
     let impossible = match &outcome.impossible {
@@ -58,23 +58,23 @@ fn story(outcome: &Outcome, journey: Option<&Journey>) -> String {
     format!(
         "{end} {} of {} ran it; the plan had opened {}.{behind}{impossible}",
         count(u64::from(outcome.exposed)),
-        many(u64::from(outcome.nodes), "machine", "machines"),
-        count(journey.open.highest())
+        pluralise(u64::from(outcome.nodes), "machine", "machines"),
+        count(history.open.highest())
     )
 }
 
 pub(super) fn head(out: &mut String, outcome: &Outcome, trace: &Trace) {
-    let journey = trace.journeys.get(trace.goal);
-    let (class, mark, words) = verdict(outcome);
+    let history = trace.rollouts.get(trace.goal);
+    let (class, mark, text) = verdict(outcome);
     let _ = writeln!(
         out,
         "<header><p class=\"brand\">Groundswell simulator</p><h1>{}</h1><p class=\"lead\">{}</p><div class=\"verdict {class}\"><span class=\"mark\">{mark}</span><div><strong>{}</strong><p>{}</p></div></div>",
-        Text(&outcome.scenario),
-        Text(&outcome.about),
-        Text(&words),
-        Text(&story(outcome, journey))
+        Escaped(&outcome.scenario),
+        Escaped(&outcome.about),
+        Escaped(&text),
+        Escaped(&describe_rollout(outcome, history))
     );
-    breaches(out, outcome);
+    violation_table(out, outcome);
     let nodes = u64::from(outcome.nodes.max(1));
     let counters = &outcome.counters;
     let settled = outcome.settled_ms.map_or("never".to_owned(), span);
@@ -94,17 +94,17 @@ pub(super) fn head(out: &mut String, outcome: &Outcome, trace: &Trace) {
     ];
     out.push_str("<dl class=\"cards\">");
     for (name, value) in cards {
-        let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Text(&value));
+        let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Escaped(&value));
     }
     let _ = writeln!(
         out,
         "</dl><div class=\"again\"><code id=\"again\">{}</code><button type=\"button\" data-copy=\"again\" hidden=\"hidden\">copy</button></div><p class=\"print\">fingerprint {}</p></header>",
-        Text(&outcome.again),
-        Text(&outcome.fingerprint)
+        Escaped(&outcome.again),
+        Escaped(&outcome.fingerprint)
     );
 }
 
-fn breaches(out: &mut String, outcome: &Outcome) {
+fn violation_table(out: &mut String, outcome: &Outcome) {
     if outcome.violations.is_empty() {
         return;
     }
@@ -116,7 +116,7 @@ fn breaches(out: &mut String, outcome: &Outcome) {
             "<tr><th scope=\"row\">{:?}</th><td>{}</td><td>{machine}</td><td>{}</td></tr>",
             violation.property,
             span(violation.at_ms),
-            Text(&violation.what)
+            Escaped(&violation.what)
         );
     }
     out.push_str("</tbody></table>");
@@ -125,23 +125,23 @@ fn breaches(out: &mut String, outcome: &Outcome) {
 pub(super) fn foot(out: &mut String, outcome: &Outcome, trace: &Trace) {
     out.push_str("<section><h2>Reference</h2><p class=\"about\">The properties that were checked throughout, the plan, and the scenario.</p><ul class=\"properties\">");
     for property in Property::ALL {
-        let breached = outcome.violations.iter().any(|violation| violation.property == property);
-        let (class, mark) = if breached { ("bad", "✗") } else { ("good", "✓") };
+        let violated = outcome.violations.iter().any(|violation| violation.property == property);
+        let (class, mark) = if violated { ("bad", "✗") } else { ("good", "✓") };
         let _ = write!(out, "<li class=\"{class}\">{mark} {property:?}</li>");
     }
     out.push_str("</ul>");
-    if let Some(journey) = trace.journeys.get(trace.goal) {
-        let targets: Vec<String> = journey.targets.iter().map(|target| count(u64::from(*target))).collect();
+    if let Some(history) = trace.rollouts.get(trace.goal) {
+        let targets: Vec<String> = history.targets.iter().map(|target| count(u64::from(*target))).collect();
         let jury = format!(
             "{}; {} open, {} stop",
-            many(u64::from(journey.jurors), "juror", "jurors"),
-            journey.quorum,
-            journey.stoppers
+            pluralise(u64::from(history.jurors), "juror", "jurors"),
+            history.quorum,
+            history.stoppers
         );
         out.push_str("<dl class=\"plan\">");
         let fixed = [("waves", targets.join(" → ")), ("jury", jury)];
         for (name, value) in trace.plan.iter().cloned().chain(fixed) {
-            let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Text(&value));
+            let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Escaped(&value));
         }
         out.push_str("</dl>");
     }
@@ -155,6 +155,6 @@ pub(super) fn foot(out: &mut String, outcome: &Outcome, trace: &Trace) {
     let _ = writeln!(
         out,
         "<details><summary>The scenario</summary><pre>{}</pre></details></section>",
-        Text(&trace.scenario_text)
+        Escaped(&trace.scenario_text)
     );
 }

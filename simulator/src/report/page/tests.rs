@@ -17,7 +17,7 @@ const PAGE_BYTES_MAX: usize = 2_000_000;
 /// Elements without a closing tag.
 const VOID: [&str; 2] = ["meta", "!doctype"];
 
-fn story(name: &str, nodes: u32) -> Scenario {
+fn shipped(name: &str, nodes: u32) -> Scenario {
     catalogue::named(name, nodes).expect("BUG: the scenario is shipped")
 }
 
@@ -49,19 +49,19 @@ fn well_formed(page: &str) -> String {
     }
     text.push_str(rest);
     assert!(open.is_empty(), "left open: {open:?}");
-    for (place, _) in text.match_indices('&') {
-        let entity = text[place..].split_once(';').map(|(entity, _)| entity);
+    for (index, _) in text.match_indices('&') {
+        let entity = text[index..].split_once(';').map(|(entity, _)| entity);
         assert!(matches!(entity, Some("&amp" | "&lt" | "&gt" | "&quot" | "&#39")), "{entity:?}");
     }
     text
 }
 
 #[test]
-fn every_page_is_well_formed_and_names_nothing_outside_of_itself() {
+fn pages_are_well_formed_and_self_contained() {
     for (name, nodes) in
         [("calm-day", 4), ("bad-release", 7), ("split-brain", 4), ("leader-killed", 4), ("genesis", 1)]
     {
-        let (outcome, trace) = recorded(story(name, nodes), 1);
+        let (outcome, trace) = recorded(shipped(name, nodes), 1);
         let page = render(&outcome, &trace);
         let text = well_formed(&page);
         assert!(text.contains(&outcome.again), "the command that repeats the run is on it");
@@ -72,8 +72,8 @@ fn every_page_is_well_formed_and_names_nothing_outside_of_itself() {
 }
 
 #[test]
-fn hostile_names_stay_text() {
-    let mut scenario = story("bad-release", 4);
+fn hostile_names_are_escaped() {
+    let mut scenario = shipped("bad-release", 4);
     let hostile = "</title></pre><script>alert(1)</script><img onerror='x' \"&\u{202e}";
     hostile.clone_into(&mut scenario.name);
     hostile.clone_into(&mut scenario.about);
@@ -94,7 +94,7 @@ fn hostile_names_stay_text() {
 #[test]
 fn equal_runs_give_equal_pages() {
     let page = |real_ms| {
-        let (mut outcome, trace) = recorded(story("black-friday", 5), 2);
+        let (mut outcome, trace) = recorded(shipped("black-friday", 5), 2);
         outcome.real_ms = real_ms;
         render(&outcome, &trace)
     };
@@ -103,7 +103,7 @@ fn equal_runs_give_equal_pages() {
 
 #[test]
 fn a_run_in_which_nothing_happens_has_a_page_too() {
-    let mut scenario = story("calm-day", 1);
+    let mut scenario = shipped("calm-day", 1);
     scenario.steps.clear();
     scenario.limit_seconds = 1;
     let (outcome, trace) = recorded(scenario, 1);
@@ -115,9 +115,9 @@ fn a_run_in_which_nothing_happens_has_a_page_too() {
 
 #[test]
 fn the_page_of_a_huge_run_is_small() {
-    let (outcome, _) = recorded(story("calm-day", 1), 1);
-    let scenario = story("calm-day", 1_000);
-    let fleet = Fleet::found(scenario.nodes, &Generator::new(1));
+    let (outcome, _) = recorded(shipped("calm-day", 1), 1);
+    let scenario = shipped("calm-day", 1_000);
+    let fleet = Fleet::new(scenario.nodes, &Generator::new(1));
     let releases: Vec<Release> =
         scenario.releases.iter().map(|law| fleet.release(law, &scenario.plan, &[])).collect();
     let mut trace = Trace::new(&scenario, &fleet, &releases);
@@ -136,20 +136,20 @@ fn the_page_of_a_huge_run_is_small() {
     assert!(page.len() < PAGE_BYTES_MAX, "{} bytes", page.len());
 }
 
-fn place(name: &str) -> PathBuf {
+fn temporary_folder(name: &str) -> PathBuf {
     let folder = std::env::temp_dir().join(format!("groundswell-page-{}-{name}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder for the test");
     folder
 }
 
 #[test]
-fn a_page_is_written_whole_and_leaves_nothing_beside_it() {
-    let folder = place("whole");
+fn writing_replaces_the_file_and_leaves_no_temporary() {
+    let folder = temporary_folder("whole");
     let path = folder.join("out.html");
     std::fs::write(&path, "what was there before").expect("a file of before");
     check_writable(&path).expect("the folder can be written to");
     assert_eq!(std::fs::read_to_string(&path).expect("still there"), "what was there before");
-    let (outcome, trace) = recorded(story("calm-day", 1), 1);
+    let (outcome, trace) = recorded(shipped("calm-day", 1), 1);
     write(&path, &outcome, &trace).expect("the page is written");
     assert_eq!(std::fs::read_to_string(&path).expect("there"), render(&outcome, &trace));
     assert_eq!(std::fs::read_dir(&folder).expect("a folder").count(), 1);
@@ -157,8 +157,8 @@ fn a_page_is_written_whole_and_leaves_nothing_beside_it() {
 }
 
 #[test]
-fn a_path_that_cannot_be_written_is_said_before_the_run() {
-    let folder = place("refused");
+fn unwritable_path_is_reported_before_the_run() {
+    let folder = temporary_folder("refused");
     assert!(check_writable(&folder).is_err(), "a folder is no file");
     assert!(check_writable(&folder.join("missing").join("out.html")).is_err(), "its folder is missing");
     assert!(check_writable(std::path::Path::new("/")).is_err());

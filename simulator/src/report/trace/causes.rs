@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::traffic::Kind;
+use super::traffic::FrameKind;
 use crate::world::queue::Moment;
 
 /// Ring capacity: enough for the last few rounds of a fleet of 100,000.
@@ -14,17 +14,17 @@ const ENTRIES_MAX: usize = 131_072;
 const ORIGINS_MAX: usize = 65_536;
 pub const LINKS_MAX: usize = 40;
 /// Maximum actions recorded per input.
-const DEEDS_MAX: usize = 6;
+const ACTIONS_MAX: usize = 6;
 
 /// The input behind an entry.
 #[derive(Clone, Debug)]
-pub(super) enum Heard {
+pub(super) enum Trigger {
     /// Any input other than a frame.
-    Own(String),
+    Local(String),
     /// A gossiped or synced fact, identified by its hash, and the machine that relayed it.
     Fact { name: u64, from: u32, by_sync: bool },
     /// A frame without any fact whose origin is known.
-    Frame(Kind, u32),
+    Frame(FrameKind, u32),
 }
 
 /// Where a fact was first sent.
@@ -32,7 +32,7 @@ pub(super) enum Heard {
 pub(super) struct Origin {
     pub(super) node: u32,
     pub(super) at: Moment,
-    pub(super) kind: Kind,
+    pub(super) kind: FrameKind,
     /// When a frame carries several facts, the highest weight is taken as the cause.
     pub(super) weight: u8,
     words: String,
@@ -43,8 +43,8 @@ pub(super) struct Origin {
 struct Entry {
     at: Moment,
     node: Option<u32>,
-    heard: String,
-    deeds: Vec<String>,
+    trigger: String,
+    actions: Vec<String>,
     message: Option<(u64, Moment)>,
     before: Option<u64>,
     /// An external cause; the chain ends here.
@@ -53,13 +53,13 @@ struct Entry {
 
 /// How a link follows from the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Causation {
     /// The first link of the chain.
     Beginning,
     /// A fact arrived from another machine, this many microseconds after it was first sent.
     Message(u64),
     /// The previous link happened on the same machine, this many microseconds earlier.
-    Memory(u64),
+    SameNode(u64),
 }
 
 #[derive(Clone, Debug)]
@@ -68,11 +68,11 @@ pub struct Link {
     /// `None` for a fleet-wide event.
     pub node: Option<u32>,
     /// Description of the input.
-    pub heard: String,
+    pub trigger: String,
     /// The machine's reactions to the input.
-    pub deeds: Vec<String>,
+    pub actions: Vec<String>,
     /// How it follows from the link before.
-    pub way: Way,
+    pub causation: Causation,
 }
 
 /// The events that led to an outcome, oldest first.
@@ -83,15 +83,15 @@ pub struct Chain {
     pub failure: bool,
     pub links: Vec<Link>,
     /// Whether earlier links were dropped.
-    pub cut: bool,
+    pub truncated: bool,
 }
 
 #[derive(Debug)]
 struct Current {
     at: Moment,
     node: u32,
-    heard: Heard,
-    deeds: Vec<String>,
+    trigger: Trigger,
+    actions: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -105,21 +105,21 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    pub(super) fn hears(&mut self, at: Moment, node: u32, heard: Heard) {
-        self.current = Some(Current { at, node, heard, deeds: Vec::new() });
+    pub(super) fn begin_input(&mut self, at: Moment, node: u32, trigger: Trigger) {
+        self.current = Some(Current { at, node, trigger, actions: Vec::new() });
     }
 
     /// Records a reaction to the current input.
-    pub(super) fn does(&mut self, words: String) {
+    pub(super) fn add_action(&mut self, text: String) {
         if let Some(current) = &mut self.current
-            && current.deeds.len() < DEEDS_MAX
+            && current.actions.len() < ACTIONS_MAX
         {
-            current.deeds.push(words);
+            current.actions.push(text);
         }
     }
 
     /// Records the current input as the origin of a newly sent fact.
-    pub(super) fn says(&mut self, name: u64, kind: Kind, weight: u8, words: String) {
+    pub(super) fn add_origin(&mut self, name: u64, kind: FrameKind, weight: u8, text: String) {
         let Some(current) = &self.current else { return };
         let (node, at) = (current.node, current.at);
         if self.origins.len() >= ORIGINS_MAX
@@ -127,13 +127,13 @@ impl Causes {
         {
             self.origins.remove(&oldest);
         }
-        self.does(match kind {
-            Kind::Trust | Kind::Manifest | Kind::Command => format!("gossips the {words}"),
-            _ => format!("sends its {words}"),
+        self.add_action(match kind {
+            FrameKind::Trust | FrameKind::Manifest | FrameKind::Command => format!("gossips the {text}"),
+            _ => format!("sends its {text}"),
         });
         // The entry that is being written will get this number.
         let entry = self.next();
-        self.origins.insert(name, Origin { node, at, kind, weight, words, entry });
+        self.origins.insert(name, Origin { node, at, kind, weight, words: text, entry });
         self.order.push_back(name);
     }
 
@@ -142,20 +142,20 @@ impl Causes {
     }
 
     /// Stores the current input if it caused any action. Returns whether it was stored.
-    pub(super) fn dealt(&mut self) -> bool {
+    pub(super) fn finish_input(&mut self) -> bool {
         let Some(current) = self.current.take() else { return false };
-        if current.deeds.is_empty() {
+        if current.actions.is_empty() {
             return false;
         }
-        let origin = match &current.heard {
-            Heard::Fact { name, .. } => self.origins.get(name).filter(|o| o.node != current.node),
-            Heard::Own(_) | Heard::Frame(..) => None,
+        let origin = match &current.trigger {
+            Trigger::Fact { name, .. } => self.origins.get(name).filter(|o| o.node != current.node),
+            Trigger::Local(_) | Trigger::Frame(..) => None,
         };
         let message = origin.map(|origin| (origin.entry, origin.at));
-        let heard = match &current.heard {
-            Heard::Own(words) => words.clone(),
-            Heard::Frame(kind, from) => format!("{} from machine {from}", kind.words()),
-            Heard::Fact { name, from, by_sync } => match self.origins.get(name) {
+        let trigger = match &current.trigger {
+            Trigger::Local(words) => words.clone(),
+            Trigger::Frame(kind, from) => format!("{} from machine {from}", kind.label()),
+            Trigger::Fact { name, from, by_sync } => match self.origins.get(name) {
                 Some(origin) => {
                     let way = match (by_sync, origin.node == *from) {
                         (true, true) => "sent directly".to_owned(),
@@ -168,14 +168,14 @@ impl Causes {
                 None => format!("a fact from machine {from}"),
             },
         };
-        self.keep(current.at, Some(current.node), heard, current.deeds, message);
+        self.push(current.at, Some(current.node), trigger, current.actions, message);
         true
     }
 
     /// Records an external event on one machine, or fleet-wide for `None`. `root` marks an operator's action, which has
     /// no earlier cause.
-    pub(super) fn befalls(&mut self, at: Moment, node: Option<u32>, words: String, root: bool) {
-        self.keep(at, node, "from outside".to_owned(), vec![words], None);
+    pub(super) fn add_external(&mut self, at: Moment, node: Option<u32>, text: String, root: bool) {
+        self.push(at, node, "from outside".to_owned(), vec![text], None);
         if let Some(entry) = self.entries.back_mut() {
             entry.root = root;
         }
@@ -185,12 +185,12 @@ impl Causes {
         self.first + self.entries.len() as u64
     }
 
-    fn keep(
+    fn push(
         &mut self,
         at: Moment,
         node: Option<u32>,
-        heard: String,
-        deeds: Vec<String>,
+        trigger: String,
+        actions: Vec<String>,
         message: Option<(u64, Moment)>,
     ) {
         if self.entries.len() >= ENTRIES_MAX {
@@ -199,7 +199,7 @@ impl Causes {
         }
         let number = self.next();
         let before = node.and_then(|node| self.last.insert(node, number));
-        self.entries.push_back(Entry { at, node, heard, deeds, message, before, root: false });
+        self.entries.push_back(Entry { at, node, trigger, actions, message, before, root: false });
     }
 
     fn entry(&self, number: u64) -> Option<&Entry> {
@@ -219,24 +219,24 @@ impl Causes {
             };
             let memory = entry.before.and_then(|before| self.entry(before));
             let way = match (entry.message, memory) {
-                (Some((_, sent)), _) => Way::Message(entry.at.0.saturating_sub(sent.0)),
-                (None, Some(before)) => Way::Memory(entry.at.0.saturating_sub(before.at.0)),
-                (None, None) => Way::Beginning,
+                (Some((_, sent)), _) => Causation::Message(entry.at.0.saturating_sub(sent.0)),
+                (None, Some(before)) => Causation::SameNode(entry.at.0.saturating_sub(before.at.0)),
+                (None, None) => Causation::Beginning,
             };
             links.push(Link {
                 at: entry.at,
                 node: entry.node,
-                heard: entry.heard.clone(),
-                deeds: entry.deeds.clone(),
-                way,
+                trigger: entry.trigger.clone(),
+                actions: entry.actions.clone(),
+                causation: way,
             });
             next = entry.message.map(|(origin, _)| origin).or(entry.before).filter(|_| !entry.root);
         }
         links.reverse();
         if let Some(first) = links.first_mut() {
-            first.way = Way::Beginning;
+            first.causation = Causation::Beginning;
         }
-        Chain { title, failure, links, cut }
+        Chain { title, failure, links, truncated: cut }
     }
 }
 
@@ -244,42 +244,46 @@ impl Causes {
 mod tests {
     use super::*;
 
-    fn own(words: &str) -> Heard {
-        Heard::Own(words.to_owned())
+    fn own(text: &str) -> Trigger {
+        Trigger::Local(text.to_owned())
     }
 
     #[test]
-    fn a_chain_leads_back_over_messages_and_memory() {
+    fn chain_follows_messages_and_earlier_local_events() {
         let mut causes = Causes::default();
-        causes.hears(Moment(1), 5, own("a document is handed in"));
-        causes.says(77, Kind::Manifest, 1, "manifest".to_owned());
-        assert!(causes.dealt());
-        causes.hears(Moment(4), 9, own("nothing comes of it"));
-        assert!(!causes.dealt());
-        causes.hears(Moment(10), 2, Heard::Fact { name: 77, from: 9, by_sync: false });
-        causes.does("accepts".to_owned());
-        causes.dealt();
-        causes.hears(Moment(30), 2, own("its deadline"));
-        causes.does("stops".to_owned());
-        causes.dealt();
+        causes.begin_input(Moment(1), 5, own("a document is handed in"));
+        causes.add_origin(77, FrameKind::Manifest, 1, "manifest".to_owned());
+        assert!(causes.finish_input());
+        causes.begin_input(Moment(4), 9, own("nothing comes of it"));
+        assert!(!causes.finish_input());
+        causes.begin_input(Moment(10), 2, Trigger::Fact { name: 77, from: 9, by_sync: false });
+        causes.add_action("accepts".to_owned());
+        causes.finish_input();
+        causes.begin_input(Moment(30), 2, own("its deadline"));
+        causes.add_action("stops".to_owned());
+        causes.finish_input();
         let chain = causes.chain("stop".to_owned(), true, Some(2));
-        let ways: Vec<_> = chain.links.iter().map(|link| (link.node, link.way)).collect();
-        let wanted = [(Some(5), Way::Beginning), (Some(2), Way::Message(9)), (Some(2), Way::Memory(20))];
+        let ways: Vec<_> = chain.links.iter().map(|link| (link.node, link.causation)).collect();
+        let wanted = [
+            (Some(5), Causation::Beginning),
+            (Some(2), Causation::Message(9)),
+            (Some(2), Causation::SameNode(20)),
+        ];
         assert_eq!(ways, wanted);
-        assert!(chain.links[1].heard.contains("last over machine 9"));
-        assert!(!chain.cut);
+        assert!(chain.links[1].trigger.contains("last over machine 9"));
+        assert!(!chain.truncated);
     }
 
     #[test]
-    fn the_ring_forgets_and_the_chain_says_so() {
+    fn ring_is_bounded_and_long_chains_are_marked_truncated() {
         let mut causes = Causes::default();
         for number in 0..ENTRIES_MAX as u64 + 10 {
-            causes.befalls(Moment(number), Some(1), "x".to_owned(), false);
+            causes.add_external(Moment(number), Some(1), "x".to_owned(), false);
         }
         assert_eq!(causes.entries.len(), ENTRIES_MAX);
         let chain = causes.chain("end".to_owned(), true, Some(1));
         assert_eq!(chain.links.len(), LINKS_MAX);
-        assert!(chain.cut);
+        assert!(chain.truncated);
         assert!(causes.chain("of nobody".to_owned(), true, Some(2)).links.is_empty());
     }
 }

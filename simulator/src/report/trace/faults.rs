@@ -7,7 +7,7 @@ use crate::world::queue::Moment;
 /// Spans beyond this limit are only counted.
 pub const SPANS_MAX: usize = 4_096;
 /// Maximum length of a description, in characters.
-const WORDS_MAX: usize = 160;
+const DESCRIPTION_MAX: usize = 160;
 
 /// A fault, operator action or other external event.
 #[derive(Clone, Debug)]
@@ -16,7 +16,7 @@ pub struct Span {
     pub lane: &'static str,
     /// The affected node; `None` if fleet-wide.
     pub node: Option<u32>,
-    pub words: String,
+    pub description: String,
     pub began: Moment,
     /// Equal to `began` for an instant; `None` if it never ended.
     pub ended: Option<Moment>,
@@ -39,16 +39,16 @@ pub struct Faults {
 }
 
 /// Truncates a description to fit on the page.
-pub(super) fn clipped(words: &str) -> String {
-    match words.char_indices().nth(WORDS_MAX) {
-        Some((end, _)) => format!("{}…", &words[..end]),
-        None => words.to_owned(),
+pub(super) fn clipped(text: &str) -> String {
+    match text.char_indices().nth(DESCRIPTION_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
     }
 }
 
 impl Faults {
-    pub fn began(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: &dyn Display) {
-        self.began_by(None, now, lane, node, words);
+    pub fn began(&mut self, now: Moment, lane: &'static str, node: Option<u32>, text: &dyn Display) {
+        self.began_by(None, now, lane, node, text);
     }
 
     /// Opens a span, optionally owned by a scenario step.
@@ -58,9 +58,9 @@ impl Faults {
         now: Moment,
         lane: &'static str,
         node: Option<u32>,
-        words: &dyn Display,
+        text: &dyn Display,
     ) {
-        if self.push(now, lane, node, words, None) {
+        if self.push(now, lane, node, text, None) {
             self.open.push((self.spans.len() - 1, step));
         }
     }
@@ -79,8 +79,8 @@ impl Faults {
 
     fn end(&mut self, now: Moment, ends: impl Fn(&Span, Option<usize>) -> bool) {
         let spans = &mut self.spans;
-        self.open.retain(|(place, step)| {
-            let span = &mut spans[*place];
+        self.open.retain(|(index, step)| {
+            let span = &mut spans[*index];
             let ends = ends(span, *step);
             if ends {
                 span.ended = Some(now);
@@ -90,8 +90,8 @@ impl Faults {
     }
 
     /// Records an instantaneous event.
-    pub(super) fn marked(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: &dyn Display) {
-        self.push(now, lane, node, words, Some(now));
+    pub(super) fn marked(&mut self, now: Moment, lane: &'static str, node: Option<u32>, text: &dyn Display) {
+        self.push(now, lane, node, text, Some(now));
     }
 
     fn push(
@@ -99,14 +99,14 @@ impl Faults {
         began: Moment,
         lane: &'static str,
         node: Option<u32>,
-        words: &dyn Display,
+        text: &dyn Display,
         ended: Option<Moment>,
     ) -> bool {
         if self.spans.len() >= SPANS_MAX {
             self.left_out += 1;
             return false;
         }
-        self.spans.push(Span { lane, node, words: clipped(&words.to_string()), began, ended });
+        self.spans.push(Span { lane, node, description: clipped(&text.to_string()), began, ended });
         true
     }
 
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_storm_is_counted_beyond_its_bound() {
+    fn spans_beyond_the_limit_are_only_counted() {
         let mut faults = Faults::default();
         for node in 0..10_000 {
             faults.began(Moment(1), "power", Some(node), &"off");
@@ -138,13 +138,13 @@ mod tests {
     }
 
     #[test]
-    fn one_node_ends_alone() {
+    fn ending_a_fault_on_one_node_leaves_others_open() {
         let mut faults = Faults::default();
         faults.began(Moment(1), "disk", Some(1), &"full");
         faults.began(Moment(1), "disk", Some(2), &"é".repeat(500));
         faults.ended(Moment(5), "disk", Some(1));
         let ends: Vec<_> = faults.spans().iter().map(|span| span.ended).collect();
         assert_eq!(ends, [Some(Moment(5)), None]);
-        assert_eq!(faults.spans()[1].words.chars().count(), WORDS_MAX + 1);
+        assert_eq!(faults.spans()[1].description.chars().count(), DESCRIPTION_MAX + 1);
     }
 }

@@ -54,13 +54,13 @@ impl Histogram {
     }
 
     /// The given quantile, accurate to one bucket.
-    pub fn below_micros(&self, permille: u64) -> u64 {
+    pub fn quantile_micros(&self, permille: u64) -> u64 {
         let wanted = self.total.saturating_mul(permille).div_ceil(1000);
         let mut seen = 0;
-        for (place, count) in self.counts.iter().enumerate() {
+        for (index, count) in self.counts.iter().enumerate() {
             seen += count;
             if seen >= wanted && seen > 0 {
-                return floor(place + 1).min(self.longest);
+                return floor(index + 1).min(self.longest);
             }
         }
         self.longest
@@ -69,7 +69,7 @@ impl Histogram {
     /// The non-empty buckets, as (start, end, count).
     pub fn filled(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         let filled = self.counts.iter().enumerate().filter(|(_, count)| **count > 0);
-        filled.map(|(place, count)| (floor(place), floor(place + 1), *count))
+        filled.map(|(index, count)| (floor(index), floor(index + 1), *count))
     }
 }
 
@@ -81,19 +81,19 @@ mod tests {
     fn every_duration_lies_within_its_bucket() {
         for micros in (0..64).flat_map(|power| [1_u64 << power, (1_u64 << power) - 1]).chain([5, 1000, 1001])
         {
-            let place = bucket(micros);
-            assert!(floor(place) <= micros, "{micros}");
-            assert!(place + 1 == BUCKETS || micros < floor(place + 1), "{micros}");
+            let index = bucket(micros);
+            assert!(floor(index) <= micros, "{micros}");
+            assert!(index + 1 == BUCKETS || micros < floor(index + 1), "{micros}");
         }
     }
 
     #[test]
-    fn half_of_a_thousand_is_below_the_median() {
+    fn quantiles_are_accurate_to_one_bucket() {
         let mut histogram = Histogram::default();
         (1..=1000).for_each(|millisecond| histogram.count(millisecond * 1000));
-        let median = histogram.below_micros(500);
+        let median = histogram.quantile_micros(500);
         assert!((500_000..=640_000).contains(&median), "{median}");
-        assert_eq!(histogram.below_micros(1000), 1_000_000);
-        assert_eq!(Histogram::default().below_micros(500), 0);
+        assert_eq!(histogram.quantile_micros(1000), 1_000_000);
+        assert_eq!(Histogram::default().quantile_micros(500), 0);
     }
 }

@@ -27,14 +27,16 @@ use crate::fleet::{Fleet, Release};
 use crate::scenario::{Scenario, file};
 use crate::world::queue::Moment;
 
-pub use causes::{Chain, LINKS_MAX, Link, Way};
+pub use causes::{Causation, Chain, LINKS_MAX, Link};
 pub use faults::{Faults, SPANS_MAX, Span};
 pub use histogram::Histogram;
-pub use recorder::{PARTITION, PEOPLE, Recorder};
-pub use rollouts::{End, FAILED, Gate, HEALTHY, HOLDS, Journey, Proposal, StopWord, Term, hold_words};
+pub use recorder::{OPERATOR, PARTITION, Recorder};
+pub use rollouts::{
+    FAILED, Gate, HEALTHY, HOLDS, Proposal, RolloutEnd, RolloutHistory, StopBallot, Term, describe_hold,
+};
 pub use states::{ROWS_MAX, Row, State};
-pub use timeline::{BUCKETS_MAX, Clock, Point, Series, Sums};
-pub use traffic::{Amount, GOSSIP, KINDS, Kind, PAYLOAD, SYNC, Traffic};
+pub use timeline::{BUCKETS_MAX, BucketScale, Point, Series, Sums};
+pub use traffic::{Amount, FrameKind, GOSSIP, KINDS, PAYLOAD, SYNC, Traffic};
 
 /// Longest text of a scenario that a trace keeps, in bytes.
 const SCENARIO_TEXT_MAX: usize = 65_536;
@@ -43,7 +45,7 @@ const SCENARIO_TEXT_MAX: usize = 65_536;
 #[derive(Clone, Debug, Default)]
 pub struct Latency {
     /// Gossiped manifests, commands, policies and censuses.
-    pub papers: Histogram,
+    pub documents: Histogram,
     /// Gossiped ballots and proposals.
     pub decisions: Histogram,
     /// Gossiped votes.
@@ -57,7 +59,7 @@ pub struct Latency {
 #[derive(Debug)]
 pub struct Trace {
     /// The bucket width shared by all series.
-    pub clock: Clock,
+    pub clock: BucketScale,
     /// When the run ended.
     pub ended: Moment,
     pub nodes: u32,
@@ -66,11 +68,11 @@ pub struct Trace {
     /// The plan's settings as label and value.
     pub plan: Vec<(&'static str, String)>,
     /// One per release.
-    pub journeys: Vec<Journey>,
+    pub rollouts: Vec<RolloutHistory>,
     /// Machines that are on.
     pub on: Series,
     /// Machines in each state, in the order of [`State::ALL`].
-    pub standing: [Series; State::ALL.len()],
+    pub state_counts: [Series; State::ALL.len()],
     /// Raster rows, in rank order.
     pub rows: Vec<Row>,
     /// Faults and operator actions.
@@ -85,16 +87,16 @@ pub struct Trace {
     causes: Causes,
     /// The row of each machine that has one.
     row_of: Vec<Option<u16>>,
-    machines: Vec<Standing>,
+    machines: Vec<MachineStatus>,
     counts: [u64; State::ALL.len()],
     running: Vec<u64>,
-    breaches_seen: usize,
-    stop_told: bool,
-    end_told: bool,
+    violations_seen: usize,
+    has_stop_chain: bool,
+    has_end_chain: bool,
 }
 
 #[derive(Clone, Debug)]
-struct Standing {
+struct MachineStatus {
     on: bool,
     state: State,
     /// Index of the running release.
@@ -109,29 +111,29 @@ impl Trace {
         let goal = scenario.goal.release();
         let names = Names {
             nodes: fleet.nodes.clone(),
-            releases: releases.iter().zip(0..).map(|(release, place)| (release.rollout, place)).collect(),
-            trees: releases.iter().zip(0..).map(|(release, place)| (release.tree, place)).collect(),
-            versions: releases.iter().map(|release| release.law.version.to_string()).collect(),
+            releases: releases.iter().zip(0..).map(|(release, index)| (release.rollout, index)).collect(),
+            trees: releases.iter().zip(0..).map(|(release, index)| (release.tree, index)).collect(),
+            versions: releases.iter().map(|release| release.spec.version.to_string()).collect(),
         };
-        let journeys: Vec<Journey> =
-            releases.iter().map(|r| Journey::new(r, |node| names.place(node))).collect();
+        let journeys: Vec<RolloutHistory> =
+            releases.iter().map(|r| RolloutHistory::new(r, |node| names.index_of(node))).collect();
         let ranks = releases.get(goal).map(|release| &release.roster.members);
-        let mut line: Vec<(Option<u32>, u32)> = (0..scenario.nodes).map(|node| (None, node)).collect();
+        let mut by_rank: Vec<(Option<u32>, u32)> = (0..scenario.nodes).map(|node| (None, node)).collect();
         for (rank, member) in (0..).zip(ranks.into_iter().flatten()) {
-            if let Some(slot) = names.place(*member).and_then(|place| line.get_mut(place as usize)) {
+            if let Some(slot) = names.index_of(*member).and_then(|place| by_rank.get_mut(place as usize)) {
                 slot.0 = Some(rank);
             }
         }
-        line.sort_by_key(|(rank, node)| (rank.is_none(), *rank, *node));
-        let order: Vec<u32> = line.iter().map(|(_, node)| *node).collect();
+        by_rank.sort_by_key(|(rank, node)| (rank.is_none(), *rank, *node));
+        let order: Vec<u32> = by_rank.iter().map(|(_, node)| *node).collect();
         let mut row_of = vec![None; order.len()];
         let mut rows = Vec::new();
-        for place in states::sample(&order) {
-            let (rank, node) = line[place];
+        for index in states::sample(&order) {
+            let (rank, node) = by_rank[index];
             row_of[node as usize] = u16::try_from(rows.len()).ok();
             rows.push(Row { node, rank, runs: vec![(0, State::Off)] });
         }
-        let machine = Standing {
+        let machine = MachineStatus {
             on: false,
             state: State::Off,
             runs: None,
@@ -147,15 +149,15 @@ impl Trace {
             text.push('…');
         }
         Self {
-            clock: Clock::default(),
+            clock: BucketScale::default(),
             ended: Moment::default(),
             nodes: scenario.nodes,
             goal,
-            plan: plan_words(scenario),
+            plan: describe_plan(scenario),
             running: vec![0; journeys.len()],
-            journeys,
+            rollouts: journeys,
             on: Series::default(),
-            standing: Default::default(),
+            state_counts: Default::default(),
             rows,
             faults: Faults::default(),
             traffic: Traffic::default(),
@@ -167,9 +169,9 @@ impl Trace {
             row_of,
             machines: vec![machine; order.len()],
             counts,
-            breaches_seen: 0,
-            stop_told: false,
-            end_told: false,
+            violations_seen: 0,
+            has_stop_chain: false,
+            has_end_chain: false,
         }
     }
 
@@ -185,15 +187,15 @@ impl Trace {
                 return bucket;
             }
             self.clock.widen();
-            let series = std::iter::once(&mut self.on).chain(&mut self.standing);
+            let series = std::iter::once(&mut self.on).chain(&mut self.state_counts);
             series.for_each(Coarsen::coarsen);
-            self.journeys.iter_mut().for_each(Coarsen::coarsen);
+            self.rollouts.iter_mut().for_each(Coarsen::coarsen);
             self.rows.iter_mut().for_each(Coarsen::coarsen);
             self.traffic.coarsen();
         }
     }
 
-    fn journey_of(&self, rollout: RolloutId) -> Option<usize> {
+    fn release_index(&self, rollout: RolloutId) -> Option<usize> {
         self.names.releases.get(&rollout).copied()
     }
 
@@ -207,12 +209,12 @@ impl Trace {
         let count = if on { self.on.last() + 1 } else { self.on.last().saturating_sub(1) };
         self.on.set(bucket, count);
         if !on {
-            self.runs_release(bucket, node, None);
+            self.set_running(bucket, node, None);
         }
-        self.stands(bucket, node);
+        self.update_state(bucket, node);
     }
 
-    fn runs_release(&mut self, bucket: u32, node: u32, release: Option<usize>) {
+    fn set_running(&mut self, bucket: u32, node: u32, release: Option<usize>) {
         let machine = &mut self.machines[node as usize];
         let before = std::mem::replace(&mut machine.runs, release.and_then(|r| u8::try_from(r).ok()));
         if before.map(usize::from) == release {
@@ -220,41 +222,41 @@ impl Trace {
         }
         if let Some(before) = before.map(usize::from) {
             self.running[before] = self.running[before].saturating_sub(1);
-            self.journeys[before].running.set(bucket, self.running[before]);
+            self.rollouts[before].running.set(bucket, self.running[before]);
         }
         if let Some(release) = release {
             self.running[release] += 1;
-            self.journeys[release].runs(bucket, node, self.running[release]);
+            self.rollouts[release].set_running(bucket, node, self.running[release]);
         }
     }
 
     fn stage(&mut self, bucket: u32, node: u32, release: usize, from: Stage, to: Stage) {
         match to {
             Stage::Healthy if from == Stage::Trial => {
-                self.journeys[release].judged_itself(bucket, node, HEALTHY);
+                self.rollouts[release].add_trial_result(bucket, node, HEALTHY);
             }
             Stage::Reprobing | Stage::Failed if from != Stage::Reprobing => {
-                self.journeys[release].judged_itself(bucket, node, FAILED);
+                self.rollouts[release].add_trial_result(bucket, node, FAILED);
             }
             _ => {}
         }
         let machine = &mut self.machines[node as usize];
         machine.stages[release] = State::of(to);
         machine.newest = release;
-        self.stands(bucket, node);
+        self.update_state(bucket, node);
     }
 
     /// The machine learnt of a stop, so it returns to idle unless it has begun switching.
-    fn gives_up(&mut self, bucket: u32, node: u32, release: usize) {
+    fn abandon(&mut self, bucket: u32, node: u32, release: usize) {
         let state = &mut self.machines[node as usize].stages[release];
         if matches!(state, State::Fetching | State::Staged) {
             *state = State::Idle;
-            self.stands(bucket, node);
+            self.update_state(bucket, node);
         }
     }
 
     /// Recomputes a machine's displayed state and the counts per state.
-    fn stands(&mut self, bucket: u32, node: u32) {
+    fn update_state(&mut self, bucket: u32, node: u32) {
         let machine = &mut self.machines[node as usize];
         let state = if machine.on {
             let busy = machine.stages.iter().copied().find(|state| state.is_busy());
@@ -269,62 +271,62 @@ impl Trace {
         for (state, more) in [(before, false), (state, true)] {
             let count = &mut self.counts[state as usize];
             *count = if more { *count + 1 } else { count.saturating_sub(1) };
-            self.standing[state as usize].set(bucket, *count);
+            self.state_counts[state as usize].set(bucket, *count);
         }
         if let Some(row) = self.row_of[node as usize] {
             self.rows[usize::from(row)].set(bucket, state);
         }
     }
 
-    fn reported(&mut self, now: Moment, node: u32, event: &Event) {
+    fn on_event(&mut self, now: Moment, node: u32, event: &Event) {
         // Skip a machine's own vote: the decision behind it was just recorded.
         let of_itself =
-            matches!(event, Event::Vote { node: who, .. } if self.names.place(*who) == Some(node));
-        if let Some(words) = self.names.event(event).filter(|_| !of_itself) {
-            self.causes.does(words);
+            matches!(event, Event::Vote { node: who, .. } if self.names.index_of(*who) == Some(node));
+        if let Some(text) = self.names.event(event).filter(|_| !of_itself) {
+            self.causes.add_action(text);
         }
         let bucket = self.bucket(now);
         match event {
             Event::Rollout { rollout, .. } => {
-                if let Some(release) = self.journey_of(*rollout) {
-                    self.journeys[release].begins(bucket, now, node);
+                if let Some(release) = self.release_index(*rollout) {
+                    self.rollouts[release].begins(bucket, now, node);
                 }
             }
             Event::Opened { rollout, to, .. } => {
-                if let Some(release) = self.journey_of(*rollout) {
-                    self.journeys[release].opened(bucket, Gate { at: now, node, open: *to });
+                if let Some(release) = self.release_index(*rollout) {
+                    self.rollouts[release].opened(bucket, Gate { at: now, node, open: *to });
                 }
             }
             Event::Term { rollout, term, leader } => {
-                let leader = self.names.place(*leader);
-                if let Some(release) = self.journey_of(*rollout) {
-                    self.journeys[release].term(Term { at: now, term: *term, leader });
+                let leader = self.names.index_of(*leader);
+                if let Some(release) = self.release_index(*rollout) {
+                    self.rollouts[release].term(Term { at: now, term: *term, leader });
                 }
             }
             Event::Proposed { rollout, open, .. } => {
-                if let Some(release) = self.journey_of(*rollout) {
-                    self.journeys[release].proposed(Proposal { at: now, node, open: *open });
+                if let Some(release) = self.release_index(*rollout) {
+                    self.rollouts[release].proposed(Proposal { at: now, node, open: *open });
                 }
             }
             Event::StopBallot { rollout, reason } => {
-                if let Some(release) = self.journey_of(*rollout) {
-                    self.journeys[release].says_stop(StopWord { at: now, node, reason: *reason });
+                if let Some(release) = self.release_index(*rollout) {
+                    self.rollouts[release].add_stop(StopBallot { at: now, node, reason: *reason });
                 }
             }
             Event::Stopped { rollout, why } => {
                 self.ended(now, node, *rollout, Some(why));
-                if let Some(release) = self.journey_of(*rollout) {
-                    self.gives_up(bucket, node, release);
+                if let Some(release) = self.release_index(*rollout) {
+                    self.abandon(bucket, node, release);
                 }
             }
             Event::Done { rollout } => self.ended(now, node, *rollout, None),
             Event::Holding { rollout, hold } => {
-                if let Some(release) = self.journey_of(*rollout) {
-                    self.journeys[release].holds(bucket, node, *hold);
+                if let Some(release) = self.release_index(*rollout) {
+                    self.rollouts[release].set_hold(bucket, node, *hold);
                 }
             }
             Event::Stage { rollout, from, to, .. } => {
-                if let Some(release) = self.journey_of(*rollout) {
+                if let Some(release) = self.release_index(*rollout) {
                     self.stage(bucket, node, release, *from, *to);
                 }
             }
@@ -333,16 +335,17 @@ impl Trace {
     }
 
     fn ended(&mut self, now: Moment, node: u32, rollout: RolloutId, stopped: Option<&String>) {
-        let Some(release) = self.journey_of(rollout) else { return };
-        let journey = &mut self.journeys[release];
+        let Some(release) = self.release_index(rollout) else { return };
+        let history = &mut self.rollouts[release];
         // A stop overrides an earlier "done" from a machine that did not know of it yet.
-        if journey.end.as_ref().is_none_or(|end| end.stopped.is_none() && stopped.is_some()) {
-            journey.end = Some(End { at: now, node, stopped: stopped.map(|why| faults::clipped(why)) });
+        if history.end.as_ref().is_none_or(|end| end.stopped.is_none() && stopped.is_some()) {
+            history.end =
+                Some(RolloutEnd { at: now, node, stopped: stopped.map(|why| faults::clipped(why)) });
         }
     }
 }
 
-fn plan_words(scenario: &Scenario) -> Vec<(&'static str, String)> {
+fn describe_plan(scenario: &Scenario) -> Vec<(&'static str, String)> {
     let plan = &scenario.plan;
     let seconds = |seconds: u32| format!("{seconds} s");
     let permille = |permille: u16| format!("{}.{} %", permille / 10, permille % 10);

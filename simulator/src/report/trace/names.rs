@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::Health;
-use groundswell_protocol::facts::{Failure, RolloutId, Say, Statement, StopReason, VoteState};
+use groundswell_protocol::facts::{BallotValue, Failure, RolloutId, Statement, StopReason, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Event;
 use groundswell_protocol::trust::command::Instruction;
 
 use super::faults::clipped;
-use super::rollouts::hold_words;
+use super::rollouts::describe_hold;
 
 #[derive(Clone, Debug)]
 pub(super) struct Names {
@@ -25,20 +25,20 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub(super) fn place(&self, node: NodeId) -> Option<u32> {
-        self.nodes.binary_search(&node).ok().and_then(|place| u32::try_from(place).ok())
+    pub(super) fn index_of(&self, node: NodeId) -> Option<u32> {
+        self.nodes.binary_search(&node).ok().and_then(|index| u32::try_from(index).ok())
     }
 
     pub(super) fn machine(&self, node: NodeId) -> String {
-        self.place(node).map_or_else(|| "an unknown node".to_owned(), |place| format!("machine {place}"))
+        self.index_of(node).map_or_else(|| "an unknown node".to_owned(), |place| format!("machine {place}"))
     }
 
     fn version(&self, rollout: RolloutId) -> &str {
-        self.releases.get(&rollout).map_or("an unknown release", |place| &self.versions[*place])
+        self.releases.get(&rollout).map_or("an unknown release", |index| &self.versions[*index])
     }
 
     fn tree(&self, tree: Digest) -> &str {
-        self.trees.get(&tree).map_or("an unknown tree", |place| &self.versions[*place])
+        self.trees.get(&tree).map_or("an unknown tree", |index| &self.versions[*index])
     }
 
     pub(super) fn statement(&self, statement: &Statement) -> String {
@@ -48,14 +48,16 @@ impl Names {
             Statement::Manifest(manifest) => clipped(&format!("manifest of {}", manifest.version)),
             Statement::Vote(vote) => {
                 let version = self.version(vote.rollout);
-                format!("vote on {version}: {}", vote_words(vote.state))
+                format!("vote on {version}: {}", describe_vote(vote.state))
             }
             Statement::Ballot(ballot) => {
                 let version = self.version(ballot.rollout);
                 match ballot.say {
-                    Say::Term(term) => format!("ballot on {version}: term {term}"),
-                    Say::Open(open) => format!("ballot on {version}: open to {open}"),
-                    Say::Stop(reason) => format!("ballot on {version}: stop, {}", stop_words(reason)),
+                    BallotValue::Term(term) => format!("ballot on {version}: term {term}"),
+                    BallotValue::Open(open) => format!("ballot on {version}: open to {open}"),
+                    BallotValue::Stop(reason) => {
+                        format!("ballot on {version}: stop, {}", describe_stop(reason))
+                    }
                 }
             }
             Statement::Propose(propose) => format!(
@@ -67,7 +69,7 @@ impl Names {
             Statement::Command(command) => format!(
                 "command on {}: {}",
                 self.version(command.rollout),
-                instruction_words(command.instruction)
+                describe_instruction(command.instruction)
             ),
             Statement::Beacon(_) => "beacon".to_owned(),
         }
@@ -75,13 +77,13 @@ impl Names {
 
     /// Describes an event; `None` if it does not belong in a causal chain.
     pub(super) fn event(&self, event: &Event) -> Option<String> {
-        let words = match event {
+        let text = match event {
             Event::Rollout { version, .. } => format!("accepts the manifest of {version}"),
             Event::Vote { rollout, node, state: VoteState::Failed(failure), note, .. } => format!(
                 "counts {} as failed with {} ({}): {note}",
                 self.machine(*node),
                 self.version(*rollout),
-                failure_words(*failure)
+                describe_failure(*failure)
             ),
             Event::Opened { rollout, from, to } => {
                 format!("{}: sees a quorum open {from} → {to}", self.version(*rollout))
@@ -93,7 +95,7 @@ impl Names {
                 format!("{}: proposes to open to {open} as leader of term {term}", self.version(*rollout))
             }
             Event::StopBallot { rollout, reason } => {
-                format!("{}: decides to say stop, {}", self.version(*rollout), stop_words(*reason))
+                format!("{}: decides to say stop, {}", self.version(*rollout), describe_stop(*reason))
             }
             Event::Stopped { rollout, why } => format!("{}: knows it stopped: {why}", self.version(*rollout)),
             Event::StopTakenBack { rollout } => {
@@ -101,10 +103,10 @@ impl Names {
             }
             Event::Done { rollout } => format!("{}: knows it is done", self.version(*rollout)),
             Event::Commanded { rollout, instruction, .. } => {
-                format!("{}: an operator says {}", self.version(*rollout), instruction_words(*instruction))
+                format!("{}: an operator says {}", self.version(*rollout), describe_instruction(*instruction))
             }
             Event::Holding { rollout, hold } => {
-                format!("{}: as a juror, {}", self.version(*rollout), hold_words(*hold))
+                format!("{}: as a juror, {}", self.version(*rollout), describe_hold(*hold))
             }
             Event::Stage { rollout, from, to, note } => {
                 let note = if note.is_empty() { String::new() } else { format!(": {note}") };
@@ -133,21 +135,21 @@ impl Names {
             | Event::Census { .. }
             | Event::Synced { .. } => return None,
         };
-        Some(clipped(&words))
+        Some(clipped(&text))
     }
 }
 
-fn vote_words(state: VoteState) -> String {
+fn describe_vote(state: VoteState) -> String {
     match state {
         VoteState::Staged => "staged".to_owned(),
         VoteState::Skip(reason) => format!("skips, {reason:?}"),
         VoteState::Trying => "about to switch".to_owned(),
         VoteState::Healthy => "healthy".to_owned(),
-        VoteState::Failed(failure) => format!("failed, {}", failure_words(failure)),
+        VoteState::Failed(failure) => format!("failed, {}", describe_failure(failure)),
     }
 }
 
-fn failure_words(failure: Failure) -> &'static str {
+fn describe_failure(failure: Failure) -> &'static str {
     match failure {
         Failure::Unknown => "the old version has not answered yet",
         Failure::Doubt => "the old version fails too",
@@ -155,14 +157,14 @@ fn failure_words(failure: Failure) -> &'static str {
     }
 }
 
-fn stop_words(reason: StopReason) -> &'static str {
+fn describe_stop(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Evidence => "enough nodes failed",
         StopReason::Expired => "it stalled for too long",
     }
 }
 
-pub(super) fn instruction_words(instruction: Instruction) -> String {
+pub(super) fn describe_instruction(instruction: Instruction) -> String {
     match instruction {
         Instruction::Flow { pause: true, .. } => "pause".to_owned(),
         Instruction::Flow { pause: false, .. } => "resume".to_owned(),

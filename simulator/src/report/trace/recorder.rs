@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{Fact, Say, SignedFact, Statement, VoteState};
+use groundswell_protocol::facts::{BallotValue, Fact, SignedFact, Statement, VoteState};
 use groundswell_protocol::node::event::Event;
 use groundswell_protocol::node::{Input, Record, Via};
 use groundswell_protocol::wire::frame::Frame;
 
 use super::Trace;
-use super::causes::Heard;
-use super::traffic::{Kind, gossiped_body, kind};
+use super::causes::Trigger;
+use super::traffic::{FrameKind, gossiped_body, kind};
 use crate::checkers::Violation;
 use crate::generator::fold;
 use crate::machine::effects::Effect;
 use crate::world::queue::Moment;
 
 /// The lane for operator actions: publishing and commands.
-pub const PEOPLE: &str = "people";
+pub const OPERATOR: &str = "people";
 
 /// The lane for network partitions.
 pub const PARTITION: &str = "partition";
@@ -35,18 +35,18 @@ pub struct Recorder(Option<Box<Recording>>);
 struct Recording {
     trace: Trace,
     beacons: BTreeMap<u64, Moment>,
-    followed: VecDeque<(Moment, u64)>,
+    tracked: VecDeque<(Moment, u64)>,
 }
 
 /// A hash used only to recognise the fact again.
-fn name(body: &[u8]) -> u64 {
+fn fact_hash(body: &[u8]) -> u64 {
     fold(0, body)
 }
 
 /// Ranks the facts of one frame by how likely each is to be the cause of what follows.
 fn weight(statement: &Statement) -> u8 {
     match statement {
-        Statement::Ballot(ballot) if matches!(ballot.say, Say::Stop(_)) => 5,
+        Statement::Ballot(ballot) if matches!(ballot.say, BallotValue::Stop(_)) => 5,
         Statement::Command(_) => 5,
         Statement::Vote(vote) if matches!(vote.state, VoteState::Failed(_)) => 4,
         Statement::Propose(_) | Statement::Ballot(_) => 3,
@@ -56,23 +56,23 @@ fn weight(statement: &Statement) -> u8 {
     }
 }
 
-fn body_kind(body: &[u8]) -> Kind {
+fn body_kind(body: &[u8]) -> FrameKind {
     match body.first() {
-        Some(1 | 2) => Kind::Trust,
-        Some(3) => Kind::Manifest,
-        Some(4) => Kind::Vote,
-        Some(5) => Kind::Ballot,
-        Some(6) => Kind::Proposal,
-        Some(7) => Kind::Command,
-        Some(8) => Kind::Beacon,
-        _ => Kind::Unknown,
+        Some(1 | 2) => FrameKind::Trust,
+        Some(3) => FrameKind::Manifest,
+        Some(4) => FrameKind::Vote,
+        Some(5) => FrameKind::Ballot,
+        Some(6) => FrameKind::Proposal,
+        Some(7) => FrameKind::Command,
+        Some(8) => FrameKind::Beacon,
+        _ => FrameKind::Unknown,
     }
 }
 
 impl Recorder {
     /// Records into `trace`.
     pub fn of(trace: Trace) -> Self {
-        Self(Some(Box::new(Recording { trace, beacons: BTreeMap::new(), followed: VecDeque::new() })))
+        Self(Some(Box::new(Recording { trace, beacons: BTreeMap::new(), tracked: VecDeque::new() })))
     }
 
     /// Whether anything is recorded.
@@ -98,9 +98,9 @@ impl Recorder {
 
     /// Call after the last effect of an input.
     #[inline]
-    pub fn dealt(&mut self, now: Moment, node: u32) {
+    pub fn finish_input(&mut self, now: Moment, node: u32) {
         if let Some(recording) = &mut self.0 {
-            recording.trace.dealt(now, node);
+            recording.trace.finish_input(now, node);
         }
     }
 
@@ -145,16 +145,16 @@ impl Recorder {
             let trace = &mut recording.trace;
             let bucket = trace.bucket(now);
             let release = tree.and_then(|tree| trace.names.trees.get(&tree).copied());
-            trace.runs_release(bucket, node, release);
+            trace.set_running(bucket, node, release);
         }
     }
 
     /// Starts a fault on one machine, or fleet-wide for `None`.
     #[inline]
-    pub fn began(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: impl Display) {
+    pub fn began(&mut self, now: Moment, lane: &'static str, node: Option<u32>, text: impl Display) {
         if let Some(recording) = &mut self.0 {
-            recording.trace.faults.began(now, lane, node, &words);
-            recording.trace.causes.befalls(now, node, words.to_string(), lane == PEOPLE);
+            recording.trace.faults.began(now, lane, node, &text);
+            recording.trace.causes.add_external(now, node, text.to_string(), lane == OPERATOR);
         }
     }
 
@@ -174,11 +174,11 @@ impl Recorder {
         now: Moment,
         lane: &'static str,
         node: Option<u32>,
-        words: impl Display,
+        text: impl Display,
     ) {
         if let Some(recording) = &mut self.0 {
-            recording.trace.faults.began_by(Some(step), now, lane, node, &words);
-            recording.trace.causes.befalls(now, node, words.to_string(), false);
+            recording.trace.faults.began_by(Some(step), now, lane, node, &text);
+            recording.trace.causes.add_external(now, node, text.to_string(), false);
         }
     }
 
@@ -191,20 +191,20 @@ impl Recorder {
 
     /// Records an instantaneous event, such as a publication or a command.
     #[inline]
-    pub fn marked(&mut self, now: Moment, lane: &'static str, node: Option<u32>, words: impl Display) {
+    pub fn marked(&mut self, now: Moment, lane: &'static str, node: Option<u32>, text: impl Display) {
         if let Some(recording) = &mut self.0 {
-            recording.trace.faults.marked(now, lane, node, &words);
-            recording.trace.causes.befalls(now, node, words.to_string(), lane == PEOPLE);
+            recording.trace.faults.marked(now, lane, node, &text);
+            recording.trace.causes.add_external(now, node, text.to_string(), lane == OPERATOR);
         }
     }
 
     /// Takes all violations so far, not only the new ones.
     #[inline]
-    pub fn judged(&mut self, breaches: &[Violation]) {
+    pub fn update_violations(&mut self, violations: &[Violation]) {
         if let Some(recording) = &mut self.0
-            && recording.trace.breaches_seen < breaches.len()
+            && recording.trace.violations_seen < violations.len()
         {
-            recording.trace.breached(breaches);
+            recording.trace.on_violations(violations);
         }
     }
 
@@ -217,94 +217,95 @@ impl Recorder {
 }
 
 impl Trace {
-    fn dealt(&mut self, _now: Moment, node: u32) {
-        if !self.causes.dealt() {
+    fn finish_input(&mut self, _now: Moment, node: u32) {
+        if !self.causes.finish_input() {
             return;
         }
-        let goal = self.journeys.get(self.goal);
-        let stopped = goal.is_some_and(|journey| {
-            !journey.stops.is_empty() || journey.end.as_ref().is_some_and(|end| end.stopped.is_some())
+        let goal = self.rollouts.get(self.goal);
+        let stopped = goal.is_some_and(|history| {
+            !history.stops.is_empty() || history.end.as_ref().is_some_and(|end| end.stopped.is_some())
         });
-        if stopped && !self.stop_told {
-            self.stop_told = true;
-            self.end_told = true;
+        if stopped && !self.has_stop_chain {
+            self.has_stop_chain = true;
+            self.has_end_chain = true;
             let title = format!("What led to the first stop, on machine {node}");
             self.chains.push(self.causes.chain(title, true, Some(node)));
-        } else if !self.end_told && goal.is_some_and(|journey| journey.end.is_some()) {
-            self.end_told = true;
+        } else if !self.has_end_chain && goal.is_some_and(|history| history.end.is_some()) {
+            self.has_end_chain = true;
             let title = format!("What led to the end, on machine {node}");
             self.chains.push(self.causes.chain(title, false, Some(node)));
         }
     }
 
     /// Puts the causal chain of the first violation ahead of all other chains.
-    fn breached(&mut self, breaches: &[Violation]) {
-        let first = self.breaches_seen == 0;
-        self.breaches_seen = breaches.len();
-        if let Some(breach) = breaches.first().filter(|_| first) {
+    fn on_violations(&mut self, violations: &[Violation]) {
+        let first = self.violations_seen == 0;
+        self.violations_seen = violations.len();
+        if let Some(violation) = violations.first().filter(|_| first) {
             // A fleet-wide violation has no machine to trace back from.
-            let begins = if breach.machine.is_some() { "What led to" } else { "What changed last before" };
-            let title = format!("{begins} the violation of {:?}: {}", breach.property, breach.what);
-            self.chains.insert(0, self.causes.chain(super::faults::clipped(&title), true, breach.machine));
+            let begins = if violation.machine.is_some() { "What led to" } else { "What changed last before" };
+            let title = format!("{begins} the violation of {:?}: {}", violation.property, violation.what);
+            self.chains.insert(0, self.causes.chain(super::faults::clipped(&title), true, violation.machine));
         }
     }
 }
 
 impl Recording {
     fn input(&mut self, now: Moment, node: u32, input: &Input<'_>) {
-        let heard = match input {
+        let trigger = match input {
             Input::Received { from, via, frame } => {
-                let from = self.trace.names.place(*from).unwrap_or(node);
+                let from = self.trace.names.index_of(*from).unwrap_or(node);
                 match via {
                     Via::Gossip => self.gossip_arrives(now, from, frame),
                     Via::Direct => self.frame_arrives(now, from, frame),
                 }
             }
-            other => Heard::Own(self.words(other)),
+            other => Trigger::Local(self.describe_input(other)),
         };
-        self.trace.causes.hears(now, node, heard);
+        self.trace.causes.begin_input(now, node, trigger);
     }
 
-    fn gossip_arrives(&mut self, now: Moment, from: u32, frame: &[u8]) -> Heard {
+    fn gossip_arrives(&mut self, now: Moment, from: u32, frame: &[u8]) -> Trigger {
         let kind = kind(frame);
-        let Some(body) = gossiped_body(frame) else { return Heard::Frame(kind, from) };
-        let name = name(body);
+        let Some(body) = gossiped_body(frame) else { return Trigger::Frame(kind, from) };
+        let name = fact_hash(body);
         let latency = &mut self.trace.latency;
-        if kind == Kind::Beacon {
+        if kind == FrameKind::Beacon {
             if let Some(sent) = self.beacons.get(&name) {
                 latency.beacons.count(now.0.saturating_sub(sent.0));
             }
-            return Heard::Frame(kind, from);
+            return Trigger::Frame(kind, from);
         }
-        let Some(origin) = self.trace.causes.origin(name) else { return Heard::Frame(kind, from) };
+        let Some(origin) = self.trace.causes.origin(name) else { return Trigger::Frame(kind, from) };
         let histogram = match kind {
-            Kind::Vote => &mut latency.votes,
-            Kind::Ballot | Kind::Proposal => &mut latency.decisions,
-            _ => &mut latency.papers,
+            FrameKind::Vote => &mut latency.votes,
+            FrameKind::Ballot | FrameKind::Proposal => &mut latency.decisions,
+            _ => &mut latency.documents,
         };
         histogram.count(now.0.saturating_sub(origin.at.0));
-        Heard::Fact { name, from, by_sync: false }
+        Trigger::Fact { name, from, by_sync: false }
     }
 
-    fn frame_arrives(&mut self, now: Moment, from: u32, frame: &[u8]) -> Heard {
+    fn frame_arrives(&mut self, now: Moment, from: u32, frame: &[u8]) -> Trigger {
         let kind = kind(frame);
-        let Some(facts) = facts_of(kind, frame) else { return Heard::Frame(kind, from) };
+        let Some(facts) = facts_of(kind, frame) else { return Trigger::Frame(kind, from) };
         let mut best: Option<(u8, Moment, u64)> = None;
         for fact in &facts {
-            let name = name(&fact.body);
-            let Some(origin) = self.trace.causes.origin(name).filter(|o| o.kind != Kind::Beacon) else {
+            let name = fact_hash(&fact.body);
+            let Some(origin) = self.trace.causes.origin(name).filter(|o| o.kind != FrameKind::Beacon) else {
                 continue;
             };
             self.trace.latency.synced.count(now.0.saturating_sub(origin.at.0));
             best = best.max(Some((origin.weight, origin.at, name)));
         }
-        best.map_or(Heard::Frame(kind, from), |(_, _, name)| Heard::Fact { name, from, by_sync: true })
+        best.map_or(Trigger::Frame(kind, from), |(_, _, name)| Trigger::Fact { name, from, by_sync: true })
     }
 
-    fn words(&self, input: &Input<'_>) -> String {
-        let ended = |what: &str, outcome: &Result<(), groundswell_protocol::node::Trouble>| match outcome {
+    fn describe_input(&self, input: &Input<'_>) -> String {
+        let ended = |what: &str, outcome: &Result<(), groundswell_protocol::node::DriverError>| match outcome
+        {
             Ok(()) => what.to_owned(),
-            Err(trouble) => format!("{what}: {}", trouble.words()),
+            Err(error) => format!("{what}: {}", error.words()),
         };
         match input {
             Input::Wake => "its timer fires".to_owned(),
@@ -330,88 +331,89 @@ impl Recording {
 
     fn effect(&mut self, now: Moment, node: u32, effect: &Effect) {
         match effect {
-            Effect::Broadcast(frame) => self.says(now, node, frame.bytes(), true),
-            Effect::Send { frame, .. } => self.says(now, node, frame.bytes(), false),
-            Effect::Persist { record, .. } => self.writes(node, record),
-            Effect::Report(event) => self.reports(now, node, event),
+            Effect::Broadcast(frame) => self.on_send(now, node, frame.bytes(), true),
+            Effect::Send { frame, .. } => self.on_send(now, node, frame.bytes(), false),
+            Effect::Persist { record, .. } => self.on_persist(node, record),
+            Effect::Report(event) => self.on_report(now, node, event),
             _ => {}
         }
     }
 
-    fn reports(&mut self, now: Moment, node: u32, event: &Event) {
-        self.trace.reported(now, node, event);
+    fn on_report(&mut self, now: Moment, node: u32, event: &Event) {
+        self.trace.on_event(now, node, event);
     }
 
     /// Records the signing of a fact, which a node persists before it sends it.
-    fn writes(&mut self, node: u32, record: &Record) {
+    fn on_persist(&mut self, node: u32, record: &Record) {
         let Record::Fact(signed) = record else { return };
-        if !self.is_by(node, signed) || body_kind(&signed.body) == Kind::Beacon {
+        if !self.is_signed_by(node, signed) || body_kind(&signed.body) == FrameKind::Beacon {
             return;
         }
         if let Ok((_, statement)) = Fact::read_body(&signed.body, None) {
-            let words = format!("signs its {}", self.trace.names.statement(&statement));
-            self.trace.causes.does(words);
+            let text = format!("signs its {}", self.trace.names.statement(&statement));
+            self.trace.causes.add_action(text);
         }
     }
 
-    fn is_by(&self, node: u32, signed: &SignedFact) -> bool {
+    fn is_signed_by(&self, node: u32, signed: &SignedFact) -> bool {
         let me = self.trace.names.nodes.get(node as usize);
         matches!(signed.signatures.as_slice(), [one] if Some(&one.key) == me)
     }
 
-    fn says(&mut self, now: Moment, node: u32, frame: &[u8], gossip: bool) {
+    fn on_send(&mut self, now: Moment, node: u32, frame: &[u8], gossip: bool) {
         let kind = kind(frame);
-        if kind == Kind::Beacon && gossip {
-            return self.follow_beacon(now, frame);
+        if kind == FrameKind::Beacon && gossip {
+            return self.track_beacon(now, frame);
         }
         if kind.is_gossip() {
             let known =
-                gossiped_body(frame).is_some_and(|body| self.trace.causes.origin(name(body)).is_some());
+                gossiped_body(frame).is_some_and(|body| self.trace.causes.origin(fact_hash(body)).is_some());
             if !known && let Ok(Frame::Gossip(fact)) = Frame::decode(frame) {
-                self.says_first(&fact);
+                self.on_first_send(&fact);
             }
         } else if let Some(facts) = facts_of(kind, frame) {
             for fact in &facts {
-                if self.is_by(node, fact) && self.trace.causes.origin(name(&fact.body)).is_none() {
-                    self.says_first(fact);
+                if self.is_signed_by(node, fact) && self.trace.causes.origin(fact_hash(&fact.body)).is_none()
+                {
+                    self.on_first_send(fact);
                 }
             }
         }
     }
 
-    fn says_first(&mut self, fact: &SignedFact) {
+    fn on_first_send(&mut self, fact: &SignedFact) {
         let kind = body_kind(&fact.body);
-        if kind == Kind::Beacon {
+        if kind == FrameKind::Beacon {
             return;
         }
         if let Ok((_, statement)) = Fact::read_body(&fact.body, None) {
-            let words = self.trace.names.statement(&statement);
-            self.trace.causes.says(name(&fact.body), kind, weight(&statement), words);
+            let text = self.trace.names.statement(&statement);
+            self.trace.causes.add_origin(fact_hash(&fact.body), kind, weight(&statement), text);
         }
     }
 
-    fn follow_beacon(&mut self, now: Moment, frame: &[u8]) {
-        if self.followed.len() >= BEACONS_MAX {
-            let Some((since, _)) = self.followed.front() else { return };
+    fn track_beacon(&mut self, now: Moment, frame: &[u8]) {
+        if self.tracked.len() >= BEACONS_MAX {
+            let Some((since, _)) = self.tracked.front() else { return };
             if now.milliseconds_since(*since) < BEACON_MILLISECONDS {
                 return;
             }
-            if let Some((_, oldest)) = self.followed.pop_front() {
+            if let Some((_, oldest)) = self.tracked.pop_front() {
                 self.beacons.remove(&oldest);
             }
         }
         if let Some(body) = gossiped_body(frame) {
-            let name = name(body);
+            let name = fact_hash(body);
             if self.beacons.insert(name, now).is_none() {
-                self.followed.push_back((now, name));
+                self.tracked.push_back((now, name));
             }
         }
     }
 }
 
 /// The facts of a frame that carries several.
-fn facts_of(kind: Kind, frame: &[u8]) -> Option<Vec<SignedFact>> {
-    if kind != Kind::Facts {
+fn facts_of(kind: FrameKind, frame: &[u8]) -> Option<Vec<SignedFact>> {
+    if kind != FrameKind::Facts {
         return None;
     }
     match Frame::decode(frame) {

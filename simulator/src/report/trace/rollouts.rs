@@ -39,7 +39,7 @@ pub struct Proposal {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct StopWord {
+pub struct StopBallot {
     pub at: Moment,
     pub node: u32,
     pub reason: StopReason,
@@ -47,7 +47,7 @@ pub struct StopWord {
 
 /// The end of a rollout, as seen by the first machine to learn of it.
 #[derive(Clone, Debug)]
-pub struct End {
+pub struct RolloutEnd {
     pub at: Moment,
     pub node: u32,
     /// Why it was stopped; `None`: it is done.
@@ -60,7 +60,7 @@ pub const HEALTHY: usize = 0;
 pub const FAILED: usize = 1;
 
 #[derive(Clone, Debug)]
-pub struct Journey {
+pub struct RolloutHistory {
     pub version: String,
     pub members: u32,
     /// The sizes of its waves.
@@ -79,8 +79,8 @@ pub struct Journey {
     /// Proposals, by time, without repeats.
     pub proposals: Vec<Proposal>,
     /// Jurors who said stop, by time.
-    pub stops: Vec<StopWord>,
-    pub end: Option<End>,
+    pub stops: Vec<StopBallot>,
+    pub end: Option<RolloutEnd>,
     /// Nodes that run it now.
     pub running: Series,
     /// Nodes that ever ran it.
@@ -90,13 +90,13 @@ pub struct Journey {
     /// How many ranks a quorum had opened.
     pub open: Series,
     /// Passed and failed trials per bucket.
-    pub verdicts: Sums<2>,
+    pub trial_results: Sums<2>,
     /// The jurors' most common hold reason, as an index into [`HOLDS`].
     pub hold: Series,
     first_leader: Option<u32>,
     jury: Vec<u32>,
     ran: Vec<bool>,
-    found_bad: Vec<bool>,
+    has_failed: Vec<bool>,
     holds: BTreeMap<u32, usize>,
 }
 
@@ -120,7 +120,7 @@ pub const HOLDS: [Hold; 16] = [
     Hold::Ended,
 ];
 
-pub fn hold_words(hold: Hold) -> &'static str {
+pub fn describe_hold(hold: Hold) -> &'static str {
     match hold {
         Hold::None => "free to go on",
         Hold::WaitingForHealth => "waits for health",
@@ -141,11 +141,11 @@ pub fn hold_words(hold: Hold) -> &'static str {
     }
 }
 
-impl Journey {
-    pub(super) fn new(release: &Release, place: impl Fn(NodeId) -> Option<u32>) -> Self {
+impl RolloutHistory {
+    pub(super) fn new(release: &Release, index_of: impl Fn(NodeId) -> Option<u32>) -> Self {
         let (roster, nodes) = (&release.roster, release.roster.members.len());
         Self {
-            version: release.law.version.to_string(),
+            version: release.spec.version.to_string(),
             members: roster.count(),
             targets: roster.targets.clone(),
             jurors: roster.quorum.jurors,
@@ -161,12 +161,12 @@ impl Journey {
             exposed: Series::default(),
             failed: Series::default(),
             open: Series::default(),
-            verdicts: Sums::default(),
+            trial_results: Sums::default(),
             hold: Series::default(),
-            first_leader: roster.leader(0).and_then(&place),
-            jury: roster.jury.iter().filter_map(|juror| place(*juror)).collect(),
+            first_leader: roster.leader(0).and_then(&index_of),
+            jury: roster.jury.iter().filter_map(|juror| index_of(*juror)).collect(),
             ran: vec![false; nodes],
-            found_bad: vec![false; nodes],
+            has_failed: vec![false; nodes],
             holds: BTreeMap::new(),
         }
     }
@@ -178,7 +178,7 @@ impl Journey {
             self.terms.push(Term { at, term: 0, leader: self.first_leader });
             // Jurors report only changes, so fill in their initial reason.
             for juror in self.jury.clone() {
-                self.holds(bucket, juror, Hold::WaitingForHealth);
+                self.set_hold(bucket, juror, Hold::WaitingForHealth);
             }
         }
     }
@@ -205,53 +205,53 @@ impl Journey {
         }
     }
 
-    pub(super) fn says_stop(&mut self, word: StopWord) {
-        if self.stops.iter().all(|known| known.node != word.node) && self.stops.len() < LIST_MAX {
-            self.stops.push(word);
+    pub(super) fn add_stop(&mut self, ballot: StopBallot) {
+        if self.stops.iter().all(|known| known.node != ballot.node) && self.stops.len() < LIST_MAX {
+            self.stops.push(ballot);
         }
     }
 
-    pub(super) fn holds(&mut self, bucket: u32, node: u32, hold: Hold) {
-        let place = HOLDS.iter().position(|one| *one == hold).unwrap_or(0);
-        self.holds.insert(node, place);
+    pub(super) fn set_hold(&mut self, bucket: u32, node: u32, hold: Hold) {
+        let index = HOLDS.iter().position(|one| *one == hold).unwrap_or(0);
+        self.holds.insert(node, index);
         let mut counts = [0_u32; HOLDS.len()];
-        for place in self.holds.values() {
-            counts[*place] += 1;
+        for index in self.holds.values() {
+            counts[*index] += 1;
         }
         let most = counts.iter().max().copied().unwrap_or(0);
         let winner = counts.iter().position(|count| *count == most).unwrap_or(0);
         self.hold.set(bucket, winner as u64);
     }
 
-    pub(super) fn runs(&mut self, bucket: u32, node: u32, count: u64) {
+    pub(super) fn set_running(&mut self, bucket: u32, node: u32, count: u64) {
         self.running.set(bucket, count);
         if first_time(&mut self.ran, node) {
             self.exposed.set(bucket, self.exposed.last() + 1);
         }
     }
 
-    pub(super) fn judged_itself(&mut self, bucket: u32, node: u32, verdict: usize) {
-        self.verdicts.add(bucket, verdict, 1);
-        if verdict == FAILED && first_time(&mut self.found_bad, node) {
+    pub(super) fn add_trial_result(&mut self, bucket: u32, node: u32, verdict: usize) {
+        self.trial_results.add(bucket, verdict, 1);
+        if verdict == FAILED && first_time(&mut self.has_failed, node) {
             self.failed.set(bucket, self.failed.last() + 1);
         }
     }
 }
 
 fn first_time(seen: &mut Vec<bool>, node: u32) -> bool {
-    let place = usize::try_from(node).unwrap_or(0);
-    if seen.len() <= place {
-        seen.resize(place + 1, false);
+    let index = usize::try_from(node).unwrap_or(0);
+    if seen.len() <= index {
+        seen.resize(index + 1, false);
     }
-    !std::mem::replace(&mut seen[place], true)
+    !std::mem::replace(&mut seen[index], true)
 }
 
-impl Coarsen for Journey {
+impl Coarsen for RolloutHistory {
     fn coarsen(&mut self) {
         for series in [&mut self.running, &mut self.exposed, &mut self.failed, &mut self.open, &mut self.hold]
         {
             series.coarsen();
         }
-        self.verdicts.coarsen();
+        self.trial_results.coarsen();
     }
 }

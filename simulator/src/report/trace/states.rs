@@ -7,7 +7,7 @@ use super::timeline::Coarsen;
 /// Larger fleets are sampled down to this many rows.
 pub const ROWS_MAX: usize = 400;
 /// A sample always includes this many of the first ranks.
-const FIRST_IN_LINE: usize = 64;
+const FIRST_RANKS: usize = 64;
 
 /// A node's install stage, simplified for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,11 +106,11 @@ impl Row {
 
 impl Coarsen for Row {
     fn coarsen(&mut self) {
-        let mut melted = Vec::with_capacity(self.runs.len());
+        let mut merged = Vec::with_capacity(self.runs.len());
         for (bucket, state) in &self.runs {
-            push(&mut melted, bucket / 2, *state);
+            push(&mut merged, bucket / 2, *state);
         }
-        self.runs = melted;
+        self.runs = merged;
     }
 }
 
@@ -135,15 +135,15 @@ fn push(runs: &mut Vec<(u32, State)>, bucket: u32, state: State) {
 }
 
 /// The positions in rank order to show: all, or the first ranks and an even sample of the rest.
-pub(super) fn sample(line: &[u32]) -> Vec<usize> {
-    if line.len() <= ROWS_MAX {
-        return (0..line.len()).collect();
+pub(super) fn sample(by_rank: &[u32]) -> Vec<usize> {
+    if by_rank.len() <= ROWS_MAX {
+        return (0..by_rank.len()).collect();
     }
-    let others = ROWS_MAX - FIRST_IN_LINE;
-    let rest = line.len() - FIRST_IN_LINE;
+    let others = ROWS_MAX - FIRST_RANKS;
+    let rest = by_rank.len() - FIRST_RANKS;
     // Always includes the last rank.
-    let even = (1..=others).map(|nth| FIRST_IN_LINE + nth * rest / others - 1);
-    (0..FIRST_IN_LINE).chain(even).collect()
+    let even = (1..=others).map(|nth| FIRST_RANKS + nth * rest / others - 1);
+    (0..FIRST_RANKS).chain(even).collect()
 }
 
 #[cfg(test)]
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_matters_is_not_lost_in_a_wide_bucket() {
+    fn important_states_survive_coarsening() {
         let mut row = Row { node: 0, rank: None, runs: Vec::new() };
         row.set(0, State::Idle);
         row.set(100, State::Trial);
@@ -164,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_has_the_first_and_the_last_and_nobody_twice() {
+    fn sample_includes_first_and_last_without_duplicates() {
         for nodes in [1_usize, 400, 401, 1_000, 10_000] {
             let line: Vec<u32> = (0..u32::try_from(nodes).unwrap()).collect();
-            let places = sample(&line);
-            assert_eq!(places.len(), nodes.min(ROWS_MAX));
-            assert!(places.is_sorted_by(|a, b| a < b));
-            assert_eq!((places[0], places[places.len() - 1]), (0, nodes - 1));
+            let positions = sample(&line);
+            assert_eq!(positions.len(), nodes.min(ROWS_MAX));
+            assert!(positions.is_sorted_by(|a, b| a < b));
+            assert_eq!((positions[0], positions[positions.len() - 1]), (0, nodes - 1));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests that a trace is accurate, bounded and does not affect the run.
 
-use super::{BUCKETS_MAX, ROWS_MAX, State, Trace, Way};
+use super::{BUCKETS_MAX, Causation, ROWS_MAX, State, Trace};
 use crate::report::Outcome;
 use crate::scenario::catalogue;
 use crate::world::World;
@@ -27,27 +27,27 @@ fn a_run_is_the_same_with_a_trace_and_without() {
 #[test]
 fn a_trace_agrees_with_what_the_world_counted() {
     let (outcome, trace) = recorded("calm-day", 7, 1);
-    let journey = &trace.journeys[trace.goal];
-    assert_eq!(journey.exposed.last(), u64::from(outcome.exposed));
-    assert_eq!(journey.running.last(), 7);
-    assert_eq!(journey.gates.len(), outcome.waves.len() + 1, "the last gate is the end");
-    assert!(journey.end.as_ref().is_some_and(|end| end.stopped.is_none()));
+    let history = &trace.rollouts[trace.goal];
+    assert_eq!(history.exposed.last(), u64::from(outcome.exposed));
+    assert_eq!(history.running.last(), 7);
+    assert_eq!(history.gates.len(), outcome.waves.len() + 1, "the last gate is the end");
+    assert!(history.end.as_ref().is_some_and(|end| end.stopped.is_none()));
     let frames: u64 = trace.traffic.frames.iter().map(|amount| amount.bytes).sum();
     assert_eq!(frames, outcome.counters.frame_bytes);
     let payload = trace.traffic.from_publisher.bytes + trace.traffic.from_peers.bytes;
     assert_eq!(payload, outcome.counters.payload_bytes);
     assert_eq!(trace.on.last(), 7);
-    assert_eq!(trace.standing[State::Confirmed as usize].last(), 7);
+    assert_eq!(trace.state_counts[State::Confirmed as usize].last(), 7);
     assert!(trace.latency.votes.total() > 0 && trace.latency.beacons.total() > 0);
 }
 
 #[test]
-fn exposure_never_passes_what_a_quorum_opened() {
+fn exposure_never_exceeds_open_ranks() {
     for name in ["calm-day", "bad-release", "black-friday", "split-brain"] {
         let (_, trace) = recorded(name, 7, 2);
-        let journey = &trace.journeys[trace.goal];
-        for point in journey.exposed.points() {
-            let opened = journey.open.points().iter().take_while(|open| open.bucket <= point.bucket);
+        let history = &trace.rollouts[trace.goal];
+        for point in history.exposed.points() {
+            let opened = history.open.points().iter().take_while(|open| open.bucket <= point.bucket);
             let opened = opened.last().map_or(0, |open| open.last);
             assert!(point.last <= opened, "{name}: {} ran it when {opened} ranks were open", point.last);
         }
@@ -58,12 +58,14 @@ fn exposure_never_passes_what_a_quorum_opened() {
 fn a_stop_leads_back_to_the_machine_that_failed() {
     let (_, trace) = recorded("bad-release", 7, 1);
     let chain = &trace.chains[0];
-    let says =
-        |words: &str| chain.links.iter().any(|link| link.deeds.iter().any(|deed| deed.contains(words)));
-    for words in ["manifest of 2.0.0", "runs 2.0.0", "probes fail", "as failed", "decides to say stop"] {
-        assert!(says(words), "{words}: {chain:#?}");
+    let mentions =
+        |text: &str| chain.links.iter().any(|link| link.actions.iter().any(|action| action.contains(text)));
+    for text in ["manifest of 2.0.0", "runs 2.0.0", "probes fail", "as failed", "decides to say stop"] {
+        assert!(mentions(text), "{text}: {chain:#?}");
     }
-    assert!(chain.links.iter().any(|link| matches!(link.way, Way::Message(micros) if micros > 0)));
+    assert!(
+        chain.links.iter().any(|link| matches!(link.causation, Causation::Message(micros) if micros > 0))
+    );
     assert!(chain.links.is_sorted_by_key(|link| link.at));
 }
 

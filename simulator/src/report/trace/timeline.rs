@@ -16,17 +16,17 @@ pub(super) trait Coarsen {
 
 /// Maps times to buckets.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub struct BucketScale {
     width_micros: u64,
 }
 
-impl Default for Clock {
+impl Default for BucketScale {
     fn default() -> Self {
         Self { width_micros: FIRST_WIDTH_MICROS }
     }
 }
 
-impl Clock {
+impl BucketScale {
     /// `None` if `now` is beyond the last bucket.
     pub(super) fn bucket(&self, now: Moment) -> Option<u32> {
         let bucket = u32::try_from(now.0 / self.width_micros).ok()?;
@@ -94,18 +94,18 @@ impl Series {
 
 impl Coarsen for Series {
     fn coarsen(&mut self) {
-        let mut melted: Vec<Point> = Vec::with_capacity(self.points.len());
+        let mut merged: Vec<Point> = Vec::with_capacity(self.points.len());
         for point in &self.points {
             let bucket = point.bucket / 2;
-            match melted.last_mut() {
+            match merged.last_mut() {
                 Some(last) if last.bucket == bucket => {
                     last.high = last.high.max(point.high);
                     last.last = point.last;
                 }
-                _ => melted.push(Point { bucket, ..*point }),
+                _ => merged.push(Point { bucket, ..*point }),
             }
         }
-        self.points = melted;
+        self.points = merged;
     }
 }
 
@@ -123,11 +123,11 @@ impl<const N: usize> Default for Sums<N> {
 
 impl<const N: usize> Sums<N> {
     pub(super) fn add(&mut self, bucket: u32, kind: usize, amount: u64) {
-        let place = usize::try_from(bucket).unwrap_or(0);
-        if self.buckets.len() <= place {
-            self.buckets.resize(place + 1, [0; N]);
+        let index = usize::try_from(bucket).unwrap_or(0);
+        if self.buckets.len() <= index {
+            self.buckets.resize(index + 1, [0; N]);
         }
-        let sum = &mut self.buckets[place][kind];
+        let sum = &mut self.buckets[index][kind];
         *sum = sum.saturating_add(amount);
     }
 
@@ -139,14 +139,14 @@ impl<const N: usize> Sums<N> {
 
 impl<const N: usize> Coarsen for Sums<N> {
     fn coarsen(&mut self) {
-        let melted = self.buckets.chunks(2).map(|pair| {
+        let merged = self.buckets.chunks(2).map(|pair| {
             let mut sum = [0_u64; N];
             for one in pair {
                 sum.iter_mut().zip(one).for_each(|(sum, one)| *sum = sum.saturating_add(*one));
             }
             sum
         });
-        self.buckets = melted.collect();
+        self.buckets = merged.collect();
     }
 }
 
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_long_run_needs_no_more_buckets_than_a_short_one() {
-        let mut clock = Clock::default();
+        let mut clock = BucketScale::default();
         let mut series = Series::default();
         let mut sums: Sums<1> = Sums::default();
         for second in 0..100_000 {

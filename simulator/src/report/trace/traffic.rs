@@ -3,7 +3,7 @@
 use super::timeline::{Coarsen, Sums};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum FrameKind {
     /// Gossip: policies and censuses.
     Trust,
     /// Gossip: releases.
@@ -36,7 +36,7 @@ pub enum Kind {
 
 pub const KINDS: usize = 14;
 
-impl Kind {
+impl FrameKind {
     pub const ALL: [Self; KINDS] = [
         Self::Trust,
         Self::Manifest,
@@ -54,7 +54,7 @@ impl Kind {
         Self::Unknown,
     ];
 
-    pub fn words(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Trust => "policies and censuses",
             Self::Manifest => "manifests",
@@ -80,31 +80,31 @@ impl Kind {
 }
 
 /// A frame is a version byte, a four-byte variant tag, then the content.
-const SORT: std::ops::Range<usize> = 1..5;
+const TAG: std::ops::Range<usize> = 1..5;
 /// A gossiped fact begins with the length of its body (eight bytes).
 const LENGTH: std::ops::Range<usize> = 5..13;
 
-pub(super) fn kind(frame: &[u8]) -> Kind {
-    let Some(sort) = frame.get(SORT).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes) else {
-        return Kind::Unknown;
+pub(super) fn kind(frame: &[u8]) -> FrameKind {
+    let Some(tag) = frame.get(TAG).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes) else {
+        return FrameKind::Unknown;
     };
-    match sort {
+    match tag {
         0 => match frame.get(LENGTH.end) {
-            Some(1 | 2) => Kind::Trust,
-            Some(3) => Kind::Manifest,
-            Some(4) => Kind::Vote,
-            Some(5) => Kind::Ballot,
-            Some(6) => Kind::Proposal,
-            Some(7) => Kind::Command,
-            Some(8) => Kind::Beacon,
-            _ => Kind::Unknown,
+            Some(1 | 2) => FrameKind::Trust,
+            Some(3) => FrameKind::Manifest,
+            Some(4) => FrameKind::Vote,
+            Some(5) => FrameKind::Ballot,
+            Some(6) => FrameKind::Proposal,
+            Some(7) => FrameKind::Command,
+            Some(8) => FrameKind::Beacon,
+            _ => FrameKind::Unknown,
         },
-        1 => Kind::Digest,
-        2 => Kind::Summary,
-        3 | 6 => Kind::Want,
-        4 => Kind::Facts,
-        5 => Kind::Seen,
-        _ => Kind::Unknown,
+        1 => FrameKind::Digest,
+        2 => FrameKind::Summary,
+        3 | 6 => FrameKind::Want,
+        4 => FrameKind::Facts,
+        5 => FrameKind::Seen,
+        _ => FrameKind::Unknown,
     }
 }
 
@@ -158,7 +158,7 @@ impl Traffic {
     }
 
     pub(super) fn announced(&mut self, bucket: u32, bytes: u64) {
-        self.frames[Kind::Overlay as usize].add(bytes);
+        self.frames[FrameKind::Overlay as usize].add(bytes);
         self.streams.add(bucket, GOSSIP, bytes);
     }
 
@@ -186,30 +186,40 @@ mod tests {
     #[test]
     fn the_first_bytes_of_every_frame_tell_its_kind() {
         let fact = |tag| SignedFact { body: vec![tag, 1, 2, 3].into(), signatures: Vec::new().into() };
-        let expected =
-            [(1, Kind::Trust), (2, Kind::Trust), (3, Kind::Manifest), (4, Kind::Vote), (5, Kind::Ballot)];
-        let more = [(6, Kind::Proposal), (7, Kind::Command), (8, Kind::Beacon), (9, Kind::Unknown)];
+        let expected = [
+            (1, FrameKind::Trust),
+            (2, FrameKind::Trust),
+            (3, FrameKind::Manifest),
+            (4, FrameKind::Vote),
+            (5, FrameKind::Ballot),
+        ];
+        let more = [
+            (6, FrameKind::Proposal),
+            (7, FrameKind::Command),
+            (8, FrameKind::Beacon),
+            (9, FrameKind::Unknown),
+        ];
         for (tag, wanted) in expected.into_iter().chain(more) {
             let frame = Frame::Gossip(fact(tag)).encode();
             assert_eq!(kind(&frame), wanted);
             assert_eq!(gossiped_body(&frame), Some(fact(tag).body.as_slice()));
         }
         let digest = Frame::Digest { digest: Digest([0; 32]), beacon: None, yours: None, equal: false };
-        assert_eq!(kind(&digest.encode()), Kind::Digest);
+        assert_eq!(kind(&digest.encode()), FrameKind::Digest);
         let summary = Frame::Summary { first: 0, last: 1, entries: Vec::new(), beacon: None, yours: None };
-        assert_eq!(kind(&summary.encode()), Kind::Summary);
-        assert_eq!(kind(&Frame::Want { keys: Vec::new() }.encode()), Kind::Want);
+        assert_eq!(kind(&summary.encode()), FrameKind::Summary);
+        assert_eq!(kind(&Frame::Want { keys: Vec::new() }.encode()), FrameKind::Want);
         let missed = Frame::Missed { rollout: RolloutId(Digest([0; 32])), seats: 1, ranks: Vec::new() };
-        assert_eq!(kind(&missed.encode()), Kind::Want);
+        assert_eq!(kind(&missed.encode()), FrameKind::Want);
         let facts = Frame::Facts { facts: Vec::new(), confirm: false, last: true };
-        assert_eq!(kind(&facts.encode()), Kind::Facts);
-        assert_eq!(kind(&Frame::Seen { entries: Vec::new() }.encode()), Kind::Seen);
+        assert_eq!(kind(&facts.encode()), FrameKind::Facts);
+        assert_eq!(kind(&Frame::Seen { entries: Vec::new() }.encode()), FrameKind::Seen);
     }
 
     #[test]
-    fn hostile_bytes_have_a_kind_too() {
+    fn malformed_frames_are_classified_as_unknown() {
         for frame in [&[][..], &[1], &[1, 0, 0, 0, 0], &[1, 9, 9, 9, 9], &[255; 13]] {
-            assert_eq!(kind(frame), Kind::Unknown);
+            assert_eq!(kind(frame), FrameKind::Unknown);
             assert_eq!(gossiped_body(frame), None);
         }
         assert_eq!(gossiped_body(&[255; 64]), None, "a length beyond the frame");

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use toml::{Table, Value};
 
 use super::super::{Scenario, plan};
-use crate::world::links::LinkLaw;
+use crate::world::links::LinkSpec;
 
 /// Top-level keys, in output order.
 const HEAD: [&str; 12] = [
@@ -28,10 +28,10 @@ const BLOCKS: [&str; 5] = ["group", "class", "release", "liar", "step"];
 const FIRST: [&str; 9] =
     ["name", "version", "sequence", "bytes", "delta", "at", "after", "opened", "running"];
 
-pub(super) fn text(scenario: &Scenario) -> String {
+pub(super) fn to_toml(scenario: &Scenario) -> String {
     let mut table = Table::try_from(scenario).expect("BUG: a scenario is made of tables, texts and numbers");
     let mut usual = scenario.clone();
-    (usual.links, usual.plan) = (LinkLaw::default(), plan());
+    (usual.links, usual.plan) = (LinkSpec::default(), plan());
     let usual = Table::try_from(usual).expect("BUG: a scenario is made of tables, texts and numbers");
     let versions: Vec<&str> = scenario.releases.iter().map(|release| release.version.as_str()).collect();
     for (key, value) in &mut table {
@@ -77,12 +77,12 @@ fn line(text: &mut String, key: &str, value: &Value) {
 
 /// Writes a table, omitting default values.
 fn section(text: &mut String, name: &str, part: &Table, usual: Option<&Table>) {
-    let mut said =
+    let mut changed =
         part.iter().filter(|(key, value)| usual.and_then(|usual| usual.get(*key)) != Some(value)).peekable();
-    if said.peek().is_some() {
+    if changed.peek().is_some() {
         let _ = writeln!(text, "\n[{name}]");
     }
-    for (key, value) in said {
+    for (key, value) in changed {
         line(text, key, value);
     }
 }
@@ -121,7 +121,7 @@ fn name_all(value: &mut Value, versions: &[&str]) {
     match value {
         Value::Table(table) => table.iter_mut().for_each(|(_, value)| name_all(value, versions)),
         Value::Integer(place) => {
-            if let Some(version) = usize::try_from(*place).ok().and_then(|place| versions.get(place)) {
+            if let Some(version) = usize::try_from(*place).ok().and_then(|index| versions.get(index)) {
                 *value = Value::String((*version).to_owned());
             }
         }

@@ -4,7 +4,7 @@
 //! [`FileError`] with the line, the word and a suggestion. `emit` does the writing.
 
 mod emit;
-mod fault;
+mod error;
 mod sugar;
 #[cfg(test)]
 mod tests;
@@ -16,38 +16,38 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub use fault::Fault;
-use fault::Mistake;
+pub use error::FileError;
+use error::SpanError;
 pub use text::decode;
 
-use super::{Scenario, Unfit};
+use super::{InvalidScenario, Scenario};
 
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Parses and validates a scenario. `name` is the file name for errors; `nodes` overrides the fleet size.
-pub fn parse(text: &str, name: &str, nodes: Option<u32>) -> Result<Scenario, Box<Fault>> {
-    read(text, nodes).map_err(|mistake| Box::new(Fault::new(name, text, mistake)))
+pub fn parse(text: &str, name: &str, nodes: Option<u32>) -> Result<Scenario, Box<FileError>> {
+    read(text, nodes).map_err(|mistake| Box::new(FileError::new(name, text, mistake)))
 }
 
-fn read(text: &str, nodes: Option<u32>) -> Result<Scenario, Mistake> {
-    let mut root = DeTable::parse(text).map_err(|error| Mistake::from_toml(&error))?;
-    sugar::lengthen(root.get_mut())?;
-    let places = root.clone();
-    let mut scenario =
-        Scenario::deserialize(toml::Deserializer::from(root)).map_err(|error| Mistake::from_toml(&error))?;
+fn read(text: &str, nodes: Option<u32>) -> Result<Scenario, SpanError> {
+    let mut root = DeTable::parse(text).map_err(|error| SpanError::from_toml(&error))?;
+    sugar::expand(root.get_mut())?;
+    let spans = root.clone();
+    let mut scenario = Scenario::deserialize(toml::Deserializer::from(root))
+        .map_err(|error| SpanError::from_toml(&error))?;
     scenario.nodes = nodes.unwrap_or(scenario.nodes);
-    scenario.check().map_err(|unfit| locate(&places, unfit))?;
+    scenario.check().map_err(|invalid| locate(&spans, invalid))?;
     Ok(scenario)
 }
 
 /// Parses any TOML file, with the same error format as for scenarios.
-pub fn read_as<T: serde::de::DeserializeOwned>(text: &str, name: &str) -> Result<T, Box<Fault>> {
-    toml::from_str(text).map_err(|error| Box::new(Fault::new(name, text, Mistake::from_toml(&error))))
+pub fn read_as<T: serde::de::DeserializeOwned>(text: &str, name: &str) -> Result<T, Box<FileError>> {
+    toml::from_str(text).map_err(|error| Box::new(FileError::new(name, text, SpanError::from_toml(&error))))
 }
 
-pub fn load(path: &std::path::Path, nodes: Option<u32>) -> Result<Scenario, Box<Fault>> {
+pub fn load(path: &std::path::Path, nodes: Option<u32>) -> Result<Scenario, Box<FileError>> {
     let name = path.display().to_string();
-    let unreadable = |why: String| Box::new(Fault::unreadable(&name, &why));
+    let unreadable = |why: String| Box::new(FileError::unreadable(&name, &why));
     let size = std::fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
     if size > FILE_BYTES_MAX {
         return Err(unreadable(format!("it has {size} bytes, more than {FILE_BYTES_MAX}")));
@@ -59,18 +59,18 @@ pub fn load(path: &std::path::Path, nodes: Option<u32>) -> Result<Scenario, Box<
 
 /// Writes a scenario as a file that [`parse`] reads as the same scenario.
 pub fn write(scenario: &Scenario) -> String {
-    emit::text(scenario)
+    emit::to_toml(scenario)
 }
 
 /// Finds the source span of a validation error.
-fn locate(root: &Spanned<DeTable<'_>>, unfit: Unfit) -> Mistake {
-    let (list, place) = unfit.part;
+fn locate(root: &Spanned<DeTable<'_>>, invalid: InvalidScenario) -> SpanError {
+    let (list, index) = invalid.location;
     let part = root.get_ref().get(list).map(|value| match value.get_ref() {
-        DeValue::Array(items) if !items.is_empty() => &items[place.min(items.len() - 1)],
+        DeValue::Array(items) if !items.is_empty() => &items[index.min(items.len() - 1)],
         _ => value,
     });
-    let span = part.map(|part| find(part, &unfit.word).unwrap_or_else(|| part.span()));
-    Mistake { span, word: Some(unfit.word), what: unfit.what, nearest: unfit.nearest }
+    let span = part.map(|part| find(part, &invalid.word).unwrap_or_else(|| part.span()));
+    SpanError { span, word: Some(invalid.word), what: invalid.what, nearest: invalid.nearest }
 }
 
 /// The span of `word` within `value`.

@@ -12,15 +12,15 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::super::check::nearest_version;
-use super::super::words::{Milliseconds, Written};
+use super::super::notation::{Milliseconds, Written};
 use super::super::{Act, Fault, STEPS_MAX, When};
-use super::fault::Mistake;
+use super::error::SpanError;
 
 /// Step keys that are neither trigger nor action.
 const REPEAT: [&str; 2] = ["every", "times"];
 
 /// Release indices as static text, because parsed TOML values borrow their source.
-const PLACES: &str = "0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 \
+const INDICES: &str = "0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 \
     32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63";
 
 /// Never written in files, where each fault has its own key.
@@ -28,17 +28,17 @@ const FAULT: &str = "fault";
 
 type Value<'i> = Spanned<DeValue<'i>>;
 
-pub(super) fn lengthen(root: &mut DeTable<'_>) -> Result<(), Mistake> {
+pub(super) fn expand(root: &mut DeTable<'_>) -> Result<(), SpanError> {
     let versions = versions(root);
     for (key, value) in root.iter_mut() {
         match key.get_ref().as_ref() {
             "release" => {}
-            "back-to" | "goal" => name_all(value, &versions)?,
+            "back-to" | "goal" => resolve_versions(value, &versions)?,
             "step" => {
-                lengthen_steps(value)?;
-                name_releases(value, &versions)?;
+                expand_steps(value)?;
+                resolve_releases(value, &versions)?;
             }
-            _ => name_releases(value, &versions)?,
+            _ => resolve_releases(value, &versions)?,
         }
     }
     Ok(())
@@ -57,14 +57,14 @@ fn versions(root: &DeTable<'_>) -> Vec<String> {
 }
 
 /// Replaces the version under every key `release`, at any depth.
-fn name_releases(value: &mut Value<'_>, versions: &[String]) -> Result<(), Mistake> {
+fn resolve_releases(value: &mut Value<'_>, versions: &[String]) -> Result<(), SpanError> {
     match value.get_mut() {
-        DeValue::Array(items) => items.iter_mut().try_for_each(|item| name_releases(item, versions)),
+        DeValue::Array(items) => items.iter_mut().try_for_each(|item| resolve_releases(item, versions)),
         DeValue::Table(table) => table.iter_mut().try_for_each(|(key, value)| {
             if key.get_ref() == "release" {
-                name_all(value, versions)
+                resolve_versions(value, versions)
             } else {
-                name_releases(value, versions)
+                resolve_releases(value, versions)
             }
         }),
         _ => Ok(()),
@@ -72,19 +72,19 @@ fn name_releases(value: &mut Value<'_>, versions: &[String]) -> Result<(), Mista
 }
 
 /// Replaces each version in `value` with its release index.
-fn name_all(value: &mut Value<'_>, versions: &[String]) -> Result<(), Mistake> {
+fn resolve_versions(value: &mut Value<'_>, versions: &[String]) -> Result<(), SpanError> {
     let span = value.span();
     let written = match value.get_mut() {
         DeValue::Table(table) => {
-            return table.iter_mut().try_for_each(|(_, value)| name_all(value, versions));
+            return table.iter_mut().try_for_each(|(_, value)| resolve_versions(value, versions));
         }
         DeValue::String(text) => text.to_string(),
         DeValue::Integer(number) => number.as_str().to_owned(),
         _ => return Ok(()),
     };
-    let Some(place) = versions.iter().position(|version| *version == written) else {
+    let Some(index) = versions.iter().position(|version| *version == written) else {
         let known: Vec<&str> = versions.iter().map(String::as_str).collect();
-        return Err(Mistake {
+        return Err(SpanError {
             span: Some(span),
             what: format!("there is no such release; there are {}", known.join(", ")),
             nearest: nearest_version(&written, &known).map(str::to_owned),
@@ -92,40 +92,40 @@ fn name_all(value: &mut Value<'_>, versions: &[String]) -> Result<(), Mistake> {
         });
     };
     // A higher index means too many releases, which validation rejects later.
-    let number = PLACES.split_whitespace().nth(place).unwrap_or("0");
-    *value.get_mut() = DeValue::parse(number).map_err(|error| Mistake::from_toml(&error))?.into_inner();
+    let number = INDICES.split_whitespace().nth(index).unwrap_or("0");
+    *value.get_mut() = DeValue::parse(number).map_err(|error| SpanError::from_toml(&error))?.into_inner();
     Ok(())
 }
 
-fn lengthen_steps(value: &mut Value<'_>) -> Result<(), Mistake> {
+fn expand_steps(value: &mut Value<'_>) -> Result<(), SpanError> {
     let DeValue::Array(steps) = value.get_mut() else { return Ok(()) };
     let mut long = toml::de::DeArray::new();
     for step in std::mem::replace(steps, toml::de::DeArray::new()) {
         let span = step.span();
         let DeValue::Table(table) = step.into_inner() else {
-            return Err(Mistake {
+            return Err(SpanError {
                 span: Some(span),
                 word: None,
                 what: "a step must be a table".to_owned(),
                 nearest: None,
             });
         };
-        for step in lengthen_step(table, &span)? {
+        for step in expand_step(table, &span)? {
             long.push(step);
         }
         if long.len() > STEPS_MAX {
             let what = format!("there are more than {STEPS_MAX} steps");
-            return Err(Mistake { span: Some(span), word: None, what, nearest: None });
+            return Err(SpanError { span: Some(span), word: None, what, nearest: None });
         }
     }
     *steps = long;
     Ok(())
 }
 
-fn lengthen_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Value<'i>>, Mistake> {
-    let moments = names_of::<When>();
-    let acts: Vec<&str> = names_of::<Act>().iter().copied().filter(|act| *act != FAULT).collect();
-    let acts = &[&acts, names_of::<Fault>()].concat();
+fn expand_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Value<'i>>, SpanError> {
+    let moments = variant_names::<When>();
+    let acts: Vec<&str> = variant_names::<Act>().iter().copied().filter(|act| *act != FAULT).collect();
+    let acts = &[&acts, variant_names::<Fault>()].concat();
     let (mut when, mut act, mut repeat) = (DeTable::new(), DeTable::new(), DeTable::new());
     for (key, value) in table {
         let word = key.get_ref().to_string();
@@ -137,7 +137,7 @@ fn lengthen_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Valu
             &mut repeat
         } else {
             let known: Vec<&str> = [moments, acts.as_slice(), &REPEAT].concat();
-            return Err(Mistake::unknown(Some(key.span()), &word, &known));
+            return Err(SpanError::unknown(Some(key.span()), &word, &known));
         };
         part.insert(key, value);
     }
@@ -146,7 +146,7 @@ fn lengthen_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Valu
             let second = part.iter().nth(1).map(|(key, _)| (key.span(), key.get_ref().to_string()));
             let (at, word) = second.map_or((span.clone(), None), |(at, word)| (at, Some(word)));
             let what = format!("a step needs exactly one {what}, out of {}", known.join(", "));
-            return Err(Mistake { span: Some(at), word, what, nearest: None });
+            return Err(SpanError { span: Some(at), word, what, nearest: None });
         }
     }
     let times = repetitions(&when, &repeat)?;
@@ -159,7 +159,7 @@ fn lengthen_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Valu
         step.insert(Spanned::new(span.clone(), Cow::from("act")), act);
         Spanned::new(span.clone(), DeValue::Table(step))
     };
-    let act = lengthen_act(act, span);
+    let act = expand_action(act, span);
     Ok(match times {
         None => vec![step(when, act)],
         Some(times) => times
@@ -176,8 +176,8 @@ fn lengthen_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Valu
 }
 
 /// Turns `heal = true` into `"heal"`, and wraps a fault in a `fault` table.
-fn lengthen_act<'i>(act: DeTable<'i>, span: &Range<usize>) -> Value<'i> {
-    if act.keys().any(|word| names_of::<Fault>().contains(&word.get_ref().as_ref())) {
+fn expand_action<'i>(act: DeTable<'i>, span: &Range<usize>) -> Value<'i> {
+    if act.keys().any(|word| variant_names::<Fault>().contains(&word.get_ref().as_ref())) {
         let mut fault = DeTable::new();
         fault.insert(
             Spanned::new(span.clone(), Cow::from(FAULT)),
@@ -193,9 +193,9 @@ fn lengthen_act<'i>(act: DeTable<'i>, span: &Range<usize>) -> Value<'i> {
 }
 
 /// The milliseconds of each repetition of a step; `None` if it is not repeated.
-fn repetitions(when: &DeTable<'_>, repeat: &DeTable<'_>) -> Result<Option<Vec<u64>>, Mistake> {
+fn repetitions(when: &DeTable<'_>, repeat: &DeTable<'_>) -> Result<Option<Vec<u64>>, SpanError> {
     let Some((word, value)) = repeat.iter().next() else { return Ok(None) };
-    let wrong = |span: Range<usize>, word: &str, what: &str| Mistake {
+    let wrong = |span: Range<usize>, word: &str, what: &str| SpanError {
         span: Some(span),
         word: Some(word.to_owned()),
         what: what.to_owned(),
@@ -217,16 +217,16 @@ fn repetitions(when: &DeTable<'_>, repeat: &DeTable<'_>) -> Result<Option<Vec<u6
     Ok(Some((0..count).map(|turn| at.saturating_add(every.saturating_mul(turn))).collect()))
 }
 
-fn milliseconds(value: &Value<'_>) -> Result<u64, Mistake> {
+fn milliseconds(value: &Value<'_>) -> Result<u64, SpanError> {
     let read = toml::de::ValueDeserializer::from(value.clone());
-    Written::<Milliseconds>::deserialize(read).map_err(|error| Mistake::from_toml(&error))
+    Written::<Milliseconds>::deserialize(read).map_err(|error| SpanError::from_toml(&error))
 }
 
 /// An enum's serde variant names, captured with a dummy deserialiser.
-fn names_of<'de, T: Deserialize<'de>>() -> &'static [&'static str] {
-    struct Asked<'a>(&'a mut &'static [&'static str]);
+fn variant_names<'de, T: Deserialize<'de>>() -> &'static [&'static str] {
+    struct NameCollector<'a>(&'a mut &'static [&'static str]);
 
-    impl<'de> serde::Deserializer<'de> for Asked<'_> {
+    impl<'de> serde::Deserializer<'de> for NameCollector<'_> {
         type Error = serde::de::value::Error;
 
         fn deserialize_any<V: serde::de::Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
@@ -250,6 +250,6 @@ fn names_of<'de, T: Deserialize<'de>>() -> &'static [&'static str] {
     }
 
     let mut names: &'static [&'static str] = &[];
-    let _ = T::deserialize(Asked(&mut names));
+    let _ = T::deserialize(NameCollector(&mut names));
     names
 }

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_save_a_text_reads_the_same() {
+    fn all_supported_encodings_decode_to_the_same_text() {
         let text = "name = \"Zürich\"\nnodes = 3\n";
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();

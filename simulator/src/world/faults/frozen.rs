@@ -2,92 +2,92 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Happening, World};
+use super::super::{SimEvent, World};
 
 /// Events buffered per machine. More are dropped, as by full kernel buffers.
-const HELD_MAX: usize = 65_536;
+const BACKLOG_MAX: usize = 65_536;
 
 #[derive(Default)]
-pub(super) struct Frozen {
-    held: BTreeMap<u32, Held>,
+pub(super) struct FrozenMachines {
+    backlogs: BTreeMap<u32, Backlog>,
 }
 
 #[derive(Default)]
-struct Held {
+struct Backlog {
     /// Active freeze faults. The machine resumes when the last one ends.
     faults: u32,
-    waiting: Vec<Happening>,
+    waiting: Vec<SimEvent>,
 }
 
-impl Frozen {
-    pub(super) fn holds(&self, node: u32) -> bool {
-        self.held.contains_key(&node)
+impl FrozenMachines {
+    pub(super) fn contains(&self, node: u32) -> bool {
+        self.backlogs.contains_key(&node)
     }
 
     pub(super) fn freeze(&mut self, node: u32) {
-        self.held.entry(node).or_default().faults += 1;
+        self.backlogs.entry(node).or_default().faults += 1;
     }
 }
 
-fn addressee(what: &Happening) -> Option<u32> {
-    match what {
-        Happening::PowerOn { node }
-        | Happening::Wake { node, .. }
-        | Happening::Link { node, .. }
-        | Happening::Links { node, .. }
-        | Happening::Commit { node, .. }
-        | Happening::Seek { node, .. }
-        | Happening::Part { node, .. }
-        | Happening::Fetched { node, .. }
-        | Happening::Built { node, .. }
-        | Happening::Switched { node, .. }
-        | Happening::Probe { node, .. }
-        | Happening::HostDies { node, .. }
-        | Happening::WallClock { node, .. }
-        | Happening::Lie { node } => Some(*node),
-        Happening::Direct { to, .. } | Happening::Gossip { to, .. } | Happening::Damaged { to, .. } => {
-            Some(*to)
-        }
-        Happening::Heartbeat
-        | Happening::Flow { .. }
-        | Happening::Step { .. }
-        | Happening::Look
-        | Happening::FaultEnds { .. }
-        | Happening::FaultTurn { .. } => None,
+fn target_machine(event: &SimEvent) -> Option<u32> {
+    match event {
+        SimEvent::PowerOn { node }
+        | SimEvent::Wake { node, .. }
+        | SimEvent::Link { node, .. }
+        | SimEvent::Links { node, .. }
+        | SimEvent::Commit { node, .. }
+        | SimEvent::Seek { node, .. }
+        | SimEvent::Part { node, .. }
+        | SimEvent::Fetched { node, .. }
+        | SimEvent::Built { node, .. }
+        | SimEvent::Switched { node, .. }
+        | SimEvent::Probe { node, .. }
+        | SimEvent::HostDies { node, .. }
+        | SimEvent::WallClock { node, .. }
+        | SimEvent::Lie { node } => Some(*node),
+        SimEvent::Direct { to, .. } | SimEvent::Gossip { to, .. } | SimEvent::Damaged { to, .. } => Some(*to),
+        SimEvent::Heartbeat
+        | SimEvent::Flow { .. }
+        | SimEvent::Step { .. }
+        | SimEvent::Look
+        | SimEvent::FaultEnds { .. }
+        | SimEvent::FaultTurn { .. } => None,
     }
 }
 
 impl World {
     /// Buffers the event if its machine is frozen; otherwise returns it.
-    pub(in crate::world) fn unless_frozen(&mut self, what: Happening) -> Option<Happening> {
-        let frozen = &mut self.faults.frozen.held;
+    pub(in crate::world) fn defer_if_frozen(&mut self, event: SimEvent) -> Option<SimEvent> {
+        let frozen = &mut self.faults.frozen.backlogs;
         if frozen.is_empty() {
-            return Some(what);
+            return Some(event);
         }
-        let Some(held) = addressee(&what).and_then(|node| frozen.get_mut(&node)) else { return Some(what) };
-        if held.waiting.len() < HELD_MAX {
-            held.waiting.push(what);
+        let Some(backlog) = target_machine(&event).and_then(|node| frozen.get_mut(&node)) else {
+            return Some(event);
+        };
+        if backlog.waiting.len() < BACKLOG_MAX {
+            backlog.waiting.push(event);
         }
         None
     }
 
     /// Ends one freeze fault, and resumes the machine if it was the last.
     pub(super) fn thaw(&mut self, node: u32) {
-        let frozen = &mut self.faults.frozen.held;
-        let Some(held) = frozen.get_mut(&node) else { return };
-        held.faults -= 1;
-        if held.faults > 0 {
+        let frozen = &mut self.faults.frozen.backlogs;
+        let Some(backlog) = frozen.get_mut(&node) else { return };
+        backlog.faults -= 1;
+        if backlog.faults > 0 {
             return;
         }
-        for what in frozen.remove(&node).map(|held| held.waiting).unwrap_or_default() {
-            self.happen(what);
+        for event in frozen.remove(&node).map(|backlog| backlog.waiting).unwrap_or_default() {
+            self.dispatch(event);
         }
     }
 
     /// Drops a crashed machine's buffered events, except for power-on.
-    pub(in crate::world) fn forget_what_waits(&mut self, node: u32) {
-        if let Some(held) = self.faults.frozen.held.get_mut(&node) {
-            held.waiting.retain(|what| matches!(what, Happening::PowerOn { .. }));
+    pub(in crate::world) fn drop_backlog(&mut self, node: u32) {
+        if let Some(backlog) = self.faults.frozen.backlogs.get_mut(&node) {
+            backlog.waiting.retain(|event| matches!(event, SimEvent::PowerOn { .. }));
         }
     }
 }

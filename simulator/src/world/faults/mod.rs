@@ -3,20 +3,20 @@
 //! Link faults are modelled in [`super::links`], disk and clock faults in the machines. This module selects their
 //! targets and schedules them, and implements freezes, churn and crash points.
 
+mod describe;
 mod frozen;
 #[cfg(test)]
 mod tests;
 mod traps;
 mod versions;
-mod words;
 
 use std::collections::BTreeMap;
 
-use super::links::Places;
+use super::links::MachineSet;
 use super::queue::WORLD;
-use super::{Happening, World};
+use super::{SimEvent, World};
 use crate::scenario::{Act, ClockFault, Fault, Whom};
-use frozen::Frozen;
+use frozen::FrozenMachines;
 use traps::Trap;
 use versions::Versions;
 
@@ -24,14 +24,14 @@ use versions::Versions;
 #[derive(Default)]
 pub(super) struct Faults {
     /// By the step that began them.
-    ongoing: BTreeMap<usize, Ongoing>,
-    frozen: Frozen,
+    ongoing: BTreeMap<usize, ActiveFault>,
+    frozen: FrozenMachines,
     /// By machine.
     traps: BTreeMap<u32, Vec<Trap>>,
     versions: Versions,
 }
 
-struct Ongoing {
+struct ActiveFault {
     fault: Fault,
     who: Vec<u32>,
     /// How often a recurring fault has fired.
@@ -40,11 +40,11 @@ struct Ongoing {
 
 impl Faults {
     pub(super) fn is_frozen(&self, node: u32) -> bool {
-        self.frozen.holds(node)
+        self.frozen.contains(node)
     }
 
-    pub(super) fn speak_alike(&self, one: u32, other: u32) -> bool {
-        self.versions.differs(one) == self.versions.differs(other)
+    pub(super) fn same_frame_version(&self, one: u32, other: u32) -> bool {
+        self.versions.uses_other(one) == self.versions.uses_other(other)
     }
 
     pub(super) fn are_over(&self) -> bool {
@@ -55,28 +55,29 @@ impl Faults {
 impl World {
     /// Whether a machine can currently reach only liars.
     pub(super) fn is_eclipsed(&self, node: u32) -> bool {
-        let surrounds =
-            |ongoing: &Ongoing| matches!(ongoing.fault, Fault::Eclipse { .. }) && ongoing.who.contains(&node);
+        let surrounds = |ongoing: &ActiveFault| {
+            matches!(ongoing.fault, Fault::Eclipse { .. }) && ongoing.who.contains(&node)
+        };
         self.faults.ongoing.values().any(surrounds)
     }
 
     /// The selected machines' indices, sorted and deduplicated.
-    fn group(&self, step: usize, whom: &Whom) -> Vec<u32> {
-        let mut all: Vec<u32> = whom.0.iter().flat_map(|who| self.whom(step, *who)).collect();
+    fn resolve_selection(&self, step: usize, selection: &Whom) -> Vec<u32> {
+        let mut all: Vec<u32> = selection.0.iter().flat_map(|who| self.select_machines(step, *who)).collect();
         all.sort_unstable();
         all.dedup();
         all
     }
 
-    fn places(&self, who: &[u32]) -> Places {
-        Places::of(self.machines.len(), who.iter().copied())
+    fn machine_set(&self, who: &[u32]) -> MachineSet {
+        MachineSet::of(self.machines.len(), who.iter().copied())
     }
 
     pub(super) fn begin_fault(&mut self, step: usize) {
         let Act::Fault(fault) = &self.scenario.steps[step].act else { return };
         let fault = fault.clone();
         let who = match &fault {
-            Fault::Cut { from, .. } => self.group(step, from),
+            Fault::Cut { from, .. } => self.resolve_selection(step, from),
             Fault::Clog { who, .. }
             | Fault::Weather { who, .. }
             | Fault::BadDisk { who, .. }
@@ -87,25 +88,29 @@ impl World {
             | Fault::Attrition { who, .. }
             | Fault::CrashPoint { who, .. }
             | Fault::OtherVersion { who, .. }
-            | Fault::Eclipse { who, .. } => self.group(step, who),
+            | Fault::Eclipse { who, .. } => self.resolve_selection(step, who),
         };
         self.calm_since = self.now;
-        let line = words::begins(&fault, &who);
-        self.story.tell(self.now, &line);
+        let line = describe::start_line(&fault, &who);
+        self.narrator.log(self.now, &line);
         let one = if let [one] = who.as_slice() { Some(*one) } else { None };
-        self.recorder.began_by(step, self.now, words::lane(&fault), one, &line);
-        self.strike(step, &fault, &who);
+        self.recorder.began_by(step, self.now, describe::lane(&fault), one, &line);
+        self.apply_fault(step, &fault, &who);
         let end = self.now.after_milliseconds(fault.lasts());
-        self.faults.ongoing.insert(step, Ongoing { fault, who, turns: 0 });
-        self.push(end, WORLD, Happening::FaultEnds { step });
+        self.faults.ongoing.insert(step, ActiveFault { fault, who, turns: 0 });
+        self.push(end, WORLD, SimEvent::FaultEnds { step });
     }
 
-    fn strike(&mut self, step: usize, fault: &Fault, who: &[u32]) {
+    fn apply_fault(&mut self, step: usize, fault: &Fault, who: &[u32]) {
         let id = step as u64;
         match fault {
             Fault::Cut { to, one_way, .. } => {
-                let from = self.places(who);
-                let to = if to.is_empty() { from.others() } else { self.places(&self.group(step, to)) };
+                let from = self.machine_set(who);
+                let to = if to.is_empty() {
+                    from.complement()
+                } else {
+                    self.machine_set(&self.resolve_selection(step, to))
+                };
                 if !one_way {
                     self.links.cut(id, to.clone(), from.clone());
                 }
@@ -113,37 +118,38 @@ impl World {
                 self.links_changed();
             }
             Fault::Clog { to, lasts, .. } => {
-                let (one, until) = (self.places(who), self.now.after_milliseconds(*lasts));
-                let all = || self.places(&[]).others();
-                let other = if to.is_empty() { all() } else { self.places(&self.group(step, to)) };
+                let (one, until) = (self.machine_set(who), self.now.after_milliseconds(*lasts));
+                let all = || self.machine_set(&[]).complement();
+                let other =
+                    if to.is_empty() { all() } else { self.machine_set(&self.resolve_selection(step, to)) };
                 self.links.clog(id, other.clone(), one.clone(), until);
                 self.links.clog(id, one, other, until);
-                self.tear_cut_flows();
+                self.abort_cut_flows();
             }
             Fault::Weather { .. } => {
                 if let Some(weather) = fault.weather() {
-                    self.links.darken(id, self.places(who), weather);
+                    self.links.impair(id, self.machine_set(who), weather);
                 }
             }
             Fault::BadDisk { how, .. } => {
-                who.iter().for_each(|node| self.machines[*node as usize].ail(*how));
+                who.iter().for_each(|node| self.machines[*node as usize].inject_disk_fault(*how));
             }
-            Fault::BadClock { how, .. } => who.iter().for_each(|node| self.bend_clock(*node, *how)),
+            Fault::BadClock { how, .. } => who.iter().for_each(|node| self.inject_clock_fault(*node, *how)),
             Fault::Freeze { .. } => who.iter().for_each(|node| self.faults.frozen.freeze(*node)),
             Fault::Wipe { lasts, .. } => who.iter().for_each(|node| self.wipe(*node, *lasts)),
             Fault::Churn { .. } | Fault::Attrition { .. } => {
-                self.push(self.now, WORLD, Happening::FaultTurn { step });
+                self.push(self.now, WORLD, SimEvent::FaultTurn { step });
             }
             Fault::CrashPoint { point, nth, back_after, .. } => {
                 let trap = Trap { step, point: *point, left: *nth, back_after: *back_after };
                 who.iter().for_each(|node| self.faults.traps.entry(*node).or_default().push(trap));
             }
-            Fault::OtherVersion { .. } => self.faults.versions.differ(step, who),
+            Fault::OtherVersion { .. } => self.faults.versions.begin(step, who),
             Fault::Eclipse { .. } => {
-                let victims = self.places(who);
+                let victims = self.machine_set(who);
                 let honest =
                     (0..self.scenario.nodes).filter(|node| !self.is_liar(*node) && !who.contains(node));
-                let honest = Places::of(self.machines.len(), honest);
+                let honest = MachineSet::of(self.machines.len(), honest);
                 self.links.cut(id, victims.clone(), honest.clone());
                 self.links.cut(id, honest, victims);
                 self.links_changed();
@@ -152,30 +158,30 @@ impl World {
     }
 
     pub(super) fn end_fault(&mut self, step: usize) {
-        let Some(Ongoing { fault, who, .. }) = self.faults.ongoing.remove(&step) else { return };
+        let Some(ActiveFault { fault, who, .. }) = self.faults.ongoing.remove(&step) else { return };
         self.calm_since = self.now;
-        if fault.is_of_links() {
-            self.referees.links_were_bad(self.now);
+        if fault.affects_links() {
+            self.checkers.on_link_fault_end(self.now);
         }
         self.links.end(step as u64);
         self.recorder.ended_by(step, self.now);
         match &fault {
             Fault::Cut { .. } | Fault::Eclipse { .. } => self.links_changed(),
             Fault::BadDisk { how, .. } => {
-                who.iter().for_each(|node| self.machines[*node as usize].mend_disk(*how));
+                who.iter().for_each(|node| self.machines[*node as usize].clear_disk_fault(*how));
             }
-            Fault::BadClock { .. } => who.iter().for_each(|node| self.set_clock_right(*node)),
+            Fault::BadClock { .. } => who.iter().for_each(|node| self.clear_clock_fault(*node)),
             Fault::Freeze { .. } => who.iter().for_each(|node| self.thaw(*node)),
-            Fault::CrashPoint { .. } => self.spring_no_more(step),
-            Fault::OtherVersion { .. } => self.faults.versions.agree(step),
+            Fault::CrashPoint { .. } => self.disarm_traps(step),
+            Fault::OtherVersion { .. } => self.faults.versions.end(step),
             Fault::Clog { .. }
             | Fault::Weather { .. }
             | Fault::Wipe { .. }
             | Fault::Churn { .. }
             | Fault::Attrition { .. } => {}
         }
-        if let Some(line) = words::ends(&fault) {
-            self.story.tell(self.now, &line);
+        if let Some(line) = describe::end_line(&fault) {
+            self.narrator.log(self.now, &line);
         }
     }
 
@@ -185,17 +191,17 @@ impl World {
     }
 
     /// Crashes the next machine of a churn or attrition fault.
-    pub(super) fn fault_turn(&mut self, step: usize) {
-        let mut lot = self.lot(step);
+    pub(super) fn repeat_fault(&mut self, step: usize) {
+        let mut rng = self.step_rng(step);
         let Some(ongoing) = self.faults.ongoing.get_mut(&step) else { return };
-        lot = lot.split("turn", ongoing.turns);
+        rng = rng.split("turn", ongoing.turns);
         ongoing.turns += 1;
         let on: Vec<u32> =
             ongoing.who.iter().copied().filter(|node| self.machines[*node as usize].is_on()).collect();
         let (every, back_after) = match ongoing.fault {
-            Fault::Churn { every, away, .. } => (every, Some(lot.between(1, away.saturating_mul(2).max(1)))),
+            Fault::Churn { every, away, .. } => (every, Some(rng.between(1, away.saturating_mul(2).max(1)))),
             Fault::Attrition { every, permille, .. } => {
-                let gone = self.machines.iter().filter(|machine| machine.buried).count() as u64;
+                let gone = self.machines.iter().filter(|machine| machine.awaits_power_on).count() as u64;
                 if (gone + 1) * 1000 > u64::from(self.scenario.nodes) * u64::from(permille) {
                     return;
                 }
@@ -204,31 +210,31 @@ impl World {
             _ => return,
         };
         if !on.is_empty() {
-            self.crash(on[lot.place(on.len())], back_after);
+            self.crash(on[rng.index(on.len())], back_after);
         }
-        self.push(self.now.after_milliseconds(every), WORLD, Happening::FaultTurn { step });
+        self.push(self.now.after_milliseconds(every), WORLD, SimEvent::FaultTurn { step });
     }
 
-    fn bend_clock(&mut self, node: u32, how: ClockFault) {
+    fn inject_clock_fault(&mut self, node: u32, how: ClockFault) {
         let now = self.now;
         let clock = &mut self.machines[node as usize].clock;
         let milliseconds = |by: u64| i64::try_from(by).unwrap_or(i64::MAX);
         match how {
             ClockFault::Drift(gained) => {
                 clock.drift(now, gained);
-                self.referees.clock_bent(node);
+                self.checkers.on_clock_skew(node);
             }
             ClockFault::WallAhead(by) => clock.set_wall(milliseconds(by)),
             ClockFault::WallBehind(by) => clock.set_wall(-milliseconds(by)),
             ClockFault::Leap(by) => {
                 clock.leap(by);
-                self.referees.clock_bent(node);
+                self.checkers.on_clock_skew(node);
             }
         }
         self.clock_changed(node);
     }
 
-    fn set_clock_right(&mut self, node: u32) {
+    fn clear_clock_fault(&mut self, node: u32) {
         let now = self.now;
         let clock = &mut self.machines[node as usize].clock;
         clock.drift(now, 0);
@@ -246,7 +252,7 @@ impl World {
     fn wipe(&mut self, node: u32, away: u64) {
         self.crash(node, Some(away));
         let running = self.scenario.installed.then(|| (&self.releases[0], &self.scenario.plan));
-        let records = self.fleet.first_records(running);
+        let records = self.fleet.initial_records(running);
         let tree = running.map(|(release, _)| release.tree);
         self.machines[node as usize].wipe(self.fleet.id, records, &self.fleet.component, tree);
     }

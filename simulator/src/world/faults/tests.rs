@@ -8,32 +8,32 @@ use crate::scenario::{Scenario, catalogue, file};
 use crate::world::World;
 
 /// A good release on seven machines, with `extra_toml` appended to the scenario.
-fn story(words: &str) -> Scenario {
+fn scenario_with(extra_toml: &str) -> Scenario {
     let calm = file::write(&catalogue::named("calm-day", 7).expect("BUG: the catalogue has this scenario"));
-    let text = format!("{calm}\n{words}");
+    let text = format!("{calm}\n{extra_toml}");
     file::parse(&text, "test", None).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn told(scenario: Scenario, seed: u64) -> (Outcome, String) {
+fn run_logged(scenario: Scenario, seed: u64) -> (Outcome, String) {
     let lines = Rc::new(RefCell::new(String::new()));
     let sink = Rc::clone(&lines);
-    let tell = move |line: &str| {
+    let on_line = move |line: &str| {
         let mut lines = sink.borrow_mut();
         lines.push_str(line);
         lines.push('\n');
     };
-    let outcome = World::play(scenario, seed, Box::new(tell));
+    let outcome = World::play(scenario, seed, Box::new(on_line));
     (outcome, lines.take())
 }
 
 /// Runs with a fault. Asserts that no property is violated and that the log contains all of `expected`.
-fn holds(fault: &str, words: &[&str]) -> (Outcome, String) {
-    let story = story(&format!("[[step]]\nat = \"6s\"\n{fault}\n"));
-    let again = file::parse(&file::write(&story), "again", None).expect("what is written is read");
-    assert_eq!(again, story);
-    let (outcome, lines) = told(story, 3);
+fn run_checked(fault: &str, expected: &[&str]) -> (Outcome, String) {
+    let scenario = scenario_with(&format!("[[step]]\nat = \"6s\"\n{fault}\n"));
+    let again = file::parse(&file::write(&scenario), "again", None).expect("what is written is read");
+    assert_eq!(again, scenario);
+    let (outcome, lines) = run_logged(scenario, 3);
     assert!(outcome.violations.is_empty(), "{lines}{}", outcome.summary());
-    for word in words {
+    for word in expected {
         assert!(lines.contains(word), "{word}: {lines}");
     }
     (outcome, lines)
@@ -41,14 +41,14 @@ fn holds(fault: &str, words: &[&str]) -> (Outcome, String) {
 
 #[test]
 fn cuts_by_zone_by_list_and_one_way_end() {
-    holds(
+    run_checked(
         "cut = { from = [\"zone 1\", 4], lasts = \"30s\" }",
         &[
             "machines 1, 4, 5: cut off from all others for 30 s",
             "36.000 s  the cut around zone 1, machine 4 ends",
         ],
     );
-    holds(
+    run_checked(
         "cut = { from = 3, to = \"50% of fleet\", one-way = true, lasts = \"20s\" }",
         &["is lost for 20 s"],
     );
@@ -56,23 +56,23 @@ fn cuts_by_zone_by_list_and_one_way_end() {
 
 #[test]
 fn clogs_and_weather_end() {
-    holds(
+    run_checked(
         "clog = { who = [1, 2], lasts = \"15s\" }",
         &["21.000 s  the clog around machine 1, machine 2 ends"],
     );
     let weather = "weather = { who = \"everybody\", loss = \"20%\", bursts = { begin = \"1%\", end = \"10%\", \
                    loss = \"100%\" }, duplicates = \"10%\", reordered = \"30%\", damage = \"5%\", delay = \"20ms\", \
                    lasts = \"40s\" }";
-    let (outcome, _) = holds(weather, &["bad weather", "clears up"]);
+    let (outcome, _) = run_checked(weather, &["bad weather", "clears up"]);
     let way = outcome.counters.way;
     assert!(way.lost > 0 && way.doubled > 0 && way.late > 0 && way.damaged > 0, "{way:?}");
     assert!(outcome.counters.refusals > 0, "the core refuses what is damaged");
 }
 
 #[test]
-fn disks_refuse_fill_up_slow_down_forget_and_are_well_again() {
+fn the_fleet_recovers_from_every_disk_fault() {
     for how in ["\"refuses\"", "\"full\"", "{ slow = 200 }", "\"forgets\""] {
-        holds(
+        run_checked(
             &format!("bad-disk = {{ who = \"40% of fleet\", how = {how}, lasts = \"20s\" }}"),
             &["healthy again"],
         );
@@ -80,16 +80,16 @@ fn disks_refuse_fill_up_slow_down_forget_and_are_well_again() {
 }
 
 #[test]
-fn a_disk_that_forgot_over_a_crash_is_like_an_old_image() {
+fn a_node_recovers_from_losing_acknowledged_writes() {
     let crash = "[[step]]\nat = \"20s\"\ncrash = { who = 2, back-after = \"1s\" }";
-    holds(
+    run_checked(
         &format!("bad-disk = {{ who = 2, how = \"forgets\", lasts = \"30s\" }}\n{crash}"),
         &["machine 2 loses"],
     );
 }
 
 #[test]
-fn clocks_go_wrong_and_right_again() {
+fn the_fleet_recovers_from_every_clock_fault() {
     for how in [
         "{ drift = 50000 }",
         "{ drift = -50000 }",
@@ -97,22 +97,25 @@ fn clocks_go_wrong_and_right_again() {
         "{ wall-behind = \"3650d\" }",
         "{ leap = \"10s\" }",
     ] {
-        holds(&format!("bad-clock = {{ who = [0, 5], how = {how}, lasts = \"40s\" }}"), &["are correct again"]);
+        run_checked(
+            &format!("bad-clock = {{ who = [0, 5], how = {how}, lasts = \"40s\" }}"),
+            &["are correct again"],
+        );
     }
 }
 
 #[test]
-fn who_stands_still_takes_in_all_that_waited() {
-    holds("freeze = { who = [0, 6], lasts = \"25s\" }", &["frozen for 25 s", "no longer frozen"]);
+fn a_frozen_machine_catches_up_when_it_resumes() {
+    run_checked("freeze = { who = [0, 6], lasts = \"25s\" }", &["frozen for 25 s", "no longer frozen"]);
     let crash = "[[step]]\nat = \"10s\"\ncrash = { who = 6, back-after = \"5s\" }";
-    holds(&format!("freeze = {{ who = 6, lasts = \"25s\" }}\n{crash}"), &["machine 6 loses its power"]);
+    run_checked(&format!("freeze = {{ who = 6, lasts = \"25s\" }}\n{crash}"), &["machine 6 loses its power"]);
 }
 
 #[test]
-fn who_lost_its_disk_keeps_its_name_and_contradicts_nothing() {
+fn a_wiped_node_keeps_its_identity_and_never_contradicts_itself() {
     for at in ["9s", "14s", "25s"] {
         let wipe = "wipe = { who = [1, 3], lasts = \"3s\" }";
-        holds(
+        run_checked(
             &format!("freeze = {{ who = 0, lasts = \"1ms\" }}\n[[step]]\nat = \"{at}\"\n{wipe}"),
             &["lose power"],
         );
@@ -121,12 +124,12 @@ fn who_lost_its_disk_keeps_its_name_and_contradicts_nothing() {
 
 #[test]
 fn churn_ends_and_attrition_is_bounded() {
-    let (_, lines) = holds(
+    let (_, lines) = run_checked(
         "churn = { who = \"everybody\", every = \"2s\", away = \"3s\", lasts = \"30s\" }",
         &["churn ends"],
     );
     assert!(lines.matches("loses its power for").count() > 8, "{lines}");
-    let (_, lines) = holds(
+    let (_, lines) = run_checked(
         "attrition = { who = [4, 5, 6], every = \"5s\", most = \"30%\", lasts = \"60s\" }",
         &["for good"],
     );
@@ -134,14 +137,14 @@ fn churn_ends_and_attrition_is_bounded() {
 }
 
 #[test]
-fn a_crash_at_any_point_of_the_work_costs_time_alone() {
+fn a_crash_at_any_crash_point_only_delays_the_rollout() {
     for point in ["before-persist", "in-commit", "after-commit", "before-switch", "after-switch"] {
         for nth in 1..=3 {
             let fault = format!(
                 "crash-point = {{ who = [0, 2, 5], point = \"{point}\", nth = {nth}, back-after = \"2s\", \
                  lasts = \"120s\" }}"
             );
-            let (_, lines) = holds(&fault, &[]);
+            let (_, lines) = run_checked(&fault, &[]);
             let crashes = lines.matches("loses its power").count();
             assert_eq!(
                 crashes,
@@ -153,22 +156,22 @@ fn a_crash_at_any_point_of_the_work_costs_time_alone() {
 }
 
 #[test]
-fn who_is_surrounded_is_late_and_never_wrong() {
-    holds("eclipse = { who = 2, lasts = \"40s\" }", &["machine 2: surrounded", "no longer surrounded"]);
+fn an_eclipse_only_delays_its_victim() {
+    run_checked("eclipse = { who = 2, lasts = \"40s\" }", &["machine 2: surrounded", "no longer surrounded"]);
 }
 
 #[test]
-fn a_story_is_the_same_every_time_with_every_fault() {
+fn runs_with_faults_are_deterministic() {
     let all = "[[step]]\nat = \"6s\"\nchurn = { who = \"everybody\", every = \"5s\", away = \"2s\", lasts = \"20s\" }\n\
                [[step]]\nat = \"7s\"\nweather = { who = \"zone 1\", loss = \"10%\", damage = \"10%\", lasts = \"20s\" }\n\
                [[step]]\nat = \"8s\"\nfreeze = { who = \"any\", lasts = \"9s\" }";
-    let run = |seed| told(story(all), seed).0.fingerprint;
+    let run = |seed| run_logged(scenario_with(all), seed).0.fingerprint;
     assert_eq!(run(1), run(1));
     assert_ne!(run(1), run(2));
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_its_word() {
+fn an_invalid_fault_is_rejected_with_the_offending_word() {
     let calm = file::write(&catalogue::named("calm-day", 7).expect("BUG: the catalogue has this scenario"));
     for (fault, word) in [
         ("cut = { from = \"zone 9\", lasts = \"3s\" }", "zone 9"),

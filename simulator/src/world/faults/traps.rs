@@ -16,7 +16,7 @@ pub(super) struct Trap {
 
 impl World {
     /// Called when a machine reaches `point`. Returns whether it crashed there.
-    pub(in crate::world) fn trips(&mut self, node: u32, point: CrashPoint) -> bool {
+    pub(in crate::world) fn hit_crash_point(&mut self, node: u32, point: CrashPoint) -> bool {
         if self.faults.traps.is_empty() {
             return false;
         }
@@ -41,7 +41,7 @@ impl World {
         sprung.is_some()
     }
 
-    pub(super) fn spring_no_more(&mut self, step: usize) {
+    pub(super) fn disarm_traps(&mut self, step: usize) {
         self.faults.traps.retain(|_, traps| {
             traps.retain(|trap| trap.step != step);
             !traps.is_empty()

@@ -20,21 +20,21 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    pub(super) fn differ(&mut self, step: usize, who: &[u32]) {
+    pub(super) fn begin(&mut self, step: usize, who: &[u32]) {
         self.by_step.insert(step, who.iter().copied().collect());
     }
 
-    pub(super) fn agree(&mut self, step: usize) {
+    pub(super) fn end(&mut self, step: usize) {
         self.by_step.remove(&step);
     }
 
-    pub(super) fn differs(&self, node: u32) -> bool {
+    pub(super) fn uses_other(&self, node: u32) -> bool {
         self.by_step.values().any(|who| who.contains(&node))
     }
 }
 
 /// `None` if the frame has neither version.
-fn exchanged(frame: &Payload) -> Option<Payload> {
+fn swap_version(frame: &Payload) -> Option<Payload> {
     let version = match *frame.bytes().first()? {
         FRAME_VERSION => OTHER_VERSION,
         OTHER_VERSION => FRAME_VERSION,
@@ -47,8 +47,8 @@ fn exchanged(frame: &Payload) -> Option<Payload> {
 
 impl World {
     /// Translates a frame between a machine's core and the wire, in either direction. `None` means unchanged.
-    pub(in crate::world) fn in_its_version(&self, node: u32, frame: &Payload) -> Option<Payload> {
-        if self.faults.versions.differs(node) { exchanged(frame) } else { None }
+    pub(in crate::world) fn translate_version(&self, node: u32, frame: &Payload) -> Option<Payload> {
+        if self.faults.versions.uses_other(node) { swap_version(frame) } else { None }
     }
 }
 
@@ -58,12 +58,12 @@ mod tests {
     use groundswell_protocol::wire::frame::{BadFrame, Frame};
 
     #[test]
-    fn a_frame_of_the_other_version_is_refused_for_its_version_and_understood_by_its_like() {
+    fn swapping_the_version_fails_decoding_and_is_reversible() {
         let plain = Message::new(Frame::Want { keys: Vec::new() }.encode());
-        let other = exchanged(&plain).expect("it has the fleet's version");
+        let other = swap_version(&plain).expect("it has the fleet's version");
         assert_eq!(Frame::decode(other.bytes()), Err(BadFrame::Version(OTHER_VERSION)));
-        let back = exchanged(&other).expect("it has the other version");
+        let back = swap_version(&other).expect("it has the other version");
         assert_eq!(back.bytes(), plain.bytes());
-        assert!(exchanged(&Message::new(vec![9, 9])).is_none());
+        assert!(swap_version(&Message::new(vec![9, 9])).is_none());
     }
 }

@@ -8,12 +8,12 @@ use crate::world::World;
 const BYTES: u64 = 20_000_000 + 4096 + 20_000;
 
 /// Rolls out a 20 MB release over links of 1 MB/s.
-fn run(nodes: u32, words: &str) -> Outcome {
+fn run(nodes: u32, extra_toml: &str) -> Outcome {
     let text = format!(
         "name = \"bulk\"\nabout = \"test\"\nnodes = {nodes}\nlimit = \"2h\"\ngoal = {{ completes = \"2\" }}\n\
          [links]\nup = \"1MB\"\ndown = \"1MB\"\n\
          [[release]]\nversion = \"1\"\nsequence = 1\n[[release]]\nversion = \"2\"\nsequence = 2\n\
-         [[step]]\nat = \"5s\"\npublish = {{ release = \"2\", on = 0 }}\n{words}"
+         [[step]]\nat = \"5s\"\npublish = {{ release = \"2\", on = 0 }}\n{extra_toml}"
     );
     let scenario = file::parse(&text, "test", None).unwrap_or_else(|error| panic!("{error}"));
     let outcome = World::play(scenario, 1, Box::new(|_| {}));
@@ -22,7 +22,7 @@ fn run(nodes: u32, words: &str) -> Outcome {
 }
 
 #[test]
-fn the_fleet_hands_the_release_on_and_every_byte_is_counted_at_both_ends() {
+fn peers_share_the_upload_and_byte_counts_balance() {
     let outcome = run(24, "");
     let traffic = &outcome.traffic;
     let whole: u64 = 23 * BYTES;
@@ -54,7 +54,7 @@ fn about_one_copy_enters_each_site_whose_members_know_each_other() {
 }
 
 #[test]
-fn a_cut_costs_time_and_no_bytes_and_a_crash_what_was_no_whole_part() {
+fn a_cut_wastes_no_data_and_a_crash_only_incomplete_parts() {
     let cut = "[[step]]\nat = \"12s\"\ncut = { from = 3, lasts = \"20s\" }\n\
                [[step]]\nat = \"40s\"\nclog = { who = \"everybody\", lasts = \"5s\" }";
     let outcome = run(5, cut);
@@ -67,7 +67,7 @@ fn a_cut_costs_time_and_no_bytes_and_a_crash_what_was_no_whole_part() {
 }
 
 #[test]
-fn a_class_has_lines_and_reach_of_its_own() {
+fn a_class_overrides_bandwidth_and_reach() {
     let classes = "[[group]]\nnodes = 4\n[[group]]\nnodes = 4\nclass = \"edge\"\n\
                    [[class]]\nname = \"edge\"\nup = \"10KB\"\nreach = \"nobody\"";
     let outcome = run(8, classes);

@@ -4,11 +4,11 @@
 //! spams (`noise`), or drops outgoing frames (`suppress`). Active lying ends a minute after the first release is
 //! published; suppression continues.
 
-mod hush;
 mod noise;
+mod statements;
+mod suppress;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use groundswell_protocol::facts::{Body, Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::reader::Reader as _;
 use groundswell_protocol::wire::frame::Frame;
 
-use super::{Happening, World};
+use super::{SimEvent, World};
 use crate::generator::Generator;
 use crate::machine::message::{Message, Payload};
 use crate::scenario::Lie;
@@ -29,20 +29,20 @@ const LIES_MAX: u32 = 600;
 /// Cached signatures, across all liars.
 const SIGNED_MAX: usize = 4_096;
 /// Frames that each liar keeps for replay.
-const REMEMBERED_MAX: usize = 64;
+const CAPTURED_MAX: usize = 64;
 
-pub(super) struct Lying {
-    luck: Generator,
-    told: BTreeMap<u32, u32>,
+pub(super) struct LiarState {
+    rng: Generator,
+    rounds: BTreeMap<u32, u32>,
     /// Frames kept for replay, each with whether it was gossip.
-    heard: BTreeMap<u32, VecDeque<(bool, Payload)>>,
+    captured: BTreeMap<u32, VecDeque<(bool, Payload)>>,
     /// Liars that suppress frames.
-    quiet: BTreeSet<u32>,
+    suppressors: BTreeSet<u32>,
     /// A cache, since liars mostly repeat the same statements.
     signed: BTreeMap<(u32, Body), SignedFact>,
 }
 
-impl Lying {
+impl LiarState {
     pub(super) fn new(liars: &[(u32, Lie)], root: &Generator) -> Self {
         let holds_back =
             |lie: &Lie| matches!(lie, Lie::Withholds | Lie::Colludes | Lie::LeadsNowhere | Lie::Eclipses);
@@ -51,21 +51,21 @@ impl Lying {
         };
         let repeats = of(&|lie| *lie == Lie::Replays);
         Self {
-            luck: root.split("lies", 0),
-            told: BTreeMap::new(),
-            heard: repeats.into_iter().map(|node| (node, VecDeque::new())).collect(),
-            quiet: of(&holds_back),
+            rng: root.split("lies", 0),
+            rounds: BTreeMap::new(),
+            captured: repeats.into_iter().map(|node| (node, VecDeque::new())).collect(),
+            suppressors: of(&holds_back),
             signed: BTreeMap::new(),
         }
     }
 
     /// Keeps a received frame if the machine is a replaying liar.
-    pub(super) fn heard(&mut self, node: u32, gossip: bool, frame: &Payload) {
-        if let Some(heard) = self.heard.get_mut(&node) {
-            if heard.len() >= REMEMBERED_MAX {
-                heard.pop_front();
+    pub(super) fn capture(&mut self, node: u32, gossip: bool, frame: &Payload) {
+        if let Some(captured) = self.captured.get_mut(&node) {
+            if captured.len() >= CAPTURED_MAX {
+                captured.pop_front();
             }
-            heard.push_back((gossip, frame.clone()));
+            captured.push_back((gossip, frame.clone()));
         }
     }
 }
@@ -75,39 +75,39 @@ impl World {
     pub(super) fn begin_lies(&mut self) {
         let mut by_lie: BTreeMap<String, Vec<u32>> = BTreeMap::new();
         for (node, lie) in &self.liars {
-            by_lie.entry(words::of(*lie).to_owned()).or_default().push(*node);
+            by_lie.entry(statements::describe(*lie).to_owned()).or_default().push(*node);
         }
         for (lie, nodes) in by_lie {
             let names: Vec<String> = nodes.iter().map(u32::to_string).collect();
             let who = if nodes.len() > 6 { format!("{} machines", nodes.len()) } else { names.join(", ") };
-            self.story.tell(self.now, &format!("liars ({who}): {lie}"));
+            self.narrator.log(self.now, &format!("liars ({who}): {lie}"));
         }
         let liars: BTreeSet<u32> = self.liars.iter().map(|(node, _)| *node).collect();
         for node in liars {
-            self.push(super::Moment::seconds(2), node, Happening::Lie { node });
+            self.push(super::Moment::seconds(2), node, SimEvent::Lie { node });
         }
     }
 
     pub(super) fn lie(&mut self, node: u32) {
         let lies: Vec<Lie> =
             self.liars.iter().filter(|(liar, _)| *liar == node).map(|(_, lie)| *lie).collect();
-        let published = |rollout: &RolloutId| self.story.publisher(*rollout).is_some();
+        let published = |rollout: &RolloutId| self.narrator.publisher(*rollout).is_some();
         let rollouts: Vec<RolloutId> = self.releases.iter().map(|r| r.rollout).filter(published).collect();
         if self.machines[node as usize].is_on() {
             for lie in lies {
                 match lie {
-                    Lie::Replays => self.say_again(node),
+                    Lie::Replays => self.replay_frames(node),
                     Lie::Spams => self.spam(node),
-                    _ => rollouts.iter().for_each(|rollout| self.tell_lie(node, lie, *rollout)),
+                    _ => rollouts.iter().for_each(|rollout| self.send_lie(node, lie, *rollout)),
                 }
             }
         }
-        let told = self.lying.told.entry(node).or_default();
-        *told += u32::from(!rollouts.is_empty());
-        if *told < LIES_MAX {
-            self.push(self.now.after_milliseconds(LIE_MILLISECONDS), node, Happening::Lie { node });
+        let rounds = self.liar_state.rounds.entry(node).or_default();
+        *rounds += u32::from(!rollouts.is_empty());
+        if *rounds < LIES_MAX {
+            self.push(self.now.after_milliseconds(LIE_MILLISECONDS), node, SimEvent::Lie { node });
         } else {
-            self.story.tell(self.now, &format!("liar {node} falls silent"));
+            self.narrator.log(self.now, &format!("liar {node} falls silent"));
         }
     }
 
@@ -117,11 +117,11 @@ impl World {
     }
 
     fn signed_by(&mut self, node: u32, statement: Statement) -> SignedFact {
-        if self.lying.signed.len() >= SIGNED_MAX {
-            self.lying.signed.clear();
+        if self.liar_state.signed.len() >= SIGNED_MAX {
+            self.liar_state.signed.clear();
         }
         let (fleet, key) = (self.fleet.id, &self.fleet.keys[node as usize]);
-        let signed = self.lying.signed.entry((node, statement.body(fleet)));
+        let signed = self.liar_state.signed.entry((node, statement.body(fleet)));
         let sign = || {
             let fact = Arc::new(Fact::sign_as(fleet, statement, key.public(), |message| {
                 self.reader.sign(key, message)
@@ -133,8 +133,8 @@ impl World {
         signed.or_insert_with(sign).clone()
     }
 
-    fn spread(&mut self, node: u32, fact: SignedFact) {
-        self.referees.lied(self.now, node, &fact);
+    fn gossip_lie(&mut self, node: u32, fact: SignedFact) {
+        self.checkers.on_lie(self.now, node, &fact);
         let frame = Message::new(Frame::Gossip(fact).encode());
         if self.machines[node as usize].is_on() {
             self.broadcast(node, &frame);
@@ -142,16 +142,16 @@ impl World {
     }
 
     /// Sends unsolicited facts directly.
-    fn hand(&mut self, node: u32, to: impl Iterator<Item = u32>, facts: Vec<SignedFact>) {
-        facts.iter().for_each(|fact| self.referees.lied(self.now, node, fact));
+    fn push_facts(&mut self, node: u32, to: impl Iterator<Item = u32>, facts: Vec<SignedFact>) {
+        facts.iter().for_each(|fact| self.checkers.on_lie(self.now, node, fact));
         let frame = Message::new(Frame::Facts { facts, confirm: false, last: true }.encode());
-        to.for_each(|to| self.slip(node, to, &frame));
+        to.for_each(|to| self.inject_frame(node, to, &frame));
     }
 
     /// Sends a frame that did not come from a core.
-    fn slip(&mut self, node: u32, to: u32, frame: &Payload) {
+    fn inject_frame(&mut self, node: u32, to: u32, frame: &Payload) {
         if node != to && self.machines[node as usize].is_on() {
-            self.carry(node, to, frame, None, 0);
+            self.transmit(node, to, frame, None, 0);
         }
     }
 }

@@ -4,18 +4,18 @@ use super::*;
 
 const NODES: usize = 8;
 
-fn links(law: LinkLaw) -> Links {
-    let zones: Vec<u16> = (0..8).map(|place| place % 4).collect();
-    Links::new(law, &zones, &Generator::new(7))
+fn links(spec: LinkSpec) -> Links {
+    let zones: Vec<u16> = (0..8).map(|index| index % 4).collect();
+    Links::new(spec, &zones, &Generator::new(7))
 }
 
-fn some(places: &[u32]) -> Places {
-    Places::of(NODES, places.iter().copied())
+fn set_of(indices: &[u32]) -> MachineSet {
+    MachineSet::of(NODES, indices.iter().copied())
 }
 
 /// Sends 1,000 frames of 100 bytes, one per second from `second` on, and counts the arrivals.
 fn arrive_from(links: &mut Links, from: u32, to: u32, second: u64) -> usize {
-    let frames = (second..second + 1000).map(|n| links.carry(Moment::seconds(n), from, to, 100));
+    let frames = (second..second + 1000).map(|n| links.transmit(Moment::seconds(n), from, to, 100));
     frames.map(|arrivals| arrivals.iter().flatten().count()).sum()
 }
 
@@ -25,8 +25,8 @@ fn arrive(links: &mut Links, from: u32, to: u32) -> usize {
 
 #[test]
 fn a_cut_one_way_leaves_the_other_way_open() {
-    let mut links = links(LinkLaw { duplicate_permille: 0, ..LinkLaw::default() });
-    links.cut(1, some(&[0]), some(&[0]).others());
+    let mut links = links(LinkSpec { duplicate_permille: 0, ..LinkSpec::default() });
+    links.cut(1, set_of(&[0]), set_of(&[0]).complement());
     assert!(!links.passes(0, 3) && links.passes(3, 0) && links.passes(3, 4));
     assert!(!links.connected(0, 3) && !links.connected(3, 0) && links.connected(3, 4));
     assert_eq!((arrive(&mut links, 0, 3), arrive(&mut links, 3, 0)), (0, 1000));
@@ -35,26 +35,26 @@ fn a_cut_one_way_leaves_the_other_way_open() {
 }
 
 #[test]
-fn a_clog_holds_frames_and_lets_all_go_at_its_end() {
-    let mut links = links(LinkLaw::default());
+fn a_clog_delays_all_frames_until_it_ends() {
+    let mut links = links(LinkSpec::default());
     let until = Moment::seconds(60);
-    links.clog(1, some(&[2]), some(&[]).others(), until);
+    links.clog(1, set_of(&[2]), set_of(&[]).complement(), until);
     for second in 0..50 {
-        let [first, _] = links.carry(Moment::seconds(second), 2, 5, 100);
+        let [first, _] = links.transmit(Moment::seconds(second), 2, 5, 100);
         let at = first.expect("a clog loses nothing").at;
         assert!(at >= until && at.0 <= until.0 + CLOG_SPREAD_MICROS, "{at}");
     }
-    let [first, _] = links.carry(Moment::seconds(1), 5, 2, 100);
+    let [first, _] = links.transmit(Moment::seconds(1), 5, 2, 100);
     assert!(first.expect("nothing is lost").at < Moment::seconds(2));
 }
 
 #[test]
-fn zones_are_as_far_as_the_table_says_and_pairs_keep_their_distance() {
+fn latency_is_zone_distance_plus_a_fixed_value_per_pair() {
     let mut distances = vec![vec![Distance(0); 4]; 4];
     distances[0][1] = Distance(80_000);
     distances[1][0] = Distance(120_000);
-    let law = LinkLaw { distances, jitter_micros: 0, ..LinkLaw::default() };
-    let links = links(law);
+    let spec = LinkSpec { distances, jitter_micros: 0, ..LinkSpec::default() };
+    let links = links(spec);
     let near = links.fixed_latency_micros(0, 4);
     assert!((1_000..=40_000).contains(&near));
     assert_eq!(near, links.fixed_latency_micros(4, 0));
@@ -64,28 +64,28 @@ fn zones_are_as_far_as_the_table_says_and_pairs_keep_their_distance() {
 }
 
 #[test]
-fn a_line_sends_one_frame_after_the_other_and_does_not_queue_without_end() {
-    let law = LinkLaw { up_bytes: 1_000, jitter_micros: 0, duplicate_permille: 0, ..LinkLaw::default() };
-    let mut links = links(law);
+fn an_uplink_sends_in_sequence_and_bounds_its_queue() {
+    let spec = LinkSpec { up_bytes: 1_000, jitter_micros: 0, duplicate_permille: 0, ..LinkSpec::default() };
+    let mut links = links(spec);
     let fixed = links.fixed_latency_micros(0, 1);
     let arrivals: Vec<Option<u64>> =
-        (0..7).map(|_| links.carry(Moment::default(), 0, 1, 1_000)[0].map(|a| a.at.0 - fixed)).collect();
+        (0..7).map(|_| links.transmit(Moment::default(), 0, 1, 1_000)[0].map(|a| a.at.0 - fixed)).collect();
     let second = |n: u64| Some(n * 1_000_000);
     assert_eq!(arrivals[..6], [second(1), second(2), second(3), second(4), second(5), second(6)]);
     assert_eq!(arrivals[6], None, "five seconds of frames wait already");
-    assert!(links.carry(Moment::seconds(9), 0, 1, 1_000)[0].is_some());
+    assert!(links.transmit(Moment::seconds(9), 0, 1, 1_000)[0].is_some());
 }
 
 #[test]
-fn losses_duplicates_and_damage_come_as_often_as_said() {
-    let law =
-        LinkLaw { loss_permille: 100, duplicate_permille: 0, damage_permille: 250, ..LinkLaw::default() };
-    let mut links = links(law);
+fn loss_and_damage_match_their_configured_rates() {
+    let spec =
+        LinkSpec { loss_permille: 100, duplicate_permille: 0, damage_permille: 250, ..LinkSpec::default() };
+    let mut links = links(spec);
     let arrived = arrive(&mut links, 0, 1);
     assert!((870..930).contains(&arrived), "{arrived}");
-    let damaged = usize::try_from(links.tally().damaged).expect("small");
+    let damaged = usize::try_from(links.stats().damaged).expect("small");
     assert!((arrived / 5..arrived * 3 / 10).contains(&damaged), "{damaged}");
-    links.darken(1, some(&[1]), Weather { loss: 900, ..Weather::default() });
+    links.impair(1, set_of(&[1]), Impairment { loss: 900, ..Impairment::default() });
     assert_eq!(arrive_from(&mut links, 0, 1, 2_000), 0);
     assert!(arrive_from(&mut links, 0, 2, 4_000) > 800);
     links.end(1);
@@ -95,9 +95,9 @@ fn losses_duplicates_and_damage_come_as_often_as_said() {
 #[test]
 fn bursts_lose_frames_in_a_row() {
     let bursts = Some(Bursts { begin: 10, end: 100, loss: 1000 });
-    let mut links = links(LinkLaw { bursts, duplicate_permille: 0, ..LinkLaw::default() });
+    let mut links = links(LinkSpec { bursts, duplicate_permille: 0, ..LinkSpec::default() });
     let lost: Vec<bool> =
-        (0..10_000).map(|n| links.carry(Moment::seconds(n), 0, 1, 100)[0].is_none()).collect();
+        (0..10_000).map(|n| links.transmit(Moment::seconds(n), 0, 1, 100)[0].is_none()).collect();
     let all = lost.iter().filter(|l| **l).count();
     let runs = lost.windows(2).filter(|pair| !pair[0] && pair[1]).count();
     assert!((600..1_300).contains(&all), "about a tenth of frames fall into bursts: {all}");
@@ -105,15 +105,15 @@ fn bursts_lose_frames_in_a_row() {
 }
 
 #[test]
-fn weather_moves_no_draw_of_other_frames() {
-    let law = LinkLaw { loss_permille: 200, bursts: None, ..LinkLaw::default() };
-    let (mut calm, mut rough) = (links(law.clone()), links(law));
-    rough.darken(1, some(&[7]), Weather { loss: 1000, damage: 500, ..Weather::default() });
-    rough.cut(2, some(&[0]), some(&[6]));
+fn faults_do_not_shift_the_draws_of_other_frames() {
+    let spec = LinkSpec { loss_permille: 200, bursts: None, ..LinkSpec::default() };
+    let (mut calm, mut rough) = (links(spec.clone()), links(spec));
+    rough.impair(1, set_of(&[7]), Impairment { loss: 1000, damage: 500, ..Impairment::default() });
+    rough.cut(2, set_of(&[0]), set_of(&[6]));
     for n in 0..300 {
         let to = [1, 7, 6][n % 3];
         let now = Moment::seconds(n as u64 * 10);
-        let (one, other) = (calm.carry(now, 0, to, 100), rough.carry(now, 0, to, 100));
+        let (one, other) = (calm.transmit(now, 0, to, 100), rough.transmit(now, 0, to, 100));
         if to == 1 {
             assert_eq!(one, other);
         }
@@ -121,9 +121,9 @@ fn weather_moves_no_draw_of_other_frames() {
 }
 
 #[test]
-fn who_is_behind_a_router_is_reached_by_those_that_it_can_dial() {
-    let mut links = links(LinkLaw::default());
-    let class = |reach| ClassLaw {
+fn machines_are_linked_if_either_can_dial_the_other() {
+    let mut links = links(LinkSpec::default());
+    let class = |reach| ClassSpec {
         name: ClassName::new("edge").expect("a good name"),
         up_bytes: Some(5),
         down_bytes: None,
@@ -137,5 +137,5 @@ fn who_is_behind_a_router_is_reached_by_those_that_it_can_dial() {
         assert_eq!(links.connected(one, other), expected, "{one} and {other}");
         assert_eq!(links.connected(other, one), expected, "{other} and {one}");
     }
-    assert_eq!(links.rates(0), (5, LinkLaw::default().down_bytes));
+    assert_eq!(links.rates(0), (5, LinkSpec::default().down_bytes));
 }

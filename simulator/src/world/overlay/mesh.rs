@@ -9,7 +9,7 @@ use super::{LINKS_TARGET, Links, MESH, Overlay, reaches};
 use crate::generator::mix;
 
 /// The machines whose links need repair.
-pub(super) enum Needy {
+pub(super) enum DirtySet {
     /// Connectivity changed.
     All,
     /// Machines that started or stopped, and their neighbours.
@@ -26,70 +26,70 @@ pub struct MeshChange {
 fn add(list: &mut Vec<u32>, one: u32) -> bool {
     match list.binary_search(&one) {
         Ok(_) => false,
-        Err(place) => {
-            list.insert(place, one);
+        Err(index) => {
+            list.insert(index, one);
             true
         }
     }
 }
 
 fn remove(list: &mut Vec<u32>, one: u32) -> bool {
-    list.binary_search(&one).map(|place| list.remove(place)).is_ok()
+    list.binary_search(&one).map(|index| list.remove(index)).is_ok()
 }
 
 impl Overlay {
     /// Marks a machine for the next repair.
-    pub fn touch(&mut self, node: u32) {
-        if let Needy::Some(needy) = &mut self.needy {
-            needy.insert(node);
+    pub fn mark_dirty(&mut self, node: u32) {
+        if let DirtySet::Some(dirty) = &mut self.dirty {
+            dirty.insert(node);
         }
     }
 
-    pub fn touch_all(&mut self) {
-        self.needy = Needy::All;
+    pub fn mark_all_dirty(&mut self) {
+        self.dirty = DirtySet::All;
     }
 
     /// Whether nothing has changed since the last repair.
-    pub fn is_mended(&self) -> bool {
-        matches!(&self.needy, Needy::Some(needy) if needy.is_empty())
+    pub fn is_clean(&self) -> bool {
+        matches!(&self.dirty, DirtySet::Some(dirty) if dirty.is_empty())
     }
 
     /// Updates links and meshes to match the running machines and their connectivity.
-    pub fn mend(&mut self, alive: &[bool], links: &Links) -> MeshChange {
+    pub fn repair(&mut self, alive: &[bool], links: &Links) -> MeshChange {
         let mut change = MeshChange::default();
         let all = || (0..u32::try_from(alive.len()).unwrap_or(u32::MAX)).collect();
-        let needy: BTreeSet<u32> = match std::mem::replace(&mut self.needy, Needy::Some(BTreeSet::new())) {
-            Needy::All => all(),
-            Needy::Some(needy) => needy,
+        let dirty: BTreeSet<u32> = match std::mem::replace(&mut self.dirty, DirtySet::Some(BTreeSet::new())) {
+            DirtySet::All => all(),
+            DirtySet::Some(dirty) => dirty,
         };
-        if needy.is_empty() {
+        if dirty.is_empty() {
             return change;
         }
         let mut sides: BTreeMap<u8, Vec<u32>> = BTreeMap::new();
         for node in (0..).zip(alive).filter(|(_, alive)| **alive).map(|(node, _)| node) {
             sides.entry(links.side(node)).or_default().push(node);
         }
-        let mut poor = needy.clone();
-        for node in &needy {
-            self.drop_unreachable(*node, alive, links, &mut poor, &mut change);
+        let mut affected = dirty.clone();
+        for node in &dirty {
+            self.drop_unreachable(*node, alive, links, &mut affected, &mut change);
         }
-        for node in &needy {
+        for node in &dirty {
             let Some(side) = sides.get(&links.side(*node)) else { continue };
             self.close_ring(*node, side, links, &mut change);
         }
-        for node in poor.iter().filter(|node| alive[**node as usize]) {
+        for node in affected.iter().filter(|node| alive[**node as usize]) {
             if let Some(side) = sides.get(&links.side(*node)) {
                 self.find_links(*node, side, links, &mut change);
             }
         }
-        poor.extend(change.up.iter().map(|(node, _)| *node));
-        self.greet(&change.up);
-        let mut order: Vec<u32> = poor.into_iter().collect();
+        affected.extend(change.up.iter().map(|(node, _)| *node));
+        self.graft_new_links(&change.up);
+        let mut order: Vec<u32> = affected.into_iter().collect();
         self.generator.shuffle(&mut order);
         for node in order {
             self.graft(node);
             self.prune(node);
-            self.reach_out(node);
+            self.ensure_outbound(node);
         }
         change
     }
@@ -99,7 +99,7 @@ impl Overlay {
         node: u32,
         alive: &[bool],
         links: &Links,
-        poor: &mut BTreeSet<u32>,
+        affected: &mut BTreeSet<u32>,
         change: &mut MeshChange,
     ) {
         let gone = |other: &&u32| !reaches(alive, links, node, **other);
@@ -111,16 +111,16 @@ impl Overlay {
                     change.down.push((one, other));
                 }
             }
-            poor.insert(other);
+            affected.insert(other);
         }
     }
 
     /// A ring in index order keeps each side connected, as persistent bootstrap links would.
     fn close_ring(&mut self, node: u32, side: &[u32], links: &Links, change: &mut MeshChange) {
-        let place = side.partition_point(|other| *other < node);
-        let here = side.get(place) == Some(&node);
-        let before = side[(place + side.len() - 1) % side.len()];
-        let after = side[(place + usize::from(here)) % side.len()];
+        let index = side.partition_point(|other| *other < node);
+        let here = side.get(index) == Some(&node);
+        let before = side[(index + side.len() - 1) % side.len()];
+        let after = side[(index + usize::from(here)) % side.len()];
         if here {
             self.join(before, node, links, change);
             self.join(node, after, links, change);
@@ -139,7 +139,7 @@ impl Overlay {
         }
         let mut tries = 0;
         while self.linked[node as usize].len() < enough && tries < 8 * LINKS_TARGET {
-            let other = side[self.generator.place(side.len())];
+            let other = side[self.generator.index(side.len())];
             tries += 1;
             if self.linked[other as usize].len() < 2 * LINKS_TARGET {
                 self.join(node, other, links, change);
@@ -158,7 +158,7 @@ impl Overlay {
     /// Whether `node` dialled the link. Both ends try at once, so the winner is random.
     fn dialled(&self, node: u32, other: u32) -> bool {
         let (low, high) = (node.min(other), node.max(other));
-        let lower = mix(self.dials ^ mix(u64::from(low) << 32 | u64::from(high))) & 1 == 0;
+        let lower = mix(self.dial_seed ^ mix(u64::from(low) << 32 | u64::from(high))) & 1 == 0;
         lower == (node < other)
     }
 
@@ -168,30 +168,30 @@ impl Overlay {
     }
 
     /// Adds a link to both meshes. The next heartbeat prunes any excess.
-    fn mate(&mut self, node: u32, other: u32) {
+    fn add_to_meshes(&mut self, node: u32, other: u32) {
         add(&mut self.mesh[node as usize], other);
         add(&mut self.mesh[other as usize], node);
         for one in [node, other] {
             if self.mesh[one as usize].len() >= MESH.2 {
-                self.touch(one);
+                self.mark_dirty(one);
             }
         }
     }
 
     /// Grafts new links, in random order, where either end has too few neighbours.
-    fn greet(&mut self, up: &[(u32, u32)]) {
+    fn graft_new_links(&mut self, up: &[(u32, u32)]) {
         let mut links: Vec<(u32, u32)> = up.iter().copied().filter(|(one, other)| one < other).collect();
         self.generator.shuffle(&mut links);
         for (one, other) in links {
             let needs = |node: u32| self.mesh[node as usize].len() < MESH.0;
             if needs(one) && self.accepts(other, one) || needs(other) && self.accepts(one, other) {
-                self.mate(one, other);
+                self.add_to_meshes(one, other);
             }
         }
     }
 
     /// Linked peers outside the mesh, shuffled.
-    fn beyond(&mut self, node: u32) -> Vec<u32> {
+    fn non_mesh_peers(&mut self, node: u32) -> Vec<u32> {
         let mesh = &self.mesh[node as usize];
         let mut others: Vec<u32> = self.linked[node as usize].clone();
         others.retain(|other| mesh.binary_search(other).is_err());
@@ -206,11 +206,11 @@ impl Overlay {
         if have >= low {
             return;
         }
-        for other in self.beyond(node).into_iter().take(wanted - have) {
+        for other in self.non_mesh_peers(node).into_iter().take(wanted - have) {
             if self.accepts(other, node) {
-                self.mate(node, other);
+                self.add_to_meshes(node, other);
             } else {
-                self.touch(node);
+                self.mark_dirty(node);
             }
         }
     }
@@ -237,20 +237,20 @@ impl Overlay {
             remove(&mut self.mesh[node as usize], other);
             remove(&mut self.mesh[other as usize], node);
             if self.mesh[other as usize].len() < low {
-                self.touch(other);
+                self.mark_dirty(other);
             }
         }
     }
 
     /// Grafts an outbound peer if the mesh has none, so that inbound peers cannot control it.
-    fn reach_out(&mut self, node: u32) {
+    fn ensure_outbound(&mut self, node: u32) {
         let mesh = &self.mesh[node as usize];
         if mesh.len() < MESH.0 || mesh.iter().any(|other| self.dialled(node, *other)) {
             return;
         }
-        let other = self.beyond(node).into_iter().find(|other| self.dialled(node, *other));
+        let other = self.non_mesh_peers(node).into_iter().find(|other| self.dialled(node, *other));
         if let Some(other) = other.filter(|other| self.accepts(*other, node)) {
-            self.mate(node, other);
+            self.add_to_meshes(node, other);
         }
     }
 }

@@ -12,7 +12,7 @@
 //! otherwise just counted as bytes; a message expires everywhere a minute after its last new receipt; peers are not
 //! scored.
 
-pub mod flight;
+pub mod cache;
 mod mesh;
 #[cfg(test)]
 mod tests;
@@ -21,7 +21,7 @@ use super::links::Links;
 use super::queue::Moment;
 use crate::generator::{Generator, mix};
 use crate::machine::message::Payload;
-use flight::{Flight, Flights};
+use cache::{GossipMessage, MessageCache};
 
 pub use mesh::MeshChange;
 
@@ -31,7 +31,7 @@ pub const LINKS_TARGET: usize = 24;
 /// Mesh size as (low, target, high). A machine grafts below low and prunes at high, in both cases to the target.
 pub const MESH: (usize, usize, usize) = (2, 3, 5);
 /// Non-mesh peers that get announcements at each heartbeat, or a quarter of them if that is more.
-pub const LAZY: usize = 4;
+pub const LAZY_PEERS: usize = 4;
 /// How long a message is announced.
 pub const ANNOUNCED_HEARTBEATS: u64 = 3;
 /// How long a message can be requested.
@@ -40,29 +40,29 @@ pub const HEARTBEAT_MILLISECONDS: u64 = 1_000;
 /// Minimum message size for IDONTWANT.
 pub const IDONTWANT_BYTES: u64 = 512;
 /// Size of a message id in an announcement, including framing.
-pub const NAME_BYTES: u64 = 34;
+pub const MESSAGE_ID_BYTES: u64 = 34;
 
 pub struct Overlay {
     on: bool,
     /// Mean delay before a message is relayed.
-    judging_micros: u64,
+    validation_micros: u64,
     /// Each machine's linked peers, sorted.
     linked: Vec<Vec<u32>>,
     /// Each machine's mesh peers, sorted.
     mesh: Vec<Vec<u32>>,
-    flights: Flights,
+    messages: MessageCache,
     /// Determines which end dialled each link.
-    dials: u64,
+    dial_seed: u64,
     generator: Generator,
     lazy: Generator,
-    needy: mesh::Needy,
+    dirty: mesh::DirtySet,
 }
 
 /// An announcement to a machine that lacks the message.
-pub struct Announced {
+pub struct Announcement {
     pub from: u32,
     pub to: u32,
-    pub flight: Flight,
+    pub flight: GossipMessage,
 }
 
 impl Overlay {
@@ -70,27 +70,27 @@ impl Overlay {
     pub fn new(on: bool, nodes: usize, root: &Generator) -> Self {
         Self {
             on,
-            judging_micros: 0,
+            validation_micros: 0,
             linked: vec![Vec::new(); nodes],
             mesh: vec![Vec::new(); nodes],
-            flights: Flights::new(nodes),
-            dials: root.split("overlay", 2).draw(),
+            messages: MessageCache::new(nodes),
+            dial_seed: root.split("overlay", 2).draw(),
             generator: root.split("overlay", 0),
             lazy: root.split("overlay", 1),
-            needy: mesh::Needy::All,
+            dirty: mesh::DirtySet::All,
         }
     }
 
     /// Sets the mean delay before a message is relayed.
-    pub fn judging(mut self, micros: u64) -> Self {
-        self.judging_micros = micros;
-        self.flights.note_times(micros > 0);
+    pub fn with_validation_delay(mut self, micros: u64) -> Self {
+        self.validation_micros = micros;
+        self.messages.note_times(micros > 0);
         self
     }
 
     /// The relay delay of this message at this machine: up to twice the mean.
-    pub fn wait_micros(&self, node: u32, flight: &Flight) -> u64 {
-        match self.judging_micros {
+    pub fn wait_micros(&self, node: u32, flight: &GossipMessage) -> u64 {
+        match self.validation_micros {
             0 => 0,
             // Use a hash, so that enabling the delay shifts no random stream.
             average => mix(flight.message().id() ^ u64::from(node)) % (2 * average),
@@ -111,39 +111,39 @@ impl Overlay {
     }
 
     /// Publishes a message, reusing its cache entry if it is a repeat.
-    pub fn publish(&mut self, now: Moment, node: u32, message: &Payload) -> Flight {
-        let flight = self.flights.of(now, message);
-        flight.first_time(now, node);
+    pub fn publish(&mut self, now: Moment, node: u32, message: &Payload) -> GossipMessage {
+        let flight = self.messages.get_or_insert(now, message);
+        flight.mark_received(now, node);
         flight
     }
 
     /// Returns whether the message is new to `node`.
-    pub fn first_time(&mut self, now: Moment, node: u32, flight: &Flight) -> bool {
-        flight.first_time(now, node)
+    pub fn mark_received(&mut self, now: Moment, node: u32, flight: &GossipMessage) -> bool {
+        flight.mark_received(now, node)
     }
 
     /// Clears a crashed machine's duplicate cache.
     pub fn forget(&mut self, node: u32) {
-        self.flights.forget(node);
+        self.messages.forget(node);
     }
 
     /// This heartbeat's announcements to machines that lack the message.
-    pub fn announce(&mut self, now: Moment, alive: impl Fn(u32) -> bool) -> Vec<Announced> {
+    pub fn announce(&mut self, now: Moment, alive: impl Fn(u32) -> bool) -> Vec<Announcement> {
         let mut announced = Vec::new();
         if !self.on {
             return announced;
         }
-        for flight in self.flights.announced(now) {
+        for flight in self.messages.announced(now) {
             for to in flight.lacking() {
                 if !alive(to) {
                     continue;
                 }
                 for from in &self.linked[to as usize] {
                     let beyond = self.linked[*from as usize].len() - self.mesh[*from as usize].len();
-                    let told = LAZY.max(beyond / 4);
+                    let fanout = LAZY_PEERS.max(beyond / 4);
                     let holds = flight.has(*from) && self.mesh[*from as usize].binary_search(&to).is_err();
-                    if holds && alive(*from) && self.lazy.place(beyond.max(1)) < told {
-                        announced.push(Announced { from: *from, to, flight: flight.clone() });
+                    if holds && alive(*from) && self.lazy.index(beyond.max(1)) < fanout {
+                        announced.push(Announcement { from: *from, to, flight: flight.clone() });
                         break;
                     }
                 }
@@ -154,13 +154,13 @@ impl Overlay {
 
     /// Total announcement bytes for this heartbeat.
     pub fn announcing_bytes(&self, now: Moment, alive: u64) -> u64 {
-        let messages = if self.on { self.flights.young(now) } else { 0 };
-        messages * NAME_BYTES * alive * LAZY as u64
+        let messages = if self.on { self.messages.recent_count(now) } else { 0 };
+        messages * MESSAGE_ID_BYTES * alive * LAZY_PEERS as u64
     }
 
     /// Drops messages with no recent new receipt.
     pub fn expire(&mut self, now: Moment) {
-        self.flights.expire(now);
+        self.messages.expire(now);
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::super::links::LinkLaw;
+use super::super::links::LinkSpec;
 use super::*;
 use crate::machine::message::Message;
 
-fn pieces(overlay: &Overlay, of: impl Fn(&Overlay, u32) -> Vec<u32>, start: u32) -> usize {
+fn reachable_count(overlay: &Overlay, of: impl Fn(&Overlay, u32) -> Vec<u32>, start: u32) -> usize {
     let mut reached = BTreeSet::from([start]);
     let mut todo = vec![start];
     while let Some(node) = todo.pop() {
@@ -20,23 +20,26 @@ fn pieces(overlay: &Overlay, of: impl Fn(&Overlay, u32) -> Vec<u32>, start: u32)
 }
 
 #[test]
-fn every_side_is_in_one_piece_and_no_link_crosses() {
+fn each_side_of_a_partition_is_connected_and_no_link_crosses() {
     for nodes in [5, 40, 200] {
         let root = Generator::new(3);
-        let mut links = Links::new(LinkLaw::default(), &vec![0; nodes], &root);
+        let mut links = Links::new(LinkSpec::default(), &vec![0; nodes], &root);
         let mut overlay = Overlay::new(true, nodes, &root);
         let mut alive = vec![true; nodes];
-        overlay.mend(&alive, &links);
+        overlay.repair(&alive, &links);
         let few = u32::try_from(nodes / 3).unwrap_or(1);
         (0..few).for_each(|node| links.set_side(node, 1));
-        overlay.touch_all();
-        overlay.mend(&alive, &links);
+        overlay.mark_all_dirty();
+        overlay.repair(&alive, &links);
         alive[nodes / 2] = false;
-        overlay.touch(u32::try_from(nodes / 2).unwrap_or(1));
-        overlay.mend(&alive, &links);
+        overlay.mark_dirty(u32::try_from(nodes / 2).unwrap_or(1));
+        overlay.repair(&alive, &links);
         for (start, count) in [(0, nodes / 3), (u32::try_from(nodes - 1).unwrap_or(1), nodes - nodes / 3 - 1)]
         {
-            assert_eq!(pieces(&overlay, |overlay, node| overlay.linked(node).to_vec(), start), count);
+            assert_eq!(
+                reachable_count(&overlay, |overlay, node| overlay.linked(node).to_vec(), start),
+                count
+            );
         }
         for node in 0..u32::try_from(nodes).unwrap_or(0) {
             for other in overlay.linked(node) {
@@ -55,11 +58,11 @@ fn every_side_is_in_one_piece_and_no_link_crosses() {
 fn meshes_keep_their_degree() {
     let root = Generator::new(5);
     let nodes = 500;
-    let links = Links::new(LinkLaw::default(), &vec![0; nodes], &root);
+    let links = Links::new(LinkSpec::default(), &vec![0; nodes], &root);
     let mut overlay = Overlay::new(true, nodes, &root);
     let mut heartbeats = 0;
-    while !overlay.is_mended() {
-        overlay.mend(&vec![true; nodes], &links);
+    while !overlay.is_clean() {
+        overlay.repair(&vec![true; nodes], &links);
         heartbeats += 1;
         assert!(heartbeats < 60, "meshes converge");
     }
@@ -73,16 +76,16 @@ fn meshes_keep_their_degree() {
 }
 
 #[test]
-fn who_lacks_a_message_hears_of_it_and_nobody_else() {
+fn only_machines_lacking_a_message_get_announcements() {
     let root = Generator::new(7);
     let nodes = 60;
-    let links = Links::new(LinkLaw::default(), &vec![0; nodes], &root);
+    let links = Links::new(LinkSpec::default(), &vec![0; nodes], &root);
     let mut overlay = Overlay::new(true, nodes, &root);
-    overlay.mend(&vec![true; nodes], &links);
+    overlay.repair(&vec![true; nodes], &links);
     let flight = overlay.publish(Moment::seconds(1), 0, &Message::new(vec![1; 100]));
     for node in 1..59 {
-        assert!(overlay.first_time(Moment::seconds(1), node, &flight));
-        assert!(!overlay.first_time(Moment::seconds(1), node, &flight), "a duplicate");
+        assert!(overlay.mark_received(Moment::seconds(1), node, &flight));
+        assert!(!overlay.mark_received(Moment::seconds(1), node, &flight), "a duplicate");
     }
     let mut told = BTreeSet::new();
     for second in 2..5 {
@@ -98,18 +101,21 @@ fn who_lacks_a_message_hears_of_it_and_nobody_else() {
 }
 
 #[test]
-fn messages_wait_only_where_judging_takes_time_and_then_it_is_known_who_had_them() {
+fn a_validation_delay_postpones_relays_and_records_arrival_times() {
     let root = Generator::new(9);
     let small = Message::new(vec![2; 100]);
     let mut at_once = Overlay::new(true, 4, &root);
     let flight = at_once.publish(Moment::seconds(1), 0, &small);
     assert_eq!((0..4).map(|node| at_once.wait_micros(node, &flight)).max(), Some(0));
-    assert!(!flight.had(0, Moment::seconds(9), || 0), "small messages trigger no IDONTWANT");
+    assert!(!flight.received_before(0, Moment::seconds(9), || 0), "small messages trigger no IDONTWANT");
 
-    let mut judging = Overlay::new(true, 4, &root).judging(5_000);
+    let mut judging = Overlay::new(true, 4, &root).with_validation_delay(5_000);
     let flight = judging.publish(Moment::seconds(1), 0, &small);
     let waits: BTreeSet<u64> = (0..4).map(|node| judging.wait_micros(node, &flight)).collect();
     assert!(waits.len() > 1 && waits.iter().all(|wait| *wait < 10_000), "{waits:?}");
-    assert!(flight.had(0, Moment::seconds(1).after_micros(300), || 300), "its copy is here");
-    assert!(!flight.had(0, Moment::seconds(1).after_micros(299), || 300), "its copy is in flight");
+    assert!(flight.received_before(0, Moment::seconds(1).after_micros(300), || 300), "its copy is here");
+    assert!(
+        !flight.received_before(0, Moment::seconds(1).after_micros(299), || 300),
+        "its copy is in flight"
+    );
 }

@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::super::Agent;
-use super::super::keeping::Stock;
+use super::super::retention::GarbageCollector;
 
 /// Lets one clean-up cover related events, such as the votes and the revert after a failure.
-const AFTER: Duration = Duration::from_secs(1);
+const CLEAN_UP_DELAY: Duration = Duration::from_secs(1);
 
 /// When to clean up next.
 #[derive(Debug)]
@@ -21,11 +21,11 @@ pub(in crate::driver) struct CleanUp(Option<Instant>);
 impl CleanUp {
     /// Starts out scheduled: a release may have ended while no agent ran.
     pub(in crate::driver) fn at_start() -> Self {
-        Self(Some(Instant::now() + AFTER))
+        Self(Some(Instant::now() + CLEAN_UP_DELAY))
     }
 
-    pub(in crate::driver) fn soon(&mut self) {
-        self.0.get_or_insert_with(|| Instant::now() + AFTER);
+    pub(in crate::driver) fn schedule(&mut self) {
+        self.0.get_or_insert_with(|| Instant::now() + CLEAN_UP_DELAY);
     }
 
     fn take_due(&mut self) -> bool {
@@ -33,7 +33,7 @@ impl CleanUp {
     }
 }
 
-pub(super) fn ends_something(event: &Event) -> bool {
+pub(super) fn may_leave_garbage(event: &Event) -> bool {
     match event {
         Event::Stopped { .. } => true,
         Event::Stage { to, .. } => {
@@ -45,28 +45,28 @@ pub(super) fn ends_something(event: &Event) -> bool {
 
 impl Agent {
     /// Tracks new manifests and starts disk housekeeping that is due. Called for every input, including timers.
-    pub(super) fn tidy_up(&mut self, effects: &Effects) {
+    pub(super) fn maintain_disk(&mut self, effects: &Effects) {
         for effect in &effects.list {
             if let Effect::Persist { record, .. } = effect
-                && let Some(tree) = self.bytes.releases.learn(record)
+                && let Some(tree) = self.fetcher.releases.learn(record)
             {
                 self.arrivals.published(&tree);
                 // Blobs that the publisher relied on are now either in the manifest or unneeded.
-                self.bytes.clean_up.soon();
+                self.fetcher.clean_up.schedule();
             }
         }
         self.clean_if_due();
-        self.watch_if_due();
+        self.scan_slots_if_due();
     }
 
     fn clean_if_due(&mut self) {
-        if self.bytes.clean_up.take_due() {
+        if self.fetcher.clean_up.take_due() {
             drop(self.clean_up());
         }
     }
 
     /// Cleans up now, and answers when done.
-    pub(in crate::driver) fn make_room(&mut self, answer: oneshot::Sender<()>) {
+    pub(in crate::driver) fn free_space(&mut self, answer: oneshot::Sender<()>) {
         let work = self.clean_up();
         tokio::spawn(async move {
             // The client may have gone, and a panic has been logged already.
@@ -76,13 +76,16 @@ impl Agent {
     }
 
     fn clean_up(&mut self) -> JoinHandle<()> {
-        let needs = self.bytes.releases.needs(&self.node.status(self.clock.now()));
+        let needs = self.fetcher.releases.retention_plan(&self.node.status(self.clock.now()));
         let mut named = self.node.named_blobs();
-        named.extend(self.bytes.needed());
+        named.extend(self.fetcher.needed());
         let scarce = self.node.scarce_trees();
-        let stock =
-            Stock { slots: self.slots.clone(), store: self.store.clone(), arrivals: self.arrivals.clone() };
-        let asked = Instant::now();
-        tokio::task::spawn_blocking(move || stock.clean(&needs, named, scarce, asked))
+        let collector = GarbageCollector {
+            slots: self.slots.clone(),
+            store: self.store.clone(),
+            arrivals: self.arrivals.clone(),
+        };
+        let listed_at = Instant::now();
+        tokio::task::spawn_blocking(move || collector.clean(&needs, named, scarce, listed_at))
     }
 }

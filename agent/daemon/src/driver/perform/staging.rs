@@ -9,24 +9,24 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::{Recipe, Trouble, Work};
+use groundswell_protocol::node::{DriverError, Recipe, Work};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::super::Agent;
-use super::super::bytes::missing_chunks;
 use super::super::choice::{Choices, Estimate};
 use super::super::feedback::Feedback;
-use super::super::wanted::Wanted;
+use super::super::fetch::missing_chunks;
+use super::super::wanted::WantedBlobs;
 use super::{build, offer_index};
-use crate::control::api::Method;
+use crate::control::api::FetchMethod;
 use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
 use crate::transfer::Transfer;
 
 /// How long a fetch may go without progress. The core retries later.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Limits concurrent builds. Each holds about 40 descriptors, and the usual limit is 1,024.
 static BUILDS: Semaphore = Semaphore::const_new(8);
@@ -40,22 +40,22 @@ impl Agent {
             transfer: self.transfer.clone(),
             holders: self.link.connected(),
         };
-        let line = self.bytes.line.speed(self.caps, &self.schedule);
+        let bandwidth = self.fetcher.bandwidth.speed(self.caps, &self.schedule);
         let (feedback, choices) = (self.feedback.clone(), self.choices.clone());
         tokio::spawn(async move {
             let outcome = match work.recipe {
                 Recipe::Present => stager.restore(work.clone()).await,
-                Recipe::Deltas { .. } => stager.apply_or_fetch(&work, line, &choices).await,
+                Recipe::Deltas { .. } => stager.apply_or_fetch(&work, bandwidth, &choices).await,
                 Recipe::Chunks => {
-                    choices.note(&work, Method::Chunks, "no delta can be used here".to_owned());
+                    choices.record(&work, FetchMethod::Chunks, "no delta can be used here".to_owned());
                     stager.build(&work, Arc::default()).await
                 }
             };
-            if let Err(trouble) = &outcome {
+            if let Err(error) = &outcome {
                 tracing::warn!(
                     rollout = work.rollout.0.short(),
                     "The tree was not built: {}.",
-                    trouble.words()
+                    error.words()
                 );
             }
             // The loop has ended if this fails.
@@ -71,12 +71,12 @@ struct BuildState {
 }
 
 /// Outstanding blob requests; cancelled on drop.
-struct Asked<'a> {
+struct PendingRequests<'a> {
     transfer: &'a Transfer,
     blobs: Vec<Digest>,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for PendingRequests<'_> {
     fn drop(&mut self) {
         // The transfer has ended if this fails.
         let _ = self.transfer.cancel(std::mem::take(&mut self.blobs));
@@ -92,8 +92,8 @@ struct Stager {
 }
 
 impl Stager {
-    async fn restore(self, work: Work) -> Result<(), Trouble> {
-        let work = match self.on_disk(&work, Stager::is_here).await? {
+    async fn restore(self, work: Work) -> Result<(), DriverError> {
+        let work = match self.run_blocking(&work, Stager::is_in_slot).await? {
             true => work,
             // Somebody removed the slot.
             false => {
@@ -101,14 +101,14 @@ impl Stager {
                 Work { recipe: Recipe::Chunks, ..work }
             }
         };
-        let lost = self.on_disk(&work, Stager::lost).await?;
+        let lost = self.run_blocking(&work, Stager::chunks_to_fetch).await?;
         self.fetch(lost).await?;
         self.build(&work, Arc::default()).await
     }
 
-    async fn build(&self, work: &Work, state: Arc<BuildState>) -> Result<(), Trouble> {
+    async fn build(&self, work: &Work, state: Arc<BuildState>) -> Result<(), DriverError> {
         let _permit = BUILDS.acquire().await;
-        self.on_disk(work, move |here, work| {
+        self.run_blocking(work, move |here, work| {
             let progress = |written| {
                 state.written.store(written, Ordering::Relaxed);
                 if state.cancelled.load(Ordering::Relaxed) {
@@ -127,24 +127,24 @@ impl Stager {
     async fn apply_or_fetch(
         &self,
         work: &Work,
-        line: Result<u64, &str>,
+        bandwidth: Result<u64, &str>,
         choices: &Choices,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), DriverError> {
         let state = Arc::new(BuildState::default());
         let mut applying = pin!(self.build(work, Arc::clone(&state)));
-        let speed = match line {
+        let speed = match bandwidth {
             Ok(speed) => speed,
             Err(why) => {
-                choices.note(work, Method::Delta, why.to_owned());
+                choices.record(work, FetchMethod::Delta, why.to_owned());
                 return applying.await;
             }
         };
         let estimate = Estimate::new(work, speed);
-        choices.note(work, Method::Delta, estimate.to_string());
+        choices.record(work, FetchMethod::Delta, estimate.to_string());
         let (began, chunks) = (Instant::now(), Work { recipe: Recipe::Chunks, ..work.clone() });
         let fetching = async {
             while !estimate.beats_delta(began.elapsed(), state.written.load(Ordering::Relaxed)) {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             self.fetch_chunks(&chunks).await
         };
@@ -160,56 +160,60 @@ impl Stager {
         if applying.await.is_ok() {
             return Ok(());
         }
-        choices.note(work, Method::Chunks, why);
+        choices.record(work, FetchMethod::Chunks, why);
         self.build(&chunks, Arc::default()).await
     }
 
     /// Fetches the index and all missing chunks, if they fit on disk along with the version.
-    async fn fetch_chunks(&self, work: &Work) -> Result<(), Trouble> {
+    async fn fetch_chunks(&self, work: &Work) -> Result<(), DriverError> {
         self.fetch(vec![(work.tree, work.index_bytes)]).await?;
-        let missing = self.on_disk(work, |here, work| {
-            let missing = here.lost(work)?;
+        let missing = self.run_blocking(work, |here, work| {
+            let missing = here.chunks_to_fetch(work)?;
             let bytes: u64 = missing.iter().map(|(_, bytes)| bytes).sum();
-            here.store.check_room(bytes).map_err(|error| Trouble::NoSpace(error.to_string()))?;
+            here.store.check_space(bytes).map_err(|error| DriverError::NoSpace(error.to_string()))?;
             Ok(missing)
         });
         self.fetch(missing.await?).await
     }
 
-    fn is_here(&self, work: &Work) -> Result<bool, Trouble> {
-        let component = self.slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
+    fn is_in_slot(&self, work: &Work) -> Result<bool, DriverError> {
+        let component =
+            self.slots.component(work.component.as_str()).map_err(|error| error.to_driver_error())?;
         Ok(component.has(&work.tree))
     }
 
     /// The chunks that neither a slot nor the store has.
-    fn lost(&self, work: &Work) -> Result<Vec<(Digest, u64)>, Trouble> {
+    fn chunks_to_fetch(&self, work: &Work) -> Result<Vec<(Digest, u64)>, DriverError> {
         if work.recipe == Recipe::Chunks {
             return missing_chunks(&self.store, &self.slots, work);
         }
-        let component = self.slots.component(work.component.as_str()).map_err(|error| error.trouble())?;
-        let lost = component.lost_chunks(&work.tree).map_err(|error| error.trouble())?;
+        let component =
+            self.slots.component(work.component.as_str()).map_err(|error| error.to_driver_error())?;
+        let lost = component.lost_chunks(&work.tree).map_err(|error| error.to_driver_error())?;
         let lost = lost.iter().map(|chunk| (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes)));
         Ok(lost.filter(|(digest, _)| self.slots.read_chunk(digest).is_none()).collect())
     }
 
-    async fn fetch(&self, blobs: Vec<(Digest, u64)>) -> Result<(), Trouble> {
-        let mut wanted = Wanted::new(blobs.into_iter().filter(|(blob, _)| !self.store.is_whole(blob)));
-        let mut asked = Asked { transfer: &self.transfer, blobs: Vec::new() };
-        let (mut came, mut came_at) = ((wanted.bytes(), 0), Instant::now());
+    async fn fetch(&self, blobs: Vec<(Digest, u64)>) -> Result<(), DriverError> {
+        let mut wanted =
+            WantedBlobs::new(blobs.into_iter().filter(|(blob, _)| !self.store.is_complete(blob)));
+        let mut asked = PendingRequests { transfer: &self.transfer, blobs: Vec::new() };
+        let (mut last_progress, mut last_progress_at) = ((wanted.bytes(), 0), Instant::now());
         while !wanted.is_empty() {
             let wants = wanted.refill();
             asked.blobs.extend(wants.iter().map(|want| want.blob));
             if !wants.is_empty() && self.transfer.fetch_many(wants, self.holders.clone()).is_err() {
-                return Err(Trouble::Local("the transfer's queue is full".to_owned()));
+                return Err(DriverError::Local("the transfer's queue is full".to_owned()));
             }
-            sleep(LOOK_EVERY).await;
-            asked.blobs.retain(|blob| !(self.store.is_whole(blob) && wanted.remove(blob)));
-            let own = self.transfer.progress().into_iter().filter(|progress| wanted.is_asked(&progress.blob));
+            sleep(POLL_INTERVAL).await;
+            asked.blobs.retain(|blob| !(self.store.is_complete(blob) && wanted.remove(blob)));
+            let own =
+                self.transfer.progress().into_iter().filter(|progress| wanted.is_requested(&progress.blob));
             let now = (wanted.bytes(), own.map(|progress| progress.done_bytes).sum::<u64>());
-            if now != came {
-                (came, came_at) = (now, Instant::now());
-            } else if came_at.elapsed() >= PATIENCE {
-                return Err(Trouble::Unreachable(format!(
+            if now != last_progress {
+                (last_progress, last_progress_at) = (now, Instant::now());
+            } else if last_progress_at.elapsed() >= STALL_TIMEOUT {
+                return Err(DriverError::Unreachable(format!(
                     "{} bytes of its files as they were released are neither here nor with a peer: publish it again",
                     wanted.bytes()
                 )));
@@ -218,13 +222,15 @@ impl Stager {
         Ok(())
     }
 
-    async fn on_disk<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: &Work,
-        act: impl FnOnce(&Self, &Work) -> Result<T, Trouble> + Send + 'static,
-    ) -> Result<T, Trouble> {
+        act: impl FnOnce(&Self, &Work) -> Result<T, DriverError> + Send + 'static,
+    ) -> Result<T, DriverError> {
         let (here, work) = (self.clone(), work.clone());
         let done = tokio::task::spawn_blocking(move || act(&here, &work)).await;
-        done.unwrap_or_else(|panic| Err(Trouble::Local(format!("BUG: work on a slot ended early: {panic}"))))
+        done.unwrap_or_else(|panic| {
+            Err(DriverError::Local(format!("BUG: work on a slot ended early: {panic}")))
+        })
     }
 }

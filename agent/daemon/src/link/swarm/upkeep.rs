@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::identity::NodeId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 
-use super::super::behaviour::{PING_EVERY, PING_FOR};
+use super::super::behaviour::{PING_EVERY, PING_TIMEOUT};
 use super::super::gate::Direction;
 use super::super::identity::{node_of, peer_of};
-use super::super::neighbours::KEPT_MAX;
+use super::super::peer_cache::CACHED_NODES_MAX;
 use super::super::topics::Audience;
 use super::SwarmTask;
 
@@ -18,9 +18,9 @@ const DIALS_MAX: usize = 16;
 const STARVED_DIALS_MAX: usize = 2;
 /// A peer that has not subscribed by then is reconnected: its subscription was lost with a connection, and gossipsub
 /// never resends it.
-const SUBSCRIBED_WITHIN: Duration = Duration::from_secs(8);
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Idle time after which an on-demand link beyond the target is closed.
-const SPARE_IDLE_FOR: Duration = Duration::from_secs(30);
+const ON_DEMAND_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Upkeep happens at least this often.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 /// Minimum time between upkeep runs.
@@ -30,23 +30,23 @@ impl SwarmTask {
     /// Does the work that is due and schedules the next run.
     pub(super) fn upkeep(&mut self) {
         let now = Instant::now();
-        self.starvation.note(now.saturating_duration_since(self.upkeep_at));
+        self.starvation.record_delay(now.saturating_duration_since(self.upkeep_at));
         let expired = self.outgoing.expire(now);
         (0..expired).for_each(|_| self.counters.frames_dropped.add_one());
         if self.unpublished.iter().any(|waiting| !waiting.is_empty()) {
             self.publish_waiting();
         }
         self.close_unanswered(now);
-        self.close_surplus(now);
-        self.close_spare(now);
+        self.close_duplicates(now);
+        self.close_idle_on_demand(now);
         self.relink_unsubscribed(now);
-        self.keep_neighbours(now);
-        self.look_for_trouble(now);
+        self.save_peer_cache(now);
+        self.run_diagnostics(now);
         let next_dial = self.dial_due(now);
-        let next_ask = self.ask_due(now);
-        let next_surplus = self.surplus.values().map(|(_, due)| *due).min();
+        let next_ask = self.send_due_queries(now);
+        let next_surplus = self.duplicates.values().map(|(_, due)| *due).min();
         let parked = self.outgoing.any_parked().then_some(now + Duration::from_secs(1));
-        let next_write = self.neighbours.as_ref().and_then(|neighbours| neighbours.next(now));
+        let next_write = self.peer_cache.as_ref().and_then(|neighbours| neighbours.next_due(now));
         let next = [next_dial, next_ask, next_surplus, next_write, parked].into_iter().flatten().min();
         self.upkeep_at =
             next.map_or(now + UPKEEP_EVERY, |next| next.clamp(now + UPKEEP_PAUSE, now + UPKEEP_EVERY));
@@ -76,12 +76,12 @@ impl SwarmTask {
     }
 
     /// Dials a node for one exchange, even beyond the link target. Returns false if it cannot be dialled.
-    pub(super) fn dial_for_exchange(&mut self, node: NodeId) -> bool {
+    pub(super) fn dial_on_demand(&mut self, node: NodeId) -> bool {
         if self.connections.is_linked(&node) || self.dialling.contains(&node) {
             return true;
         }
-        let may = self.swarm.behaviour().gate.allows(&node, Direction::Outbound);
-        if !may || self.book.addresses(&node).is_empty() {
+        let allowed = self.swarm.behaviour().gate.allows(&node, Direction::Outbound);
+        if !allowed || self.book.addresses(&node).is_empty() {
             return false;
         }
         if self.starvation.is_starved() && self.dialling.len() >= STARVED_DIALS_MAX {
@@ -89,8 +89,8 @@ impl SwarmTask {
         }
         let now = Instant::now();
         if self.connections.count() >= self.target {
-            self.spare.insert(node);
-        } else if self.book.gives_way(&node, now) {
+            self.on_demand.insert(node);
+        } else if self.book.defers_to(&node, now) {
             // The peer is about to dial, or we will shortly. Simultaneous dials would cost a second handshake and
             // repeated requests.
             return true;
@@ -100,15 +100,15 @@ impl SwarmTask {
     }
 
     fn dial(&mut self, node: NodeId, now: Instant) {
-        let lonely = self.connections.count() == 0;
+        let is_isolated = self.connections.count() == 0;
         let random = self.random.next();
-        self.book.dialled(&node, now, lonely, random);
+        self.book.record_dial(&node, now, is_isolated, random);
         // Bridges have the same address on every host, so skip addresses that lead back to this node.
-        let mut places = self.book.places_to_dial(&node, now);
-        places.retain(|place| !self.listening.contains(place));
+        let mut addresses = self.book.addresses_to_dial(&node, now);
+        addresses.retain(|address| !self.listening.contains(address));
         let opts = DialOpts::peer_id(peer_of(node))
             .condition(PeerCondition::DisconnectedAndNotDialing)
-            .addresses(places)
+            .addresses(addresses)
             .build();
         match self.swarm.dial(opts) {
             Ok(()) => {
@@ -120,39 +120,41 @@ impl SwarmTask {
 
     /// Closes connections to dead peers. libp2p would report a failed ping only after the next one.
     fn close_unanswered(&mut self, now: Instant) {
-        if now.duration_since(std::mem::replace(&mut self.kept_up, now)) > UPKEEP_EVERY * 2 {
-            self.connections.begin_again(now);
+        if now.duration_since(std::mem::replace(&mut self.last_upkeep, now)) > UPKEEP_EVERY * 2 {
+            self.connections.reset_ping_timers(now);
         }
-        for connection in self.connections.unanswered(now, PING_EVERY + self.starvation.patience(PING_FOR)) {
+        for connection in
+            self.connections.unanswered(now, PING_EVERY + self.starvation.scale_timeout(PING_TIMEOUT))
+        {
             self.counters.peers_unresponsive.add_one();
             self.swarm.close_connection(connection);
         }
     }
 
     /// Saves peer addresses, linked peers first.
-    fn keep_neighbours(&mut self, now: Instant) {
-        let Some(neighbours) = self.neighbours.as_mut().filter(|neighbours| neighbours.is_due(now)) else {
+    fn save_peer_cache(&mut self, now: Instant) {
+        let Some(neighbours) = self.peer_cache.as_mut().filter(|neighbours| neighbours.is_due(now)) else {
             return;
         };
         let linked: Vec<NodeId> = self.connections.iter().map(|(node, _)| *node).collect();
         if linked.is_empty() {
             return;
         }
-        let others = self.book.vouched().filter(|node| !linked.contains(node));
-        let nodes = linked.iter().chain(others).take(KEPT_MAX);
-        let places: Vec<_> = nodes.map(|node| (*node, self.book.addresses(node))).collect();
-        neighbours.keep(&places, now);
+        let others = self.book.shareable_nodes().filter(|node| !linked.contains(node));
+        let nodes = linked.iter().chain(others).take(CACHED_NODES_MAX);
+        let entries: Vec<_> = nodes.map(|node| (*node, self.book.addresses(node))).collect();
+        neighbours.save(&entries, now);
     }
 
-    fn close_surplus(&mut self, now: Instant) {
+    fn close_duplicates(&mut self, now: Instant) {
         let due: Vec<_> = self
-            .surplus
+            .duplicates
             .iter()
             .filter(|(_, (_, due))| *due <= now)
             .map(|(id, (node, _))| (*id, *node))
             .collect();
         for (id, node) in due {
-            self.surplus.remove(&id);
+            self.duplicates.remove(&id);
             // The other one may have ended by itself in the meantime.
             if self.connections.is_one_of_several(&node, id) {
                 self.swarm.close_connection(id);
@@ -160,7 +162,7 @@ impl SwarmTask {
         }
     }
 
-    fn close_spare(&mut self, now: Instant) {
+    fn close_idle_on_demand(&mut self, now: Instant) {
         if self.connections.count() <= self.target || self.starvation.is_starved() {
             return;
         }
@@ -168,11 +170,11 @@ impl SwarmTask {
             .connections
             .iter()
             .filter(|(node, connections)| {
-                self.spare.contains(node)
+                self.on_demand.contains(node)
                     && connections
                         .iter()
-                        .all(|connection| now.duration_since(connection.since) >= SPARE_IDLE_FOR)
-                    && self.outgoing.idle_for(node, now).is_none_or(|idle| idle >= SPARE_IDLE_FOR)
+                        .all(|connection| now.duration_since(connection.since) >= ON_DEMAND_IDLE_TIMEOUT)
+                    && self.outgoing.idle_for(node, now).is_none_or(|idle| idle >= ON_DEMAND_IDLE_TIMEOUT)
             })
             .map(|(node, _)| *node)
             .take(self.connections.count() - self.target)
@@ -190,18 +192,19 @@ impl SwarmTask {
             .filter(|(_, topics)| topics.contains(&&topic))
             .filter_map(|(peer, _)| node_of(peer))
             .collect();
-        let deaf: Vec<_> = self
+        let unsubscribed: Vec<_> = self
             .connections
             .iter()
             .filter(|(node, connections)| {
                 !subscribed.contains(node)
                     && connections.iter().all(|connection| {
-                        now.duration_since(connection.since) >= self.starvation.patience(SUBSCRIBED_WITHIN)
+                        now.duration_since(connection.since)
+                            >= self.starvation.scale_timeout(SUBSCRIBE_TIMEOUT)
                     })
             })
             .map(|(node, _)| *node)
             .collect();
-        for node in deaf {
+        for node in unsubscribed {
             tracing::debug!(node = %node.short(), "the peer never subscribed: reconnecting");
             self.disconnect(node);
         }

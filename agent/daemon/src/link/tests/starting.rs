@@ -15,7 +15,7 @@ fn free_port() -> u16 {
     }
 }
 
-fn at(address: &str, number: u8) -> Multiaddr {
+fn bootstrap_address(address: &str, number: u8) -> Multiaddr {
     format!("{address}/p2p/{}", peer_of(node(number))).parse().unwrap()
 }
 
@@ -33,10 +33,10 @@ async fn cached_peers_reconnect_without_their_bootstrap_peer() {
         let mut settings = settings(number);
         settings.listen = vec![format!("/ip4/127.0.0.1/udp/{port}/quic-v1").parse().unwrap()];
         settings.bootstrap = vec![bootstrap];
-        settings.neighbours = Some(folder.path().join(number.to_string()));
+        settings.peer_cache = Some(folder.path().join(number.to_string()));
         settings
     };
-    let bootstrap = at(&first.link.own_addresses()[0], 1);
+    let bootstrap = bootstrap_address(&first.link.own_addresses()[0], 1);
     let settings = [2, 3].map(|number| begin(number, free_port(), bootstrap.clone()));
     let mut peers = Vec::new();
     for settings in &settings {
@@ -45,7 +45,7 @@ async fn cached_peers_reconnect_without_their_bootstrap_peer() {
         peers.push(peer);
     }
     for peer in &peers {
-        linked(peer, 2).await;
+        wait_for_links(peer, 2).await;
     }
     let kept = |number: u8, of: u8| {
         let text = std::fs::read_to_string(folder.path().join(number.to_string())).unwrap_or_default();
@@ -66,7 +66,7 @@ async fn cached_peers_reconnect_without_their_bootstrap_peer() {
         peer.link.admit(members.clone());
         peers.push(peer);
     }
-    linked(&peers[0], 1).await;
+    wait_for_links(&peers[0], 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,10 +78,10 @@ async fn the_other_transport_is_tried_at_the_same_port_and_names_are_resolved() 
     let one = start_with(listens).await;
     one.link.admit(members.clone());
     let mut knows_quic = settings(2);
-    knows_quic.bootstrap = vec![at(&format!("/dns4/localhost/udp/{port}/quic-v1"), 1)];
+    knows_quic.bootstrap = vec![bootstrap_address(&format!("/dns4/localhost/udp/{port}/quic-v1"), 1)];
     let two = start_with(knows_quic).await;
     two.link.admit(members);
-    linked(&two, 1).await;
+    wait_for_links(&two, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,7 +112,7 @@ async fn another_node_at_an_address_does_not_keep_the_right_one_from_being_found
     let mut addresses =
         [three.link.own_addresses(), four.link.own_addresses(), two.link.own_addresses()].concat();
     addresses.insert(0, one.link.own_addresses()[0].clone());
-    one.link.learn(node(2), &addresses);
+    one.link.learn_addresses(node(2), &addresses);
     wait_for("the right one", || one.link.connected().contains(&node(2)).then_some(())).await;
 }
 
@@ -120,7 +120,7 @@ async fn another_node_at_an_address_does_not_keep_the_right_one_from_being_found
 async fn unenrolled_node_raises_a_notice_on_both_sides() {
     let one = start(1, &nodes([1, 2])).await;
     let mut newcomer = settings(3);
-    newcomer.bootstrap = vec![at(&one.link.own_addresses()[0], 1)];
+    newcomer.bootstrap = vec![bootstrap_address(&one.link.own_addresses()[0], 1)];
     let newcomer = start_with(newcomer).await;
     newcomer.link.admit(nodes([1, 2]));
     let (stranger, turned_away) =
@@ -131,8 +131,10 @@ async fn unenrolled_node_raises_a_notice_on_both_sides() {
     // Once it is enrolled nothing is wrong any more.
     one.link.admit(nodes([1, 2, 3]));
     newcomer.link.admit(nodes([1, 2, 3]));
-    wait_for("all notices cleared", || (one.link.notices().is_empty() && newcomer.link.notices().is_empty()).then_some(()))
-        .await;
+    wait_for("all notices cleared", || {
+        (one.link.notices().is_empty() && newcomer.link.notices().is_empty()).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,7 +157,7 @@ async fn unreachable_bootstrap_peer_raises_a_notice_until_it_answers() {
     let port = free_port();
     let address = format!("/ip4/127.0.0.1/udp/{port}/quic-v1");
     let mut alone = settings(1);
-    alone.bootstrap = vec![at(&address, 2)];
+    alone.bootstrap = vec![bootstrap_address(&address, 2)];
     let one = start_with(alone).await;
     one.link.admit(nodes([1, 2]));
     let silent = notice(&one, NoticeKind::Silent).await;
@@ -164,7 +166,7 @@ async fn unreachable_bootstrap_peer_raises_a_notice_until_it_answers() {
     late.listen = vec![address.parse().unwrap()];
     let two = start_with(late).await;
     two.link.admit(nodes([1, 2]));
-    linked(&one, 1).await;
+    wait_for_links(&one, 1).await;
     wait_for("all notices cleared", || one.link.notices().is_empty().then_some(())).await;
 }
 
@@ -181,14 +183,14 @@ async fn gossip_goes_on_after_more_messages_than_fit_one_announcement() {
         peers.push(peer);
     }
     for peer in &peers {
-        linked(peer, 7).await;
+        wait_for_links(peer, 7).await;
     }
     let first = peers.remove(0);
     let listening = peers.into_iter().map(|mut peer| {
         tokio::spawn(async move {
             loop {
                 let (token, bytes) = peer.gossip().await;
-                peer.link.verdict(token, Verdict::Accept);
+                peer.link.report_validation(token, GossipValidation::Accept);
                 if bytes == b"the last one" {
                     return peer;
                 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use super::*;
 
 /// Paths of the salvaged files, relative to their former slot.
-fn kept(room: &tempfile::TempDir) -> Vec<String> {
+fn salvaged_files(dir: &tempfile::TempDir) -> Vec<String> {
     let mut files = Vec::new();
-    let mut unread = vec![room.path().join("components/web/kept")];
+    let mut unread = vec![dir.path().join("components/web/kept")];
     while let Some(directory) = unread.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path()) {
             if entry.is_dir() {
                 unread.push(entry);
             } else {
-                let below = entry.strip_prefix(room.path().join("components/web/kept")).unwrap();
+                let below = entry.strip_prefix(dir.path().join("components/web/kept")).unwrap();
                 files.push(below.components().skip(1).collect::<PathBuf>().display().to_string());
             }
         }
@@ -25,7 +25,7 @@ fn kept(room: &tempfile::TempDir) -> Vec<String> {
 }
 
 /// Changes a slot as a program might: overwrites at the same size, deletes, replaces and adds.
-fn spoil(slot: &Path) {
+fn modify_slot(slot: &Path) {
     let settings = fs::read(slot.join("etc/deep/er/settings")).unwrap();
     fs::write(slot.join("etc/deep/er/settings"), vec![b'!'; settings.len()]).unwrap();
     fs::remove_dir(slot.join("etc/empty")).unwrap();
@@ -46,59 +46,61 @@ fn no_blobs(_: &Digest) -> io::Result<Option<Vec<u8>>> {
 }
 
 #[test]
-fn what_a_program_changed_is_found_and_an_untouched_slot_is_not_suspected() {
-    let room = tempdir().unwrap();
-    let component = open(&room);
+fn scan_finds_changes_and_reports_none_for_an_intact_slot() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
     let one = Version::numbered(1);
     let slot = one.stage_by_chunks(&component).unwrap().path;
-    assert!(component.review().iter().all(|(_, changes)| changes.is_empty()));
+    assert!(component.scan_for_changes().iter().all(|(_, changes)| changes.is_empty()));
     // Changes the ctime but not the content.
     fs::set_permissions(slot.join("share/data"), fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(component.review().iter().all(|(_, changes)| changes.is_empty()));
+    assert!(component.scan_for_changes().iter().all(|(_, changes)| changes.is_empty()));
 
-    spoil(&slot);
+    modify_slot(&slot);
     // Found after a restart too.
-    for component in [component, open(&room)] {
-        let (tree, changes) = component.review().remove(0);
+    for component in [component, open(&dir)] {
+        let (tree, changes) = component.scan_for_changes().remove(0);
         assert_eq!(tree, one.digest);
         let altered: Vec<&str> = changes.altered.iter().map(groundswell_delta::TreePath::as_str).collect();
         assert_eq!(altered, ["bin/latest", "etc/deep/er/settings", "etc/empty", "share/nothing"]);
         assert_eq!(changes.added, [Path::new("uploads")]);
         assert_eq!((changes.added_files, changes.added_bytes), (1, 11));
         assert_eq!(changes.caches, [Path::new("bin/__pycache__")]);
-        assert!(changes.words().contains("etc/deep/er/settings") && changes.words().contains("uploads"));
+        assert!(
+            changes.describe().contains("etc/deep/er/settings") && changes.describe().contains("uploads")
+        );
     }
 }
 
 #[test]
-fn a_version_begins_again_with_its_own_files_and_what_was_written_is_kept() {
-    let room = tempdir().unwrap();
-    let component = open(&room);
+fn restore_brings_back_released_files_and_salvages_changes() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
     let one = Version::numbered(1);
     let slot = one.stage_by_chunks(&component).unwrap().path;
-    spoil(&slot);
+    modify_slot(&slot);
     let lost = component.lost_chunks(&one.digest).unwrap();
     assert_eq!(lost.len(), 1, "the settings alone: {lost:?}");
     let error = component.restore(&one.digest, &no_blobs).unwrap_err();
-    assert!(matches!(error.trouble(), Trouble::Unreachable(_)), "{error}");
+    assert!(matches!(error.to_driver_error(), DriverError::Unreachable(_)), "{error}");
     assert!(slot.join("uploads").exists(), "nothing was touched");
 
     component.restore(&one.digest, &|digest| Ok(one.chunks.get(digest).cloned())).unwrap();
     one.assert_in(&slot);
-    assert_eq!(kept(&room), ["bin/latest", "etc/deep/er/settings", "uploads/deep/picture"]);
-    assert_eq!(names(&room).len(), 2);
+    assert_eq!(salvaged_files(&dir), ["bin/latest", "etc/deep/er/settings", "uploads/deep/picture"]);
+    assert_eq!(names(&dir).len(), 2);
     component.restore(&one.digest, &no_blobs).unwrap();
-    assert!(component.review()[0].1.is_empty() && open(&room).review()[0].1.is_empty());
+    assert!(component.scan_for_changes()[0].1.is_empty() && open(&dir).scan_for_changes()[0].1.is_empty());
 }
 
 #[test]
-fn the_files_of_a_running_version_are_restored_when_it_is_activated_anew_and_not_by_a_restart() {
-    let room = tempdir().unwrap();
-    let component = open(&room);
+fn active_slot_is_restored_on_reactivation_but_not_on_restart() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
     let one = Version::numbered(1);
     let slot = one.stage_by_chunks(&component).unwrap().path;
     component.activate(&one.digest).unwrap();
-    spoil(&slot);
+    modify_slot(&slot);
     component.activate(&one.digest).unwrap();
     assert!(slot.join("uploads").exists(), "a restart keeps what the program wrote");
 
@@ -109,32 +111,32 @@ fn the_files_of_a_running_version_are_restored_when_it_is_activated_anew_and_not
     one.assert_in(&slot);
 
     // An agent restart drops the pending repair; the release is then staged again.
-    spoil(&slot);
+    modify_slot(&slot);
     component.restore(&one.digest, &blobs).unwrap();
-    let component = open(&room);
+    let component = open(&dir);
     component.activate(&one.digest).unwrap();
     assert!(slot.join("uploads").exists());
-    assert_eq!(names(&room).len(), 2);
+    assert_eq!(names(&dir).len(), 2);
 }
 
 #[test]
-fn going_back_is_to_the_folder_as_the_version_left_it() {
-    let room = tempdir().unwrap();
-    let component = open(&room);
+fn revert_keeps_changes_in_the_slot() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
     let (one, two) = (Version::numbered(1), Version::numbered(2));
     let slot = one.stage_by_chunks(&component).unwrap().path;
     two.stage_by_chunks(&component).unwrap();
     component.activate(&one.digest).unwrap();
-    spoil(&slot);
+    modify_slot(&slot);
     component.activate(&two.digest).unwrap();
     assert_eq!(component.revert_to(&one.digest).unwrap(), slot);
     assert!(slot.join("uploads/deep/picture").exists());
 }
 
 #[test]
-fn chunks_of_changed_files_are_not_offered_and_those_that_were_spared_count_as_here() {
-    let room = tempdir().unwrap();
-    let slots = Slots::open(&room.path().join("components")).unwrap();
+fn chunks_of_changed_files_are_not_offered_but_intact_ones_stay_readable() {
+    let dir = tempdir().unwrap();
+    let slots = Slots::open(&dir.path().join("components")).unwrap();
     let component = slots.component("web").unwrap();
     let one = Version::sized(1, 300_000, 2_000_000);
     let slot = one.stage_by_chunks(&component).unwrap().path;
@@ -145,7 +147,7 @@ fn chunks_of_changed_files_are_not_offered_and_those_that_were_spared_count_as_h
     std::thread::sleep(TICK);
     fs::write(slot.join("share/data"), data).unwrap();
     let at_once = offered();
-    slots.review();
+    slots.scan_for_changes();
     assert_eq!(at_once, offered());
     let offered = offered();
     let held = one.chunks.keys().filter(|digest| slots.holds_chunk(digest)).count();
@@ -153,30 +155,30 @@ fn chunks_of_changed_files_are_not_offered_and_those_that_were_spared_count_as_h
 }
 
 #[test]
-fn what_a_program_wrote_outlives_its_version_until_the_room_is_needed() {
-    let room = tempdir().unwrap();
-    let component = open(&room);
+fn salvaged_files_outlive_their_slot_until_space_is_needed() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
     let (one, two) = (Version::numbered(1), Version::numbered(2));
     let slot = one.stage_by_chunks(&component).unwrap().path;
-    spoil(&slot);
+    modify_slot(&slot);
     two.stage_by_chunks(&component).unwrap();
-    component.collect(&[], Instant::now()).unwrap();
-    assert_eq!(names(&room), [""; 0]);
-    assert_eq!(kept(&room), ["bin/latest", "etc/deep/er/settings", "uploads/deep/picture"]);
-    let folder = room.path().join("components/web/kept");
+    component.remove_unused(&[], Instant::now()).unwrap();
+    assert_eq!(names(&dir), [""; 0]);
+    assert_eq!(salvaged_files(&dir), ["bin/latest", "etc/deep/er/settings", "uploads/deep/picture"]);
+    let folder = dir.path().join("components/web/kept");
     assert_eq!(fs::read_dir(&folder).unwrap().count(), 1, "an untouched version leaves nothing");
-    assert!(kept::make_room(&folder) && !kept::make_room(&folder));
+    assert!(salvage::remove_oldest(&folder) && !salvage::remove_oldest(&folder));
     assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
 }
 
 #[test]
-fn what_is_not_for_everybody_arrives_so_and_is_closed_again() {
-    let room = tempdir().unwrap();
-    let component = open(&room);
+fn private_modes_are_staged_and_restored() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
     let version = Version::new(&[
-        ("keys/server", Thing::Private(0o600, b"secret".to_vec())),
-        ("keys/shared", Thing::Private(0o440, b"secret".to_vec())),
-        ("open", Thing::File(b"for all".to_vec())),
+        ("keys/server", TestEntry::Private(0o600, b"secret".to_vec())),
+        ("keys/shared", TestEntry::Private(0o440, b"secret".to_vec())),
+        ("open", TestEntry::File(b"for all".to_vec())),
     ]);
     let slot = version.stage_by_chunks(&component).unwrap().path;
     let mode = |path: &str| fs::metadata(slot.join(path)).unwrap().permissions().mode() & 0o7777;
@@ -186,11 +188,11 @@ fn what_is_not_for_everybody_arrives_so_and_is_closed_again() {
 
     fs::set_permissions(slot.join("keys/server"), fs::Permissions::from_mode(0o644)).unwrap();
     fs::set_permissions(slot.join("open"), fs::Permissions::from_mode(0o600)).unwrap();
-    assert_eq!(component.review()[0].1.altered.len(), 1, "a program may close more");
+    assert_eq!(component.scan_for_changes()[0].1.altered.len(), 1, "a program may close more");
     component.restore(&version.digest, &no_blobs).unwrap();
     assert_eq!(mode("keys/server"), 0o600);
 
-    let next = Version::new(&[("keys/server", Thing::Private(0o600, b"another".to_vec()))]);
+    let next = Version::new(&[("keys/server", TestEntry::Private(0o600, b"another".to_vec()))]);
     let slot = next.stage_by_delta(&component, &version.digest, &next.delta_from(&version)).unwrap().path;
     assert_eq!(fs::metadata(slot.join("keys/server")).unwrap().permissions().mode() & 0o7777, 0o600);
 }

@@ -10,60 +10,60 @@ use super::injection::{Failure, with_failure};
 use super::*;
 
 /// Three versions: the first is active and the anchor, the second is staged, the third is not.
-struct Story {
-    room: TempDir,
+struct Scenario {
+    dir: TempDir,
     versions: [Version; 3],
     delta: Vec<u8>,
 }
 
-impl Story {
+impl Scenario {
     fn new() -> Self {
         // Prefer tmpfs: there are thousands of steps, and only their order matters.
-        let room = tempfile::tempdir_in("/dev/shm").or_else(|_| tempdir()).unwrap();
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempdir()).unwrap();
         let versions = [1, 2, 3].map(|number| Version::sized(number, 40_000, 20_000));
         let delta = versions[2].delta_from(&versions[0]);
-        let story = Self { room, versions, delta };
-        story.set_up();
-        story
+        let scenario = Self { dir, versions, delta };
+        scenario.set_up();
+        scenario
     }
 
     /// Resets the slots to the initial state.
     fn set_up(&self) {
-        let component = open(&self.room);
+        let component = open(&self.dir);
         for version in &self.versions[..2] {
             version.stage_by_chunks(&component).unwrap();
         }
         component.deactivate().unwrap();
-        let _ = fs::remove_file(self.room.path().join("components/web/previous"));
+        let _ = fs::remove_file(self.dir.path().join("components/web/previous"));
         component.activate(&self.versions[0].digest).unwrap();
         component.set_anchor(&self.versions[0].digest).unwrap();
-        component.collect(&[self.versions[1].digest], Instant::now()).unwrap();
+        component.remove_unused(&[self.versions[1].digest], Instant::now()).unwrap();
     }
 
     /// Runs `act` with a failure at each step in turn, then reopens and checks the slots.
-    fn fail_everywhere(&self, failure: Failure, act: impl Fn(&Component) -> Result<(), String>) {
+    fn fail_at_each_step(&self, failure: Failure, act: impl Fn(&Component) -> Result<(), String>) {
         for at in 0.. {
-            let component = open(&self.room);
+            let component = open(&self.dir);
             let (done, _) = with_failure(Some((at, failure)), || act(&component));
             if failure == Failure::Full {
                 self.check(&component);
             }
             drop(component);
-            self.check(&open(&self.room));
-            if done.is_ok() && at > 0 && !self.meets(at, &act) {
+            self.check(&open(&self.dir));
+            if done.is_ok() && at > 0 && !self.reaches_step(at, &act) {
                 return;
             }
             // A retry must succeed.
-            act(&open(&self.room)).unwrap();
-            self.check(&open(&self.room));
+            act(&open(&self.dir)).unwrap();
+            self.check(&open(&self.dir));
             self.set_up();
         }
     }
 
     /// Whether `act`, run from the initial state, has a step number `at`.
-    fn meets(&self, at: usize, act: &impl Fn(&Component) -> Result<(), String>) -> bool {
+    fn reaches_step(&self, at: usize, act: &impl Fn(&Component) -> Result<(), String>) -> bool {
         self.set_up();
-        let component = open(&self.room);
+        let component = open(&self.dir);
         let (_, trace) = with_failure(None, || act(&component));
         self.set_up();
         trace.len() > at
@@ -80,9 +80,9 @@ impl Story {
         }
     }
 
-    fn both(&self, act: impl Fn(&Component) -> Result<(), String>) {
-        self.fail_everywhere(Failure::Crash, &act);
-        self.fail_everywhere(Failure::Full, &act);
+    fn inject_crash_and_full_disk(&self, act: impl Fn(&Component) -> Result<(), String>) {
+        self.fail_at_each_step(Failure::Crash, &act);
+        self.fail_at_each_step(Failure::Full, &act);
     }
 }
 
@@ -91,30 +91,33 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 #[test]
-fn staging_by_chunks_may_fail_anywhere() {
-    let story = Story::new();
-    story.both(|component| story.versions[2].stage_by_chunks(component).map(drop).map_err(text));
+fn staging_by_chunks_survives_failure_at_any_step() {
+    let scenario = Scenario::new();
+    scenario.inject_crash_and_full_disk(|component| {
+        scenario.versions[2].stage_by_chunks(component).map(drop).map_err(text)
+    });
 }
 
 #[test]
-fn staging_by_delta_may_fail_anywhere() {
-    let story = Story::new();
-    let [one, _, three] = &story.versions;
-    story
-        .both(|component| three.stage_by_delta(component, &one.digest, &story.delta).map(drop).map_err(text));
+fn staging_by_delta_survives_failure_at_any_step() {
+    let scenario = Scenario::new();
+    let [one, _, three] = &scenario.versions;
+    scenario.inject_crash_and_full_disk(|component| {
+        three.stage_by_delta(component, &one.digest, &scenario.delta).map(drop).map_err(text)
+    });
 }
 
 #[test]
-fn a_switch_may_fail_anywhere() {
-    let story = Story::new();
-    let [one, two, _] = &story.versions;
-    story.both(|component| {
+fn switching_survives_failure_at_any_step() {
+    let scenario = Scenario::new();
+    let [one, two, _] = &scenario.versions;
+    scenario.inject_crash_and_full_disk(|component| {
         component.activate(&two.digest).map_err(text)?;
         let links = [component.active(), component.previous()].map(|slot| slot.unwrap().tree);
         assert_eq!(links, [two.digest, one.digest]);
         Ok(())
     });
-    story.both(|component| {
+    scenario.inject_crash_and_full_disk(|component| {
         component.activate(&two.digest).map_err(text)?;
         let back = component.revert().map_err(text)?;
         assert_eq!(back.tree, one.digest);
@@ -123,16 +126,18 @@ fn a_switch_may_fail_anywhere() {
 }
 
 #[test]
-fn collecting_may_fail_anywhere() {
-    let story = Story::new();
-    story.both(|component| component.collect(&[], Instant::now()).map(drop).map_err(text));
+fn removing_slots_survives_failure_at_any_step() {
+    let scenario = Scenario::new();
+    scenario.inject_crash_and_full_disk(|component| {
+        component.remove_unused(&[], Instant::now()).map(drop).map_err(text)
+    });
 }
 
 #[test]
-fn replacing_a_damaged_slot_may_fail_anywhere() {
-    let story = Story::new();
-    let one = &story.versions[0];
-    story.fail_everywhere(Failure::Crash, |component| {
+fn replacing_a_damaged_slot_survives_failure_at_any_step() {
+    let scenario = Scenario::new();
+    let one = &scenario.versions[0];
+    scenario.fail_at_each_step(Failure::Crash, |component| {
         let path = component.active().unwrap().path;
         fs::write(path.join("stranger"), "").unwrap();
         assert!(component.verify(&one.digest).is_err());
@@ -143,25 +148,25 @@ fn replacing_a_damaged_slot_may_fail_anywhere() {
 }
 
 #[test]
-fn opening_may_fail_anywhere() {
-    let story = Story::new();
-    let slots = story.room.path().join("components/web/slots");
-    story.both(|_| {
+fn opening_survives_failure_at_any_step() {
+    let scenario = Scenario::new();
+    let slots = scenario.dir.path().join("components/web/slots");
+    scenario.inject_crash_and_full_disk(|_| {
         fs::create_dir_all(slots.join("staging-0123456789abcdef")).unwrap();
         fs::create_dir_all(slots.join("0123456789abcdef")).unwrap();
         let opened =
-            Slots::open(&story.room.path().join("components")).and_then(|slots| slots.component("web"));
-        opened.map(|component| story.check(&component)).map_err(text)
+            Slots::open(&scenario.dir.path().join("components")).and_then(|slots| slots.component("web"));
+        opened.map(|component| scenario.check(&component)).map_err(text)
     });
 }
 
 #[test]
-fn everything_is_synced_before_it_is_shown() {
-    let story = Story::new();
-    let component = open(&story.room);
-    let three = &story.versions[2];
+fn everything_is_synced_before_it_becomes_visible() {
+    let scenario = Scenario::new();
+    let component = open(&scenario.dir);
+    let three = &scenario.versions[2];
     let (staged, trace) = with_failure(None, || three.stage_by_chunks(&component).unwrap());
-    let slots = story.room.path().join("components/web/slots");
+    let slots = scenario.dir.path().join("components/web/slots");
     let short = &three.digest.to_string()[..16];
     let (staging, index) = (slots.join(format!("staging-{short}")), slots.join(format!("{short}.tree")));
     let at = |wanted: &(Step, PathBuf)| {
@@ -183,7 +188,7 @@ fn everything_is_synced_before_it_is_shown() {
     assert_eq!(trace[marked + 1], (Step::SyncDirectory, slots));
 
     let (_, trace) = with_failure(None, || component.activate(&three.digest).unwrap());
-    let directory = story.room.path().join("components/web");
+    let directory = scenario.dir.path().join("components/web");
     let order: Vec<&(Step, PathBuf)> = trace.iter().filter(|(step, _)| *step != Step::Link).collect();
     let rename = |link: &str| (Step::Rename, directory.join(link));
     let sync = (Step::SyncDirectory, directory.clone());

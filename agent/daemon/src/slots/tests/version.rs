@@ -17,7 +17,7 @@ use groundswell_release::tree_files::Directory;
 
 /// A version's files, with its index and chunks.
 pub(super) struct Version {
-    room: TempDir,
+    dir: TempDir,
     pub(super) tree: Tree,
     pub(super) digest: Digest,
     pub(super) index: Vec<u8>,
@@ -31,7 +31,7 @@ pub(super) fn noise(seed: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-pub(super) enum Thing {
+pub(super) enum TestEntry {
     File(Vec<u8>),
     Program(Vec<u8>),
     /// A file with this mode.
@@ -41,26 +41,26 @@ pub(super) enum Thing {
 }
 
 impl Version {
-    pub(super) fn new(things: &[(&str, Thing)]) -> Self {
-        let room = tempfile::tempdir().unwrap();
+    pub(super) fn new(things: &[(&str, TestEntry)]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         for (path, thing) in things {
-            let path = room.path().join(path);
+            let path = dir.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             match thing {
-                Thing::File(bytes) => fs::write(path, bytes).unwrap(),
-                Thing::Program(bytes) => {
+                TestEntry::File(bytes) => fs::write(path, bytes).unwrap(),
+                TestEntry::Program(bytes) => {
                     fs::write(&path, bytes).unwrap();
                     fs::set_permissions(path, fs::Permissions::from_mode(0o4755)).unwrap();
                 }
-                Thing::Private(mode, bytes) => {
+                TestEntry::Private(mode, bytes) => {
                     fs::write(&path, bytes).unwrap();
                     fs::set_permissions(path, fs::Permissions::from_mode(*mode)).unwrap();
                 }
-                Thing::Link(target) => symlink(target, path).unwrap(),
-                Thing::Directory => fs::create_dir_all(path).unwrap(),
+                TestEntry::Link(target) => symlink(target, path).unwrap(),
+                TestEntry::Directory => fs::create_dir_all(path).unwrap(),
             }
         }
-        let files = Directory::open(room.path()).unwrap();
+        let files = Directory::open(dir.path()).unwrap();
         let tree = scan(&files).unwrap();
         let index = tree.encode();
         let mut held = BTreeMap::new();
@@ -70,7 +70,7 @@ impl Version {
                 held.insert(Digest(*chunk.digest.as_bytes()), chunk.bytes);
             }
         }
-        Self { room, digest: Digest::of(&index), tree, index, chunks: held }
+        Self { dir, digest: Digest::of(&index), tree, index, chunks: held }
     }
 
     /// A version with files, links and directories. Different numbers differ in a few bytes.
@@ -83,17 +83,17 @@ impl Version {
         let mut program = noise(1, program_bytes);
         program[program_bytes / 2] = number;
         Self::new(&[
-            ("bin/server", Thing::Program(program)),
-            ("bin/latest", Thing::Link("server")),
-            ("etc/deep/er/settings", Thing::File(vec![b'a' + number])),
-            ("etc/empty", Thing::Directory),
-            ("share/data", Thing::File(noise(2, data_bytes))),
-            ("share/nothing", Thing::File(Vec::new())),
+            ("bin/server", TestEntry::Program(program)),
+            ("bin/latest", TestEntry::Link("server")),
+            ("etc/deep/er/settings", TestEntry::File(vec![b'a' + number])),
+            ("etc/empty", TestEntry::Directory),
+            ("share/data", TestEntry::File(noise(2, data_bytes))),
+            ("share/nothing", TestEntry::File(Vec::new())),
         ])
     }
 
     pub(super) fn files(&self) -> Directory {
-        Directory::open(self.room.path()).unwrap()
+        Directory::open(self.dir.path()).unwrap()
     }
 
     pub(super) fn delta_from(&self, old: &Self) -> Vec<u8> {
@@ -165,13 +165,13 @@ impl Version {
 }
 
 /// Opens the component `web`, as a starting agent would.
-pub(super) fn open(room: &TempDir) -> Component {
-    Slots::open(&room.path().join("components")).unwrap().component("web").unwrap()
+pub(super) fn open(dir: &TempDir) -> Component {
+    Slots::open(&dir.path().join("components")).unwrap().component("web").unwrap()
 }
 
 /// Names in the component's directory of slots, sorted.
-pub(super) fn names(room: &TempDir) -> Vec<String> {
-    let entries = fs::read_dir(room.path().join("components/web/slots")).unwrap();
+pub(super) fn names(dir: &TempDir) -> Vec<String> {
+    let entries = fs::read_dir(dir.path().join("components/web/slots")).unwrap();
     let mut names: Vec<String> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();

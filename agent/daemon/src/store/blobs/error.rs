@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::transfer::OutlineError;
+use groundswell_protocol::transfer::PieceHashesError;
 
 /// The store is unchanged after an error, except that [`StoreError::Damaged`] drops the damaged blob.
 #[derive(Debug, thiserror::Error)]
@@ -41,28 +41,18 @@ pub enum StoreError {
     Source(#[source] io::Error),
     /// The supplied content does not match its digest or size.
     #[error("the content is not blob {expected:?}: {why}")]
-    WrongContent {
-        expected: Digest,
-        why: String,
-    },
+    WrongContent { expected: Digest, why: String },
     #[error("blob {digest:?} was damaged on disk and has been removed; it must be fetched again")]
-    Damaged {
-        digest: Digest,
-    },
+    Damaged { digest: Digest },
     /// Open the blob as a file instead.
     #[error("blob {digest:?} of {bytes} bytes is too large to be read at once")]
-    TooLargeToRead {
-        digest: Digest,
-        bytes: u64,
-    },
+    TooLargeToRead { digest: Digest, bytes: u64 },
     /// The partial blob already has a writer.
     #[error("blob {digest:?} is already being fetched")]
-    InUse {
-        digest: Digest,
-    },
+    InUse { digest: Digest },
     /// The announced size or piece hashes are invalid.
     #[error(transparent)]
-    Outline(#[from] OutlineError),
+    PieceHashes(#[from] PieceHashesError),
 }
 
 impl StoreError {
@@ -85,11 +75,11 @@ pub(super) fn disk_error(action: &'static str, path: &Path, source: io::Error) -
 }
 
 /// Adds the action and path to an I/O error.
-pub(super) trait During<T> {
+pub(super) trait IoContext<T> {
     fn during(self, action: &'static str, path: &Path) -> Result<T, StoreError>;
 }
 
-impl<T> During<T> for io::Result<T> {
+impl<T> IoContext<T> for io::Result<T> {
     fn during(self, action: &'static str, path: &Path) -> Result<T, StoreError> {
         self.map_err(|source| disk_error(action, path, source))
     }

@@ -15,11 +15,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::transfer::{BLOB_BYTES_MAX, Outline};
+use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PieceHashes};
 use tempfile::{NamedTempFile, TempPath};
 
 use super::SMALL_BYTES_MAX;
-use super::error::{During, StoreError};
+use super::error::{IoContext, StoreError};
 
 pub(super) struct Folder {
     root: PathBuf,
@@ -29,8 +29,8 @@ impl Folder {
     /// Creates the subdirectories and empties `incoming`.
     pub(super) fn open(root: &Path) -> Result<Self, StoreError> {
         let folder = Self { root: root.to_owned() };
-        for room in [folder.whole(), folder.partial(), folder.outlines(), folder.incoming()] {
-            fs::create_dir_all(&room).during("create the folder", &room)?;
+        for dir in [folder.complete(), folder.partial(), folder.piece_hashes(), folder.incoming()] {
+            fs::create_dir_all(&dir).during("create the folder", &dir)?;
         }
         for leftover in entries(&folder.incoming())?.iter().filter(|path| !path.is_dir()) {
             fs::remove_file(leftover).during("remove the leftover", leftover)?;
@@ -38,7 +38,7 @@ impl Folder {
         Ok(folder)
     }
 
-    fn whole(&self) -> PathBuf {
+    fn complete(&self) -> PathBuf {
         self.root.join("whole")
     }
 
@@ -46,7 +46,7 @@ impl Folder {
         self.root.join("partial")
     }
 
-    fn outlines(&self) -> PathBuf {
+    fn piece_hashes(&self) -> PathBuf {
         self.root.join("outlines")
     }
 
@@ -54,9 +54,9 @@ impl Folder {
         self.root.join("incoming")
     }
 
-    pub(super) fn whole_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
+    pub(super) fn complete_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
         let name = name_of(digest, bytes);
-        self.whole().join(&name[..2]).join(name)
+        self.complete().join(&name[..2]).join(name)
     }
 
     pub(super) fn partial_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
@@ -64,15 +64,15 @@ impl Folder {
     }
 
     /// Lists the complete blobs. Removes files whose length does not match their name.
-    pub(super) fn scan_whole(&self) -> Result<Vec<(Digest, u64)>, StoreError> {
+    pub(super) fn scan_complete(&self) -> Result<Vec<(Digest, u64)>, StoreError> {
         let mut found = Vec::new();
-        for room in entries(&self.whole())? {
-            if !room.is_dir() {
+        for dir in entries(&self.complete())? {
+            if !dir.is_dir() {
                 continue;
             }
-            for path in entries(&room)? {
+            for path in entries(&dir)? {
                 let Some((digest, bytes)) = parse_name(&path) else { continue };
-                if path != self.whole_path(&digest, bytes) {
+                if path != self.complete_path(&digest, bytes) {
                     continue;
                 }
                 let metadata = fs::symlink_metadata(&path).during("look at", &path)?;
@@ -94,8 +94,8 @@ impl Folder {
     }
 
     /// Removes the piece hashes of blobs that are not in `known`.
-    pub(super) fn sweep_outlines(&self, known: &BTreeSet<(Digest, u64)>) -> Result<(), StoreError> {
-        for path in entries(&self.outlines())? {
+    pub(super) fn sweep_piece_hashes(&self, known: &BTreeSet<(Digest, u64)>) -> Result<(), StoreError> {
+        for path in entries(&self.piece_hashes())? {
             if parse_name(&path).is_some_and(|name| !known.contains(&name)) {
                 self.remove(&path)?;
             }
@@ -104,7 +104,7 @@ impl Folder {
     }
 
     /// Checks that `bytes` are free and that a file can be created.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
+    pub(super) fn check_space(&self, bytes: u64) -> Result<(), StoreError> {
         let disk = rustix::fs::statvfs(&self.root).map_err(io::Error::from).during("measure", &self.root)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < bytes {
             let source = io::Error::from(io::ErrorKind::StorageFull);
@@ -122,10 +122,10 @@ impl Folder {
     /// Makes a written file a complete blob: its bytes reach the disk before its name does.
     pub(super) fn publish(&self, file: NamedTempFile, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
         file.as_file().sync_all().during("sync", file.path())?;
-        let path = self.whole_path(digest, bytes);
-        let room = self.make_room(&path)?;
+        let path = self.complete_path(digest, bytes);
+        let dir = self.ensure_parent(&path)?;
         file.persist(&path).map_err(|refused| refused.error).during("rename to", &path)?;
-        sync_folder(&room)
+        sync_folder(&dir)
     }
 
     /// Publishes many files, given with digest and size, using only two syncs.
@@ -134,65 +134,65 @@ impl Folder {
         let sync = || rustix::fs::syncfs(&root).map_err(io::Error::from).during("sync", &self.root);
         sync()?;
         for (file, digest, bytes) in files {
-            let path = self.whole_path(&digest, bytes);
-            in_folder(&path, || fs::rename(&file, &path)).during("rename to", &path)?;
+            let path = self.complete_path(&digest, bytes);
+            with_parent(&path, || fs::rename(&file, &path)).during("rename to", &path)?;
         }
         sync()
     }
 
     /// Writes a blob under its final name. If a crash truncates it, [`Self::scan_complete`] removes it.
     pub(super) fn write_unsynced(&self, digest: &Digest, content: &[u8]) -> io::Result<()> {
-        let path = self.whole_path(digest, content.len() as u64);
+        let path = self.complete_path(digest, content.len() as u64);
         let mut file =
-            in_folder(&path, || File::options().write(true).create_new(true).mode(0o600).open(&path))?;
+            with_parent(&path, || File::options().write(true).create_new(true).mode(0o600).open(&path))?;
         file.write_all(content).inspect_err(|_| drop(fs::remove_file(&path)))
     }
 
     /// Turns a filled partial file into a complete blob. Syncs like [`Self::publish`], unless the blob is small.
     pub(super) fn promote(&self, file: &File, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
         let from = self.partial_path(digest, bytes);
-        let path = self.whole_path(digest, bytes);
+        let path = self.complete_path(digest, bytes);
         if bytes <= SMALL_BYTES_MAX {
-            return in_folder(&path, || fs::rename(&from, &path)).during("rename to", &path);
+            return with_parent(&path, || fs::rename(&from, &path)).during("rename to", &path);
         }
         file.sync_all().during("sync", &from)?;
-        let room = self.make_room(&path)?;
+        let dir = self.ensure_parent(&path)?;
         fs::rename(&from, &path).during("rename to", &path)?;
-        sync_folder(&room)
+        sync_folder(&dir)
     }
 
-    pub(super) fn load_outline(&self, digest: &Digest, bytes: u64) -> Option<Outline> {
-        if let Some(outline) = Outline::single(*digest, bytes) {
-            return Some(outline);
+    pub(super) fn load_piece_hashes(&self, digest: &Digest, bytes: u64) -> Option<PieceHashes> {
+        if let Some(hashes) = PieceHashes::single(*digest, bytes) {
+            return Some(hashes);
         }
-        let path = self.outline_path(digest, bytes);
-        let expected = Outline::values_needed(bytes) as u64 * 32;
+        let path = self.piece_hashes_path(digest, bytes);
+        let expected = PieceHashes::values_needed(bytes) as u64 * 32;
         if bytes > BLOB_BYTES_MAX || fs::metadata(&path).ok()?.len() != expected {
             return None;
         }
         let values = fs::read(&path).ok()?.as_chunks::<32>().0.to_vec();
-        Outline::checked(*digest, bytes, values).ok()
+        PieceHashes::checked(*digest, bytes, values).ok()
     }
 
     /// Caches piece hashes for later runs. They are verified on load, so no sync is needed.
-    pub(super) fn save_outline(&self, outline: &Outline) -> Result<(), StoreError> {
-        if outline.values().is_empty() {
+    pub(super) fn save_piece_hashes(&self, hashes: &PieceHashes) -> Result<(), StoreError> {
+        if hashes.values().is_empty() {
             return Ok(());
         }
-        let path = self.outline_path(&outline.blob(), outline.bytes());
+        let path = self.piece_hashes_path(&hashes.blob(), hashes.bytes());
         let file = self.new_file()?;
-        fs::write(file.path(), outline.values().as_flattened()).during("write", &path)?;
+        fs::write(file.path(), hashes.values().as_flattened()).during("write", &path)?;
         file.persist(&path).map_err(|refused| refused.error).during("rename to", &path)?;
         Ok(())
     }
 
-    pub(super) fn remove_whole(&self, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
-        self.remove(&self.outline_path(digest, bytes))?;
-        self.remove(&self.whole_path(digest, bytes))
+    pub(super) fn remove_complete(&self, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
+        self.remove(&self.piece_hashes_path(digest, bytes))?;
+        self.remove(&self.complete_path(digest, bytes))
     }
 
     pub(super) fn remove_partial(&self, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
-        self.remove(&self.outline_path(digest, bytes))?;
+        self.remove(&self.piece_hashes_path(digest, bytes))?;
         self.remove(&self.partial_path(digest, bytes))
     }
 
@@ -203,24 +203,24 @@ impl Folder {
         }
     }
 
-    fn outline_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
-        self.outlines().join(name_of(digest, bytes))
+    fn piece_hashes_path(&self, digest: &Digest, bytes: u64) -> PathBuf {
+        self.piece_hashes().join(name_of(digest, bytes))
     }
 
     /// Durably creates the fan-out folder of `path` and returns it.
-    fn make_room(&self, path: &Path) -> Result<PathBuf, StoreError> {
-        let room = path.parent().map_or_else(|| self.whole(), Path::to_owned);
-        if !room.is_dir() {
-            fs::create_dir_all(&room).during("create the folder", &room)?;
+    fn ensure_parent(&self, path: &Path) -> Result<PathBuf, StoreError> {
+        let dir = path.parent().map_or_else(|| self.complete(), Path::to_owned);
+        if !dir.is_dir() {
+            fs::create_dir_all(&dir).during("create the folder", &dir)?;
         }
         // Sync even if it existed: an unsynced write may have created it.
-        sync_folder(&self.whole())?;
-        Ok(room)
+        sync_folder(&self.complete())?;
+        Ok(dir)
     }
 }
 
 /// Runs `make`. If the parent of `path` is missing, creates it and retries.
-fn in_folder<T>(path: &Path, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
+fn with_parent<T>(path: &Path, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match (make(), path.parent()) {
         (Err(error), Some(folder)) if error.kind() == io::ErrorKind::NotFound => {
             fs::create_dir_all(folder)?;

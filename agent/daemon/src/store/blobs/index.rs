@@ -5,23 +5,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::transfer::Outline;
+use groundswell_protocol::transfer::PieceHashes;
 
 use super::error::StoreError;
 
 /// Blobs whose piece hashes are cached. An entry takes 10 KiB for a 20 MB blob, and 2 MiB at most.
-const OUTLINES_CACHED_MAX: usize = 64;
+const CACHE_ENTRIES_MAX: usize = 64;
 
 /// 4 MiB over all entries.
-const OUTLINE_VALUES_CACHED_MAX: usize = 4 * 1024 * 1024 / 32;
+const CACHED_HASHES_MAX: usize = 4 * 1024 * 1024 / 32;
 
 /// Limits on remembered queries, sized for a large and slow publication.
-const ASKED_MAX: usize = 262_144;
-const ASKED_KEPT: Duration = Duration::from_secs(3_600);
+const QUERIES_MAX: usize = 262_144;
+const QUERY_RETENTION: Duration = Duration::from_secs(3_600);
 
-pub(super) type Named = (Digest, u64);
+pub(super) type DigestAndSize = (Digest, u64);
 
-struct Whole {
+struct CompleteBlob {
     bytes: u64,
     /// Verified in full since the store was opened.
     checked: bool,
@@ -31,72 +31,75 @@ struct Whole {
 pub(super) struct Index {
     limit: u64,
     total: u64,
-    whole: BTreeMap<Digest, Whole>,
+    complete: BTreeMap<Digest, CompleteBlob>,
     partial: BTreeSet<(Digest, u64)>,
     /// Partial blobs that have a writer.
     open: BTreeSet<Digest>,
-    outlines: BTreeMap<Digest, (u64, Arc<Outline>)>,
+    piece_hashes: BTreeMap<Digest, (u64, Arc<PieceHashes>)>,
     uses: u64,
     /// When a publisher last asked about each blob.
-    asked: BTreeMap<Digest, Instant>,
+    queried: BTreeMap<Digest, Instant>,
 }
 
 impl Index {
-    pub(super) fn new(limit: u64, whole: Vec<(Digest, u64)>, partial: Vec<(Digest, u64)>) -> Self {
+    pub(super) fn new(limit: u64, complete: Vec<(Digest, u64)>, partial: Vec<(Digest, u64)>) -> Self {
         let sum = |list: &[(Digest, u64)]| list.iter().map(|(_, bytes)| bytes).sum::<u64>();
         Self {
             limit,
-            total: sum(&whole) + sum(&partial),
-            whole: whole
+            total: sum(&complete) + sum(&partial),
+            complete: complete
                 .into_iter()
-                .map(|(digest, bytes)| (digest, Whole { bytes, checked: false, since: Instant::now() }))
+                .map(|(digest, bytes)| {
+                    (digest, CompleteBlob { bytes, checked: false, since: Instant::now() })
+                })
                 .collect(),
             partial: partial.into_iter().collect(),
             open: BTreeSet::new(),
-            outlines: BTreeMap::new(),
+            piece_hashes: BTreeMap::new(),
             uses: 0,
-            asked: BTreeMap::new(),
+            queried: BTreeMap::new(),
         }
     }
 
     /// Whether the blob is complete. Records the query.
-    pub(super) fn ask(&mut self, digest: &Digest) -> bool {
-        if self.asked.len() < ASKED_MAX {
-            self.asked.insert(*digest, Instant::now());
+    pub(super) fn query(&mut self, digest: &Digest) -> bool {
+        if self.queried.len() < QUERIES_MAX {
+            self.queried.insert(*digest, Instant::now());
         }
-        self.whole.contains_key(digest)
+        self.complete.contains_key(digest)
     }
 
     /// The blobs queried after `since`. Forgets older and expired queries.
-    pub(super) fn counted_on(&mut self, since: Option<Instant>) -> BTreeSet<Digest> {
-        let is_recent = |at: &Instant| at.elapsed() < ASKED_KEPT && since.is_none_or(|since| *at > since);
-        self.asked.retain(|_, at| is_recent(at));
-        self.asked.keys().copied().collect()
+    pub(super) fn queried_since(&mut self, since: Option<Instant>) -> BTreeSet<Digest> {
+        let is_recent =
+            |at: &Instant| at.elapsed() < QUERY_RETENTION && since.is_none_or(|since| *at > since);
+        self.queried.retain(|_, at| is_recent(at));
+        self.queried.keys().copied().collect()
     }
 
-    pub(super) fn forget_questions(&mut self, blobs: &BTreeSet<Digest>) {
-        self.asked.retain(|digest, _| !blobs.contains(digest));
+    pub(super) fn forget_queries(&mut self, blobs: &BTreeSet<Digest>) {
+        self.queried.retain(|digest, _| !blobs.contains(digest));
     }
 
-    pub(super) fn whole_digests(&self) -> Vec<Digest> {
-        self.whole.keys().copied().collect()
+    pub(super) fn complete_digests(&self) -> Vec<Digest> {
+        self.complete.keys().copied().collect()
     }
 
     pub(super) fn total(&self) -> u64 {
         self.total
     }
 
-    pub(super) fn whole_bytes(&self, digest: &Digest) -> Option<u64> {
-        self.whole.get(digest).map(|whole| whole.bytes)
+    pub(super) fn complete_bytes(&self, digest: &Digest) -> Option<u64> {
+        self.complete.get(digest).map(|complete| complete.bytes)
     }
 
     pub(super) fn is_checked(&self, digest: &Digest) -> bool {
-        self.whole.get(digest).is_some_and(|whole| whole.checked)
+        self.complete.get(digest).is_some_and(|complete| complete.checked)
     }
 
     pub(super) fn set_checked(&mut self, digest: &Digest) {
-        if let Some(whole) = self.whole.get_mut(digest) {
-            whole.checked = true;
+        if let Some(complete) = self.complete.get_mut(digest) {
+            complete.checked = true;
         }
     }
 
@@ -122,17 +125,21 @@ impl Index {
     }
 
     /// Adds a blob whose bytes were reserved. Releases the reservation if another writer added it first.
-    pub(super) fn enter_whole(&mut self, digest: Digest, bytes: u64) {
-        self.asked.remove(&digest);
-        if self.whole.insert(digest, Whole { bytes, checked: true, since: Instant::now() }).is_some() {
+    pub(super) fn insert_complete(&mut self, digest: Digest, bytes: u64) {
+        self.queried.remove(&digest);
+        if self
+            .complete
+            .insert(digest, CompleteBlob { bytes, checked: true, since: Instant::now() })
+            .is_some()
+        {
             self.release(bytes);
         }
     }
 
-    pub(super) fn forget_whole(&mut self, digest: &Digest) {
-        self.outlines.remove(digest);
-        if let Some(whole) = self.whole.remove(digest) {
-            self.release(whole.bytes);
+    pub(super) fn forget_complete(&mut self, digest: &Digest) {
+        self.piece_hashes.remove(digest);
+        if let Some(complete) = self.complete.remove(digest) {
+            self.release(complete.bytes);
         }
     }
 
@@ -140,55 +147,60 @@ impl Index {
         self.partial.contains(&(digest, bytes))
     }
 
-    pub(super) fn enter_partial(&mut self, digest: Digest, bytes: u64) {
+    pub(super) fn insert_partial(&mut self, digest: Digest, bytes: u64) {
         self.partial.insert((digest, bytes));
     }
 
     /// Also releases the reservation, unless the blob was completed.
-    pub(super) fn forget_partial(&mut self, digest: Digest, bytes: u64, became_whole: bool) {
-        if self.partial.remove(&(digest, bytes)) && !became_whole {
+    pub(super) fn forget_partial(&mut self, digest: Digest, bytes: u64, completed: bool) {
+        if self.partial.remove(&(digest, bytes)) && !completed {
             self.release(bytes);
         }
     }
 
-    pub(super) fn begin(&mut self, digest: Digest) -> Result<(), StoreError> {
+    pub(super) fn begin_write(&mut self, digest: Digest) -> Result<(), StoreError> {
         if self.open.insert(digest) { Ok(()) } else { Err(StoreError::InUse { digest }) }
     }
 
-    pub(super) fn end(&mut self, digest: &Digest) {
+    pub(super) fn end_write(&mut self, digest: &Digest) {
         self.open.remove(digest);
     }
 
     /// The complete and the partial blobs that are not in `keep`, not being written and not newer than `listed_at`.
-    pub(super) fn not_in(&self, keep: &BTreeSet<Digest>, asked: Instant) -> (Vec<Named>, Vec<Named>) {
-        let whole = self.whole.iter().filter(|(_, whole)| whole.since <= asked);
-        let whole = whole.map(|(digest, whole)| (*digest, whole.bytes));
+    pub(super) fn removable(
+        &self,
+        keep: &BTreeSet<Digest>,
+        listed_at: Instant,
+    ) -> (Vec<DigestAndSize>, Vec<DigestAndSize>) {
+        let complete = self.complete.iter().filter(|(_, whole)| whole.since <= listed_at);
+        let complete = complete.map(|(digest, whole)| (*digest, whole.bytes));
         let partial = self.partial.iter().copied().filter(|(digest, _)| !self.open.contains(digest));
         let unwanted = |(digest, _): &(Digest, u64)| !keep.contains(digest);
-        (whole.filter(unwanted).collect(), partial.filter(unwanted).collect())
+        (complete.filter(unwanted).collect(), partial.filter(unwanted).collect())
     }
 
-    pub(super) fn outline(&mut self, digest: &Digest) -> Option<Arc<Outline>> {
+    pub(super) fn piece_hashes(&mut self, digest: &Digest) -> Option<Arc<PieceHashes>> {
         self.uses += 1;
-        let (used, outline) = self.outlines.get_mut(digest)?;
+        let (used, hashes) = self.piece_hashes.get_mut(digest)?;
         *used = self.uses;
-        Some(outline.clone())
+        Some(hashes.clone())
     }
 
     /// Evicts the least recently used entries.
-    pub(super) fn cache_outline(&mut self, outline: &Arc<Outline>) {
+    pub(super) fn cache_piece_hashes(&mut self, hashes: &Arc<PieceHashes>) {
         self.uses += 1;
-        self.outlines.insert(outline.blob(), (self.uses, outline.clone()));
-        while self.outlines.len() > 1 && self.outlines_too_large() {
-            let oldest = self.outlines.iter().min_by_key(|(_, (used, _))| *used).map(|(digest, _)| *digest);
+        self.piece_hashes.insert(hashes.blob(), (self.uses, hashes.clone()));
+        while self.piece_hashes.len() > 1 && self.is_cache_over_limit() {
+            let oldest =
+                self.piece_hashes.iter().min_by_key(|(_, (used, _))| *used).map(|(digest, _)| *digest);
             if let Some(oldest) = oldest {
-                self.outlines.remove(&oldest);
+                self.piece_hashes.remove(&oldest);
             }
         }
     }
 
-    fn outlines_too_large(&self) -> bool {
-        let values: usize = self.outlines.values().map(|(_, outline)| outline.values().len()).sum();
-        self.outlines.len() > OUTLINES_CACHED_MAX || values > OUTLINE_VALUES_CACHED_MAX
+    fn is_cache_over_limit(&self) -> bool {
+        let values: usize = self.piece_hashes.values().map(|(_, outline)| outline.values().len()).sum();
+        self.piece_hashes.len() > CACHE_ENTRIES_MAX || values > CACHED_HASHES_MAX
     }
 }

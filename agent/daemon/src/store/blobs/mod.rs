@@ -26,13 +26,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::transfer::{Outline, OutlineBuilder, piece_range};
+use groundswell_protocol::transfer::{PieceHashes, PieceHashesBuilder, piece_range};
 
 pub use error::StoreError;
 pub use partial::PartialBlob;
 pub use small::SMALL_BYTES_MAX;
 
-use error::During;
+use error::IoContext;
 use folder::Folder;
 use index::Index;
 
@@ -66,47 +66,47 @@ impl BlobStore {
     /// Opens or creates the store. Removes temporary and truncated files, and ignores unknown ones.
     pub fn open(directory: &Path, limits: StoreLimits) -> Result<Self, StoreError> {
         let folder = Folder::open(directory)?;
-        let (whole, partial) = (folder.scan_whole()?, folder.scan_partial()?);
-        folder.sweep_outlines(&whole.iter().chain(&partial).copied().collect())?;
-        let index = Index::new(limits.total_bytes, whole, partial);
+        let (complete, partial) = (folder.scan_complete()?, folder.scan_partial()?);
+        folder.sweep_piece_hashes(&complete.iter().chain(&partial).copied().collect())?;
+        let index = Index::new(limits.total_bytes, complete, partial);
         Ok(Self { inner: Arc::new(Inner { folder, index: Mutex::new(index) }) })
     }
 
     /// Whether the blob is complete. Records the query for [`Self::queried_since`], since the publisher will skip the
     /// upload.
-    pub fn has(&self, digest: &Digest) -> bool {
-        self.inner.index().ask(digest)
+    pub fn query(&self, digest: &Digest) -> bool {
+        self.inner.index().query(digest)
     }
 
-    pub fn is_whole(&self, digest: &Digest) -> bool {
+    pub fn is_complete(&self, digest: &Digest) -> bool {
         self.bytes(digest).is_some()
     }
 
     /// The blobs queried after `since` and not uploaded afterwards. A publisher skips blobs that the store or a slot
     /// has, and until its manifest arrives nothing else protects them from removal.
-    pub fn counted_on(&self, since: Option<Instant>) -> BTreeSet<Digest> {
-        self.inner.index().counted_on(since)
+    pub fn queried_since(&self, since: Option<Instant>) -> BTreeSet<Digest> {
+        self.inner.index().queried_since(since)
     }
 
-    pub fn forget_questions(&self, blobs: &BTreeSet<Digest>) {
-        self.inner.index().forget_questions(blobs);
+    pub fn forget_queries(&self, blobs: &BTreeSet<Digest>) {
+        self.inner.index().forget_queries(blobs);
     }
 
     /// The size of a complete blob.
     pub fn bytes(&self, digest: &Digest) -> Option<u64> {
-        self.inner.index().whole_bytes(digest)
+        self.inner.index().complete_bytes(digest)
     }
 
     /// The complete blobs.
     pub fn digests(&self) -> Vec<Digest> {
-        self.inner.index().whole_digests()
+        self.inner.index().complete_digests()
     }
 
     /// Checks that `bytes` more fit within the limit and on a writable disk, so that a fetch can fail early. Reserves
     /// nothing.
-    pub fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
+    pub fn check_space(&self, bytes: u64) -> Result<(), StoreError> {
         self.inner.index().check(bytes)?;
-        self.inner.folder.check_room(bytes)
+        self.inner.folder.check_space(bytes)
     }
 
     /// Bytes stored or reserved.
@@ -116,12 +116,12 @@ impl BlobStore {
 
     /// Stores `content`, unless present, and returns its digest.
     pub fn insert(&self, content: &[u8]) -> Result<Digest, StoreError> {
-        let outline = Outline::of(content)?;
-        self.store(outline.blob(), outline.bytes(), |file| {
-            file.write_all(content).during("write", file_path(&outline.blob()).as_ref())?;
-            Ok(outline.clone())
+        let hashes = PieceHashes::of(content)?;
+        self.store(hashes.blob(), hashes.bytes(), |file| {
+            file.write_all(content).during("write", display_name(&hashes.blob()).as_ref())?;
+            Ok(hashes.clone())
         })?;
-        Ok(outline.blob())
+        Ok(hashes.blob())
     }
 
     /// Streams a blob into the store, verifying its size and digest. Reads nothing if it is present.
@@ -138,7 +138,7 @@ impl BlobStore {
         let mut content = Vec::with_capacity(usize::try_from(bytes + 1).unwrap_or(0));
         let read = self.open_file(digest, bytes)?.take(bytes + 1).read_to_end(&mut content);
         if read.is_err() || Digest::of(&content) != *digest {
-            return Err(self.damaged(digest, bytes));
+            return Err(self.discard_damaged(digest, bytes));
         }
         self.inner.index().set_checked(digest);
         Ok(Some(content))
@@ -149,42 +149,42 @@ impl BlobStore {
         let Some(bytes) = self.bytes(digest) else { return Ok(None) };
         let file = self.open_file(digest, bytes)?;
         if !self.inner.index().is_checked(digest) {
-            self.read_through(&file, digest, bytes)?;
+            self.verify_file(&file, digest, bytes)?;
         }
         Ok(Some(file))
     }
 
     /// Piece number `piece` of a blob, verified; `None` if the blob is not here or has no such piece.
     pub fn read_piece(&self, digest: &Digest, piece: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        let Some(outline) = self.outline(digest)? else { return Ok(None) };
-        let Some((offset, length)) = piece_range(outline.bytes(), piece) else { return Ok(None) };
+        let Some(hashes) = self.piece_hashes(digest)? else { return Ok(None) };
+        let Some((offset, length)) = piece_range(hashes.bytes(), piece) else { return Ok(None) };
         let mut data = vec![0; length as usize];
-        let read = self.open_file(digest, outline.bytes())?.read_exact_at(&mut data, offset);
-        if read.is_err() || !outline.verify(piece, &data) {
-            return Err(self.damaged(digest, outline.bytes()));
+        let read = self.open_file(digest, hashes.bytes())?.read_exact_at(&mut data, offset);
+        if read.is_err() || !hashes.verify(piece, &data) {
+            return Err(self.discard_damaged(digest, hashes.bytes()));
         }
         Ok(Some(data))
     }
 
     /// The piece hashes of a complete blob: cached in memory or on disk, or else computed.
-    pub fn outline(&self, digest: &Digest) -> Result<Option<Arc<Outline>>, StoreError> {
+    pub fn piece_hashes(&self, digest: &Digest) -> Result<Option<Arc<PieceHashes>>, StoreError> {
         let (cached, bytes) = {
             let mut index = self.inner.index();
-            (index.outline(digest), index.whole_bytes(digest))
+            (index.piece_hashes(digest), index.complete_bytes(digest))
         };
         let Some(bytes) = bytes else { return Ok(None) };
         if cached.is_some() {
             return Ok(cached);
         }
-        let outline = match self.inner.folder.load_outline(digest, bytes) {
-            Some(outline) => Arc::new(outline),
+        let hashes = match self.inner.folder.load_piece_hashes(digest, bytes) {
+            Some(hashes) => Arc::new(hashes),
             None => {
                 let file = self.open_file(digest, bytes)?;
-                self.read_through(&file, digest, bytes)?
+                self.verify_file(&file, digest, bytes)?
             }
         };
-        self.inner.index().cache_outline(&outline);
-        Ok(Some(outline))
+        self.inner.index().cache_piece_hashes(&hashes);
+        Ok(Some(hashes))
     }
 
     /// Starts or resumes writing a blob piece by piece, verifying pieces from an earlier run. Reserves the full size. A
@@ -196,16 +196,16 @@ impl BlobStore {
     /// Removes every blob that is not in `keep`, except unfinished ones that are being written. Goes on
     /// after a file that cannot be removed and returns the first such error.
     pub fn retain(&self, keep: &BTreeSet<Digest>) -> Result<(), StoreError> {
-        self.retain_of(keep, Instant::now())
+        self.retain_as_of(keep, Instant::now())
     }
 
     /// Like [`Self::retain`], but also keeps blobs that arrived after `listed_at`.
-    pub fn retain_of(&self, keep: &BTreeSet<Digest>, asked: Instant) -> Result<(), StoreError> {
-        let (whole, partial) = self.inner.index().not_in(keep, asked);
+    pub fn retain_as_of(&self, keep: &BTreeSet<Digest>, listed_at: Instant) -> Result<(), StoreError> {
+        let (complete, partial) = self.inner.index().removable(keep, listed_at);
         let mut outcome = Ok(());
-        for (digest, bytes) in whole {
-            self.inner.index().forget_whole(&digest);
-            outcome = outcome.and(self.inner.folder.remove_whole(&digest, bytes));
+        for (digest, bytes) in complete {
+            self.inner.index().forget_complete(&digest);
+            outcome = outcome.and(self.inner.folder.remove_complete(&digest, bytes));
         }
         for (digest, bytes) in partial {
             self.inner.index().forget_partial(digest, bytes, false);
@@ -219,21 +219,21 @@ impl BlobStore {
         &self,
         digest: Digest,
         bytes: u64,
-        fill: impl FnOnce(&mut File) -> Result<Outline, StoreError>,
+        fill: impl FnOnce(&mut File) -> Result<PieceHashes, StoreError>,
     ) -> Result<(), StoreError> {
-        if self.is_whole(&digest) {
+        if self.is_complete(&digest) {
             return Ok(());
         }
         self.inner.index().reserve(bytes)?;
         let written = self.inner.folder.new_file().and_then(|mut file| {
-            let outline = fill(file.as_file_mut())?;
+            let hashes = fill(file.as_file_mut())?;
             self.inner.folder.publish(file, &digest, bytes)?;
-            Ok(outline)
+            Ok(hashes)
         });
         match written {
-            Ok(outline) => {
-                self.inner.index().enter_whole(digest, bytes);
-                self.inner.keep_outline(&outline);
+            Ok(hashes) => {
+                self.inner.index().insert_complete(digest, bytes);
+                self.inner.try_save_piece_hashes(&hashes);
                 Ok(())
             }
             Err(refused) => {
@@ -244,26 +244,26 @@ impl BlobStore {
     }
 
     fn open_file(&self, digest: &Digest, bytes: u64) -> Result<File, StoreError> {
-        let path = self.inner.folder.whole_path(digest, bytes);
+        let path = self.inner.folder.complete_path(digest, bytes);
         match File::open(&path) {
-            Err(error) if !super::is_out_of_resources(&error) => Err(self.damaged(digest, bytes)),
+            Err(error) if !super::is_out_of_resources(&error) => Err(self.discard_damaged(digest, bytes)),
             opened => opened.during("open", &path),
         }
     }
 
     /// Hashes the whole file. The result is trusted until the store is reopened.
-    fn read_through(&self, file: &File, digest: &Digest, bytes: u64) -> Result<Arc<Outline>, StoreError> {
-        let outline = outline_of(file, 0, bytes).ok().filter(|outline| outline.blob() == *digest);
-        let Some(outline) = outline else { return Err(self.damaged(digest, bytes)) };
+    fn verify_file(&self, file: &File, digest: &Digest, bytes: u64) -> Result<Arc<PieceHashes>, StoreError> {
+        let hashes = hash_file_range(file, 0, bytes).ok().filter(|outline| outline.blob() == *digest);
+        let Some(hashes) = hashes else { return Err(self.discard_damaged(digest, bytes)) };
         self.inner.index().set_checked(digest);
-        self.inner.keep_outline(&outline);
-        Ok(Arc::new(outline))
+        self.inner.try_save_piece_hashes(&hashes);
+        Ok(Arc::new(hashes))
     }
 
     /// Removes a corrupt blob and returns the error to report.
-    fn damaged(&self, digest: &Digest, bytes: u64) -> StoreError {
-        self.inner.index().forget_whole(digest);
-        if let Err(refused) = self.inner.folder.remove_whole(digest, bytes) {
+    fn discard_damaged(&self, digest: &Digest, bytes: u64) -> StoreError {
+        self.inner.index().forget_complete(digest);
+        if let Err(refused) = self.inner.folder.remove_complete(digest, bytes) {
             tracing::warn!(blob = %digest.short(), error = %refused, "a damaged blob cannot be removed");
         }
         StoreError::Damaged { digest: *digest }
@@ -272,16 +272,16 @@ impl BlobStore {
 
 impl Inner {
     /// The file is only a cache, so failure is harmless.
-    fn keep_outline(&self, outline: &Outline) {
-        if let Err(refused) = self.folder.save_outline(outline) {
-            tracing::debug!(blob = %outline.blob().short(), error = %refused, "could not save piece hashes");
+    fn try_save_piece_hashes(&self, hashes: &PieceHashes) {
+        if let Err(refused) = self.folder.save_piece_hashes(hashes) {
+            tracing::debug!(blob = %hashes.blob().short(), error = %refused, "could not save piece hashes");
         }
     }
 }
 
 /// Computes the piece hashes and digest of a file range.
-pub(crate) fn outline_of(file: &File, offset: u64, bytes: u64) -> Result<Outline, StoreError> {
-    let mut builder = OutlineBuilder::new(bytes)?;
+pub(crate) fn hash_file_range(file: &File, offset: u64, bytes: u64) -> Result<PieceHashes, StoreError> {
+    let mut builder = PieceHashesBuilder::new(bytes)?;
     let mut data = Vec::new();
     let mut at = offset;
     while let Some(length) = builder.next_length().filter(|length| *length > 0) {
@@ -298,8 +298,8 @@ fn copy_verified(
     file: &mut File,
     expected: Digest,
     bytes: u64,
-) -> Result<Outline, StoreError> {
-    let mut builder = OutlineBuilder::new(bytes)?;
+) -> Result<PieceHashes, StoreError> {
+    let mut builder = PieceHashesBuilder::new(bytes)?;
     let wrong = |why: String| StoreError::WrongContent { expected, why };
     let mut data = Vec::new();
     while let Some(length) = builder.next_length().filter(|length| *length > 0) {
@@ -309,19 +309,19 @@ fn copy_verified(
             return Err(wrong(format!("it ended before its announced {bytes} bytes")));
         }
         builder.push(&data)?;
-        file.write_all(&data).during("write", file_path(&expected).as_ref())?;
+        file.write_all(&data).during("write", display_name(&expected).as_ref())?;
     }
     if reader.read(&mut [0]).map_err(StoreError::Source)? != 0 {
         return Err(wrong(format!("it is longer than its announced {bytes} bytes")));
     }
-    let outline = builder.finish()?;
-    if outline.blob() != expected {
-        return Err(wrong(format!("its digest is {}", outline.blob())));
+    let hashes = builder.finish()?;
+    if hashes.blob() != expected {
+        return Err(wrong(format!("its digest is {}", hashes.blob())));
     }
-    Ok(outline)
+    Ok(hashes)
 }
 
 /// Names a temporary file in errors, since its real name is random.
-fn file_path(digest: &Digest) -> String {
+fn display_name(digest: &Digest) -> String {
     format!("blob {}", digest.short())
 }

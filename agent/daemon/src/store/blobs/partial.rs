@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::{
-    BLOB_BYTES_MAX, Outline, OutlineError, PIECE_BYTES, PieceSet, piece_count, piece_range,
+    BLOB_BYTES_MAX, PIECE_BYTES, PieceHashes, PieceHashesError, PieceSet, piece_count, piece_range,
 };
 use rustix::fs::SeekFrom;
 
-use super::error::{During, StoreError};
+use super::error::{IoContext, StoreError};
 use super::{BlobStore, Inner, SMALL_BYTES_MAX};
 
 /// An unfinished blob. Dropping it keeps what is on disk for the next [`BlobStore::partial`].
@@ -26,12 +26,12 @@ pub struct PartialBlob {
 }
 
 struct State {
-    outline: Option<Arc<Outline>>,
+    piece_hashes: Option<Arc<PieceHashes>>,
     held: PieceSet,
-    place: Place,
+    storage: Storage,
 }
 
-enum Place {
+enum Storage {
     /// A single piece, in memory.
     Memory(Option<Vec<u8>>),
     Disk {
@@ -45,13 +45,13 @@ enum Place {
 impl PartialBlob {
     pub(super) fn open(store: Arc<Inner>, digest: Digest, bytes: u64) -> Result<Self, StoreError> {
         if bytes > BLOB_BYTES_MAX {
-            return Err(OutlineError::TooLarge(bytes).into());
+            return Err(PieceHashesError::TooLarge(bytes).into());
         }
-        store.index().begin(digest)?;
+        store.index().begin_write(digest)?;
         match State::open(&store, digest, bytes) {
             Ok(state) => Ok(Self { store, digest, bytes, state: Mutex::new(state) }),
             Err(refused) => {
-                store.index().end(&digest);
+                store.index().end_write(&digest);
                 Err(refused)
             }
         }
@@ -72,8 +72,8 @@ impl PartialBlob {
     }
 
     /// `None` until they are known.
-    pub fn outline(&self) -> Option<Arc<Outline>> {
-        self.state().outline.clone()
+    pub fn piece_hashes(&self) -> Option<Arc<PieceHashes>> {
+        self.state().piece_hashes.clone()
     }
 
     /// The pieces that are here and verified.
@@ -82,26 +82,27 @@ impl PartialBlob {
     }
 
     /// Saves the piece hashes, which are needed to write pieces and to verify them after a restart.
-    pub fn set_outline(&self, outline: Arc<Outline>) -> Result<(), StoreError> {
-        if outline.blob() != self.digest || outline.bytes() != self.bytes {
-            let why = format!("the piece hashes belong to blob {:?} of {} bytes", outline.blob(), outline.bytes());
+    pub fn set_piece_hashes(&self, hashes: Arc<PieceHashes>) -> Result<(), StoreError> {
+        if hashes.blob() != self.digest || hashes.bytes() != self.bytes {
+            let why =
+                format!("the piece hashes belong to blob {:?} of {} bytes", hashes.blob(), hashes.bytes());
             return Err(StoreError::WrongContent { expected: self.digest, why });
         }
-        self.store.folder.save_outline(&outline)?;
-        self.state().outline = Some(outline);
+        self.store.folder.save_piece_hashes(&hashes)?;
+        self.state().piece_hashes = Some(hashes);
         Ok(())
     }
 
     /// Writes one piece, if it verifies. It can be read and served at once.
     pub fn write(&self, piece: u32, data: Vec<u8>) -> Result<(), StoreError> {
         let wrong = |why: &str| StoreError::WrongContent { expected: self.digest, why: why.to_owned() };
-        let outline = self.outline().ok_or_else(|| wrong("its piece hashes are not known yet"))?;
-        if !outline.verify(piece, &data) {
+        let hashes = self.piece_hashes().ok_or_else(|| wrong("its piece hashes are not known yet"))?;
+        if !hashes.verify(piece, &data) {
             return Err(wrong(&format!("piece {piece} does not verify")));
         }
-        let target = match &self.state().place {
-            Place::Disk { file, path } => Some((file.clone(), path.clone())),
-            Place::Memory(_) | Place::Stored => None,
+        let target = match &self.state().storage {
+            Storage::Disk { file, path } => Some((file.clone(), path.clone())),
+            Storage::Memory(_) | Storage::Stored => None,
         };
         if let Some((file, path)) = target {
             let offset = u64::from(piece) * u64::from(PIECE_BYTES);
@@ -110,7 +111,7 @@ impl PartialBlob {
             return Ok(());
         }
         let mut state = self.state();
-        if let Place::Memory(memory) = &mut state.place {
+        if let Storage::Memory(memory) = &mut state.storage {
             *memory = Some(data);
             state.held.insert(piece);
         }
@@ -120,22 +121,22 @@ impl PartialBlob {
     /// Reads and verifies a piece; `None` if absent. A corrupt piece is dropped and reported as
     /// [`StoreError::Damaged`].
     pub fn read(&self, piece: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        let (file, outline) = {
+        let (file, hashes) = {
             let state = self.state();
             if !state.held.contains(piece) {
                 return Ok(None);
             }
-            match (&state.place, &state.outline) {
-                (Place::Memory(data), _) => return Ok(data.clone()),
-                (Place::Disk { file, .. }, Some(outline)) => (file.clone(), outline.clone()),
-                (Place::Disk { .. }, None) => return Ok(None),
-                (Place::Stored, _) => {
+            match (&state.storage, &state.piece_hashes) {
+                (Storage::Memory(data), _) => return Ok(data.clone()),
+                (Storage::Disk { file, .. }, Some(outline)) => (file.clone(), outline.clone()),
+                (Storage::Disk { .. }, None) => return Ok(None),
+                (Storage::Stored, _) => {
                     drop(state);
                     return BlobStore { inner: self.store.clone() }.read_piece(&self.digest, piece);
                 }
             }
         };
-        match read_verified(&file, &outline, piece) {
+        match read_verified(&file, &hashes, piece) {
             Some(data) => Ok(Some(data)),
             None => {
                 self.state().held.remove(piece);
@@ -151,20 +152,20 @@ impl PartialBlob {
             let why = format!("only {:?} pieces are here", state.held);
             return Err(StoreError::WrongContent { expected: self.digest, why });
         }
-        match &mut state.place {
-            Place::Stored => return Ok(()),
-            Place::Memory(data) => {
+        match &mut state.storage {
+            Storage::Stored => return Ok(()),
+            Storage::Memory(data) => {
                 BlobStore { inner: self.store.clone() }
                     .insert_unsynced(self.digest, data.as_deref().unwrap_or_default())?;
             }
-            Place::Disk { file, .. } => {
+            Storage::Disk { file, .. } => {
                 self.store.folder.promote(file, &self.digest, self.bytes)?;
                 let mut index = self.store.index();
                 index.forget_partial(self.digest, self.bytes, true);
-                index.enter_whole(self.digest, self.bytes);
+                index.insert_complete(self.digest, self.bytes);
             }
         }
-        state.place = Place::Stored;
+        state.storage = Storage::Stored;
         Ok(())
     }
 
@@ -175,32 +176,32 @@ impl PartialBlob {
 
 impl Drop for PartialBlob {
     fn drop(&mut self) {
-        self.store.index().end(&self.digest);
+        self.store.index().end_write(&self.digest);
     }
 }
 
 impl State {
     fn open(store: &Inner, digest: Digest, bytes: u64) -> Result<Self, StoreError> {
         let held = PieceSet::none(piece_count(bytes));
-        if let Some(outline) = Outline::single(digest, bytes) {
-            return Ok(Self { outline: Some(Arc::new(outline)), held, place: Place::Memory(None) });
+        if let Some(hashes) = PieceHashes::single(digest, bytes) {
+            return Ok(Self { piece_hashes: Some(Arc::new(hashes)), held, storage: Storage::Memory(None) });
         }
         let path = store.folder.partial_path(&digest, bytes);
         if !store.index().has_partial(digest, bytes) {
             if bytes > SMALL_BYTES_MAX {
-                store.folder.check_room(bytes)?;
+                store.folder.check_space(bytes)?;
             }
             store.index().reserve(bytes)?;
-            store.index().enter_partial(digest, bytes);
+            store.index().insert_partial(digest, bytes);
         }
         let file = open_sized(&path, bytes).inspect_err(|_| {
             if !path.exists() {
                 store.index().forget_partial(digest, bytes, false);
             }
         })?;
-        let outline = store.folder.load_outline(&digest, bytes).map(Arc::new);
-        let held = outline.as_deref().map_or(held, |outline| pieces_on_disk(&file, outline));
-        Ok(Self { outline, held, place: Place::Disk { file: Arc::new(file), path } })
+        let hashes = store.folder.load_piece_hashes(&digest, bytes).map(Arc::new);
+        let held = hashes.as_deref().map_or(held, |hashes| pieces_on_disk(&file, hashes));
+        Ok(Self { piece_hashes: hashes, held, storage: Storage::Disk { file: Arc::new(file), path } })
     }
 }
 
@@ -212,17 +213,17 @@ fn open_sized(path: &std::path::Path, bytes: u64) -> Result<File, StoreError> {
 }
 
 /// The pieces that verify; holes of the sparse file are skipped unread.
-fn pieces_on_disk(file: &File, outline: &Outline) -> PieceSet {
-    let mut held = PieceSet::none(outline.pieces());
+fn pieces_on_disk(file: &File, hashes: &PieceHashes) -> PieceSet {
+    let mut held = PieceSet::none(hashes.pieces());
     let mut at = 0;
     // A file system without `SEEK_DATA` support reports everything as data.
     while let Ok(data) = rustix::fs::seek(file, SeekFrom::Data(at)) {
         let first = data / u64::from(PIECE_BYTES);
         let Ok(piece) = u32::try_from(first) else { break };
-        if piece >= outline.pieces() {
+        if piece >= hashes.pieces() {
             break;
         }
-        if read_verified(file, outline, piece).is_some() {
+        if read_verified(file, hashes, piece).is_some() {
             held.insert(piece);
         }
         at = (first + 1) * u64::from(PIECE_BYTES);
@@ -230,9 +231,9 @@ fn pieces_on_disk(file: &File, outline: &Outline) -> PieceSet {
     held
 }
 
-fn read_verified(file: &File, outline: &Outline, piece: u32) -> Option<Vec<u8>> {
-    let (offset, length) = piece_range(outline.bytes(), piece)?;
+fn read_verified(file: &File, hashes: &PieceHashes, piece: u32) -> Option<Vec<u8>> {
+    let (offset, length) = piece_range(hashes.bytes(), piece)?;
     let mut data = vec![0; length as usize];
     file.read_exact_at(&mut data, offset).ok()?;
-    outline.verify(piece, &data).then_some(data)
+    hashes.verify(piece, &data).then_some(data)
 }

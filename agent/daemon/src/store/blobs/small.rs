@@ -7,7 +7,7 @@ use std::io::Write;
 
 use groundswell_protocol::digest::Digest;
 
-use super::error::During;
+use super::error::IoContext;
 use super::{BlobStore, StoreError};
 
 /// Every chunk counts as small.
@@ -27,7 +27,7 @@ impl BlobStore {
                     why: format!("its digest is {found}"),
                 });
             }
-            if !self.is_whole(digest) {
+            if !self.is_complete(digest) {
                 new.push((*digest, content.as_ref()));
             }
         }
@@ -37,14 +37,14 @@ impl BlobStore {
             return new.iter().try_for_each(|(_, content)| self.insert(content).map(drop));
         }
         self.inner.index().reserve(bytes)?;
-        self.write_together(&new).inspect_err(|_| self.inner.index().release(bytes))?;
+        self.write_batch(&new).inspect_err(|_| self.inner.index().release(bytes))?;
         for (digest, content) in new {
-            self.inner.index().enter_whole(digest, content.len() as u64);
+            self.inner.index().insert_complete(digest, content.len() as u64);
         }
         Ok(())
     }
 
-    fn write_together(&self, blobs: &[(Digest, &[u8])]) -> Result<(), StoreError> {
+    fn write_batch(&self, blobs: &[(Digest, &[u8])]) -> Result<(), StoreError> {
         let mut written = Vec::new();
         for (digest, content) in blobs {
             let mut file = self.inner.folder.new_file()?;
@@ -56,7 +56,7 @@ impl BlobStore {
 
     /// Stores a verified blob that can be fetched again, without waiting for the disk.
     pub(super) fn insert_unsynced(&self, digest: Digest, content: &[u8]) -> Result<(), StoreError> {
-        if self.is_whole(&digest) {
+        if self.is_complete(&digest) {
             return Ok(());
         }
         let bytes = content.len() as u64;
@@ -66,7 +66,7 @@ impl BlobStore {
             self.inner.index().release(bytes);
             return self.insert(content).map(drop);
         }
-        self.inner.index().enter_whole(digest, bytes);
+        self.inner.index().insert_complete(digest, bytes);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::*;
 
 const PIECE: usize = groundswell_protocol::transfer::PIECE_BYTES as usize;
-const ROOMY: StoreLimits = StoreLimits { total_bytes: 1 << 30 };
+const LARGE_LIMIT: StoreLimits = StoreLimits { total_bytes: 1 << 30 };
 
 fn content(bytes: usize, seed: u8) -> Vec<u8> {
     let mut content = vec![0; bytes];
@@ -18,12 +18,12 @@ fn content(bytes: usize, seed: u8) -> Vec<u8> {
 }
 
 fn store(folder: &TempDir) -> BlobStore {
-    BlobStore::open(folder.path(), ROOMY).unwrap()
+    BlobStore::open(folder.path(), LARGE_LIMIT).unwrap()
 }
 
 fn file_of(folder: &TempDir, content: &[u8]) -> PathBuf {
     let digest = Digest::of(content);
-    Folder::open(folder.path()).unwrap().whole_path(&digest, content.len() as u64)
+    Folder::open(folder.path()).unwrap().complete_path(&digest, content.len() as u64)
 }
 
 fn files_below(folder: &Path) -> Vec<PathBuf> {
@@ -50,7 +50,7 @@ fn blobs_of_all_sizes_survive_reopening() {
         let mut through_file = Vec::new();
         again.open_blob(&digest).unwrap().unwrap().read_to_end(&mut through_file).unwrap();
         assert_eq!(&through_file, blob);
-        let pieces = again.outline(&digest).unwrap().unwrap().pieces();
+        let pieces = again.piece_hashes(&digest).unwrap().unwrap().pieces();
         let by_piece: Vec<u8> =
             (0..pieces).flat_map(|piece| again.read_piece(&digest, piece).unwrap().unwrap()).collect();
         assert_eq!(&by_piece, blob);
@@ -59,7 +59,7 @@ fn blobs_of_all_sizes_survive_reopening() {
 }
 
 #[test]
-fn an_import_of_other_bytes_leaves_nothing() {
+fn import_of_wrong_content_leaves_nothing() {
     let folder = TempDir::new().unwrap();
     let store = store(&folder);
     let right = content(3 * PIECE, 1);
@@ -71,7 +71,7 @@ fn an_import_of_other_bytes_leaves_nothing() {
         assert!(matches!(store.import(wrong, digest, bytes), Err(StoreError::WrongContent { .. })));
     }
     assert!(matches!(store.import(&right[..], digest, u64::MAX), Err(StoreError::Quota { .. })));
-    assert!(!store.has(&digest) && store.total_bytes() == 0);
+    assert!(!store.query(&digest) && store.total_bytes() == 0);
     assert_eq!(files_below(folder.path()), Vec::<PathBuf>::new());
 }
 
@@ -94,7 +94,7 @@ fn many_blobs_are_imported_all_or_none() {
 }
 
 #[test]
-fn all_chunks_that_a_power_cut_damaged_are_found_with_the_first() {
+fn one_damaged_chunk_triggers_a_check_of_all_others() {
     let folder = TempDir::new().unwrap();
     let chunks = [1, 2, 3, 4].map(|seed| content(1_000, seed));
     for chunk in &chunks {
@@ -109,7 +109,7 @@ fn all_chunks_that_a_power_cut_damaged_are_found_with_the_first() {
 }
 
 #[test]
-fn a_full_quota_is_said_and_leaves_what_was_there() {
+fn exceeding_the_quota_fails_and_keeps_existing_blobs() {
     let folder = TempDir::new().unwrap();
     let store = BlobStore::open(folder.path(), StoreLimits { total_bytes: 100_000 }).unwrap();
     let kept = store.insert(&content(60_000, 1)).unwrap();
@@ -121,11 +121,11 @@ fn a_full_quota_is_said_and_leaves_what_was_there() {
     assert!(store.read(&kept).unwrap().is_some());
     store.retain(&BTreeSet::new()).unwrap();
     store.insert(&content(60_000, 2)).unwrap();
-    assert!(!store.has(&kept));
+    assert!(!store.query(&kept));
 }
 
 #[test]
-fn garbage_in_the_folder_is_neither_served_nor_in_the_way() {
+fn stray_and_truncated_files_are_not_served_and_block_nothing() {
     let folder = TempDir::new().unwrap();
     let good = content(2 * PIECE, 1);
     let truncated = content(3 * PIECE, 2);
@@ -144,7 +144,7 @@ fn garbage_in_the_folder_is_neither_served_nor_in_the_way() {
     fs::create_dir_all(misplaced.parent().unwrap()).unwrap();
     fs::write(misplaced, &good).unwrap();
     let again = store(&folder);
-    assert!(!again.has(&Digest::of(&truncated)));
+    assert!(!again.query(&Digest::of(&truncated)));
     assert_eq!(files_below(&folder.path().join("outlines")).len(), 2, "the good blob's, and the junk");
     assert_eq!(again.total_bytes(), good.len() as u64);
     assert_eq!(again.read(&Digest::of(&good)).unwrap(), Some(good));
@@ -169,19 +169,19 @@ fn a_blob_changed_on_disk_is_never_handed_out() {
         fs::write(file_of(&folder, &blob), changed).unwrap();
         let again = store(&folder);
         assert!(matches!(reading(&again, &digest), Some(StoreError::Damaged { .. })));
-        assert!(!again.has(&digest) && again.total_bytes() == 0);
+        assert!(!again.query(&digest) && again.total_bytes() == 0);
     }
 }
 
 #[test]
-fn a_spoilt_outline_file_is_made_anew() {
+fn corrupt_piece_hashes_are_recomputed() {
     let folder = TempDir::new().unwrap();
     let blob = content(4 * PIECE, 1);
     let digest = store(&folder).insert(&blob).unwrap();
-    for outline in files_below(&folder.path().join("outlines")) {
-        let mut values = fs::read(&outline).unwrap();
+    for hashes in files_below(&folder.path().join("outlines")) {
+        let mut values = fs::read(&hashes).unwrap();
         values[40] ^= 1;
-        fs::write(outline, values).unwrap();
+        fs::write(hashes, values).unwrap();
     }
     assert_eq!(store(&folder).read_piece(&digest, 3).unwrap().unwrap(), blob[3 * PIECE..]);
 }
@@ -196,12 +196,12 @@ fn an_unfinished_blob_resumes_with_the_pieces_that_verify() {
     let partial = first.partial(digest, bytes).unwrap();
     assert!(matches!(first.partial(digest, bytes), Err(StoreError::InUse { .. })));
     assert!(partial.write(0, piece(0)).is_err(), "nothing can be written before the piece hashes are known");
-    partial.set_outline(Arc::new(Outline::of(&blob).unwrap())).unwrap();
+    partial.set_piece_hashes(Arc::new(PieceHashes::of(&blob).unwrap())).unwrap();
     for number in [0, 3, 6] {
         partial.write(number, piece(number as usize)).unwrap();
     }
     assert!(matches!(partial.write(1, piece(2)), Err(StoreError::WrongContent { .. })));
-    assert!(partial.finish().is_err() && !first.has(&digest));
+    assert!(partial.finish().is_err() && !first.query(&digest));
     drop((partial, first));
 
     let path = Folder::open(folder.path()).unwrap().partial_path(&digest, bytes);
@@ -227,7 +227,7 @@ fn an_unfinished_blob_resumes_with_the_pieces_that_verify() {
 }
 
 #[test]
-fn single_pieces_wait_in_memory_and_empty_blobs_are_blobs() {
+fn single_piece_and_empty_blobs_can_be_written_by_piece() {
     let folder = TempDir::new().unwrap();
     let store = store(&folder);
     for blob in [content(500, 1), Vec::new()] {
@@ -241,18 +241,18 @@ fn single_pieces_wait_in_memory_and_empty_blobs_are_blobs() {
 }
 
 #[test]
-fn no_room_and_a_disk_that_cannot_be_written_are_said_before_anything_is_fetched() {
+fn full_or_unwritable_disk_is_reported_before_fetching() {
     let folder = TempDir::new().unwrap();
     let store = BlobStore::open(folder.path(), StoreLimits { total_bytes: u64::MAX }).unwrap();
     let disk = rustix::fs::statvfs(folder.path()).unwrap();
     let free = disk.f_bavail * disk.f_frsize;
-    store.check_room(1 << 20).unwrap();
-    assert!(store.check_room(free.saturating_mul(2)).unwrap_err().is_no_space());
+    store.check_space(1 << 20).unwrap();
+    assert!(store.check_space(free.saturating_mul(2)).unwrap_err().is_no_space());
     let small = BlobStore::open(&folder.path().join("small"), StoreLimits { total_bytes: 1000 }).unwrap();
-    assert!(matches!(small.check_room(1001), Err(StoreError::Quota { needed: 1001, .. })));
+    assert!(matches!(small.check_space(1001), Err(StoreError::Quota { needed: 1001, .. })));
     // As on a read-only disk, and unlike permissions, this stops the superuser too.
     fs::remove_dir(folder.path().join("incoming")).unwrap();
-    let refused = store.check_room(1).unwrap_err();
+    let refused = store.check_space(1).unwrap_err();
     assert!(matches!(refused, StoreError::Disk { .. }) && !refused.is_no_space(), "{refused}");
     assert!(store.partial(Digest::of(b"a blob"), 1 << 20).is_err());
     assert_eq!(store.total_bytes(), 0, "nothing is set aside for it");
@@ -268,7 +268,7 @@ fn retain_keeps_what_is_wanted_and_what_is_being_written() {
     let open = store.partial(Digest::of(&writing), writing.len() as u64).unwrap();
     drop(store.partial(Digest::of(&left), left.len() as u64).unwrap());
     store.retain(&BTreeSet::from([kept])).unwrap();
-    assert!(store.has(&kept) && !store.has(&dropped));
+    assert!(store.query(&kept) && !store.query(&dropped));
     assert_eq!(store.total_bytes(), 10 + writing.len() as u64);
     assert_eq!(files_below(&folder.path().join("partial")).len(), 1);
     drop(open);
@@ -286,11 +286,11 @@ proptest! {
         let digest = store(&folder).insert(&blob).unwrap();
         let files = files_below(folder.path());
         let path = &files[at.index(files.len())];
-        let mut spoilt = fs::read(path).unwrap();
-        let from = at.index(spoilt.len());
-        if cut { spoilt.truncate(from); }
-        spoilt.splice(from..spoilt.len().min(from + bytes.len()), bytes);
-        fs::write(path, spoilt).unwrap();
+        let mut corrupted = fs::read(path).unwrap();
+        let from = at.index(corrupted.len());
+        if cut { corrupted.truncate(from); }
+        corrupted.splice(from..corrupted.len().min(from + bytes.len()), bytes);
+        fs::write(path, corrupted).unwrap();
         let again = store(&folder);
         for piece in 0..3 {
             if let Ok(Some(data)) = again.read_piece(&digest, piece) {
@@ -308,10 +308,10 @@ const CHILD_FOLDER: &str = "GROUNDSWELL_TEST_CHILD_FOLDER";
 #[test]
 fn a_child_that_writes_until_it_is_killed() {
     let Some(folder) = std::env::var_os(CHILD_FOLDER) else { return };
-    let store = BlobStore::open(Path::new(&folder), ROOMY).unwrap();
+    let store = BlobStore::open(Path::new(&folder), LARGE_LIMIT).unwrap();
     let large = content(200 * PIECE, 1);
     let partial = store.partial(Digest::of(&large), large.len() as u64).unwrap();
-    partial.set_outline(Arc::new(Outline::of(&large).unwrap())).unwrap();
+    partial.set_piece_hashes(Arc::new(PieceHashes::of(&large).unwrap())).unwrap();
     for number in 0_u8..199 {
         let at = usize::from(number) * PIECE;
         partial.write(u32::from(number), large[at..at + PIECE].to_vec()).unwrap();
@@ -323,7 +323,7 @@ fn a_child_that_writes_until_it_is_killed() {
 }
 
 #[test]
-fn what_was_acknowledged_before_a_sigkill_is_there_after_it() {
+fn acknowledged_writes_survive_sigkill() {
     use std::io::BufRead;
     for lines_before in [1, 2, 7, 40, 111] {
         let folder = TempDir::new().unwrap();
@@ -334,7 +334,7 @@ fn what_was_acknowledged_before_a_sigkill_is_there_after_it() {
             .spawn()
             .unwrap();
         let lines = std::io::BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-        let said: Vec<(bool, u8)> = lines
+        let acknowledged: Vec<(bool, u8)> = lines
             .filter_map(|line| {
                 let (what, number) = line.split_once(' ')?;
                 let is_piece = what == "piece";
@@ -345,11 +345,11 @@ fn what_was_acknowledged_before_a_sigkill_is_there_after_it() {
         child.kill().unwrap();
         child.wait().unwrap();
 
-        assert_eq!(said.len(), lines_before, "the child wrote until it was killed");
+        assert_eq!(acknowledged.len(), lines_before, "the child wrote until it was killed");
         let store = store(&folder);
         let large = content(200 * PIECE, 1);
         let held = store.partial(Digest::of(&large), large.len() as u64).unwrap().held();
-        for (is_piece, number) in said {
+        for (is_piece, number) in acknowledged {
             if is_piece {
                 assert!(held.contains(u32::from(number)), "piece {number} of {held:?}");
             } else {
@@ -358,6 +358,6 @@ fn what_was_acknowledged_before_a_sigkill_is_there_after_it() {
             }
         }
         assert!(files_below(&folder.path().join("incoming")).is_empty());
-        assert!(!store.has(&Digest::of(&large)));
+        assert!(!store.query(&Digest::of(&large)));
     }
 }

@@ -7,55 +7,33 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
     #[error("another agent uses the journal {}", path.display())]
-    InUse {
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     #[error(
         "the journal {} has format {found}, and this program knows format {known}: run the newer program that wrote it (no record was changed)",
         path.display()
     )]
-    Newer {
-        path: PathBuf,
-        found: u64,
-        known: u64,
-    },
+    Newer { path: PathBuf, found: u64, known: u64 },
     #[error(
         "the journal {} is damaged: {reason}. No record was changed. Move it away and start again: the agent then asks its peers what it had signed, and fetches what is to run",
         path.display()
     )]
-    Damaged {
-        path: PathBuf,
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// Nothing was acknowledged; a later write may succeed.
     #[error("the journal {} could not be written, the disk is full: free some space; the agent goes on by itself: {error}", path.display())]
-    DiskFull {
-        path: PathBuf,
-        error: io::Error,
-    },
+    DiskFull { path: PathBuf, error: io::Error },
     /// Any other failure of the disk. Nothing was acknowledged; a later write may succeed.
     #[error("could not {doing} the journal {}: {error}", path.display())]
-    Disk {
-        doing: &'static str,
-        path: PathBuf,
-        error: io::Error,
-    },
+    Disk { doing: &'static str, path: PathBuf, error: io::Error },
     /// A record exceeds the size limits. Nothing was written.
     #[error(
         "BUG: a record with a key of {key_bytes} and a value of {value_bytes} bytes is beyond the journal's bounds; please report this"
     )]
-    TooLarge {
-        key_bytes: usize,
-        value_bytes: usize,
-    },
+    TooLarge { key_bytes: usize, value_bytes: usize },
     /// The write queue is at the given limits, so the batch was dropped. A later write may succeed.
     #[error(
         "more than {records} records or {bytes} bytes wait for the journal's disk: it is too slow or has stalled"
     )]
-    Backlog {
-        records: usize,
-        bytes: usize,
-    },
+    Backlog { records: usize, bytes: usize },
 }
 
 impl JournalError {

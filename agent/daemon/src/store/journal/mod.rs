@@ -38,10 +38,10 @@ pub const VALUE_BYTES_MAX: usize = 5 << 20;
 const FORMAT: u64 = 1;
 /// Pages that redb may keep in memory. Records are read once, at the start; writing needs few.
 const CACHE_BYTES: usize = 2 << 20;
-const COPIED_AT_ONCE_BYTES: usize = 1 << 20;
+const COPY_BUFFER_BYTES: usize = 1 << 20;
 /// The first bytes of a redb file.
 const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
-const SEAL_BYTES: usize = 16;
+const CHECKSUM_BYTES: usize = 16;
 
 const ABOUT: TableDefinition<'_, &str, u64> = TableDefinition::new("about");
 const FORMAT_KEY: &str = "format";
@@ -88,7 +88,7 @@ impl Journal {
             let mut records = Vec::new();
             for record in table.iter().map_err(|error| failed(error.into()))? {
                 let (key, sealed) = record.map_err(|error| failed(error.into()))?;
-                let value = unseal(key.value(), sealed.value())
+                let value = verify_checksum(key.value(), sealed.value())
                     .ok_or_else(|| JournalError::damaged(path, "a record fails its checksum"))?;
                 records.push((key.value().to_vec(), value.to_vec()));
             }
@@ -108,12 +108,12 @@ impl Journal {
     }
 
     /// Records that this agent version is about to write, so that an older one can name it after a downgrade.
-    pub fn note_writer(&self, version: u64) -> Result<(), JournalError> {
+    pub fn record_writer(&self, version: u64) -> Result<(), JournalError> {
         if self.latest_writer()? >= version {
             return Ok(());
         }
         self.with_database(|database, path| {
-            note_writer_in(database, version).map_err(|error| JournalError::redb("write", path, error))
+            record_writer_in(database, version).map_err(|error| JournalError::redb("write", path, error))
         })
     }
 
@@ -141,7 +141,7 @@ impl Journal {
             Some(database) => database,
             None => open_checked(&self.path)?,
         };
-        let done = unless_damaged(&self.path, || work(&database, &self.path));
+        let done = catch_corruption(&self.path, || work(&database, &self.path));
         if done.is_ok() {
             *held = Some(database);
         }
@@ -165,7 +165,7 @@ fn commit_to(database: &Database, batch: &[Write]) -> Result<(), redb::Error> {
         let mut table = writing.open_table(RECORDS)?;
         for Write { key, value } in batch {
             match value {
-                Some(value) => table.insert(key.as_slice(), seal(key, value).as_slice())?,
+                Some(value) => table.insert(key.as_slice(), add_checksum(key, value).as_slice())?,
                 None => table.remove(key.as_slice())?,
             };
         }
@@ -174,7 +174,7 @@ fn commit_to(database: &Database, batch: &[Write]) -> Result<(), redb::Error> {
     Ok(())
 }
 
-fn note_writer_in(database: &Database, version: u64) -> Result<(), redb::Error> {
+fn record_writer_in(database: &Database, version: u64) -> Result<(), redb::Error> {
     let mut writing = database.begin_write()?;
     writing.set_durability(Durability::Immediate)?;
     writing.set_two_phase_commit(true);
@@ -191,7 +191,7 @@ fn create(path: &Path) -> Result<(), JournalError> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
         _ => {}
     }
-    let filled = fill_new(&temporary);
+    let filled = create_tables(&temporary);
     filled.map_err(|error| JournalError::redb("create", path, error))?;
     fs::hard_link(&temporary, path)
         .or_else(|error| if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
@@ -200,7 +200,7 @@ fn create(path: &Path) -> Result<(), JournalError> {
         .map_err(failed)
 }
 
-fn fill_new(path: &Path) -> Result<(), redb::Error> {
+fn create_tables(path: &Path) -> Result<(), redb::Error> {
     let database = builder().create(path)?;
     let mut writing = database.begin_write()?;
     writing.set_two_phase_commit(true);
@@ -220,11 +220,11 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 fn open_checked(path: &Path) -> Result<Database, JournalError> {
     check_magic(path)?;
     let failed = |error: DatabaseError| JournalError::redb("open", path, error.into());
-    unless_damaged(path, || {
+    catch_corruption(path, || {
         if let Err(error @ DatabaseError::DatabaseAlreadyOpen) = builder().open_read_only(path) {
             return Err(failed(error));
         }
-        let copy = copy_of(path).map_err(|error| JournalError::disk("read", path, error))?;
+        let copy = copy_to_memory(path).map_err(|error| JournalError::disk("read", path, error))?;
         // The copy cannot have I/O errors, so any error means damage.
         let damaged = |error: DatabaseError| JournalError::damaged(path, error.to_string());
         let mut copy = builder().create_with_backend(copy).map_err(damaged)?;
@@ -235,11 +235,11 @@ fn open_checked(path: &Path) -> Result<Database, JournalError> {
 }
 
 /// Loads the file, typically a few megabytes.
-fn copy_of(path: &Path) -> io::Result<InMemoryBackend> {
+fn copy_to_memory(path: &Path) -> io::Result<InMemoryBackend> {
     let copy = InMemoryBackend::new();
     let mut file = File::open(path)?;
     copy.set_len(file.metadata()?.len())?;
-    let mut part = vec![0; COPIED_AT_ONCE_BYTES];
+    let mut part = vec![0; COPY_BUFFER_BYTES];
     let mut offset = 0;
     loop {
         let read = file.read(&mut part)?;
@@ -252,7 +252,10 @@ fn copy_of(path: &Path) -> io::Result<InMemoryBackend> {
 }
 
 /// Reports a panic in `work` as damage: redb sometimes panics on inconsistent pages.
-fn unless_damaged<T>(path: &Path, work: impl FnOnce() -> Result<T, JournalError>) -> Result<T, JournalError> {
+fn catch_corruption<T>(
+    path: &Path,
+    work: impl FnOnce() -> Result<T, JournalError>,
+) -> Result<T, JournalError> {
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|_| Err(JournalError::damaged(path, "its pages are inconsistent")))
 }
@@ -292,23 +295,23 @@ fn builder() -> Builder {
     builder
 }
 
-fn seal_of(key: &[u8], value: &[u8]) -> [u8; SEAL_BYTES] {
+fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&(key.len() as u64).to_le_bytes());
     hasher.update(key);
     hasher.update(value);
-    let mut seal = [0; SEAL_BYTES];
+    let mut seal = [0; CHECKSUM_BYTES];
     hasher.finalize_xof().fill(&mut seal);
     seal
 }
 
-fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
-    [&seal_of(key, value)[..], value].concat()
+fn add_checksum(key: &[u8], value: &[u8]) -> Vec<u8> {
+    [&checksum(key, value)[..], value].concat()
 }
 
-fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
+fn verify_checksum<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     let (seal, value) = sealed.split_first_chunk()?;
-    (*seal == seal_of(key, value)).then_some(value)
+    (*seal == checksum(key, value)).then_some(value)
 }
 
 #[cfg(test)]

@@ -25,15 +25,15 @@ fn texts(journal: &Journal) -> Vec<(String, String)> {
     journal.read_all().unwrap().into_iter().map(|(key, value)| (text(key), text(value))).collect()
 }
 
-fn room() -> (TempDir, PathBuf) {
-    let room = tempfile::tempdir().unwrap();
-    let path = room.path().join("journal");
-    (room, path)
+fn temp_journal_path() -> (TempDir, PathBuf) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("journal");
+    (dir, path)
 }
 
 #[test]
-fn what_was_committed_is_there_after_opening_again() {
-    let (_room, path) = room();
+fn committed_records_survive_reopening() {
+    let (_dir, path) = temp_journal_path();
     let journal = Journal::open(&path).unwrap();
     journal.commit(&[put("b", "1"), put("a", "2"), put("c", "3")]).unwrap();
     journal.commit(&[delete("c"), put("b", "4"), delete("never there")]).unwrap();
@@ -44,7 +44,7 @@ fn what_was_committed_is_there_after_opening_again() {
 
 #[test]
 fn records_beyond_their_bounds_are_refused_and_nothing_is_written() {
-    let (_room, path) = room();
+    let (_dir, path) = temp_journal_path();
     let journal = Journal::open(&path).unwrap();
     for (key, value) in [(KEY_BYTES_MAX + 1, 0), (1, VALUE_BYTES_MAX + 1)] {
         let large = Write { key: vec![7; key], value: Some(vec![7; value]) };
@@ -58,8 +58,8 @@ fn records_beyond_their_bounds_are_refused_and_nothing_is_written() {
 }
 
 #[test]
-fn a_journal_in_use_says_so() {
-    let (_room, path) = room();
+fn opening_a_journal_in_use_fails() {
+    let (_dir, path) = temp_journal_path();
     let _journal = Journal::open(&path).unwrap();
     let error = Journal::open(&path).unwrap_err();
     assert!(matches!(error, JournalError::InUse { .. }), "{error}");
@@ -67,7 +67,7 @@ fn a_journal_in_use_says_so() {
 
 #[test]
 fn a_newer_or_foreign_journal_is_refused_and_left_as_it_is() {
-    let (_room, path) = room();
+    let (_dir, path) = temp_journal_path();
     drop(Journal::open(&path).unwrap());
     let of_this_format = fs::read(&path).unwrap();
     let rewrite = |change: fn(&redb::WriteTransaction)| {
@@ -94,7 +94,7 @@ fn a_newer_or_foreign_journal_is_refused_and_left_as_it_is() {
 
 #[test]
 fn an_interrupted_creation_leaves_no_journal_or_a_whole_one() {
-    let (_room, path) = room();
+    let (_dir, path) = temp_journal_path();
     fs::write(path.with_extension("new"), b"half of something").unwrap();
     let journal = Journal::open(&path).unwrap();
     assert_eq!(texts(&journal), []);
@@ -102,8 +102,8 @@ fn an_interrupted_creation_leaves_no_journal_or_a_whole_one() {
 }
 
 #[test]
-fn a_missing_directory_is_named() {
-    let (_room, path) = room();
+fn error_names_the_missing_directory() {
+    let (_dir, path) = temp_journal_path();
     let error = Journal::open(&path.join("deeper")).unwrap_err().to_string();
     assert!(error.contains("deeper"), "{error}");
 }
@@ -112,7 +112,7 @@ fn a_missing_directory_is_named() {
 fn filled() -> &'static [u8] {
     static FILLED: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
     FILLED.get_or_init(|| {
-        let (_room, path) = room();
+        let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path).unwrap();
         for round in 0..20 {
             let batch: Vec<Write> =
@@ -133,7 +133,7 @@ proptest! {
         in_header in proptest::collection::vec((0_usize..512, 1_u8..), 0..3),
         cut in proptest::option::weighted(0.3, any::<proptest::sample::Index>()),
     ) {
-        let (_room, path) = room();
+        let (_dir, path) = temp_journal_path();
         let mut bytes = filled().to_vec();
         for (at, flip) in flips {
             let at = at.index(bytes.len());
@@ -165,29 +165,29 @@ proptest! {
 }
 
 /// Passes the journal's directory to a [`child`].
-const ROOM: &str = "JOURNAL_ROOM";
+const CHILD_DIRECTORY: &str = "JOURNAL_ROOM";
 
 /// Reruns the named test in a child process, which can be killed or given a file size limit.
-fn child(name: &str, room: &Path, file_blocks_max: Option<u32>) -> Child {
+fn child(name: &str, dir: &Path, file_blocks_max: Option<u32>) -> Child {
     // With SIGXFSZ ignored, the child gets an error instead of being killed.
     let limit = file_blocks_max.map_or(String::new(), |blocks| format!("trap '' XFSZ; ulimit -f {blocks}; "));
     Command::new("sh")
         .arg("-c")
         .arg(format!("{limit}exec \"$0\" --exact store::journal::tests::{name} --nocapture"))
         .arg(std::env::current_exe().unwrap())
-        .env(ROOM, room)
+        .env(CHILD_DIRECTORY, dir)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap()
 }
 
 /// `None` unless this process is a [`child`].
-fn room_of_child() -> Option<PathBuf> {
-    std::env::var_os(ROOM).map(|room| PathBuf::from(room).join("journal"))
+fn child_journal_path() -> Option<PathBuf> {
+    std::env::var_os(CHILD_DIRECTORY).map(|room| PathBuf::from(room).join("journal"))
 }
 
 /// The child's own output lines, without those of the test harness.
-fn said_by(child: &mut Child) -> impl Iterator<Item = String> + use<> {
+fn child_reports(child: &mut Child) -> impl Iterator<Item = String> + use<> {
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     lines.map_while(Result::ok).filter_map(|line| line.strip_prefix("said ").map(str::to_owned))
 }
@@ -204,21 +204,20 @@ fn commit_until_killed(path: &Path) {
 
 #[test]
 fn acknowledged_batches_survive_sigkill_and_are_never_torn() {
-    if let Some(path) = room_of_child() {
+    if let Some(path) = child_journal_path() {
         return commit_until_killed(&path);
     }
-    let (room, path) = room();
+    let (room, path) = temp_journal_path();
     let mut acknowledged = 0;
     for kill in 0..6 {
-        let mut running =
-            child("acknowledged_batches_survive_sigkill_and_are_never_torn", room.path(), None);
-        let mut said = said_by(&mut running);
+        let mut running = child("acknowledged_batches_survive_sigkill_and_are_never_torn", room.path(), None);
+        let mut reports = child_reports(&mut running);
         for _ in 0..=kill * 3 {
-            acknowledged = said.next().expect("the child goes on").parse::<u64>().unwrap();
+            acknowledged = reports.next().expect("the child goes on").parse::<u64>().unwrap();
         }
         running.kill().unwrap();
         assert_eq!(running.wait().unwrap().signal(), Some(9));
-        acknowledged = said.last().map_or(acknowledged, |last| last.parse().unwrap());
+        acknowledged = reports.last().map_or(acknowledged, |last| last.parse().unwrap());
 
         let journal = Journal::open(&path).unwrap();
         let records = texts(&journal);
@@ -229,7 +228,7 @@ fn acknowledged_batches_survive_sigkill_and_are_never_torn() {
     }
 }
 
-fn run_to_end<T>(future: impl Future<Output = T>) -> T {
+fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
@@ -247,35 +246,35 @@ fn write_on_a_full_disk(path: &Path) {
     let (writer, mut outcomes) = Writer::start(journal).unwrap();
     writer.write(1, vec![large]);
     writer.write(2, vec![put("lost", "")]);
-    let outcome = run_to_end(outcomes.next());
+    let outcome = block_on(outcomes.next());
     let Some(Outcome::Failed { first: 1, error: JournalError::DiskFull { .. } }) = outcome else {
         panic!("{outcome:?}");
     };
     writer.write(3, vec![put("later", "written")]);
-    let outcome = run_to_end(outcomes.next());
+    let outcome = block_on(outcomes.next());
     assert!(matches!(outcome, Some(Outcome::Persisted(3))), "{outcome:?}");
     writeln!(io::stdout().lock(), "said done").unwrap();
 }
 
 #[test]
 fn a_full_disk_loses_nothing_that_was_acknowledged_and_writing_goes_on() {
-    if let Some(path) = room_of_child() {
+    if let Some(path) = child_journal_path() {
         return write_on_a_full_disk(&path);
     }
-    let (room, path) = room();
+    let (room, path) = temp_journal_path();
     let mut running = child(
         "a_full_disk_loses_nothing_that_was_acknowledged_and_writing_goes_on",
         room.path(),
         Some(6 << 10),
     );
-    assert_eq!(said_by(&mut running).last().as_deref(), Some("done"));
+    assert_eq!(child_reports(&mut running).last().as_deref(), Some("done"));
     assert!(running.wait().unwrap().success());
     assert_eq!(texts(&Journal::open(&path).unwrap()).len(), 2);
 }
 
 #[tokio::test]
 async fn writes_queued_together_become_durable_in_fewer_commits_than_batches() {
-    let (_room, path) = room();
+    let (_dir, path) = temp_journal_path();
     let (writer, mut outcomes) = Writer::start(Journal::open(&path).unwrap()).unwrap();
     for id in 1..=1_000 {
         writer.write(id, vec![put(&format!("key {}", id % 100), &id.to_string())]);
@@ -301,8 +300,8 @@ async fn writes_queued_together_become_durable_in_fewer_commits_than_batches() {
 }
 
 #[tokio::test]
-async fn after_a_failure_nothing_is_written_until_it_was_taken() {
-    let (_room, path) = room();
+async fn writes_are_dropped_until_a_failure_has_been_received() {
+    let (_dir, path) = temp_journal_path();
     let (writer, mut outcomes) = Writer::start(Journal::open(&path).unwrap()).unwrap();
     writer.write(1, vec![put("a", "1")]);
     assert!(matches!(outcomes.next().await, Some(Outcome::Persisted(1))));
@@ -323,8 +322,8 @@ async fn after_a_failure_nothing_is_written_until_it_was_taken() {
 }
 
 #[tokio::test]
-async fn a_backlog_beyond_the_bound_is_a_failure_of_the_later_writes_alone() {
-    let (_room, path) = room();
+async fn full_queue_fails_only_the_later_writes() {
+    let (_dir, path) = temp_journal_path();
     let (writer, mut outcomes) = Writer::start(Journal::open(&path).unwrap()).unwrap();
     let batch = || vec![put("key", "value"); QUEUE_RECORDS_MAX / 2 + 1];
     let ids = 1..=40;

@@ -56,7 +56,7 @@ struct State {
     queued_bytes: usize,
     queued_records: usize,
     /// Callers do not repeat failed deletions, so they join the next commit.
-    forgotten: BTreeSet<Vec<u8>>,
+    pending_deletions: BTreeSet<Vec<u8>>,
     /// The last id passed to `write`.
     last: WriteId,
     persisted: Option<WriteId>,
@@ -189,8 +189,8 @@ impl State {
     }
 
     fn remember_deletion(&mut self, key: Vec<u8>) {
-        if self.forgotten.len() < QUEUE_RECORDS_MAX {
-            self.forgotten.insert(key);
+        if self.pending_deletions.len() < QUEUE_RECORDS_MAX {
+            self.pending_deletions.insert(key);
         }
     }
 
@@ -204,7 +204,7 @@ impl State {
 
     /// What to commit next: deletions left over, then the whole queue in its order.
     fn next_group(&mut self) -> Group {
-        let left_over = std::mem::take(&mut self.forgotten).into_iter();
+        let left_over = std::mem::take(&mut self.pending_deletions).into_iter();
         let mut group = Group {
             first: None,
             last: None,
@@ -248,7 +248,7 @@ fn bytes_of(batch: &[Write]) -> usize {
 
 /// The writer thread.
 fn run(journal: &Journal, shared: &Shared) {
-    let _ending = Ending(shared);
+    let _ending = ExitGuard(shared);
     while let Some(group) = wait_for_work(shared) {
         let done = journal.commit(&group.writes);
         let mut state = shared.lock();
@@ -276,9 +276,9 @@ fn wait_for_work(shared: &Shared) -> Option<Group> {
 }
 
 /// Signals on drop that no outcome will follow, even if the thread panicked.
-struct Ending<'a>(&'a Shared);
+struct ExitGuard<'a>(&'a Shared);
 
-impl Drop for Ending<'_> {
+impl Drop for ExitGuard<'_> {
     fn drop(&mut self) {
         self.0.lock().ended = true;
         self.0.outcome.notify_one();

@@ -8,9 +8,9 @@ use groundswell_protocol::transfer::groups::GroupSet;
 use groundswell_protocol::transfer::news::News;
 use groundswell_protocol::transfer::upload::Serve;
 use groundswell_protocol::transfer::wire::Answer;
-use groundswell_protocol::transfer::{Outline, PieceSet};
+use groundswell_protocol::transfer::{PieceHashes, PieceSet};
 
-use super::{Fetches, Stage};
+use super::{FetchState, Fetches};
 use crate::store::blobs::PartialBlob;
 
 /// The servable state of an unfinished blob.
@@ -19,38 +19,38 @@ pub(crate) struct Fetching<'a> {
     /// `None` until the download is running.
     pub(crate) written: Option<&'a PieceSet>,
     pub(crate) partial: Option<&'a Arc<PartialBlob>>,
-    pub(crate) outline: Option<&'a Arc<Outline>>,
+    pub(crate) hashes: Option<&'a Arc<PieceHashes>>,
 }
 
 impl Fetches {
     /// `None` if the blob is not wanted.
     pub(crate) fn fetching(&self, blob: &Digest) -> Option<Fetching<'_>> {
         let fetch = self.fetches.get(blob)?;
-        Some(match &fetch.stage {
-            Stage::Running(running) => Fetching {
+        Some(match &fetch.state {
+            FetchState::Running(running) => Fetching {
                 bytes: fetch.bytes,
                 written: Some(&running.written),
                 partial: Some(&running.partial),
-                outline: running.download.outline(),
+                hashes: running.download.piece_hashes(),
             },
-            Stage::Waiting | Stage::Preparing => {
-                Fetching { bytes: fetch.bytes, written: None, partial: None, outline: None }
+            FetchState::Waiting | FetchState::Preparing => {
+                Fetching { bytes: fetch.bytes, written: None, partial: None, hashes: None }
             }
         })
     }
 
     /// A peer known to have a piece needs no announcement of it.
-    pub(crate) fn knows_to_have(&self, blob: &Digest, peer: &NodeId, piece: u32) -> bool {
-        self.running(blob).is_some_and(|running| running.download.knows_to_have(peer, piece))
+    pub(crate) fn peer_has_piece(&self, blob: &Digest, peer: &NodeId, piece: u32) -> bool {
+        self.running(blob).is_some_and(|running| running.download.peer_has_piece(peer, piece))
     }
 
     /// The groups held of an incomplete piece.
-    pub(crate) fn part(&self, blob: &Digest, piece: u32) -> GroupSet {
-        self.running(blob).map_or(GroupSet::NONE, |running| running.download.part(piece))
+    pub(crate) fn held_groups(&self, blob: &Digest, piece: u32) -> GroupSet {
+        self.running(blob).map_or(GroupSet::NONE, |running| running.download.held_groups(piece))
     }
 
-    pub(crate) fn begun_pieces(&self, blob: &Digest) -> News {
-        self.running(blob).map(|running| running.download.begun_pieces()).unwrap_or_default()
+    pub(crate) fn rare_partial_pieces(&self, blob: &Digest) -> News {
+        self.running(blob).map(|running| running.download.rare_partial_pieces()).unwrap_or_default()
     }
 
     /// Whether a piece has arrived but is not on disk yet.
@@ -65,7 +65,7 @@ impl Fetches {
     }
 
     /// The answers for a partial piece. `None` if it is complete or not buffered.
-    pub(crate) fn pass_on(&self, serve: &Serve) -> Option<Vec<Answer>> {
-        self.running(&serve.piece.0)?.download.pass_on(serve)
+    pub(crate) fn relay_groups(&self, serve: &Serve) -> Option<Vec<Answer>> {
+        self.running(&serve.piece.0)?.download.relay_groups(serve)
     }
 }

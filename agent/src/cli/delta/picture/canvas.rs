@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::style::sheet;
+use super::style::style_sheet;
 use super::{INNER, MARGIN, WIDTH};
 
 /// The markup so far and the vertical cursor `y`.
@@ -23,7 +23,7 @@ impl Canvas {
     }
 
     /// Starts a section with a rule, a title and a subtitle.
-    pub(super) fn section(&mut self, words: &str, explained: &str) {
+    pub(super) fn section(&mut self, title: &str, subtitle: &str) {
         let y = self.y + 18;
         let _ = writeln!(
             self.body,
@@ -31,9 +31,9 @@ impl Canvas {
             WIDTH - MARGIN
         );
         self.down(48);
-        self.text(MARGIN, "section", words);
+        self.text(MARGIN, "section", title);
         self.down(20);
-        self.text(MARGIN, "faint", explained);
+        self.text(MARGIN, "faint", subtitle);
         self.down(14);
     }
 
@@ -57,8 +57,8 @@ impl Canvas {
     }
 
     /// `title` becomes the tooltip, unless it is empty.
-    pub(super) fn rectangle(&mut self, class: &str, place: Place, title: &str) {
-        let Place { x, top, width, height } = place;
+    pub(super) fn rectangle(&mut self, class: &str, bounds: Bounds, title: &str) {
+        let Bounds { x, top, width, height } = bounds;
         let y = f64::from(self.y) + top;
         let _ = write!(
             self.body,
@@ -88,7 +88,7 @@ impl Canvas {
              height='{height}' role='img' aria-label='{}'>\n<style>{}</style>\n\
              <rect class='ground' width='{WIDTH}' height='{height}'/>\n{}</svg>\n",
             self.label,
-            sheet(),
+            style_sheet(),
             self.body
         )
     }
@@ -96,7 +96,7 @@ impl Canvas {
 
 /// `x` is measured from the left edge, `top` from the cursor.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct Bounds {
     pub(super) x: f64,
     pub(super) top: f64,
     pub(super) width: f64,

@@ -2,10 +2,10 @@
 
 use groundswell_delta::inspect::{Map, MapPart, Origin};
 
-use super::canvas::{Canvas, Place, ratio};
-use super::style::{class_of, words_of};
+use super::canvas::{Bounds, Canvas, ratio};
+use super::style::{class_of, label_of};
 use super::{INNER, MARGIN, WIDTH, percent};
-use crate::cli::words::bytes;
+use crate::cli::formatting::bytes;
 
 const COLUMNS: usize = 64;
 const CELL_HEIGHT: f64 = 26.0;
@@ -13,7 +13,7 @@ const CELL_HEIGHT: f64 = 26.0;
 const OPENED_HEIGHT: f64 = 3.0;
 const ROW: u32 = 34;
 /// Keeps tiny shares visible.
-const SEEN_HEIGHT: f64 = 1.5;
+const VISIBLE_HEIGHT_MIN: f64 = 1.5;
 const LEGEND_LINE: u32 = 22;
 const LEGEND_COLUMNS: u32 = 3;
 
@@ -39,8 +39,8 @@ pub(super) fn draw(canvas: &mut Canvas, map: &Map) {
 fn draw_cell(canvas: &mut Canvas, map: &Map, number: usize, column: usize, part: &MapPart) {
     let width = f64::from(INNER) / COLUMNS as f64;
     let x = f64::from(MARGIN) + width * column as f64;
-    let cell = Place { x, top: 0.0, width: width - 1.0, height: CELL_HEIGHT };
-    canvas.group(&hint(map, number, part));
+    let cell = Bounds { x, top: 0.0, width: width - 1.0, height: CELL_HEIGHT };
+    canvas.group(&tooltip(map, number, part));
     canvas.rectangle(class_of(Origin::Copied), cell, "");
     let mut bottom = CELL_HEIGHT;
     for origin in [Origin::Literal, Origin::Corrected, Origin::Predicted, Origin::Moved] {
@@ -48,21 +48,21 @@ fn draw_cell(canvas: &mut Canvas, map: &Map, number: usize, column: usize, part:
         if amount == 0 || bottom <= 0.0 {
             continue;
         }
-        let height = (CELL_HEIGHT * ratio(amount, part.bytes())).max(SEEN_HEIGHT).min(bottom);
+        let height = (CELL_HEIGHT * ratio(amount, part.bytes())).max(VISIBLE_HEIGHT_MIN).min(bottom);
         bottom -= height;
-        canvas.rectangle(class_of(origin), Place { top: bottom, height, ..cell }, "");
+        canvas.rectangle(class_of(origin), Bounds { top: bottom, height, ..cell }, "");
     }
     if part.opened > 0 {
-        let under = Place { top: CELL_HEIGHT + 1.0, height: OPENED_HEIGHT, ..cell };
+        let under = Bounds { top: CELL_HEIGHT + 1.0, height: OPENED_HEIGHT, ..cell };
         canvas.rectangle("opened", under, "");
     }
     canvas.end_group();
 }
 
-fn hint(map: &Map, number: usize, part: &MapPart) -> String {
+fn tooltip(map: &Map, number: usize, part: &MapPart) -> String {
     let mut hint = format!("bytes {} to {}", map.offset(number), map.offset(number + 1));
     for origin in Origin::ALL.into_iter().filter(|origin| part.of(*origin) > 0) {
-        hint.push_str(&format!("\n{}: {}", words_of(origin), percent(part.of(origin), part.bytes())));
+        hint.push_str(&format!("\n{}: {}", label_of(origin), percent(part.of(origin), part.bytes())));
     }
     if part.opened > 0 {
         hint.push_str(&format!("\nin opened containers: {}", percent(part.opened, part.bytes())));
@@ -72,7 +72,7 @@ fn hint(map: &Map, number: usize, part: &MapPart) -> String {
 
 fn legend(canvas: &mut Canvas, map: &Map, whole: u64) {
     let mut entries: Vec<_> =
-        Origin::ALL.map(|origin| (class_of(origin), words_of(origin), map.of(origin))).into_iter().collect();
+        Origin::ALL.map(|origin| (class_of(origin), label_of(origin), map.of(origin))).into_iter().collect();
     entries.push(("opened", "in opened containers", map.opened()));
     entries.retain(|(_, _, amount)| *amount > 0);
     let width = INNER / LEGEND_COLUMNS;

@@ -9,9 +9,9 @@ mod style;
 
 use groundswell_delta::inspect::Inspection;
 
-use crate::cli::words::bytes;
+use crate::cli::formatting::bytes;
 use canvas::Canvas;
-pub(super) use style::{class_of, words_of};
+pub(super) use style::{class_of, label_of};
 
 /// The height depends on the content.
 const WIDTH: u32 = 960;
@@ -19,28 +19,28 @@ const MARGIN: u32 = 32;
 /// Width between the margins.
 const INNER: u32 = WIDTH - 2 * MARGIN;
 
-pub(super) fn draw(name: &str, found: &Inspection) -> String {
+pub(super) fn draw(name: &str, inspection: &Inspection) -> String {
     let mut canvas = Canvas::new(&format!("What is in {name}"));
-    heading(&mut canvas, name, found);
-    streams::draw(&mut canvas, found);
-    if let Some(map) = &found.map {
+    heading(&mut canvas, name, inspection);
+    streams::draw(&mut canvas, inspection);
+    if let Some(map) = &inspection.map {
         map::draw(&mut canvas, map);
     }
-    figures::draw(&mut canvas, found);
+    figures::draw(&mut canvas, inspection);
     canvas.finish()
 }
 
-fn heading(canvas: &mut Canvas, name: &str, found: &Inspection) {
+fn heading(canvas: &mut Canvas, name: &str, inspection: &Inspection) {
     canvas.down(30);
     canvas.text(MARGIN, "title", name);
     canvas.down(24);
-    let old = found.old_bytes.map_or_else(String::new, |old| format!("from {} ", bytes(old)));
+    let old = inspection.old_bytes.map_or_else(String::new, |old| format!("from {} ", bytes(old)));
     let line = format!(
         "{old}to {} in {}: {} of the new size · {}",
-        bytes(found.new_bytes),
-        bytes(found.delta_bytes),
-        percent(found.delta_bytes, found.new_bytes),
-        found.engine,
+        bytes(inspection.new_bytes),
+        bytes(inspection.delta_bytes),
+        percent(inspection.delta_bytes, inspection.new_bytes),
+        inspection.engine,
     );
     canvas.text(MARGIN, "faint", &line);
     canvas.down(12);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_have_the_digits_that_they_deserve() {
+    fn percentages_get_more_digits_near_the_extremes() {
         for (part, whole, words) in [
             (0, 10, "0 %"),
             (1, 1_000_000_000, "< 0.001 %"),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_picture_is_whole_and_shows_every_figure() {
+    fn picture_is_well_formed_and_shows_every_figure() {
         let picture = draw("web.delta", &sample());
         for words in [
             "literals",

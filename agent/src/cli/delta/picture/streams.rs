@@ -2,10 +2,10 @@
 
 use groundswell_delta::inspect::Inspection;
 
-use super::canvas::{Canvas, Place, share};
+use super::canvas::{Bounds, Canvas, share};
 use super::style::{STREAM_COLOURS, stream_class};
 use super::{INNER, MARGIN, WIDTH, percent};
-use crate::cli::words::{bytes, count};
+use crate::cli::formatting::{bytes, count};
 
 const BAR_HEIGHT: f64 = 34.0;
 const LINE: u32 = 21;
@@ -23,28 +23,28 @@ struct Share {
     packed_bytes: u64,
 }
 
-pub(super) fn draw(canvas: &mut Canvas, found: &Inspection) {
-    let windows = count(found.windows.len() as u64, "window");
-    let regions = count(found.windows.iter().map(|window| window.regions).sum::<u64>(), "region");
+pub(super) fn draw(canvas: &mut Canvas, inspection: &Inspection) {
+    let windows = count(inspection.windows.len() as u64, "window");
+    let regions = count(inspection.windows.iter().map(|window| window.regions).sum::<u64>(), "region");
     canvas.section(
         "Where the bytes of the delta go",
-        &format!("{} in {windows} and {regions}, by stream", bytes(found.delta_bytes)),
+        &format!("{} in {windows} and {regions}, by stream", bytes(inspection.delta_bytes)),
     );
-    let shares = shares(found);
+    let shares = shares(inspection);
     let mut x = f64::from(MARGIN);
-    let track = Place { x, top: 0.0, width: f64::from(INNER), height: BAR_HEIGHT };
+    let track = Bounds { x, top: 0.0, width: f64::from(INNER), height: BAR_HEIGHT };
     canvas.rectangle("track", track, "");
     for (number, each) in shares.iter().enumerate() {
-        let width = share(each.packed_bytes, found.delta_bytes);
+        let width = share(each.packed_bytes, inspection.delta_bytes);
         let title = format!(
             "{}: {}, {} of the delta",
             each.name,
             bytes(each.packed_bytes),
-            percent(each.packed_bytes, found.delta_bytes)
+            percent(each.packed_bytes, inspection.delta_bytes)
         );
         // A thin gap separates neighbours without relying on colour.
-        let place = Place { x, width: (width - 1.0).max(width / 2.0), ..track };
-        canvas.rectangle(&stream_class(number), place, &title);
+        let bounds = Bounds { x, width: (width - 1.0).max(width / 2.0), ..track };
+        canvas.rectangle(&stream_class(number), bounds, &title);
         x += width;
     }
     canvas.down(60);
@@ -62,13 +62,13 @@ pub(super) fn draw(canvas: &mut Canvas, found: &Inspection) {
             canvas.text_end(RAW_END, "faint", &bytes(raw));
         }
         canvas.text_end(PACKED_END, "", &bytes(each.packed_bytes));
-        canvas.text_end(WIDTH - MARGIN, "", &percent(each.packed_bytes, found.delta_bytes));
+        canvas.text_end(WIDTH - MARGIN, "", &percent(each.packed_bytes, inspection.delta_bytes));
     }
 }
 
 /// Non-empty streams, largest first. The smallest are merged when the colours run out.
-fn shares(found: &Inspection) -> Vec<Share> {
-    let streams = found.streams.iter().filter(|stream| stream.packed_bytes > 0);
+fn shares(inspection: &Inspection) -> Vec<Share> {
+    let streams = inspection.streams.iter().filter(|stream| stream.packed_bytes > 0);
     let mut shares: Vec<Share> = streams
         .map(|stream| Share {
             name: stream.name.clone(),
@@ -81,7 +81,7 @@ fn shares(found: &Inspection) -> Vec<Share> {
         name: "header and tables".to_owned(),
         method: String::new(),
         raw_bytes: None,
-        packed_bytes: found.framing_bytes,
+        packed_bytes: inspection.framing_bytes,
     });
     shares.sort_by_key(|share| std::cmp::Reverse(share.packed_bytes));
     if shares.len() > STREAM_COLOURS {

@@ -21,7 +21,7 @@ pub(in crate::cli::delta) fn class_of(origin: Origin) -> &'static str {
     }
 }
 
-pub(in crate::cli::delta) fn words_of(origin: Origin) -> &'static str {
+pub(in crate::cli::delta) fn label_of(origin: Origin) -> &'static str {
     match origin {
         Origin::Copied => "copied in order",
         Origin::Moved => "copied from elsewhere",
@@ -35,7 +35,7 @@ pub(super) fn stream_class(number: usize) -> String {
     format!("stream{}", number.min(STREAM_COLOURS - 1))
 }
 
-pub(super) fn sheet() -> String {
+pub(super) fn style_sheet() -> String {
     let mut sheet = String::from(
         "text{font-family:system-ui,-apple-system,'Segoe UI',Roboto,'Noto Sans',sans-serif;font-size:13px;fill:#1d2329}\
          .title{font-size:22px;font-weight:600}.section{font-size:15px;font-weight:600}\

@@ -4,20 +4,20 @@
 pub(super) struct BitReader<'a> {
     bytes: &'a [u8],
     at: usize,
-    held: u64,
+    buffer: u64,
     count: u32,
 }
 
 impl<'a> BitReader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0, held: 0, count: 0 }
+        Self { bytes, at: 0, buffer: 0, count: 0 }
     }
 
     /// Buffers at least 48 bits.
     #[inline]
     pub(super) fn refill(&mut self) {
         if let Some(eight) = self.bytes.get(self.at..self.at + 8).and_then(|part| part.try_into().ok()) {
-            self.held |= u64::from_le_bytes(eight) << self.count;
+            self.buffer |= u64::from_le_bytes(eight) << self.count;
             let taken = (63 - self.count) >> 3;
             self.at += taken as usize;
             self.count += taken * 8;
@@ -29,7 +29,7 @@ impl<'a> BitReader<'a> {
     fn refill_slowly(&mut self) {
         while self.count <= 55 {
             let byte = self.bytes.get(self.at).copied().unwrap_or(0);
-            self.held |= u64::from(byte) << self.count;
+            self.buffer |= u64::from(byte) << self.count;
             self.at += 1;
             self.count += 8;
         }
@@ -38,13 +38,13 @@ impl<'a> BitReader<'a> {
     /// The buffered bits, the next one lowest.
     #[inline]
     pub(super) fn peek(&self) -> u64 {
-        self.held
+        self.buffer
     }
 
     /// The bits must already be buffered.
     #[inline]
     pub(super) fn skip(&mut self, bits: u32) {
-        self.held >>= bits;
+        self.buffer >>= bits;
         self.count -= bits;
     }
 
@@ -54,7 +54,7 @@ impl<'a> BitReader<'a> {
         if self.count < bits {
             self.refill();
         }
-        let value = (self.held & ((1 << bits) - 1)) as u32;
+        let value = (self.buffer & ((1 << bits) - 1)) as u32;
         self.skip(bits);
         value
     }
@@ -75,7 +75,7 @@ impl<'a> BitReader<'a> {
         let start = self.position();
         let part = self.bytes.get(start..start.checked_add(count)?)?;
         self.at = start + count;
-        self.held = 0;
+        self.buffer = 0;
         self.count = 0;
         Some(part)
     }
@@ -89,7 +89,7 @@ impl<'a> BitReader<'a> {
 /// Collects bits and appends complete bytes to a buffer.
 #[derive(Default)]
 pub(super) struct BitWriter {
-    held: u64,
+    buffer: u64,
     count: u32,
 }
 
@@ -97,11 +97,11 @@ impl BitWriter {
     /// Writes up to 32 bits.
     #[inline]
     pub(super) fn put(&mut self, value: u32, bits: u32, out: &mut Vec<u8>) {
-        self.held |= u64::from(value) << self.count;
+        self.buffer |= u64::from(value) << self.count;
         self.count += bits;
         if self.count >= 32 {
-            out.extend_from_slice(&(self.held as u32).to_le_bytes());
-            self.held >>= 32;
+            out.extend_from_slice(&(self.buffer as u32).to_le_bytes());
+            self.buffer >>= 32;
             self.count -= 32;
         }
     }
@@ -109,10 +109,10 @@ impl BitWriter {
     /// Fills the last byte with zeros.
     pub(super) fn align(&mut self, out: &mut Vec<u8>) {
         while self.count > 0 {
-            out.push(self.held as u8);
-            self.held >>= 8;
+            out.push(self.buffer as u8);
+            self.buffer >>= 8;
             self.count = self.count.saturating_sub(8);
         }
-        self.held = 0;
+        self.buffer = 0;
     }
 }

@@ -1,38 +1,42 @@
 //! Reproduces a deflate stream from its plain bytes, the original encoder's settings and the corrections.
 
 use super::bits::BitWriter;
-use super::matcher::{AHEAD, BEHIND, Habits, Matcher, Text};
-use super::notes::{Notes, NotesReader, Told, ToldCoding};
+use super::corrections::{BlockCorrection, CodingCorrection, CorrectionReader, Corrections};
+use super::matcher::{EncoderSettings, HISTORY_BYTES, LOOKAHEAD_BYTES, Matcher, PlainWindow};
 use super::token::{Codes, DISTANCES, LENGTHS, SYMBOL_ORDER, Token, distance_code, fixed_codes, length_code};
-use super::trees::{self, Counts, run_bits};
+use super::trees::{self, SymbolCounts, run_bits};
 use crate::error::Reason;
 
 /// A streaming encoder that emits each block as soon as the input determines it.
 pub(crate) struct Encoder {
     matcher: Matcher,
-    notes: NotesReader,
+    corrections: CorrectionReader,
     block_tokens: usize,
     /// Plain bytes around the next token, from position `start`.
     window: Vec<u8>,
     start: u32,
     /// Position of the next token.
-    place: u32,
+    position: u32,
     end: u32,
-    block: Option<Told>,
+    block: Option<BlockCorrection>,
     tokens: Vec<Token>,
     writer: BitWriter,
     is_done: bool,
 }
 
 impl Encoder {
-    pub(crate) fn new(habits: Habits, notes: Notes, plain_bytes: u32) -> Result<Self, Reason> {
+    pub(crate) fn new(
+        settings: EncoderSettings,
+        corrections: Corrections,
+        plain_bytes: u32,
+    ) -> Result<Self, Reason> {
         Ok(Self {
-            matcher: Matcher::new(habits),
-            notes: NotesReader::new(notes)?,
-            block_tokens: habits.block_tokens(),
+            matcher: Matcher::new(settings),
+            corrections: CorrectionReader::new(corrections)?,
+            block_tokens: settings.block_tokens(),
             window: Vec::new(),
             start: 0,
-            place: 0,
+            position: 0,
             end: plain_bytes,
             block: None,
             tokens: Vec::new(),
@@ -45,10 +49,10 @@ impl Encoder {
     pub(crate) fn feed(&mut self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Reason> {
         self.window.extend_from_slice(plain);
         self.advance(out)?;
-        let passed = (self.place - self.start) as usize;
-        if passed > 4 * BEHIND {
-            self.window.drain(..passed - BEHIND);
-            self.start = self.place - BEHIND as u32;
+        let passed = (self.position - self.start) as usize;
+        if passed > 4 * HISTORY_BYTES {
+            self.window.drain(..passed - HISTORY_BYTES);
+            self.start = self.position - HISTORY_BYTES as u32;
         }
         Ok(())
     }
@@ -59,69 +63,71 @@ impl Encoder {
         if self.is_done { Ok(()) } else { Err(Reason::Malformed("a deflate stream has no final block")) }
     }
 
-    fn ready(&self) -> usize {
-        self.window.len() - (self.place - self.start) as usize
+    fn lookahead_bytes(&self) -> usize {
+        self.window.len() - (self.position - self.start) as usize
     }
 
     /// Encodes as far as the buffered input allows.
     fn advance(&mut self, out: &mut Vec<u8>) -> Result<(), Reason> {
         while !self.is_done {
-            let told = match self.block.take() {
-                Some(told) => told,
-                None => self.notes.block()?,
+            let correction = match self.block.take() {
+                Some(correction) => correction,
+                None => self.corrections.block()?,
             };
-            let complete = match told.coding {
-                ToldCoding::Stored(size) => self.is_ready(usize::from(size)),
-                _ => self.take_tokens(told.tokens.unwrap_or(self.block_tokens))?,
+            let complete = match correction.coding {
+                CodingCorrection::Stored(size) => self.has_lookahead(usize::from(size)),
+                _ => self.collect_tokens(correction.tokens.unwrap_or(self.block_tokens))?,
             };
             if !complete {
-                self.block = Some(told);
+                self.block = Some(correction);
                 return Ok(());
             }
-            self.write_block(told, out)?;
+            self.write_block(correction, out)?;
         }
-        if self.place < self.end {
+        if self.position < self.end {
             return Err(Reason::Malformed("a deflate stream ends too early"));
         }
         Ok(())
     }
 
     /// Whether the next `count` bytes, or all remaining ones, are buffered.
-    fn is_ready(&self, count: usize) -> bool {
-        self.ready() >= count.min((self.end - self.place) as usize)
+    fn has_lookahead(&self, count: usize) -> bool {
+        self.lookahead_bytes() >= count.min((self.end - self.position) as usize)
     }
 
     /// Collects tokens until there are `count` or the stream ends. Returns false if more input is needed.
-    fn take_tokens(&mut self, count: usize) -> Result<bool, Reason> {
-        while self.tokens.len() < count && self.place < self.end {
-            if !self.is_ready(AHEAD) {
+    fn collect_tokens(&mut self, count: usize) -> Result<bool, Reason> {
+        while self.tokens.len() < count && self.position < self.end {
+            if !self.has_lookahead(LOOKAHEAD_BYTES) {
                 return Ok(false);
             }
-            let text = Text { bytes: &self.window, start: self.start };
-            let foretold = self.matcher.foretell(text, self.place);
-            let literal = self.window[(self.place - self.start) as usize];
-            let token = self.notes.token(foretold, literal, self.end - self.place)?;
-            self.matcher.learn(text, self.place, token, token == foretold);
-            self.place += token.length();
+            let text = PlainWindow { bytes: &self.window, start: self.start };
+            let predicted = self.matcher.predict(text, self.position);
+            let literal = self.window[(self.position - self.start) as usize];
+            let token = self.corrections.token(predicted, literal, self.end - self.position)?;
+            self.matcher.learn(text, self.position, token, token == predicted);
+            self.position += token.length();
             self.tokens.push(token);
         }
         Ok(true)
     }
 
-    fn write_block(&mut self, told: Told, out: &mut Vec<u8>) -> Result<(), Reason> {
-        let counts = Counts::of(&self.tokens);
-        let own = match told.coding {
-            ToldCoding::Stored(size) => return self.write_stored(size, told.last == Some(true), out),
-            ToldCoding::Foretold => trees::choose(&counts),
-            ToldCoding::Fixed => None,
-            ToldCoding::Own(changes) => Some(changes.codes(&counts)),
+    fn write_block(&mut self, correction: BlockCorrection, out: &mut Vec<u8>) -> Result<(), Reason> {
+        let counts = SymbolCounts::of(&self.tokens);
+        let dynamic = match correction.coding {
+            CodingCorrection::Stored(size) => {
+                return self.write_stored(size, correction.last == Some(true), out);
+            }
+            CodingCorrection::Predicted => trees::choose_codes(&counts),
+            CodingCorrection::Fixed => None,
+            CodingCorrection::Dynamic(changes) => Some(changes.codes(&counts)),
         };
-        let last = told.last.unwrap_or(self.place == self.end);
+        let last = correction.last.unwrap_or(self.position == self.end);
         self.is_done = last;
         self.writer.put(u32::from(last), 1, out);
-        if let Some(codes) = own {
+        if let Some(codes) = dynamic {
             self.writer.put(2, 2, out);
-            self.write_head(&codes, out);
+            self.write_header(&codes, out);
             self.write_tokens(&codes.literals, &codes.distances, out);
         } else {
             self.writer.put(1, 2, out);
@@ -137,7 +143,7 @@ impl Encoder {
 
     fn write_stored(&mut self, size: u16, last: bool, out: &mut Vec<u8>) -> Result<(), Reason> {
         let count = u32::from(size);
-        if count > self.end - self.place {
+        if count > self.end - self.position {
             return Err(Reason::Malformed("a stored deflate block runs past the end"));
         }
         self.is_done = last;
@@ -145,14 +151,18 @@ impl Encoder {
         self.writer.align(out);
         out.extend_from_slice(&size.to_le_bytes());
         out.extend_from_slice(&(!size).to_le_bytes());
-        let from = (self.place - self.start) as usize;
+        let from = (self.position - self.start) as usize;
         out.extend_from_slice(&self.window[from..from + usize::from(size)]);
-        self.matcher.pass(Text { bytes: &self.window, start: self.start }, self.place, count);
-        self.place += count;
+        self.matcher.skip_stored(
+            PlainWindow { bytes: &self.window, start: self.start },
+            self.position,
+            count,
+        );
+        self.position += count;
         Ok(())
     }
 
-    fn write_head(&mut self, codes: &Codes, out: &mut Vec<u8>) {
+    fn write_header(&mut self, codes: &Codes, out: &mut Vec<u8>) {
         self.writer.put((codes.literals.len() as u32).wrapping_sub(257) & 31, 5, out);
         self.writer.put((codes.distances.len() as u32).wrapping_sub(1) & 31, 5, out);
         self.writer.put((codes.symbols.len() as u32).wrapping_sub(4) & 15, 4, out);
@@ -161,7 +171,7 @@ impl Encoder {
             self.writer.put(u32::from(*length), 3, out);
             lengths[*place] = *length;
         }
-        let table = codes_of(&lengths);
+        let table = canonical_codes(&lengths);
         for (symbol, extra) in &codes.runs {
             let (code, bits) = table[usize::from(*symbol)];
             self.writer.put(code.into(), bits.into(), out);
@@ -170,8 +180,8 @@ impl Encoder {
     }
 
     fn write_tokens(&mut self, literals: &[u8], distances: &[u8], out: &mut Vec<u8>) {
-        let mut literals = codes_of(literals);
-        let mut distances = codes_of(distances);
+        let mut literals = canonical_codes(literals);
+        let mut distances = canonical_codes(distances);
         // Corrections are untrusted and may omit symbols that are in use.
         literals.resize(288, (0, 0));
         distances.resize(30, (0, 0));
@@ -198,7 +208,7 @@ impl Encoder {
 }
 
 /// Each symbol's canonical Huffman code (bit-reversed) and its length.
-fn codes_of(lengths: &[u8]) -> Vec<(u16, u8)> {
+fn canonical_codes(lengths: &[u8]) -> Vec<(u16, u8)> {
     let mut counts = [0u32; 16];
     for length in lengths {
         counts[usize::from(length & 15)] += 1;

@@ -12,24 +12,24 @@
 )]
 
 mod bits;
+mod corrections;
 mod encode;
 mod matcher;
-mod notes;
 mod parse;
 #[cfg(test)]
 mod tests;
 mod token;
 mod trees;
 
+pub(crate) use corrections::Corrections;
 pub(crate) use encode::Encoder;
-pub(crate) use matcher::Habits;
-pub(crate) use notes::Notes;
-pub(crate) use parse::Refused;
+pub(crate) use matcher::EncoderSettings;
+pub(crate) use parse::ParseError;
 
-use matcher::{Matcher, Text};
-use notes::{NotesWriter, TOKENS_MAX};
-use parse::Sink;
-use token::{Block, Coding, Token};
+use corrections::{CorrectionWriter, TOKENS_MAX};
+use matcher::{Matcher, PlainWindow};
+use parse::TokenSink;
+use token::{Block, BlockCoding, Token};
 
 /// Memory for re-encoding: the window, hash tables, and one block's tokens and corrections.
 pub(crate) const ENCODER_BYTES: u64 = 8 << 20;
@@ -43,51 +43,59 @@ const ROUNDS_MAX: usize = 3;
 
 /// Decompresses the stream at the start of `bytes` into `plain`, which may grow to `limit`. Returns the compressed
 /// size.
-pub(crate) fn unpack(bytes: &[u8], plain: &mut Vec<u8>, limit: usize) -> Result<usize, Refused> {
+pub(crate) fn decompress(bytes: &[u8], plain: &mut Vec<u8>, limit: usize) -> Result<usize, ParseError> {
     parse::parse(bytes, plain, limit, &mut ())
 }
 
 /// Finds settings and corrections that reproduce a stream, trying the `previous` stream's settings first. `None` if the
 /// corrections would exceed `corrections_max` bytes.
-pub(crate) fn study(packed: &[u8], notes_max: usize, like: Option<Habits>) -> Option<(Habits, Notes)> {
-    let mut parts = Parts::default();
+pub(crate) fn infer_settings(
+    compressed: &[u8],
+    corrections_max: usize,
+    previous: Option<EncoderSettings>,
+) -> Option<(EncoderSettings, Corrections)> {
+    let mut parsed = ParsedStream::default();
     let mut plain = Vec::new();
-    parse::parse(packed, &mut plain, u32::MAX as usize / 2, &mut parts).ok()?;
-    if parts.blocks.iter().any(|block| block.tokens > TOKENS_MAX) {
+    parse::parse(compressed, &mut plain, u32::MAX as usize / 2, &mut parsed).ok()?;
+    if parsed.blocks.iter().any(|block| block.tokens > TOKENS_MAX) {
         return None;
     }
-    let memory = parts.memory_level().or(like.map(|like| like.memory)).unwrap_or(8);
-    let mut tried: Vec<(usize, Habits)> = Vec::new();
-    let all = [false, true].into_iter().flat_map(|by_four| LEVELS.map(|level| (level, by_four)));
-    for (level, by_four) in like.map(|like| (like.level, like.by_four)).into_iter().chain(all) {
-        let habits = Habits { level, memory, by_four };
-        if tried.iter().any(|(_, other)| *other == habits) {
+    let memory = parsed.memory_level().or(previous.map(|previous| previous.memory)).unwrap_or(8);
+    let mut tried: Vec<(usize, EncoderSettings)> = Vec::new();
+    let all = [false, true].into_iter().flat_map(|hash_four| LEVELS.map(|level| (level, hash_four)));
+    for (level, hash_four) in
+        previous.map(|previous| (previous.level, previous.hash_four)).into_iter().chain(all)
+    {
+        let settings = EncoderSettings { level, memory, hash_four };
+        if tried.iter().any(|(_, other)| *other == settings) {
             continue;
         }
-        let wrong = parts.count_wrong(&plain, habits);
+        let wrong = parsed.count_mispredictions(&plain, settings);
         if wrong == 0
-            && let Some(notes) = parts.notes(&plain, habits, notes_max)
-            && notes.tokens.is_empty()
+            && let Some(corrections) = parsed.corrections(&plain, settings, corrections_max)
+            && corrections.tokens.is_empty()
         {
-            return Some((habits, notes));
+            return Some((settings, corrections));
         }
-        tried.push((wrong, habits));
+        tried.push((wrong, settings));
     }
     // A stable sort, so ties keep their order.
     tried.sort_by_key(|(wrong, _)| *wrong);
     let least = tried.first()?.0;
     let best = tried.iter().take(ROUNDS_MAX).filter(|(wrong, _)| *wrong == least);
-    best.filter_map(|(_, habits)| Some((*habits, parts.notes(&plain, *habits, notes_max)?)))
-        .min_by_key(|(_, notes)| notes.bytes())
+    best.filter_map(|(_, settings)| {
+        Some((*settings, parsed.corrections(&plain, *settings, corrections_max)?))
+    })
+    .min_by_key(|(_, corrections)| corrections.bytes())
 }
 
 #[derive(Default)]
-struct Parts {
+struct ParsedStream {
     tokens: Vec<Token>,
     blocks: Vec<Block>,
 }
 
-impl Sink for Parts {
+impl TokenSink for ParsedStream {
     #[inline]
     fn token(&mut self, token: Token) {
         self.tokens.push(token);
@@ -98,20 +106,20 @@ impl Sink for Parts {
     }
 }
 
-impl Parts {
+impl ParsedStream {
     /// Infers zlib's memory level from the token count of a full block.
     fn memory_level(&self) -> Option<u8> {
-        let full = |memory: u8| Habits { level: 0, memory, by_four: false }.block_tokens();
-        let most = self.blocks.iter().map(|block| block.tokens).max()?;
-        (1..=9).find(|memory| full(*memory) == most)
+        let full = |memory: u8| EncoderSettings { level: 0, memory, hash_four: false }.block_tokens();
+        let max = self.blocks.iter().map(|block| block.tokens).max()?;
+        (1..=9).find(|memory| full(*memory) == max)
     }
 
     /// Covers the first `SAMPLE_TOKENS` only.
-    fn count_wrong(&self, plain: &[u8], habits: Habits) -> usize {
+    fn count_mispredictions(&self, plain: &[u8], settings: EncoderSettings) -> usize {
         let mut wrong = 0;
         let mut left = SAMPLE_TOKENS;
-        self.walk(plain, habits, &mut |foretold, real| {
-            wrong += usize::from(foretold != real);
+        self.walk(plain, settings, &mut |predicted, actual| {
+            wrong += usize::from(predicted != actual);
             left -= 1;
             left > 0
         });
@@ -119,21 +127,21 @@ impl Parts {
     }
 
     /// Calls `each` with every predicted and actual token until it returns false.
-    fn walk(&self, plain: &[u8], habits: Habits, each: &mut impl FnMut(Token, Token) -> bool) {
-        let mut matcher = Matcher::new(habits);
-        let text = Text { bytes: plain, start: 0 };
-        let mut place = 0;
+    fn walk(&self, plain: &[u8], settings: EncoderSettings, each: &mut impl FnMut(Token, Token) -> bool) {
+        let mut matcher = Matcher::new(settings);
+        let text = PlainWindow { bytes: plain, start: 0 };
+        let mut position = 0;
         let mut tokens = self.tokens.iter();
         for block in &self.blocks {
-            if let Coding::Stored(size) = block.coding {
-                matcher.pass(text, place, u32::from(size));
-                place += u32::from(size);
+            if let BlockCoding::Stored(size) = block.coding {
+                matcher.skip_stored(text, position, u32::from(size));
+                position += u32::from(size);
             }
             for token in tokens.by_ref().take(block.tokens) {
-                let foretold = matcher.foretell(text, place);
-                matcher.learn(text, place, *token, *token == foretold);
-                place += token.length();
-                if !each(foretold, *token) {
+                let predicted = matcher.predict(text, position);
+                matcher.learn(text, position, *token, *token == predicted);
+                position += token.length();
+                if !each(predicted, *token) {
                     return;
                 }
             }
@@ -141,23 +149,23 @@ impl Parts {
     }
 
     /// `None` if the corrections exceed `max` bytes.
-    fn notes(&self, plain: &[u8], habits: Habits, most: usize) -> Option<Notes> {
-        let mut writer = NotesWriter::default();
-        self.walk(plain, habits, &mut |foretold, real| {
-            writer.token(foretold, real);
-            writer.bytes() <= most
+    fn corrections(&self, plain: &[u8], settings: EncoderSettings, max: usize) -> Option<Corrections> {
+        let mut writer = CorrectionWriter::default();
+        self.walk(plain, settings, &mut |predicted, actual| {
+            writer.token(predicted, actual);
+            writer.bytes() <= max
         });
         let mut rest = &self.tokens[..];
-        let mut place = 0;
+        let mut position = 0;
         for block in &self.blocks {
             let (tokens, after) = rest.split_at(block.tokens);
             rest = after;
-            place += match block.coding {
-                Coding::Stored(size) => usize::from(size),
+            position += match block.coding {
+                BlockCoding::Stored(size) => usize::from(size),
                 _ => tokens.iter().map(|token| token.length() as usize).sum(),
             };
-            writer.block(block, tokens, habits.block_tokens(), place == plain.len());
+            writer.block(block, tokens, settings.block_tokens(), position == plain.len());
         }
-        Some(writer.finish()).filter(|notes| notes.bytes() <= most)
+        Some(writer.finish()).filter(|corrections| corrections.bytes() <= max)
     }
 }

@@ -1,24 +1,24 @@
 //! A strict deflate parser that reports every token and block. Rejects encodings that no known encoder produces.
 
 use super::bits::BitReader;
-use super::token::{Block, Codes, Coding, DISTANCES, LENGTHS, SYMBOL_ORDER, Token, fixed_codes};
+use super::token::{Block, BlockCoding, Codes, DISTANCES, LENGTHS, SYMBOL_ORDER, Token, fixed_codes};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum ParseError {
     /// Not a deflate stream, or one that no known encoder would produce.
     Malformed,
     /// The output exceeds the limit.
     TooLarge,
 }
 
-pub(super) trait Sink {
+pub(super) trait TokenSink {
     fn token(&mut self, token: Token);
     /// Called at the end of each block.
     fn block(&mut self, block: Block);
 }
 
 /// Discards everything.
-impl Sink for () {
+impl TokenSink for () {
     fn token(&mut self, _: Token) {}
     fn block(&mut self, _: Block) {}
 }
@@ -29,97 +29,101 @@ pub(super) fn parse(
     bytes: &[u8],
     plain: &mut Vec<u8>,
     limit: usize,
-    sink: &mut impl Sink,
-) -> Result<usize, Refused> {
+    sink: &mut impl TokenSink,
+) -> Result<usize, ParseError> {
     let mut bits = BitReader::new(bytes);
     let start = plain.len();
     loop {
         let last = bits.take(1) == 1;
         let kind = bits.take(2);
         let (coding, tokens) = match kind {
-            0 => (stored(&mut bits, plain, limit)?, 0),
+            0 => (read_stored_block(&mut bits, plain, limit)?, 0),
             1 => {
                 let (literals, distances) = fixed_codes();
-                let tables = (Table::new(&literals), Table::new(&distances));
-                (Coding::Fixed, compressed(&mut bits, &tables, start, plain, limit, sink)?)
+                let tables = (HuffmanTable::new(&literals), HuffmanTable::new(&distances));
+                (BlockCoding::Fixed, read_compressed_block(&mut bits, &tables, start, plain, limit, sink)?)
             }
             2 => {
-                let codes = read_codes(&mut bits).ok_or(Refused::Malformed)?;
-                let tables = (Table::new(&codes.literals), Table::new(&codes.distances));
-                let tokens = compressed(&mut bits, &tables, start, plain, limit, sink)?;
-                (Coding::Dynamic(Box::new(codes)), tokens)
+                let codes = read_codes(&mut bits).ok_or(ParseError::Malformed)?;
+                let tables = (HuffmanTable::new(&codes.literals), HuffmanTable::new(&codes.distances));
+                let tokens = read_compressed_block(&mut bits, &tables, start, plain, limit, sink)?;
+                (BlockCoding::Dynamic(Box::new(codes)), tokens)
             }
-            _ => return Err(Refused::Malformed),
+            _ => return Err(ParseError::Malformed),
         };
         if bits.overrun() {
-            return Err(Refused::Malformed);
+            return Err(ParseError::Malformed);
         }
         sink.block(Block { coding, tokens, last });
         if last {
-            bits.align().ok_or(Refused::Malformed)?;
+            bits.align().ok_or(ParseError::Malformed)?;
             return Ok(bits.position());
         }
     }
 }
 
-fn stored(bits: &mut BitReader<'_>, plain: &mut Vec<u8>, limit: usize) -> Result<Coding, Refused> {
-    bits.align().ok_or(Refused::Malformed)?;
+fn read_stored_block(
+    bits: &mut BitReader<'_>,
+    plain: &mut Vec<u8>,
+    limit: usize,
+) -> Result<BlockCoding, ParseError> {
+    bits.align().ok_or(ParseError::Malformed)?;
     let size = bits.take(16);
     let inverse = bits.take(16);
     if size != !inverse & 0xffff {
-        return Err(Refused::Malformed);
+        return Err(ParseError::Malformed);
     }
-    let part = bits.bytes(size as usize).ok_or(Refused::Malformed)?;
+    let part = bits.bytes(size as usize).ok_or(ParseError::Malformed)?;
     if part.len() > limit.saturating_sub(plain.len()) {
-        return Err(Refused::TooLarge);
+        return Err(ParseError::TooLarge);
     }
     plain.extend_from_slice(part);
-    Ok(Coding::Stored(u16::try_from(size).map_err(|_| Refused::Malformed)?))
+    Ok(BlockCoding::Stored(u16::try_from(size).map_err(|_| ParseError::Malformed)?))
 }
 
-fn compressed(
+fn read_compressed_block(
     bits: &mut BitReader<'_>,
-    tables: &(Table, Table),
+    tables: &(HuffmanTable, HuffmanTable),
     start: usize,
     plain: &mut Vec<u8>,
     limit: usize,
-    sink: &mut impl Sink,
-) -> Result<usize, Refused> {
+    sink: &mut impl TokenSink,
+) -> Result<usize, ParseError> {
     let mut tokens = 0;
     loop {
         bits.refill();
-        let symbol = tables.0.symbol(bits).ok_or(Refused::Malformed)?;
+        let symbol = tables.0.symbol(bits).ok_or(ParseError::Malformed)?;
         if symbol == 256 {
             return Ok(tokens);
         }
         // Check on every token: the zeros past the end could decode for ever.
         if bits.overrun() {
-            return Err(Refused::Malformed);
+            return Err(ParseError::Malformed);
         }
         tokens += 1;
         if let Ok(byte) = u8::try_from(symbol) {
             if plain.len() >= limit {
-                return Err(Refused::TooLarge);
+                return Err(ParseError::TooLarge);
             }
             plain.push(byte);
             sink.token(Token::literal(byte));
             continue;
         }
-        let (base, extra) = *LENGTHS.get(usize::from(symbol) - 257).ok_or(Refused::Malformed)?;
+        let (base, extra) = *LENGTHS.get(usize::from(symbol) - 257).ok_or(ParseError::Malformed)?;
         let more = bits.take(u32::from(extra));
         // Length 258 has its own code; no encoder uses this alternative.
         if symbol == 284 && more == 31 {
-            return Err(Refused::Malformed);
+            return Err(ParseError::Malformed);
         }
         let length = u32::from(base) + more;
-        let code = tables.1.symbol(bits).ok_or(Refused::Malformed)?;
-        let (base, extra) = *DISTANCES.get(usize::from(code)).ok_or(Refused::Malformed)?;
+        let code = tables.1.symbol(bits).ok_or(ParseError::Malformed)?;
+        let (base, extra) = *DISTANCES.get(usize::from(code)).ok_or(ParseError::Malformed)?;
         let distance = u32::from(base) + bits.take(u32::from(extra));
         if distance as usize > plain.len() - start {
-            return Err(Refused::Malformed);
+            return Err(ParseError::Malformed);
         }
         if length as usize > limit.saturating_sub(plain.len()) {
-            return Err(Refused::TooLarge);
+            return Err(ParseError::TooLarge);
         }
         copy(plain, distance as usize, length as usize);
         sink.token(Token::copy(length, distance));
@@ -158,7 +162,7 @@ fn read_codes(bits: &mut BitReader<'_>) -> Option<Codes> {
     if !is_complete(&lengths, false) {
         return None;
     }
-    let table = Table::new(&lengths);
+    let table = HuffmanTable::new(&lengths);
     let mut all = Vec::with_capacity(literals + distances);
     while all.len() < literals + distances {
         bits.refill();
@@ -183,16 +187,17 @@ fn read_codes(bits: &mut BitReader<'_>) -> Option<Codes> {
 }
 
 /// Whether the lengths form a complete Huffman code. `allow_trivial` also accepts no code or a single one-bit code.
-fn is_complete(lengths: &[u8], few: bool) -> bool {
+fn is_complete(lengths: &[u8], allow_trivial: bool) -> bool {
     let used = lengths.iter().filter(|length| **length > 0);
     let sum: u32 = used.clone().map(|length| 1 << (15 - length)).sum();
-    sum == 1 << 15 || few && (used.clone().count() == 0 || used.clone().count() == 1 && sum == 1 << 14)
+    sum == 1 << 15
+        || allow_trivial && (used.clone().count() == 0 || used.clone().count() == 1 && sum == 1 << 14)
 }
 
 const FAST_BITS: u32 = 10;
 
 /// Decodes short codes by table lookup and long ones bit by bit.
-struct Table {
+struct HuffmanTable {
     /// The symbol, with its code length in the top four bits. 0 for a longer or unused code.
     fast: Vec<u16>,
     /// How many codes have each length.
@@ -201,7 +206,7 @@ struct Table {
     symbols: Vec<u16>,
 }
 
-impl Table {
+impl HuffmanTable {
     fn new(lengths: &[u8]) -> Self {
         let mut counts = [0u16; 16];
         for length in lengths {
@@ -214,9 +219,9 @@ impl Table {
         }
         let mut symbols = vec![0; lengths.len()];
         for (symbol, length) in lengths.iter().enumerate().filter(|(_, length)| **length > 0) {
-            let place = &mut next[usize::from(*length)];
-            symbols[usize::from(*place)] = symbol as u16;
-            *place += 1;
+            let position = &mut next[usize::from(*length)];
+            symbols[usize::from(*position)] = symbol as u16;
+            *position += 1;
         }
         let mut table = Self { fast: vec![0; 1 << FAST_BITS], counts, symbols };
         table.fill_fast();
@@ -225,16 +230,16 @@ impl Table {
 
     fn fill_fast(&mut self) {
         let mut code = 0u32;
-        let mut place = 0;
+        let mut position = 0;
         for length in 1..=FAST_BITS {
             for _ in 0..self.counts[length as usize] {
                 let mut at = (code.reverse_bits() >> (32 - length)) as usize;
                 while let Some(entry) = self.fast.get_mut(at) {
-                    *entry = (length as u16) << 12 | self.symbols[place];
+                    *entry = (length as u16) << 12 | self.symbols[position];
                     at += 1 << length;
                 }
                 code += 1;
-                place += 1;
+                position += 1;
             }
             code <<= 1;
         }

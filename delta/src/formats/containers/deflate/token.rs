@@ -34,7 +34,7 @@ impl Token {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Coding {
+pub(super) enum BlockCoding {
     /// Uncompressed, with the byte count.
     Stored(u16),
     Fixed,
@@ -56,7 +56,7 @@ pub(super) struct Codes {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Block {
-    pub(super) coding: Coding,
+    pub(super) coding: BlockCoding,
     /// Token count; 0 for a stored block.
     pub(super) tokens: usize,
     pub(super) last: bool,

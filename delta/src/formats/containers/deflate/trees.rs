@@ -6,12 +6,12 @@ use super::token::{Codes, SYMBOL_ORDER, Token, distance_code, length_code};
 
 /// How often a block uses each symbol.
 #[derive(Clone)]
-pub(super) struct Counts {
+pub(super) struct SymbolCounts {
     literals: [u32; 286],
     distances: [u32; 30],
 }
 
-impl Counts {
+impl SymbolCounts {
     pub(super) fn of(tokens: &[Token]) -> Self {
         let mut counts = Self { literals: [0; 286], distances: [0; 30] };
         for token in tokens {
@@ -36,48 +36,48 @@ impl Counts {
 
     /// The code lengths of literals and of distances.
     pub(super) fn code_lengths(&self) -> (Vec<u8>, Vec<u8>) {
-        (build(&self.literals, 15), build(&self.distances, 15))
+        (huffman_lengths(&self.literals, 15), huffman_lengths(&self.distances, 15))
     }
 }
 
 /// The dynamic codes for a block, or `None` if the fixed codes are at least as short.
-pub(super) fn choose(counts: &Counts) -> Option<Codes> {
+pub(super) fn choose_codes(counts: &SymbolCounts) -> Option<Codes> {
     let (literals, distances) = counts.code_lengths();
-    let codes = complete(literals, distances);
+    let codes = codes_from_lengths(literals, distances);
     let (fixed_literals, fixed_distances) = super::token::fixed_codes();
     let fixed = (counts.cost(&fixed_literals, &fixed_distances) + 3 + 7) >> 3;
-    let own = (counts.cost(&codes.literals, &codes.distances) + head_bits(&codes) + 3 + 7) >> 3;
-    (fixed > own).then_some(codes)
+    let dynamic = (counts.cost(&codes.literals, &codes.distances) + header_bits(&codes) + 3 + 7) >> 3;
+    (fixed > dynamic).then_some(codes)
 }
 
 /// Builds the header that zlib would write for these code lengths.
-pub(super) fn complete(literals: Vec<u8>, distances: Vec<u8>) -> Codes {
+pub(super) fn codes_from_lengths(literals: Vec<u8>, distances: Vec<u8>) -> Codes {
     let mut runs = Vec::new();
-    tell_lengths(&literals, &mut runs);
-    tell_lengths(&distances, &mut runs);
-    let symbols = tell_symbols(&runs);
+    run_length_encode(&literals, &mut runs);
+    run_length_encode(&distances, &mut runs);
+    let symbols = run_symbol_lengths(&runs);
     Codes { literals, distances, runs, symbols }
 }
 
 /// The code lengths of the run symbols, as zlib would write them.
-pub(super) fn tell_symbols(runs: &[(u8, u8)]) -> Vec<u8> {
+pub(super) fn run_symbol_lengths(runs: &[(u8, u8)]) -> Vec<u8> {
     let mut counts = [0; 19];
     for (symbol, _) in runs {
         counts[usize::from(*symbol)] += 1;
     }
-    let mut lengths = build(&counts, 7);
+    let mut lengths = huffman_lengths(&counts, 7);
     lengths.resize(19, 0);
-    let mut symbols: Vec<u8> = SYMBOL_ORDER.iter().map(|place| lengths[*place]).collect();
+    let mut symbols: Vec<u8> = SYMBOL_ORDER.iter().map(|position| lengths[*position]).collect();
     while symbols.len() > 4 && symbols.last() == Some(&0) {
         symbols.pop();
     }
     symbols
 }
 
-fn head_bits(codes: &Codes) -> u64 {
+fn header_bits(codes: &Codes) -> u64 {
     let mut lengths = [0; 19];
-    for (place, length) in SYMBOL_ORDER.iter().zip(&codes.symbols) {
-        lengths[*place] = *length;
+    for (position, length) in SYMBOL_ORDER.iter().zip(&codes.symbols) {
+        lengths[*position] = *length;
     }
     let runs = codes.runs.iter().map(|(symbol, _)| lengths[usize::from(*symbol)] + run_bits(*symbol));
     5 + 5 + 4 + 3 * codes.symbols.len() as u64 + runs.map(u64::from).sum::<u64>()
@@ -93,17 +93,17 @@ pub(super) fn run_bits(symbol: u8) -> u8 {
     }
 }
 
-fn tell_lengths(lengths: &[u8], runs: &mut Vec<(u8, u8)>) {
+fn run_length_encode(lengths: &[u8], runs: &mut Vec<(u8, u8)>) {
     let mut previous = None;
     let mut at = 0;
     while at < lengths.len() {
         let value = lengths[at];
-        let most = match value {
+        let max = match value {
             0 => 138,
             _ if Some(value) == previous => 6,
             _ => 7,
         };
-        let count = lengths[at..].iter().take(most).take_while(|length| **length == value).count();
+        let count = lengths[at..].iter().take(max).take_while(|length| **length == value).count();
         let least = if value != 0 && Some(value) != previous { 4 } else { 3 };
         if count < least {
             runs.extend((0..count).map(|_| (value, 0)));
@@ -124,7 +124,7 @@ fn tell_lengths(lengths: &[u8], runs: &mut Vec<(u8, u8)>) {
 }
 
 /// Huffman code lengths of at most `longest` bits, without trailing unused symbols. At least two symbols get a code.
-fn build(counts: &[u32], longest: u8) -> Vec<u8> {
+fn huffman_lengths(counts: &[u32], longest: u8) -> Vec<u8> {
     let mut heap = Heap::new(counts);
     let symbols = heap.symbols;
     let mut parents = vec![0usize; heap.counts.len()];
@@ -147,26 +147,26 @@ fn build(counts: &[u32], longest: u8) -> Vec<u8> {
 fn limit_lengths(parents: &[usize], order: &[usize], symbols: usize, leaves: usize, longest: u8) -> Vec<u8> {
     let mut depths = vec![0u8; parents.len()];
     let mut counts = [0usize; 17];
-    let mut beyond = 0i32;
+    let mut overflow = 0i32;
     for node in order.iter().rev().skip(1) {
         let mut depth = depths[parents[*node]] + 1;
         if depth > longest {
             depth = longest;
-            beyond += 1;
+            overflow += 1;
         }
         depths[*node] = depth;
         if *node < leaves {
             counts[usize::from(depth)] += 1;
         }
     }
-    if beyond > 0 {
+    if overflow > 0 {
         let last = usize::from(longest);
-        while beyond > 0 {
-            let Some(place) = (1..last).rev().find(|bits| counts[*bits] > 0) else { break };
-            counts[place] -= 1;
-            counts[place + 1] += 2;
+        while overflow > 0 {
+            let Some(position) = (1..last).rev().find(|bits| counts[*bits] > 0) else { break };
+            counts[position] -= 1;
+            counts[position + 1] += 2;
             counts[last] -= 1;
-            beyond -= 2;
+            overflow -= 2;
         }
         let mut rising = order.iter().filter(|node| **node < leaves);
         for bits in (1..=longest).rev() {
@@ -201,38 +201,38 @@ impl Heap {
         }
         let depths = vec![0; counts.len()];
         let mut heap = Self { nodes, counts, depths, symbols };
-        for place in (0..heap.nodes.len() / 2).rev() {
-            heap.sink(place);
+        for position in (0..heap.nodes.len() / 2).rev() {
+            heap.sift_down(position);
         }
         heap
     }
 
-    fn before(&self, left: usize, right: usize) -> bool {
+    fn precedes(&self, left: usize, right: usize) -> bool {
         (self.counts[left], self.depths[left]) <= (self.counts[right], self.depths[right])
     }
 
-    fn sink(&mut self, mut place: usize) {
-        let node = self.nodes[place];
+    fn sift_down(&mut self, mut position: usize) {
+        let node = self.nodes[position];
         loop {
-            let mut child = 2 * place + 1;
+            let mut child = 2 * position + 1;
             if child >= self.nodes.len() {
                 break;
             }
-            if child + 1 < self.nodes.len() && self.before(self.nodes[child + 1], self.nodes[child]) {
+            if child + 1 < self.nodes.len() && self.precedes(self.nodes[child + 1], self.nodes[child]) {
                 child += 1;
             }
-            if self.before(node, self.nodes[child]) {
+            if self.precedes(node, self.nodes[child]) {
                 break;
             }
-            self.nodes[place] = self.nodes[child];
-            place = child;
+            self.nodes[position] = self.nodes[child];
+            position = child;
         }
-        self.nodes[place] = node;
+        self.nodes[position] = node;
     }
 
     fn pop(&mut self) -> usize {
         let top = self.nodes.swap_remove(0);
-        self.sink(0);
+        self.sift_down(0);
         top
     }
 
@@ -242,7 +242,7 @@ impl Heap {
         self.counts.push(self.counts[first] + self.counts[second]);
         self.depths.push(self.depths[first].max(self.depths[second]) + 1);
         self.nodes[0] = joined;
-        self.sink(0);
+        self.sift_down(0);
         joined
     }
 }

@@ -3,11 +3,11 @@
 
 use std::io;
 
-use super::module::Module;
+use super::module::ModuleData;
 use crate::formats::executables::elf::Section;
-use crate::formats::executables::find::File;
-use crate::formats::executables::kind::Kind;
-use crate::formats::executables::prepared::Prepared;
+use crate::formats::executables::find::ElfFile;
+use crate::formats::executables::kind::ReferenceKind;
+use crate::formats::executables::prepared::PreparedReferences;
 use crate::formats::executables::store::Writer;
 
 /// Sections that may hold the table.
@@ -17,7 +17,7 @@ const MAGIC_1_18: u32 = 0xffff_fff0;
 const MAGIC_1_20: u32 = 0xffff_fff1;
 
 /// The pclntab header, with the offsets of its subtables.
-pub(super) struct Table {
+pub(super) struct FunctionTable {
     pub(super) at: u64,
     pub(super) address: u64,
     end: u64,
@@ -40,13 +40,13 @@ struct Function {
 }
 
 /// Further funcdata is ignored.
-const BLOBS_MAX: usize = 512 << 10;
+const FUNCDATA_MAX: usize = 512 << 10;
 /// Funcdata indexes.
 const STACK_OBJECTS: u64 = 2;
 const INLINED_CALLS: u64 = 3;
 
-impl Table {
-    pub(super) fn read(file: &File<'_>) -> io::Result<Option<Self>> {
+impl FunctionTable {
+    pub(super) fn read(file: &ElfFile<'_>) -> io::Result<Option<Self>> {
         let Some(section) = SECTIONS.iter().find_map(|name| file.section(name)) else { return Ok(None) };
         let at = section.at;
         let (magic, pointer) = (file.source.u32(at)?, file.source.u8(at.saturating_add(7))?);
@@ -66,16 +66,20 @@ impl Table {
         Ok((functions <= section.bytes / function_bytes).then_some(table))
     }
 
-    pub(super) fn is_recent(&self) -> bool {
+    pub(super) fn is_1_20_or_later(&self) -> bool {
         self.function_bytes > 40
     }
 
-    fn place(&self, file: &File<'_>, offset: u64) -> Option<u32> {
-        file.place(self.at.saturating_add(offset))
+    fn position(&self, file: &ElfFile<'_>, offset: u64) -> Option<u32> {
+        file.position(self.at.saturating_add(offset))
     }
 
     /// Skips entries that are out of order or overlap.
-    fn each(&self, file: &File<'_>, mut visit: impl FnMut(Function) -> io::Result<()>) -> io::Result<()> {
+    fn for_each_function(
+        &self,
+        file: &ElfFile<'_>,
+        mut visit: impl FnMut(Function) -> io::Result<()>,
+    ) -> io::Result<()> {
         const TABLES_MAX: u32 = 64;
         let index = self.at.saturating_add(self.index);
         let mut end = index;
@@ -97,49 +101,49 @@ impl Table {
 
 /// Finds the references in the pclntab section.
 pub(super) fn find(
-    file: &File<'_>,
-    table: &Table,
-    module: Option<&Module>,
-    prepared: &Prepared,
+    file: &ElfFile<'_>,
+    table: &FunctionTable,
+    module: Option<&ModuleData>,
+    prepared: &PreparedReferences,
     out: &mut Writer,
 ) -> io::Result<()> {
-    let place = |offset| table.place(file, offset);
-    let text = file.place_of(file.section(b".text"));
-    let data = module.and_then(|module| file.file_at(module.function_data)).and_then(|at| file.place(at));
-    let data = data.or_else(|| file.place_of(file.section(b".rodata")));
-    let (Some(text), Some(data), Some(index)) = (text, data, place(table.index)) else { return Ok(()) };
-    let (Some(names), Some(units)) = (place(table.names), place(table.units)) else { return Ok(()) };
-    let (Some(files), Some(values)) = (place(table.files), place(table.values)) else { return Ok(()) };
-    for place in (units..files.max(units)).step_by(4) {
-        if file.source.u32(table.at + table.units + u64::from(place - units))? != Some(u32::MAX) {
-            out.push(place, Kind::Based, files);
+    let position = |offset| table.position(file, offset);
+    let text = file.section_position(file.section(b".text"));
+    let data = module.and_then(|module| file.file_at(module.function_data)).and_then(|at| file.position(at));
+    let data = data.or_else(|| file.section_position(file.section(b".rodata")));
+    let (Some(text), Some(data), Some(index)) = (text, data, position(table.index)) else { return Ok(()) };
+    let (Some(names), Some(units)) = (position(table.names), position(table.units)) else { return Ok(()) };
+    let (Some(files), Some(values)) = (position(table.files), position(table.values)) else { return Ok(()) };
+    for position in (units..files.max(units)).step_by(4) {
+        if file.source.u32(table.at + table.units + u64::from(position - units))? != Some(u32::MAX) {
+            out.push(position, ReferenceKind::Based, files);
         }
     }
     for number in 0..=table.functions {
-        let Some(place) = place(table.index.saturating_add(8 * number)) else { break };
-        out.push(place, Kind::Based, text);
+        let Some(position) = position(table.index.saturating_add(8 * number)) else { break };
+        out.push(position, ReferenceKind::Based, text);
         if number < table.functions {
-            out.push(place.saturating_add(4), Kind::Based, index);
+            out.push(position.saturating_add(4), ReferenceKind::Based, index);
         }
     }
-    table.each(file, |function| {
-        let Some(place) = file.place(function.at) else { return Ok(()) };
-        out.push(place, Kind::Based, text);
-        out.push(place + 4, Kind::Based, names);
+    table.for_each_function(file, |function| {
+        let Some(position) = file.position(function.at) else { return Ok(()) };
+        out.push(position, ReferenceKind::Based, text);
+        out.push(position + 4, ReferenceKind::Based, names);
         for offset in [16_u32, 20, 24] {
             if file.source.u32(function.at + u64::from(offset))? != Some(0) {
-                out.push(place + offset, Kind::Based, values);
+                out.push(position + offset, ReferenceKind::Based, values);
             }
         }
-        out.push(place + 32, Kind::Word, units);
+        out.push(position + 32, ReferenceKind::WordIndex, units);
         for number in 0..function.values + function.datas {
             let at = function.at + table.function_bytes + 4 * number;
-            let (Some(value), Some(place)) = (file.source.u32(at)?, file.place(at)) else { break };
+            let (Some(value), Some(position)) = (file.source.u32(at)?, file.position(at)) else { break };
             if number < function.values && value != 0 {
-                out.push(place, Kind::Based, values);
+                out.push(position, ReferenceKind::Based, values);
             }
             if number >= function.values && value != u32::MAX {
-                out.push(place, Kind::Based, data);
+                out.push(position, ReferenceKind::Based, data);
             }
         }
         Ok(())
@@ -149,35 +153,40 @@ pub(super) fn find(
 }
 
 /// Finds the references in funcdata and the function lookup buckets.
-pub(super) fn prepare(file: &File<'_>, table: &Table, module: &Module, out: &mut Prepared) -> io::Result<()> {
+pub(super) fn prepare(
+    file: &ElfFile<'_>,
+    table: &FunctionTable,
+    module: &ModuleData,
+    out: &mut PreparedReferences,
+) -> io::Result<()> {
     let Some(start) = file.file_at(module.function_data) else { return Ok(()) };
     let (Some(names), Some(types)) =
-        (table.place(file, table.names), file.file_at(module.types).and_then(|at| file.place(at)))
+        (table.position(file, table.names), file.file_at(module.types).and_then(|at| file.position(at)))
     else {
         return Ok(());
     };
     // File offsets with the kind in the low two bits: integers sort faster than tuples.
-    let mut blobs: Vec<u64> = Vec::new();
-    table.each(file, |function| {
+    let mut funcdata: Vec<u64> = Vec::new();
+    table.for_each_function(file, |function| {
         for number in 0..function.datas {
             let at = function.at + table.function_bytes + 4 * (function.values + number);
             let offset = file.source.u32(at)?.filter(|offset| *offset != u32::MAX);
-            if let Some(offset) = offset.filter(|_| blobs.len() < BLOBS_MAX) {
-                let is = u64::from(number == INLINED_CALLS) << 1 | u64::from(number == STACK_OBJECTS);
-                blobs.push((start + u64::from(offset)) << 2 | is);
+            if let Some(offset) = offset.filter(|_| funcdata.len() < FUNCDATA_MAX) {
+                let tag = u64::from(number == INLINED_CALLS) << 1 | u64::from(number == STACK_OBJECTS);
+                funcdata.push((start + u64::from(offset)) << 2 | tag);
             }
         }
         Ok(())
     })?;
-    blobs.sort_unstable();
-    blobs.dedup();
-    for (index, blob) in blobs.iter().enumerate() {
-        let at = blob >> 2;
-        let end = blobs.get(index + 1).map_or(at, |next| next >> 2);
-        if blob & 2 != 0 {
+    funcdata.sort_unstable();
+    funcdata.dedup();
+    for (index, entry) in funcdata.iter().enumerate() {
+        let at = entry >> 2;
+        let end = funcdata.get(index + 1).map_or(at, |next| next >> 2);
+        if entry & 2 != 0 {
             prepare_inlined(file, at..end, names, out);
         }
-        if blob & 1 != 0 {
+        if entry & 1 != 0 {
             prepare_objects(file, at..end, types, out)?;
         }
     }
@@ -186,42 +195,52 @@ pub(super) fn prepare(file: &File<'_>, table: &Table, module: &Module, out: &mut
 }
 
 /// Inlined calls are 16 bytes each, with the function's name offset at byte 4.
-fn prepare_inlined(file: &File<'_>, range: std::ops::Range<u64>, names: u32, out: &mut Prepared) {
+fn prepare_inlined(
+    file: &ElfFile<'_>,
+    range: std::ops::Range<u64>,
+    names: u32,
+    out: &mut PreparedReferences,
+) {
     for at in range.clone().step_by(16).take_while(|at| at + 16 <= range.end) {
-        if let Some(place) = file.place(at) {
-            out.add(place + 4, Kind::Based, names);
+        if let Some(position) = file.position(at) {
+            out.add(position + 4, ReferenceKind::Based, names);
         }
     }
 }
 
 /// Stack objects: a count, then 16 bytes each, ending in the offset of the GC pointer mask.
 fn prepare_objects(
-    file: &File<'_>,
+    file: &ElfFile<'_>,
     range: std::ops::Range<u64>,
     types: u32,
-    out: &mut Prepared,
+    out: &mut PreparedReferences,
 ) -> io::Result<()> {
     let count = file.source.u64(range.start)?.unwrap_or(0);
     let at = range.start.saturating_add(8);
     for at in
         (at..range.end).step_by(16).take_while(|at| at + 16 <= range.end).zip(0..count).map(|(at, _)| at)
     {
-        if let Some(place) = file.place(at) {
-            out.add(place + 12, Kind::Based, types);
+        if let Some(position) = file.position(at) {
+            out.add(position + 12, ReferenceKind::Based, types);
         }
     }
     Ok(())
 }
 
 /// One bucket per 4096 bytes of code: the index of its first function, then 16 sub-bucket bytes.
-fn prepare_buckets(file: &File<'_>, table: &Table, module: &Module, out: &mut Prepared) {
+fn prepare_buckets(
+    file: &ElfFile<'_>,
+    table: &FunctionTable,
+    module: &ModuleData,
+    out: &mut PreparedReferences,
+) {
     const BUCKET_BYTES: usize = 20;
     let Some(start) = file.file_at(module.function_buckets) else { return };
-    let Some(index) = table.place(file, table.index) else { return };
+    let Some(index) = table.position(file, table.index) else { return };
     let text = file.section(b".text").map_or(0, |section: &Section| section.bytes);
     for number in 0..text / 4096 {
-        if let Some(place) = file.place(start.saturating_add(number * BUCKET_BYTES as u64)) {
-            out.add(place, Kind::Function, index);
+        if let Some(position) = file.position(start.saturating_add(number * BUCKET_BYTES as u64)) {
+            out.add(position, ReferenceKind::FunctionIndex, index);
         }
     }
 }

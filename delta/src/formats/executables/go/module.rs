@@ -2,10 +2,10 @@
 
 use std::io;
 
-use super::functions::Table;
-use crate::formats::executables::dynamic::long;
+use super::functions::FunctionTable;
+use crate::formats::executables::dynamic::u64_at;
 use crate::formats::executables::elf::Section;
-use crate::formats::executables::find::File;
+use crate::formats::executables::find::ElfFile;
 
 /// Word indexes in `moduledata`.
 const FUNCTION_BUCKETS: usize = 19;
@@ -13,11 +13,11 @@ const TEXT: usize = 22;
 const TYPES: usize = 37;
 const TYPES_END: usize = 38;
 const FUNCTION_DATA: usize = 40;
-const LATER_WORDS: usize = 2;
+const WORDS_ADDED_IN_1_20: usize = 2;
 const WORDS: usize = 41;
 
 /// Base addresses.
-pub(super) struct Module {
+pub(super) struct ModuleData {
     pub(super) text: u64,
     pub(super) types: u64,
     pub(super) types_end: u64,
@@ -27,28 +27,32 @@ pub(super) struct Module {
     pub(super) function_buckets: u64,
 }
 
-impl Module {
+impl ModuleData {
     /// Searches for its first two words: the addresses of the function table and of the function names.
-    pub(super) fn find(file: &File<'_>, table: &Table) -> io::Result<Option<Self>> {
+    pub(super) fn find(file: &ElfFile<'_>, table: &FunctionTable) -> io::Result<Option<Self>> {
         const SECTIONS: [&[u8]; 3] = [b".go.module", b".noptrdata", b".data"];
-        let begins = [table.address, table.address.wrapping_add(table.names)];
+        let signature = [table.address, table.address.wrapping_add(table.names)];
         for name in SECTIONS {
             let Some(section) = file.section(name) else { continue };
-            if let Some(at) = find_pair(file, section, begins)? {
+            if let Some(at) = find_pair(file, section, signature)? {
                 return Self::read(file, table, at);
             }
         }
         Ok(None)
     }
 
-    fn read(file: &File<'_>, table: &Table, at: u64) -> io::Result<Option<Self>> {
+    fn read(file: &ElfFile<'_>, table: &FunctionTable, at: u64) -> io::Result<Option<Self>> {
         let mut words = [0; WORDS];
         for (number, word) in (0..).zip(&mut words) {
             let Some(value) = file.source.u64(at + 8 * number)? else { return Ok(None) };
             *word = value;
         }
         let word = |number: usize| {
-            let number = if number > TEXT && !table.is_recent() { number - LATER_WORDS } else { number };
+            let number = if number > TEXT && !table.is_1_20_or_later() {
+                number - WORDS_ADDED_IN_1_20
+            } else {
+                number
+            };
             words[number]
         };
         let module = Self {
@@ -64,14 +68,14 @@ impl Module {
 }
 
 /// File offset of the first occurrence of two adjacent words.
-fn find_pair(file: &File<'_>, section: &Section, pair: [u64; 2]) -> io::Result<Option<u64>> {
+fn find_pair(file: &ElfFile<'_>, section: &Section, pair: [u64; 2]) -> io::Result<Option<u64>> {
     let mut found = None;
-    file.source.pieces(file.visible(section), 16, |at, bytes, last| {
+    file.source.for_each_piece(file.visible(section), 16, |at, bytes, last| {
         let until = if last { bytes.len().saturating_sub(15) } else { bytes.len().saturating_sub(16) };
         if found.is_none() {
             let within = (0..until).step_by(8).find(|within| {
                 let rest = bytes.get(*within..).unwrap_or_default();
-                long(rest, 0) == pair[0] && long(rest, 8) == pair[1]
+                u64_at(rest, 0) == pair[0] && u64_at(rest, 8) == pair[1]
             });
             found = within.map(|within| at + within as u64);
         }

@@ -4,41 +4,41 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::decode::{INSTRUCTION_BYTES_MAX, decode};
-use super::fields::{Fields, Surroundings};
-use super::lanes::{Found, LEAD_BYTES, Lanes, size_at};
-use super::steps::{Names, Steps};
+use super::fields::{FieldEmitter, FileContext};
+use super::lanes::{Candidate, LEAD_BYTES, Lanes, size_at};
+use super::steps::{OperandClass, StepTable};
 use crate::formats::executables::elf::Section;
-use crate::formats::executables::find::File;
-use crate::formats::executables::kind::{Kind, Reference};
+use crate::formats::executables::find::ElfFile;
+use crate::formats::executables::kind::{Reference, ReferenceKind};
 use crate::models::Piece;
 
 const _: () = assert!(LEAD_BYTES <= crate::models::BEFORE_BYTES_MAX);
 
 #[derive(Debug)]
-pub(in crate::formats::executables) struct Code {
+pub(in crate::formats::executables) struct CodeSection {
     /// Positions in the window.
     range: Range<u32>,
     /// The address of its first byte.
     address: u64,
-    surroundings: Rc<Surroundings>,
+    context: Rc<FileContext>,
     /// For `.plt`: the position of the relocation table whose indexes it pushes.
     relocations: Option<u32>,
 }
 
-impl Code {
+impl CodeSection {
     /// Clips the section to the window. None if nothing remains.
     pub(in crate::formats::executables) fn new(
-        file: &File<'_>,
+        file: &ElfFile<'_>,
         section: &Section,
-        surroundings: &Rc<Surroundings>,
+        context: &Rc<FileContext>,
     ) -> Option<Self> {
         let visible = file.visible(section);
-        let start = file.place(visible.start)?;
-        let last = file.place(visible.end.checked_sub(1)?)?;
+        let start = file.position(visible.start)?;
+        let last = file.position(visible.end.checked_sub(1)?)?;
         (start <= last).then(|| Self {
             range: start..last + 1,
             address: section.address.wrapping_add(visible.start - section.at),
-            surroundings: Rc::clone(surroundings),
+            context: Rc::clone(context),
             relocations: relocations_of(file, section),
         })
     }
@@ -60,55 +60,55 @@ impl Code {
             return;
         }
         let region = piece.region.start.max(self.range.start)..piece.region.end.min(self.range.end);
-        let within = |place: u32| place.clamp(start, end) - start;
-        let interest = self.surroundings.interest(within(region.start)..within(region.end));
-        let mut fields = Fields::new(&self.surroundings, self.relocations, region, end, visit);
-        let first = self.catch_up(piece, &mut fields);
+        let within = |position: u32| position.clamp(start, end) - start;
+        let interest = self.context.scan_filter(within(region.start)..within(region.end));
+        let mut fields = FieldEmitter::new(&self.context, self.relocations, region, end, visit);
+        let first = self.synchronise(piece, &mut fields);
         let from = (start - piece.at) as usize;
         let code = piece.bytes.get(from..from + (end - start) as usize).unwrap_or_default();
-        for found in lanes.measure(code, first, &interest) {
-            self.visit_found(start, code, &found, &mut fields);
+        for candidate in lanes.scan(code, first, &interest) {
+            self.visit_candidate(start, code, &candidate, &mut fields);
         }
     }
 
     /// Visits one instruction's references. `start` is the position of `code`.
     #[inline]
-    fn visit_found(
+    fn visit_candidate(
         &self,
         start: u32,
         code: &[u8],
-        found: &Found,
-        fields: &mut Fields<'_, impl FnMut(Reference)>,
+        candidate: &Candidate,
+        fields: &mut FieldEmitter<'_, impl FnMut(Reference)>,
     ) {
-        let after = found.at + found.bytes;
+        let after = candidate.at + candidate.bytes;
         let end = start.wrapping_add(after);
         let code = |from: u32| code.get(from as usize..).unwrap_or_default();
         let word = || {
             let word = code(after.saturating_sub(4)).first_chunk();
             word.map_or(0, |word| u32::from_le_bytes(*word))
         };
-        match found.names {
-            Names::Branch | Names::Relative => fields.ahead(end, self.address_of(end), word()),
-            Names::ShortBranch => {
+        match candidate.operand {
+            OperandClass::Branch | OperandClass::Relative => fields.rel32(end, self.address_of(end), word()),
+            OperandClass::ShortBranch => {
                 let distance = code(after.saturating_sub(1)).first().copied();
-                fields.short_ahead(end, distance.unwrap_or_default());
+                fields.rel8(end, distance.unwrap_or_default());
             }
-            Names::FrameSlot => fields.push(end.wrapping_sub(1), Kind::FrameSlot, 0),
-            Names::Slot => fields.push(end.wrapping_sub(1), Kind::Slot, 0),
-            Names::LongSlot => fields.push(end.wrapping_sub(4), Kind::LongSlot, 0),
-            Names::LongFrameSlot => fields.push(end.wrapping_sub(4), Kind::LongFrameSlot, 0),
-            Names::Displacement => fields.displaced(end.wrapping_sub(4), word()),
-            Names::Number => fields.number(end.wrapping_sub(4), word()),
-            Names::Address | Names::Other | Names::Nothing => {
-                let (place, code) = (start.wrapping_add(found.at), code(found.at));
-                fields.of(place, self.address_of(place), code, &decode(code));
+            OperandClass::FrameSlot => fields.push(end.wrapping_sub(1), ReferenceKind::FrameSlot, 0),
+            OperandClass::Slot => fields.push(end.wrapping_sub(1), ReferenceKind::Slot, 0),
+            OperandClass::LongSlot => fields.push(end.wrapping_sub(4), ReferenceKind::LongSlot, 0),
+            OperandClass::LongFrameSlot => fields.push(end.wrapping_sub(4), ReferenceKind::LongFrameSlot, 0),
+            OperandClass::Displacement => fields.address_or_member(end.wrapping_sub(4), word()),
+            OperandClass::Number => fields.address_or_line(end.wrapping_sub(4), word()),
+            OperandClass::Address | OperandClass::Other | OperandClass::Nothing => {
+                let (position, code) = (start.wrapping_add(candidate.at), code(candidate.at));
+                fields.emit(position, self.address_of(position), code, &decode(code));
             }
         }
     }
 
     /// Decodes the code before a piece to find an instruction boundary. Returns the first boundary's offset in the
     /// piece.
-    fn catch_up(&self, piece: &Piece<'_>, fields: &mut Fields<'_, impl FnMut(Reference)>) -> u32 {
+    fn synchronise(&self, piece: &Piece<'_>, fields: &mut FieldEmitter<'_, impl FnMut(Reference)>) -> u32 {
         let inside = piece.at.saturating_sub(self.range.start);
         let lead = (inside as usize).min(LEAD_BYTES).min(piece.before.len());
         if lead == 0 {
@@ -124,26 +124,26 @@ impl Code {
             .unwrap_or_default()
             .copy_from_slice(piece.bytes.get(..after).unwrap_or_default());
         let code = code.get(..lead + after).unwrap_or_default();
-        let steps = Steps::new();
+        let steps = StepTable::new();
         let mut at = 0;
         while at < lead {
             let next = at + usize::from(size_at(code, at, steps));
             if next > lead {
-                let place = piece.at - u32::try_from(lead - at).unwrap_or_default();
+                let position = piece.at - u32::try_from(lead - at).unwrap_or_default();
                 let rest = code.get(at..).unwrap_or_default();
-                fields.from(piece.at).of(place, self.address_of(place), rest, &decode(rest));
+                fields.starting_at(piece.at).emit(position, self.address_of(position), rest, &decode(rest));
             }
             at = next;
         }
         u32::try_from(at - lead).unwrap_or_default()
     }
 
-    fn address_of(&self, place: u32) -> u64 {
-        self.address.wrapping_add(u64::from(place.wrapping_sub(self.range.start)))
+    fn address_of(&self, position: u32) -> u64 {
+        self.address.wrapping_add(u64::from(position.wrapping_sub(self.range.start)))
     }
 }
 
 /// PLT stubs push the index of their relocation.
-fn relocations_of(file: &File<'_>, section: &Section) -> Option<u32> {
-    if section.name() == b".plt" { file.place_of(file.section(b".rela.plt")) } else { None }
+fn relocations_of(file: &ElfFile<'_>, section: &Section) -> Option<u32> {
+    if section.name() == b".plt" { file.section_position(file.section(b".rela.plt")) } else { None }
 }

@@ -18,7 +18,7 @@ pub(super) struct Instruction {
     /// Offset of the immediate, which is also the end of any displacement.
     pub(super) before_immediate: u8,
     /// A combination of the flags below.
-    pub(super) facts: u16,
+    pub(super) flags: u16,
 }
 
 /// LEA.
@@ -42,16 +42,16 @@ pub(super) const IMMEDIATE: u16 = 0x100;
 /// With [`SLOT`]: the base is RSP.
 pub(super) const STACK: u16 = 0x200;
 /// Has a GS prefix, which Linux uses for per-CPU data.
-pub(super) const OWN_SEGMENT: u16 = 0x400;
+pub(super) const GS_SEGMENT: u16 = 0x400;
 /// `sub rsp, imm`, as in a prologue.
 pub(super) const ENTERS: u16 = 0x800;
 /// `add rsp, imm`, as in an epilogue.
 pub(super) const LEAVES: u16 = 0x1000;
 /// The flags that indicate a predictable field.
-pub(super) const FIELDS: u16 = !(LOADS | PUSHES | MOVES | STACK | OWN_SEGMENT);
+pub(super) const FIELDS: u16 = !(LOADS | PUSHES | MOVES | STACK | GS_SEGMENT);
 
 /// Flags implied by a one-byte opcode.
-pub(super) const fn facts_of_opcode(opcode: u8) -> u16 {
+pub(super) const fn opcode_flags(opcode: u8) -> u16 {
     match opcode {
         0x68 => PUSHES,
         0x70..=0x7f | 0xe0..=0xe3 | 0xeb => SHORT_BRANCH,
@@ -62,7 +62,7 @@ pub(super) const fn facts_of_opcode(opcode: u8) -> u16 {
 }
 
 /// Flags implied by the ModRM byte after opcode 0x81 or 0x83.
-pub(super) const fn facts_of_adding(modrm: u8) -> u16 {
+pub(super) const fn stack_adjust_flags(modrm: u8) -> u16 {
     match modrm {
         0xec => ENTERS,
         0xc4 => LEAVES,
@@ -86,7 +86,7 @@ pub(super) fn decode(code: &[u8]) -> Instruction {
 
 /// The general path, which handles every instruction.
 fn decode_slowly(code: &[u8]) -> Instruction {
-    Cursor { code, at: 0, wide: false, high_base: false, short: false, short_address: false }
+    Cursor { code, at: 0, rex_w: false, rex_b: false, short_operand: false, short_address: false }
         .decode()
         .filter(|instruction| usize::from(instruction.bytes) <= code.len().min(INSTRUCTION_BYTES_MAX))
         .unwrap_or(Instruction { bytes: 1, ..Instruction::default() })
@@ -95,9 +95,9 @@ fn decode_slowly(code: &[u8]) -> Instruction {
 struct Cursor<'a> {
     code: &'a [u8],
     at: u8,
-    wide: bool,
-    high_base: bool,
-    short: bool,
+    rex_w: bool,
+    rex_b: bool,
+    short_operand: bool,
     short_address: bool,
 }
 
@@ -116,8 +116,8 @@ impl Cursor<'_> {
         let mut form = form_of(&ONE_BYTE, opcode);
         while form == Form::Prefix {
             match opcode {
-                0x65 => instruction.facts |= OWN_SEGMENT,
-                0x66 => self.short = true,
+                0x65 => instruction.flags |= GS_SEGMENT,
+                0x66 => self.short_operand = true,
                 0x67 => self.short_address = true,
                 _ => {}
             }
@@ -128,8 +128,8 @@ impl Cursor<'_> {
             form = form_of(&ONE_BYTE, opcode);
         }
         if form == Form::Rex {
-            self.wide = opcode & 8 != 0;
-            self.high_base = opcode & 1 != 0;
+            self.rex_w = opcode & 8 != 0;
+            self.rex_b = opcode & 1 != 0;
             opcode = self.next()?;
             form = form_of(&ONE_BYTE, opcode);
             if form == Form::Rex || form == Form::Prefix {
@@ -137,14 +137,14 @@ impl Cursor<'_> {
             }
         }
         if form != Form::Escape {
-            instruction.facts |= facts_of_opcode(opcode);
+            instruction.flags |= opcode_flags(opcode);
         }
         match form {
             Form::Escape => form = self.escaped()?,
             Form::Vex2 => form = self.vector(1, 1)?,
             Form::Vex3 => {
                 let payload = *self.code.get(usize::from(self.at))?;
-                self.high_base = payload & 0x20 == 0;
+                self.rex_b = payload & 0x20 == 0;
                 let map = payload & 0x1f;
                 form = self.vector(map, 2)?;
             }
@@ -158,7 +158,7 @@ impl Cursor<'_> {
         let modrm = self.code.get(usize::from(self.at)).copied().unwrap_or_default();
         self.operands(form, &mut instruction)?;
         if matches!(opcode, 0x81 | 0x83) {
-            instruction.facts |= facts_of_adding(modrm);
+            instruction.flags |= stack_adjust_flags(modrm);
         }
         instruction.bytes = self.at;
         Some(instruction)
@@ -194,11 +194,11 @@ impl Cursor<'_> {
             Form::Word => self.at += 2,
             Form::Enter => self.at += 3,
             Form::Immediate => self.immediate(instruction),
-            Form::Wide if self.wide => self.at += 8,
+            Form::Wide if self.rex_w => self.at += 8,
             Form::Wide => self.immediate(instruction),
             Form::Address => self.at += if self.short_address { 4 } else { 8 },
             Form::Branch => {
-                instruction.facts |= BRANCH;
+                instruction.flags |= BRANCH;
                 self.at += 4;
             }
             Form::Modrm => drop(self.modrm(instruction)?),
@@ -227,10 +227,10 @@ impl Cursor<'_> {
 
     #[inline]
     fn immediate(&mut self, instruction: &mut Instruction) {
-        if self.short {
+        if self.short_operand {
             self.at += 2;
         } else {
-            instruction.facts |= IMMEDIATE;
+            instruction.flags |= IMMEDIATE;
             self.at += 4;
         }
     }
@@ -248,21 +248,21 @@ impl Cursor<'_> {
         let mut slot = register == 5;
         let mut on_stack = false;
         if register == 4 {
-            let scaled = self.next()?;
-            slot = scaled & 0x3f == STACK_POINTER;
+            let sib = self.next()?;
+            slot = sib & 0x3f == STACK_POINTER;
             on_stack = slot;
-            base = scaled & 7;
+            base = sib & 7;
         }
-        if slot && mode > 0 && !self.high_base {
-            instruction.facts |= if on_stack { SLOT | STACK } else { SLOT };
+        if slot && mode > 0 && !self.rex_b {
+            instruction.flags |= if on_stack { SLOT | STACK } else { SLOT };
         }
         match (mode, base) {
             (0, 5) if register == 5 => {
-                instruction.facts |= RELATIVE;
+                instruction.flags |= RELATIVE;
                 self.at += 4;
             }
             (0, 5) | (2, _) => {
-                instruction.facts |= DISPLACEMENT;
+                instruction.flags |= DISPLACEMENT;
                 self.at += 4;
             }
             (1, _) => self.at += 1,
@@ -284,15 +284,15 @@ mod tests {
     use proptest::prelude::*;
 
     #[track_caller]
-    fn check(code: &[u8], facts: u16, before_immediate: usize) {
+    fn check(code: &[u8], flags: u16, before_immediate: usize) {
         let padded = [code, &[0x90; 16]].concat();
         let found = decode(&padded);
-        let found = (usize::from(found.bytes), found.facts, usize::from(found.before_immediate));
-        assert_eq!(found, (code.len(), facts, before_immediate), "{code:02x?}");
+        let found = (usize::from(found.bytes), found.flags, usize::from(found.before_immediate));
+        assert_eq!(found, (code.len(), flags, before_immediate), "{code:02x?}");
     }
 
     #[test]
-    fn fields_are_found_behind_prefixes_and_before_immediates() {
+    fn fields_are_found_after_prefixes_and_before_immediates() {
         // call, jmp, je, jmp short
         check(&[0xe8, 1, 2, 3, 4], BRANCH, 1);
         check(&[0xe9, 1, 2, 3, 4], BRANCH, 1);
@@ -311,7 +311,7 @@ mod tests {
         // jmp [rax * 8 + table]
         check(&[0xff, 0x24, 0xc5, 1, 2, 3, 4], DISPLACEMENT, 7);
         // mov rax, gs:[x]
-        check(&[0x65, 0x48, 0x8b, 0x04, 0x25, 1, 2, 3, 4], DISPLACEMENT | OWN_SEGMENT, 9);
+        check(&[0x65, 0x48, 0x8b, 0x04, 0x25, 1, 2, 3, 4], DISPLACEMENT | GS_SEGMENT, 9);
         // mov edi, imm32 and movabs rax, imm64
         check(&[0xbf, 1, 2, 3, 4], IMMEDIATE | MOVES, 1);
         check(&[0x48, 0xb8, 1, 2, 3, 4, 5, 6, 7, 8], MOVES, 2);
@@ -347,15 +347,15 @@ mod tests {
             let found = decode(&code);
             prop_assert!(found.bytes >= 1);
             prop_assert!(usize::from(found.bytes) <= code.len());
-            let facts = |of: u16| found.facts & of != 0;
-            let immediate = if facts(IMMEDIATE | BRANCH) { 4 } else { u8::from(facts(SHORT_BRANCH)) };
+            let has = |of: u16| found.flags & of != 0;
+            let immediate = if has(IMMEDIATE | BRANCH) { 4 } else { u8::from(has(SHORT_BRANCH)) };
             prop_assert!(found.before_immediate + immediate <= found.bytes);
-            prop_assert!(found.before_immediate > 4 || !facts(RELATIVE | DISPLACEMENT));
-            prop_assert!(found.before_immediate > 1 || !facts(SLOT));
+            prop_assert!(found.before_immediate > 4 || !has(RELATIVE | DISPLACEMENT));
+            prop_assert!(found.before_immediate > 1 || !has(SLOT));
         }
 
         #[test]
-        fn the_quick_way_agrees_with_the_slow_one(code: [u8; INSTRUCTION_BYTES_MAX]) {
+        fn fast_path_agrees_with_the_general_decoder(code: [u8; INSTRUCTION_BYTES_MAX]) {
             if let Some(quick) = decode_quickly(&code) {
                 let slow = decode_slowly(&code);
                 prop_assert_eq!(quick, slow);

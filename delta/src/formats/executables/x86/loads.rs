@@ -5,30 +5,30 @@ use std::io;
 use std::ops::Range;
 
 use crate::formats::executables::elf::Section;
-use crate::formats::executables::find::File;
+use crate::formats::executables::find::ElfFile;
+use crate::formats::executables::jump_tables::JumpTableStarts;
 use crate::formats::executables::kind::signed;
-use crate::formats::executables::tables::Tables;
 
 /// REX.W, opcode, ModRM and a 32-bit displacement.
-const BYTES: usize = 7;
+const LEA_BYTES: usize = 7;
 
-pub(in crate::formats::executables) fn mark(
-    file: &File<'_>,
+pub(in crate::formats::executables) fn mark_lea_targets(
+    file: &ElfFile<'_>,
     section: &Section,
-    tables: &mut Tables,
+    tables: &mut JumpTableStarts,
 ) -> io::Result<()> {
-    let constants = constants_of(file);
+    let constants = read_only_ranges(file);
     if constants.is_empty() {
         return Ok(());
     }
-    file.source.pieces(file.visible(section), BYTES - 1, |at, bytes, last| {
-        let until = if last { bytes.len() } else { bytes.len().saturating_sub(BYTES - 1) };
+    file.source.for_each_piece(file.visible(section), LEA_BYTES - 1, |at, bytes, last| {
+        let until = if last { bytes.len() } else { bytes.len().saturating_sub(LEA_BYTES - 1) };
         let address = section.address.wrapping_add(at - section.at);
-        each_load(bytes, |at, distance| {
-            let target = address.wrapping_add((at + BYTES) as u64).wrapping_add(signed(distance.into()));
-            for (range, place) in constants.iter().filter(|(range, _)| range.contains(&target)) {
+        for_each_lea(bytes, |at, distance| {
+            let target = address.wrapping_add((at + LEA_BYTES) as u64).wrapping_add(signed(distance.into()));
+            for (range, position) in constants.iter().filter(|(range, _)| range.contains(&target)) {
                 let within = u32::try_from(target - range.start).unwrap_or(u32::MAX);
-                tables.mark(place.saturating_add(within));
+                tables.mark(position.saturating_add(within));
             }
         });
         until
@@ -36,20 +36,20 @@ pub(in crate::formats::executables) fn mark(
 }
 
 /// Address range and start position of each read-only data section in the window.
-fn constants_of(file: &File<'_>) -> Vec<(Range<u64>, u32)> {
+fn read_only_ranges(file: &ElfFile<'_>) -> Vec<(Range<u64>, u32)> {
     let sections = file.sections.iter();
     let constants =
         sections.filter(|section| section.is_loaded() && !section.is_code() && !section.is_writable());
     let ranges = constants.filter_map(|section| {
         let visible = file.visible(section);
         let address = |at: u64| section.address.wrapping_add(at - section.at);
-        Some((address(visible.start)..address(visible.end), file.place(visible.start)?))
+        Some((address(visible.start)..address(visible.end), file.position(visible.start)?))
     });
     ranges.collect()
 }
 
 /// Visits what looks like `lea register, [rip + distance]`.
-fn each_load(code: &[u8], mut visit: impl FnMut(usize, u32)) {
+fn for_each_lea(code: &[u8], mut visit: impl FnMut(usize, u32)) {
     const STRIDE: usize = 32;
     let looks_like =
         |rex: u8, opcode: u8, modrm: u8| (rex & 0xf8 == 0x48) & (opcode == 0x8d) & (modrm & 0xc7 == 5);
@@ -74,7 +74,7 @@ fn visit_triples(
 ) {
     for at in range {
         if let Some([rex, opcode, modrm, distance @ ..]) =
-            code.get(at..).and_then(<[u8]>::first_chunk::<BYTES>)
+            code.get(at..).and_then(<[u8]>::first_chunk::<LEA_BYTES>)
             && looks_like(*rex, *opcode, *modrm)
         {
             visit(at, u32::from_le_bytes(*distance));
@@ -89,20 +89,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn loads_are_found_wherever_they_are(
+        fn lea_is_found_at_any_offset(
             mut code in proptest::collection::vec(any::<u8>(), 0..200),
-            places in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u32>()), 0..4),
+            positions in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u32>()), 0..4),
         ) {
-            for (place, distance) in places {
-                if code.len() >= BYTES {
-                    let at = place.index(code.len() - BYTES + 1);
+            for (position, distance) in positions {
+                if code.len() >= LEA_BYTES {
+                    let at = position.index(code.len() - LEA_BYTES + 1);
                     code[at..at + 3].copy_from_slice(&[0x4c, 0x8d, 0x2d]);
-                    code[at + 3..at + BYTES].copy_from_slice(&distance.to_le_bytes());
+                    code[at + 3..at + LEA_BYTES].copy_from_slice(&distance.to_le_bytes());
                 }
             }
             let mut found = Vec::new();
-            each_load(&code, |at, distance| found.push((at, distance)));
-            let expected: Vec<_> = code.windows(BYTES).enumerate().filter_map(|(at, bytes)| match *bytes {
+            for_each_lea(&code, |at, distance| found.push((at, distance)));
+            let expected: Vec<_> = code.windows(LEA_BYTES).enumerate().filter_map(|(at, bytes)| match *bytes {
                 [0x48..=0x4f, 0x8d, modrm, a, b, c, d] if modrm & 0xc7 == 5 => {
                     Some((at, u32::from_le_bytes([a, b, c, d])))
                 }

@@ -15,35 +15,35 @@ mod steps;
 
 use std::io;
 
-use super::find::File;
+use super::find::ElfFile;
 use super::store::Writer;
 use crate::models::Piece;
 
 use decode::INSTRUCTION_BYTES_MAX;
 use lanes::LEAD_BYTES;
 
-pub(super) use code::Code;
-pub(super) use fields::Surroundings;
+pub(super) use code::CodeSection;
+pub(super) use fields::FileContext;
 pub(super) use lanes::Lanes;
-pub(super) use loads::mark;
+pub(super) use loads::mark_lea_targets;
 
 /// Finds all references of a section of code.
-pub(super) fn find(file: &File<'_>, code: &Code, out: &mut Writer) -> io::Result<()> {
-    let at = |place: u32| file.layout.window.start + u64::from(place);
+pub(super) fn find(file: &ElfFile<'_>, code: &CodeSection, out: &mut Writer) -> io::Result<()> {
+    let at = |position: u32| file.layout.window.start + u64::from(position);
     let range = code.range();
-    let mut place = range.start;
+    let mut position = range.start;
     let mut before = Vec::new();
     let mut lanes = Lanes::default();
-    file.source.pieces(at(range.start)..at(range.end), INSTRUCTION_BYTES_MAX, |_, bytes, last| {
+    file.source.for_each_piece(at(range.start)..at(range.end), INSTRUCTION_BYTES_MAX, |_, bytes, last| {
         // An empty region, so that no displacement is skipped.
-        let piece = Piece { region: place..place, at: place, bytes, before: &before };
+        let piece = Piece { region: position..position, at: position, bytes, before: &before };
         code.visit(&piece, &mut lanes, &mut |reference| {
             out.push(reference.at, reference.kind, reference.base);
         });
         let done = if last { bytes.len() } else { bytes.len().saturating_sub(INSTRUCTION_BYTES_MAX) };
         before.clear();
         before.extend_from_slice(bytes.get(done.saturating_sub(LEAD_BYTES)..done).unwrap_or_default());
-        place = place.saturating_add(u32::try_from(done).unwrap_or(u32::MAX));
+        position = position.saturating_add(u32::try_from(done).unwrap_or(u32::MAX));
         done
     })
 }

@@ -6,48 +6,54 @@
 
 use super::decode::{
     BRANCH, DISPLACEMENT, IMMEDIATE, INSTRUCTION_BYTES_MAX, Instruction, LOADS, MOVES, RELATIVE,
-    SHORT_BRANCH, SLOT, STACK, STACK_POINTER, facts_of_adding, facts_of_opcode,
+    SHORT_BRANCH, SLOT, STACK, STACK_POINTER, opcode_flags, stack_adjust_flags,
 };
 use super::opcodes::{ESCAPE, Form, ONE_BYTE, TWO_BYTE};
 
 /// The properties of an opcode that do not depend on the ModRM byte.
 #[derive(Clone, Copy)]
-struct Class {
+struct OpcodeClass {
     /// Bytes of the immediate.
     immediate: u32,
-    facts: u16,
+    flags: u16,
     has_modrm: bool,
     /// The immediate is there only where the ModRM byte says TEST.
     is_test: bool,
-    is_adding: bool,
+    may_adjust_stack: bool,
     /// Conditions that require the general decoder.
-    unless: u32,
+    fallback: u32,
 }
 
-const BARE: Class =
-    Class { immediate: 0, facts: 0, has_modrm: false, is_test: false, is_adding: false, unless: 0 };
-const MODRM: Class = Class { has_modrm: true, ..BARE };
+const BARE: OpcodeClass = OpcodeClass {
+    immediate: 0,
+    flags: 0,
+    has_modrm: false,
+    is_test: false,
+    may_adjust_stack: false,
+    fallback: 0,
+};
+const MODRM: OpcodeClass = OpcodeClass { has_modrm: true, ..BARE };
 
 pub(super) const CLASSES: usize = 16;
 
 /// Indexed by class. Class 0 always falls back.
-const CLASS_OF: [Class; CLASSES] = [
-    Class { unless: UNKNOWN, ..BARE },
+const CLASS_OF: [OpcodeClass; CLASSES] = [
+    OpcodeClass { fallback: UNKNOWN, ..BARE },
     BARE,
-    Class { immediate: 1, ..BARE },
-    Class { immediate: 2, ..BARE },
-    Class { immediate: 4, facts: IMMEDIATE, unless: SHORT, ..BARE },
-    Class { immediate: 4, facts: IMMEDIATE | MOVES, unless: SHORT | WIDE, ..BARE },
-    Class { immediate: 4, facts: BRANCH, ..BARE },
-    Class { immediate: 1, facts: SHORT_BRANCH, ..BARE },
+    OpcodeClass { immediate: 1, ..BARE },
+    OpcodeClass { immediate: 2, ..BARE },
+    OpcodeClass { immediate: 4, flags: IMMEDIATE, fallback: SHORT, ..BARE },
+    OpcodeClass { immediate: 4, flags: IMMEDIATE | MOVES, fallback: SHORT | WIDE, ..BARE },
+    OpcodeClass { immediate: 4, flags: BRANCH, ..BARE },
+    OpcodeClass { immediate: 1, flags: SHORT_BRANCH, ..BARE },
     MODRM,
-    Class { immediate: 1, ..MODRM },
-    Class { immediate: 4, facts: IMMEDIATE, unless: SHORT, ..MODRM },
-    Class { immediate: 1, is_test: true, ..MODRM },
-    Class { immediate: 4, facts: IMMEDIATE, is_test: true, unless: SHORT, ..MODRM },
-    Class { immediate: 1, is_adding: true, ..MODRM },
-    Class { immediate: 4, facts: IMMEDIATE, is_adding: true, unless: SHORT, ..MODRM },
-    Class { facts: LOADS, ..MODRM },
+    OpcodeClass { immediate: 1, ..MODRM },
+    OpcodeClass { immediate: 4, flags: IMMEDIATE, fallback: SHORT, ..MODRM },
+    OpcodeClass { immediate: 1, is_test: true, ..MODRM },
+    OpcodeClass { immediate: 4, flags: IMMEDIATE, is_test: true, fallback: SHORT, ..MODRM },
+    OpcodeClass { immediate: 1, may_adjust_stack: true, ..MODRM },
+    OpcodeClass { immediate: 4, flags: IMMEDIATE, may_adjust_stack: true, fallback: SHORT, ..MODRM },
+    OpcodeClass { flags: LOADS, ..MODRM },
 ];
 
 /// `is_first` selects the one-byte opcode map.
@@ -59,7 +65,7 @@ const fn class_of(form: Form, opcode: u8, is_first: bool) -> u16 {
         (_, 0x83, true) => 13,
         (_, 0x8d, true) => 15,
         (Form::Bare, ..) => 1,
-        (Form::Byte, _, true) if facts_of_opcode(opcode) == SHORT_BRANCH => 7,
+        (Form::Byte, _, true) if opcode_flags(opcode) == SHORT_BRANCH => 7,
         (Form::Byte, ..) => 2,
         (Form::Word, ..) => 3,
         (Form::Immediate, ..) => 4,
@@ -92,14 +98,14 @@ const fn opcodes() -> [u16; 512] {
 }
 
 /// In a [`FORMS`] entry: the bytes before the immediate, excluding prefixes.
-const BEFORE: u32 = 0xf;
+const LENGTH_MASK: u32 = 0xf;
 /// Locates the immediate's size in an entry.
-const AFTER_SHIFT: u32 = 4;
-const AFTER: u32 = 7;
+const IMMEDIATE_SHIFT: u32 = 4;
+const IMMEDIATE_MASK: u32 = 7;
 /// The SIB byte decides whether the base is RSP or R12.
 const MAYBE_STACK: u32 = 0x80;
 /// The SIB byte decides whether there is a displacement.
-const SCALED: u32 = 0x100;
+const MAYBE_BASELESS: u32 = 0x100;
 /// Always fall back.
 const UNKNOWN: u32 = 0x200;
 /// Fall back with REX.W.
@@ -107,7 +113,7 @@ const WIDE: u32 = 0x400;
 /// Fall back with an operand-size prefix.
 const SHORT: u32 = 0x800;
 /// The instruction flags occupy the upper half of an entry.
-const FACTS_SHIFT: u32 = 16;
+const FLAGS_SHIFT: u32 = 16;
 
 /// Indexed by class and ModRM byte.
 static FORMS: [u32; 4096] = forms();
@@ -118,60 +124,60 @@ const fn forms() -> [u32; 4096] {
     while at < 4096 {
         let class = CLASS_OF[at / 256];
         let modrm = at % 256;
-        let mut facts = class.facts;
+        let mut flags = class.flags;
         let mut immediate = class.immediate;
         if class.is_test && modrm & 0x30 != 0 {
             immediate = 0;
-            facts &= !IMMEDIATE;
+            flags &= !IMMEDIATE;
         }
-        if class.is_adding {
-            facts |= facts_of_adding(low(modrm as u64));
+        if class.may_adjust_stack {
+            flags |= stack_adjust_flags(low(modrm as u64));
         }
-        let mut known = 1 | class.unless;
+        let mut entry = 1 | class.fallback;
         if class.has_modrm {
-            known += 1;
+            entry += 1;
             let (mode, register) = (modrm >> 6, modrm & 7);
             match (mode, register) {
                 (3, _) => {}
                 (0, 5) => {
-                    known += 4;
-                    facts |= RELATIVE;
+                    entry += 4;
+                    flags |= RELATIVE;
                 }
-                (0, 4) => known = (known + 1) | SCALED,
+                (0, 4) => entry = (entry + 1) | MAYBE_BASELESS,
                 (0, _) => {}
-                (1, 4) => known = (known + 2) | MAYBE_STACK,
+                (1, 4) => entry = (entry + 2) | MAYBE_STACK,
                 (1, 5) => {
-                    known += 1;
-                    facts |= SLOT;
+                    entry += 1;
+                    flags |= SLOT;
                 }
-                (1, _) => known += 1,
+                (1, _) => entry += 1,
                 (_, 4) => {
-                    known = (known + 5) | MAYBE_STACK;
-                    facts |= DISPLACEMENT;
+                    entry = (entry + 5) | MAYBE_STACK;
+                    flags |= DISPLACEMENT;
                 }
                 (_, 5) => {
-                    known += 4;
-                    facts |= DISPLACEMENT | SLOT;
+                    entry += 4;
+                    flags |= DISPLACEMENT | SLOT;
                 }
                 _ => {
-                    known += 4;
-                    facts |= DISPLACEMENT;
+                    entry += 4;
+                    flags |= DISPLACEMENT;
                 }
             }
         }
-        table[at] = known | immediate << AFTER_SHIFT | (facts as u32) << FACTS_SHIFT;
+        table[at] = entry | immediate << IMMEDIATE_SHIFT | (flags as u32) << FLAGS_SHIFT;
         at += 1;
     }
     table
 }
 
 /// The instruction layout implied by an opcode and the next byte.
-pub(super) struct Measure {
+pub(super) struct OpcodeInfo {
     /// Length from the opcode on, excluding the escape byte.
     pub(super) bytes: u8,
     /// Size of the immediate.
     pub(super) immediate: u8,
-    pub(super) facts: u16,
+    pub(super) flags: u16,
     /// The SIB byte decides whether it accesses a stack slot.
     pub(super) maybe_stack: bool,
     /// Has an extra 32-bit displacement if the SIB byte has no base.
@@ -186,17 +192,17 @@ pub(super) fn class(opcode: usize) -> usize {
 }
 
 /// `opcode` indexes [`OPCODES`]. None if the general decoder is needed.
-pub(super) fn measure(opcode: usize, next: u8) -> Option<Measure> {
+pub(super) fn opcode_info(opcode: usize, next: u8) -> Option<OpcodeInfo> {
     let of_opcode = *OPCODES.get(opcode)?;
-    let known = FORMS[usize::from(of_opcode & (0xff00 | u16::from(next))) & 0xfff];
-    let immediate = (known >> AFTER_SHIFT) & AFTER;
-    (known & UNKNOWN == 0).then(|| Measure {
-        bytes: low(((known & BEFORE) + immediate).into()),
+    let entry = FORMS[usize::from(of_opcode & (0xff00 | u16::from(next))) & 0xfff];
+    let immediate = (entry >> IMMEDIATE_SHIFT) & IMMEDIATE_MASK;
+    (entry & UNKNOWN == 0).then(|| OpcodeInfo {
+        bytes: low(((entry & LENGTH_MASK) + immediate).into()),
         immediate: low(immediate.into()),
-        facts: u16::try_from(known >> FACTS_SHIFT).unwrap_or_default(),
-        maybe_stack: known & MAYBE_STACK != 0,
-        baseless: known & SCALED != 0,
-        unless_wide: known & WIDE != 0,
+        flags: u16::try_from(entry >> FLAGS_SHIFT).unwrap_or_default(),
+        maybe_stack: entry & MAYBE_STACK != 0,
+        baseless: entry & MAYBE_BASELESS != 0,
+        unless_wide: entry & WIDE != 0,
     })
 }
 
@@ -216,22 +222,22 @@ pub(super) fn decode_quickly(code: &[u8; INSTRUCTION_BYTES_MAX]) -> Option<Instr
     let opcode = low(word);
     let modrm = low(word >> 8);
     let of_opcode = OPCODES[usize::from(opcode) | (escaped as usize) << 8];
-    let known = FORMS[usize::from(of_opcode & (0xff00 | u16::from(modrm))) & 0xfff];
-    let unless = UNKNOWN | (((rex >> 3) & has_rex) * WIDE) | (is_short * SHORT);
-    if known & unless != 0 {
+    let entry = FORMS[usize::from(of_opcode & (0xff00 | u16::from(modrm))) & 0xfff];
+    let fallback = UNKNOWN | (((rex >> 3) & has_rex) * WIDE) | (is_short * SHORT);
+    if entry & fallback != 0 {
         return None;
     }
-    let scaled = u32::from(low(word >> 16));
-    let on_stack = (known / MAYBE_STACK) & u32::from(scaled & 0x3f == u32::from(STACK_POINTER));
-    let based = (known / SCALED) & u32::from(scaled & 7 == 5);
+    let sib = u32::from(low(word >> 16));
+    let on_stack = (entry / MAYBE_STACK) & u32::from(sib & 0x3f == u32::from(STACK_POINTER));
+    let baseless = (entry / MAYBE_BASELESS) & u32::from(sib & 7 == 5);
     let stack = u32::from(SLOT | STACK);
-    let facts = (known >> FACTS_SHIFT) | (on_stack * stack) | (based * u32::from(DISPLACEMENT));
-    let facts = facts & !((rex & has_rex) * stack);
-    let before_immediate = low(u64::from((known & BEFORE) + prefix + has_rex + escaped + 4 * based));
+    let flags = (entry >> FLAGS_SHIFT) | (on_stack * stack) | (baseless * u32::from(DISPLACEMENT));
+    let flags = flags & !((rex & has_rex) * stack);
+    let before_immediate = low(u64::from((entry & LENGTH_MASK) + prefix + has_rex + escaped + 4 * baseless));
     Some(Instruction {
-        bytes: before_immediate + low(((known >> AFTER_SHIFT) & AFTER).into()),
+        bytes: before_immediate + low(((entry >> IMMEDIATE_SHIFT) & IMMEDIATE_MASK).into()),
         before_immediate,
-        facts: u16::try_from(facts).unwrap_or_default(),
+        flags: u16::try_from(flags).unwrap_or_default(),
     })
 }
 

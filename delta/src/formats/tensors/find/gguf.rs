@@ -5,10 +5,10 @@ use std::io::Read;
 use super::{DIMENSIONS_MAX, NAME_BYTES_MAX, TENSORS_MAX, Tensor, bytes_of};
 use crate::access::ReadAt;
 use crate::codec::Section;
-use crate::formats::tensors::element::Element;
+use crate::formats::tensors::element::ElementType;
 
 /// Real models have a few dozen metadata entries.
-const SETTINGS_MAX: u64 = 1 << 16;
+const METADATA_ENTRIES_MAX: u64 = 1 << 16;
 /// Maximum array nesting.
 const DEPTH_MAX: u32 = 4;
 const ALIGNMENT: &[u8] = b"general.alignment";
@@ -22,7 +22,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
         return None;
     }
     let count = usize::try_from(u64(&mut section)?).ok().filter(|count| *count <= TENSORS_MAX)?;
-    let settings = Some(u64(&mut section)?).filter(|settings| *settings <= SETTINGS_MAX)?;
+    let settings = Some(u64(&mut section)?).filter(|settings| *settings <= METADATA_ENTRIES_MAX)?;
     let mut alignment = ALIGNMENT_DEFAULT;
     for _ in 0..settings {
         let name = name(&mut section)?;
@@ -30,7 +30,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
         if name == ALIGNMENT && kind == 4 {
             alignment = u32(&mut section)?.into();
         } else {
-            pass_value(&mut section, kind, DEPTH_MAX)?;
+            skip_value(&mut section, kind, DEPTH_MAX)?;
         }
     }
     if !(1..=ALIGNMENT_MAX).contains(&alignment) {
@@ -40,7 +40,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
     for _ in 0..count {
         tensors.extend(entry(&mut section)?);
     }
-    let data_at = section.at().checked_next_multiple_of(alignment)?;
+    let data_at = section.position().checked_next_multiple_of(alignment)?;
     for tensor in &mut tensors {
         tensor.at = tensor.at.checked_add(data_at)?;
     }
@@ -56,11 +56,11 @@ fn entry(section: &mut Section<'_>) -> Option<Option<Tensor>> {
         *dimension = u64(section)?;
     }
     let element = match u32(section)? {
-        0 => Some(Element::F32),
-        1 => Some(Element::F16),
-        24 => Some(Element::I8),
-        28 => Some(Element::F64),
-        30 => Some(Element::Bf16),
+        0 => Some(ElementType::F32),
+        1 => Some(ElementType::F16),
+        24 => Some(ElementType::I8),
+        28 => Some(ElementType::F64),
+        30 => Some(ElementType::Bf16),
         _ => None,
     };
     let at = u64(section)?;
@@ -68,21 +68,21 @@ fn entry(section: &mut Section<'_>) -> Option<Option<Tensor>> {
     Some(Some(Tensor { at, bytes: bytes_of(&shape, element)?, element, name }))
 }
 
-fn pass_value(section: &mut Section<'_>, kind: u32, depth: u32) -> Option<()> {
+fn skip_value(section: &mut Section<'_>, kind: u32, depth: u32) -> Option<()> {
     match (fixed_bytes(kind), kind) {
-        (Some(bytes), _) => section.pass(bytes).ok(),
+        (Some(bytes), _) => section.skip(bytes).ok(),
         (None, 8) => {
             let bytes = u64(section)?;
-            section.pass(bytes).ok()
+            section.skip(bytes).ok()
         }
         (None, 9) if depth > 0 => {
             let kind = u32(section)?;
             let count = u64(section)?;
             if let Some(bytes) = fixed_bytes(kind) {
-                return section.pass(bytes.checked_mul(count)?).ok();
+                return section.skip(bytes.checked_mul(count)?).ok();
             }
             // Each item consumes input, so the file size bounds this loop.
-            (0..count).try_for_each(|_| pass_value(section, kind, depth - 1))
+            (0..count).try_for_each(|_| skip_value(section, kind, depth - 1))
         }
         _ => None,
     }

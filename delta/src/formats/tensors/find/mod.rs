@@ -11,7 +11,7 @@ mod safetensors;
 mod tests;
 mod zip;
 
-use super::element::Element;
+use super::element::ElementType;
 use crate::access::ReadAt;
 
 /// A file with more tensors is treated as having none.
@@ -24,7 +24,7 @@ const DIMENSIONS_MAX: usize = 16;
 pub(crate) struct Tensor {
     pub(crate) at: u64,
     pub(crate) bytes: u64,
-    pub(crate) element: Element,
+    pub(crate) element: ElementType,
     /// Empty if unnamed.
     pub(crate) name: Vec<u8>,
 }
@@ -44,11 +44,11 @@ pub(crate) fn find(file: &dyn ReadAt) -> Vec<Tensor> {
         [onnx::FIRST_BYTE, ..] => onnx::find(file).or_else(|| safetensors::find(file)),
         _ => safetensors::find(file),
     };
-    found.and_then(|tensors| in_order(tensors, file.size())).unwrap_or_default()
+    found.and_then(|tensors| sort_and_validate(tensors, file.size())).unwrap_or_default()
 }
 
 /// None if any tensor overlaps another, exceeds the file or ends in the middle of an element.
-fn in_order(mut tensors: Vec<Tensor>, file_bytes: u64) -> Option<Vec<Tensor>> {
+fn sort_and_validate(mut tensors: Vec<Tensor>, file_bytes: u64) -> Option<Vec<Tensor>> {
     tensors.retain(|tensor| tensor.bytes > 0);
     tensors.sort_by_key(|tensor| tensor.at);
     let mut end = 0;
@@ -62,6 +62,6 @@ fn in_order(mut tensors: Vec<Tensor>, file_bytes: u64) -> Option<Vec<Tensor>> {
 }
 
 /// Size of a tensor with this shape. None on overflow.
-fn bytes_of(shape: &[u64], element: Element) -> Option<u64> {
+fn bytes_of(shape: &[u64], element: ElementType) -> Option<u64> {
     shape.iter().try_fold(element.bytes() as u64, |bytes, dimension| bytes.checked_mul(*dimension))
 }

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use super::{Tensor, bytes_of};
 use crate::access::{ReadAt, load};
-use crate::formats::tensors::element::Element;
+use crate::formats::tensors::element::ElementType;
 
 /// Numeric arrays typically have a 118-byte header.
-const HEAD_BYTES_MAX: u64 = 64 << 10;
+const HEADER_BYTES_MAX: u64 = 64 << 10;
 
 /// Parses the .npy file that occupies `range`.
 pub(super) fn find(file: &dyn ReadAt, range: Range<u64>) -> Option<Tensor> {
@@ -21,16 +21,16 @@ pub(super) fn find(file: &dyn ReadAt, range: Range<u64>) -> Option<Tensor> {
     };
     let head_at = range.start.checked_add(head_at)?;
     let at = head_at.checked_add(length)?;
-    if length > HEAD_BYTES_MAX || at > range.end {
+    if length > HEADER_BYTES_MAX || at > range.end {
         return None;
     }
     let head = load(file, head_at..at).ok()?;
     let head = str::from_utf8(&head).ok()?;
     let element = match value(head, "'descr':")?.strip_prefix('\'')?.split_once('\'')?.0 {
-        "<f2" => Element::F16,
-        "<f4" => Element::F32,
-        "<f8" => Element::F64,
-        "|i1" | "|u1" => Element::I8,
+        "<f2" => ElementType::F16,
+        "<f4" => ElementType::F32,
+        "<f8" => ElementType::F64,
+        "|i1" | "|u1" => ElementType::I8,
         _ => return None,
     };
     let shape = value(head, "'shape':")?.strip_prefix('(')?.split_once(')')?.0;

@@ -6,7 +6,7 @@ use std::io::Read;
 use super::{NAME_BYTES_MAX, TENSORS_MAX, Tensor};
 use crate::access::ReadAt;
 use crate::codec::Section;
-use crate::formats::tensors::element::Element;
+use crate::formats::tensors::element::ElementType;
 
 /// The tag of the first field, the format's version.
 pub(super) const FIRST_BYTE: u8 = 0x08;
@@ -40,8 +40,8 @@ impl Message {
 
 /// The fields read so far of the current tensor.
 #[derive(Default)]
-struct Found {
-    element: Option<Element>,
+struct PartialTensor {
+    element: Option<ElementType>,
     /// Offset and length of the data, stored as raw bytes or as packed floats.
     raw: Option<(u64, u64)>,
     floats: Option<(u64, u64)>,
@@ -50,21 +50,21 @@ struct Found {
 
 pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
     let mut section = Section::new(file, 0..file.size()).ok()?;
-    let mut within = vec![(Message::Model, file.size())];
-    let mut found = Found::default();
+    let mut stack = vec![(Message::Model, file.size())];
+    let mut partial = PartialTensor::default();
     let mut tensors = Vec::new();
-    while let Some((message, end)) = within.last().copied() {
-        if section.at() >= end {
+    while let Some((message, end)) = stack.last().copied() {
+        if section.position() >= end {
             if message == Message::Tensor {
-                tensors.extend(std::mem::take(&mut found).tensor());
+                tensors.extend(std::mem::take(&mut partial).tensor());
             }
-            within.pop();
+            stack.pop();
             continue;
         }
-        if let Some(inner) = field(&mut section, message, end, &mut found)? {
-            within.push(inner);
+        if let Some(inner) = field(&mut section, message, end, &mut partial)? {
+            stack.push(inner);
         }
-        if within.len() > DEPTH_MAX || tensors.len() > TENSORS_MAX || section.at() > end {
+        if stack.len() > DEPTH_MAX || tensors.len() > TENSORS_MAX || section.position() > end {
             return None;
         }
     }
@@ -76,7 +76,7 @@ fn field(
     section: &mut Section<'_>,
     message: Message,
     end: u64,
-    found: &mut Found,
+    partial: &mut PartialTensor,
 ) -> Option<Option<(Message, u64)>> {
     let tag = section.number().ok()?;
     let number = tag >> 3;
@@ -87,53 +87,53 @@ fn field(
         0 => {
             let value = section.number().ok()?;
             if (message, number) == (Message::Tensor, 2) {
-                found.element = element(value);
+                partial.element = element(value);
             }
         }
-        1 => section.pass(8).ok()?,
-        5 => section.pass(4).ok()?,
+        1 => section.skip(8).ok()?,
+        5 => section.skip(4).ok()?,
         2 => {
             let bytes = section.number().ok()?;
-            let at = section.at();
+            let at = section.position();
             let inner_end = at.checked_add(bytes).filter(|inner_end| *inner_end <= end)?;
             if let Some(inner) = message.field(number) {
                 return Some(Some((inner, inner_end)));
             }
             match (message, number) {
-                (Message::Tensor, 4) => found.floats = Some((at, bytes)),
-                (Message::Tensor, 9) => found.raw = Some((at, bytes)),
+                (Message::Tensor, 4) => partial.floats = Some((at, bytes)),
+                (Message::Tensor, 9) => partial.raw = Some((at, bytes)),
                 (Message::Tensor, 8) => {
                     let length = usize::try_from(bytes).ok().filter(|length| *length <= NAME_BYTES_MAX)?;
-                    found.name = vec![0; length];
-                    section.read_exact(&mut found.name).ok()?;
+                    partial.name = vec![0; length];
+                    section.read_exact(&mut partial.name).ok()?;
                     return Some(None);
                 }
                 _ => {}
             }
-            section.pass(bytes).ok()?;
+            section.skip(bytes).ok()?;
         }
         _ => return None,
     }
     Some(None)
 }
 
-impl Found {
+impl PartialTensor {
     /// None unless the data is a whole number of elements of a supported type.
     fn tensor(self) -> Option<Tensor> {
         let element = self.element?;
-        let floats = self.floats.filter(|_| element == Element::F32);
+        let floats = self.floats.filter(|_| element == ElementType::F32);
         let (at, bytes) = self.raw.or(floats)?;
         bytes.is_multiple_of(element.bytes() as u64).then_some(Tensor { at, bytes, element, name: self.name })
     }
 }
 
-fn element(data_type: u64) -> Option<Element> {
+fn element(data_type: u64) -> Option<ElementType> {
     match data_type {
-        1 => Some(Element::F32),
-        2 | 3 => Some(Element::I8),
-        10 => Some(Element::F16),
-        11 => Some(Element::F64),
-        16 => Some(Element::Bf16),
+        1 => Some(ElementType::F32),
+        2 | 3 => Some(ElementType::I8),
+        10 => Some(ElementType::F16),
+        11 => Some(ElementType::F64),
+        16 => Some(ElementType::Bf16),
         _ => None,
     }
 }

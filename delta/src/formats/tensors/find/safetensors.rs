@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::{Tensor, bytes_of};
 use crate::access::{ReadAt, load};
-use crate::formats::tensors::element::Element;
+use crate::formats::tensors::element::ElementType;
 
 /// The format allows 100 MB, but the largest models need on the order of 100 kB.
 const INDEX_BYTES_MAX: u64 = 16 << 20;
@@ -45,13 +45,13 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
     Some(tensors)
 }
 
-fn element(dtype: &str) -> Option<Element> {
+fn element(dtype: &str) -> Option<ElementType> {
     match dtype {
-        "BF16" => Some(Element::Bf16),
-        "F16" => Some(Element::F16),
-        "F32" => Some(Element::F32),
-        "F64" => Some(Element::F64),
-        "I8" | "U8" => Some(Element::I8),
+        "BF16" => Some(ElementType::Bf16),
+        "F16" => Some(ElementType::F16),
+        "F32" => Some(ElementType::F32),
+        "F64" => Some(ElementType::F64),
+        "I8" | "U8" => Some(ElementType::I8),
         _ => None,
     }
 }

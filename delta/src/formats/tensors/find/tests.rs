@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn tensor(name: &str, at: u64, bytes: u64, element: Element) -> Tensor {
+fn tensor(name: &str, at: u64, bytes: u64, element: ElementType) -> Tensor {
     Tensor { at, bytes, element, name: name.as_bytes().to_vec() }
 }
 
@@ -18,7 +18,7 @@ fn safetensors_file() -> (Vec<u8>, Vec<Tensor>) {
     file.extend_from_slice(index.as_bytes());
     let at = file.len() as u64;
     file.resize(file.len() + 40, 7);
-    (file, vec![tensor("b", at + 8, 24, Element::F32), tensor("a", at + 32, 8, Element::Bf16)])
+    (file, vec![tensor("b", at + 8, 24, ElementType::F32), tensor("a", at + 32, 8, ElementType::Bf16)])
 }
 
 /// A length-delimited protobuf field.
@@ -38,9 +38,9 @@ fn onnx_file() -> (Vec<u8>, Vec<Tensor>) {
     let file = [&[FIRST, 8][..], &message(7, &graph), &message(8, &[0x10, 17])].concat();
     let at = |part: &[u8]| file.windows(part.len()).position(|found| found == part).unwrap() as u64;
     let tensors = vec![
-        tensor("", at(&[3; 6]), 6, Element::F16),
-        tensor("raw", at(&[1; 12]), 12, Element::F32),
-        tensor("floats", at(&[2; 8]), 8, Element::F32),
+        tensor("", at(&[3; 6]), 6, ElementType::F16),
+        tensor("raw", at(&[1; 12]), 12, ElementType::F32),
+        tensor("floats", at(&[2; 8]), 8, ElementType::F32),
     ];
     (file, tensors)
 }
@@ -65,7 +65,7 @@ fn gguf_file() -> (Vec<u8>, Vec<Tensor>) {
     let at = file.len().next_multiple_of(64);
     file.resize(at + 148, 0);
     let at = at as u64;
-    (file, vec![tensor("f16", at, 20, Element::F16), tensor("bf16", at + 128, 20, Element::Bf16)])
+    (file, vec![tensor("f16", at, 20, ElementType::F16), tensor("bf16", at + 128, 20, ElementType::Bf16)])
 }
 
 fn numpy_file() -> (Vec<u8>, Vec<Tensor>) {
@@ -75,19 +75,19 @@ fn numpy_file() -> (Vec<u8>, Vec<Tensor>) {
     file.extend(head.as_bytes());
     let at = file.len() as u64;
     file.resize(file.len() + 24, 1);
-    (file, vec![tensor("", at, 24, Element::F64)])
+    (file, vec![tensor("", at, 24, ElementType::F64)])
 }
 
 /// Returns an uncompressed zip archive and each member's data offset.
 fn archive(members: &[(&str, &[u8])]) -> (Vec<u8>, Vec<u64>) {
-    let (mut file, mut directory, mut places) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut file, mut directory, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
     for (name, bytes) in members {
         let head_at = u32::try_from(file.len()).unwrap();
         let size = u32::try_from(bytes.len()).unwrap().to_le_bytes();
         let name_bytes = u16::try_from(name.len()).unwrap().to_le_bytes();
         let same = [&[0; 4][..], &[0; 4], &[0; 4], &size, &size, &name_bytes].concat();
         file.extend([b"PK\x03\x04", &[0; 2][..], &same, &[3, 0], name.as_bytes(), &[0; 3]].concat());
-        places.push(file.len() as u64);
+        offsets.push(file.len() as u64);
         file.extend_from_slice(bytes);
         directory.extend([b"PK\x01\x02", &[0; 4][..], &same, &[0; 12]].concat());
         directory.extend([&head_at.to_le_bytes()[..], name.as_bytes()].concat());
@@ -95,7 +95,7 @@ fn archive(members: &[(&str, &[u8])]) -> (Vec<u8>, Vec<u64>) {
     let at = u32::try_from(file.len()).unwrap().to_le_bytes();
     let bytes = u32::try_from(directory.len()).unwrap().to_le_bytes();
     file.extend([&directory, &b"PK\x05\x06"[..], &[0; 8], &bytes, &at, &[0; 2]].concat());
-    (file, places)
+    (file, offsets)
 }
 
 fn checkpoint_file() -> (Vec<u8>, Vec<Tensor>) {
@@ -103,13 +103,13 @@ fn checkpoint_file() -> (Vec<u8>, Vec<Tensor>) {
     let members: [(&str, &[u8]); 4] =
         [("m/data.pkl", pickle), ("m/version", b"3\n"), ("m/data/0", &[5; 6]), ("m/data/11", &[6; 8])];
     let (file, at) = archive(&members);
-    (file, vec![tensor("0", at[2], 6, Element::F16), tensor("11", at[3], 8, Element::F16)])
+    (file, vec![tensor("0", at[2], 6, ElementType::F16), tensor("11", at[3], 8, ElementType::F16)])
 }
 
 fn arrays_file() -> (Vec<u8>, Vec<Tensor>) {
     let (array, inside) = numpy_file();
     let (file, at) = archive(&[("weights.npy", &array), ("note.txt", b"hello")]);
-    (file, vec![tensor("weights.npy", at[0] + inside[0].at, 24, Element::F64)])
+    (file, vec![tensor("weights.npy", at[0] + inside[0].at, 24, ElementType::F64)])
 }
 
 fn files() -> Vec<(Vec<u8>, Vec<Tensor>)> {
@@ -117,14 +117,14 @@ fn files() -> Vec<(Vec<u8>, Vec<Tensor>)> {
 }
 
 #[test]
-fn tensors_are_found_where_they_are() {
+fn finds_tensors_in_every_format() {
     for (file, tensors) in files() {
         assert_eq!(find(&file), tensors);
     }
 }
 
 #[test]
-fn a_file_that_was_cut_has_no_tensors() {
+fn truncated_file_yields_no_partial_tensors() {
     for (file, tensors) in files() {
         for bytes in 0..file.len() {
             let found = find(&file[..bytes].to_vec());
@@ -137,7 +137,7 @@ fn a_file_that_was_cut_has_no_tensors() {
 
 proptest! {
     #[test]
-    fn whatever_a_file_holds_its_tensors_are_within_and_apart(
+    fn tensors_of_a_corrupt_file_are_in_bounds_and_disjoint(
         which in 0_usize..6,
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..6),
         more in proptest::collection::vec(any::<u8>(), 0..6),

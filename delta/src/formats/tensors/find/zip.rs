@@ -5,7 +5,7 @@
 
 use super::{TENSORS_MAX, Tensor, numpy};
 use crate::access::{ReadAt, load};
-use crate::formats::tensors::element::Element;
+use crate::formats::tensors::element::ElementType;
 
 const END_BYTES: u64 = 22;
 const COMMENT_BYTES_MAX: u64 = 1 << 16;
@@ -37,32 +37,32 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
 }
 
 /// The tensors in a checkpoint's data folder.
-fn checkpoint(members: &[Member<'_>], folder: &[u8], element: Element) -> Vec<Tensor> {
+fn checkpoint(members: &[Member<'_>], folder: &[u8], element: ElementType) -> Vec<Tensor> {
     let tensors = members.iter().filter_map(|member| {
         let number = member.name.strip_prefix(folder)?.strip_prefix(b"/")?;
-        let whole =
+        let is_tensor =
             number.iter().all(u8::is_ascii_digit) && member.bytes.is_multiple_of(element.bytes() as u64);
         // Leave the folder out of the name: it contains the checkpoint's name, which may change.
-        whole.then(|| Tensor { at: member.at, bytes: member.bytes, element, name: number.to_vec() })
+        is_tensor.then(|| Tensor { at: member.at, bytes: member.bytes, element, name: number.to_vec() })
     });
     tensors.collect()
 }
 
-fn pickled_element(file: &dyn ReadAt, pickle: &Member<'_>) -> Option<Element> {
+fn pickled_element(file: &dyn ReadAt, pickle: &Member<'_>) -> Option<ElementType> {
     if pickle.bytes > PICKLE_BYTES_MAX {
         return None;
     }
     let pickle = load(file, pickle.at..pickle.at + pickle.bytes).ok()?;
-    let names: [(&[u8], Element); 4] = [
-        (b"\nBFloat16Storage\n", Element::Bf16),
-        (b"\nHalfStorage\n", Element::F16),
-        (b"\nFloatStorage\n", Element::F32),
-        (b"\nDoubleStorage\n", Element::F64),
+    let names: [(&[u8], ElementType); 4] = [
+        (b"\nBFloat16Storage\n", ElementType::Bf16),
+        (b"\nHalfStorage\n", ElementType::F16),
+        (b"\nFloatStorage\n", ElementType::F32),
+        (b"\nDoubleStorage\n", ElementType::F64),
     ];
     // Pickle spells out each type only once. Assume the first is that of the weights.
-    let place = |name: &[u8]| pickle.windows(name.len()).position(|part| part == name);
-    let placed = names.into_iter().filter_map(|(name, element)| Some((place(name)?, element)));
-    placed.min_by_key(|(place, _)| *place).map(|(_, element)| element)
+    let offset_of = |name: &[u8]| pickle.windows(name.len()).position(|part| part == name);
+    let placed = names.into_iter().filter_map(|(name, element)| Some((offset_of(name)?, element)));
+    placed.min_by_key(|(offset, _)| *offset).map(|(_, element)| element)
 }
 
 /// Loads the central directory.
@@ -86,8 +86,8 @@ fn members<'a>(file: &dyn ReadAt, directory: &'a [u8]) -> Option<Vec<Member<'a>>
         let lengths = [u16(rest, 28)?, u16(rest, 30)?, u16(rest, 32)?].map(usize::from);
         let head = rest.get(46..)?;
         let name = head.get(..lengths[0])?;
-        let (packed_bytes, bytes) = (u32(rest, 20)?, u32(rest, 24)?);
-        if u16(rest, 10)? == 0 && packed_bytes == bytes {
+        let (compressed_bytes, bytes) = (u32(rest, 20)?, u32(rest, 24)?);
+        if u16(rest, 10)? == 0 && compressed_bytes == bytes {
             let at = data_at(file, u32(rest, 42)?.into())?;
             let ends = at.checked_add(bytes.into()).filter(|ends| *ends <= file.size())?;
             members.push(Member { name, at, bytes: ends - at });

@@ -31,18 +31,18 @@ impl<'a> Dice<'a> {
     fn leb(&mut self, value: u32) -> Vec<u8> {
         let shortest = leb::unsigned_size(value);
         let size = match self.below(8) {
-            0 => leb::SHORT_BYTES_MAX,
-            1 => leb::SHORT_BYTES_MAX.min(shortest + 1),
+            0 => leb::BYTES_32_MAX,
+            1 => leb::BYTES_32_MAX.min(shortest + 1),
             _ => shortest,
         };
         encoded(i64::from(value), size)
     }
 
-    fn signed(&mut self, value: i64, most: usize) -> Vec<u8> {
+    fn signed(&mut self, value: i64, max: usize) -> Vec<u8> {
         let shortest = leb::signed_size(value);
         let size = match self.below(8) {
-            0 => most,
-            1 => most.min(shortest + 1),
+            0 => max,
+            1 => max.min(shortest + 1),
             _ => shortest,
         };
         encoded(value, size)
@@ -59,11 +59,11 @@ impl<'a> Dice<'a> {
         [self.leb(u32::from(size)), name].concat()
     }
 
-    fn list(&mut self, most: u8, mut thing: impl FnMut(&mut Self) -> Vec<u8>) -> Vec<u8> {
-        let count = self.below(most);
+    fn list(&mut self, max: u8, mut item: impl FnMut(&mut Self) -> Vec<u8>) -> Vec<u8> {
+        let count = self.below(max);
         let mut list = self.leb(u32::from(count));
         for _ in 0..count {
-            list.extend(thing(self));
+            list.extend(item(self));
         }
         list
     }
@@ -88,7 +88,7 @@ pub(in super::super) fn module(dice: &mut Dice<'_>) -> Vec<u8> {
         (7, |dice| dice.list(9, |dice| [dice.name(), vec![dice.below(5)], dice.index()].concat())),
         (8, |dice| dice.index()),
         (9, |dice| dice.list(5, elements)),
-        (10, |dice| dice.list(9, some_body)),
+        (10, |dice| dice.list(9, random_body)),
         (11, |dice| dice.list(5, data)),
         (0, names),
         (0, |dice| [dice.name(), vec![1, 2, 3]].concat()),
@@ -177,17 +177,17 @@ fn expression(dice: &mut Dice<'_>) -> Vec<u8> {
 
 fn constant(dice: &mut Dice<'_>) -> Vec<u8> {
     let value = dice.number().cast_signed();
-    [vec![0x41], dice.signed(i64::from(value), leb::SHORT_BYTES_MAX)].concat()
+    [vec![0x41], dice.signed(i64::from(value), leb::BYTES_32_MAX)].concat()
 }
 
-fn some_body(dice: &mut Dice<'_>) -> Vec<u8> {
+fn random_body(dice: &mut Dice<'_>) -> Vec<u8> {
     let mut contents = dice.list(4, |dice| [dice.leb(7), vec![0x7f]].concat());
     for _ in 0..dice.byte() {
         contents.extend(match dice.below(12) {
             0 => constant(dice),
             1 => {
                 let value = i64::from(dice.number()) << dice.below(32);
-                [vec![0x42], dice.signed(value, leb::LONG_BYTES_MAX)].concat()
+                [vec![0x42], dice.signed(value, leb::BYTES_64_MAX)].concat()
             }
             2 => [vec![0x10], dice.index()].concat(),
             3 => [vec![0x11], dice.index(), dice.leb(0)].concat(),

@@ -1,0 +1,77 @@
+//! Updates the rollout history and the metrics from a snapshot of the node's status, after events that affect them.
+
+use std::path::Path;
+
+use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::{Event, SignedBy, Status};
+use groundswell_protocol::trust::command::Instruction;
+
+use super::Agent;
+use crate::control::events::unix_ms;
+use crate::history::tracker::HistoryTracker;
+use crate::history::writer::HistoryWriter;
+
+/// Relative to the data directory.
+const FILE: &str = "history.jsonl";
+
+/// Appends to the rollout history.
+pub(super) struct History {
+    tracker: HistoryTracker,
+    writer: HistoryWriter,
+}
+
+impl History {
+    pub(super) fn open(data: &Path) -> std::io::Result<Self> {
+        let (writer, recorded) = HistoryWriter::start(history_path(data))?;
+        Ok(Self { tracker: HistoryTracker::new(recorded), writer })
+    }
+
+    fn update(&mut self, status: &Status, starting: bool) {
+        self.writer.write(self.tracker.update(status, unix_ms(), starting));
+    }
+
+    /// Waits for pending writes.
+    pub(super) async fn close(self) {
+        // A panic has been logged already.
+        let _ = tokio::task::spawn_blocking(move || self.writer.finish()).await;
+    }
+}
+
+pub(super) fn history_path(data: &Path) -> std::path::PathBuf {
+    data.join(FILE)
+}
+
+/// Whether the event affects history or metrics. A snapshot costs as much as `swell status`, too much for every vote.
+pub(super) fn needs_snapshot(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Rollout { .. }
+            | Event::Done { .. }
+            | Event::Stopped { .. }
+            | Event::StopTakenBack { .. }
+            | Event::Switched { .. }
+            | Event::Health { .. }
+            | Event::Policy { .. }
+            | Event::Census { .. }
+            | Event::Stage {
+                to: Stage::Healthy | Stage::Confirmed | Stage::Reverted | Stage::Failed | Stage::Stuck,
+                ..
+            }
+    )
+}
+
+impl Agent {
+    /// `starting` is true for the first snapshot after start-up.
+    pub(super) fn take_snapshot(&mut self, starting: bool) {
+        let status = self.node.status(self.clock.now());
+        self.metrics.set_status(&status);
+        self.history.update(&status, starting);
+    }
+
+    /// Records which keys signed a stop command, since the status does not include them.
+    pub(super) fn record_stop_signers(&mut self, event: &Event, signed_by: &[SignedBy]) {
+        if let Event::Commanded { rollout, instruction: Instruction::Stop, .. } = event {
+            self.history.tracker.stopped_by(*rollout, signed_by.iter().map(|signer| signer.key).collect());
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Resolves a probe's port to the local addresses to connect to.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use crate::service::listening_addresses;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProbeEndpoint {
+    /// A socket that the agent opened.
+    Address(SocketAddr),
+    /// A port that the service opened, on loopback or any other local address.
+    Port(u16),
+}
+
+/// Port 0 means the first of `addresses`.
+pub(super) fn resolve_endpoint(port: u16, addresses: &[SocketAddr]) -> Result<ProbeEndpoint, String> {
+    let known = addresses.iter().copied().find(|address| port == 0 || address.port() == port);
+    match known {
+        Some(address) => Ok(ProbeEndpoint::Address(connect_address(address))),
+        None if port == 0 => {
+            Err("the probe asks for the component's own socket, but it listens on none".to_owned())
+        }
+        None => Ok(ProbeEndpoint::Port(port)),
+    }
+}
+
+/// Maps a wildcard listen address to loopback.
+pub(super) fn connect_address(address: SocketAddr) -> SocketAddr {
+    let ip = match address.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
+    };
+    let mut reached = address;
+    reached.set_ip(ip);
+    reached
+}
+
+impl ProbeEndpoint {
+    /// Addresses to try one after the other.
+    pub(super) fn candidates(self) -> impl Iterator<Item = SocketAddr> {
+        let first = match self {
+            Self::Address(address) => address,
+            Self::Port(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
+        };
+        // Lazy: the kernel is queried only if loopback does not answer.
+        let others = std::iter::once(self).flat_map(move |endpoint| match endpoint {
+            Self::Address(_) => Vec::new(),
+            Self::Port(port) => listening_addresses(port),
+        });
+        let others = others.map(connect_address).filter(move |other| *other != first);
+        std::iter::once(first).chain(others)
+    }
+}
+
+impl fmt::Display for ProbeEndpoint {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(address) if address.ip() == Ipv4Addr::LOCALHOST => {
+                write!(formatter, "port {}", address.port())
+            }
+            Self::Address(address) => write!(formatter, "{address}"),
+            Self::Port(port) => write!(formatter, "port {port}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_resolves_to_the_address_that_listens_on_it() {
+        let addresses: Vec<SocketAddr> =
+            ["192.0.2.10:8080", "[::]:81", "0.0.0.0:82"].map(|text| text.parse().expect("address")).to_vec();
+        let at = |text: &str| Ok(ProbeEndpoint::Address(text.parse().expect("address")));
+        assert_eq!(resolve_endpoint(0, &addresses), at("192.0.2.10:8080"));
+        assert_eq!(resolve_endpoint(8080, &addresses), at("192.0.2.10:8080"));
+        assert_eq!(resolve_endpoint(81, &addresses), at("[::1]:81"));
+        assert_eq!(resolve_endpoint(82, &addresses), at("127.0.0.1:82"));
+        assert_eq!(resolve_endpoint(83, &addresses), Ok(ProbeEndpoint::Port(83)));
+        assert!(resolve_endpoint(0, &[]).is_err());
+    }
+}

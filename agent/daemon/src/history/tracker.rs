@@ -1,0 +1,150 @@
+//! Detects rollouts that started or ended since the previous node status.
+//!
+//! It compares states rather than counting events, so anything missed in a crash is found at the next start.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::Status;
+
+use super::{RolloutRecord, Stopper};
+
+/// Tracks which rollouts are already recorded.
+#[derive(Debug)]
+pub struct HistoryTracker {
+    /// The latest state of each rollout in progress.
+    live: BTreeMap<RolloutId, RolloutRecord>,
+    ended: BTreeSet<RolloutId>,
+    /// Operators' keys behind a stop that was not recorded yet.
+    operators: BTreeMap<RolloutId, Vec<PublicKey>>,
+    next_number: u64,
+}
+
+impl HistoryTracker {
+    /// Resumes from the last stored record of each rollout.
+    pub fn new(recorded: Vec<RolloutRecord>) -> Self {
+        let next_number = recorded.iter().map(|record| record.number).max().unwrap_or(0) + 1;
+        let (ended, live): (Vec<_>, Vec<_>) =
+            recorded.into_iter().partition(|record| record.ending.is_some());
+        Self {
+            live: live.into_iter().map(|record| (record.rollout, record)).collect(),
+            ended: ended.into_iter().map(|record| record.rollout).collect(),
+            operators: BTreeMap::new(),
+            next_number,
+        }
+    }
+
+    /// Notes whose keys signed the command that stops a rollout.
+    pub fn stopped_by(&mut self, rollout: RolloutId, keys: Vec<PublicKey>) {
+        self.operators.insert(rollout, keys);
+    }
+
+    /// Returns the new records to write. Set `starting` at agent startup, when the times of rollouts new to this
+    /// history are unknown.
+    pub fn update(&mut self, status: &Status, unix_ms: u64, starting: bool) -> Vec<RolloutRecord> {
+        let mut records = Vec::new();
+        for rollout in status.rollouts.iter().filter(|rollout| !self.ended.contains(&rollout.rollout)) {
+            let before = self.live.get(&rollout.rollout);
+            let began = match before {
+                Some(before) => before.began_unix_ms,
+                None => (!starting).then_some(unix_ms),
+            };
+            let mut record = RolloutRecord { began_unix_ms: began, ..RolloutRecord::of(rollout) };
+            let is_new = before.is_none();
+            if record.ending.is_some() {
+                record.ended_unix_ms = (!is_new || !starting).then_some(unix_ms);
+                records.push(record);
+            } else {
+                if is_new {
+                    records.push(record.clone());
+                }
+                self.live.insert(record.rollout, record);
+            }
+        }
+        records.extend(self.retired_records(status, unix_ms));
+        for record in &mut records {
+            if record.ending.is_some() {
+                self.live.remove(&record.rollout);
+                self.ended.insert(record.rollout);
+                let keys = self.operators.remove(&record.rollout).unwrap_or_default();
+                record.stopped_by.extend(keys.into_iter().map(Stopper::Operator));
+            }
+            record.number = self.next_number;
+            self.next_number += 1;
+        }
+        records
+    }
+
+    /// Final records for rollouts that the node has retired, from their last known state.
+    fn retired_records(&self, status: &Status, unix_ms: u64) -> Vec<RolloutRecord> {
+        let kept: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
+        let gone = self.live.values().filter(|record| !kept.contains(&record.rollout));
+        gone.map(|record| {
+            let ending = status.ended.iter().find(|ended| ended.rollout == record.rollout);
+            let ending = ending.map_or(Ending::Superseded, |ended| ended.ending);
+            RolloutRecord { ending: Some(ending), ended_unix_ms: Some(unix_ms), ..record.clone() }
+        })
+        .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_protocol::facts::{Failure, StopReason, VoteState};
+    use groundswell_release::sample::{node, opened, rollout, status};
+
+    #[test]
+    fn a_rollout_is_recorded_when_it_begins_and_when_it_ends_and_never_again() {
+        let mut tracker = HistoryTracker::new(Vec::new());
+        let begun = rollout("web", 1);
+        let news = tracker.update(&status(vec![begun.clone()]), 1_000, false);
+        assert_eq!(news.len(), 1);
+        assert_eq!((news[0].began_unix_ms, news[0].ending), (Some(1_000), None));
+        assert!(tracker.update(&status(vec![begun.clone()]), 2_000, false).is_empty());
+
+        let failed = VoteState::Failed(Failure::Recovered);
+        let mut stopped = opened(begun, 2, &[VoteState::Healthy, failed]);
+        stopped.ending = Some(Ending::Stopped);
+        stopped.ballots[3].stop = Some(StopReason::Evidence);
+        tracker.stopped_by(stopped.rollout, vec![node(77)]);
+        let news = tracker.update(&status(vec![stopped.clone()]), 3_000, false);
+        assert_eq!(news.len(), 1);
+        let record = &news[0];
+        assert_eq!((record.began_unix_ms, record.ended_unix_ms), (Some(1_000), Some(3_000)));
+        assert_eq!(record.stopped_by, [Stopper::Juror(node(3)), Stopper::Operator(node(77))]);
+        assert_eq!((record.counts["healthy"], record.counts["failed"]), (1, 1));
+        assert_eq!(record.number, 2);
+        assert!(tracker.update(&status(vec![stopped]), 4_000, false).is_empty());
+    }
+
+    #[test]
+    fn rollout_retired_between_updates_is_recorded_with_its_last_state() {
+        let (older, newer) = (rollout("web", 1), rollout("web", 2));
+        let mut tracker = HistoryTracker::new(Vec::new());
+        tracker.update(&status(vec![older.clone(), newer.clone()]), 1_000, false);
+        let mut done = newer;
+        done.ending = Some(Ending::Done);
+        let news = tracker.update(&status(vec![done]), 2_000, false);
+        let endings: Vec<_> = news.iter().map(|record| (record.version.as_str(), record.ending)).collect();
+        assert_eq!(endings, [("1.2.0", Some(Ending::Done)), ("1.1.0", Some(Ending::Superseded))]);
+    }
+
+    #[test]
+    fn ending_missed_in_a_crash_is_recorded_at_the_next_start() {
+        let mut first = HistoryTracker::new(Vec::new());
+        let begun = first.update(&status(vec![rollout("web", 1)]), 1_000, false);
+        let mut done = rollout("web", 1);
+        done.ending = Some(Ending::Done);
+        let mut second = HistoryTracker::new(begun);
+        let news = second.update(&status(vec![done.clone()]), 9_000, true);
+        assert_eq!((news[0].began_unix_ms, news[0].ended_unix_ms), (Some(1_000), Some(9_000)));
+        assert_eq!(news[0].number, 2);
+
+        let mut upgraded = HistoryTracker::new(Vec::new());
+        let news = upgraded.update(&status(vec![done]), 9_000, true);
+        assert_eq!((news[0].began_unix_ms, news[0].ended_unix_ms), (None, None), "nobody knows when");
+    }
+}

@@ -1,0 +1,163 @@
+//! A pidfd handle for signalling and awaiting a keeper, or a service that an agent before 0.2 started directly.
+//!
+//! The process need not be this agent's child, so orphans of an earlier agent are handled like any other.
+
+use super::group::{ExitWatch, KILL_WAIT, wait_for_exit, watch_exit, watch_members};
+use super::keeper::KILL_NOW;
+use super::proc;
+use super::record::Records;
+use super::serving::ServingRecord;
+use super::settings::LISTEN_MAX;
+use super::shim::{KEEP_FLAG, SHIM_COMMAND};
+use super::sockets::FIRST_SOCKET;
+use rustix::process::{Pid, PidfdGetfdFlags, Signal, WaitOptions, pidfd_getfd, pidfd_send_signal, waitpid};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::AsFd;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+/// Dropping the handle leaves the process running.
+#[derive(Debug)]
+pub(super) struct ProcessHandle {
+    pid: Pid,
+    exit: ExitWatch,
+    is_keeper: bool,
+    records: Records,
+}
+
+impl ProcessHandle {
+    /// The caller must check *afterwards* that the pid still belongs to the recorded process.
+    pub(super) fn open(pid: Pid, records: Records) -> io::Result<Self> {
+        let exit = watch_exit(pid)?;
+        let line = proc::command_line(pid);
+        let is_keeper = line.get(1).is_some_and(|word| word == SHIM_COMMAND)
+            && line.get(2).is_some_and(|word| word == KEEP_FLAG);
+        Ok(Self { pid, exit, is_keeper, records })
+    }
+
+    /// Wraps a keeper that was just started.
+    pub(super) fn for_keeper(pid: Pid, exit: ExitWatch, records: Records) -> Self {
+        Self { pid, exit, is_keeper: true, records }
+    }
+
+    /// The pid in the process record: the keeper's, if there is one.
+    pub(super) fn pid(&self) -> u32 {
+        self.pid.as_raw_nonzero().get().unsigned_abs()
+    }
+
+    pub(super) fn is_keeper_of(&self, serving: &ServingRecord) -> bool {
+        self.is_keeper && self.pid() == serving.keeper && self.started_ticks() == serving.started_ticks
+    }
+
+    /// When it was started, in clock ticks since the boot.
+    pub(super) fn started_ticks(&self) -> u64 {
+        proc::stat(self.pid).map_or(0, |stat| stat.started_ticks)
+    }
+
+    /// The pid of the service itself, for display.
+    pub(super) fn service_pid(&self) -> u32 {
+        // The service is the keeper's oldest child, since it started all the others.
+        let own = self.pid.as_raw_nonzero().get();
+        let children = proc::descendants(self.pid).into_iter().filter(|(_, stat)| stat.parent == own);
+        let first = children.min_by_key(|(pid, stat)| (stat.started_ticks, pid.as_raw_nonzero()));
+        match first.filter(|_| self.is_keeper) {
+            Some((pid, _)) => pid.as_raw_nonzero().get().unsigned_abs(),
+            None => self.pid(),
+        }
+    }
+
+    /// Whether `pid` is this process, a member of its group or a descendant.
+    pub(super) fn includes(&self, pid: Pid) -> bool {
+        let own = self.pid.as_raw_nonzero().get();
+        pid == self.pid
+            || proc::stat(pid).is_some_and(|stat| stat.group == own)
+            || proc::descendants(self.pid).iter().any(|(descendant, _)| *descendant == pid)
+    }
+
+    /// Cancel-safe.
+    pub(super) async fn exited(&self) {
+        wait_for_exit(&self.exit).await;
+    }
+
+    /// Duplicates the process's listening socket for `address`, if the kernel allows, so that no connection is refused.
+    /// For port 0 the socket is identified by `index`, the address's position in the settings.
+    pub(super) fn listening_socket(&self, address: SocketAddr, index: usize) -> Option<TcpListener> {
+        let descriptors = (FIRST_SOCKET..).take(LISTEN_MAX).enumerate();
+        descriptors.filter(|(position, _)| address.port() != 0 || *position == index).find_map(
+            |(_, descriptor)| {
+                let flags = PidfdGetfdFlags::empty();
+                let socket = pidfd_getfd(self.exit.get_ref().as_fd(), descriptor, flags).ok()?;
+                let listens = rustix::net::sockopt::socket_acceptconn(&socket).ok()?;
+                let listener = listens.then(|| TcpListener::from(socket))?;
+                let own = listener.local_addr().ok()?;
+                let same = own == address || address.port() == 0 && own.ip() == address.ip();
+                same.then_some(listener)
+            },
+        )
+    }
+
+    /// Sends SIGTERM to the process tree, and kills the rest after `grace` or when `kill_now` is cancelled. Returns the
+    /// wait status if the process was this agent's child.
+    pub(super) async fn terminate(&self, grace: Duration, kill_now: &CancellationToken) -> Option<i32> {
+        if !self.is_keeper {
+            self.terminate_group(grace, kill_now).await;
+            return self.reap().await;
+        }
+        self.signal(Signal::TERM);
+        tokio::select! {
+            _ = timeout(grace, self.exited()) => {}
+            () = kill_now.cancelled() => {}
+        }
+        if timeout(Duration::ZERO, self.exited()).await.is_err() {
+            self.signal(KILL_NOW);
+            if timeout(KILL_WAIT, self.exited()).await.is_err() {
+                self.signal(Signal::KILL);
+            }
+        }
+        self.reap().await
+    }
+
+    /// Waits briefly for the exit, removes the record, and reaps the process if it is a child.
+    pub(super) async fn reap(&self) -> Option<i32> {
+        timeout(KILL_WAIT, self.exited()).await.ok()?;
+        self.records.forget(self.pid());
+        // An earlier agent's process is reaped by init.
+        let (_, status) = waitpid(Some(self.pid), WaitOptions::NOHANG).ok()??;
+        Some(status.as_raw())
+    }
+
+    /// Ignores errors: the process may be gone already.
+    fn signal(&self, signal: Signal) {
+        let _ = pidfd_send_signal(self.exit.get_ref(), signal);
+    }
+
+    /// Terminates a service without a keeper, and its process group. The group id may be reused once the service exits,
+    /// so the members' pidfds are opened first. Processes forked after that may be missed.
+    async fn terminate_group(&self, grace: Duration, kill_now: &CancellationToken) {
+        let deadline = Instant::now() + grace;
+        let mut members = watch_members(self.pid);
+        signal_all(&members, Signal::TERM);
+        let everybody = async {
+            self.exited().await;
+            for member in &members {
+                wait_for_exit(member).await;
+            }
+        };
+        tokio::select! {
+            _ = timeout_at(deadline, everybody) => {}
+            () = kill_now.cancelled() => {}
+        }
+        if timeout(Duration::ZERO, self.exited()).await.is_err() {
+            members.extend(watch_members(self.pid));
+        }
+        signal_all(&members, Signal::KILL);
+    }
+}
+
+fn signal_all(members: &[ExitWatch], signal: Signal) {
+    for member in members {
+        let _ = pidfd_send_signal(member.get_ref(), signal);
+    }
+}

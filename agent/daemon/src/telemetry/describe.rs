@@ -1,0 +1,305 @@
+//! Human-readable text for events and states, shared by logs, console and command line.
+
+use groundswell_protocol::facts::health::{Health, HealthNumbers};
+use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
+use groundswell_protocol::node::SignedBy;
+use groundswell_protocol::node::event::{Blame, Hold, Stage};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::{DocumentName, Event};
+use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::version::AgentVersion;
+
+pub fn describe_vote(state: VoteState) -> &'static str {
+    match state {
+        VoteState::Staged => "staged",
+        VoteState::Skip(SkipReason::NoComponent) => "skips: does not have the component",
+        VoteState::Skip(SkipReason::NoSpace) => "skips: cannot fetch or build it",
+        VoteState::Skip(SkipReason::Newer) => "skips: runs a newer release",
+        VoteState::Trying => "trying",
+        VoteState::Healthy => "healthy",
+        VoteState::Failed(Failure::Unknown) => "failed",
+        // The vote does not say whether the old version fails too, or there is none.
+        VoteState::Failed(Failure::Doubt) => "failed, and no old version proved healthy",
+        VoteState::Failed(Failure::Recovered) => "failed, and the old version is healthy",
+    }
+}
+
+pub fn describe_hold(hold: Hold) -> &'static str {
+    match hold {
+        Hold::None => "nothing holds it",
+        Hold::WaitingForHealth => "waits for open nodes to prove healthy",
+        Hold::TooFewJurors => "held: too few jurors can be heard",
+        Hold::Failures => "held: too many open nodes failed",
+        Hold::Paused => "paused by an operator",
+        Hold::Superseded => "held: a later release is here",
+        Hold::Bound => "held: this juror opened another release of the same sequence",
+        Hold::Conflict => "stopped: two signed releases have the same sequence",
+        Hold::SignersRevoked => "held: the newest policy no longer accepts its signers",
+        Hold::CensusOutdated => "held: its census is outdated",
+        Hold::Expired => "held: it has expired",
+        Hold::SequenceTooFar => "held: its sequence is too far ahead",
+        Hold::RequirementNotDone => "held: something that it requires is not done",
+        Hold::WaitingForLeader => "waits for the leader to propose",
+        Hold::OutsideLimits => "held: it is outside the policy's limits for releases",
+        Hold::Ended => "ended",
+    }
+}
+
+/// `1a2b3c4d (release), 5e6f7a8b (approval:scan)`.
+pub fn describe_signers(signed_by: &[SignedBy]) -> String {
+    signed_by.iter().map(SignedBy::to_string).collect::<Vec<_>>().join(", ")
+}
+
+pub fn describe_ending(ending: Ending) -> &'static str {
+    match ending {
+        Ending::Done => "done",
+        Ending::Stopped => "stopped",
+        Ending::Superseded => "superseded",
+    }
+}
+
+/// A rollout's state in a word or two.
+pub fn describe_rollout_state(rollout: &RolloutStatus) -> &'static str {
+    match (rollout.ending, rollout.paused, rollout.hold) {
+        (Some(ending), ..) => describe_ending(ending),
+        (None, true, _) => "paused",
+        (None, false, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader) => "going on",
+        (None, false, _) => "held",
+    }
+}
+
+pub fn describe_stage(stage: Stage) -> &'static str {
+    match stage {
+        Stage::NotMine => "not for this node",
+        Stage::Known => "known",
+        Stage::Fetching => "fetching",
+        Stage::Staging => "staging",
+        Stage::Staged => "staged",
+        Stage::Freshening => "open, waits for fresh news",
+        Stage::Announcing => "announcing the switch",
+        Stage::Activating => "switching",
+        Stage::Trial => "on trial",
+        Stage::Healthy => "healthy",
+        Stage::Reverting => "going back",
+        Stage::Reprobing => "back on the old version, probing it",
+        Stage::Failed => "failed",
+        Stage::Reverted => "reverted",
+        Stage::Confirmed => "confirmed",
+        Stage::Skipped => "takes no part",
+        Stage::Stuck => "stuck: unhealthy, with nothing to go back to",
+    }
+}
+
+pub fn describe_stop_reason(reason: StopReason) -> &'static str {
+    match reason {
+        StopReason::Expired => "it made no progress for too long",
+        StopReason::Evidence => "enough nodes failed",
+    }
+}
+
+pub fn describe_instruction(instruction: Instruction) -> String {
+    match instruction {
+        Instruction::Flow { pause: true, .. } => "pause".to_owned(),
+        Instruction::Flow { pause: false, .. } => "resume".to_owned(),
+        Instruction::Promote(open) => format!("promote to {}", nodes(open)),
+        Instruction::Stop => "abort".to_owned(),
+    }
+}
+
+/// `1 node`, `2 nodes`.
+pub fn nodes(number: u32) -> String {
+    if number == 1 { "1 node".to_owned() } else { format!("{number} nodes") }
+}
+
+pub fn describe_blame(blame: Blame) -> &'static str {
+    match blame {
+        Blame::Peer => "the peer",
+        Blame::Signer => "its signer",
+        Blame::Nobody => "nobody",
+        Blame::Disk => "this machine's disk",
+    }
+}
+
+/// Summarises probe statistics; empty before the first attempt.
+pub fn describe_health_numbers(numbers: &HealthNumbers) -> String {
+    let HealthNumbers { passed, failed, restarts, slowest_micros, .. } = *numbers;
+    if passed == 0 && failed == 0 && restarts == 0 {
+        return String::new();
+    }
+    let mut words = format!("{passed} passed, {failed} failed");
+    if restarts > 0 {
+        words.push_str(&format!(", {restarts} restarts"));
+    }
+    if slowest_micros > 0 {
+        words.push_str(&format!(", slowest {}", format_micros(slowest_micros)));
+    }
+    words
+}
+
+fn format_micros(micros: u32) -> String {
+    match micros {
+        0..1_000 => format!("{micros} µs"),
+        1_000..1_000_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),
+        _ => format!("{}.{} s", micros / 1_000_000, micros % 1_000_000 / 100_000),
+    }
+}
+
+pub fn describe_health(health: Health) -> &'static str {
+    match health {
+        Health::Unknown => "not judged yet",
+        Health::Healthy => "healthy",
+        Health::Unhealthy => "unhealthy",
+    }
+}
+
+/// The rollout that an event is about.
+pub fn rollout_of(event: &Event) -> Option<RolloutId> {
+    match event {
+        Event::Rollout { rollout, .. }
+        | Event::Vote { rollout, .. }
+        | Event::Opened { rollout, .. }
+        | Event::Term { rollout, .. }
+        | Event::Proposed { rollout, .. }
+        | Event::StopBallot { rollout, .. }
+        | Event::Stopped { rollout, .. }
+        | Event::StopTakenBack { rollout }
+        | Event::Done { rollout }
+        | Event::Commanded { rollout, .. }
+        | Event::Holding { rollout, .. }
+        | Event::Stage { rollout, .. }
+        | Event::Trouble { rollout, .. } => Some(*rollout),
+        Event::Recovered { .. }
+        | Event::Refused { .. }
+        | Event::Policy { .. }
+        | Event::Census { .. }
+        | Event::Conflict { .. }
+        | Event::Cloned
+        | Event::Switched { .. }
+        | Event::Health { .. }
+        | Event::PersistFailed
+        | Event::FreezeSuspected { .. }
+        | Event::Synced { .. } => None,
+        Event::NeedsAgent { name, .. } => match name {
+            DocumentName::Release { rollout, .. } => Some(*rollout),
+            DocumentName::Policy { .. } | DocumentName::Census { .. } => None,
+        },
+    }
+}
+
+/// An event as one sentence. The caller shows the rollout id separately.
+pub fn describe_event(event: &Event) -> String {
+    match event {
+        Event::Recovered { boot } => format!("Recovered: this node signs again (start {boot})."),
+        Event::Refused { from, why } => {
+            let from = from.map_or("this machine".to_owned(), |from| from.short());
+            format!(
+                "Refused something from {from}: {}; at fault: {}.",
+                why.words(),
+                describe_blame(why.blame())
+            )
+        }
+        Event::Policy { version } => format!("Policy {version} is active."),
+        Event::Census { version, members } => {
+            format!("Census {version} is active: {members} members.")
+        }
+        Event::Conflict { what } => format!("Conflict: {what}."),
+        Event::Cloned => {
+            "Another machine uses this node's key: it signs nothing more until one of them has a new key."
+                .to_owned()
+        }
+        Event::Rollout { component, version, order, members, .. } => {
+            let sequence = order.sequence;
+            format!("Accepted release {component} {version} (sequence {sequence}) for {}.", nodes(*members))
+        }
+        Event::Vote { node, state, attempt, numbers, note, .. } => {
+            vote_sentence(&node.short(), *state, *attempt, numbers, note)
+        }
+        Event::Opened { from, to, .. } => format!("Opened {}; {from} were open.", nodes(*to)),
+        Event::Term { term, leader, .. } => format!("Term {term}: {} leads.", leader.short()),
+        Event::Proposed { term, open, .. } => format!("Proposed to open {}, in term {term}.", nodes(*open)),
+        Event::StopBallot { reason, .. } => {
+            format!("This juror votes to stop: {}.", describe_stop_reason(*reason))
+        }
+        Event::Stopped { why, .. } => format!("Stopped: {why}."),
+        Event::StopTakenBack { .. } => {
+            "Its stop no longer applies: the fleet's policy removed the keys that had caused it.".to_owned()
+        }
+        Event::Done { .. } => "Done: the release is complete on the fleet.".to_owned(),
+        Event::Commanded { instruction, note, .. } => {
+            format!("An operator ordered: {}{}.", describe_instruction(*instruction), note_suffix(note))
+        }
+        Event::Holding { hold, .. } => format!("This rollout: {}.", describe_hold(*hold)),
+        Event::Stage { from, to, note, .. } => {
+            format!(
+                "This node: {} (before: {}){}.",
+                describe_stage(*to),
+                describe_stage(*from),
+                note_suffix(note)
+            )
+        }
+        Event::Switched { component, tree, revert } => {
+            let how = if *revert { "Reverted" } else { "Switched" };
+            format!("{how} {component}: tree {} is active.", tree.short())
+        }
+        Event::Health { component, report } => {
+            format!("{component} is {}{}.", describe_health(report.health), note_suffix(&report.note))
+        }
+        Event::Trouble { what, .. } => format!("Error: {what}; will retry."),
+        Event::PersistFailed => {
+            "The disk refused a write: nothing that depends on it was sent, and it is tried again.".to_owned()
+        }
+        Event::FreezeSuspected { heard, needed } => format!(
+            "No fresh news from enough electors ({heard} of {needed}): this node may be cut off from them."
+        ),
+        Event::NeedsAgent { needs, name } => needs_agent_sentence(*needs, name),
+        Event::Synced { with, learned } => format!("Synced with {}: {learned} new facts.", with.short()),
+    }
+}
+
+/// Explains that a document needs a newer agent.
+pub fn needs_agent_sentence(needs: AgentVersion, name: &DocumentName) -> String {
+    let what = match name {
+        DocumentName::Release { .. } => "it takes no part, and keeps what it runs",
+        DocumentName::Policy { .. } | DocumentName::Census { .. } => {
+            "it takes no part in what follows from it"
+        }
+    };
+    format!("{name} needs agent ≥ {needs}, and this one is {}: {what}. Update this agent.", AgentVersion::OWN)
+}
+
+fn vote_sentence(node: &str, state: VoteState, attempt: u8, numbers: &HealthNumbers, note: &str) -> String {
+    let again = if attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
+    let numbers = describe_health_numbers(numbers);
+    let numbers = if numbers.is_empty() { String::new() } else { format!(" ({numbers})") };
+    format!("Node {node} votes: {}{again}{numbers}{}.", describe_vote(state), note_suffix(note))
+}
+
+fn note_suffix(note: &str) -> String {
+    let note = note.trim_end_matches(['.', '?']);
+    if note.is_empty() { String::new() } else { format!(": {note}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_protocol::digest::Digest;
+    use groundswell_protocol::identity::PublicKey;
+
+    #[test]
+    fn a_vote_is_a_sentence_with_its_numbers_and_its_reason() {
+        let event = Event::Vote {
+            rollout: RolloutId(Digest([1; 32])),
+            node: PublicKey([0xab; 32]),
+            state: VoteState::Failed(Failure::Recovered),
+            attempt: 2,
+            numbers: HealthNumbers { passed: 3, failed: 4, slowest_micros: 1_250, ..Default::default() },
+            note: "GET /health answered 500 three times.".into(),
+        };
+        assert_eq!(
+            describe_event(&event),
+            "Node abababab votes: failed, and the old version is healthy, attempt 2 \
+             (3 passed, 4 failed, slowest 1.2 ms): GET /health answered 500 three times."
+        );
+    }
+}

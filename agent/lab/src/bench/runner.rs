@@ -1,0 +1,335 @@
+//! Runs one contender on one case: builds the network, starts and times the nodes, verifies the downloads, cleans up.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use groundswell_protocol::digest::Digest;
+use serde::Serialize;
+
+use super::case::Case;
+use super::contender::{Contender, RunPaths};
+use super::network::Network;
+use super::node::{NodeTask, Role};
+use super::processes::{NodeProcess, OutputLine, POLL_INTERVAL, STEP_TIMEOUT, spawn, wait_for_lines};
+
+/// How often download progress is sampled for the chart.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// A run times out after this multiple of its lower bound, plus [`STEP_TIMEOUT`].
+const TIMEOUT_FACTOR: f64 = 12.0;
+
+/// The measurements of one run.
+#[derive(Clone, Debug, Serialize)]
+pub struct Run {
+    /// Until the last healthy receiver had the complete blob.
+    pub seconds: f64,
+    /// Completion time of each healthy receiver.
+    pub node_seconds: Vec<f64>,
+    /// As reported by the publisher.
+    pub publisher_payload_bytes: Option<u64>,
+    /// As counted by the kernel, including headers.
+    pub publisher_wire_bytes: u64,
+    /// Payload that healthy receivers report beyond the blob size.
+    pub duplicate_bytes: Option<u64>,
+    /// Summed over all nodes.
+    pub cpu_seconds: f64,
+    /// Dropped by the caps' queues, summed over all nodes.
+    pub dropped_packets: u64,
+    /// CPU utilisation of the machine during the run, from 0 to 1. Includes unrelated processes.
+    pub machine_busy: Option<f64>,
+    pub samples: Vec<Sample>,
+}
+
+/// Progress at one point in time.
+#[derive(Clone, Debug, Serialize)]
+pub struct Sample {
+    /// Since the start of the run.
+    pub seconds: f64,
+    /// Bytes on the disk of each receiver.
+    pub held: Vec<u64>,
+    /// Bytes that each node has sent, the publisher first, headers included, as the kernel counts them.
+    pub sent: Vec<u64>,
+}
+
+impl Run {
+    /// Uplink utilisation of each capped node over the run, publisher first.
+    #[must_use]
+    #[expect(clippy::cast_precision_loss, reason = "only displayed")]
+    pub fn uplinks_used(&self, case: &Case) -> Vec<f64> {
+        let Some(last) = self.samples.last().filter(|last| last.seconds > 0.0) else { return Vec::new() };
+        let used =
+            |(number, sent): (usize, &u64)| Some(*sent as f64 / case.cap_of(number)? as f64 / last.seconds);
+        last.sent.iter().enumerate().filter_map(used).collect()
+    }
+}
+
+pub(super) struct Runner<'a> {
+    pub(super) case: &'a Case,
+    pub(super) contender: Contender,
+    pub(super) paths: RunPaths<'a>,
+    pub(super) blob: Digest,
+    pub(super) tcp: bool,
+    pub(super) warm: bool,
+    pub(super) stop: &'a AtomicBool,
+}
+
+impl Runner<'_> {
+    /// Removes its files even on failure.
+    pub(super) fn run(&self) -> Result<Run, String> {
+        let _ = fs::remove_dir_all(self.paths.work);
+        let outcome = self.run_once();
+        let _ = fs::remove_dir_all(self.paths.work);
+        outcome
+    }
+
+    fn run_once(&self) -> Result<Run, String> {
+        let nodes = self.case.receivers + 1;
+        self.paths.prepare(self.contender, nodes)?;
+        let network = Network::build(self.case)?;
+        let (sender, lines) = channel();
+        let mut running = Vec::new();
+        let _tracker =
+            self.contender.is_torrent().then(|| self.start_tracker(&network, &sender)).transpose()?;
+        if self.contender.is_torrent() {
+            wait_for_lines(&lines, "ready", 1, self.stop)?;
+        }
+        let first = if self.contender.uses_line_protocol() { nodes } else { 1 };
+        for number in 0..first {
+            running.push(self.start(&network, number, &sender)?);
+        }
+        if self.contender.uses_line_protocol() {
+            wait_for_lines(&lines, "ready", nodes, self.stop)?;
+        } else {
+            // The publisher is seeding once it has announced itself.
+            wait_for_lines(&lines, "announced", 1, self.stop)?;
+        }
+        let began = now_ns();
+        for number in first..nodes {
+            running.push(self.start(&network, number, &sender)?);
+        }
+        running.iter_mut().filter(|_| self.contender.uses_line_protocol()).for_each(NodeProcess::send_line);
+        let ticks = machine_ticks();
+        let mut run = self.wait_for_completion(&lines, &mut running, began)?;
+        run.machine_busy = ticks.zip(machine_ticks()).map(|(before, after)| busy_between(before, after));
+        run.cpu_seconds = running.iter().map(NodeProcess::cpu_seconds).sum();
+        run.publisher_wire_bytes = network.sent_bytes(0)?;
+        run.dropped_packets = network.dropped_packets();
+        if self.contender.uses_line_protocol() && self.contender.stores_blob() {
+            running.iter_mut().for_each(NodeProcess::send_line);
+            self.collect_byte_counts(&lines, &mut run, running.len());
+        }
+        drop(running);
+        self.verify_downloads()?;
+        Ok(run)
+    }
+
+    fn task(&self, number: usize) -> NodeTask {
+        NodeTask {
+            role: Role::Swarm,
+            number,
+            nodes: self.case.receivers + 1,
+            blob: self.blob,
+            bytes: self.case.bytes,
+            directory: self.paths.directory(number),
+            file: self.paths.file.to_owned(),
+            tcp: self.tcp,
+            warm: self.warm,
+            yields: false,
+            requests: 0,
+        }
+    }
+
+    fn start_tracker(&self, network: &Network, sender: &Sender<OutputLine>) -> Result<NodeProcess, String> {
+        spawn(self.paths.tracker(network, &self.task(0)), usize::MAX, sender)
+    }
+
+    fn start(
+        &self,
+        network: &Network,
+        number: usize,
+        sender: &Sender<OutputLine>,
+    ) -> Result<NodeProcess, String> {
+        spawn(self.paths.command(self.contender, network, &self.task(number)), number, sender)
+    }
+
+    fn check_stop_and_deadline(
+        &self,
+        deadline: Instant,
+        so_far: impl FnOnce() -> String,
+    ) -> Result<(), String> {
+        if self.stop.load(Ordering::Relaxed) {
+            return Err("interrupted".to_owned());
+        }
+        if Instant::now() > deadline {
+            return Err(format!("took too long: {}", so_far()));
+        }
+        Ok(())
+    }
+
+    fn wait_for_completion(
+        &self,
+        lines: &Receiver<OutputLine>,
+        running: &mut Vec<NodeProcess>,
+        began: u128,
+    ) -> Result<Run, String> {
+        let bound = self.case.bound_seconds().unwrap_or(1.0);
+        let started = Instant::now();
+        let deadline = started + STEP_TIMEOUT + Duration::from_secs_f64(bound * TIMEOUT_FACTOR);
+        let kill_at = started + Duration::from_secs_f64(bound / 2.0);
+        let mut stored: Vec<Option<f64>> = vec![None; self.case.receivers + 1];
+        let mut samples = Vec::new();
+        let mut sample_at = started;
+        while (1..=self.case.healthy_receivers()).any(|number| stored[number].is_none()) {
+            self.check_stop_and_deadline(deadline, || {
+                format!("{} of {} nodes had finished", stored.iter().flatten().count(), self.case.receivers)
+            })?;
+            match lines.recv_timeout(POLL_INTERVAL) {
+                Ok((number, line)) if line.starts_with("stored ") => {
+                    stored[number] = seconds_of(&line[7..], began);
+                }
+                Ok((number, line))
+                    if line.starts_with("failed") && number <= self.case.healthy_receivers() =>
+                {
+                    return Err(format!("node {number}: {line}"));
+                }
+                _ => {}
+            }
+            if !self.contender.uses_line_protocol() {
+                for number in (1..=self.case.healthy_receivers())
+                    .filter(|number| stored[*number].is_none())
+                    .collect::<Vec<_>>()
+                {
+                    let written = fs::read_to_string(self.paths.hook_file(number)).unwrap_or_default();
+                    stored[number] = seconds_of(written.trim(), began);
+                }
+            }
+            if Instant::now() >= kill_at {
+                let alive = self.case.receivers - self.case.killed;
+                running.retain(|node| node.number <= alive);
+            }
+            if Instant::now() >= sample_at {
+                sample_at += SAMPLE_INTERVAL;
+                samples.push(self.sample(started, running));
+            }
+        }
+        samples.push(self.sample(started, running));
+        let node_seconds: Vec<f64> =
+            stored[1..=self.case.healthy_receivers()].iter().copied().flatten().collect();
+        let seconds = node_seconds.iter().copied().fold(0.0, f64::max);
+        Ok(Run {
+            seconds,
+            node_seconds,
+            publisher_payload_bytes: None,
+            publisher_wire_bytes: 0,
+            duplicate_bytes: None,
+            cpu_seconds: 0.0,
+            dropped_packets: 0,
+            machine_busy: None,
+            samples,
+        })
+    }
+
+    fn sample(&self, started: Instant, running: &[NodeProcess]) -> Sample {
+        let held = |number| allocated_bytes(&self.paths.directory(number)).min(self.case.bytes);
+        let mut sent = vec![0; self.case.receivers + 1];
+        for node in running {
+            if let Some(sent) = sent.get_mut(node.number) {
+                *sent = node.sent_bytes();
+            }
+        }
+        let seconds = started.elapsed().as_secs_f64();
+        Sample { seconds, held: (1..=self.case.receivers).map(held).collect(), sent }
+    }
+
+    fn collect_byte_counts(&self, lines: &Receiver<OutputLine>, run: &mut Run, nodes: usize) {
+        let (mut reports, mut downloaded) = (0, 0_u64);
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        while reports < nodes && Instant::now() < deadline {
+            let Ok((number, line)) = lines.recv_timeout(POLL_INTERVAL) else { continue };
+            let Some(figures) = line.strip_prefix("moved ") else { continue };
+            let figures: Vec<u64> = figures.split(' ').filter_map(|figure| figure.parse().ok()).collect();
+            let [sent, received] = figures[..] else { continue };
+            reports += 1;
+            match number {
+                0 => run.publisher_payload_bytes = Some(sent),
+                _ if number <= self.case.healthy_receivers() => downloaded += received,
+                _ => {}
+            }
+        }
+        if reports == nodes {
+            run.duplicate_bytes =
+                Some(downloaded.saturating_sub(self.case.bytes * self.case.healthy_receivers() as u64));
+        }
+    }
+
+    /// Checks every healthy receiver's copy against the blob's digest.
+    fn verify_downloads(&self) -> Result<(), String> {
+        for number in (1..=self.case.healthy_receivers()).filter(|_| self.contender.stores_blob()) {
+            let directory = self.paths.directory(number);
+            let mut has_blob = false;
+            each_file(&directory, &mut |path, metadata| {
+                has_blob |= metadata.len() == self.case.bytes && digest_of(path) == Some(self.blob);
+            });
+            if !has_blob {
+                return Err(format!("node {number} does not hold the blob"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Total and idle ticks of all CPUs.
+fn machine_ticks() -> Option<(u64, u64)> {
+    let stat = fs::read_to_string("/proc/stat").ok()?;
+    let ticks: Vec<u64> = stat
+        .lines()
+        .next()?
+        .split_whitespace()
+        .skip(1)
+        .take(8)
+        .filter_map(|ticks| ticks.parse().ok())
+        .collect();
+    Some((ticks.iter().sum(), ticks.get(3)? + ticks.get(4)?))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "only displayed")]
+fn busy_between(before: (u64, u64), after: (u64, u64)) -> f64 {
+    let (all, idle) = (after.0.saturating_sub(before.0).max(1), after.1.saturating_sub(before.1));
+    1.0 - idle as f64 / all as f64
+}
+
+fn now_ns() -> u128 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
+}
+
+#[expect(clippy::cast_precision_loss, reason = "only displayed")]
+fn seconds_of(nanoseconds: &str, began: u128) -> Option<f64> {
+    Some(nanoseconds.parse::<u128>().ok()?.saturating_sub(began) as f64 / 1e9)
+}
+
+/// Allocated size of the directory's largest file. Clients write into a sparse file.
+fn allocated_bytes(directory: &Path) -> u64 {
+    let mut most = 0;
+    each_file(directory, &mut |_, metadata| most = most.max(metadata.blocks() * 512));
+    most
+}
+
+fn each_file(directory: &Path, visit: &mut impl FnMut(&Path, &fs::Metadata)) {
+    let Ok(entries) = fs::read_dir(directory) else { return };
+    for entry in entries.flatten() {
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => each_file(&entry.path(), visit),
+            Ok(metadata) => visit(&entry.path(), &metadata),
+            Err(_) => {}
+        }
+    }
+}
+
+fn digest_of(path: &Path) -> Option<Digest> {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update_reader(File::open(path).ok()?).ok()?;
+    Some(Digest(*hasher.finalize().as_bytes()))
+}

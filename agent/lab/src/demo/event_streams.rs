@@ -1,0 +1,76 @@
+//! Merges the live event streams of all agents into one channel.
+
+use std::time::Duration;
+
+use groundswell_protocol::node::Event;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use groundswell_agent::control::Client;
+use groundswell_agent::control::api::StreamLine;
+
+const INBOX_MAX: usize = 1_024;
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Debug)]
+pub(super) struct MachineEvent {
+    /// The machine's index in the fleet.
+    pub(super) index: usize,
+    /// All machines share one clock.
+    pub(super) unix_ms: u64,
+    pub(super) event: Event,
+}
+
+/// The streams are closed on drop.
+#[derive(Debug)]
+pub(super) struct EventStreams {
+    inbox: mpsc::Receiver<MachineEvent>,
+    watchers: Vec<JoinHandle<()>>,
+}
+
+impl EventStreams {
+    /// Subscribes to each agent, and reconnects when one restarts.
+    pub(super) fn watch(clients: Vec<Client>) -> Self {
+        let (sender, inbox) = mpsc::channel(INBOX_MAX);
+        let watchers = clients.into_iter().enumerate();
+        let watchers = watchers.map(|(index, client)| tokio::spawn(watch(index, client, sender.clone())));
+        Self { watchers: watchers.collect(), inbox }
+    }
+
+    /// `None` if no event arrives before `deadline`.
+    pub(super) async fn next(&mut self, deadline: Instant) -> Option<MachineEvent> {
+        timeout_at(deadline, self.inbox.recv()).await.ok().flatten()
+    }
+}
+
+impl Drop for EventStreams {
+    fn drop(&mut self) {
+        for watcher in &self.watchers {
+            watcher.abort();
+        }
+    }
+}
+
+async fn watch(index: usize, client: Client, sender: mpsc::Sender<MachineEvent>) {
+    let (mut boot, mut last) = (0, 0);
+    loop {
+        // Event numbers start again when the agent restarts.
+        if let Ok(status) = client.status().await {
+            if boot != status.started_unix_ms {
+                (boot, last) = (status.started_unix_ms, 0);
+            }
+            if let Ok(mut events) = client.events(last).await {
+                while let Ok(Some(line)) = events.next().await {
+                    let StreamLine::Event(line) = line else { continue };
+                    last = line.number;
+                    let observed = MachineEvent { index, unix_ms: line.unix_ms, event: line.event };
+                    if sender.send(observed).await.is_err() {
+                        return;
+                    }
+                }
+            }
+        }
+        sleep(RECONNECT_DELAY).await;
+    }
+}

@@ -1,0 +1,216 @@
+//! Tests the user's health check before any agent starts. It must pass on the good versions and fail on the bad one.
+//!
+//! If the user gave no bad version, files of the new one are damaged, likeliest first, until the check fails. The check
+//! runs as it would on a node, but in copies, so the user's files are never modified.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::process::Command;
+use tokio::time::{Instant, timeout};
+
+use super::publisher::blocking;
+use super::tree::copy_tree;
+use super::{UserVersions, narrator::Narrator};
+use groundswell_agent::service::base_environment;
+use groundswell_release::problem::Problem;
+
+/// Limits the search for a bad version; each candidate costs one run of the check.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Equal to the exec probe's timeout on the nodes.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many files are tried individually.
+const FILES_MAX: usize = 32;
+/// Replaces a file if truncating it does not fail the check.
+const BROKEN_PROGRAM: &[u8] = b"#!/bin/false\n";
+
+/// Returns the bad version's path, creating it under `scratch` if needed. Fails if the check cannot tell good versions
+/// from bad.
+pub(super) async fn find_bad_version(
+    own: &UserVersions,
+    scratch: &Path,
+    narrator: &mut Narrator,
+) -> Result<PathBuf, Problem> {
+    narrator.live("the health check is tried on each version");
+    for (tree, name) in [(&own.old, "--old"), (&own.new, "--new")] {
+        if let Err(why) = try_check(own, tree, scratch).await? {
+            return Err(Problem::bad_input(
+                format!("the health check fails on the good version {name}"),
+                why,
+                format!("it is run by a shell inside {}: try it there until it succeeds", tree.display()),
+            ));
+        }
+    }
+    if let Some(bad) = &own.bad {
+        return match try_check(own, bad, scratch).await? {
+            Err(_) => Ok(bad.clone()),
+            Ok(()) => Err(Problem::bad_input(
+                "the health check passes on the bad version",
+                format!("`{}` succeeds inside {}", own.trial, bad.display()),
+                "give a --trial that fails there, or another --bad",
+            )),
+        };
+    }
+    let files = likeliest_first(&own.new, &own.trial)?;
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
+    for file in files.iter().take(FILES_MAX).map(std::slice::from_ref).chain([files.as_slice()]) {
+        for damage in [Damage::Truncated, Damage::Replaced] {
+            let bad = scratch.join("bad");
+            replace_with_copy(&own.new, &bad).await?;
+            file.iter().try_for_each(|file| damage.apply(&bad.join(file)))?;
+            if try_check(own, &bad, scratch).await?.is_err() {
+                let what = if let [one] = file { one.display().to_string() } else { "every file".to_owned() };
+                narrator.line(&format!("3.0 will be the new version with {what} {}", damage.describe()));
+                return Ok(bad);
+            }
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    Err(Problem::bad_input(
+        "the health check would notice no bad release",
+        format!("`{}` succeeds whichever file of the new version is damaged", own.trial),
+        "give a --trial that runs or reads the release's files, like './bin/tool --version', or name a version on which \
+         it fails with --bad",
+    ))
+}
+
+/// Runs the check in a copy of `tree`, with an exec probe's environment. The inner error describes a failed check.
+async fn try_check(own: &UserVersions, tree: &Path, scratch: &Path) -> Result<Result<(), String>, Problem> {
+    let copy = scratch.join("tried");
+    replace_with_copy(tree, &copy).await?;
+    let mut check = Command::new("/bin/sh");
+    check.arg("-c").arg(&own.trial).current_dir(&copy);
+    check.env_clear().envs(base_environment()).env("SWELL_SLOT", &copy);
+    check.stdin(Stdio::null()).kill_on_drop(true);
+    Ok(match timeout(CHECK_TIMEOUT, check.output()).await {
+        Err(_) => Err(format!("`{}` did not end within {} s", own.trial, CHECK_TIMEOUT.as_secs())),
+        Ok(Err(error)) => Err(format!("`{}` cannot be run: {error}", own.trial)),
+        Ok(Ok(output)) if output.status.success() => Ok(()),
+        Ok(Ok(output)) => {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let last = stderr.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
+            Err(format!("`{}` failed, {}{last}", own.trial, output.status))
+        }
+    })
+}
+
+async fn replace_with_copy(from: &Path, to: &Path) -> Result<(), Problem> {
+    let (from, to) = (from.to_owned(), to.to_owned());
+    blocking(move || {
+        if to.exists() {
+            fs::remove_dir_all(&to).map_err(|error| Problem::writing(&to, &error))?;
+        }
+        copy_tree(&from, &to)
+    })
+    .await
+}
+
+/// Relative paths of the non-empty files: first those that the check mentions, then by descending size.
+fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
+    let mut files: Vec<(bool, u64, PathBuf)> = Vec::new();
+    let mut pending = vec![tree.to_owned()];
+    while let Some(directory) = pending.pop() {
+        for entry in fs::read_dir(&directory).map_err(|error| Problem::reading(&directory, &error))? {
+            let entry = entry.map_err(|error| Problem::reading(&directory, &error))?;
+            let (path, meta) = (entry.path(), entry.metadata());
+            let meta = meta.map_err(|error| Problem::reading(&path, &error))?;
+            if meta.is_dir() {
+                pending.push(path);
+            } else if meta.is_file() && meta.len() > 0 {
+                let inside = path.strip_prefix(tree).unwrap_or(&path).to_owned();
+                files.push((trial.contains(&*entry.file_name().to_string_lossy()), meta.len(), inside));
+            }
+        }
+    }
+    files.sort_by(|one, other| (other.0, other.1, &one.2).cmp(&(one.0, one.1, &other.2)));
+    Ok(files.into_iter().map(|(_, _, path)| path).collect())
+}
+
+#[derive(Clone, Copy)]
+enum Damage {
+    Truncated,
+    Replaced,
+}
+
+impl Damage {
+    fn describe(self) -> &'static str {
+        match self {
+            Self::Truncated => "cut in half",
+            Self::Replaced => "broken",
+        }
+    }
+
+    fn apply(self, path: &Path) -> Result<(), Problem> {
+        let damage = || -> std::io::Result<()> {
+            let meta = fs::metadata(path)?;
+            fs::set_permissions(path, fs::Permissions::from_mode(meta.permissions().mode() | 0o200))?;
+            match self {
+                Self::Truncated => fs::OpenOptions::new().write(true).open(path)?.set_len(meta.len() / 2),
+                Self::Replaced => fs::write(path, BROKEN_PROGRAM),
+            }
+        };
+        damage().map_err(|error| Problem::writing(path, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two versions of a tool with a large file that no check reads.
+    fn versions(trial: &str) -> (tempfile::TempDir, UserVersions) {
+        let dir = tempfile::tempdir().expect("a place");
+        for (name, version) in [("old", "1"), ("new", "2")] {
+            let tree = dir.path().join(name);
+            fs::create_dir_all(tree.join("bin")).expect("a directory");
+            fs::write(tree.join("manual"), [b'x'; 100_000]).expect("a file");
+            let tool = tree.join("bin/tool");
+            fs::write(&tool, format!("#!/bin/sh\necho {version}\n")).expect("a file");
+            fs::set_permissions(&tool, fs::Permissions::from_mode(0o755)).expect("a mode");
+        }
+        let tree = |name: &str| dir.path().join(name);
+        let own = UserVersions { old: tree("old"), new: tree("new"), bad: None, trial: trial.to_owned() };
+        (dir, own)
+    }
+
+    async fn run_preflight(trial: &str, bad: Option<&str>) -> Result<PathBuf, Problem> {
+        let (dir, mut own) = versions(trial);
+        own.bad = bad.map(|bad| dir.path().join(bad));
+        let scratch = dir.path().join("scratch");
+        fs::create_dir(&scratch).expect("a directory");
+        let found = find_bad_version(&own, &scratch, &mut Narrator::new()).await;
+        assert_eq!(
+            fs::read(own.new.join("manual")).expect("read").len(),
+            100_000,
+            "nothing of theirs changes"
+        );
+        found
+    }
+
+    #[tokio::test]
+    async fn finds_damage_that_fails_the_check() {
+        assert!(run_preflight("./bin/tool --version", None).await.is_ok());
+        assert!(run_preflight("test $(wc -c < manual) = 100000", None).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn check_that_cannot_tell_good_from_bad_is_rejected() {
+        let why = |problem: Problem| problem.what;
+        assert!(
+            run_preflight("true", None).await.map_err(why).expect_err("blind").contains("no bad release")
+        );
+        assert!(run_preflight("false", None).await.map_err(why).expect_err("strict").contains("--old"));
+        assert!(
+            run_preflight("./bin/tool", Some("old"))
+                .await
+                .map_err(why)
+                .expect_err("good")
+                .contains("bad version")
+        );
+    }
+}

@@ -1,0 +1,152 @@
+//! Verifies an agent's claims about a rollout against the signed manifest and census.
+
+use std::fmt;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::fact::body_id;
+use groundswell_protocol::facts::{Fact, SignedFact, Statement};
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::rollout::roster::Roster;
+use groundswell_protocol::trust::policy::RoleName;
+
+use crate::bundle::Bundle;
+
+/// The most pauses and resumes that are plausible for one rollout. Signing a pause with the highest possible counter
+/// would leave none for resuming.
+const FLOW_COUNTER_MAX: u32 = 1_000_000;
+
+/// A release's verified signers and targets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VerifiedRelease {
+    /// Release keys with a valid signature.
+    pub signed_by: Vec<PublicKey>,
+    /// Signers that the newest policy no longer lists.
+    pub withdrawn: Vec<PublicKey>,
+    /// Number of targeted members.
+    pub members: u32,
+    /// Number of members open after each wave.
+    pub targets: Vec<u32>,
+}
+
+impl VerifiedRelease {
+    /// Checks `claimed` against `documents`: the manifest and its pinned census. `bundle` decides which keys count.
+    pub fn check(
+        claimed: &RolloutStatus,
+        documents: Vec<SignedFact>,
+        bundle: &Bundle,
+    ) -> Result<Self, String> {
+        let [manifest, census] = <[SignedFact; 2]>::try_from(documents)
+            .map_err(|_| "the agent did not return a manifest and its census".to_owned())?;
+        let release = read(bundle, manifest, claimed.rollout.0)?;
+        let Statement::Manifest(manifest) = &release.statement else {
+            return Err("the document is not a manifest".to_owned());
+        };
+        let policy = bundle.policy(manifest.policy).ok_or_else(|| {
+            let newest = bundle.newest_policy().version;
+            format!("the release names policy {}, and the newest known is {newest}", manifest.policy)
+        })?;
+        let role = policy.role(RoleName::Release);
+        if !release.role_signed(role) {
+            return Err(format!("too few release keys of policy {} have signed the release", policy.version));
+        }
+        if (&claimed.component, &claimed.version) != (&manifest.component, &manifest.version) {
+            return Err(format!(
+                "the agent calls it {} {}, but it was signed as {} {}",
+                claimed.component, claimed.version, manifest.component, manifest.version
+            ));
+        }
+        if claimed.next_flow_counter > FLOW_COUNTER_MAX {
+            let count = claimed.next_flow_counter;
+            return Err(format!("the agent reports {count} pauses and resumes, which is implausible"));
+        }
+        let Statement::Census(census) = read(bundle, census, manifest.census)?.statement else {
+            return Err("the document is not a census".to_owned());
+        };
+        let ours = release.signed.signatures.iter().filter(|one| role.keys.contains(&one.key));
+        let signed_by: Vec<PublicKey> =
+            ours.filter(|one| release.is_signed(one)).map(|one| one.key).collect();
+        let newest = &bundle.newest_policy().role(RoleName::Release).keys;
+        let roster = Roster::draw(claimed.rollout, manifest, &census);
+        Ok(Self {
+            withdrawn: signed_by.iter().filter(|key| !newest.contains(key)).copied().collect(),
+            signed_by,
+            members: roster.count(),
+            targets: roster.targets,
+        })
+    }
+}
+
+impl fmt::Display for VerifiedRelease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = |keys: &[PublicKey]| keys.iter().map(PublicKey::short).collect::<Vec<_>>().join(", ");
+        let nodes = if self.members == 1 { "node" } else { "nodes" };
+        write!(f, "for {} {nodes}, signed by {}", self.members, names(&self.signed_by))?;
+        match &self.withdrawn[..] {
+            [] => Ok(()),
+            withdrawn => write!(f, " ({} may no longer sign)", names(withdrawn)),
+        }
+    }
+}
+
+/// Parses a document after checking that it has the expected `id`.
+fn read(bundle: &Bundle, signed: SignedFact, id: Digest) -> Result<Fact, String> {
+    if body_id(&signed.body) != id {
+        return Err("the agent returned another document instead of the one it names".to_owned());
+    }
+    Fact::read(bundle.fleet(), signed).map_err(|why| why.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use groundswell_protocol::identity::KeyPair;
+    use groundswell_protocol::trust::names::ComponentName;
+
+    use super::*;
+    use crate::testing::{Keys, next_policy, released, small_fleet};
+
+    #[test]
+    fn honest_claims_are_verified() {
+        let (keys, mut bundle) = small_fleet();
+        let census = bundle.census_fact().expect("a census").signed.clone();
+        let (claimed, manifest) = released(&bundle, "web", &keys.release);
+        let check = |bundle: &Bundle| {
+            VerifiedRelease::check(&claimed, vec![manifest.clone(), census.clone()], bundle)
+                .expect("vouched for")
+        };
+        let vouched = check(&bundle);
+        assert_eq!((vouched.members, &vouched.signed_by[..]), (3, &[keys.release.public()][..]));
+        assert_eq!((vouched.targets.last(), vouched.withdrawn), (Some(&3), Vec::new()));
+
+        let new = Keys { release: KeyPair::from_seed(&[99; 32]), ..keys.clone() };
+        bundle.add(next_policy(&bundle, &new, &[&keys.root])).expect("policy 2");
+        assert_eq!(check(&bundle).withdrawn, [keys.release.public()]);
+    }
+
+    #[test]
+    fn false_claims_are_rejected() {
+        let (keys, bundle) = small_fleet();
+        let census = bundle.census_fact().expect("a census").signed.clone();
+        let (web, manifest) = released(&bundle, "web", &keys.release);
+        let (_, other) = released(&bundle, "api", &keys.release);
+        let (forged, unsigned) = released(&bundle, "web", &keys.operator);
+        let renamed = RolloutStatus { component: ComponentName::new("api").expect("a name"), ..web.clone() };
+        let counted = RolloutStatus { next_flow_counter: u32::MAX, ..web.clone() };
+        for (claimed, documents, why) in [
+            (&web, vec![other, census.clone()], "another document"),
+            (&forged, vec![unsigned, census.clone()], "too few release keys"),
+            (
+                &renamed,
+                vec![manifest.clone(), census.clone()],
+                "calls it api 1.1.0, but it was signed as web 1.1.0",
+            ),
+            (&counted, vec![manifest.clone(), census], "4294967295 pauses"),
+            (&web, vec![manifest.clone(), manifest.clone()], "another document"),
+            (&web, vec![manifest], "did not return"),
+        ] {
+            let said = VerifiedRelease::check(claimed, documents, &bundle).expect_err("a lie");
+            assert!(said.contains(why), "{said}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Checks a release's component and requirements against what an agent knows, mainly to catch typos.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::manifest::Requirement;
+use groundswell_protocol::trust::names::ComponentName;
+
+use super::known_releases;
+use crate::cli::failure::{Code, Failure};
+use crate::cli::status::describe_written_files;
+use groundswell_agent::control::api::AgentStatus;
+use groundswell_release::nearest::nearest;
+
+/// Rejects an unknown component that looks like a typo, unless `force` is set. Other unknown components yield a
+/// warning, since they may be configured on other machines.
+pub(super) fn check_component(
+    node: &Status,
+    component: &ComponentName,
+    what: &str,
+    force: bool,
+) -> Result<Option<String>, Failure> {
+    let Some(unknown) = UnknownComponent::of(node, component) else { return Ok(None) };
+    match unknown.near.as_ref().filter(|_| !force) {
+        None => Ok(Some(format!("{unknown}: the release goes to machines that have it in their agent.toml"))),
+        Some(near) => {
+            Err(unknown
+                .refuse(what, format!("use --component {near}, or --force if {component} is a new one")))
+        }
+    }
+}
+
+/// Checks a requirement as [`check_component`] checks a name, and warns if no known release meets it.
+pub(super) fn check_required(
+    node: &Status,
+    required: &Requirement,
+    what: &str,
+    force: bool,
+) -> Result<Option<String>, Failure> {
+    let Requirement { component, min_sequence } = required;
+    let waits = "no machine takes this release until that requirement is met";
+    let Some(unknown) = UnknownComponent::of(node, component) else {
+        let highest = known_releases(node, component).map(|(order, _)| order.sequence).max();
+        return Ok((highest.unwrap_or_default() < *min_sequence).then(|| {
+            format!(
+                "agent {} knows no release of {component} with sequence {min_sequence} or later: {waits}",
+                node.node.short()
+            )
+        }));
+    };
+    match unknown.near.as_ref().filter(|_| !force) {
+        None => Ok(Some(format!("{unknown}: {waits}"))),
+        Some(near) => {
+            let todo =
+                format!("use --requires {near}={min_sequence}, or --force if {component} is a new one");
+            Err(unknown.refuse(what, todo))
+        }
+    }
+}
+
+struct UnknownComponent<'a> {
+    agent: String,
+    component: &'a ComponentName,
+    known: String,
+    /// The known name that was probably meant.
+    near: Option<String>,
+}
+
+impl fmt::Display for UnknownComponent<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "agent {} knows no component {}, only {}", self.agent, self.component, self.known)
+    }
+}
+
+impl<'a> UnknownComponent<'a> {
+    /// `None` if the agent knows this component, or knows none at all.
+    fn of(node: &Status, component: &'a ComponentName) -> Option<Self> {
+        let known = components(node);
+        if known.contains(component) || known.is_empty() {
+            return None;
+        }
+        let names: Vec<&str> = known.iter().map(ComponentName::as_str).collect();
+        let near = nearest(component.as_str(), &names);
+        let near = near.filter(|near| !differ_in_number(near, component.as_str())).map(ToOwned::to_owned);
+        Some(Self { agent: node.node.short(), component, known: names.join(", "), near })
+    }
+
+    fn refuse(&self, what: &str, todo: String) -> Failure {
+        let (component, near) = (self.component, self.near.as_deref().unwrap_or("another one"));
+        let why =
+            format!("no machine that the agent knows of has a component {component}; did you mean {near}?");
+        Failure::new(Code::Refused, what, why, todo)
+    }
+}
+
+/// Warns if the component writes into its version's folder on the agent's machine. The new release will not see those
+/// files.
+pub(super) fn check_written(status: &AgentStatus, component: &ComponentName) -> Option<String> {
+    let written = status.written.iter().find(|written| written.component == *component)?;
+    Some(describe_written_files(written, &status.node))
+}
+
+/// Components that are configured on the node or have had a release.
+fn components(node: &Status) -> BTreeSet<ComponentName> {
+    let here = node.components.iter().map(|component| &component.component);
+    let released = node.rollouts.iter().map(|rollout| &rollout.component);
+    let ended = node.ended.iter().map(|ended| &ended.component);
+    here.chain(released).chain(ended).cloned().collect()
+}
+
+/// `web-2` is not a typo of `web-1`.
+fn differ_in_number(one: &str, other: &str) -> bool {
+    let letters = |name: &str| name.chars().filter(|letter| !letter.is_ascii_digit()).collect::<String>();
+    letters(one) == letters(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_release::sample;
+
+    #[test]
+    fn a_mistyped_component_is_refused_and_a_new_one_is_not() {
+        let status = sample::status(vec![sample::rollout("web", 1)]);
+        let check = |name: &str, force| {
+            let name = ComponentName::new(name).expect("a name");
+            check_component(&status, &name, "the release was not built", force)
+        };
+        assert_eq!(check("web", false), Ok(None));
+        let failure = check("wbe", false).expect_err("refused");
+        assert_eq!(failure.code, Code::Refused);
+        assert!(failure.why.contains("did you mean web?") && failure.todo.contains("--force"));
+        for (name, force) in [("wbe", true), ("something-else", false), ("web2", false)] {
+            assert!(check(name, force).expect("accepted").expect("a warning").contains("agent.toml"));
+        }
+    }
+    #[test]
+    fn unknown_requirement_is_reported() {
+        let status = sample::status(vec![sample::rollout("web", 3)]);
+        let check = |name: &str, min_sequence| {
+            let component = ComponentName::new(name).expect("a name");
+            check_required(
+                &status,
+                &Requirement { component, min_sequence },
+                "the release was not built",
+                false,
+            )
+        };
+        assert_eq!(check("web", 3), Ok(None));
+        assert!(check("web", 4).expect("accepted").expect("a warning").contains("sequence 4"));
+        assert!(check("nosuch", 1).expect("accepted").expect("a warning").contains("no component nosuch"));
+        assert!(check("wbe", 1).expect_err("refused").todo.contains("--requires web=1"));
+    }
+}

@@ -1,0 +1,206 @@
+//! Reverts a release that failed here or was stopped, and decides whether a failure was the release's fault.
+
+use super::{Installer, Node};
+use crate::bounds::{ATTEMPTS_MAX, DOUBT_BACKOFF, REPROBE, REVERT_RETRY, START_RETRY, SWITCH_TIMEOUT};
+use crate::digest::Digest;
+use crate::facts::health::{Health, HealthReport};
+use crate::facts::{Failure, RolloutId, VoteState};
+use crate::marks::mark;
+use crate::mutations::swappable;
+use crate::node::event::{Event, Stage};
+use crate::node::input::DriverError;
+use crate::node::outbox::Outbox;
+use crate::node::record::{Ending, SlotRecord};
+use crate::time::Span;
+use crate::trust::names::ComponentName;
+
+const OLD_FAILS_TOO: &str = "the old version fails too: perhaps not the release's fault";
+
+impl<O: Outbox> Installer<'_, O> {
+    /// Reverts at once, then votes. `reason` is used if the report has no note.
+    pub(super) fn fail(&mut self, report: Option<HealthReport>, reason: &str) {
+        if let Some(report) = &report {
+            self.state_mut().numbers = report.numbers;
+        }
+        let note = report.map(|report| report.note).filter(|note| !note.is_empty());
+        let note = note.unwrap_or_else(|| reason.to_owned());
+        self.revert(true, &note);
+        self.state_mut().note = note;
+        self.ensure_vote(VoteState::Failed(Failure::Unknown));
+    }
+
+    pub(super) fn revert_after_stop(&mut self) {
+        self.revert(false, "the rollout was stopped");
+    }
+
+    /// Healthy nodes revert in rank order, so that a stop causes no outage.
+    pub(super) fn revert_in_turn(&mut self) {
+        let (now, rollout) = (self.now, self.rollout());
+        let spread = Span::seconds(u64::from(rollout.manifest.plan.revert_spread_s));
+        let (rank, count) = (rollout.my_rank.unwrap_or(0), rollout.roster.count().max(1));
+        let delay = Span(spread.0 / u64::from(count) * u64::from(rank));
+        let turn = *self.state_mut().stopped_at.get_or_insert(now) + delay;
+        if now < turn {
+            mark!(RevertWaitsItsTurn);
+            self.state_mut().deadline = Some(turn);
+        } else {
+            self.revert_after_stop();
+        }
+    }
+
+    pub(super) fn revert(&mut self, failed_here: bool, note: &str) {
+        let target = self.revert_target();
+        let state = self.state_mut();
+        let had_passed = matches!(state.stage, Stage::Healthy | Stage::Confirmed);
+        if target.is_none() && (had_passed || !failed_here) {
+            mark!(NothingOlder);
+            // Keeping this release running is better than stopping the service.
+            return self.enter(Stage::Stuck, None, "nothing older is left to go back to");
+        }
+        (state.failed_here, state.revert_to) = (failed_here, target);
+        self.request_revert(note);
+    }
+
+    /// The first of the active, previous and anchor slots that is neither this release nor stopped.
+    fn revert_target(&self) -> Option<SlotRecord> {
+        swappable!(revert_target(&self.component()?.installed));
+        let mut others = self.component()?.slots().filter(|slot| slot.rollout != self.rollout().id);
+        others.find(|slot| !self.node.was_stopped(slot.rollout)).cloned()
+    }
+
+    fn request_revert(&mut self, note: &str) {
+        let rollout = self.node.rollouts.at(self.position);
+        self.out
+            .revert(&rollout.manifest.component, rollout.install.revert_to.as_ref().map(|slot| slot.tree));
+        self.enter(Stage::Reverting, Some(self.now + SWITCH_TIMEOUT), note);
+    }
+
+    pub(super) fn retry_revert(&mut self) {
+        if self.state().failed_here {
+            self.ensure_vote(VoteState::Failed(Failure::Unknown));
+        }
+        if self.blocks_successor() {
+            self.give_up_revert();
+        } else if self.state().is_due(self.now) {
+            self.request_revert("");
+        }
+    }
+
+    pub(super) fn handle_reverted(&mut self, tree: Option<Digest>, outcome: Result<(), DriverError>) {
+        if tree != self.state().revert_to.as_ref().map(|slot| slot.tree) {
+            return;
+        }
+        if let Err(error) = outcome {
+            // Retried every second, but reported once.
+            if !std::mem::replace(&mut self.state_mut().old_version_failed, true) {
+                self.out
+                    .report(Event::Trouble { rollout: self.rollout().id, what: error.words().to_owned() });
+            }
+            return self.enter(Stage::Reverting, Some(self.now + REVERT_RETRY), error.words());
+        }
+        self.record_revert();
+        match (self.state().failed_here, tree.is_some()) {
+            (true, true) => self.begin_reprobe(REPROBE),
+            // Nothing shows whether the release or the machine is at fault.
+            (true, false) => self.doubt("there was nothing to go back to"),
+            (false, _) => self.enter(Stage::Reverted, None, ""),
+        }
+    }
+
+    /// Makes the revert's target the active slot.
+    fn record_revert(&mut self) {
+        let (id, target) = (self.rollout().id, self.state().revert_to.clone());
+        self.save_slots(|slots| {
+            slots.clear_trial();
+            if slots.active != target {
+                slots.previous = slots.anchor.clone().filter(|anchor| Some(anchor) != target.as_ref());
+                if slots.anchor.as_ref().is_some_and(|anchor| anchor.rollout == id) {
+                    slots.anchor.clone_from(&target);
+                }
+                slots.active = target;
+            }
+        });
+    }
+
+    /// Whether the old version does not start while a later release, which may be the fix, waits for its trial.
+    fn blocks_successor(&self) -> bool {
+        let manifest = &self.rollout().manifest;
+        let mut all = self.node.rollouts.of_component(&manifest.component);
+        self.state().cannot_revert()
+            && all.any(|other| other.manifest.order > manifest.order && self.node.trial_wait(other).is_some())
+    }
+
+    /// Ends the trial with nothing running. The old version is retried until something runs.
+    fn give_up_revert(&mut self) {
+        self.record_revert();
+        let retry_at = self.now + START_RETRY;
+        if let Some(component) = self.component_mut() {
+            (component.running_tree, component.report, component.restart_at) = (None, None, Some(retry_at));
+        }
+        if self.state().failed_here {
+            self.doubt(OLD_FAILS_TOO);
+        } else {
+            self.enter(Stage::Reverted, None, "the old version does not start");
+        }
+    }
+
+    pub(super) fn begin_reprobe(&mut self, timeout: Span) {
+        self.enter(Stage::Reprobing, Some(self.now + timeout), "is the old version well?");
+    }
+
+    /// Uses the old version as a control: the release is blamed only if that is healthy.
+    pub(super) fn watch_reprobe(&mut self) {
+        let report = self.component().and_then(|component| component.report.as_ref());
+        match report.map_or(Health::Unknown, |report| report.health) {
+            // Whatever kept the old version from starting at first may have hit the release too.
+            Health::Healthy if !self.state().old_version_failed => {
+                self.conclude(Failure::Recovered, "the old version is well: the release is bad");
+            }
+            Health::Unknown if !self.state().is_due(self.now) => {
+                self.ensure_vote(VoteState::Failed(Failure::Unknown));
+            }
+            _ => self.doubt(OLD_FAILS_TOO),
+        }
+    }
+
+    fn doubt(&mut self, note: &str) {
+        mark!(OldVersionFailsToo);
+        self.conclude(Failure::Doubt, note);
+    }
+
+    pub(super) fn conclude(&mut self, failure: Failure, note: &str) {
+        self.state_mut().failure = failure;
+        let retries = failure == Failure::Doubt && self.state().attempt < ATTEMPTS_MAX;
+        self.enter(Stage::Failed, retries.then(|| self.now + DOUBT_BACKOFF), note);
+    }
+
+    pub(super) fn consider_another_trial(&mut self) {
+        // Repeated until the vote is durable.
+        self.ensure_vote(VoteState::Failed(self.state().failure));
+        if self.state().is_due(self.now) && !self.rollout().is_stopped() {
+            mark!(TriesAgain);
+            self.state_mut().attempt = self.state().attempt.saturating_add(1).min(ATTEMPTS_MAX);
+            self.enter(Stage::Staged, None, "tries again");
+        }
+    }
+}
+
+impl Node {
+    /// Covers retired rollouts too.
+    pub(super) fn was_stopped(&self, id: RolloutId) -> bool {
+        self.rollouts.is_stopped(id) || self.tombstones.find(id).is_some_and(|t| t.ending == Ending::Stopped)
+    }
+
+    /// A withdrawn release leaves no tombstone to prevent a revert to it, so its slot is dropped.
+    pub(in crate::node) fn forget_slot(
+        &mut self,
+        name: &ComponentName,
+        id: RolloutId,
+        out: &mut impl Outbox,
+    ) {
+        let Some(component) = self.components.get_mut(name) else { return };
+        if component.installed.previous.take_if(|slot| slot.rollout == id).is_some() {
+            self.persist_installed(name, out);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! From known to staged: picks a recipe and holders, and retries after errors.
+
+use super::recipes::recipes;
+use super::{Installer, Node, Participation};
+use crate::bounds::{HOLDERS_MAX, NO_HOLDER_TIMEOUT, STAGE_RETRY, STAGE_RETRY_MAX};
+use crate::digest::Digest;
+use crate::facts::{SkipReason, Statement, VoteState};
+use crate::identity::NodeId;
+use crate::marks::mark;
+use crate::node::event::{Event, Stage};
+use crate::node::input::DriverError;
+use crate::node::outbox::{Outbox, Recipe, Work};
+use crate::node::rollout::Rollout;
+use crate::time::Span;
+use crate::trust::manifest::Manifest;
+
+impl<O: Outbox> Installer<'_, O> {
+    pub(super) fn begin_staging(&mut self) {
+        let rollout = self.rollout();
+        if rollout.is_stopped() || rollout.install.is_waiting(self.now) {
+            return;
+        }
+        match self.node.participation(rollout) {
+            Participation::Member(_) => {}
+            Participation::Late if rollout.admits_late_joiners() => {
+                mark!(LateJoinerTakes);
+            }
+            Participation::Late | Participation::None => {
+                mark!(LateJoinerWaits if self.node.participation(rollout) == Participation::Late && rollout.derived.open > 0);
+                return self.enter(Stage::NotMine, None, "not for this node, or not yet");
+            }
+        }
+        let Some(component) = self.component() else {
+            return self.skip(SkipReason::NoComponent, "the component is not configured here");
+        };
+        if self.is_active() {
+            // The manifest came back to a machine that runs its release.
+            return self.enter(Stage::Healthy, None, "runs here already");
+        }
+        let manifest = &rollout.manifest;
+        if self.active_slot().is_some_and(|slot| !manifest.order.is_upgrade_from(slot.order)) {
+            mark!(SkipsOlder);
+            return self.skip(SkipReason::Newer, "what runs here is not older");
+        }
+        let slots: Vec<Digest> = component.slots().map(|slot| slot.tree).collect();
+        let earlier: Vec<&Manifest> = self.node.rollouts.earlier_than(manifest).collect();
+        let choices = recipes(manifest, &earlier, &slots);
+        let Some(recipe) = choices.get(rollout.install.recipe_index % choices.len()).cloned() else { return };
+        let work = Work {
+            rollout: rollout.id,
+            component: manifest.component.clone(),
+            tree: manifest.tree,
+            index_bytes: manifest.index_bytes,
+            bytes: manifest.bytes,
+            recipe,
+        };
+        if work.recipe == Recipe::Present {
+            self.out.stage(&work);
+            self.enter(Stage::Staging, None, "the tree is here already");
+        } else {
+            let holders = self.node.holders(rollout);
+            self.out.fetch(&work, &holders);
+            self.enter(Stage::Fetching, holders.is_empty().then(|| self.now + NO_HOLDER_TIMEOUT), "");
+        }
+        self.state_mut().work = Some(work);
+        self.state_mut().holders_grew = false;
+    }
+
+    pub(super) fn skip(&mut self, reason: SkipReason, note: &str) {
+        note.clone_into(&mut self.state_mut().note);
+        self.state_mut().last_error = None;
+        self.ensure_vote(VoteState::Skip(reason));
+        self.enter(Stage::Skipped, None, note);
+    }
+
+    /// Passes new holders to the fetch. If none turns up in time it tries the linked peers: the release may have been
+    /// published to a node that takes no part in it.
+    pub(super) fn update_holders(&mut self) {
+        let grew = std::mem::take(&mut self.state_mut().holders_grew);
+        let timed_out = self.state().is_due(self.now);
+        if !grew && !timed_out {
+            return;
+        }
+        let mut holders = self.node.holders(self.rollout());
+        if holders.is_empty() && timed_out {
+            holders = self.node.links.iter().take(HOLDERS_MAX).copied().collect();
+            self.state_mut().deadline = Some(self.now + NO_HOLDER_TIMEOUT);
+        }
+        if let Some(work) = self.state().work.clone().filter(|_| grew || !holders.is_empty()) {
+            mark!(HoldersGrew);
+            self.out.fetch(&work, &holders);
+        }
+    }
+
+    pub(in crate::node) fn handle_stored(&mut self, outcome: Result<(), DriverError>) {
+        if self.state().stage != Stage::Fetching {
+            return;
+        }
+        if let Err(error) = outcome {
+            self.retry_staging_later(&error);
+        } else if let Some(work) = self.state().work.clone() {
+            self.out.stage(&work);
+            self.enter(Stage::Staging, None, "");
+        }
+    }
+
+    pub(in crate::node) fn handle_staged(&mut self, outcome: Result<(), DriverError>) {
+        if self.state().stage != Stage::Staging {
+            return;
+        }
+        if let Err(error) = outcome {
+            return self.retry_staging_later(&error);
+        }
+        let state = self.state_mut();
+        state.note.clear();
+        state.retries = 0;
+        state.failing_since = None;
+        state.last_error = None;
+        self.enter(Stage::Staged, None, "");
+    }
+
+    /// Tries the next recipe after a backoff. A node that is out of space, or has kept failing for the plan's
+    /// `stage_s`, votes to skip, so that others are opened instead.
+    fn retry_staging_later(&mut self, error: &DriverError) {
+        let (now, message) = (self.now, error.words());
+        self.out.report(Event::Trouble { rollout: self.rollout().id, what: message.to_owned() });
+        let timeout = Span::seconds(u64::from(self.rollout().manifest.plan.stage_s));
+        let state = self.state_mut();
+        message.clone_into(&mut state.note);
+        state.last_error = Some(message.into());
+        let retry_at = now + STAGE_RETRY.times(1 << state.retries.min(8)).min(STAGE_RETRY_MAX);
+        state.retries = state.retries.saturating_add(1);
+        let timed_out = now >= *state.failing_since.get_or_insert(now) + timeout;
+        let no_space = matches!(error, DriverError::NoSpace(_));
+        if !no_space {
+            mark!(DeltaFallsBack);
+            state.recipe_index = state.recipe_index.wrapping_add(1);
+        }
+        if no_space || timed_out {
+            self.ensure_vote(VoteState::Skip(SkipReason::NoSpace));
+        }
+        self.enter(if no_space { Stage::Skipped } else { Stage::Known }, Some(retry_at), message);
+    }
+}
+
+impl Node {
+    /// With a drawn jury, every new link is a possible holder.
+    pub(in crate::node) fn note_possible_holder(&mut self) {
+        for tracked in self.rollouts.iter_mut().filter(|tracked| tracked.has_drawn_jury()) {
+            tracked.install.holders_grew = true;
+        }
+    }
+
+    /// Members whose votes show that they hold the tree; with a drawn jury, the linked peers.
+    pub(in crate::node) fn holders(&self, tracked: &Rollout) -> Vec<NodeId> {
+        if tracked.has_drawn_jury() {
+            return self.links.iter().take(HOLDERS_MAX).copied().collect();
+        }
+        self.registers
+            .votes(tracked.id)
+            .into_iter()
+            .filter_map(|fact| match &fact.statement {
+                Statement::Vote(vote) if !matches!(vote.state, VoteState::Skip(_)) => Some(vote.node),
+                _ => None,
+            })
+            .filter(|node| *node != self.me)
+            .take(HOLDERS_MAX)
+            .collect()
+    }
+}

@@ -1,0 +1,320 @@
+//! This node's state for one rollout, and how facts update it. `juror` and `install` act on that state.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use super::event::{Event, Hold};
+use super::inquiry::Inquiry;
+use super::install::Install;
+use super::outbox::Outbox;
+use super::reader::Reader;
+use super::record::Ending;
+use super::schedule::Schedule;
+use super::signers::SignedBy;
+use crate::bounds::{COUNT_AT_ONCE_MAX, FRESH_PERIODS, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX, LIVE_LINGER};
+use crate::facts::{Fact, Key, Registers, RolloutId, SkipReason, Statement, Vote, VoteState};
+use crate::identity::NodeId;
+use crate::marks::mark;
+use crate::mutations::swappable;
+use crate::rollout::derived::{BallotBox, Derived, Stop};
+use crate::rollout::freshness::Freshness;
+use crate::rollout::gate::Allowed;
+use crate::rollout::roster::Roster;
+use crate::rollout::view::{Tally, View, ViewContext};
+use crate::time::{Span, Time};
+use crate::trust::limits::{OutsideLimits, ReleaseLimits};
+use crate::trust::manifest::Manifest;
+use crate::trust::policy::{Policy, Role};
+use crate::trust::store::Trust;
+use crate::version::AgentVersion;
+
+pub(super) struct Rollout {
+    pub(super) id: RolloutId,
+    pub(super) fact: Arc<Fact>,
+    pub(super) manifest: Arc<Manifest>,
+    /// Minimum agent version for the manifest and the documents that it refers to.
+    pub(super) needs: AgentVersion,
+    pub(super) policy_check: Option<PolicyCheck>,
+    pub(super) signed_by: OnceCell<Vec<SignedBy>>,
+    pub(super) roster: Arc<Roster>,
+    pub(super) my_rank: Option<u32>,
+    pub(super) is_juror: bool,
+    pub(super) ballots: BallotBox,
+    pub(super) derived: Derived,
+    /// `derived` must be recomputed.
+    pub(super) stale: bool,
+    pub(super) view: View,
+    pub(super) tally: Tally,
+    pub(super) allowed: Allowed,
+    /// When to recount the votes.
+    pub(super) review_at: Time,
+    pub(super) timers: JurorTimers,
+    pub(super) inquiry: Inquiry,
+    pub(super) install: Install,
+    /// Since when the rollout has ended and the install has had nothing to do.
+    pub(super) settled_at: Option<Time>,
+}
+
+/// The result of checking a manifest against `policy`, cached because verifying is expensive.
+pub(super) struct PolicyCheck {
+    pub(super) policy: Arc<Policy>,
+    pub(super) accepts_signers: bool,
+    pub(super) outside_limits: Option<OutsideLimits>,
+}
+
+/// Points in time of type `Span` are on the juror's clock, which pauses while too few jurors are fresh.
+pub(super) struct JurorTimers {
+    /// When the rollout arrived.
+    pub(super) since: Time,
+    pub(super) term_since: Time,
+    /// The juror's clock at the last review.
+    pub(super) clock: Span,
+    /// How long nothing could be opened, or too few jurors joined this one's opening.
+    pub(super) stalled_for: Span,
+    /// When the fetch last made progress.
+    pub(super) received_at: Option<Time>,
+    /// Since when this juror would allow more ranks than are open.
+    pub(super) awaiting_leader_since: Option<Span>,
+    pub(super) leader_timeout: Span,
+    /// When failures began to hold the rollout, and how many ranks were open then.
+    pub(super) failures: Option<(Span, u32)>,
+    pub(super) proposed_at: Option<Time>,
+    /// The hold that was last reported.
+    pub(super) hold: Hold,
+}
+
+impl Rollout {
+    /// Whether the policy's limits keep the release from this rank: an operator can promote it past them.
+    pub(super) fn is_limited_at(&self, rank: u32) -> bool {
+        let is_outside = self.policy_check.as_ref().is_some_and(|review| review.outside_limits.is_some());
+        is_outside && rank >= self.ballots.promoted() && !self.is_done()
+    }
+
+    pub(super) fn new(
+        id: RolloutId,
+        fact: Arc<Fact>,
+        manifest: Arc<Manifest>,
+        roster: Arc<Roster>,
+        me: &NodeId,
+        now: Time,
+    ) -> Self {
+        Self {
+            my_rank: roster.rank(me),
+            is_juror: roster.is_juror(me),
+            id,
+            fact,
+            manifest,
+            needs: AgentVersion::FIRST,
+            policy_check: None,
+            signed_by: OnceCell::new(),
+            roster,
+            ballots: BallotBox::default(),
+            derived: Derived::default(),
+            stale: true,
+            view: View::default(),
+            tally: Tally::default(),
+            allowed: Allowed { open: 0, hold: Hold::WaitingForHealth },
+            review_at: now,
+            timers: JurorTimers {
+                since: now,
+                term_since: now,
+                clock: Span(0),
+                stalled_for: Span(0),
+                received_at: None,
+                awaiting_leader_since: None,
+                leader_timeout: LEADER_TIMEOUT,
+                failures: None,
+                proposed_at: None,
+                hold: Hold::WaitingForHealth,
+            },
+            inquiry: Inquiry::default(),
+            install: Install::default(),
+            settled_at: None,
+        }
+    }
+
+    /// Whether this node is a juror or open; always true without a drawn jury.
+    pub(super) fn takes_part(&self) -> bool {
+        self.is_juror
+            || self.roster.everybody_judges
+            || self.my_rank.is_some_and(|rank| rank < self.derived.open)
+    }
+
+    pub(super) fn may_propose(&self, me: NodeId) -> bool {
+        swappable!(may_propose());
+        self.roster.is_leader(self.derived.term, me)
+    }
+
+    pub(super) fn view_context(&self, me: NodeId, now: Time) -> ViewContext<'_> {
+        ViewContext { roster: &self.roster, plan: &self.manifest.plan, me, open: self.derived.open, now }
+    }
+
+    /// Stopped or done.
+    pub(super) fn ended(&self) -> bool {
+        self.derived.stop.is_some() || self.is_done()
+    }
+
+    /// Whether it applies to members with this agent version: they understand it, or none was left out.
+    pub(super) fn is_for(&self, agent: AgentVersion) -> bool {
+        self.needs <= agent || self.manifest.left_out.is_empty()
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.derived.done(&self.roster)
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.derived.stop.is_some()
+    }
+
+    /// In progress, or ended so recently that others may not know. Beacons and syncs are faster meanwhile.
+    pub(super) fn is_live(&self, now: Time) -> bool {
+        self.settled_at.is_none_or(|at| now < at + LIVE_LINGER)
+    }
+
+    pub(super) fn ending(&self) -> Option<Ending> {
+        if self.is_stopped() { Some(Ending::Stopped) } else { self.is_done().then_some(Ending::Done) }
+    }
+
+    pub(super) fn vote_of<'a>(&self, registers: &'a Registers, node: NodeId) -> Option<&'a Vote> {
+        match &registers.get(&Key::Vote(self.id, node))?.statement {
+            Statement::Vote(vote) => Some(vote),
+            _ => None,
+        }
+    }
+
+    /// Checks the manifest against the newest policy, once per policy. Only verified signatures count.
+    pub(super) fn check_policy(&mut self, trust: &Trust, reader: &dyn Reader) {
+        let Some(policy) = trust.newest_policy() else { return };
+        if self.policy_check.as_ref().is_none_or(|review| !Arc::ptr_eq(&review.policy, policy)) {
+            let is_signed =
+                |role: &Role| self.fact.role_signed_if(role, |one| reader.is_signed(&self.fact, one));
+            let check = |limits: &ReleaseLimits| {
+                let pace = limits.check(self.manifest.kind, &self.manifest.plan, self.roster.count());
+                pace.and_then(|()| limits.check_approvals(is_signed)).err()
+            };
+            self.policy_check = Some(PolicyCheck {
+                policy: Arc::clone(policy),
+                accepts_signers: is_signed(&policy.roles.release),
+                outside_limits: policy.limits.as_ref().and_then(check),
+            });
+        }
+    }
+
+    /// Adds a vote, ballot or command, new or restored, to the counts.
+    pub(super) fn record(&mut self, statement: &Statement) {
+        match statement {
+            Statement::Vote(vote) if self.counts_votes() => {
+                if let Some(rank) = self.roster.rank(&vote.node) {
+                    self.view.record_vote(rank, vote.attempt, vote.effective_state(), vote.is_baked());
+                }
+            }
+            Statement::Ballot(ballot) => self.ballots.record_ballot(&self.roster, &ballot.juror, ballot.say),
+            Statement::Command(command) => self.ballots.record_command(command.instruction),
+            _ => {}
+        }
+    }
+
+    /// Schedules the work that a new statement about this rollout calls for.
+    pub(super) fn schedule_review(&mut self, statement: &Statement, now: Time, schedule: &mut Schedule) {
+        match statement {
+            Statement::Vote(vote) => {
+                let large = self.roster.count() > COUNT_AT_ONCE_MAX;
+                self.review_at = self.review_at.min(if large { now + self.count_every() } else { now });
+                self.install.holders_grew |= vote.state != VoteState::Skip(SkipReason::NoComponent);
+            }
+            Statement::Ballot(ballot) if self.derived.may_rise(ballot.say) => {
+                self.stale = true;
+                schedule.request_refresh();
+            }
+            Statement::Propose(_) => self.review_at = now,
+            Statement::Command(_command) => {
+                mark!(PromoteDuringHold if self.timers.hold == Hold::Failures
+                    && _command.kind() == crate::trust::command::CommandKind::Promote);
+                self.stale = true;
+                if self.counts_votes() {
+                    self.review_at = now;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes a beacon from a node whose previous one arrived at `last`. Schedules a review if it had been silent.
+    pub(super) fn record_beacon(&mut self, node: &NodeId, last: Option<Time>, now: Time) {
+        let was_silent = self.roster.rank(node).is_some_and(|rank| self.view.record_beacon(rank, now));
+        let seat = self.roster.seat(node);
+        if let Some(seat) = seat {
+            self.view.jurors().record(seat, now);
+        }
+        let silent_after = self.roster.juror_period(&self.manifest.plan).times(FRESH_PERIODS);
+        let came_back = self.settled_at.is_none() && last.is_none_or(|at| now >= at + silent_after);
+        mark!(MemberComesBack if came_back);
+        let due = match self.has_drawn_jury() && seat.is_none() {
+            true => was_silent.then(|| now + self.count_every()),
+            false => came_back.then_some(now),
+        };
+        self.review_at = due.map_or(self.review_at, |at| at.min(self.review_at));
+    }
+
+    pub(super) fn record_earlier_beacons(&mut self, freshness: &Freshness) {
+        if self.counts_votes() {
+            for (node, at) in freshness.heard() {
+                if let Some(rank) = self.roster.rank(node) {
+                    self.view.record_beacon(rank, at);
+                }
+                if let Some(seat) = self.roster.seat(node) {
+                    self.view.jurors().record(seat, at);
+                }
+            }
+        }
+    }
+
+    /// Adopts a newly derived state and reports what changed.
+    pub(super) fn advance(&mut self, after: Derived, now: Time, out: &mut impl Outbox) {
+        let (id, before) = (self.id, std::mem::replace(&mut self.derived, after));
+        self.stale = false;
+        if after != before && self.counts_votes() {
+            self.review_at = now;
+        }
+        mark!(TermInMidWave if after.term != before.term && (1..self.roster.count()).contains(&after.open));
+        mark!(StopRacesGrant if after.stop.is_some() && before.stop.is_none()
+            && (1..after.open).contains(&before.open));
+        mark!(StopAfterDone if after.stop.is_some() && before.done(&self.roster));
+        if after.term != before.term
+            && let Some(leader) = self.roster.leader(after.term)
+        {
+            out.report(Event::Term { rollout: id, term: after.term, leader });
+            self.timers.term_since = now;
+            self.timers.awaiting_leader_since = None;
+            self.timers.proposed_at = None;
+            self.timers.leader_timeout = self.timers.leader_timeout.times(2).min(LEADER_TIMEOUT_MAX);
+        }
+        if after.open != before.open {
+            self.timers.leader_timeout = LEADER_TIMEOUT;
+            self.timers.awaiting_leader_since = None;
+            self.timers.stalled_for = Span(0);
+            let count = self.roster.count();
+            if after.open.min(count) != before.open.min(count) {
+                out.report(Event::Opened {
+                    rollout: id,
+                    from: before.open.min(count),
+                    to: after.open.min(count),
+                });
+            }
+        }
+        if after.stop.is_some() && before.stop.is_none() {
+            let why = after.stop.map_or("", Stop::message).to_owned();
+            if after.stop == Some(Stop::Conflict) {
+                out.report(Event::Conflict { what: why.clone() });
+            }
+            out.report(Event::Stopped { rollout: id, why });
+        }
+        if after.stop.is_none() && before.stop.is_some() {
+            out.report(Event::StopTakenBack { rollout: id });
+        }
+        if after.done(&self.roster) && !before.done(&self.roster) {
+            out.report(Event::Done { rollout: id });
+        }
+    }
+}

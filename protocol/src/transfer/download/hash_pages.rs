@@ -1,0 +1,128 @@
+//! Fetches a blob's piece hashes, page by page, before any piece is requested.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::events::Action;
+use super::peer::PeerState;
+use super::{Download, PieceHashes};
+use crate::identity::NodeId;
+use crate::time::{Span, Time};
+use crate::transfer::wire::{Ask, HASHES_PER_PAGE};
+
+/// Wait for the next page before also trying another peer. It doubles per peer, since our own link may be the slow
+/// part.
+const INITIAL_TIMEOUT: Span = Span::seconds(1);
+
+/// The pages received from one peer so far.
+pub(super) struct HashFetch {
+    pub(super) peer: NodeId,
+    pages: BTreeMap<u16, Vec<[u8; 32]>>,
+    /// Time of the request or of the latest page.
+    since: Time,
+}
+
+impl Download {
+    fn hash_page_count(&self) -> u16 {
+        let pages = PieceHashes::values_needed(self.bytes).div_ceil(HASHES_PER_PAGE);
+        u16::try_from(pages).expect("BUG: piece hashes fill at most 137 pages")
+    }
+
+    /// Asks one peer, and another whenever the latest times out. The first complete set wins.
+    pub(super) fn request_hashes(&mut self, now: Time, out: &mut Vec<Action>) {
+        let timeout = INITIAL_TIMEOUT.times(1 << self.hash_fetches.len().saturating_sub(1).min(6));
+        let is_late = |last: &HashFetch| last.since + timeout <= now;
+        if self.hashes.is_some() || !self.hash_fetches.last().is_none_or(is_late) {
+            return;
+        }
+        let holders = self.peers.iter().filter(|(_, peer)| {
+            peer.state == PeerState::Ready
+                && peer.pages == 0
+                && (peer.pieces.held() > 0 || !peer.partial_offers.is_empty())
+        });
+        let holders: Vec<NodeId> = holders.map(|(id, _)| *id).collect();
+        let Some(id) = self.pick(&holders) else { return };
+        let pages = self.hash_page_count();
+        for page in 0..pages {
+            out.push(Action::Send { peer: id, ask: Ask::Hashes { blob: self.blob, page } });
+        }
+        self.hash_fetches.push(HashFetch { peer: id, pages: BTreeMap::new(), since: now });
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.pages = usize::from(pages);
+            peer.update_timers(now);
+        }
+    }
+
+    pub(super) fn on_hash_page(
+        &mut self,
+        now: Time,
+        id: NodeId,
+        page: u16,
+        values: Vec<[u8; 32]>,
+        out: &mut Vec<Action>,
+    ) {
+        let needed = self.hash_page_count();
+        let mut fetch = self.hash_fetches.iter_mut().find(|fetch| fetch.peer == id);
+        let is_new = |fetch: &mut &mut HashFetch| page < needed && fetch.pages.insert(page, values).is_none();
+        if !fetch.as_mut().is_none_or(is_new) {
+            return;
+        }
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.pages = peer.pages.saturating_sub(1);
+            peer.update_timers(now);
+        }
+        let Some(fetch) = fetch else { return };
+        fetch.since = now;
+        if fetch.pages.len() < usize::from(needed) {
+            return;
+        }
+        let pages = std::mem::take(&mut fetch.pages);
+        match PieceHashes::checked(self.blob, self.bytes, pages.into_values().flatten().collect()) {
+            Ok(hashes) => {
+                let hashes = Arc::new(hashes);
+                self.hashes = Some(hashes.clone());
+                self.hash_fetches.clear();
+                out.push(Action::StoreHashes(hashes));
+            }
+            Err(_) => self.ban(now, id, out),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Event;
+    use super::super::model::id;
+    use super::*;
+    use crate::transfer::PieceSet;
+    use crate::transfer::wire::{Answer, Have};
+
+    #[test]
+    fn retries_hashes_with_other_peers_and_accepts_the_first_answer() {
+        let hashes = PieceHashes::of(&[7; 200_000]).unwrap();
+        let (blob, bytes, pieces) = (hashes.blob(), hashes.bytes(), hashes.pieces());
+        let mut download = Download::new(id(0), blob, bytes, PieceSet::none(pieces), None, 1);
+        let mut out = Vec::new();
+        for peer in (1..=3).map(id) {
+            download.handle(Time(0), Event::PeerFound { peer, hinted: true }, &mut out);
+            let answer = Answer::Have(Have::new(blob, bytes, &PieceSet::all(pieces), Vec::new()));
+            download.handle(Time(0), Event::Answered { peer, answer }, &mut out);
+        }
+        let mut asked = Vec::new();
+        let mut now = Time(0);
+        while now < Time(5000) {
+            asked.extend(out.drain(..).filter_map(|action| match action {
+                Action::Send { peer, ask: Ask::Hashes { .. } } => Some((peer, now)),
+                _ => None,
+            }));
+            now = download.next_deadline().unwrap();
+            download.handle(now, Event::Wake, &mut out);
+        }
+        let (peers, times): (Vec<NodeId>, Vec<Time>) = asked.into_iter().unzip();
+        assert_eq!(times, [Time(0), Time(1000), Time(3000)]);
+        assert!(peers[0] != peers[1] && peers[1] != peers[2] && peers[2] != peers[0]);
+        let answer = Answer::hash_page(&hashes, 0);
+        download.handle(now, Event::Answered { peer: peers[0], answer }, &mut out);
+        assert!(out.iter().any(|action| matches!(action, Action::StoreHashes(_))));
+    }
+}

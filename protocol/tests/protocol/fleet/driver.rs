@@ -1,0 +1,99 @@
+//! The test fleet's driver: applies a node's effects to its machine and to the network.
+
+use super::*;
+
+impl Fleet {
+    pub(super) fn perform(&mut self, node: usize, effects: &Effects) {
+        let fleet = self.fixtures.fleet;
+        for effect in &effects.0 {
+            match effect.clone() {
+                Effect::Send(to, frame) => {
+                    self.checker.check_frame(fleet, &self.machines[node], &frame);
+                    // Cloned machines share a key, so both receive the frame.
+                    for other in (0..self.machines.len()).filter(|other| *other != node) {
+                        if self.machines[other].id == to {
+                            self.transmit(node, other, Via::Direct, &frame);
+                        }
+                    }
+                }
+                Effect::Broadcast(frame) => {
+                    self.checker.check_frame(fleet, &self.machines[node], &frame);
+                    self.gossip(node, AgentVersion::FIRST, &frame);
+                }
+                Effect::BroadcastTo(agents, frame) => {
+                    self.checker.check_frame(fleet, &self.machines[node], &frame);
+                    self.gossip(node, agents, &frame);
+                }
+                Effect::Persist(id, record) => {
+                    let disk = &mut self.machines[node].disk;
+                    assert_eq!(Record::decode(&record.encode()), Ok(record.clone()));
+                    disk.queue.push_back(DiskOp::Write(id, record));
+                    disk.write_count += 1;
+                    if self.machines[node].crash_at_write == Some(self.machines[node].disk.write_count) {
+                        self.crash(node);
+                        return self.schedule(node, 500, MachineEvent::Restart);
+                    }
+                    self.schedule(node, 1, MachineEvent::Flush(id));
+                }
+                Effect::Forget(key) => self.machines[node].disk.queue.push_back(DiskOp::Forget(key)),
+                Effect::Fetch(work) => {
+                    let takes = self.fetch_ms.get(&node).copied().unwrap_or(5);
+                    self.schedule(node, takes, MachineEvent::Stored(work.rollout));
+                }
+                Effect::Stage(work) => self.schedule(node, 5, MachineEvent::Staged(work.rollout)),
+                Effect::Activate(component, tree) => {
+                    let machine = &self.machines[node];
+                    let active = installed(machine, &component).active.map(|slot| slot.order);
+                    self.checker.check_activation(fleet, machine, &component, tree, active);
+                    self.schedule(
+                        node,
+                        self.start_ms,
+                        MachineEvent::Activated { component, tree: Some(tree) },
+                    );
+                }
+                Effect::Revert(component, tree) => {
+                    self.schedule(node, 10, MachineEvent::Activated { component, tree });
+                }
+                Effect::Probe(component, tree) => {
+                    self.schedule(node, 20, MachineEvent::Probed { component, tree });
+                }
+                Effect::Report(event) => {
+                    match event {
+                        Event::Stopped { rollout, .. } => {
+                            self.machines[node].stops.insert(rollout);
+                        }
+                        Event::StopTakenBack { rollout } => {
+                            self.machines[node].stops.remove(&rollout);
+                        }
+                        _ => {}
+                    }
+                    self.events.push((self.now, node, event));
+                }
+                Effect::Verdict(_) | Effect::Cancel | Effect::Confirm => {}
+            }
+        }
+    }
+
+    /// Gossips a frame to all agents, or only to those that understand extensions if `agents` requires it.
+    fn gossip(&mut self, from: usize, agents: AgentVersion, frame: &[u8]) {
+        let least = agents.min(AgentVersion::EXTENSIBLE);
+        let reached = if self.network.gossip { self.machines.len() } else { 0 };
+        for to in (0..reached).filter(|to| *to != from) {
+            if self.machines[to].version >= least {
+                self.transmit(from, to, Via::Gossip, frame);
+            }
+        }
+    }
+
+    fn transmit(&mut self, from: usize, to: usize, via: Via, frame: &[u8]) {
+        let reachable = self.reaches(from, to) && (via == Via::Gossip || self.is_linked(from, to));
+        if !reachable || self.generator.below(1000) < self.network.loss_permille {
+            return;
+        }
+        let twice = self.generator.below(1000) < self.network.duplicate_permille;
+        for _ in 0..=u8::from(twice) {
+            let delay = 1 + self.generator.below(self.network.jitter_ms + 1);
+            self.schedule(to, delay, MachineEvent::Frame { from, via, bytes: frame.to_vec() });
+        }
+    }
+}

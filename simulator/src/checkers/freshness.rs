@@ -1,0 +1,81 @@
+//! Tracks a machine's contact with jurors between the opening of its rank and its activation. It needs fresh beacons
+//! and acknowledgements of its announcement from enough of them.
+
+use std::sync::Arc;
+
+use groundswell_protocol::facts::SignedFact;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::reader::DecodedFrame;
+use groundswell_protocol::wire::frame::Frame;
+
+/// The tag of a beacon's body: see the table of `facts::fact`.
+const BEACON_TAG: u8 = 8;
+
+/// A bit set of jury seats. Kept small because half a fleet may be tracked at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Seats(u64);
+
+impl Seats {
+    fn insert(&mut self, seat: Option<usize>) {
+        self.0 |= seat.and_then(|seat| u32::try_from(seat).ok()).map_or(0, bit);
+    }
+
+    pub(super) fn count_except(self, seat: Option<usize>) -> usize {
+        let mut mine = Self::default();
+        mine.insert(seat);
+        (self.0 & !mine.0).count_ones() as usize
+    }
+}
+
+fn bit(seat: u32) -> u64 {
+    1_u64.checked_shl(seat).expect("BUG: no jury has more seats than there are bits")
+}
+
+/// Jurors that a machine has heard from since it learnt that its rank is open.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct JurorContact {
+    /// Jurors whose beacons arrived.
+    pub(super) beacons: Seats,
+    /// Jurors that acknowledged the machine's announcement.
+    pub(super) acknowledged: Seats,
+}
+
+impl JurorContact {
+    /// `seat` maps a node to its seat in the release's jury.
+    pub(super) fn on_frame(
+        &mut self,
+        from: NodeId,
+        heard: &DecodedFrame,
+        seat: impl Fn(&NodeId) -> Option<usize>,
+    ) {
+        if let DecodedFrame::Direct(frame) = heard
+            && let Frame::ForAgents { frame, .. } = &**frame
+        {
+            // The core rejects nested `ForAgents` frames.
+            if let Ok(frame) = Frame::decode(frame) {
+                self.on_frame(from, &DecodedFrame::Direct(Arc::new(frame)), seat);
+            }
+            return;
+        }
+        let mut take = |fact: &SignedFact| {
+            if let ([one], Some(&BEACON_TAG)) = (fact.signatures.as_slice(), fact.body.first()) {
+                self.beacons.insert(seat(&one.key));
+            }
+        };
+        let frame = match heard {
+            DecodedFrame::Gossip(Ok(fact)) => return take(&fact.signed),
+            DecodedFrame::Gossip(Err(_)) => return,
+            DecodedFrame::Direct(frame) => &**frame,
+        };
+        match frame {
+            Frame::Gossip(fact) => take(fact),
+            Frame::Digest { beacon, yours, .. } | Frame::Summary { beacon, yours, .. } => {
+                beacon.iter().chain(yours).for_each(take);
+            }
+            Frame::Seen { .. } => self.acknowledged.insert(seat(&from)),
+            // Members of a drawn jury exchange beacons in these frames.
+            Frame::Facts { facts, .. } => facts.iter().for_each(take),
+            Frame::Want { .. } | Frame::Missed { .. } | Frame::ForAgents { .. } => {}
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The event log of a run: one line per change in the fleet's state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_protocol::facts::{RolloutId, StopReason};
+use groundswell_protocol::node::Event;
+
+use super::Wave;
+use crate::fleet::{Fleet, Release};
+use crate::world::queue::Moment;
+
+/// Only the first few stop ballots are logged; the rest add nothing.
+const LOGGED_STOPS_MAX: usize = 3;
+
+/// Turns node events into log lines, reporting each fleet-wide change once.
+pub struct Narrator {
+    on_line: Box<dyn FnMut(&str)>,
+    versions: BTreeMap<RolloutId, String>,
+    publishers: BTreeMap<RolloutId, u32>,
+    opened: BTreeMap<RolloutId, Vec<(Moment, u32)>>,
+    terms: BTreeMap<RolloutId, u32>,
+    stops: BTreeMap<RolloutId, BTreeSet<u32>>,
+    ended: BTreeSet<RolloutId>,
+    reverts: u32,
+}
+
+impl Narrator {
+    pub fn new(tell: Box<dyn FnMut(&str)>, releases: &[Release]) -> Self {
+        Self {
+            on_line: tell,
+            versions: releases.iter().map(|r| (r.rollout, r.spec.version.clone())).collect(),
+            publishers: BTreeMap::new(),
+            opened: BTreeMap::new(),
+            terms: BTreeMap::new(),
+            stops: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            reverts: 0,
+        }
+    }
+
+    pub fn log(&mut self, now: Moment, what: &str) {
+        (self.on_line)(&format!("{now} s  {what}"));
+    }
+
+    pub fn published(&mut self, now: Moment, node: u32, release: &Release) {
+        self.publishers.insert(release.rollout, node);
+        let (version, members) = (&release.spec.version, release.roster.count());
+        self.log(now, &format!("{version} is published on machine {node} for {members} machines"));
+    }
+
+    /// The machine on which the release was published.
+    pub fn publisher(&self, rollout: RolloutId) -> Option<u32> {
+        self.publishers.get(&rollout).copied()
+    }
+
+    pub fn crashed(&mut self, now: Moment, node: u32, back_after: Option<u64>) {
+        let back =
+            back_after.map_or("for good".to_owned(), |ms| format!("for {}.{:03} s", ms / 1000, ms % 1000));
+        self.log(now, &format!("machine {node} loses its power {back}"));
+    }
+
+    pub fn on_event(&mut self, now: Moment, node: u32, event: &Event, fleet: &Fleet) {
+        let version =
+            |scenario: &Self, rollout| scenario.versions.get(rollout).map_or("?", String::as_str).to_owned();
+        match event {
+            Event::Opened { rollout, to, .. } => self.on_opened(now, *rollout, *to),
+            Event::Term { rollout, term, leader }
+                if self.terms.get(rollout).is_none_or(|known| known < term) =>
+            {
+                self.terms.insert(*rollout, *term);
+                let leader = fleet.index_of(*leader).map_or("nobody".to_owned(), |n| format!("machine {n}"));
+                self.log(now, &format!("{}: term {term}, led by {leader}", version(self, rollout)));
+            }
+            Event::StopBallot { rollout, reason } => {
+                self.stops.entry(*rollout).or_default().insert(node);
+                let count = self.stops[rollout].len();
+                if count > LOGGED_STOPS_MAX {
+                    return;
+                }
+                let why = match reason {
+                    StopReason::Evidence => "enough nodes failed",
+                    StopReason::Expired => "it stalled for too long",
+                };
+                self.log(
+                    now,
+                    &format!("{}: juror {node} says stop ({count}): {why}", version(self, rollout)),
+                );
+            }
+            Event::Stopped { rollout, why } if self.ended.insert(*rollout) => {
+                self.log(now, &format!("{}: stopped: {why}", version(self, rollout)));
+            }
+            Event::Done { rollout } if self.ended.insert(*rollout) => {
+                self.log(now, &format!("{}: done", version(self, rollout)));
+            }
+            Event::Switched { revert: true, .. } => {
+                self.reverts += 1;
+                let count = self.reverts;
+                self.log(now, &format!("machine {node} is back on its old version ({count})"));
+            }
+            _ => {}
+        }
+    }
+
+    fn on_opened(&mut self, now: Moment, rollout: RolloutId, to: u32) {
+        let waves = self.opened.entry(rollout).or_default();
+        let before = waves.last().map_or(0, |(_, open)| *open);
+        if to > before {
+            waves.push((now, to));
+            let version = self.versions.get(&rollout).map_or("?", String::as_str);
+            let line = format!("{version}: open {before} -> {to}");
+            self.log(now, &line);
+        }
+    }
+
+    /// The waves of a rollout, with the time that each took until the next was opened.
+    pub fn waves(&self, rollout: RolloutId) -> Vec<Wave> {
+        let Some(opened) = self.opened.get(&rollout) else { return Vec::new() };
+        let before = std::iter::once(0).chain(opened.iter().map(|(_, open)| *open));
+        let next = opened.iter().skip(1).map(|(at, _)| Some(*at)).chain(std::iter::once(None));
+        opened
+            .iter()
+            .zip(before)
+            .zip(next)
+            .filter_map(|(((at, open), before), next)| {
+                Some(Wave { nodes: open - before, milliseconds: next?.milliseconds_since(*at) })
+            })
+            .collect()
+    }
+}

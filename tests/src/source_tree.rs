@@ -1,0 +1,169 @@
+//! Reads the workspace's sources, manifests and docs for the checks in `tests/structure.rs`.
+
+use std::path::{Path, PathBuf};
+
+use toml::Table;
+
+use crate::binary::workspace;
+
+/// The workspace's packages, by folder.
+pub const PACKAGES: [&str; 5] = ["protocol", "delta", "agent", "simulator", "tests"];
+
+#[derive(Clone, Debug)]
+pub struct Source {
+    /// Relative to the workspace root.
+    pub path: PathBuf,
+    pub text: String,
+    /// Whether the entire file is test code.
+    pub is_test: bool,
+}
+
+impl Source {
+    /// Numbered lines, excluding comments and the trailing test module.
+    pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
+        let lines = (1..).zip(self.text.lines());
+        lines
+            .take_while(|(_, line)| !line.starts_with("mod tests {"))
+            .filter(|(_, line)| !line.trim_start().starts_with("//"))
+    }
+
+    /// Declared modules as (line, name, is test-only).
+    pub fn modules(&self) -> Vec<(usize, &str, bool)> {
+        let mut modules = Vec::new();
+        let mut before = "";
+        for (number, line) in self.code() {
+            let line = line.trim();
+            let declared = line.strip_suffix(';').and_then(|line| line.split_once("mod "));
+            if let Some((visibility, name)) = declared
+                && (visibility.is_empty() || visibility.starts_with("pub"))
+            {
+                modules.push((number, name, before == "#[cfg(test)]"));
+            }
+            before = line;
+        }
+        modules
+    }
+}
+
+/// A Markdown file.
+#[derive(Clone, Debug)]
+pub struct DocPage {
+    pub path: PathBuf,
+    text: String,
+}
+
+/// A Markdown link within the repository.
+#[derive(Clone, Debug)]
+pub struct Link<'a> {
+    pub line: usize,
+    /// The link destination, verbatim.
+    pub written: &'a str,
+    /// The resolved file or folder.
+    pub target: PathBuf,
+    /// The anchor after `#`; empty if there is none.
+    pub heading: &'a str,
+}
+
+impl DocPage {
+    /// All links except external URLs.
+    pub fn links(&self) -> Vec<Link<'_>> {
+        let mut links = Vec::new();
+        for (line, text) in (1..).zip(self.text.lines()) {
+            let written = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+            for written in written.filter(|written| !written.contains("://")) {
+                let (file, heading) = written.split_once('#').unwrap_or((written, ""));
+                let named = if file.is_empty() { self.path.clone() } else { self.path.with_file_name(file) };
+                let target = named.canonicalize().unwrap_or(named);
+                links.push(Link { line, written, target, heading });
+            }
+        }
+        links
+    }
+
+    /// Whether a heading has the anchor `name` (lower case, hyphens for spaces).
+    pub fn has_heading(&self, name: &str) -> bool {
+        let headings = self.text.lines().filter(|line| line.starts_with('#'));
+        headings.map(|line| line.trim_start_matches('#').trim()).any(|heading| {
+            let kept = heading.chars().filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter));
+            kept.collect::<String>().to_lowercase().replace(' ', "-") == name
+        })
+    }
+}
+
+/// The Markdown files in the workspace root, `docs` and `docs/measured`.
+pub fn pages() -> Vec<DocPage> {
+    let folders = ["", "docs", "docs/measured"].map(|folder| workspace().join(folder));
+    let entries =
+        folders.iter().flat_map(|folder| std::fs::read_dir(folder).expect("a folder of pages").flatten());
+    let paths =
+        entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|is| is == "md"));
+    let read = |path: PathBuf| {
+        let path = path.canonicalize().expect("a page that was just listed");
+        DocPage { text: std::fs::read_to_string(&path).expect("a page"), path }
+    };
+    paths.map(read).collect()
+}
+
+/// All Rust files under `folder`, which is relative to the workspace root.
+pub fn sources(folder: &str) -> Vec<Source> {
+    let mut found = Vec::new();
+    let mut pending = vec![workspace().join(folder)];
+    while let Some(directory) = pending.pop() {
+        for entry in std::fs::read_dir(&directory).expect("a folder of the workspace").flatten() {
+            let path = entry.path();
+            if path.is_dir() {
+                // Skip build output.
+                if !path.ends_with("target") {
+                    pending.push(path);
+                }
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let text = std::fs::read_to_string(&path).expect("a source file");
+                let path = path.strip_prefix(workspace()).expect("inside").to_owned();
+                let is_test = path.iter().any(|part| part == "tests" || part == "benches");
+                found.push(Source { path, text, is_test });
+            }
+        }
+    }
+    found.sort_by(|one, other| one.path.cmp(&other.path));
+    mark_tests(&mut found);
+    found
+}
+
+/// Marks `#[cfg(test)]` modules and their descendants as test code.
+fn mark_tests(sources: &mut [Source]) {
+    let declared = |source: &Source| -> Vec<PathBuf> {
+        let modules = source.modules();
+        let tests = modules.iter().filter(|(_, _, is_test)| *is_test || source.is_test);
+        tests.filter_map(|(_, name, _)| module_file(&source.path, name)).collect()
+    };
+    loop {
+        let tests: Vec<PathBuf> = sources.iter().flat_map(declared).collect();
+        let new = sources.iter_mut().filter(|source| !source.is_test && tests.contains(&source.path));
+        if new.map(|source| source.is_test = true).count() == 0 {
+            return;
+        }
+    }
+}
+
+/// The workspace crates listed in one section of `package`'s Cargo.toml, without the `groundswell-` prefix.
+pub fn workspace_dependencies(package: &str, section: &str) -> Vec<String> {
+    let manifest = workspace().join(package).join("Cargo.toml");
+    let text = std::fs::read_to_string(&manifest).expect("a package's Cargo.toml");
+    let table: Table = text.parse().expect("TOML");
+    let Some(dependencies) = table.get(section).and_then(toml::Value::as_table) else { return Vec::new() };
+    dependencies.keys().filter_map(|name| Some(name.strip_prefix("groundswell-")?.to_owned())).collect()
+}
+
+/// The sections of a Cargo.toml that make one package depend on another.
+pub const SECTIONS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
+
+/// The file of module `name`, which is declared in the file `parent`.
+pub fn module_file(parent: &Path, name: &str) -> Option<PathBuf> {
+    let stem = parent.file_stem()?.to_str()?;
+    let directory = match stem {
+        "mod" | "lib" | "main" => parent.parent()?.to_owned(),
+        stem => parent.parent()?.join(stem),
+    };
+    let choices = [directory.join(format!("{name}.rs")), directory.join(name).join("mod.rs")];
+    choices.into_iter().find(|choice| workspace().join(choice).is_file())
+}

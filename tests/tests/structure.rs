@@ -1,0 +1,124 @@
+//! Checks on the source tree: crate dependencies, purity of the core, file length, module headers and doc links.
+
+use groundswell_tests::source_tree::{
+    PACKAGES, SECTIONS, module_file, pages, sources, workspace_dependencies,
+};
+
+const FILE_LINES_MAX: usize = 600;
+/// The core must be deterministic: no clocks, randomness, threads, I/O or randomly ordered maps.
+const FORBIDDEN_IN_PROTOCOL: [&str; 17] = [
+    "std::time",
+    "std::thread",
+    "std::fs",
+    "std::net",
+    "std::env",
+    "std::io",
+    "std::process",
+    "std::sync::Mutex",
+    "Instant::now",
+    "SystemTime",
+    "HashMap",
+    "HashSet",
+    "tokio",
+    "libp2p",
+    "rand::",
+    "getrandom",
+    "println!",
+];
+/// Markers of unfinished work.
+const LEFTOVERS: [&str; 4] = ["todo!(", "unimplemented!(", "dbg!(", "#[allow(dead_code)]"];
+
+fn assert_no_problems(problems: &[String]) {
+    assert!(problems.is_empty(), "\n{}", problems.join("\n"));
+}
+
+#[test]
+fn crates_depend_on_each_other_in_one_direction() {
+    let allowed: [(&str, &[&str]); 7] = [
+        ("protocol", &[]),
+        ("delta", &[]),
+        ("simulator", &["protocol", "delta"]),
+        ("agent/release", &["protocol", "delta"]),
+        ("agent/daemon", &["protocol", "delta", "release"]),
+        ("agent/lab", &["protocol", "delta", "release", "daemon"]),
+        ("agent", &["protocol", "delta", "release", "daemon", "lab"]),
+    ];
+    for (package, allowed) in allowed {
+        for used in SECTIONS.iter().flat_map(|section| workspace_dependencies(package, section)) {
+            assert!(allowed.contains(&used.as_str()), "{package} depends on {used}");
+        }
+    }
+    assert_eq!(workspace_dependencies("agent/release", "dependencies"), ["delta", "protocol"]);
+}
+
+#[test]
+fn the_core_uses_no_clock_io_or_randomness() {
+    let mut problems = Vec::new();
+    for source in sources("protocol/src").iter().filter(|source| !source.is_test) {
+        for (number, line) in source.code() {
+            for word in FORBIDDEN_IN_PROTOCOL.iter().filter(|word| line.contains(*word)) {
+                problems.push(format!("{}:{number}: {word}", source.path.display()));
+            }
+        }
+    }
+    assert_no_problems(&problems);
+}
+
+#[test]
+fn no_file_exceeds_the_line_limit() {
+    let mut problems = Vec::new();
+    for source in PACKAGES.iter().flat_map(|package| sources(package)) {
+        let lines = source.text.lines().count();
+        if lines > FILE_LINES_MAX {
+            problems.push(format!("{}: {lines} lines", source.path.display()));
+        }
+    }
+    assert_no_problems(&problems);
+}
+
+#[test]
+fn no_placeholders_or_debug_macros_remain() {
+    let mut problems = Vec::new();
+    for source in PACKAGES.iter().flat_map(|package| sources(package)) {
+        for (number, line) in source.code() {
+            for word in
+                LEFTOVERS.iter().filter(|word| line.contains(*word) && !line.starts_with("const LEFTOVERS"))
+            {
+                problems.push(format!("{}:{number}: {word}", source.path.display()));
+            }
+        }
+    }
+    assert_no_problems(&problems);
+}
+
+#[test]
+fn every_module_has_a_header_comment() {
+    let mut problems = Vec::new();
+    let all: Vec<_> = PACKAGES.iter().flat_map(|package| sources(package)).collect();
+    for source in &all {
+        for (number, name, _) in source.modules() {
+            let file = module_file(&source.path, name);
+            let module = file.and_then(|path| all.iter().find(|source| source.path == path));
+            if module.is_some_and(|module| !module.is_test && !module.text.starts_with("//!")) {
+                problems.push(format!("{}:{number}: `{name}` has no header", source.path.display()));
+            }
+        }
+    }
+    assert_no_problems(&problems);
+}
+
+#[test]
+fn every_link_in_the_docs_resolves() {
+    let pages = pages();
+    let mut problems = Vec::new();
+    for page in &pages {
+        for link in page.links() {
+            let is_there = link.heading.is_empty() && link.target.exists()
+                || pages.iter().any(|page| page.path == link.target && page.has_heading(link.heading));
+            if !is_there {
+                problems.push(format!("{}:{}: {}", page.path.display(), link.line, link.written));
+            }
+        }
+    }
+    assert_no_problems(&problems);
+}
