@@ -67,8 +67,8 @@ impl Preview {
         for sequence in 3_u64.. {
             let version = format!("1.{}.0", sequence - 1);
             let bad = sequence % 2 == 0;
-            self.emit(self.with_scenario(|story| story.publish(&version, sequence, bad)));
-            while !self.with_scenario(|story| story.is_idle()) {
+            self.emit(self.with_scenario(|scenario| scenario.publish(&version, sequence, bad)));
+            while !self.with_scenario(|scenario| scenario.is_idle()) {
                 tokio::time::sleep(STEP).await;
                 self.emit(self.with_scenario(SampleFleet::step));
             }
@@ -101,7 +101,7 @@ impl Backend for Preview {
             pid: std::process::id(),
             started_unix_ms: self.started_unix_ms,
             now_unix_ms: unix_ms(),
-            node: self.with_scenario(|story| story.status.clone()),
+            node: self.with_scenario(|scenario| scenario.status.clone()),
             services: Vec::new(),
             written: Vec::new(),
             transfers: Vec::new(),
@@ -111,10 +111,10 @@ impl Backend for Preview {
     }
 
     async fn submit(&self, fact: SignedFact) -> InputVerdict {
-        let events = self.with_scenario(|story| {
-            let fact = Fact::read(story.status.fleet, fact).ok()?;
+        let events = self.with_scenario(|scenario| {
+            let fact = Fact::read(scenario.status.fleet, fact).ok()?;
             let Statement::Command(command) = fact.statement else { return None };
-            let known = story.status.rollouts.iter_mut().find(|it| it.rollout == command.rollout)?;
+            let known = scenario.status.rollouts.iter_mut().find(|it| it.rollout == command.rollout)?;
             apply_instruction(known, command.instruction);
             let rollout = command.rollout;
             Some(vec![Event::Commanded { rollout, instruction: command.instruction, note: command.note }])
@@ -177,10 +177,10 @@ async fn serve(socket: PathBuf) -> Result<(), Box<dyn Error>> {
     let key = sample_key();
     let role = |role| RolePlan { role, keys: vec![key.public()], threshold: 1 };
     let bundle = create_fleet("acme", &RoleName::ALL.map(role), 4_000_000_000, &[&key])?;
-    let mut story = SampleFleet::idle(12);
-    story.status.fleet = bundle.fleet();
+    let mut generated = SampleFleet::idle(12);
+    generated.status.fleet = bundle.fleet();
     let preview = Preview {
-        scenario: Arc::new(Mutex::new(story)),
+        scenario: Arc::new(Mutex::new(generated)),
         bundle,
         log: EventLog::new(),
         metrics: Metrics::new(),
@@ -223,8 +223,8 @@ fn explain(_: &Status, rollout: &RolloutStatus) -> String {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut words = std::env::args().skip(1);
-    let (verb, socket) = (words.next(), words.next().map(PathBuf::from));
+    let mut argv = std::env::args().skip(1);
+    let (verb, socket) = (argv.next(), argv.next().map(PathBuf::from));
     match (verb.as_deref(), socket) {
         (Some("serve"), Some(socket)) => serve(socket).await,
         (Some("show"), Some(socket)) => {

@@ -28,13 +28,13 @@ impl Workspace {
         self.dir.path().join(name)
     }
 
-    fn swell(&self, words: &str) -> Output {
-        self.swell_args(&words.split_whitespace().collect::<Vec<_>>())
+    fn swell(&self, command_line: &str) -> Output {
+        self.swell_args(&command_line.split_whitespace().collect::<Vec<_>>())
     }
 
-    fn swell_args(&self, words: &[&str]) -> Output {
+    fn swell_args(&self, args: &[&str]) -> Output {
         Command::new(env!("CARGO_BIN_EXE_swell"))
-            .args(words)
+            .args(args)
             .current_dir(self.dir.path())
             .env_remove("SWELL_SOCKET")
             .output()
@@ -42,28 +42,31 @@ impl Workspace {
     }
 
     /// Runs a command that must succeed and returns its JSON.
-    fn json(&self, words: &str) -> Value {
-        let output = self.swell(&format!("{words} --json"));
-        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+    fn json(&self, command_line: &str) -> Value {
+        let output = self.swell(&format!("{command_line} --json"));
+        assert!(output.status.success(), "{command_line}: {}", String::from_utf8_lossy(&output.stderr));
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
     /// Runs a command that must fail without changing any file. Returns its standard error.
-    fn fails(&self, words: &str, code: i32) -> String {
+    fn fails(&self, command_line: &str, code: i32) -> String {
         let before = self.listing();
-        let output = self.swell(words);
+        let output = self.swell(command_line);
         let message = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{words}: {message}");
-        assert!(output.stdout.is_empty(), "{words} answered although it failed");
-        assert!(!message.contains("panicked"), "{words}: {message}");
-        assert_eq!(self.listing(), before, "{words} left something behind");
+        assert_eq!(output.status.code(), Some(code), "{command_line}: {message}");
+        assert!(output.stdout.is_empty(), "{command_line} answered although it failed");
+        assert!(!message.contains("panicked"), "{command_line}: {message}");
+        assert_eq!(self.listing(), before, "{command_line} left something behind");
         message
     }
 
     /// Like [`Self::fails`], and requires the `error:` and `hint:` format.
-    fn fails_clearly(&self, words: &str, code: i32) -> String {
-        let message = self.fails(words, code);
-        assert!(message.starts_with("error: ") && message.contains("\n  hint: "), "{words}: {message}");
+    fn fails_clearly(&self, command_line: &str, code: i32) -> String {
+        let message = self.fails(command_line, code);
+        assert!(
+            message.starts_with("error: ") && message.contains("\n  hint: "),
+            "{command_line}: {message}"
+        );
         message
     }
 
@@ -146,10 +149,10 @@ fn new_fleet_can_build_and_sign_a_release() {
 
     let human = workspace.swell("release show web-1.1.0.release");
     let human = String::from_utf8(human.stdout).expect("text");
-    for words in
+    for command_line in
         ["web 1.1.0, sequence 2", "note      fix", "1 of 1 release keys", "version 1: 1 node, 1 elector;"]
     {
-        assert!(human.contains(words), "{words:?} is missing in:\n{human}");
+        assert!(human.contains(command_line), "{command_line:?} is missing in:\n{human}");
     }
     assert!(!human.contains('\u{1b}'), "no colour into a pipe");
 }
@@ -289,7 +292,7 @@ fn existing_fleets_releases_and_keys_are_not_overwritten() {
 #[test]
 fn invalid_command_lines_exit_with_the_usage_code() {
     let workspace = Workspace::ready();
-    for words in [
+    for command_line in [
         "",
         "nonsense",
         "fleet init",
@@ -302,7 +305,7 @@ fn invalid_command_lines_exit_with_the_usage_code() {
         "demo --nodes 0",
         "demo --old one",
     ] {
-        workspace.fails(words, USAGE);
+        workspace.fails(command_line, USAGE);
     }
     let two_words = ["release", "build", "--component", "web", "--release-version", "1 0", "--tree", "one"];
     assert_eq!(workspace.swell_args(&two_words).status.code(), Some(USAGE));
@@ -313,7 +316,7 @@ fn invalid_command_lines_exit_with_the_usage_code() {
 #[test]
 fn missing_files_and_sockets_give_clear_errors() {
     let workspace = Workspace::ready();
-    for words in [
+    for command_line in [
         "fleet show --dir nowhere",
         "fleet enrol 00 --dir nowhere",
         "release build --component web --release-version 1 --tree nowhere",
@@ -325,14 +328,14 @@ fn missing_files_and_sockets_give_clear_errors() {
         "release publish nowhere",
         "agent --config nowhere.toml",
     ] {
-        if words.contains("enrol 00") {
-            workspace.fails_clearly(&words.replace("00", &"00".repeat(32)), NOT_FOUND);
+        if command_line.contains("enrol 00") {
+            workspace.fails_clearly(&command_line.replace("00", &"00".repeat(32)), NOT_FOUND);
         } else {
-            workspace.fails_clearly(words, NOT_FOUND);
+            workspace.fails_clearly(command_line, NOT_FOUND);
         }
     }
-    for words in ["status", "rollout list", "rollout explain", "rollout abort --yes"] {
-        let message = workspace.fails_clearly(&format!("{words} --socket gone.sock"), UNREACHABLE);
+    for command_line in ["status", "rollout list", "rollout explain", "rollout abort --yes"] {
+        let message = workspace.fails_clearly(&format!("{command_line} --socket gone.sock"), UNREACHABLE);
         assert!(message.contains("gone.sock"), "{message}");
     }
 }
@@ -370,8 +373,8 @@ fn hostile_files_are_refused_and_change_nothing() {
     assert!(message.contains("did you mean `bake_s`?"), "{message}");
 
     let pipe = workspace.path("two/pipe");
-    let made = Command::new("mkfifo").arg(&pipe).status().expect("mkfifo");
-    assert!(made.success());
+    let status = Command::new("mkfifo").arg(&pipe).status().expect("mkfifo");
+    assert!(status.success());
     let output = workspace.swell("release build --component web --release-version 2 --tree two");
     assert_eq!(output.status.code(), Some(BAD_INPUT), "a pipe in the tree");
     fs::remove_file(&pipe).expect("remove");
@@ -402,10 +405,10 @@ fn unusable_keys_are_rejected_with_the_reason() {
     fs::set_permissions(&key, Permissions::from_mode(0o600)).expect("chmod");
 
     let good = fs::read_to_string(&key).expect("read");
-    for (text, words) in [("", "begin"), (&good[..50], "64"), (&good.replace("key 1", "key 9"), "newer")] {
+    for (text, expected) in [("", "begin"), (&good[..50], "64"), (&good.replace("key 1", "key 9"), "newer")] {
         write(&workspace.path("bad.key"), text);
         let message = workspace.fails_clearly(&sign("bad.key"), BAD_INPUT);
-        assert!(message.contains(words), "{message}");
+        assert!(message.contains(expected), "{message}");
     }
     workspace.fails_clearly(&sign("fleet/keys"), BAD_INPUT);
     let node = "00".repeat(32);

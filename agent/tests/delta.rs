@@ -45,38 +45,41 @@ impl Fixture {
         fs::read(self.path(name)).expect("read")
     }
 
-    fn swell(&self, words: &str) -> Output {
-        self.swell_with(words, |_| {})
+    fn swell(&self, command_line: &str) -> Output {
+        self.swell_with(command_line, |_| {})
     }
 
-    fn swell_with(&self, words: &str, change: impl FnOnce(&mut Command)) -> Output {
+    fn swell_with(&self, command_line: &str, change: impl FnOnce(&mut Command)) -> Output {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swell"));
-        command.arg("delta").args(words.split_whitespace()).current_dir(self.dir.path());
+        command.arg("delta").args(command_line.split_whitespace()).current_dir(self.dir.path());
         change(&mut command);
         command.output().expect("swell runs")
     }
 
     /// Runs a command that must succeed and returns its standard output.
-    fn succeeds(&self, words: &str) -> String {
-        let output = self.swell(words);
-        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
-        assert!(output.stderr.is_empty(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+    fn succeeds(&self, command_line: &str) -> String {
+        let output = self.swell(command_line);
+        assert!(output.status.success(), "{command_line}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.stderr.is_empty(), "{command_line}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).expect("text")
     }
 
-    fn json(&self, words: &str) -> Value {
-        serde_json::from_str(&self.succeeds(&format!("{words} --json"))).expect("JSON")
+    fn json(&self, command_line: &str) -> Value {
+        serde_json::from_str(&self.succeeds(&format!("{command_line} --json"))).expect("JSON")
     }
 
     /// Runs a command that must fail clearly and leave everything as it is.
-    fn fails(&self, words: &str, code: i32) -> String {
+    fn fails(&self, command_line: &str, code: i32) -> String {
         let before = self.names();
-        let output = self.swell(words);
+        let output = self.swell(command_line);
         let message = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{words}: {message}");
-        assert!(message.starts_with("error: ") && message.contains("\n  hint: "), "{words}: {message}");
-        assert!(output.stdout.is_empty(), "{words} answered although it failed");
-        assert_eq!(self.names(), before, "{words} left something behind");
+        assert_eq!(output.status.code(), Some(code), "{command_line}: {message}");
+        assert!(
+            message.starts_with("error: ") && message.contains("\n  hint: "),
+            "{command_line}: {message}"
+        );
+        assert!(output.stdout.is_empty(), "{command_line} answered although it failed");
+        assert_eq!(self.names(), before, "{command_line} left something behind");
         message
     }
 
@@ -105,9 +108,9 @@ fn mode(path: &Path) -> u32 {
 fn file_round_trips() {
     let fixture = Fixture::new();
     fs::set_permissions(fixture.path("old"), Permissions::from_mode(0o755)).expect("chmod");
-    let made = fixture.json("diff old new");
-    assert_eq!((&made["delta"], &made["new_bytes"]), (&"new.delta".into(), &190_000.into()));
-    let bytes = made["delta_bytes"].as_u64().expect("a size");
+    let report = fixture.json("diff old new");
+    assert_eq!((&report["delta"], &report["new_bytes"]), (&"new.delta".into(), &190_000.into()));
+    let bytes = report["delta_bytes"].as_u64().expect("a size");
     assert!(bytes < 2_000 && bytes == fixture.read("new.delta").len() as u64, "{bytes}");
 
     fs::rename(fixture.path("new"), fixture.path("wanted")).expect("rename");
@@ -138,8 +141,8 @@ fn directory_round_trips() {
     symlink("bin/server", fixture.path("two/run")).expect("link");
     fs::create_dir(fixture.path("two/empty")).expect("mkdir");
 
-    let made = fixture.json("diff one two -o d");
-    assert!(made["delta_bytes"].as_u64().expect("a size") < 3_000, "{made}");
+    let report = fixture.json("diff one two -o d");
+    assert!(report["delta_bytes"].as_u64().expect("a size") < 3_000, "{report}");
     fixture.succeeds("apply one d -o three");
     assert_eq!(fixture.read("three/bin/server"), new);
     assert_eq!(fixture.read("three/sub/readme"), b"two");
@@ -181,7 +184,7 @@ fn bad_deltas_give_clear_errors() {
     let mut flipped = good.clone();
     let last = flipped.len() - 20;
     flipped[last] ^= 1;
-    for (bytes, words) in [
+    for (bytes, expected) in [
         (Vec::new(), "not a delta"),
         (b"something else".to_vec(), "not a delta"),
         (good[..good.len() / 2].to_vec(), "ends too early"),
@@ -192,7 +195,7 @@ fn bad_deltas_give_clear_errors() {
     ] {
         fixture.write("bad", &bytes);
         let message = fixture.fails("apply old bad -o made", BAD_INPUT);
-        assert!(message.contains(words), "{words}: {message}");
+        assert!(message.contains(expected), "{expected}: {message}");
     }
     let message = fixture.fails("apply new d -o made", BAD_INPUT);
     assert!(message.contains("new is not what it was made from"), "{message}");

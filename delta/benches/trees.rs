@@ -37,13 +37,13 @@ fn measure(old: &Directory, new: &Directory) -> Result<(), Box<dyn Error>> {
     let full = step("pack whole", || make(&nothing, old, &new_tree, new))?;
     let delta = step("diff_trees", || make(&old_tree, old, &new_tree, new))?;
     println!("delta: {:.1} % of the packed whole", 100.0 * delta.len() as f64 / full.len() as f64);
-    let place = tempfile::tempdir()?;
-    let mut made = Directory::of(place.path())?;
+    let directory = tempfile::tempdir()?;
+    let mut output = Directory::of(directory.path())?;
     step("apply_tree", || {
         let digest = new_tree.digest();
-        Ok(apply_tree(&old_tree, old, &delta[..], &digest, &mut made, &ScratchMemory, &Limits::default())?)
+        Ok(apply_tree(&old_tree, old, &delta[..], &digest, &mut output, &ScratchMemory, &Limits::default())?)
     })?;
-    step("verify", || Ok(verify(&new_tree, &made)?))
+    step("verify", || Ok(verify(&new_tree, &output)?))
 }
 
 fn make(

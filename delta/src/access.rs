@@ -196,7 +196,7 @@ pub(crate) fn load(source: &dyn ReadAt, range: Range<u64>) -> io::Result<Vec<u8>
 /// Borrows the range if it is in memory; otherwise loads it.
 pub(crate) fn view(source: &dyn ReadAt, range: Range<u64>) -> io::Result<Cow<'_, [u8]>> {
     let Some(all) = source.in_memory() else { return load(source, range).map(Cow::Owned) };
-    let place = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
-    let part = all.get(place(range.start)..place(range.end));
+    let to_index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
+    let part = all.get(to_index(range.start)..to_index(range.end));
     part.map(Cow::Borrowed).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }

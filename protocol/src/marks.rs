@@ -134,7 +134,7 @@ marks! {
     /// A staged member waits for another trial for longer than `stage_s`.
     WaitsForItsTurn in "rollout/view.rs";
     /// An open member yields to its replacement.
-    PlaceIsTaken in "node/install/announce.rs";
+    WaveIsFull in "node/install/announce.rs";
     /// A member that had announced its trial gives way to another.
     AnnouncementTakenBack in "node/install/announce.rs";
     /// A juror's clock pauses because too few jurors are fresh.
@@ -150,7 +150,7 @@ marks! {
     /// A later release is done before a node's switch.
     OvertakenBeforeSwitch in "node/install/announce.rs";
     /// An announcement is repeated.
-    ToldAgain in "node/install/announce.rs";
+    AnnouncementRepeated in "node/install/announce.rs";
     /// A stop comes in the middle of a trial.
     StopInTrial in "node/install/trial.rs";
     /// A healthy node fails while it bakes.

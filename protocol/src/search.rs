@@ -57,7 +57,7 @@ pub(crate) fn partition_point_near(
 pub fn index_of<'a>(length: usize, node: &NodeId, at: impl Fn(usize) -> &'a NodeId) -> Option<usize> {
     let wanted = id_prefix(node);
     let from = lower_bound(length, wanted, |index| id_prefix(at(index)));
-    (from..length).take_while(|index| at(*index) <= node).find(|place| at(*place) == node)
+    (from..length).take_while(|index| at(*index) <= node).find(|position| at(*position) == node)
 }
 
 /// An index into an unsorted list of node ids.
@@ -70,7 +70,7 @@ pub struct NodeIndex {
 impl NodeIndex {
     /// `nodes` must be distinct.
     pub fn of(nodes: &[NodeId]) -> Self {
-        let mut list: Vec<(u64, u32)> = (0..).zip(nodes).map(|(place, n)| (id_prefix(n), place)).collect();
+        let mut list: Vec<(u64, u32)> = (0..).zip(nodes).map(|(index, n)| (id_prefix(n), index)).collect();
         list.sort_unstable();
         Self { list }
     }
@@ -80,7 +80,7 @@ impl NodeIndex {
         let wanted = id_prefix(node);
         let from = lower_bound(self.list.len(), wanted, |index| self.list[index].0);
         let alike = self.list[from..].iter().take_while(|(first, _)| *first == wanted);
-        alike.map(|(_, index)| *index).find(|place| nodes.get(*place as usize) == Some(node))
+        alike.map(|(_, index)| *index).find(|position| nodes.get(*position as usize) == Some(node))
     }
 }
 
@@ -105,20 +105,20 @@ mod tests {
 
     #[test]
     fn finds_exactly_the_listed_nodes() {
-        for (count, sort) in [(0, 0), (1, 0), (2, 0), (63, 0), (5_000, 0), (300, 1), (3_000, 2)] {
-            let all = ids(count + count.min(50), sort);
+        for (count, distribution) in [(0, 0), (1, 0), (2, 0), (63, 0), (5_000, 0), (300, 1), (3_000, 2)] {
+            let all = ids(count + count.min(50), distribution);
             let (there, others) = all.split_at(count as usize);
-            let places = NodeIndex::of(there);
+            let node_index = NodeIndex::of(there);
             let mut sorted = there.to_vec();
             sorted.sort_unstable();
-            for (place, node) in (0..).zip(there) {
-                assert_eq!(places.find(there, node), Some(place));
+            for (position, node) in (0..).zip(there) {
+                assert_eq!(node_index.find(there, node), Some(position));
                 let found = index_of(sorted.len(), node, |index| &sorted[index]);
                 assert_eq!(found, sorted.binary_search(node).ok());
             }
             for node in others {
-                assert_eq!(places.find(there, node), None);
-                assert_eq!(index_of(sorted.len(), node, |place| &sorted[place]), None);
+                assert_eq!(node_index.find(there, node), None);
+                assert_eq!(index_of(sorted.len(), node, |position| &sorted[position]), None);
             }
         }
     }

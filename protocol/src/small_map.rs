@@ -28,11 +28,11 @@ impl<K: Ord, V> SmallMap<K, V> {
         K: Clone,
     {
         let index = match self.search(key) {
-            Ok(place) => place,
-            Err(place) => {
+            Ok(position) => position,
+            Err(position) => {
                 self.0.reserve_exact(1);
-                self.0.insert(place, (key.clone(), make()));
-                place
+                self.0.insert(position, (key.clone(), make()));
+                position
             }
         };
         &mut self.0[index].1
@@ -40,10 +40,10 @@ impl<K: Ord, V> SmallMap<K, V> {
 
     pub fn insert(&mut self, key: K, value: V) {
         match self.search(&key) {
-            Ok(place) => self.0[place].1 = value,
-            Err(place) => {
+            Ok(index) => self.0[index].1 = value,
+            Err(index) => {
                 self.0.reserve_exact(1);
-                self.0.insert(place, (key, value));
+                self.0.insert(index, (key, value));
             }
         }
     }

@@ -84,7 +84,7 @@ impl<K: NumericKey, V> SortedMultimap<K, V> {
         // Drop the low bits so that the product fits.
         let guess = (ahead >> 8) * entries.len() as u64 / ((span >> 8) + 1);
         let guess = usize::try_from(guess).unwrap_or(entries.len());
-        (piece, partition_point_near(entries.len(), guess, STEP, |place| entries[place].0 < key))
+        (piece, partition_point_near(entries.len(), guess, STEP, |index| entries[index].0 < key))
     }
 
     /// The end of a segment resolves to the start of the next.
@@ -98,14 +98,14 @@ impl<K: NumericKey, V> SortedMultimap<K, V> {
     /// Like `binary_search_by`. `order` compares a stored value of this key with the wanted one.
     fn search(&self, key: K, order: impl Fn(&V) -> Ordering) -> Result<EntryPosition, EntryPosition> {
         let mut end = self.lower_bound(key);
-        while let Some((place, (held, value))) = self.at(end) {
+        while let Some((position, (held, value))) = self.at(end) {
             if *held != key {
                 break;
             }
             match order(value) {
-                Ordering::Less => end = (place.0, place.1 + 1),
-                Ordering::Equal => return Ok(place),
-                Ordering::Greater => return Err(place),
+                Ordering::Less => end = (position.0, position.1 + 1),
+                Ordering::Equal => return Ok(position),
+                Ordering::Greater => return Err(position),
             }
         }
         Err(end)
@@ -114,9 +114,9 @@ impl<K: NumericKey, V> SortedMultimap<K, V> {
     /// Inserts a value, replacing the one of this key that `order` finds equal.
     pub(crate) fn put(&mut self, key: K, value: V, order: impl Fn(&V) -> Ordering) -> Option<V> {
         match self.search(key, order) {
-            Ok((piece, place)) => Some(std::mem::replace(&mut self.segments[piece].entries[place].1, value)),
-            Err(place) => {
-                self.insert(place, key, value);
+            Ok((piece, index)) => Some(std::mem::replace(&mut self.segments[piece].entries[index].1, value)),
+            Err(position) => {
+                self.insert(position, key, value);
                 None
             }
         }
@@ -143,33 +143,33 @@ impl<K: NumericKey, V> SortedMultimap<K, V> {
 
     /// The first value of this key that matches. The caller must not change its order.
     pub(crate) fn get_mut(&mut self, key: K, is: impl Fn(&V) -> bool) -> Option<&mut V> {
-        let (piece, place) = self.first_of(key, is)?;
-        Some(&mut self.segments[piece].entries[place].1)
+        let (piece, index) = self.first_of(key, is)?;
+        Some(&mut self.segments[piece].entries[index].1)
     }
 
     /// Takes out the first value of this key for which `is` is true.
     pub(crate) fn take(&mut self, key: K, is: impl Fn(&V) -> bool) -> Option<V> {
-        let (piece, place) = self.first_of(key, is)?;
-        Some(self.take_at(piece, place))
+        let (piece, index) = self.first_of(key, is)?;
+        Some(self.take_at(piece, index))
     }
 
     fn first_of(&self, key: K, is: impl Fn(&V) -> bool) -> Option<EntryPosition> {
         let mut from = self.lower_bound(key);
         loop {
-            let ((piece, place), (held, value)) = self.at(from)?;
+            let ((piece, index), (held, value)) = self.at(from)?;
             if *held != key {
                 return None;
             }
             if is(value) {
-                return Some((piece, place));
+                return Some((piece, index));
             }
-            from = (piece, place + 1);
+            from = (piece, index + 1);
         }
     }
 
-    fn take_at(&mut self, piece: usize, place: usize) -> V {
+    fn take_at(&mut self, piece: usize, index: usize) -> V {
         let all = &mut self.segments[piece];
-        let (_, value) = all.entries.remove(place);
+        let (_, value) = all.entries.remove(index);
         if !all.update_ends() {
             self.segments.remove(piece);
         }
@@ -183,8 +183,8 @@ impl<K: NumericKey, V> SortedMultimap<K, V> {
 
     /// The values of keys from `first` to `last`.
     pub(crate) fn range(&self, first: K, last: K) -> impl Iterator<Item = &V> {
-        let (piece, place) = self.lower_bound(first);
-        let here = self.segments.get(piece).map_or(&[][..], |here| &here.entries[place..]);
+        let (piece, index) = self.lower_bound(first);
+        let here = self.segments.get(piece).map_or(&[][..], |here| &here.entries[index..]);
         let later =
             self.segments.get(piece + 1..).unwrap_or_default().iter().flat_map(|later| &later.entries);
         here.iter().chain(later).take_while(move |(key, _)| *key <= last).map(|(_, value)| value)

@@ -263,7 +263,7 @@ impl Fleet {
     }
 
     pub fn index_of(&self, node: NodeId) -> Option<u32> {
-        let index = index_of(self.nodes.len(), &node, |place| &self.nodes[place]);
+        let index = index_of(self.nodes.len(), &node, |position| &self.nodes[position]);
         index.and_then(|index| u32::try_from(index).ok())
     }
 

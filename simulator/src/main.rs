@@ -5,7 +5,7 @@ mod cli;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use cli::Failure;
+use cli::CliError;
 use mimalloc::MiMalloc;
 
 /// A run allocates several times per event; the system allocator would take a tenth of its time.
@@ -29,13 +29,13 @@ enum Verb {
     /// Lists the shipped scenarios.
     List(cli::list::List),
     /// Runs a shipped scenario or a scenario file.
-    Run(cli::run::Run),
+    Run(cli::run::RunArgs),
     /// Runs many random scenarios generated from seeds.
     Swarm(cli::swarm::Swarm),
     /// Replays a seed, a scenario file or an agent's recording and prints its log.
     Replay(cli::replay::Replay),
     /// Runs a scenario and writes an HTML report.
-    Report(cli::report::Report),
+    Report(cli::report::ReportArgs),
     /// Finds the smallest scenario that still violates the same property.
     Shrink(cli::shrink::Shrink),
     /// Simulates distributing a release and compares the time with the physical limit.
@@ -58,5 +58,5 @@ fn main() -> ExitCode {
         Verb::Bench(fixture) => fixture.measure(),
         Verb::WhatIf(question) => question.answer(),
     };
-    ExitCode::from(result.unwrap_or_else(|failure: Failure| failure.print()))
+    ExitCode::from(result.unwrap_or_else(|failure: CliError| failure.print()))
 }

@@ -64,7 +64,7 @@ fn usage_errors_are_reported_before_running() {
         (vec!["swarm", "--seeds", "1", "--nodes", "9..4"], "the smaller first"),
         (vec!["swarm", "--seeds", "1", "--from", "not a commit"], "is not a commit"),
         (vec!["spread", "--bytes", "20"], "did you mean 20B?"),
-        (vec!["spread", "--nodes", "3", "--sites", "4"], "each of a machine at least"),
+        (vec!["spread", "--nodes", "3", "--sites", "4"], "each with at least one machine"),
         (vec!["replay", "no-such-story"], "swell-sim list"),
     ] {
         let refused = swell_sim(&args);

@@ -6,13 +6,13 @@ use groundswell_tests::agreement::table::{Samples, quantile, table};
 use groundswell_tests::agreement::{real, simulated};
 
 fn main() {
-    let words: Vec<String> = std::env::args().collect();
-    if !words.iter().any(|word| word == "--bench") {
+    let argv: Vec<String> = std::env::args().collect();
+    if !argv.iter().any(|word| word == "--bench") {
         // `cargo test` runs benches too; this one takes minutes.
         return;
     }
     let number = |name: &str, default: usize| {
-        let value = words.iter().position(|word| word == name).and_then(|index| words.get(index + 1));
+        let value = argv.iter().position(|word| word == name).and_then(|index| argv.get(index + 1));
         value.map_or(default, |value| value.parse().unwrap_or_else(|_| panic!("{name} needs a number")))
     };
     let (agents, rollouts, seeds) = (number("--agents", 30), number("--rollouts", 10), number("--seeds", 40));

@@ -129,9 +129,9 @@ fn answer(ask: &Ask, blobs: &Blobs, served: &AtomicU64) -> Option<Answer> {
             None => Answer::NotHere { blob },
         }),
         Ask::Hashes { blob, page } => {
-            let outline = PieceHashes::of(blobs.get(&blob)?).ok()?;
+            let hashes = PieceHashes::of(blobs.get(&blob)?).ok()?;
             let first = usize::from(page) * HASHES_PER_PAGE;
-            let values = outline.values().iter().skip(first).take(HASHES_PER_PAGE).copied().collect();
+            let values = hashes.values().iter().skip(first).take(HASHES_PER_PAGE).copied().collect();
             Some(Answer::Hashes { blob, page, values })
         }
         Ask::Request { blob, piece, .. } => {

@@ -10,7 +10,7 @@ use crate::binary::workspace;
 pub const PACKAGES: [&str; 5] = ["protocol", "delta", "agent", "simulator", "tests"];
 
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct SourceFile {
     /// Relative to the workspace root.
     pub path: PathBuf,
     pub text: String,
@@ -18,7 +18,7 @@ pub struct Source {
     pub is_test: bool,
 }
 
-impl Source {
+impl SourceFile {
     /// Numbered lines, excluding comments and the trailing test module.
     pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
         let lines = (1..).zip(self.text.lines());
@@ -54,7 +54,7 @@ pub struct DocPage {
 
 /// A Markdown link within the repository.
 #[derive(Clone, Debug)]
-pub struct Link<'a> {
+pub struct MarkdownLink<'a> {
     pub line: usize,
     /// The link destination, verbatim.
     pub written: &'a str,
@@ -66,7 +66,7 @@ pub struct Link<'a> {
 
 impl DocPage {
     /// All links except external URLs.
-    pub fn links(&self) -> Vec<Link<'_>> {
+    pub fn links(&self) -> Vec<MarkdownLink<'_>> {
         let mut links = Vec::new();
         for (line, text) in (1..).zip(self.text.lines()) {
             let written = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
@@ -74,7 +74,7 @@ impl DocPage {
                 let (file, heading) = written.split_once('#').unwrap_or((written, ""));
                 let named = if file.is_empty() { self.path.clone() } else { self.path.with_file_name(file) };
                 let target = named.canonicalize().unwrap_or(named);
-                links.push(Link { line, written, target, heading });
+                links.push(MarkdownLink { line, written, target, heading });
             }
         }
         links
@@ -105,7 +105,7 @@ pub fn pages() -> Vec<DocPage> {
 }
 
 /// All Rust files under `folder`, which is relative to the workspace root.
-pub fn sources(folder: &str) -> Vec<Source> {
+pub fn sources(folder: &str) -> Vec<SourceFile> {
     let mut found = Vec::new();
     let mut pending = vec![workspace().join(folder)];
     while let Some(directory) = pending.pop() {
@@ -120,7 +120,7 @@ pub fn sources(folder: &str) -> Vec<Source> {
                 let text = std::fs::read_to_string(&path).expect("a source file");
                 let path = path.strip_prefix(workspace()).expect("inside").to_owned();
                 let is_test = path.iter().any(|part| part == "tests" || part == "benches");
-                found.push(Source { path, text, is_test });
+                found.push(SourceFile { path, text, is_test });
             }
         }
     }
@@ -130,8 +130,8 @@ pub fn sources(folder: &str) -> Vec<Source> {
 }
 
 /// Marks `#[cfg(test)]` modules and their descendants as test code.
-fn mark_tests(sources: &mut [Source]) {
-    let declared = |source: &Source| -> Vec<PathBuf> {
+fn mark_tests(sources: &mut [SourceFile]) {
+    let declared = |source: &SourceFile| -> Vec<PathBuf> {
         let modules = source.modules();
         let tests = modules.iter().filter(|(_, _, is_test)| *is_test || source.is_test);
         tests.filter_map(|(_, name, _)| module_file(&source.path, name)).collect()

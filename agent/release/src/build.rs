@@ -27,7 +27,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use crate::bundle::Bundle;
-use crate::delta::{self, Budget, DeltaOutcome, OldFiles, VersionPair};
+use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
 use crate::files::ProgressTree;
@@ -212,7 +212,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
 
 fn check_selection_not_empty(request: &BuildRequest<'_>, left_out: &LeftOut) -> Result<(), Problem> {
     let census = request.fleet.census().expect("BUG: checked by the caller");
-    let able = || census.members.iter().enumerate().filter(|(place, _)| !left_out.contains(*place));
+    let able = || census.members.iter().enumerate().filter(|(index, _)| !left_out.contains(*index));
     let none_is_chosen = !able().any(|(_, member)| request.select.includes(census, member));
     let none_can_judge = !able().any(|(_, member)| member.elector);
     if !left_out.is_empty() && (none_is_chosen || none_can_judge) {
@@ -429,7 +429,7 @@ fn write_deltas(
 ) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
     let mut offers: Vec<DeltaOffer> = Vec::new();
     let mut deltas = Vec::new();
-    let mut budget = Budget::new(time, crate::memory::available());
+    let mut budget = DeltaBudget::new(time, crate::memory::available());
     for (version, number) in earlier.iter().zip(1..) {
         let from = Digest(*version.tree.digest().as_bytes());
         let none = |why: &str| BuiltDelta {

@@ -265,7 +265,7 @@ impl Bundle {
         let mut newer = self;
         for (index, (policy, fact)) in other.policies.iter().enumerate() {
             match newer.policies.get(index) {
-                Some((_, mine)) if mine.id != fact.id => {
+                Some((_, own)) if own.id != fact.id => {
                     return Err(format!("there are two policies of version {}", policy.version));
                 }
                 Some(_) => {}
@@ -273,7 +273,7 @@ impl Bundle {
             }
         }
         if let Some((census, fact)) = &other.census
-            && newer.census().is_none_or(|mine| census_order(mine) <= census_order(census))
+            && newer.census().is_none_or(|own| census_order(own) <= census_order(census))
         {
             newer.add(fact.clone())?;
         }

@@ -47,7 +47,7 @@ pub(super) struct DeltaOutcome {
 }
 
 /// Limits shared by all deltas of a build.
-pub(super) struct Budget {
+pub(super) struct DeltaBudget {
     /// Per attempt.
     time: Duration,
     memory: u64,
@@ -55,7 +55,7 @@ pub(super) struct Budget {
     threads: Vec<(JoinHandle<()>, u64)>,
 }
 
-impl Budget {
+impl DeltaBudget {
     pub(super) fn new(time: Duration, memory: u64) -> Self {
         Self { time, memory, threads: Vec::new() }
     }
@@ -74,7 +74,7 @@ pub(crate) fn processors() -> usize {
 pub(super) fn make(
     pair: VersionPair,
     paths: &ReleasePaths<'_>,
-    budget: &mut Budget,
+    budget: &mut DeltaBudget,
     report: &dyn Fn(bool, u64, Duration),
 ) -> Result<DeltaOutcome, Problem> {
     let files = Directory::open(&pair.new).map_err(|error| Problem::reading(&pair.new, &error))?;
@@ -111,7 +111,7 @@ pub(super) fn make(
 }
 
 fn diff_with_timeout(
-    budget: &mut Budget,
+    budget: &mut DeltaBudget,
     need: u64,
     pair: Arc<VersionPair>,
     options: Options,
@@ -150,7 +150,7 @@ impl VersionPair {
         let mut out = HashingOutput { file: BufWriter::new(file), hasher: blake3::Hasher::new(), progress };
         let report =
             &mut |bytes| progress.upgrade().iter().for_each(|done| done.store(bytes, Ordering::Relaxed));
-        let (from, made) = match &self.old {
+        let (from, result) = match &self.old {
             OldFiles::Plain(from) => {
                 (from, diff_trees(old, &open(from)?, new, &files, options, &mut out, report))
             }
@@ -158,7 +158,7 @@ impl VersionPair {
                 (from, diff_trees(old, &ChunkedFiles::new(old, from), new, &files, options, &mut out, report))
             }
         };
-        match made {
+        match result {
             Ok(summary) => Ok((Digest(*out.hasher.finalize().as_bytes()), summary.bytes)),
             Err(DiffError::Write(error)) => Err(Problem::writing(&path, &error)),
             Err(error) => Err(Problem::bad_input(
@@ -221,11 +221,11 @@ mod tests {
                 new: new.path().into(),
             };
             let (_running, ended) = channel::<()>();
-            let mut budget = Budget::new(Duration::MAX, memory);
+            let mut budget = DeltaBudget::new(Duration::MAX, memory);
             budget.threads.push((std::thread::spawn(move || ended.recv().unwrap_or_default()), held));
-            let made = make(pair, &paths, &mut budget, &|_, _, _| {}).unwrap();
-            assert_eq!((made.why_not.len(), made.blob.is_some()), (refused, refused < 2));
-            assert!(made.why_not.iter().all(|why| why.contains("MiB of memory")));
+            let delta = make(pair, &paths, &mut budget, &|_, _, _| {}).unwrap();
+            assert_eq!((delta.why_not.len(), delta.blob.is_some()), (refused, refused < 2));
+            assert!(delta.why_not.iter().all(|why| why.contains("MiB of memory")));
         }
     }
 }

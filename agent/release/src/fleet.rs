@@ -240,9 +240,9 @@ mod tests {
     fn new_fleet_directory_contains_keys_and_bundle() {
         let dir = tempfile::tempdir().expect("temp dir");
         let fleet = FleetDirectory::at(&dir.path().join("fleet"));
-        let made = fleet.create("shop", &roles(2, 2), 9, &KeyStorage::default()).expect("founded").0;
+        let created = fleet.create("shop", &roles(2, 2), 9, &KeyStorage::default()).expect("founded").0;
         let read = fleet.read_bundle().expect("read");
-        assert_eq!(made.fleet(), read.fleet());
+        assert_eq!(created.fleet(), read.fleet());
         assert_eq!(fleet.read_keys().expect("keys").len(), 5);
         assert!(fleet.key_path(RoleName::Release, 2).ends_with("keys/release-2.key"));
         let again = fleet.create("shop", &roles(1, 1), 9, &KeyStorage::default()).expect_err("it exists");

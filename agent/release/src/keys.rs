@@ -277,10 +277,10 @@ mod tests {
     #[test]
     fn a_missing_key_is_made_once() {
         let (_dir, path) = temp_key_path();
-        let (first, made) = read_or_make(&path).expect("made");
-        assert!(made);
-        let (second, made) = read_or_make(&path).expect("read");
-        assert!(!made);
+        let (first, is_new) = read_or_make(&path).expect("made");
+        assert!(is_new);
+        let (second, is_new) = read_or_make(&path).expect("read");
+        assert!(!is_new);
         assert_eq!(first.public(), second.public());
     }
 }

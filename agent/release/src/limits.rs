@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_mistake() {
-        for (text, words) in [
+        for (text, expected) in [
             ("trial = 3", "did you mean `trial_s`?"),
             ("ladder = [{ node = 1 }]", "did you mean `nodes`?"),
             ("ladder = [{ nodes = 0 }]", "none of them zero"),
@@ -166,7 +166,7 @@ mod tests {
             ("[[approvals]]\nname = \"scan\"\nkeys = []", "`threshold` must sign"),
         ] {
             let why = parse(text).expect_err(text);
-            assert!(why.contains(words), "{text:?} gave {why:?}, which should contain {words:?}");
+            assert!(why.contains(expected), "{text:?} gave {why:?}, which should contain {expected:?}");
         }
     }
 }

@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_mistake_and_suggest_the_nearest_field() {
-        for (text, words) in [
+        for (text, expected) in [
             ("bakes = 3", "did you mean `bake_s`?"),
             ("colour = 3", "its fields are ladder"),
             ("ladder = [{ node = 1 }]", "did you mean `nodes`?"),
@@ -252,7 +252,7 @@ mod tests {
             ("Trial_S = 3", "did you mean `trial_s`?"),
         ] {
             let why = parse(text).expect_err(text);
-            assert!(why.contains(words), "{text:?} gave {why:?}, which should contain {words:?}");
+            assert!(why.contains(expected), "{text:?} gave {why:?}, which should contain {expected:?}");
             assert!(!why.contains('\n'), "{why:?} is one line");
         }
     }

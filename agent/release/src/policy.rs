@@ -132,7 +132,7 @@ fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, 
         let name = plan.role.as_str();
         let (added, removed) = (of_role(&rotation.add, plan.role), of_role(&rotation.remove, plan.role));
         for key in removed {
-            let index = plan.keys.iter().position(|mine| *mine == key);
+            let index = plan.keys.iter().position(|own| *own == key);
             let index = index.ok_or_else(|| refuse(format!("the {name} role has no key {}", key.short())))?;
             plan.keys.remove(index);
         }

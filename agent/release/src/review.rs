@@ -380,8 +380,9 @@ mod tests {
 
     #[test]
     fn durations_use_readable_units() {
-        for (number, words) in [(2, "2 s"), (90, "90 s"), (600, "10 min"), (3600, "60 min"), (7200, "2 h")] {
-            assert_eq!(format_seconds(number), words);
+        for (number, expected) in [(2, "2 s"), (90, "90 s"), (600, "10 min"), (3600, "60 min"), (7200, "2 h")]
+        {
+            assert_eq!(format_seconds(number), expected);
         }
     }
 

@@ -105,7 +105,7 @@ impl Recipient for MemoryRecipient {
 
     fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
         for (digest, bytes) in blobs {
-            if self.capacity.is_some_and(|room| self.blobs.len() >= room) {
+            if self.capacity.is_some_and(|capacity| self.blobs.len() >= capacity) {
                 return Err(Problem::local("cannot take the blob", "the disk is full", "make room"));
             }
             assert_eq!(Digest::of(&bytes), digest);

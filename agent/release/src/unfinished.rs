@@ -19,9 +19,9 @@ const TRIES: usize = 8;
 pub fn folder(parent: &Path) -> io::Result<(TempDir, File)> {
     remove_abandoned(parent);
     for _ in 0..TRIES {
-        let made = builder(0o755).tempdir_in(parent)?;
-        match File::open(made.path()) {
-            Ok(lock) if claim(&lock, made.path()) => return Ok((made, lock)),
+        let created = builder(0o755).tempdir_in(parent)?;
+        match File::open(created.path()) {
+            Ok(lock) if claim(&lock, created.path()) => return Ok((created, lock)),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -33,9 +33,9 @@ pub fn folder(parent: &Path) -> io::Result<(TempDir, File)> {
 pub fn file(parent: &Path, mode: u32) -> io::Result<NamedTempFile> {
     remove_abandoned(parent);
     for _ in 0..TRIES {
-        let made = builder(mode).tempfile_in(parent)?;
-        if claim(made.as_file(), made.path()) {
-            return Ok(made);
+        let created = builder(mode).tempfile_in(parent)?;
+        if claim(created.as_file(), created.path()) {
+            return Ok(created);
         }
     }
     Err(io::ErrorKind::ResourceBusy.into())

@@ -145,8 +145,8 @@ mod tests {
             (&web, vec![manifest.clone(), manifest.clone()], "another document"),
             (&web, vec![manifest], "did not return"),
         ] {
-            let said = VerifiedRelease::check(claimed, documents, &bundle).expect_err("a lie");
-            assert!(said.contains(why), "{said}");
+            let error = VerifiedRelease::check(claimed, documents, &bundle).expect_err("a lie");
+            assert!(error.contains(why), "{error}");
         }
     }
 }

@@ -15,7 +15,7 @@ use rustix::process::geteuid;
 use serde::Serialize;
 
 use super::daemon::Daemon;
-use super::failure::Failure;
+use super::failure::CliError;
 use super::formatting::count;
 use super::screen::{CommandOutput, Screen};
 use groundswell_agent::config::{ComponentConfig, Config, ConfigError, Diagnostic, runs_as_root_warning};
@@ -45,7 +45,7 @@ struct UnmetRequirement {
 }
 
 /// Checks a configuration and this machine.
-pub(super) fn run(path: &Path, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(path: &Path, screen: Screen) -> Result<CommandOutput, CliError> {
     let mut report = CheckReport { config: path.to_owned(), ..CheckReport::default() };
     match Config::read(path) {
         Ok(config) if config.warnings.is_empty() => report.check(&config),

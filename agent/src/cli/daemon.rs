@@ -8,7 +8,7 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::status::RolloutStatus;
 use tokio::runtime::Runtime;
 
-use super::failure::{Code, Failure};
+use super::failure::{CliError, Code};
 use groundswell_agent::control::Client;
 use groundswell_agent::control::api::{AgentStatus, ReloadOutcome, SubmitOutcome};
 use groundswell_agent::control::command::CommandTarget;
@@ -39,7 +39,7 @@ impl SocketArgs {
         if local.exists() { local.to_owned() } else { SYSTEM_SOCKET.into() }
     }
 
-    pub(super) fn daemon(&self) -> Result<Daemon, Failure> {
+    pub(super) fn daemon(&self) -> Result<Daemon, CliError> {
         Daemon::at(&self.path())
     }
 }
@@ -58,19 +58,19 @@ pub(super) struct Daemon {
 
 impl Daemon {
     /// Does not connect until the first request.
-    pub(super) fn at(socket: &Path) -> Result<Self, Failure> {
+    pub(super) fn at(socket: &Path) -> Result<Self, CliError> {
         Ok(Self { client: Client::new(socket), runtime: runtime()? })
     }
 
-    pub(super) fn status(&self) -> Result<AgentStatus, Failure> {
+    pub(super) fn status(&self) -> Result<AgentStatus, CliError> {
         Ok(self.runtime.block_on(self.client.status())?)
     }
 
     /// The policy chain and the newest census as the agent knows them, verified.
-    pub(super) fn bundle(&self) -> Result<Bundle, Failure> {
+    pub(super) fn bundle(&self) -> Result<Bundle, CliError> {
         let facts = self.runtime.block_on(self.client.trust())?;
         Bundle::from_facts(facts).map_err(|why| {
-            Failure::new(
+            CliError::new(
                 Code::BadInput,
                 "cannot use the agent's fleet documents",
                 why,
@@ -84,22 +84,22 @@ impl Daemon {
         &self,
         claimed: &RolloutStatus,
         own: Option<&Bundle>,
-    ) -> Result<CommandTarget, Failure> {
+    ) -> Result<CommandTarget, CliError> {
         Ok(self.runtime.block_on(CommandTarget::look_up(&self.client, claimed, own))?)
     }
 
     /// Makes the agent reload its configuration.
-    pub(super) fn reload(&self) -> Result<ReloadOutcome, Failure> {
+    pub(super) fn reload(&self) -> Result<ReloadOutcome, CliError> {
         Ok(self.runtime.block_on(self.client.reload())?)
     }
 
     /// Submits a signed document. Returns whether it was new to the agent.
-    pub(super) fn submit_fact(&self, fact: &SignedFact) -> Result<bool, Failure> {
+    pub(super) fn submit_fact(&self, fact: &SignedFact) -> Result<bool, CliError> {
         Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
     /// Submits the policies and census that the agent lacks.
-    pub(super) fn submit_bundle(&self, bundle: &Bundle) -> Result<(), Failure> {
+    pub(super) fn submit_bundle(&self, bundle: &Bundle) -> Result<(), CliError> {
         let known = self.bundle()?.facts();
         for fact in bundle.facts() {
             if known.iter().all(|known| known.body != fact.body) {
@@ -111,9 +111,9 @@ impl Daemon {
 }
 
 /// One thread is enough, because requests are sequential.
-fn runtime() -> Result<Runtime, Failure> {
+fn runtime() -> Result<Runtime, CliError> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-        Failure::new(
+        CliError::new(
             Code::Local,
             "cannot talk to the agent",
             error.to_string(),
@@ -123,31 +123,31 @@ fn runtime() -> Result<Runtime, Failure> {
 }
 
 impl Recipient for Daemon {
-    type Error = Failure;
+    type Error = CliError;
 
-    fn trust(&mut self) -> Result<Vec<SignedFact>, Failure> {
+    fn trust(&mut self) -> Result<Vec<SignedFact>, CliError> {
         Ok(self.runtime.block_on(self.client.trust())?)
     }
 
-    fn missing(&mut self, digests: &[Digest]) -> Result<Vec<Digest>, Failure> {
+    fn missing(&mut self, digests: &[Digest]) -> Result<Vec<Digest>, CliError> {
         Ok(self.runtime.block_on(self.client.missing(digests))?)
     }
 
-    fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), Failure> {
+    fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), CliError> {
         let file = std::fs::File::open(path).map_err(|error| Problem::reading(path, &error))?;
         let file = tokio::fs::File::from_std(file);
         Ok(self.runtime.block_on(self.client.put_blob(blob.digest, blob.bytes, file))?)
     }
 
-    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Failure> {
+    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), CliError> {
         Ok(self.runtime.block_on(self.client.put_blobs(blobs))?)
     }
 
-    fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Failure> {
+    fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), CliError> {
         Ok(self.runtime.block_on(self.client.set_egress(release, permille, blobs))?)
     }
 
-    fn submit(&mut self, fact: &SignedFact) -> Result<bool, Failure> {
+    fn submit(&mut self, fact: &SignedFact) -> Result<bool, CliError> {
         self.submit_fact(fact)
     }
 }

@@ -328,7 +328,7 @@ fn silent_jurors(rollout: &RolloutStatus) -> String {
 fn describe_ballots(rollout: &RolloutStatus) -> String {
     let next = rollout.proposed.into_iter().chain([rollout.allowed]).find(|number| *number > rollout.open);
     let quorum = rollout.quorum.quorum;
-    let mut words = match next {
+    let mut text = match next {
         None => format!("{quorum} of {} jurors must agree to open more.", rollout.quorum.jurors),
         Some(next) => {
             let agree = rollout.ballots.iter().filter(|ballot| ballot.open >= next).count();
@@ -348,23 +348,23 @@ fn describe_ballots(rollout: &RolloutStatus) -> String {
         })
         .collect();
     if !stops.is_empty() {
-        words.push_str(&format!(
+        text.push_str(&format!(
             " {} of the {} needed say stop: {}.",
             stops.len(),
             rollout.quorum.faulty + 1,
             truncated_list(&stops, NODES_SHOWN)
         ));
     }
-    words
+    text
 }
 
 /// Groups the open nodes by vote.
 fn describe_votes(rollout: &RolloutStatus) -> Option<String> {
     let mut groups: BTreeMap<(u8, &str), Vec<String>> = BTreeMap::new();
     for vote in rollout.votes.iter().filter(|vote| vote.rank < rollout.open) {
-        let words = vote.state.map_or("without a vote", describe_vote);
+        let text = vote.state.map_or("without a vote", describe_vote);
         groups
-            .entry((sort_key(vote.state), words))
+            .entry((sort_key(vote.state), text))
             .or_default()
             .push(voter(vote.node, vote.state, &vote.note));
     }
@@ -373,9 +373,7 @@ fn describe_votes(rollout: &RolloutStatus) -> Option<String> {
     }
     let groups: Vec<String> = groups
         .into_iter()
-        .map(|((_, words), nodes)| {
-            format!("{} {words}: {}", nodes.len(), truncated_list(&nodes, NODES_SHOWN))
-        })
+        .map(|((_, text), nodes)| format!("{} {text}: {}", nodes.len(), truncated_list(&nodes, NODES_SHOWN)))
         .collect();
     Some(format!("Votes of the open nodes: {}.", groups.join("; ")))
 }
@@ -404,12 +402,12 @@ fn voter(node: NodeId, state: Option<VoteState>, note: &str) -> String {
 
 fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
     let tally = &rollout.tally;
-    let standing = match rollout.hold_left_ms {
+    let hold_text = match rollout.hold_left_ms {
         Some(ms) if !rollout.paused => format!("no progress for {} more", span(ms)),
         _ => format!("no progress for {} (this timer is paused)", seconds(rollout.plan.hold_s)),
     };
     format!(
-        "It would be stopped by {} ({} now), by {standing}, by {} saying so, or by an operator.",
+        "It would be stopped by {} ({} now), by {hold_text}, by {} saying so, or by an operator.",
         count(tally.stop_at, "bad node"),
         tally.bad,
         count(rollout.quorum.faulty + 1, "juror")

@@ -29,7 +29,7 @@ pub enum Code {
 
 /// Why a command failed. It has left nothing half-done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct CliError {
     /// What was attempted.
     pub what: String,
     pub why: String,
@@ -51,7 +51,7 @@ struct FailureView<'a> {
     code: u8,
 }
 
-impl Failure {
+impl CliError {
     pub fn new(code: Code, what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.into(), todo: todo.into(), code }
     }
@@ -71,13 +71,13 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}: {}\n  hint: {}", self.what, self.why, self.todo)
     }
 }
 
-impl From<Problem> for Failure {
+impl From<Problem> for CliError {
     fn from(problem: Problem) -> Self {
         let code = match problem.kind {
             ProblemKind::Usage => Code::Usage,
@@ -90,7 +90,7 @@ impl From<Problem> for Failure {
     }
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
         let code = match error.kind {
             ClientErrorKind::NotRunning | ClientErrorKind::NotPermitted | ClientErrorKind::AgentFailure => {

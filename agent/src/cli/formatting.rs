@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn bytes_keep_three_digits() {
-        for (number, words) in [
+        for (number, expected) in [
             (0, "0 B"),
             (999, "999 B"),
             (1_000, "1.00 kB"),
@@ -110,13 +110,13 @@ mod tests {
             (20_123_456, "20.1 MB"),
             (u64::MAX, "18.4 EB"),
         ] {
-            assert_eq!(bytes(number), words);
+            assert_eq!(bytes(number), expected);
         }
     }
 
     #[test]
     fn spans_use_the_units_that_fit() {
-        for (ms, words) in [
+        for (ms, expected) in [
             (850, "850 ms"),
             (2_500, "2.5 s"),
             (90_000, "90 s"),
@@ -125,7 +125,7 @@ mod tests {
             (8_000_000, "2 h 13 min"),
             (864_000_000, "10 days"),
         ] {
-            assert_eq!(span(ms), words);
+            assert_eq!(span(ms), expected);
         }
         assert_eq!(when(100, 40), "in 60 s");
         assert_eq!(when(40, 100), "60 s ago");

@@ -11,7 +11,7 @@ use libp2p::identity::ed25519;
 use libp2p::{PeerId, identity};
 use serde::Serialize;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use super::screen::{CommandOutput, Screen};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
@@ -37,7 +37,7 @@ struct Identity {
     made: bool,
 }
 
-pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     // Parent folders keep the default mode, because services of other users must traverse them.
     args.data
         .parent()
@@ -45,12 +45,12 @@ pub(super) fn run(args: &IdentityArgs, screen: Screen) -> Result<CommandOutput, 
         .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&args.data))
         .map_err(|error| Problem::writing(&args.data, &error))?;
     let key_file = args.data.join(KEY_FILE);
-    let (key, made) = keys::read_or_make(&key_file)?;
-    let identity = Identity { node: key.public(), peer: peer_id(&key), key_file, made };
+    let (key, is_new) = keys::read_or_make(&key_file)?;
+    let identity = Identity { node: key.public(), peer: peer_id(&key), key_file, made: is_new };
     let mut text = String::new();
     let _ = writeln!(text, "node  {}", screen.strong(&identity.node.to_string()));
     let _ = writeln!(text, "peer  {}", identity.peer);
-    if made {
+    if is_new {
         let _ = writeln!(text, "made  {}", identity.key_file.display());
     }
     Ok(CommandOutput::new(text, &identity))

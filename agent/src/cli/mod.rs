@@ -34,7 +34,7 @@ use clap::{Parser, Subcommand};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-pub use failure::{Code, Failure};
+pub use failure::{CliError, Code};
 use groundswell_agent::service::SHIM_COMMAND;
 use screen::Screen;
 
@@ -115,7 +115,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(verb: Verb, screen: Screen) -> Result<ExitCode, Failure> {
+fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
     let answer = match verb {
         Verb::Fleet(verb) => fleet::run(verb, screen)?,
         Verb::Identity(args) => identity::run(&args, screen)?,

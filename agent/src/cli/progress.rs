@@ -16,12 +16,12 @@ const BYTES: &str = "{msg} {spinner} {bytes}";
 const STEPS: &str = "[{bar:24}] {pos}/{len} {msg} {elapsed}";
 
 /// A progress bar that is cleared on drop.
-pub(super) struct Progress {
+pub(super) struct ProgressDisplay {
     enabled: bool,
-    state: RefCell<State>,
+    state: RefCell<BarState>,
 }
 
-struct State {
+struct BarState {
     bar: ProgressBar,
     label: String,
     began: Instant,
@@ -29,11 +29,11 @@ struct State {
     deadline: Option<Instant>,
 }
 
-impl Progress {
+impl ProgressDisplay {
     pub(super) fn new(screen: Screen) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         let state =
-            State { bar, label: String::new(), began: Instant::now(), visible: false, deadline: None };
+            BarState { bar, label: String::new(), began: Instant::now(), visible: false, deadline: None };
         Self { enabled: screen.shows_progress(), state: RefCell::new(state) }
     }
 
@@ -84,7 +84,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressDisplay {
     fn drop(&mut self) {
         self.state.borrow().bar.finish_and_clear();
     }
@@ -114,13 +114,13 @@ mod tests {
 
     #[test]
     fn estimate_never_exceeds_the_deadline() {
-        for (estimate, bound, words) in [
+        for (estimate, bound, expected) in [
             (1680, Some(40), "at most 40s"),
             (0, Some(40), "at most 40s"),
             (9, Some(40), "9s"),
             (1680, None, "28m"),
         ] {
-            assert_eq!(time_left(Duration::from_secs(estimate), bound.map(Duration::from_secs)), words);
+            assert_eq!(time_left(Duration::from_secs(estimate), bound.map(Duration::from_secs)), expected);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::Args;
 
 use super::daemon::SocketArgs;
-use super::failure::Failure;
+use super::failure::CliError;
 use super::screen::{CommandOutput, Screen};
 
 /// Reloads the agent's configuration without a restart
@@ -21,7 +21,7 @@ pub(super) struct ReloadArgs {
     socket: SocketArgs,
 }
 
-pub(super) fn run(args: &ReloadArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ReloadArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let reloaded = args.socket.daemon()?.reload()?;
     let mut text = String::new();
     if reloaded.changed.is_empty() && reloaded.restart.is_empty() {

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::check;
 use super::daemon::SocketArgs;
 use super::explain::explain;
-use super::failure::{Code, Failure};
+use super::failure::{CliError, Code};
 use super::operator::{ConsoleOperator, OperatorArgs};
 use super::screen::Screen;
 use crate::console::{self, ConsoleOptions};
@@ -113,7 +113,7 @@ pub(super) struct DemoServiceArgs {
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the agent until it is signalled to stop, or performs `--check`.
-pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, Failure> {
+pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliError> {
     if args.check {
         return screen.print(&check::run(&args.config, screen)?);
     }
@@ -126,9 +126,9 @@ pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, Failur
 }
 
 /// A multi-threaded runtime. `what` completes the error message "cannot ...".
-pub(super) fn runtime(what: &str) -> Result<Runtime, Failure> {
+pub(super) fn runtime(what: &str) -> Result<Runtime, CliError> {
     Builder::new_multi_thread().enable_all().build().map_err(|error| {
-        Failure::new(
+        CliError::new(
             Code::Local,
             format!("cannot {what}"),
             error.to_string(),
@@ -137,12 +137,12 @@ pub(super) fn runtime(what: &str) -> Result<Runtime, Failure> {
     })
 }
 
-fn agent_failure(error: &AgentError, config: &Path) -> Failure {
+fn agent_failure(error: &AgentError, config: &Path) -> CliError {
     let what = "cannot run the agent";
     if let Some(folder) = used_folder(error, config) {
         let why = format!("another agent uses the data folder {}", folder.display());
         let todo = "stop that agent, or give this one a `data` folder of its own, and with it an identity of its own";
-        return Failure::new(Code::Local, what, why, todo);
+        return CliError::new(Code::Local, what, why, todo);
     }
     let (code, todo) = match error {
         AgentError::Documents(problem) => return problem.clone().into(),
@@ -166,7 +166,7 @@ fn agent_failure(error: &AgentError, config: &Path) -> Failure {
         }
         _ => (Code::Local, "check the disk, its permissions and its free space, and start again"),
     };
-    Failure::new(code, what, error.to_string(), todo)
+    CliError::new(code, what, error.to_string(), todo)
 }
 
 /// The data folder, if another agent is using it. A second agent fails on the port or socket first, which hides the
@@ -182,7 +182,7 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
     }
 }
 
-pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, Failure> {
+pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, CliError> {
     let has_trusted = Rc::new(Cell::new(false));
     let operator = ConsoleOperator::new(&args.operator, &has_trusted)?;
     let options = ConsoleOptions {
@@ -196,13 +196,13 @@ pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, Failure> {
         args.operator.warn_unverified(false);
     }
     shown.map_err(|error| {
-        Failure::new(Code::Local, "cannot show the console", error.to_string(), "run it in a terminal")
+        CliError::new(Code::Local, "cannot show the console", error.to_string(), "run it in a terminal")
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// The exit code reflects whether all of the demo's checks passed.
-pub(super) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, Failure> {
+pub(super) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, CliError> {
     let passed = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
 }
@@ -214,9 +214,9 @@ pub(super) fn exec_service(program: impl IntoIterator<Item = OsString>) -> ExitC
     ExitCode::from(NOT_EXECUTED)
 }
 
-pub(super) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, Failure> {
+pub(super) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, CliError> {
     demo::service::run(&args.directory).map_err(|error| {
-        Failure::new(
+        CliError::new(
             Code::Local,
             "cannot run the demo's service",
             error.to_string(),

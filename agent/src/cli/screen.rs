@@ -8,7 +8,7 @@ use ratatui::text::Span;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::failure::{Code, Failure};
+use super::failure::{CliError, Code};
 
 /// The only escape codes allowed in output.
 const COLOURS: [&str; 6] = ["\u{1b}[0m", "\u{1b}[1m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
@@ -67,11 +67,11 @@ impl Screen {
     }
 
     /// A closed pipe is not an error.
-    pub(super) fn print(self, answer: &CommandOutput) -> Result<ExitCode, Failure> {
+    pub(super) fn print(self, answer: &CommandOutput) -> Result<ExitCode, CliError> {
         let text = if self.json { format!("{:#}\n", answer.json) } else { sanitise(&answer.human) };
         let mut out = io::stdout().lock();
         match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::new(
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::new(
                 Code::Local,
                 "cannot print the output",
                 error.to_string(),

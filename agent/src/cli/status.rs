@@ -13,7 +13,7 @@ use groundswell_protocol::rollout::quorum::Quorum;
 use super::clock;
 use super::daemon::SocketArgs;
 use super::explain::{describe_error, missing_lines};
-use super::failure::Failure;
+use super::failure::CliError;
 use super::formatting::{bar, bytes, count, span, thousandths, when};
 use super::screen::{CommandOutput, Screen, table};
 use groundswell_agent::control::api::{AgentStatus, FetchMethod, SwarmView, WrittenView};
@@ -41,7 +41,7 @@ pub(super) struct StatusArgs {
     all: bool,
 }
 
-pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let status = args.socket.daemon()?.status()?;
     let most = if args.all { usize::MAX } else { MEMBERS_SHOWN };
     Ok(CommandOutput::new(render(&status, most, screen, clock::now()), &status))
@@ -406,11 +406,11 @@ mod tests {
             referred: 3,
         };
         let spent = EgressReport { sent_bytes: 2_110_000, left_bytes: 0, beyond_bytes: 10_000, ..budget };
-        let words = swarm_lines(
+        let rendered = swarm_lines(
             &SwarmView { egress: vec![budget, spent], ..SwarmView::default() },
             Screen::new(true),
         );
-        let lines: Vec<&str> = words.lines().collect();
+        let lines: Vec<&str> = rendered.lines().collect();
         assert_eq!(
             lines,
             [
@@ -429,43 +429,40 @@ mod tests {
         let paths = ["data.db", "uploads"].map(str::to_owned).to_vec();
         let component = node.components[0].component.clone();
         let written = WrittenView { component, tree: active.tree, paths, count: 5 };
-        let words = describe_written_files(&written, &node);
+        let text = describe_written_files(&written, &node);
         let start = format!("{} {} writes into", written.component, active.version);
-        assert!(words.starts_with(&start), "{words}");
-        assert!(
-            words.contains("data.db, uploads and 3 more") && words.contains("STATE_DIRECTORY"),
-            "{words}"
-        );
+        assert!(text.starts_with(&start), "{text}");
+        assert!(text.contains("data.db, uploads and 3 more") && text.contains("STATE_DIRECTORY"), "{text}");
         node.components.clear();
         assert!(describe_written_files(&written, &node).contains(&active.tree.short()));
     }
 
     #[test]
     fn background_limit_is_shown_when_enabled() {
-        let say = |others_send, bytes_per_second| {
+        let describe = |others_send, bytes_per_second| {
             let courtesy = Some(BackgroundLimitView { others_send, bytes_per_second });
             swarm_lines(&SwarmView { courtesy, ..SwarmView::default() }, Screen::new(true))
         };
         assert_eq!(
-            say(true, Some(209_000)),
+            describe(true, Some(209_000)),
             "yields  other programs send   209 kB a second left for transfers\n"
         );
         assert_eq!(
-            say(false, Some(3_900_000)),
+            describe(false, Some(3_900_000)),
             "yields  no other program sends   3.90 MB a second left for transfers\n"
         );
-        assert!(say(false, None).contains("name it with transfer.interface"));
+        assert!(describe(false, None).contains("name it with transfer.interface"));
         assert_eq!(swarm_lines(&SwarmView::default(), Screen::new(true)), "");
     }
 
     #[test]
     fn fault_tolerance_is_described_for_every_jury_size() {
-        let say = |jurors| guarantee(&Quorum::of(jurors));
-        assert_eq!(say(1), "1 juror: local revert only, nobody else judges");
-        assert_eq!(say(2), "2 jurors: both needed");
-        assert_eq!(say(3), "3 jurors, 2 must agree: one crash is tolerated, no liar");
-        assert_eq!(say(5), "5 jurors, 4 must agree: one liar or crash is tolerated");
-        assert_eq!(say(12), "12 jurors, 8 must agree: 3 may lie, 4 may be gone");
+        let describe = |jurors| guarantee(&Quorum::of(jurors));
+        assert_eq!(describe(1), "1 juror: local revert only, nobody else judges");
+        assert_eq!(describe(2), "2 jurors: both needed");
+        assert_eq!(describe(3), "3 jurors, 2 must agree: one crash is tolerated, no liar");
+        assert_eq!(describe(5), "5 jurors, 4 must agree: one liar or crash is tolerated");
+        assert_eq!(describe(12), "12 jurors, 8 must agree: 3 may lie, 4 may be gone");
     }
 
     #[test]
@@ -484,7 +481,7 @@ mod tests {
         let RolloutStatus { component, rollout, .. } = sample::rollout("py", 1);
         let choices =
             vec![FetchChoiceView { component, rollout, method: FetchMethod::Chunks, why: String::new() }; 5];
-        let words = swarm_lines(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
-        assert!(words.ends_with("and 2 more: --json shows them\n"), "{words}");
+        let lines = swarm_lines(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
+        assert!(lines.ends_with("and 2 more: --json shows them\n"), "{lines}");
     }
 }

@@ -105,8 +105,8 @@ fn handle_step(model: &mut Model, queue: &mut CommandQueue, step: CommandStep) {
                 model.notify(&format!("{}: {}", problem.what, problem.why), true);
             }
         }
-        CommandStep::Finished(Ok(words)) => model.notify(&words, false),
-        CommandStep::Finished(Err(words)) => model.notify(&words, true),
+        CommandStep::Finished(Ok(message)) => model.notify(&message, false),
+        CommandStep::Finished(Err(message)) => model.notify(&message, true),
     }
 }
 

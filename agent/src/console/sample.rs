@@ -189,8 +189,8 @@ impl SampleFleet {
         if settled {
             events.extend(if rollout.tally.bad > 0 { stop(rollout) } else { open_next(rollout) });
         }
-        let mine = rollout.votes.iter().find(|vote| Some(vote.rank) == rollout.my_rank);
-        rollout.my_stage = match mine.and_then(|vote| vote.state) {
+        let own_vote = rollout.votes.iter().find(|vote| Some(vote.rank) == rollout.my_rank);
+        rollout.my_stage = match own_vote.and_then(|vote| vote.state) {
             None => Stage::Fetching,
             Some(VoteState::Trying) => Stage::Trial,
             Some(VoteState::Healthy) => Stage::Healthy,

@@ -23,7 +23,7 @@ use groundswell_release::tree_files::Directory;
 
 /// How hard to try for a small delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Effort {
+pub enum DeltaEffort {
     /// Favour speed.
     Fast,
     /// Favour size.
@@ -33,7 +33,7 @@ pub enum Effort {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiffSettings {
-    pub effort: Effort,
+    pub effort: DeltaEffort,
     /// `None` uses all processors.
     pub threads: Option<usize>,
     /// Memory limit for applying the delta. `None` uses the engine's default.
@@ -45,8 +45,8 @@ impl DiffSettings {
         let defaults = Options::default();
         Options {
             effort: match self.effort {
-                Effort::Fast => groundswell_delta::Effort::Fast,
-                Effort::Best => groundswell_delta::Effort::Best,
+                DeltaEffort::Fast => groundswell_delta::Effort::Fast,
+                DeltaEffort::Best => groundswell_delta::Effort::Best,
             },
             threads: self.threads.unwrap_or_else(memory::threads),
             container_memory_bytes: self.apply_memory_bytes.unwrap_or(defaults.container_memory_bytes),

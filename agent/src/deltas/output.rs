@@ -36,8 +36,8 @@ impl NewFile {
     /// replaced atomically.
     pub fn begin(target: &Path, replaces: bool, mode: u32) -> Result<Self, Problem> {
         check_vacant(target, replaces)?;
-        let made = open_tmpfile(parent(target), mode).map(|file| (file, None));
-        let (file, hidden) = made
+        let created = open_tmpfile(parent(target), mode).map(|file| (file, None));
+        let (file, hidden) = created
             .or_else(|_| open_hidden(parent(target), mode).map(|(file, name)| (file, Some(name))))
             .map_err(|error| Problem::writing(target, &error))?;
         let out = BufWriter::with_capacity(BUFFER_BYTES, file);
@@ -170,13 +170,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let target = dir.path().join("file");
         let (file, name) = open_hidden(dir.path(), 0o644).expect("named");
-        let made = NewFile {
+        let new_file = NewFile {
             target: target.clone(),
             replaces: false,
             out: BufWriter::new(file),
             hidden: Some(name),
         };
-        made.finish().expect("finish");
+        new_file.finish().expect("finish");
         assert_eq!(names(dir.path()), ["file"]);
     }
 }

@@ -155,8 +155,8 @@ pub(crate) fn is_running(pid: u32) -> bool {
 /// Waits for the demo service in this slot and returns its pid.
 pub(crate) async fn service_in(slot: &Path) -> u32 {
     let runs_there = |pid: &u32| {
-        let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let second = words.split(|byte| *byte == 0).nth(1).unwrap_or_default();
+        let argv = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let second = argv.split(|byte| *byte == 0).nth(1).unwrap_or_default();
         second == b"demo-service"
             && std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == slot)
     };

@@ -37,8 +37,8 @@ impl RunningProbe {
     }
 }
 
-fn command(words: &[&str]) -> Probe {
-    let command = words.iter().map(|word| (*word).to_owned()).collect();
+fn command(argv: &[&str]) -> Probe {
+    let command = argv.iter().map(|word| (*word).to_owned()).collect();
     let action = ProbeAction::Exec { command };
     Probe { period_ms: 100, timeout_ms: 5_000, failure_threshold: 2, ..Probe::new(action) }
 }
@@ -60,14 +60,14 @@ fn slot() -> TempDir {
 async fn exec_probe_gets_the_service_address_and_state_folder() {
     let slot = slot();
     let folders = Folders::of(slot.path(), "web");
-    let words = "$SWELL_PORT $SWELL_ADDRESS $STATE_DIRECTORY";
+    let text = "$SWELL_PORT $SWELL_ADDRESS $STATE_DIRECTORY";
     let expected = format!("81 [::1]:81 {}", folders.state.display());
     let subject = ProbeTarget {
         addresses: vec!["[::]:81".parse().expect("address")],
         folders: Some(folders),
         ..in_slot(slot.path())
     };
-    let probe = shell(&format!("test \"{words}\" = \"{expected}\""));
+    let probe = shell(&format!("test \"{text}\" = \"{expected}\""));
     RunningProbe::start(probe, subject).until(Health::Healthy).await;
 }
 

@@ -14,7 +14,7 @@ use super::body;
 use super::budget::WorkBudget;
 use super::files::{File, FilesByDigest};
 use super::framing::ParsedDelta;
-use super::plan::Group;
+use super::plan::PlannedGroup;
 use super::splitter::FileSplitter;
 
 /// Builds and returns the tree with digest `expected`. Each file is verified before it is finished, but the caller must
@@ -53,12 +53,12 @@ pub(crate) fn write_tree<D: ReadAt + ?Sized>(
 
 fn write_directories_and_links(new: &Tree, new_files: &mut impl WriteTree) -> Result<(), ApplyError> {
     for entry in new.entries() {
-        let made = match &entry.kind {
+        let result = match &entry.kind {
             EntryKind::Directory => new_files.directory(&entry.path, entry.private),
             EntryKind::Symlink { target } => new_files.symlink(&entry.path, target),
             EntryKind::File { .. } => Ok(()),
         };
-        made.map_err(|error| Reason::Write(error).at(&entry.path))?;
+        result.map_err(|error| Reason::Write(error).at(&entry.path))?;
     }
     Ok(())
 }
@@ -113,7 +113,7 @@ pub(crate) fn write_groups<D: ReadAt + ?Sized>(
     scratch: &dyn Scratch,
     is_wanted: &dyn Fn(&Hash) -> bool,
 ) -> Result<(), ApplyError> {
-    let wanted = |group: &Group| opened.makes_any(group, is_wanted);
+    let wanted = |group: &PlannedGroup| opened.makes_any(group, is_wanted);
     let mut work = WorkBudget::new(old, &opened.new);
     for group in opened.plan.iter().filter(|group| wanted(group)) {
         work.spend(group.source_bytes(old))?;
@@ -129,7 +129,7 @@ type GroupError = (Option<TreePath>, Reason);
 
 fn write_group<D: ReadAt + ?Sized>(
     opened: &ParsedDelta<'_, D>,
-    (group, body): (&Group, &Subrange<&D>),
+    (group, body): (&PlannedGroup, &Subrange<&D>),
     old: &Tree,
     old_files: &impl ReadTree,
     new_files: &mut impl WriteTree,

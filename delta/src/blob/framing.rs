@@ -15,7 +15,7 @@ use crate::tree::{Tree, TreeError};
 use super::body;
 use super::budget::WorkBudget;
 use super::files::{File, files};
-use super::plan::{self, Group};
+use super::plan::{self, PlannedGroup};
 
 pub const DELTA_MAGIC: [u8; 6] = *b"GSDELT";
 /// The format that this crate writes and reads.
@@ -38,7 +38,7 @@ pub(super) fn write_header(old: &Tree, new: &Tree, out: &mut impl Write) -> io::
 pub(super) fn write_trailer(
     old: &Tree,
     new: &Tree,
-    plan: &[Group],
+    plan: &[PlannedGroup],
     options: &Options,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -59,7 +59,7 @@ pub(super) fn write_trailer(
 pub(crate) struct ParsedDelta<'a, D: ?Sized> {
     delta: &'a D,
     pub(crate) new: Tree,
-    pub(crate) plan: Vec<Group>,
+    pub(crate) plan: Vec<PlannedGroup>,
     pub(crate) container_memory_bytes: u64,
     /// The index and the plan.
     pub(super) parts: [TrailerPart; 2],
@@ -92,22 +92,22 @@ impl<'a, D: ReadAt + ?Sized> ParsedDelta<'a, D> {
 
     /// The new files that no group makes: an old file has their content, or they are empty.
     pub(crate) fn copies(&self) -> impl Iterator<Item = File<'_>> {
-        let mut is_made = vec![false; self.new.entries().len()];
+        let mut is_built = vec![false; self.new.entries().len()];
         for at in self.plan.iter().flat_map(|group| &group.files) {
-            if let Some(is_made) = is_made.get_mut(*at as usize) {
-                *is_made = true;
+            if let Some(is_built) = is_built.get_mut(*at as usize) {
+                *is_built = true;
             }
         }
-        files(&self.new).filter(move |file| is_made.get(file.at as usize) == Some(&false))
+        files(&self.new).filter(move |file| is_built.get(file.at as usize) == Some(&false))
     }
 
     /// Whether a group makes any file whose content is wanted.
-    pub(crate) fn makes_any(&self, group: &Group, is_wanted: &dyn Fn(&Hash) -> bool) -> bool {
+    pub(crate) fn makes_any(&self, group: &PlannedGroup, is_wanted: &dyn Fn(&Hash) -> bool) -> bool {
         group.files(&self.new).any(|file| is_wanted(file.digest))
     }
 
     /// The groups and their bodies, in order.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&Group, Subrange<&'a D>)> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (&PlannedGroup, Subrange<&'a D>)> {
         self.plan.iter().scan(HEADER_BYTES, |start, group| {
             let body = Subrange::new(self.delta, *start, group.bytes)?;
             *start += group.bytes;
@@ -215,7 +215,7 @@ impl Trailer {
     }
 
     /// The bodies must exactly fill the space between the header and the index.
-    fn check_bodies(&self, plan: &[Group]) -> Result<(), Reason> {
+    fn check_bodies(&self, plan: &[PlannedGroup]) -> Result<(), Reason> {
         let end = plan.iter().try_fold(HEADER_BYTES, |end, group| end.checked_add(group.bytes));
         if end != Some(self.index_start) {
             return Err(Reason::Malformed("its body sizes do not add up"));

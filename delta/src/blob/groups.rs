@@ -58,7 +58,7 @@ pub(super) fn group_files<'a, E>(
 
 /// Files with the same extension compress well together.
 fn extension<'a>(file: &File<'a>) -> &'a str {
-    file.entry.path.name().rsplit_once('.').map_or("", |(_, sort)| sort)
+    file.entry.path.name().rsplit_once('.').map_or("", |(_, suffix)| suffix)
 }
 
 impl<'a> FileGroup<'a> {

@@ -10,7 +10,7 @@ use crate::tree::Tree;
 
 use super::base::Base;
 use super::framing::{DELTA_VERSION, ParsedDelta, target_digest};
-use super::plan::{Group, GroupKind};
+use super::plan::{GroupKind, PlannedGroup};
 
 /// Parses every group, and applies it to count predictions.
 pub(crate) fn inspect(
@@ -48,10 +48,10 @@ pub(crate) fn inspect(
     Ok(inspector.finish(delta.size(), subject, DELTA_VERSION, old.bytes(), opened.new.bytes())?)
 }
 
-fn output_bytes(group: &Group, new: &Tree) -> u64 {
+fn output_bytes(group: &PlannedGroup, new: &Tree) -> u64 {
     group.files(new).map(|file| file.bytes).sum()
 }
 
-fn read(group: &Group, body: &Subrange<&dyn ReadAt>, old: &Tree, new: &Tree) -> Result<Body, Reason> {
+fn read(group: &PlannedGroup, body: &Subrange<&dyn ReadAt>, old: &Tree, new: &Tree) -> Result<Body, Reason> {
     Body::read_all(body, group.source_bytes(old), output_bytes(group, new))
 }

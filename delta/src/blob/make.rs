@@ -13,7 +13,7 @@ use super::base::Base;
 use super::budget::WorkBudget;
 use super::files::{File, files};
 use super::groups::{FileGroup, group_files};
-use super::plan::{Group, GroupKind};
+use super::plan::{GroupKind, PlannedGroup};
 use super::sources::choose;
 use super::{body, framing};
 
@@ -91,7 +91,7 @@ struct DeltaWriter<'a, O, N, W> {
     new_files: &'a N,
     options: &'a Options,
     out: HashingWriter<W>,
-    plan: Vec<Group>,
+    plan: Vec<PlannedGroup>,
     summary: DeltaSummary,
     work: WorkBudget,
 }
@@ -114,7 +114,7 @@ impl<O: ReadTree, N: ReadTree, W: Write> DeltaWriter<'_, O, N, W> {
         self.summary.new_files += row.files.len() as u64 - patched;
         let kind = if is_new { GroupKind::Whole } else { GroupKind::Patch { sources } };
         let files = row.files.iter().map(|file| file.at).collect();
-        self.plan.push(Group { kind, files, bytes: body.len() as u64 });
+        self.plan.push(PlannedGroup { kind, files, bytes: body.len() as u64 });
         Ok(())
     }
 
@@ -132,7 +132,7 @@ impl<O: ReadTree, N: ReadTree, W: Write> DeltaWriter<'_, O, N, W> {
         sources: &[File<'_>],
         on_progress: &mut dyn FnMut(u64),
     ) -> Result<Vec<u8>, DiffError> {
-        let made = match &group.files[..] {
+        let encoded = match &group.files[..] {
             [alone] if alone.bytes > LOADED_BYTES_MAX => {
                 let new = self.open_verified(alone)?;
                 for source in sources {
@@ -148,7 +148,7 @@ impl<O: ReadTree, N: ReadTree, W: Write> DeltaWriter<'_, O, N, W> {
                 body::make(&old, &load(self.new_files, &group.files)?, self.options, on_progress)
             }
         };
-        made.map_err(DiffError::Write)
+        encoded.map_err(DiffError::Write)
     }
 
     /// Opens a new file and verifies it against its tree.

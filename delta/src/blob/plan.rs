@@ -13,7 +13,7 @@ const NUMBER_BYTES_MAX: u32 = 10;
 
 /// New files that one body makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Group {
+pub(crate) struct PlannedGroup {
     pub(crate) kind: GroupKind,
     /// Entries of the new tree.
     pub(crate) files: Vec<u32>,
@@ -32,7 +32,7 @@ pub(crate) enum GroupKind {
     Whole,
 }
 
-impl Group {
+impl PlannedGroup {
     /// The old files that a patch is made from.
     pub(crate) fn sources(&self) -> &[u32] {
         match &self.kind {
@@ -53,7 +53,7 @@ impl Group {
     }
 }
 
-pub(crate) fn encode(groups: &[Group]) -> Vec<u8> {
+pub(crate) fn encode(groups: &[PlannedGroup]) -> Vec<u8> {
     let mut out = Vec::new();
     put(groups.len() as u64, &mut out);
     let (mut new, mut old) = (0, 0);
@@ -73,7 +73,7 @@ pub(crate) fn encode(groups: &[Group]) -> Vec<u8> {
 }
 
 /// Decodes an untrusted plan. Every entry must be a file of its tree, and no new file may appear twice.
-pub(crate) fn decode(mut bytes: &[u8], old: &Tree, new: &Tree) -> Result<Vec<Group>, Reason> {
+pub(crate) fn decode(mut bytes: &[u8], old: &Tree, new: &Tree) -> Result<Vec<PlannedGroup>, Reason> {
     let count = take_count(&mut bytes)?;
     let mut groups = Vec::new();
     let (mut new_at, mut old_at) = (0, 0);
@@ -98,7 +98,7 @@ pub(crate) fn decode(mut bytes: &[u8], old: &Tree, new: &Tree) -> Result<Vec<Gro
             WHOLE => GroupKind::Whole,
             _ => return Err(Reason::Malformed("its plan has a group of an unknown kind")),
         };
-        groups.push(Group { kind, files, bytes: take(&mut bytes)? });
+        groups.push(PlannedGroup { kind, files, bytes: take(&mut bytes)? });
     }
     if !bytes.is_empty() {
         return Err(Reason::Malformed("bytes follow its plan"));
@@ -139,14 +139,14 @@ fn put(mut number: u64, out: &mut Vec<u8>) {
 
 fn take(bytes: &mut &[u8]) -> Result<u64, Reason> {
     let mut number = 0_u64;
-    for place in 0..NUMBER_BYTES_MAX {
+    for index in 0..NUMBER_BYTES_MAX {
         let (byte, rest) = bytes.split_first().ok_or(Reason::Malformed("its plan ends too early"))?;
         *bytes = rest;
         let part = u64::from(byte & 127);
-        if (part << (7 * place)) >> (7 * place) != part {
+        if (part << (7 * index)) >> (7 * index) != part {
             break;
         }
-        number |= part << (7 * place);
+        number |= part << (7 * index);
         if byte & 128 == 0 {
             return Ok(number);
         }

@@ -62,10 +62,10 @@ impl<'a, W: WriteTree, I: Iterator<Item = File<'a>>> FileSplitter<'a, W, I> {
         let Some(open) = self.open.take_if(|open| open.out.bytes() == open.file.bytes) else {
             return Ok(());
         };
-        let (made, promised) = (open.out.digest(), *open.file.digest);
-        if made != promised {
+        let (actual, promised) = (open.out.digest(), *open.file.digest);
+        if actual != promised {
             self.open = Some(open);
-            return Err(Reason::Content { made, promised });
+            return Err(Reason::Content { made: actual, promised });
         }
         self.into.finish(open.out.into_inner()).map_err(Reason::Write)
     }

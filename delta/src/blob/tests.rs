@@ -12,7 +12,7 @@ use crate::{
     apply_tree, build_from_chunks, chunks, diff_trees, scan, verify,
 };
 
-use super::plan::{self, Group, GroupKind};
+use super::plan::{self, GroupKind, PlannedGroup};
 use super::{DELTA_MAGIC, body, files, framing};
 
 /// Encodes a body with an empty base.
@@ -22,7 +22,7 @@ fn compress(bytes: &[u8]) -> Result<Vec<u8>, std::convert::Infallible> {
 }
 
 /// Two versions and the delta between them.
-struct Release {
+struct DeltaFixture {
     old: MemoryTree,
     old_tree: Tree,
     new: MemoryTree,
@@ -31,7 +31,7 @@ struct Release {
     summary: DeltaSummary,
 }
 
-impl Release {
+impl DeltaFixture {
     fn new(old: MemoryTree, new: MemoryTree) -> Self {
         let (old_tree, new_tree) = (scan(&old).unwrap(), scan(&new).unwrap());
         let mut delta = Vec::new();
@@ -45,26 +45,26 @@ impl Release {
         Self { old, old_tree, new, new_tree, delta, summary }
     }
 
-    fn apply(&self, delta: &[u8], made: &mut MemoryTree) -> Result<Tree, ApplyError> {
+    fn apply(&self, delta: &[u8], output: &mut MemoryTree) -> Result<Tree, ApplyError> {
         let expected = self.new_tree.digest();
         let limits = Limits::default();
-        apply_tree(&self.old_tree, &self.old, delta, &expected, made, &ScratchMemory, &limits)
+        apply_tree(&self.old_tree, &self.old, delta, &expected, output, &ScratchMemory, &limits)
     }
 
     /// Applies the delta and verifies the result.
     fn check(&self) {
-        let mut made = MemoryTree::default();
-        let tree = self.apply(&self.delta, &mut made).unwrap();
+        let mut output = MemoryTree::default();
+        let tree = self.apply(&self.delta, &mut output).unwrap();
         assert_eq!(tree, self.new_tree);
-        assert_eq!(made.entries, self.new.entries);
-        verify(&tree, &made).unwrap();
+        assert_eq!(output.entries, self.new.entries);
+        verify(&tree, &output).unwrap();
     }
 
     /// Asserts that the delta fails without finishing a wrong file.
     fn refused(&self, delta: &[u8]) -> ApplyError {
-        let mut made = MemoryTree::default();
-        let error = self.apply(delta, &mut made).unwrap_err();
-        for (path, thing) in &made.entries {
+        let mut output = MemoryTree::default();
+        let error = self.apply(delta, &mut output).unwrap_err();
+        for (path, thing) in &output.entries {
             assert_eq!(self.new.entries.get(path), Some(thing), "{path}");
         }
         error
@@ -75,7 +75,7 @@ impl Release {
         framing::ParsedDelta::read(&self.old_tree, &self.delta, &expected, &Limits::default()).unwrap()
     }
 
-    fn plan(&self) -> Vec<Group> {
+    fn plan(&self) -> Vec<PlannedGroup> {
         self.opened().plan
     }
 
@@ -86,7 +86,7 @@ impl Release {
         let mut plan = Vec::new();
         for (kind, files, body) in groups {
             delta.extend_from_slice(&body);
-            plan.push(Group { kind, files, bytes: body.len() as u64 });
+            plan.push(PlannedGroup { kind, files, bytes: body.len() as u64 });
         }
         framing::write_trailer(&self.old_tree, &self.new_tree, &plan, &Options::default(), &mut delta)
             .unwrap();
@@ -100,7 +100,7 @@ fn noise(seed: u8, bytes: usize) -> Vec<u8> {
     out
 }
 
-fn sample() -> Release {
+fn sample() -> DeltaFixture {
     let binary = noise(1, 300_000);
     let mut edited = binary.clone();
     edited.splice(1000..1000, noise(2, 50));
@@ -113,7 +113,7 @@ fn sample() -> Release {
         .with("text", "hello")
         .with("empty", "")
         .with_link("bin/tool", "tool-1.3");
-    Release::new(old, new)
+    DeltaFixture::new(old, new)
 }
 
 #[test]
@@ -124,19 +124,19 @@ fn a_delta_rebuilds_the_new_tree() {
     assert!(summary.bytes < 1500, "{} bytes", summary.bytes);
     let files = (summary.reused_files, summary.patched_files, summary.new_files);
     assert_eq!(files, (2, 1, 1));
-    assert_eq!(Release::new(release.old.clone(), release.new.clone()).delta, release.delta);
+    assert_eq!(DeltaFixture::new(release.old.clone(), release.new.clone()).delta, release.delta);
 }
 
 #[test]
 fn deltas_from_and_to_the_empty_tree_round_trip() {
-    Release::new(MemoryTree::default(), sample().new).check();
-    Release::new(sample().old, MemoryTree::default()).check();
-    Release::new(MemoryTree::default(), MemoryTree::default()).check();
+    DeltaFixture::new(MemoryTree::default(), sample().new).check();
+    DeltaFixture::new(sample().old, MemoryTree::default()).check();
+    DeltaFixture::new(MemoryTree::default(), MemoryTree::default()).check();
 }
 
 #[test]
 fn a_file_unlike_all_others_costs_no_more_than_itself() {
-    let release = Release::new(
+    let release = DeltaFixture::new(
         MemoryTree::default().with("f", noise(1, 3000)),
         MemoryTree::default().with("f", noise(2, 3000)),
     );
@@ -162,10 +162,10 @@ fn another_old_or_new_tree_is_refused_before_writing() {
     let digest = release.new_tree.digest();
     let mut begun = 0;
     let mut apply = |old: &Tree, expected: &Hash, limits: &Limits| {
-        let mut made = MemoryTree::default();
+        let mut output = MemoryTree::default();
         let delta = &release.delta[..];
-        let result = apply_tree(old, &release.old, delta, expected, &mut made, &ScratchMemory, limits);
-        begun += made.created;
+        let result = apply_tree(old, &release.old, delta, expected, &mut output, &ScratchMemory, limits);
+        begun += output.created;
         result.unwrap_err().reason
     };
     assert!(matches!(apply(&release.new_tree, &digest, &limits), Reason::OtherOld { .. }));
@@ -183,8 +183,9 @@ fn a_delta_beyond_its_limit_is_refused() {
     let release = sample();
     let few = Limits { delta_bytes: release.delta.len() as u64 - 1, ..Limits::default() };
     let (old, digest) = (&release.old_tree, release.new_tree.digest());
-    let mut made = MemoryTree::default();
-    let result = apply_tree(old, &release.old, &release.delta[..], &digest, &mut made, &ScratchMemory, &few);
+    let mut output = MemoryTree::default();
+    let result =
+        apply_tree(old, &release.old, &release.delta[..], &digest, &mut output, &ScratchMemory, &few);
     assert!(matches!(result.unwrap_err().reason, Reason::Limit { what: "bytes of delta", .. }));
 }
 
@@ -198,7 +199,7 @@ fn a_changed_old_file_is_this_disks_fault() {
         ("lib/same", noise(3, 4999)),
     ] {
         let old = release.old.clone().with(file, content);
-        let error = Release { old, ..sample() }.refused(&release.delta);
+        let error = DeltaFixture { old, ..sample() }.refused(&release.delta);
         assert!(matches!(error.reason, Reason::OldChanged), "{error}");
         assert_eq!(error.fault(), Fault::Old);
         assert!(error.file.is_some());
@@ -212,10 +213,10 @@ fn a_changed_old_file_is_this_disks_fault() {
 #[test]
 fn a_full_disk_is_reported_and_leaves_no_partial_file() {
     let release = sample();
-    let mut made = MemoryTree { capacity: Some(100), ..MemoryTree::default() };
-    let error = release.apply(&release.delta, &mut made).unwrap_err();
+    let mut output = MemoryTree { capacity: Some(100), ..MemoryTree::default() };
+    let error = release.apply(&release.delta, &mut output).unwrap_err();
     assert_eq!((error.fault(), error.file), (Fault::New, Some(path("lib/moved"))));
-    assert!(!made.entries.contains_key(&path("lib/moved")));
+    assert!(!output.entries.contains_key(&path("lib/moved")));
 }
 
 #[test]
@@ -238,7 +239,7 @@ fn forged_groups_are_refused() {
     let (old, mut new) = (noise(1, 2000), noise(1, 2000));
     new[77] = 0;
     let (other, odd) = (b"other", noise(2, 2000));
-    let release = Release::new(
+    let release = DeltaFixture::new(
         MemoryTree::default().with("d/old", old.clone()),
         MemoryTree::default().with("f", new.clone()).with("g", other),
     );
@@ -280,15 +281,15 @@ fn a_delta_over_the_work_budget_is_refused_up_front() {
     }
     let (old_tree, new_tree) = (scan(&old).unwrap(), scan(&new).unwrap());
     let release =
-        Release { old, old_tree, new, new_tree, delta: Vec::new(), summary: DeltaSummary::default() };
+        DeltaFixture { old, old_tree, new, new_tree, delta: Vec::new(), summary: DeltaSummary::default() };
     let group = |file: u32| {
         let body = compress(&release.new.entries[&path(&format!("{file:04}"))].1).unwrap();
         (GroupKind::Patch { sources: vec![0] }, vec![file], body)
     };
-    let mut made = MemoryTree::default();
-    let error = release.apply(&release.forged((0..FILES).map(group).collect()), &mut made).unwrap_err();
+    let mut output = MemoryTree::default();
+    let error = release.apply(&release.forged((0..FILES).map(group).collect()), &mut output).unwrap_err();
     assert!(matches!(error.reason, Reason::Limit { what: "bytes of work", .. }), "{error}");
-    assert_eq!((error.fault(), made.created), (Fault::Delta, 0));
+    assert_eq!((error.fault(), output.created), (Fault::Delta, 0));
     // A few of them are within the budget.
     let whole = |file: u32| (GroupKind::Whole, vec![file], group(file).2);
     let few = (0..3).map(group).chain((3..FILES).map(whole)).collect();
@@ -301,8 +302,8 @@ fn corrupt_trailer_sizes_are_refused() {
     for at in 1..=16 {
         for change in [1, 128] {
             let mut delta = release.delta.clone();
-            let place = delta.len() - at;
-            delta[place] ^= change;
+            let position = delta.len() - at;
+            delta[position] ^= change;
             assert_eq!(release.refused(&delta).fault(), Fault::Delta);
         }
     }
@@ -319,10 +320,10 @@ fn a_tree_is_built_from_chunks_and_a_wrong_chunk_is_named() {
             held.insert(*chunk.digest.as_bytes(), chunk.bytes);
         }
     }
-    let mut made = MemoryTree::default();
+    let mut output = MemoryTree::default();
     let mut give = |wanted: &crate::ChunkRef| Ok(held[wanted.digest.as_bytes()].clone());
-    build_from_chunks(&tree, &mut give, &mut made).unwrap();
-    assert_eq!(made.entries, files.entries);
+    build_from_chunks(&tree, &mut give, &mut output).unwrap();
+    assert_eq!(output.entries, files.entries);
 
     for flip in [0_usize, 3] {
         let mut given = 0;
@@ -347,7 +348,8 @@ fn a_tree_is_built_from_chunks_and_a_wrong_chunk_is_named() {
 #[test]
 fn header_and_trailer_match_format_3() {
     let old = MemoryTree::default().with("a", "one").with("b", "two");
-    let release = Release::new(old, MemoryTree::default().with("a", "one").with("c", "xyz").with("d", "two"));
+    let release =
+        DeltaFixture::new(old, MemoryTree::default().with("a", "one").with("c", "xyz").with("d", "two"));
     let encoding = release.new_tree.encode();
     let whole = compress(b"xyz").unwrap();
     let index = body::make(&release.old_tree.encode(), &encoding, &Options::default(), &mut |_| {}).unwrap();
@@ -363,10 +365,10 @@ fn header_and_trailer_match_format_3() {
     assert_eq!(DELTA_MAGIC, *b"GSDELT");
 }
 
-fn names(release: &Release, group: &Group) -> (Vec<String>, Vec<String>) {
-    let of = |tree: &Tree, places: &[u32]| {
+fn names(release: &DeltaFixture, group: &PlannedGroup) -> (Vec<String>, Vec<String>) {
+    let of = |tree: &Tree, indices: &[u32]| {
         let mut names: Vec<String> =
-            places.iter().map(|at| files::file(tree, *at).unwrap().entry.path.to_string()).collect();
+            indices.iter().map(|at| files::file(tree, *at).unwrap().entry.path.to_string()).collect();
         names.sort();
         names
     };
@@ -391,7 +393,7 @@ fn moved_split_and_joined_files_find_their_sources() {
         .with("part/one", touched(2, 1000))
         .with("part/two", touched(3, 80_000))
         .with("joined", [touched(5, 10), touched(4, 10)].concat());
-    let release = Release::new(old, new);
+    let release = DeltaFixture::new(old, new);
     release.check();
     let named: Vec<_> = release.plan().iter().map(|group| names(&release, group)).collect();
     let expected: [(&str, &[&str]); 4] = [
@@ -417,7 +419,7 @@ fn small_files_are_grouped() {
         new = new.with(&format!("lib/deep/{file}.py"), changed);
         new = new.with(&format!("new/{file}.txt"), content(file + 1000));
     }
-    let release = Release::new(old, new);
+    let release = DeltaFixture::new(old, new);
     release.check();
     let plan = release.plan();
     assert!(plan.len() <= 2, "{plan:?}");
@@ -431,8 +433,8 @@ fn plans_are_read_as_they_were_written() {
     let release = sample();
     let (old, new) = (&release.old_tree, &release.new_tree);
     let groups = vec![
-        Group { kind: GroupKind::Patch { sources: vec![4, 1, 4] }, files: vec![5, 3], bytes: 1 << 40 },
-        Group { kind: GroupKind::Whole, files: vec![6], bytes: 300 },
+        PlannedGroup { kind: GroupKind::Patch { sources: vec![4, 1, 4] }, files: vec![5, 3], bytes: 1 << 40 },
+        PlannedGroup { kind: GroupKind::Whole, files: vec![6], bytes: 300 },
     ];
     let bytes = plan::encode(&groups);
     assert_eq!(plan::decode(&bytes, old, new).unwrap(), groups);
@@ -446,7 +448,7 @@ proptest! {
 
     #[test]
     fn any_pair_of_trees_round_trips(old in trees(), new in trees()) {
-        Release::new(old, new).check();
+        DeltaFixture::new(old, new).check();
     }
 
     #[test]
@@ -454,15 +456,15 @@ proptest! {
         old in trees(), new in trees(),
         edits in proptest::collection::vec((any::<Index>(), any::<u8>()), 1..4),
     ) {
-        let release = Release::new(old, new);
+        let release = DeltaFixture::new(old, new);
         let mut delta = release.delta.clone();
         for (at, byte) in edits {
             let at = at.index(delta.len());
             delta[at] = byte;
         }
-        let mut made = MemoryTree::default();
-        if release.apply(&delta, &mut made).is_ok() {
-            prop_assert_eq!(&made.entries, &release.new.entries);
+        let mut output = MemoryTree::default();
+        if release.apply(&delta, &mut output).is_ok() {
+            prop_assert_eq!(&output.entries, &release.new.entries);
         } else {
             release.refused(&delta);
         }
@@ -472,7 +474,7 @@ proptest! {
     fn arbitrary_plans_never_panic(
         old in trees(), new in trees(), bytes in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
-        let release = Release::new(old, new);
+        let release = DeltaFixture::new(old, new);
         let _ = plan::decode(&bytes, &release.old_tree, &release.new_tree);
         prop_assert!(release.apply(&bytes, &mut MemoryTree::default()).is_err());
     }

@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use lzma_rust2::{EncodeMode, LzmaOptions, LzmaReader, LzmaWriter, MfType};
 
-use super::Section;
+use super::SectionReader;
 use crate::error::Reason;
 
 /// The `lc`, `lp` and `pb` values to try: for text and code, four-byte words, and single bytes.
@@ -74,11 +74,11 @@ fn compress_with(raw: &[u8], primer: &[u8], window_log: u32, setting: Setting) -
     writer.finish()
 }
 
-pub(super) struct LzmaDecompressor<'a>(LzmaReader<Section<'a>>);
+pub(super) struct LzmaDecompressor<'a>(LzmaReader<SectionReader<'a>>);
 
 impl<'a> LzmaDecompressor<'a> {
     pub(super) fn new(
-        mut section: Section<'a>,
+        mut section: SectionReader<'a>,
         raw_bytes: u64,
         primer: &[u8],
         window_log: u32,

@@ -21,7 +21,7 @@ use crate::error::Reason;
 use crate::numbers;
 
 use lzma::LzmaDecompressor;
-pub(crate) use section::Section;
+pub(crate) use section::SectionReader;
 use zstandard::ZstdDecompressor;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,7 +184,7 @@ pub(crate) fn estimate_in_parts(source: &dyn ReadAt) -> io::Result<usize> {
 
 /// The header and location of a compressed stream in a delta.
 #[derive(Clone, Debug)]
-pub(crate) struct Stream {
+pub(crate) struct StoredStream {
     pub(crate) method: CompressionMethod,
     pub(crate) raw_bytes: u64,
     pub(crate) packed_bytes: u64,
@@ -192,9 +192,9 @@ pub(crate) struct Stream {
     at: u64,
 }
 
-impl Stream {
+impl StoredStream {
     /// Reads the header and skips the payload.
-    pub(crate) fn locate(section: &mut Section<'_>, raw_bytes_max: u64) -> Result<Self, Reason> {
+    pub(crate) fn locate(section: &mut SectionReader<'_>, raw_bytes_max: u64) -> Result<Self, Reason> {
         let method = match section.byte()? {
             0 => CompressionMethod::Stored,
             1 => CompressionMethod::Zstd,
@@ -218,7 +218,7 @@ impl Stream {
         primer: &[u8],
         window_log: u32,
     ) -> Result<Decompressor<'a>, Reason> {
-        let section = Section::new(delta, self.at..self.at + self.packed_bytes)?;
+        let section = SectionReader::new(delta, self.at..self.at + self.packed_bytes)?;
         let decoder = match self.method {
             CompressionMethod::Stored => StreamDecoder::Stored(section),
             CompressionMethod::Zstd => {
@@ -269,7 +269,7 @@ const READ_AHEAD_BYTES: usize = 8 << 10;
 
 enum StreamDecoder<'a> {
     Raw(io::Cursor<Vec<u8>>),
-    Stored(Section<'a>),
+    Stored(SectionReader<'a>),
     Zstd(ZstdDecompressor<'a>),
     Lzma(Box<LzmaDecompressor<'a>>),
 }

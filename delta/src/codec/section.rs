@@ -10,7 +10,7 @@ use crate::numbers::NUMBER_BYTES_MAX;
 const BUFFER_BYTES: u64 = 16 << 10;
 
 /// Never reads outside its range.
-pub(crate) struct Section<'a> {
+pub(crate) struct SectionReader<'a> {
     delta: &'a dyn ReadAt,
     /// Where the buffer's unread part ends in the delta.
     next: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Section<'a> {
     used: usize,
 }
 
-impl<'a> Section<'a> {
+impl<'a> SectionReader<'a> {
     /// Fails if the range is outside the delta.
     pub(crate) fn new(delta: &'a dyn ReadAt, range: Range<u64>) -> Result<Self, Reason> {
         if range.start > range.end || range.end > delta.size() {
@@ -82,7 +82,7 @@ impl<'a> Section<'a> {
     }
 }
 
-impl Read for Section<'_> {
+impl Read for SectionReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut available = self.fill_buf()?;
         let read = available.read(buffer)?;
@@ -91,7 +91,7 @@ impl Read for Section<'_> {
     }
 }
 
-impl BufRead for Section<'_> {
+impl BufRead for SectionReader<'_> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.used == self.buffer.len() {
             let bytes = (self.end - self.next).min(BUFFER_BYTES);

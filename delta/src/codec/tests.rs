@@ -9,8 +9,8 @@ const WINDOW_LOG: u32 = 20;
 
 fn decompressed(bytes: &[u8], primer: &[u8]) -> Result<Vec<u8>, Reason> {
     let delta: &dyn ReadAt = &bytes;
-    let mut section = Section::new(delta, 0..bytes.len() as u64)?;
-    let stream = Stream::locate(&mut section, 1 << 20)?;
+    let mut section = SectionReader::new(delta, 0..bytes.len() as u64)?;
+    let stream = StoredStream::locate(&mut section, 1 << 20)?;
     if !section.is_at_end() {
         return Err(Reason::Malformed("more follows"));
     }

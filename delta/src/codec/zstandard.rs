@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use zstd::stream::{read, write};
 
-use super::{Section, Strength};
+use super::{SectionReader, Strength};
 use crate::access::ReadAt;
 use crate::error::Reason;
 use crate::limits::BUFFER_BYTES;
@@ -68,10 +68,10 @@ fn primed(primer: &[u8]) -> Vec<u8> {
     if primer.is_empty() { Vec::new() } else { [&PRIMER_PREFIX, primer].concat() }
 }
 
-pub(super) struct ZstdDecompressor<'a>(read::Decoder<'a, Section<'a>>);
+pub(super) struct ZstdDecompressor<'a>(read::Decoder<'a, SectionReader<'a>>);
 
 impl<'a> ZstdDecompressor<'a> {
-    pub(super) fn new(section: Section<'a>, primer: &[u8], window_log: u32) -> Result<Self, Reason> {
+    pub(super) fn new(section: SectionReader<'a>, primer: &[u8], window_log: u32) -> Result<Self, Reason> {
         let decoder = read::Decoder::with_dictionary(section, &primed(primer)).map_err(Reason::Unpack)?;
         let mut decoder = decoder.single_frame();
         decoder.window_log_max(window_log).map_err(Reason::Unpack)?;

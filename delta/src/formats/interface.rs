@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read, Write};
 use std::rc::Rc;
 
 use crate::access::ReadAt;
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::error::Reason;
 use crate::limits::BUFFER_BYTES;
 use crate::matching::Region;
@@ -25,7 +25,7 @@ pub(crate) trait BodyCodec {
     /// Reads the header, which is untrusted, and leaves `section` at the windows.
     fn read(
         &self,
-        section: &mut Section<'_>,
+        section: &mut SectionReader<'_>,
         delta: &dyn ReadAt,
         old_bytes: u64,
         new_bytes: u64,

@@ -15,7 +15,7 @@ enum Marker {
     Layout,
 }
 
-struct Entry {
+struct FormatEntry {
     feature: &'static str,
     marker: Marker,
     /// None if the feature is off.
@@ -24,7 +24,7 @@ struct Entry {
 
 macro_rules! entry {
     ($feature:literal, $marker:expr, $format:expr) => {
-        Entry {
+        FormatEntry {
             feature: $feature,
             marker: $marker,
             #[cfg(feature = $feature)]
@@ -36,7 +36,7 @@ macro_rules! entry {
 }
 
 /// Formats are tried in this order, so changing it changes deltas.
-const FORMATS: &[Entry] = &[
+const FORMATS: &[FormatEntry] = &[
     entry!("tensors", Marker::Body(3), super::tensors::Tensors),
     entry!("wasm", Marker::Body(4), super::wasm::Wasm),
     entry!("containers", Marker::Body(2), super::containers::Containers),

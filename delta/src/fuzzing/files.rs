@@ -30,8 +30,8 @@ pub fn round_trip_pair(mut data: &[u8]) {
 
 fn check(old: &[u8], new: &[u8], effort: Effort) {
     let patch = patch(old, new, effort);
-    let made = applied(old, &patch).expect("a patch makes its new file");
-    assert_eq!(made, new, "a patch made another file");
+    let output = applied(old, &patch).expect("a patch makes its new file");
+    assert_eq!(output, new, "a patch made another file");
 }
 
 fn effort(choice: u8) -> Effort {
@@ -46,7 +46,7 @@ pub fn changed_patch(mut data: &[u8]) {
     let mut changed = sample.patch.clone();
     edit(&mut changed, data);
     let _ = crate::inspect::inspect(&changed, Some(old));
-    if let Some(made) = applied(old, &changed) {
-        assert_eq!(made, sample.pair.new, "a changed patch made another file");
+    if let Some(output) = applied(old, &changed) {
+        assert_eq!(output, sample.pair.new, "a changed patch made another file");
     }
 }

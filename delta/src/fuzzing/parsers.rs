@@ -1,7 +1,7 @@
 //! Fuzz entries for individual parsers of untrusted input.
 
 use super::script::{sample, take, take_part};
-use crate::codec::{Section, Stream};
+use crate::codec::{SectionReader, StoredStream};
 use crate::{CHUNK_BYTES_MAX, ReadAt, Tree};
 
 /// A decoded tree must encode back to the same bytes.
@@ -18,8 +18,8 @@ pub fn streams(mut data: &[u8]) {
     let primer = &sample(take(&mut data)).pair.old;
     let primer = primer.get(..usize::from(take(&mut data)) * 8).unwrap_or(primer);
     let unpack = || {
-        let mut section = Section::new(&data, 0..data.size())?;
-        let stream = Stream::locate(&mut section, RAW_BYTES_MAX)?;
+        let mut section = SectionReader::new(&data, 0..data.size())?;
+        let stream = StoredStream::locate(&mut section, RAW_BYTES_MAX)?;
         let raw = stream.decompress_all(&data, primer, WINDOW_LOG)?;
         assert_eq!(raw.len() as u64, stream.raw_bytes, "a stream is not as long as it says");
         Ok::<_, crate::Reason>(())

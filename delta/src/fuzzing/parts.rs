@@ -1,7 +1,7 @@
 //! Fuzz entries for the inside of a patch, bypassing its header, digests and compression.
 
 use super::script::{NEW_BYTES_MAX, sample, take, take_part};
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::error::Reason;
 use crate::numbers;
 use crate::patch::Body;
@@ -55,7 +55,7 @@ fn window(old_bytes: u64, new_bytes: u64, data: &mut &[u8], out: &mut Vec<u8>) {
 fn check_apply(old: &[u8], body: &[u8], new_bytes: u64) {
     let mut new = Vec::new();
     let apply = |new: &mut Vec<u8>| {
-        let mut section = Section::new(&body, 0..body.size())?;
+        let mut section = SectionReader::new(&body, 0..body.size())?;
         Body::read(&mut section, &body, old.size(), new_bytes)?.apply(
             &old,
             &body,

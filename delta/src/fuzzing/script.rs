@@ -9,20 +9,20 @@ use crate::{Effort, Options, ScratchMemory, apply, diff};
 const VARIANTS: usize = 2;
 
 /// Two files and their patch.
-pub(crate) struct Sample {
+pub(crate) struct PatchSample {
     pub(crate) pair: Pair,
     pub(crate) patch: Vec<u8>,
 }
 
 /// One of a few samples; all kinds of pairs are among them.
-pub(crate) fn sample(which: u8) -> &'static Sample {
-    static SAMPLES: [OnceLock<Sample>; VARIANTS * KINDS.len()] =
+pub(crate) fn sample(which: u8) -> &'static PatchSample {
+    static SAMPLES: [OnceLock<PatchSample>; VARIANTS * KINDS.len()] =
         [const { OnceLock::new() }; VARIANTS * KINDS.len()];
     let which = usize::from(which) % SAMPLES.len();
     SAMPLES[which].get_or_init(|| {
         let pair = pair(&choices(which));
         let patch = patch(&pair.old, &pair.new, Effort::Best);
-        Sample { pair, patch }
+        PatchSample { pair, patch }
     })
 }
 

@@ -9,7 +9,7 @@ use crate::numbers;
 use crate::{Limits, Options, ScratchMemory, Tree, apply_tree, diff_trees, scan, verify};
 
 /// Two trees and their delta.
-struct Release {
+struct TreeSample {
     old: MemoryTree,
     old_tree: Tree,
     new: MemoryTree,
@@ -19,14 +19,14 @@ struct Release {
 
 const RELEASES: usize = 4;
 
-fn release(which: u8) -> &'static Release {
-    static SAMPLES: [OnceLock<Release>; RELEASES] = [const { OnceLock::new() }; RELEASES];
+fn release(which: u8) -> &'static TreeSample {
+    static SAMPLES: [OnceLock<TreeSample>; RELEASES] = [const { OnceLock::new() }; RELEASES];
     let which = usize::from(which) % RELEASES;
     SAMPLES[which].get_or_init(|| make(which))
 }
 
 /// A release with changed, unchanged, moved, removed and added files.
-fn make(which: usize) -> Release {
+fn make(which: usize) -> TreeSample {
     let (mut old, mut new) = (MemoryTree::default(), MemoryTree::default());
     for part in 0..5 {
         let number = (which * KINDS.len() + part * 2) % 256;
@@ -43,21 +43,21 @@ fn make(which: usize) -> Release {
     let mut delta = Vec::new();
     let options = Options::default();
     diff_trees(&old_tree, &old, &new_tree, &new, &options, &mut delta, &mut |_| {}).expect("memory");
-    Release { old, old_tree, new, new_tree, delta }
+    TreeSample { old, old_tree, new, new_tree, delta }
 }
 
-impl Release {
+impl TreeSample {
     /// Every finished file must be correct. On success the tree must also be complete.
     fn check(&self, delta: &Vec<u8>) {
-        let mut made = MemoryTree::default();
+        let mut output = MemoryTree::default();
         let expected = self.new_tree.digest();
         let (old, limits) = (&self.old_tree, Limits::default());
-        let done = apply_tree(old, &self.old, delta, &expected, &mut made, &ScratchMemory, &limits);
-        for (path, thing) in &made.entries {
+        let done = apply_tree(old, &self.old, delta, &expected, &mut output, &ScratchMemory, &limits);
+        for (path, thing) in &output.entries {
             assert_eq!(self.new.entries.get(path), Some(thing), "a wrong file was finished");
         }
         if done.is_ok() {
-            verify(&self.new_tree, &made).expect("what a delta made is its new tree");
+            verify(&self.new_tree, &output).expect("what a delta made is its new tree");
         }
     }
 }

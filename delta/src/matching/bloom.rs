@@ -34,8 +34,8 @@ impl BloomFilter {
 
 /// Maps a hash to `0..buckets`.
 pub(super) fn bucket_index(hash: u64, buckets: usize) -> usize {
-    let place = (u128::from(hash) * buckets as u128) >> u64::BITS;
-    usize::try_from(place).expect("BUG: bucket index out of range")
+    let bucket = (u128::from(hash) * buckets as u128) >> u64::BITS;
+    usize::try_from(bucket).expect("BUG: bucket index out of range")
 }
 
 /// Spreads a number over all bits.

@@ -29,7 +29,7 @@ use seeds::Seeds;
 use suffixes::Suffixes;
 
 pub(crate) use optimise::{Prices, optimise};
-pub(crate) use window::{Window, windows};
+pub(crate) use window::{MatchWindow, windows};
 
 /// An approximate match between the old and the new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Region {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effort {
+pub(crate) enum MatchEffort {
     /// An index of every few bytes: quick, but short matches are missed.
     Fast,
     /// An index of all suffixes: takes some five times the old file's size in memory.
@@ -62,13 +62,13 @@ pub(crate) enum Effort {
 }
 
 /// Returns non-empty regions, sorted and disjoint in the new file. Each file must be under 2 GiB.
-pub(crate) fn find(old: &[u8], new: &[u8], effort: Effort, threads: usize) -> Vec<Region> {
+pub(crate) fn find(old: &[u8], new: &[u8], effort: MatchEffort, threads: usize) -> Vec<Region> {
     find_in(old, new, effort, Pieces::default(), threads)
 }
 
-fn find_in(old: &[u8], new: &[u8], effort: Effort, pieces: Pieces, threads: usize) -> Vec<Region> {
+fn find_in(old: &[u8], new: &[u8], effort: MatchEffort, pieces: Pieces, threads: usize) -> Vec<Region> {
     match effort {
-        Effort::Fast => pieces::scan(old, new, &Seeds::new(old), pieces, threads),
-        Effort::Best => pieces::scan(old, new, &Suffixes::new(old), pieces, threads),
+        MatchEffort::Fast => pieces::scan(old, new, &Seeds::new(old), pieces, threads),
+        MatchEffort::Best => pieces::scan(old, new, &Suffixes::new(old), pieces, threads),
     }
 }

@@ -82,7 +82,7 @@ struct Path {
 }
 
 /// A range on one diagonal, up to the start of the step after it.
-struct Step {
+struct PathStep {
     diagonal: Option<isize>,
     start: usize,
     before: u32,
@@ -96,7 +96,7 @@ struct PathSearch<'a> {
     at: usize,
     /// The first path is the literal one, outside any region.
     paths: Vec<Path>,
-    steps: Vec<Step>,
+    steps: Vec<PathStep>,
 }
 
 impl<'a> PathSearch<'a> {
@@ -154,7 +154,7 @@ impl<'a> PathSearch<'a> {
         let path = &mut self.paths[index];
         if path.saved_step == NO_STEP {
             path.saved_step = u32::try_from(self.steps.len()).expect("BUG: more steps than bytes");
-            self.steps.push(Step { diagonal: path.diagonal, start: path.start, before: path.before });
+            self.steps.push(PathStep { diagonal: path.diagonal, start: path.start, before: path.before });
         }
         path.saved_step
     }
@@ -214,7 +214,7 @@ impl<'a> PathSearch<'a> {
         let mut step = self.save_step(cheapest);
         let mut end = self.new.len();
         let mut regions = Vec::new();
-        while let Some(Step { diagonal, start, before }) = self.steps.get(step as usize) {
+        while let Some(PathStep { diagonal, start, before }) = self.steps.get(step as usize) {
             if let Some(diagonal) = diagonal
                 && *start < end
             {

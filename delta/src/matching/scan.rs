@@ -31,7 +31,7 @@ pub(super) trait Index: Sync {
     fn match_reaching(&self, new: &[u8], from: usize, fresh: usize, end: usize) -> Option<MatchPoint>;
 
     /// The best old position for a match that starts at `place.new`.
-    fn best(&self, new: &[u8], place: MatchPoint, diagonal: isize) -> MatchPoint;
+    fn best(&self, new: &[u8], point: MatchPoint, diagonal: isize) -> MatchPoint;
 }
 
 /// Finds the regions of a part of the new file.
@@ -52,9 +52,9 @@ pub(super) fn scan(old: &[u8], new: &[u8], index: &impl Index, from: usize, end:
     }
 }
 
-fn region(place: MatchPoint, bytes: usize) -> Region {
+fn region(point: MatchPoint, bytes: usize) -> Region {
     let short = |number: usize| u32::try_from(number).expect("BUG: a file of 4 GiB or more to match");
-    Region { old: short(place.old), new: short(place.new), bytes: short(bytes) }
+    Region { old: short(point.old), new: short(point.new), bytes: short(bytes) }
 }
 
 /// The first position from `at` on where another diagonal is clearly better than that of the anchor.
@@ -75,10 +75,10 @@ fn next_switch(
                 fresh = end - shortest(index) + 1;
                 from = fresh;
             }
-            Some(place) => {
-                from = place.new;
+            Some(point) => {
+                from = point.new;
                 if mismatches.end(from)?.max(from + shortest(index)) == end {
-                    return Some(index.best(new, place, diagonal));
+                    return Some(index.best(new, point, diagonal));
                 }
             }
         }

@@ -58,8 +58,8 @@ impl Index for Seeds<'_> {
         found
     }
 
-    fn best(&self, _new: &[u8], place: MatchPoint, _diagonal: isize) -> MatchPoint {
-        place
+    fn best(&self, _new: &[u8], point: MatchPoint, _diagonal: isize) -> MatchPoint {
+        point
     }
 }
 
@@ -98,8 +98,8 @@ impl Table {
     fn add(&mut self, number: u32, seed: &[u8]) {
         let (bucket, tag) = self.bucket(seed);
         let slots = &mut self.buckets[bucket];
-        let way = slots.iter().position(|way| *way == NONE).unwrap_or(number as usize % BUCKET_SLOTS);
-        slots[way] = tag | number;
+        let slot = slots.iter().position(|slot| *slot == NONE).unwrap_or(number as usize % BUCKET_SLOTS);
+        slots[slot] = tag | number;
     }
 
     /// The seed's bucket index and tag.
@@ -121,8 +121,8 @@ impl Table {
         let stride = self.kind.stride;
         self.buckets[bucket]
             .into_iter()
-            .take_while(|way| *way != NONE)
-            .filter(move |way| *way & !number == tag)
-            .map(move |way| (way & number) as usize * stride)
+            .take_while(|slot| *slot != NONE)
+            .filter(move |slot| *slot & !number == tag)
+            .map(move |slot| (slot & number) as usize * stride)
     }
 }

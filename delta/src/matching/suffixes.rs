@@ -104,27 +104,27 @@ impl Index for Suffixes<'_> {
         found
     }
 
-    fn best(&self, new: &[u8], place: MatchPoint, diagonal: isize) -> MatchPoint {
-        let wanted = &new[place.new..];
+    fn best(&self, new: &[u8], point: MatchPoint, diagonal: isize) -> MatchPoint {
+        let wanted = &new[point.new..];
         let wanted = &wanted[..wanted.len().min(LONG_BYTES)];
         let (rank, shared) = self.longest(wanted);
         let equal = |rank: &usize| common_prefix(&self.text[self.suffix(*rank)..], wanted) == shared;
         let before = (rank.saturating_sub(TIES_MAX)..rank).rev().take_while(equal);
         let after = (rank + 1..self.sorted.len().min(rank + 1 + TIES_MAX)).take_while(equal);
         let rivals = std::iter::once(rank).chain(before).chain(after);
-        let rivals = rivals.map(|rank| MatchPoint { old: self.suffix(rank), new: place.new });
+        let rivals = rivals.map(|rank| MatchPoint { old: self.suffix(rank), new: point.new });
         let best = rivals.max_by_key(|rival| {
             let distance = rival.diagonal().abs_diff(diagonal);
             (context_score(self.text, new, *rival, shared), Reverse(distance), Reverse(rival.old))
         });
-        best.unwrap_or(place)
+        best.unwrap_or(point)
     }
 }
 
 /// How many bytes agree before and after an exact match.
-fn context_score(old: &[u8], new: &[u8], place: MatchPoint, shared: usize) -> usize {
-    let before = old[..place.old].iter().rev().zip(new[..place.new].iter().rev());
-    let after = old[place.old + shared..].iter().zip(&new[place.new + shared..]);
+fn context_score(old: &[u8], new: &[u8], point: MatchPoint, shared: usize) -> usize {
+    let before = old[..point.old].iter().rev().zip(new[..point.new].iter().rev());
+    let after = old[point.old + shared..].iter().zip(&new[point.new + shared..]);
     let agreeing = |(old, new): &(&u8, &u8)| old == new;
     before.take(CONTEXT_BYTES).filter(agreeing).count() + after.take(CONTEXT_BYTES).filter(agreeing).count()
 }

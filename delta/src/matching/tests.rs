@@ -8,7 +8,7 @@ use super::optimise::price;
 use super::window::cut;
 use super::*;
 
-const EFFORTS: [Effort; 2] = [Effort::Fast, Effort::Best];
+const EFFORTS: [MatchEffort; 2] = [MatchEffort::Fast, MatchEffort::Best];
 
 /// Deterministic pseudo-random bytes.
 fn noise(seed: u64, length: usize) -> Vec<u8> {
@@ -156,7 +156,7 @@ proptest! {
     ) {
         let windows = cut(&old, &new, most).unwrap();
         let mut done = 0;
-        for Window { old: part, new } in &windows {
+        for MatchWindow { old: part, new } in &windows {
             prop_assert_eq!(new.start, done);
             prop_assert!(new.end > new.start && new.end - new.start <= most);
             prop_assert!(part.end - part.start <= most && part.end <= old.len() as u64);

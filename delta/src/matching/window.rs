@@ -30,32 +30,33 @@ const TAR_MAGIC: (usize, &[u8]) = (257, b"ustar");
 
 /// A part of the new file and the part of the old one to make it from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Window {
+pub(crate) struct MatchWindow {
     pub(crate) old: Range<u64>,
     pub(crate) new: Range<u64>,
 }
 
 /// Cuts a pair of files into windows, which cover the new file in order.
-pub(crate) fn windows(old: &dyn ReadAt, new: &dyn ReadAt) -> io::Result<Vec<Window>> {
+pub(crate) fn windows(old: &dyn ReadAt, new: &dyn ReadAt) -> io::Result<Vec<MatchWindow>> {
     cut(old, new, WINDOW_BYTES_MAX)
 }
 
-pub(super) fn cut(old: &dyn ReadAt, new: &dyn ReadAt, bytes_max: u64) -> io::Result<Vec<Window>> {
+pub(super) fn cut(old: &dyn ReadAt, new: &dyn ReadAt, bytes_max: u64) -> io::Result<Vec<MatchWindow>> {
     let mut cuts = Cuts::new(new.size(), bytes_max);
     if old.size() <= bytes_max && cuts.count <= 1 {
-        return Ok(cuts.parts().map(|new| Window { old: 0..old.size(), new }).collect());
+        return Ok(cuts.parts().map(|new| MatchWindow { old: 0..old.size(), new }).collect());
     }
-    let mut places = Samples::default();
+    let mut old_samples = Samples::default();
     if old.size() > bytes_max {
-        read(old, |block, at| places.feed(block, at))?;
+        read(old, |block, at| old_samples.feed(block, at))?;
     }
-    let places = SampleIndex::new(places);
-    let mut samples = Samples { kept: Vec::new(), rarity: places.rarity, ..Samples::default() };
+    let old_samples = SampleIndex::new(old_samples);
+    let mut samples = Samples { kept: Vec::new(), rarity: old_samples.rarity, ..Samples::default() };
     read(new, |block, at| {
         cuts.snap_to_headers(block, at);
         samples.feed(block, at);
     })?;
-    let mut pairs: Vec<Pair> = samples.kept.iter().flat_map(|sample| places.pairs(sample)).collect();
+    let mut pairs: Vec<SampleMatch> =
+        samples.kept.iter().flat_map(|sample| old_samples.pairs(sample)).collect();
     pairs.sort_unstable();
     let whole = old.size();
     Ok(cuts
@@ -63,7 +64,7 @@ pub(super) fn cut(old: &dyn ReadAt, new: &dyn ReadAt, bytes_max: u64) -> io::Res
         .map(|part| {
             let first = pairs.partition_point(|pair| pair.new < part.start);
             let after = pairs.partition_point(|pair| pair.new < part.end);
-            Window { old: best_old_range(&pairs[first..after], &part, whole, bytes_max), new: part }
+            MatchWindow { old: best_old_range(&pairs[first..after], &part, whole, bytes_max), new: part }
         })
         .collect())
 }
@@ -82,13 +83,13 @@ fn read(file: &dyn ReadAt, mut visit: impl FnMut(&[u8], u64)) -> io::Result<()> 
 }
 
 /// The old range of at most `bytes_max` bytes that contains the most pairs.
-fn best_old_range(pairs: &[Pair], part: &Range<u64>, old_bytes: u64, bytes_max: u64) -> Range<u64> {
+fn best_old_range(pairs: &[SampleMatch], part: &Range<u64>, old_bytes: u64, bytes_max: u64) -> Range<u64> {
     let most = bytes_max.min(old_bytes);
-    let mut places: Vec<u64> = pairs.iter().map(|pair| pair.old).collect();
-    places.sort_unstable();
+    let mut positions: Vec<u64> = pairs.iter().map(|pair| pair.old).collect();
+    positions.sort_unstable();
     let (mut first, mut best) = (0, 0..0);
-    for (last, place) in places.iter().enumerate() {
-        while place - places[first] >= most {
+    for (last, position) in positions.iter().enumerate() {
+        while position - positions[first] >= most {
             first += 1;
         }
         if last + 1 - first > best.len() {
@@ -98,7 +99,7 @@ fn best_old_range(pairs: &[Pair], part: &Range<u64>, old_bytes: u64, bytes_max: 
     // Centre on the pairs, as their surroundings may match too. Without any, use the same offset.
     let middle = match best.is_empty() {
         true => part.start.midpoint(part.end),
-        false => places[best.start].midpoint(places[best.end - 1]),
+        false => positions[best.start].midpoint(positions[best.end - 1]),
     };
     let start = middle.saturating_sub(most / 2).min(old_bytes - most);
     start..start + most
@@ -129,12 +130,13 @@ impl Cuts {
             let aim = even_cut(self.size, self.count, cut);
             let first = aim.saturating_sub(self.slack).max(at).next_multiple_of(TAR_BLOCK);
             let last = (aim + self.slack).min(at + block.len() as u64);
-            let place = index(cut) - 1;
+            let position = index(cut) - 1;
             for header in (first..last).step_by(index(TAR_BLOCK)) {
-                let nearer = header.abs_diff(aim) < self.at[place].abs_diff(aim) || !self.between[place];
+                let nearer =
+                    header.abs_diff(aim) < self.at[position].abs_diff(aim) || !self.between[position];
                 if nearer && is_header(&block[index(header - at)..]) {
-                    self.at[place] = header;
-                    self.between[place] = true;
+                    self.at[position] = header;
+                    self.between[position] = true;
                 }
             }
         }
@@ -148,8 +150,8 @@ impl Cuts {
 }
 
 fn even_cut(size: u64, count: u64, cut: u64) -> u64 {
-    let place = u128::from(size) * u128::from(cut) / u128::from(count);
-    u64::try_from(place).expect("BUG: a cut beyond the end")
+    let position = u128::from(size) * u128::from(cut) / u128::from(count);
+    u64::try_from(position).expect("BUG: a cut beyond the end")
 }
 
 /// Converts a number known to be small.
@@ -164,13 +166,13 @@ fn is_header(block: &[u8]) -> bool {
 
 /// Content that was sampled: its hash and where it ends.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Sample {
+struct ContentSample {
     hash: u64,
     at: u64,
 }
 
 struct Samples {
-    kept: Vec<Sample>,
+    kept: Vec<ContentSample>,
     /// Leading zero bits that a hash needs to be kept.
     rarity: u32,
     rolling: u64,
@@ -190,12 +192,12 @@ impl Samples {
             // A long run of one byte has one hash all along.
             if self.rolling.leading_zeros() >= self.rarity && self.rolling != self.last {
                 self.last = self.rolling;
-                self.keep(Sample { hash: self.rolling, at });
+                self.keep(ContentSample { hash: self.rolling, at });
             }
         }
     }
 
-    fn keep(&mut self, sample: Sample) {
+    fn keep(&mut self, sample: ContentSample) {
         self.kept.push(sample);
         while self.kept.len() >= SAMPLES_MAX {
             self.rarity += 1;
@@ -207,7 +209,7 @@ impl Samples {
 
 /// The old file's samples, sorted by hash.
 struct SampleIndex {
-    by_hash: Vec<Sample>,
+    by_hash: Vec<ContentSample>,
     rarity: u32,
 }
 
@@ -219,18 +221,18 @@ impl SampleIndex {
     }
 
     /// Pairs a new sample with each occurrence in the old file.
-    fn pairs(&self, sample: &Sample) -> impl Iterator<Item = Pair> {
-        let first = self.by_hash.partition_point(|place| place.hash < sample.hash);
-        let same = self.by_hash[first..].iter().take_while(|place| place.hash == sample.hash);
+    fn pairs(&self, sample: &ContentSample) -> impl Iterator<Item = SampleMatch> {
+        let first = self.by_hash.partition_point(|old_sample| old_sample.hash < sample.hash);
+        let same = self.by_hash[first..].iter().take_while(|old_sample| old_sample.hash == sample.hash);
         let known = same.clone().take(OCCURRENCES_MAX + 1).count() <= OCCURRENCES_MAX;
         let new = sample.at;
-        same.filter(move |_| known).map(move |place| Pair { new, old: place.at })
+        same.filter(move |_| known).map(move |old_sample| SampleMatch { new, old: old_sample.at })
     }
 }
 
 /// The same content in both files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Pair {
+struct SampleMatch {
     new: u64,
     old: u64,
 }

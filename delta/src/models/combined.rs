@@ -87,8 +87,8 @@ mod tests {
         let mut both = CombinedModel(FixedFields(&[4, 20, 40]), FixedFields(&[0, 2, 20, 30, 42, 50]));
         let mut fields = Vec::new();
         both.fields(&Piece { region: 0..100, at: 0, bytes: &[0; 100], before: &[] }, &mut fields);
-        let places: Vec<_> =
+        let positions: Vec<_> =
             fields.iter().map(|field| (field.at, matches!(field.name, Either::First(())))).collect();
-        assert_eq!(places, [(0, false), (4, true), (20, true), (30, false), (40, true), (50, false)]);
+        assert_eq!(positions, [(0, false), (4, true), (20, true), (30, false), (40, true), (50, false)]);
     }
 }

@@ -55,7 +55,7 @@ const HEADERS_MAX: usize = 1 << 20;
 
 /// Offsets in the old window of a header and of the seconds in its pax record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Header {
+struct TarHeader {
     at: u32,
     pax_time_at: Option<u32>,
 }
@@ -64,7 +64,7 @@ struct Header {
 pub(crate) struct TarModel<'a> {
     old: &'a dyn ReadAt,
     window_at: u64,
-    headers: Vec<Header>,
+    headers: Vec<TarHeader>,
     parts: Vec<Range<usize>>,
     /// Maps a part's old value to its new one.
     learned: ChangeCache,
@@ -241,7 +241,7 @@ fn find_headers(
     old: &dyn ReadAt,
     start: u64,
     window: &Range<u64>,
-    headers: &mut Vec<Header>,
+    headers: &mut Vec<TarHeader>,
 ) -> io::Result<()> {
     let mut at = start;
     let mut pax_time_at = None;
@@ -251,11 +251,11 @@ fn find_headers(
         let Some(size) = member_size(&block) else { break };
         let within = |at: u64| u32::try_from(at - window.start).ok();
         let Some(header_at) = within(at) else { break };
-        headers.push(Header { at: header_at, pax_time_at: pax_time_at.take() });
+        headers.push(TarHeader { at: header_at, pax_time_at: pax_time_at.take() });
         let content = at + BLOCK_BYTES;
         if block[KIND] == PAX && content + BLOCK_BYTES <= window.end {
             old.read_exact_at(&mut block, content)?;
-            pax_time_at = find_pax_time(&block).and_then(|place| within(content + place));
+            pax_time_at = find_pax_time(&block).and_then(|position| within(content + position));
         }
         at = content.saturating_add(size.div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES));
     }
@@ -349,9 +349,9 @@ mod tests {
     fn round_trip(old: &[u8], new: &[u8]) -> usize {
         let mut patch = Vec::new();
         diff(&old, &new, &Options::default(), &mut |_| {}, &mut patch).unwrap();
-        let mut made = Vec::new();
-        apply(&old, &patch, &mut made, &ScratchMemory, &Limits::default()).unwrap();
-        assert_eq!(made, new);
+        let mut archive = Vec::new();
+        apply(&old, &patch, &mut archive, &ScratchMemory, &Limits::default()).unwrap();
+        assert_eq!(archive, new);
         patch.len()
     }
 

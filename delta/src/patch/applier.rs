@@ -182,9 +182,9 @@ impl<'a> OpenWindow<'a> {
         }
         let Some(region) = region else { return Ok(false) };
         let (old, corrections) = (&mut self.old, &mut self.corrections);
-        let made = self.rebuilder.walk.apply(region, self.done_bytes, old, corrections, out)?;
-        self.written += made;
-        self.done_bytes += made;
+        let applied = self.rebuilder.walk.apply(region, self.done_bytes, old, corrections, out)?;
+        self.written += applied;
+        self.done_bytes += applied;
         if self.done_bytes == region.bytes {
             self.done_regions += 1;
             self.done_bytes = 0;

@@ -13,7 +13,7 @@ use std::io::Write;
 use super::applier::WindowApplier;
 use super::window::WindowHeader;
 use crate::access::{ReadAt, Scratch};
-use crate::codec::{Section, Stream};
+use crate::codec::{SectionReader, StoredStream};
 use crate::error::Reason;
 use crate::formats::interface::BodyHeader;
 use crate::formats::registry;
@@ -25,7 +25,7 @@ pub(super) const WINDOWS: u8 = 1;
 
 /// A body's parts, located in its delta.
 pub(crate) enum Body {
-    Whole(Stream),
+    Whole(StoredStream),
     Windows(Vec<WindowHeader>),
     Format { header: Box<dyn BodyHeader>, windows: Vec<WindowHeader> },
 }
@@ -50,21 +50,21 @@ impl<'a> BodyApplier<'a> {
 impl Body {
     /// Parses a body that must fill `delta`.
     pub(crate) fn read_all(delta: &dyn ReadAt, old_bytes: u64, new_bytes: u64) -> Result<Self, Reason> {
-        let mut section = Section::new(delta, 0..delta.size())?;
+        let mut section = SectionReader::new(delta, 0..delta.size())?;
         let body = Self::read(&mut section, delta, old_bytes, new_bytes)?;
         if section.is_at_end() { Ok(body) } else { Err(Reason::Malformed("bytes follow the end of a body")) }
     }
 
     /// Parses a body's headers and skips its stream payloads.
     pub(crate) fn read(
-        section: &mut Section<'_>,
+        section: &mut SectionReader<'_>,
         delta: &dyn ReadAt,
         old_bytes: u64,
         new_bytes: u64,
     ) -> Result<Self, Reason> {
         match section.byte()? {
             WHOLE => {
-                let stream = Stream::locate(section, new_bytes)?;
+                let stream = StoredStream::locate(section, new_bytes)?;
                 if stream.raw_bytes != new_bytes {
                     return Err(Reason::Malformed("it holds less than the new file"));
                 }
@@ -120,7 +120,7 @@ impl Body {
     }
 }
 
-fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<WindowHeader>, Reason> {
+fn read_windows(section: &mut SectionReader<'_>, new_bytes: u64) -> Result<Vec<WindowHeader>, Reason> {
     let count = section.number_at_most(WINDOWS_MAX, "windows")?;
     let mut windows = Vec::new();
     let mut left = new_bytes;
@@ -142,7 +142,7 @@ fn read_windows(section: &mut Section<'_>, new_bytes: u64) -> Result<Vec<WindowH
     Ok(windows)
 }
 
-fn write_stream(stream: &Stream, delta: &dyn ReadAt, new: &mut impl Write) -> Result<(), Reason> {
+fn write_stream(stream: &StoredStream, delta: &dyn ReadAt, new: &mut impl Write) -> Result<(), Reason> {
     let mut decompressor = stream.decompress(delta, &[], WHOLE_WINDOW_LOG)?;
     let mut buffer = vec![0; BUFFER_BYTES];
     while decompressor.remaining() > 0 {

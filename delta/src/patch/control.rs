@@ -60,7 +60,7 @@ impl ControlStreams {
             numbers::put(&mut control.gaps, u64::from(region.new - done));
             let old = i64::from(region.old);
             let new = i64::from(region.new);
-            match (0..TURN_EXPLICIT).zip(recent.candidates(new)).find(|(_, place)| *place == old) {
+            match (0..TURN_EXPLICIT).zip(recent.candidates(new)).find(|(_, position)| *position == old) {
                 Some((turn, _)) => control.turns.push(turn),
                 None => {
                     control.turns.push(TURN_EXPLICIT);
@@ -87,14 +87,14 @@ impl ControlStreams {
             let bytes = numbers::take(&mut lengths)?;
             let new = done.checked_add(numbers::take(&mut gaps)?).ok_or(OUTSIDE)?;
             let turn = *turns.next().ok_or(Reason::Malformed("there are fewer turns than regions"))?;
-            let mut places = recent.candidates(i64::try_from(new).map_err(|_| OUTSIDE)?);
+            let mut positions = recent.candidates(i64::try_from(new).map_err(|_| OUTSIDE)?);
             let old = if turn == TURN_EXPLICIT {
-                let straight = places.next().unwrap_or_default();
+                let straight = positions.next().unwrap_or_default();
                 straight.checked_add(numbers::take_signed(&mut shifts)?)
             } else {
-                places.nth(usize::from(turn))
+                positions.nth(usize::from(turn))
             };
-            drop(places);
+            drop(positions);
             let old = old.and_then(|old| u64::try_from(old).ok()).ok_or(OUTSIDE)?;
             let fits =
                 |at: u64, window: u32| at.checked_add(bytes).is_some_and(|end| end <= u64::from(window));

@@ -16,7 +16,7 @@ pub(super) trait Corrector {
 }
 
 /// Compares predictions with the new file and records the corrections.
-pub(super) struct Recorder<'a> {
+pub(super) struct CorrectionRecorder<'a> {
     new: &'a [u8],
     at: usize,
     /// Right bytes since the last wrong one.
@@ -37,7 +37,7 @@ pub(super) struct Differences {
     pub(super) values: Vec<u8>,
 }
 
-impl<'a> Recorder<'a> {
+impl<'a> CorrectionRecorder<'a> {
     pub(super) fn new(new: &'a [u8]) -> Self {
         Self { new, at: 0, right: 0, wrong: 0, recorded: Differences::default() }
     }
@@ -62,7 +62,7 @@ impl<'a> Recorder<'a> {
     }
 }
 
-impl Corrector for Recorder<'_> {
+impl Corrector for CorrectionRecorder<'_> {
     fn known_correct(&self) -> usize {
         0
     }

@@ -4,7 +4,7 @@
 use blake3::Hash;
 
 use super::{PATCH_MAGIC, PATCH_VERSION};
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::error::Reason;
 use crate::numbers;
 
@@ -34,7 +34,7 @@ impl Header {
         out
     }
 
-    pub(super) fn read(delta: &mut Section<'_>) -> Result<Self, Reason> {
+    pub(super) fn read(delta: &mut SectionReader<'_>) -> Result<Self, Reason> {
         if delta.array()? != PATCH_MAGIC {
             return Err(Reason::NotADelta);
         }

@@ -9,7 +9,7 @@ use super::control::ControlStreams;
 use super::header::Header;
 use super::window::WindowHeader;
 use crate::access::{ReadAt, ScratchMemory};
-use crate::codec::{Section, Stream as PackedStream};
+use crate::codec::{SectionReader, StoredStream as PackedStream};
 use crate::error::Reason;
 use crate::inspect::{Containers, Inspection, Map, NEAR_BYTES, Origin, References, Stream, Subject, Window};
 use crate::limits::APPLY_MEMORY_BYTES;
@@ -18,7 +18,7 @@ use crate::numbers;
 
 /// Parses a patch. Given the old file, also applies it to count predictions.
 pub(crate) fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<Inspection, Reason> {
-    let mut section = Section::new(delta, 0..delta.size())?;
+    let mut section = SectionReader::new(delta, 0..delta.size())?;
     let header = Header::read(&mut section)?;
     let body = Body::read(&mut section, delta, header.old_bytes, header.new_bytes)?;
     let mut inspector = Inspector::new(mapped_bytes(&body, header.new_bytes));
@@ -187,18 +187,18 @@ impl Inspector {
         let regions = control.decode(span.regions as usize, span.old_bytes, span.new_bytes)?;
         let [rights, runs] = rest.differences()?;
         let mut spans = CorrectionRuns { rights: &rights, runs: &runs, right: 0, wrong: 0 };
-        let (mut made, mut old_end) = (0, 0);
+        let (mut new_end, mut old_end) = (0, 0);
         for region in regions {
-            self.map.add(Origin::Literal, u64::from(region.new - made));
+            self.map.add(Origin::Literal, u64::from(region.new - new_end));
             let is_far = u64::from(region.old.abs_diff(old_end)) > NEAR_BYTES;
             let unchanged = if is_far { Origin::Moved } else { Origin::Copied };
             spans.advance(u64::from(region.bytes), |is_right, bytes| {
                 self.map.add(if is_right { unchanged } else { Origin::Corrected }, bytes);
             })?;
-            made = region.new + region.bytes;
+            new_end = region.new + region.bytes;
             old_end = region.old + region.bytes;
         }
-        self.map.add(Origin::Literal, u64::from(span.new_bytes - made));
+        self.map.add(Origin::Literal, u64::from(span.new_bytes - new_end));
         Ok(())
     }
 }

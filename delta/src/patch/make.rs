@@ -5,14 +5,14 @@ use std::rc::Rc;
 
 use super::body::{WHOLE, WINDOWS};
 use super::control::ControlStreams;
-use super::differences::Recorder;
+use super::differences::CorrectionRecorder;
 
 use super::old::OldWindow;
 use super::output::OutputBuffer;
 use super::predict::{Rebuilder, WindowRanges};
 use super::prices::prices;
 use super::regions::{self, WindowPair};
-use super::window::{self, Span};
+use super::window::{self, WindowExtent};
 use super::{Options, primer};
 use crate::access::ReadAt;
 use crate::codec;
@@ -20,7 +20,7 @@ use crate::error::Reason;
 use crate::formats::interface::{Candidate, FieldPredictor};
 use crate::formats::registry;
 use crate::limits::{NUMBERS_WINDOW_LOG, REGIONS_MAX, WHOLE_WINDOW_LOG};
-use crate::matching::{self, Region, Window};
+use crate::matching::{self, MatchWindow, Region};
 use crate::numbers;
 use crate::progress::{Progress, ProgressMeter};
 
@@ -121,7 +121,7 @@ impl BodyWriter<'_, '_> {
     ) -> io::Result<Vec<u8>> {
         let windows = matching::windows(old, new)?;
         numbers::put(&mut self.bytes, windows.len() as u64);
-        for Window { old: old_range, new: new_range } in windows {
+        for MatchWindow { old: old_range, new: new_range } in windows {
             let windows = WindowRanges { old: old_range, new: new_range };
             let pair = WindowPair { old_file: old, new_file: new, windows, predictor };
             self.bytes.extend_from_slice(&make_window(&pair, self.options, self.meter)?);
@@ -182,7 +182,7 @@ fn encode_window(
 ) -> io::Result<Vec<u8>> {
     let short = |bytes: u64| u32::try_from(bytes).expect("BUG: a window beyond WINDOW_BYTES_MAX");
     let count = |regions: usize| u32::try_from(regions).expect("BUG: regions beyond REGIONS_MAX");
-    let span = Span {
+    let span = WindowExtent {
         old_at: pair.windows.old.start,
         old_bytes: short(pair.windows.old.end - pair.windows.old.start),
         new_bytes: short(pair.windows.new.end - pair.windows.new.start),
@@ -228,14 +228,14 @@ fn record(
     regions: &[Region],
     mut rebuilder: Rebuilder<'_>,
 ) -> Result<super::differences::Differences, Reason> {
-    let mut recorder = Recorder::new(new);
-    let mut made = OutputBuffer::default();
+    let mut recorder = CorrectionRecorder::new(new);
+    let mut output = OutputBuffer::default();
     for region in regions {
         recorder.seek(region.new as usize);
         let mut done = 0;
         while done < region.bytes {
-            made.clear();
-            done += rebuilder.walk.record(region, done, old, &mut recorder, &mut made)?;
+            output.clear();
+            done += rebuilder.walk.record(region, done, old, &mut recorder, &mut output)?;
         }
     }
     Ok(recorder.finish())

@@ -37,7 +37,7 @@ use std::io::{self, Write};
 use blake3::Hash;
 
 use crate::access::{ReadAt, Scratch};
-use crate::codec::{Section, Strength};
+use crate::codec::{SectionReader, Strength};
 use crate::error::{ApplyError, Reason};
 use crate::hashing::HashingWriter;
 use crate::limits::{BUFFER_BYTES, CONTAINER_MEMORY_BYTES, Limits};
@@ -93,10 +93,10 @@ impl Options {
         }
     }
 
-    pub(crate) fn matching(&self) -> matching::Effort {
+    pub(crate) fn matching(&self) -> matching::MatchEffort {
         match self.effort {
-            Effort::Fast => matching::Effort::Fast,
-            Effort::Best => matching::Effort::Best,
+            Effort::Fast => matching::MatchEffort::Fast,
+            Effort::Best => matching::MatchEffort::Best,
         }
     }
 
@@ -149,7 +149,7 @@ pub fn apply(
     limits: &Limits,
 ) -> Result<Applied, ApplyError> {
     check_limit("bytes of delta", delta.size(), limits.delta_bytes)?;
-    let mut section = Section::new(delta, 0..delta.size())?;
+    let mut section = SectionReader::new(delta, 0..delta.size())?;
     let header = Header::read(&mut section)?;
     check_limit("bytes of new file", header.new_bytes, limits.new_bytes)?;
     if old.size() != header.old_bytes {
@@ -172,7 +172,7 @@ pub fn apply(
 fn apply_and_verify(
     old: &dyn ReadAt,
     delta: &dyn ReadAt,
-    mut section: Section<'_>,
+    mut section: SectionReader<'_>,
     header: &Header,
     scratch: &dyn Scratch,
     container_memory_bytes: u64,

@@ -16,11 +16,11 @@ const DIRECT_BYTES: usize = 16 << 10;
 pub(crate) struct OldWindow<'a> {
     source: &'a dyn ReadAt,
     range: Range<u64>,
-    blocks: Vec<Block>,
+    blocks: Vec<OldFileBlock>,
 }
 
 #[derive(Default)]
-struct Block {
+struct OldFileBlock {
     /// Block number plus one; 0 if empty.
     tag: u64,
     bytes: Vec<u8>,
@@ -32,7 +32,7 @@ impl<'a> OldWindow<'a> {
         if range.start > range.end || range.end > source.size() {
             return Err(Reason::Malformed("a window lies outside the old file"));
         }
-        Ok(Self { source, range, blocks: (0..BLOCKS).map(|_| Block::default()).collect() })
+        Ok(Self { source, range, blocks: (0..BLOCKS).map(|_| OldFileBlock::default()).collect() })
     }
 
     pub(crate) fn read(&mut self, at: u64, mut out: &mut [u8]) -> Result<(), Reason> {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::differences::{Corrections, Recorder};
+use super::differences::{CorrectionRecorder, Corrections};
 use super::old::OldWindow;
 use super::output::OutputBuffer;
 use super::walk::Walk;
@@ -71,7 +71,7 @@ pub(super) trait AnyWalk {
         region: &Region,
         done: u32,
         old: &mut OldWindow<'_>,
-        recorder: &mut Recorder<'_>,
+        recorder: &mut CorrectionRecorder<'_>,
         out: &mut OutputBuffer,
     ) -> Result<u32, Reason>;
 
@@ -94,7 +94,7 @@ impl<M: Model> AnyWalk for Walk<M> {
         region: &Region,
         done: u32,
         old: &mut OldWindow<'_>,
-        recorder: &mut Recorder<'_>,
+        recorder: &mut CorrectionRecorder<'_>,
         out: &mut OutputBuffer,
     ) -> Result<u32, Reason> {
         self.piece(region, done, old, recorder, out)

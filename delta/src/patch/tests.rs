@@ -107,8 +107,8 @@ proptest! {
         let mut patch = patch(&old, &new);
         let at = at.index(patch.len());
         patch[at] ^= flip;
-        if let Ok(made) = applied(&old, &patch) {
-            prop_assert_eq!(made, new);
+        if let Ok(output) = applied(&old, &patch) {
+            prop_assert_eq!(output, new);
         }
     }
 }

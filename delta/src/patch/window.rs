@@ -11,7 +11,7 @@
 //! | joined | seven numbers, the sizes of all but the last; one stream of all eight concatenated |
 
 use crate::access::ReadAt;
-use crate::codec::{self, CompressedStream, Decompressor, Section, Stream, Strength};
+use crate::codec::{self, CompressedStream, Decompressor, SectionReader, StoredStream, Strength};
 use crate::error::Reason;
 use crate::limits::{
     JOINED_BYTES_MAX, LAYOUT_BYTES_MAX, LITERALS_WINDOW_LOG, NUMBERS_WINDOW_LOG, REGIONS_MAX,
@@ -33,7 +33,7 @@ const LAYOUT: u8 = 2;
 
 /// Where a window lies in both files, and how many regions it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct WindowExtent {
     pub(crate) old_at: u64,
     pub(crate) old_bytes: u32,
     pub(crate) new_bytes: u32,
@@ -42,7 +42,7 @@ pub(crate) struct Span {
 
 /// Appends a window in its smallest form. The streams are in the order of [`STREAM_NAMES`]; the primer is for literals.
 pub(crate) fn write(
-    span: Span,
+    span: WindowExtent,
     layout: Option<&[u8]>,
     streams: &[Vec<u8>; STREAMS],
     primer: &[u8],
@@ -132,20 +132,20 @@ fn compress_joined(
 /// A window's ranges and the locations of its streams.
 #[derive(Clone, Debug)]
 pub(crate) struct WindowHeader {
-    pub(crate) span: Span,
-    layout: Option<Stream>,
+    pub(crate) span: WindowExtent,
+    layout: Option<StoredStream>,
     form: StreamForm,
 }
 
 #[derive(Clone, Debug)]
 enum StreamForm {
-    Separate(Box<[Stream; STREAMS]>),
-    Joined { sizes: [u64; LITERALS], stream: Stream },
+    Separate(Box<[StoredStream; STREAMS]>),
+    Joined { sizes: [u64; LITERALS], stream: StoredStream },
 }
 
 impl WindowHeader {
     /// Parses the header and skips the stream payloads.
-    pub(crate) fn read(section: &mut Section<'_>) -> Result<Self, Reason> {
+    pub(crate) fn read(section: &mut SectionReader<'_>) -> Result<Self, Reason> {
         let old_at = section.number()?;
         let mut short = |limit, what| {
             let number = section.number_at_most(u64::from(limit), what)?;
@@ -154,13 +154,13 @@ impl WindowHeader {
         let old_bytes = short(WINDOW_BYTES_MAX, "bytes in a window")?;
         let new_bytes = short(WINDOW_BYTES_MAX, "bytes in a window")?;
         let regions = short(REGIONS_MAX, "regions in a window")?;
-        let span = Span { old_at, old_bytes, new_bytes, regions };
+        let span = WindowExtent { old_at, old_bytes, new_bytes, regions };
         let flags = section.byte()?;
         if flags & !(JOINED | LAYOUT) != 0 {
             return Err(Reason::Malformed("a window has an unknown form"));
         }
         let layout =
-            if flags & LAYOUT == 0 { None } else { Some(Stream::locate(section, LAYOUT_BYTES_MAX)?) };
+            if flags & LAYOUT == 0 { None } else { Some(StoredStream::locate(section, LAYOUT_BYTES_MAX)?) };
         let form = if flags & JOINED == 0 {
             StreamForm::Separate(Box::new(Self::locate_separate(section, span)?))
         } else {
@@ -169,29 +169,32 @@ impl WindowHeader {
         Ok(Self { span, layout, form })
     }
 
-    fn locate_separate(section: &mut Section<'_>, span: Span) -> Result<[Stream; STREAMS], Reason> {
+    fn locate_separate(
+        section: &mut SectionReader<'_>,
+        span: WindowExtent,
+    ) -> Result<[StoredStream; STREAMS], Reason> {
         let numbers = u64::from(span.regions) * numbers::NUMBER_BYTES_MAX as u64;
         let new = u64::from(span.new_bytes);
         // No run is empty, and each takes at least a byte of the new range.
         let runs = new.saturating_mul(5).min(u64::from(WINDOW_BYTES_MAX));
         Ok([
-            Stream::locate(section, numbers)?,
-            Stream::locate(section, numbers)?,
-            Stream::locate(section, u64::from(span.regions))?,
-            Stream::locate(section, numbers)?,
-            Stream::locate(section, runs)?,
-            Stream::locate(section, runs)?,
-            Stream::locate(section, new)?,
-            Stream::locate(section, new)?,
+            StoredStream::locate(section, numbers)?,
+            StoredStream::locate(section, numbers)?,
+            StoredStream::locate(section, u64::from(span.regions))?,
+            StoredStream::locate(section, numbers)?,
+            StoredStream::locate(section, runs)?,
+            StoredStream::locate(section, runs)?,
+            StoredStream::locate(section, new)?,
+            StoredStream::locate(section, new)?,
         ])
     }
 
-    fn locate_joined(section: &mut Section<'_>) -> Result<StreamForm, Reason> {
+    fn locate_joined(section: &mut SectionReader<'_>) -> Result<StreamForm, Reason> {
         let mut sizes = [0; LITERALS];
         for size in &mut sizes {
             *size = section.number_at_most(JOINED_BYTES_MAX, "bytes in a stream")?;
         }
-        let stream = Stream::locate(section, JOINED_BYTES_MAX)?;
+        let stream = StoredStream::locate(section, JOINED_BYTES_MAX)?;
         if sizes.iter().sum::<u64>() > stream.raw_bytes {
             return Err(Reason::Malformed("stream sizes exceed the joined stream"));
         }
@@ -199,7 +202,7 @@ impl WindowHeader {
     }
 
     /// Its streams, by name.
-    pub(crate) fn streams(&self) -> Vec<(&'static str, &Stream)> {
+    pub(crate) fn streams(&self) -> Vec<(&'static str, &StoredStream)> {
         let layout = self.layout.iter().map(|stream| ("layout", stream));
         match &self.form {
             StreamForm::Separate(streams) => {
@@ -219,7 +222,7 @@ impl WindowHeader {
         match &self.form {
             StreamForm::Separate(streams) => {
                 let [lengths, gaps, turns, shifts, rest @ ..] = &**streams;
-                let unpack = |stream: &Stream| stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG);
+                let unpack = |stream: &StoredStream| stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG);
                 let control = [unpack(lengths)?, unpack(gaps)?, unpack(turns)?, unpack(shifts)?];
                 Ok((control, DataStreams::Separate { delta, streams: Box::new(rest.clone()) }))
             }
@@ -244,7 +247,7 @@ impl WindowHeader {
 
 /// The streams read while a window is applied: rights, runs, values, literals.
 pub(crate) enum DataStreams<'a> {
-    Separate { delta: &'a dyn ReadAt, streams: Box<[Stream; 4]> },
+    Separate { delta: &'a dyn ReadAt, streams: Box<[StoredStream; 4]> },
     Joined([Vec<u8>; 4]),
 }
 
@@ -254,7 +257,7 @@ impl<'a> DataStreams<'a> {
         match self {
             Self::Separate { delta, streams } => {
                 let [rights, runs, ..] = &**streams;
-                let unpack = |stream: &Stream| stream.decompress_all(*delta, &[], NUMBERS_WINDOW_LOG);
+                let unpack = |stream: &StoredStream| stream.decompress_all(*delta, &[], NUMBERS_WINDOW_LOG);
                 Ok([unpack(rights)?, unpack(runs)?])
             }
             Self::Joined([rights, runs, ..]) => Ok([rights.clone(), runs.clone()]),

@@ -58,9 +58,9 @@ pub(super) fn apply_within<D: ReadAt + ?Sized>(
         write_groups(opened, before, &view, &mut writer, scratch, &|digest| {
             wanted.contains(digest.as_bytes())
         })?;
-        let made = writer.cache;
+        let written = writer.cache;
         cache.retain(wanted);
-        cache.merge(made);
+        cache.merge(written);
     }
     let (before, last) = chain.step(needs.len())?;
     let view = VersionView { tree: before, old: &known, old_files, cache: &cache };

@@ -59,17 +59,17 @@ impl History {
     fn apply(
         &self,
         deltas: &[Vec<u8>],
-        made: &mut MemoryTree,
+        output: &mut MemoryTree,
         scratch: &CountingScratch,
     ) -> Result<Tree, ApplyError> {
-        self.apply_within(CHAIN_MEMORY_BYTES, deltas, made, scratch)
+        self.apply_within(CHAIN_MEMORY_BYTES, deltas, output, scratch)
     }
 
     fn apply_within(
         &self,
         memory: u64,
         deltas: &[Vec<u8>],
-        made: &mut MemoryTree,
+        output: &mut MemoryTree,
         scratch: &CountingScratch,
     ) -> Result<Tree, ApplyError> {
         let (files, tree) = &self.versions[0];
@@ -78,21 +78,21 @@ impl History {
             .zip(&self.versions[1..])
             .map(|(delta, (_, tree))| ChainStep { delta, to: tree.digest(), limits: Limits::default() })
             .collect();
-        apply_within(memory, tree, files, &steps, made, scratch)
+        apply_within(memory, tree, files, &steps, output, scratch)
     }
 
     /// Applies all deltas and verifies the result.
     fn check(&self) -> CountingScratch {
-        let (mut made, scratch) = (MemoryTree::default(), CountingScratch::default());
-        let tree = self.apply(&self.deltas, &mut made, &scratch).unwrap();
+        let (mut output, scratch) = (MemoryTree::default(), CountingScratch::default());
+        let tree = self.apply(&self.deltas, &mut output, &scratch).unwrap();
         let (files, last) = self.versions.last().unwrap();
         assert_eq!(tree, *last);
-        assert_eq!(made.entries, files.entries);
-        verify(&tree, &made).unwrap();
+        assert_eq!(output.entries, files.entries);
+        verify(&tree, &output).unwrap();
         let counts =
             |thing: &&(crate::ListedKind, Vec<u8>)| matches!(thing.0, crate::ListedKind::File { .. });
-        let files = made.entries.values().filter(counts).count();
-        assert_eq!(made.created, made.entries.len(), "{files} files and nothing else");
+        let files = output.entries.values().filter(counts).count();
+        assert_eq!(output.created, output.entries.len(), "{files} files and nothing else");
         scratch
     }
 }
@@ -143,22 +143,22 @@ fn a_chain_needs_one_to_eight_deltas() {
     history.versions.truncate(2);
     history.deltas.truncate(1);
     history.check();
-    let mut made = MemoryTree::default();
-    assert!(history.apply(&[], &mut made, &CountingScratch::default()).is_err());
+    let mut output = MemoryTree::default();
+    assert!(history.apply(&[], &mut output, &CountingScratch::default()).is_err());
     let many = vec![history.deltas[0].clone(); 9];
     history.versions = vec![history.versions[0].clone(); 10];
-    let error = history.apply(&many, &mut made, &CountingScratch::default()).unwrap_err();
+    let error = history.apply(&many, &mut output, &CountingScratch::default()).unwrap_err();
     assert!(matches!(error.reason, Reason::Limit { what: "chained deltas", .. }));
-    assert_eq!(made.created, 0);
+    assert_eq!(output.created, 0);
 }
 
 #[test]
 fn files_over_the_memory_limit_go_to_scratch_space() {
     let history = sample();
     let apply = |memory, scratch: &CountingScratch| {
-        let mut made = MemoryTree::default();
-        let done = history.apply_within(memory, &history.deltas, &mut made, scratch);
-        done.map(|_| assert_eq!(made.entries, history.versions[3].0.entries))
+        let mut output = MemoryTree::default();
+        let done = history.apply_within(memory, &history.deltas, &mut output, scratch);
+        done.map(|_| assert_eq!(output.entries, history.versions[3].0.entries))
     };
     // Intermediate files: a 100,000-byte tool in each of versions 2 and 3, and one shared 900-byte file.
     for (memory, files) in [(0, 3), (900, 2), (100_000, 2), (100_900, 1), (200_900, 0)] {
@@ -175,9 +175,9 @@ fn a_broken_chain_is_refused_before_writing() {
     let history = sample();
     for swapped in [[1, 0, 2], [0, 0, 2], [0, 1, 1]] {
         let deltas: Vec<_> = swapped.iter().map(|at| history.deltas[*at].clone()).collect();
-        let mut made = MemoryTree::default();
-        let error = history.apply(&deltas, &mut made, &CountingScratch::default()).unwrap_err();
-        assert_eq!((error.fault(), made.created), (Fault::Delta, 0));
+        let mut output = MemoryTree::default();
+        let error = history.apply(&deltas, &mut output, &CountingScratch::default()).unwrap_err();
+        assert_eq!((error.fault(), output.created), (Fault::Delta, 0));
     }
 }
 
@@ -209,9 +209,9 @@ proptest! {
         let delta = which.index(deltas.len());
         let at = at.index(deltas[delta].len());
         deltas[delta][at] ^= flip;
-        let mut made = MemoryTree::default();
-        if history.apply(&deltas, &mut made, &CountingScratch::default()).is_ok() {
-            prop_assert_eq!(&made.entries, &history.versions.last().unwrap().0.entries);
+        let mut output = MemoryTree::default();
+        if history.apply(&deltas, &mut output, &CountingScratch::default()).is_ok() {
+            prop_assert_eq!(&output.entries, &history.versions.last().unwrap().0.entries);
         }
     }
 }

@@ -198,7 +198,7 @@ fn a_tree_is_verified_to_the_byte() {
     let files = MemoryTree::default().with("a/b", "one").with("c", "two").with_link("l", "c");
     let tree = scan(&files).unwrap();
     verify(&tree, &files).unwrap();
-    for (changed, says) in [
+    for (changed, expected) in [
         (files.clone().with("c", "twO"), "content of c"),
         (files.clone().with("c", "two "), "content of c"),
         (files.clone().with("zz", ""), "zz is on this disk"),
@@ -208,7 +208,7 @@ fn a_tree_is_verified_to_the_byte() {
         (MemoryTree::default().with("a/b", "one"), "c is missing"),
     ] {
         let error = verify(&tree, &changed).unwrap_err().to_string();
-        assert!(error.contains(says), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
@@ -221,10 +221,10 @@ pub(crate) fn trees() -> impl Strategy<Value = MemoryTree> {
         // Keep runs short: they are the slowest compressor's worst case.
         (any::<u8>(), 0_usize..5_000).prop_map(|(byte, length)| vec![byte; length]),
     ];
-    let place = (proptest::collection::vec(name, 1..4), content, any::<bool>());
-    proptest::collection::vec(place, 0..8).prop_map(|places| {
+    let entry_strategy = (proptest::collection::vec(name, 1..4), content, any::<bool>());
+    proptest::collection::vec(entry_strategy, 0..8).prop_map(|entries| {
         let mut files = MemoryTree::default();
-        for (parts, content, linked) in places {
+        for (parts, content, linked) in entries {
             let text = parts.join("/");
             let blocked = (1..parts.len()).any(|depth| {
                 let above = files.entries.get(&path(&parts[..depth].join("/")));

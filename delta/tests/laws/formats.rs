@@ -9,8 +9,8 @@ fn check(name: &str, is_built: bool, missing: &str) {
     let read = |end| fs::read(format!("{}/tests/released/{name}.{end}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let (old, new, released) = (read("old"), read("new"), read("patch"));
     let applied = |patch: &[u8]| {
-        let mut made = Vec::new();
-        apply(&old, &patch, &mut made, &ScratchMemory, &Limits::default()).map(|_| made)
+        let mut output = Vec::new();
+        apply(&old, &patch, &mut output, &ScratchMemory, &Limits::default()).map(|_| output)
     };
     let mut patch = Vec::new();
     diff(&old, &new, &Options::default(), &mut |_| {}, &mut patch).unwrap();

@@ -14,10 +14,10 @@ fn samples() -> Vec<(&'static str, Pair)> {
 
 /// Applying must produce the correct file or an error that blames the delta.
 fn check(mode: &DeltaMode, kind: &str, pair: &Pair, delta: &[u8], what: impl Fn() -> String) {
-    let (made, result) = (mode.apply)(&pair.old, delta, &pair.new);
-    assert!(made.len() <= pair.new.len(), "{} of {kind}, {}: too much is written", mode.name, what());
+    let (output, result) = (mode.apply)(&pair.old, delta, &pair.new);
+    assert!(output.len() <= pair.new.len(), "{} of {kind}, {}: too much is written", mode.name, what());
     match result {
-        Ok(()) => assert!(made == pair.new, "{} of {kind}, {}: another file", mode.name, what()),
+        Ok(()) => assert!(output == pair.new, "{} of {kind}, {}: another file", mode.name, what()),
         Err(error) => {
             let fault = error.fault();
             assert_eq!(fault, Fault::Delta, "{} of {kind}, {}: {error}", mode.name, what());
@@ -39,10 +39,10 @@ fn every_truncation_is_refused() {
         for mode in MODES {
             let delta = (mode.make)(&pair.old, &pair.new);
             for length in offsets(delta.len()) {
-                let (made, result) = (mode.apply)(&pair.old, &delta[..length], &pair.new);
+                let (output, result) = (mode.apply)(&pair.old, &delta[..length], &pair.new);
                 let error = result.expect_err("a truncated delta must fail");
                 assert_eq!(error.fault(), Fault::Delta, "{} of {kind}, at {length}: {error}", mode.name);
-                assert!(made.len() <= pair.new.len());
+                assert!(output.len() <= pair.new.len());
             }
         }
     }
@@ -94,8 +94,8 @@ fn the_delta_of_another_pair_is_refused() {
         let (_, other) = &samples[(number + 1) % samples.len()];
         for mode in MODES {
             let delta = (mode.make)(&other.old, &other.new);
-            let (made, result) = (mode.apply)(&pair.old, &delta, &other.new);
-            assert!(result.is_err() || made == other.new, "{} of {kind}", mode.name);
+            let (output, result) = (mode.apply)(&pair.old, &delta, &other.new);
+            assert!(result.is_err() || output == other.new, "{} of {kind}", mode.name);
         }
     }
 }
@@ -108,13 +108,13 @@ proptest! {
         sample in 0_u8..9, way in 0..MODES.len(),
         edits in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let (pair, way) = (pair(&[sample, 2, 7, 1, 8, 2, 8]), &MODES[way]);
-        let mut delta = (way.make)(&pair.old, &pair.new);
+        let (pair, mode) = (pair(&[sample, 2, 7, 1, 8, 2, 8]), &MODES[way]);
+        let mut delta = (mode.make)(&pair.old, &pair.new);
         for (at, byte) in &edits {
             let at = at.index(delta.len());
             delta[at] = *byte;
         }
-        check(way, KINDS[usize::from(sample)].0, &pair, &delta, || format!("{edits:?}"));
+        check(mode, KINDS[usize::from(sample)].0, &pair, &delta, || format!("{edits:?}"));
     }
 
     #[test]

@@ -34,9 +34,9 @@ fn patch(old: &[u8], new: &[u8], effort: Effort) -> Vec<u8> {
 
 fn apply_patch(old: &[u8], patch: &[u8], new: &[u8]) -> ApplyOutcome {
     let limits = Limits { new_bytes: new.len() as u64, ..Limits::default() };
-    let mut made = Vec::new();
-    let result = apply(&old, &patch, &mut made, &ScratchMemory, &limits);
-    (made, result.map(|_| ()))
+    let mut output = Vec::new();
+    let result = apply(&old, &patch, &mut output, &ScratchMemory, &limits);
+    (output, result.map(|_| ()))
 }
 
 fn tree_delta(old: &[u8], new: &[u8]) -> Vec<u8> {
@@ -53,9 +53,10 @@ fn apply_tree_delta(old: &[u8], delta: &[u8], new: &[u8]) -> ApplyOutcome {
     let old_tree = scan(&old).unwrap();
     let expected = scan(&SingleFileTree::of(new)).unwrap().digest();
     let limits = Limits { new_bytes: new.len() as u64, ..Limits::default() };
-    let mut made = SingleFileTree::default();
-    let result = apply_tree(&old_tree, &old, &delta.to_vec(), &expected, &mut made, &ScratchMemory, &limits);
-    (made.0.remove(NAME).unwrap_or_default(), result.map(|_| ()))
+    let mut output = SingleFileTree::default();
+    let result =
+        apply_tree(&old_tree, &old, &delta.to_vec(), &expected, &mut output, &ScratchMemory, &limits);
+    (output.0.remove(NAME).unwrap_or_default(), result.map(|_| ()))
 }
 
 const NAME: &str = "file";

@@ -17,9 +17,9 @@ fn choices() -> impl Strategy<Value = Vec<u8>> {
 fn assert_round_trip(old: &[u8], new: &[u8]) {
     for mode in MODES {
         let delta = (mode.make)(old, new);
-        let (made, result) = (mode.apply)(old, &delta, new);
+        let (output, result) = (mode.apply)(old, &delta, new);
         result.unwrap_or_else(|error| panic!("{}: {error}", mode.name));
-        assert!(made == new, "{}: another file", mode.name);
+        assert!(output == new, "{}: another file", mode.name);
         assert_eq!((mode.make)(old, new), delta, "{}: another delta of the same files", mode.name);
     }
 }
@@ -27,9 +27,9 @@ fn assert_round_trip(old: &[u8], new: &[u8]) {
 /// Holds even if both files are incompressible.
 fn assert_size_bound(old: &[u8], new: &[u8]) {
     let packed = zstd::bulk::compress(new, 19).unwrap();
-    for way in MODES.iter().filter(|way| way.name != "tree") {
-        let delta = (way.make)(old, new);
-        assert!(delta.len() <= packed.len() + 64, "{}: {} {}", way.name, delta.len(), packed.len());
+    for mode in MODES.iter().filter(|mode| mode.name != "tree") {
+        let delta = (mode.make)(old, new);
+        assert!(delta.len() <= packed.len() + 64, "{}: {} {}", mode.name, delta.len(), packed.len());
     }
 }
 

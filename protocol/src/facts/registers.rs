@@ -27,7 +27,7 @@ struct Register {
 fn sort_key(key: &Key, unsynced: &[RolloutId]) -> u64 {
     let both =
         |rollout: &RolloutId, node: &NodeId| prefix_u64(&rollout.0.0).rotate_left(17) ^ prefix_u64(&node.0);
-    let (names, which, sort) = match key {
+    let (names, which, category) = match key {
         Key::Policy(_, id) => (prefix_u64(&id.0), 0, 0),
         Key::Census(_, id) => (prefix_u64(&id.0), 0, 1),
         Key::Manifest(_, _, rollout) => (prefix_u64(&rollout.0.0), 0, 2),
@@ -38,7 +38,7 @@ fn sort_key(key: &Key, unsynced: &[RolloutId]) -> u64 {
         Key::Beacon(node) => (prefix_u64(&node.0), 0, BEACONS),
         Key::LaterBeacon(node, _) => (prefix_u64(&node.0), 1, BEACONS),
     };
-    names & !0x3f | which << CATEGORY_BITS | sort
+    names & !0x3f | which << CATEGORY_BITS | category
 }
 
 const CATEGORY_BITS: u32 = 4;
@@ -136,8 +136,8 @@ impl Registers {
     /// The votes of a rollout, by node.
     pub fn votes(&self, rollout: RolloutId) -> Vec<&Arc<Fact>> {
         let of = |fact: &&Arc<Fact>| matches!(&fact.key, Key::Vote(id, _) if *id == rollout);
-        let sort = vote_category(rollout, &self.unsynced);
-        let mut votes: Vec<_> = self.in_categories(sort..=sort).filter(of).collect();
+        let category = vote_category(rollout, &self.unsynced);
+        let mut votes: Vec<_> = self.in_categories(category..=category).filter(of).collect();
         votes.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         votes
     }
@@ -239,8 +239,8 @@ impl Registers {
     }
 
     fn update_digest(&mut self, before: Option<&Arc<Fact>>, after: Option<&Arc<Fact>>) {
-        let sort = before.or(after).map_or(BEACONS, |fact| category_of(self.sort_key(&fact.key)));
-        if sort >= BEACONS {
+        let category = before.or(after).map_or(BEACONS, |fact| category_of(self.sort_key(&fact.key)));
+        if category >= BEACONS {
             return;
         }
         for fact in before.into_iter().chain(after) {

@@ -90,24 +90,24 @@ impl Node {
         self.freeze.suspected = suspected;
     }
 
-    fn period_in(&self, tracked: &Rollout, now: Time) -> Span {
-        let (plan, roster, open) = (&tracked.manifest.plan, &tracked.roster, tracked.derived.open);
-        let leads = || roster.leader(tracked.derived.term) == Some(self.me);
+    fn period_in(&self, rollout: &Rollout, now: Time) -> Span {
+        let (plan, roster, open) = (&rollout.manifest.plan, &rollout.roster, rollout.derived.open);
+        let leads = || roster.leader(rollout.derived.term) == Some(self.me);
         // The end of a rollout and a new vote should spread quickly.
-        if self.beacons.fast_remaining > 0 || tracked.ended() || leads() {
+        if self.beacons.fast_remaining > 0 || rollout.ended() || leads() {
             return plan.beacon_period();
         }
-        let member = tracked.my_rank.filter(|rank| *rank < open).map(|_| {
-            let on_trial = tracked.install.is_on_trial(plan, tracked.timers.since, now);
+        let member = rollout.my_rank.filter(|rank| *rank < open).map(|_| {
+            let on_trial = rollout.install.is_on_trial(plan, rollout.timers.since, now);
             if on_trial { roster.member_period(plan, open) } else { roster.quiet_period(plan, open) }
         });
-        let juror = tracked.is_juror.then(|| roster.juror_period(plan));
+        let juror = rollout.is_juror.then(|| roster.juror_period(plan));
         member.into_iter().chain(juror).min().unwrap_or_else(|| plan.beacon_period())
     }
 
     fn my_period(&self, now: Time) -> Span {
         let live = || self.rollouts.live(now);
-        match live().filter(|tracked| tracked.takes_part()).map(|tracked| self.period_in(tracked, now)).min()
+        match live().filter(|rollout| rollout.takes_part()).map(|rollout| self.period_in(rollout, now)).min()
         {
             Some(period) => period,
             None if live().next().is_some() => BEACON_BYSTANDER,
@@ -204,23 +204,23 @@ impl Node {
         let mut live: Vec<&Rollout> = self
             .rollouts
             .iter()
-            .filter(|tracked| tracked.needs <= agent)
-            .filter(|tracked| tracked.settled_at.is_none() || tracked.is_stopped())
+            .filter(|rollout| rollout.needs <= agent)
+            .filter(|rollout| rollout.settled_at.is_none() || rollout.is_stopped())
             .collect();
         // Space is limited: recent stops go first, settled ones last.
-        live.sort_by_key(|tracked| match (tracked.is_stopped(), tracked.settled_at) {
+        live.sort_by_key(|rollout| match (rollout.is_stopped(), rollout.settled_at) {
             (true, None) => (0, Time(0)),
             (false, _) => (1, Time(0)),
             (true, Some(at)) => (2, Time(u64::MAX - at.0)),
         });
         if live.len() > BEACON_ACTIVE_MAX {
             // A node about to switch must learn of every stop, even a settled one.
-            live.sort_by_key(|tracked| !tracked.is_stopped());
+            live.sort_by_key(|rollout| !rollout.is_stopped());
         }
-        let active = live.into_iter().map(|tracked| BeaconActive {
-            rollout: tracked.id,
-            open: tracked.derived.open,
-            stop: tracked.is_stopped(),
+        let active = live.into_iter().map(|rollout| BeaconActive {
+            rollout: rollout.id,
+            open: rollout.derived.open,
+            stop: rollout.is_stopped(),
         });
         let installed = self.components.values().filter_map(|component| {
             let slot = component.running()?;

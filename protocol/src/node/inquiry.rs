@@ -53,38 +53,38 @@ impl Inquiry {
 }
 
 impl Node {
-    pub(super) fn inquire_if_due(&mut self, tracked: &mut Rollout, now: Time, out: &mut impl Outbox) {
-        if now >= tracked.inquiry.next_at {
-            let seats = self.jurors_missed(tracked, now);
-            let context = tracked.view_context(self.me, now);
-            let (ranks, rank) = tracked.view.missed(&context, tracked.inquiry.rank, INQUIRY_RANKS_SCANNED);
+    pub(super) fn inquire_if_due(&mut self, rollout: &mut Rollout, now: Time, out: &mut impl Outbox) {
+        if now >= rollout.inquiry.next_at {
+            let seats = self.jurors_missed(rollout, now);
+            let context = rollout.view_context(self.me, now);
+            let (ranks, rank) = rollout.view.missed(&context, rollout.inquiry.rank, INQUIRY_RANKS_SCANNED);
             let missed = seats.count_ones() as usize + ranks.len();
-            tracked.inquiry.schedule_next(now, tracked.manifest.plan.beacon_period(), missed, rank);
+            rollout.inquiry.schedule_next(now, rollout.manifest.plan.beacon_period(), missed, rank);
             if missed > 0
-                && let Some(juror) = self.choose_juror(tracked, seats)
+                && let Some(juror) = self.choose_juror(rollout, seats)
             {
                 mark!(JurorMissed if seats != 0);
                 mark!(MemberMissed if !ranks.is_empty());
-                out.send(juror, Frame::Missed { rollout: tracked.id, seats, ranks }.encode());
+                out.send(juror, Frame::Missed { rollout: rollout.id, seats, ranks }.encode());
             }
         }
-        tracked.review_at = tracked.review_at.min(tracked.inquiry.next_at);
+        rollout.review_at = rollout.review_at.min(rollout.inquiry.next_at);
     }
 
     /// Bitmask of the seats whose jurors will soon not be fresh. The leader is held to the plan's period.
-    fn jurors_missed(&self, tracked: &Rollout, now: Time) -> u64 {
-        let plan = &tracked.manifest.plan;
-        let silence = tracked.roster.juror_period(plan).times(MISSED_PERIODS);
+    fn jurors_missed(&self, rollout: &Rollout, now: Time) -> u64 {
+        let plan = &rollout.manifest.plan;
+        let silence = rollout.roster.juror_period(plan).times(MISSED_PERIODS);
         let leaders_silence = Span(plan.beacon_period().0 * 3 / 2);
-        let leader = tracked.roster.leader(tracked.derived.term);
+        let leader = rollout.roster.leader(rollout.derived.term);
         let mut seats = 0;
-        for (seat, juror) in tracked.roster.jury.iter().enumerate().filter(|(_, juror)| **juror != self.me) {
+        for (seat, juror) in rollout.roster.jury.iter().enumerate().filter(|(_, juror)| **juror != self.me) {
             let silence = if leader == Some(*juror) { leaders_silence } else { silence };
             // Beacons were rare before the rollout arrived.
-            let heard = tracked
+            let heard = rollout
                 .view
                 .juror_heard(seat)
-                .map_or(tracked.timers.since, |at| at.max(tracked.timers.since));
+                .map_or(rollout.timers.since, |at| at.max(rollout.timers.since));
             if now >= heard + silence {
                 seats |= seat_bit(seat);
             }
@@ -94,8 +94,8 @@ impl Node {
 
     /// Picks a juror to ask, preferably one still heard from. Half the time it is a linked one, which is reachable;
     /// otherwise any, so that an attacker cannot steer the choice.
-    fn choose_juror(&mut self, tracked: &Rollout, missed: u64) -> Option<NodeId> {
-        let all: Vec<(usize, NodeId)> = tracked.roster.jury.iter().copied().enumerate().collect();
+    fn choose_juror(&mut self, rollout: &Rollout, missed: u64) -> Option<NodeId> {
+        let all: Vec<(usize, NodeId)> = rollout.roster.jury.iter().copied().enumerate().collect();
         let others = || all.iter().copied().filter(|(_, juror)| *juror != self.me);
         let heard = || others().filter(|(seat, _)| missed & seat_bit(*seat) == 0);
         let linked: Vec<_> = heard().filter(|(_, juror)| self.links.contains(juror)).collect();
@@ -141,12 +141,12 @@ impl Node {
     }
 }
 
-fn recently_heard(tracked: &Rollout, now: Time, seats: u64, members: &[(usize, NodeId)]) -> Vec<NodeId> {
-    let (roster, plan, view) = (&tracked.roster, &tracked.manifest.plan, &tracked.view);
+fn recently_heard(rollout: &Rollout, now: Time, seats: u64, members: &[(usize, NodeId)]) -> Vec<NodeId> {
+    let (roster, plan, view) = (&rollout.roster, &rollout.manifest.plan, &rollout.view);
     let lately =
         |at: Option<Time>, period: Span| at.is_some_and(|at| now < at + period.times(MISSED_PERIODS));
     let (juror_period, member_period) =
-        (roster.juror_period(plan), roster.quiet_period(plan, tracked.derived.open));
+        (roster.juror_period(plan), roster.quiet_period(plan, rollout.derived.open));
     let jurors =
         roster.jury.iter().enumerate().filter(|(seat, _)| {
             seats & seat_bit(*seat) != 0 && lately(view.juror_heard(*seat), juror_period)

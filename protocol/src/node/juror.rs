@@ -23,29 +23,29 @@ use crate::version::AgentVersion;
 impl Node {
     /// Recounts a rollout if that is due, and does a juror's duties if this node is one.
     pub(super) fn review_if_due(&mut self, position: Position, now: Time, out: &mut impl Outbox) {
-        let tracked = self.rollouts.at_mut(position);
-        if tracked.ended() || now < tracked.review_at {
+        let rollout = self.rollouts.at_mut(position);
+        if rollout.ended() || now < rollout.review_at {
             return;
         }
-        if !tracked.counts_votes() {
-            tracked.review_at = Time(u64::MAX);
+        if !rollout.counts_votes() {
+            rollout.review_at = Time(u64::MAX);
             return;
         }
-        tracked.check_policy(&self.trust, &*self.reader);
+        rollout.check_policy(&self.trust, &*self.reader);
         let blockers = self.gate_blockers(self.rollouts.at(position), now);
         // Taken out so that it can be borrowed beside the node; it returns to the same position.
-        let mut tracked = self.rollouts.remove(position);
-        tracked.recount(&self.registers, self.me, &blockers, now, out);
-        if tracked.is_juror {
-            self.inquire_if_due(&mut tracked, now, out);
+        let mut rollout = self.rollouts.remove(position);
+        rollout.recount(&self.registers, self.me, &blockers, now, out);
+        if rollout.is_juror {
+            self.inquire_if_due(&mut rollout, now, out);
         }
-        if tracked.is_juror && self.may_sign() {
-            self.stop_if_needed(&tracked, out);
-            self.vote_on_term(&tracked, now, out);
-            self.propose_if_leading(&mut tracked, now, out);
-            self.open_if_proposed(&tracked, &blockers, out);
+        if rollout.is_juror && self.may_sign() {
+            self.stop_if_needed(&rollout, out);
+            self.vote_on_term(&rollout, now, out);
+            self.propose_if_leading(&mut rollout, now, out);
+            self.open_if_proposed(&rollout, &blockers, out);
         }
-        self.rollouts.insert(tracked);
+        self.rollouts.insert(rollout);
     }
 
     fn gate_blockers(&self, tracked: &Rollout, now: Time) -> GateBlockers {
@@ -137,10 +137,10 @@ impl Node {
 
     /// Whether a later release can proceed. One that leaves out old agents does not count, because this rollout must
     /// still finish for them.
-    fn superseded(&self, tracked: &Rollout) -> bool {
-        let manifest = &tracked.manifest;
+    fn superseded(&self, rollout: &Rollout) -> bool {
+        let manifest = &rollout.manifest;
         self.rollouts.of_component(&manifest.component).any(|other| {
-            other.is_for(tracked.needs)
+            other.is_for(rollout.needs)
                 && other.manifest.order.supersedes(manifest.order)
                 && !other.is_stopped()
                 && other.policy_check.as_ref().is_none_or(|review| review.outside_limits.is_none())
@@ -148,103 +148,103 @@ impl Node {
         })
     }
 
-    fn cast_ballot(&mut self, tracked: &Rollout, value: BallotValue, out: &mut impl Outbox) -> bool {
-        self.sign_if_new(Statement::Ballot(Ballot { rollout: tracked.id, juror: self.me, say: value }), out)
+    fn cast_ballot(&mut self, rollout: &Rollout, value: BallotValue, out: &mut impl Outbox) -> bool {
+        self.sign_if_new(Statement::Ballot(Ballot { rollout: rollout.id, juror: self.me, say: value }), out)
     }
 
-    fn stop_if_needed(&mut self, tracked: &Rollout, out: &mut impl Outbox) {
-        let hold = tracked.manifest.plan.hold_time();
-        let reason = if tracked.tally.failures_stop() {
+    fn stop_if_needed(&mut self, rollout: &Rollout, out: &mut impl Outbox) {
+        let hold = rollout.manifest.plan.hold_time();
+        let reason = if rollout.tally.failures_stop() {
             StopReason::Evidence
-        } else if tracked.timers.stalled_for >= hold {
+        } else if rollout.timers.stalled_for >= hold {
             StopReason::Expired
         } else {
             return;
         };
-        if self.cast_ballot(tracked, BallotValue::Stop(reason), out) {
+        if self.cast_ballot(rollout, BallotValue::Stop(reason), out) {
             mark!(StopExpired if reason == StopReason::Expired);
             mark!(StopNotFollowed if reason == StopReason::Expired
-                && tracked.ballot_number(&self.registers, self.me, BallotKind::Open) > tracked.derived.open);
+                && rollout.ballot_number(&self.registers, self.me, BallotKind::Open) > rollout.derived.open);
             mark!(StopOnEvidence if reason == StopReason::Evidence);
-            out.report(Event::StopBallot { rollout: tracked.id, reason });
+            out.report(Event::StopBallot { rollout: rollout.id, reason });
         }
     }
 
-    fn vote_on_term(&mut self, tracked: &Rollout, now: Time, out: &mut impl Outbox) {
-        let (term, mine) =
-            (tracked.derived.term, tracked.ballot_number(&self.registers, self.me, BallotKind::Term));
-        if tracked.derived.hinted_term > mine {
-            mark!(TermFollowed if tracked.derived.hinted_term > tracked.derived.term);
-            self.cast_ballot(tracked, BallotValue::Term(tracked.derived.hinted_term), out);
+    fn vote_on_term(&mut self, rollout: &Rollout, now: Time, out: &mut impl Outbox) {
+        let (term, own_term) =
+            (rollout.derived.term, rollout.ballot_number(&self.registers, self.me, BallotKind::Term));
+        if rollout.derived.hinted_term > own_term {
+            mark!(TermFollowed if rollout.derived.hinted_term > rollout.derived.term);
+            self.cast_ballot(rollout, BallotValue::Term(rollout.derived.hinted_term), out);
             return;
         }
-        if mine <= term && tracked.view.clock_runs() && self.should_replace_leader(tracked, now) {
-            self.cast_ballot(tracked, BallotValue::Term(term.saturating_add(1)), out);
+        if own_term <= term && rollout.view.clock_runs() && self.should_replace_leader(rollout, now) {
+            self.cast_ballot(rollout, BallotValue::Term(term.saturating_add(1)), out);
         }
     }
 
-    fn should_replace_leader(&self, tracked: &Rollout, now: Time) -> bool {
+    fn should_replace_leader(&self, rollout: &Rollout, now: Time) -> bool {
         swappable!(should_replace_leader());
-        let term = tracked.derived.term;
+        let term = rollout.derived.term;
         // A leader must send at the plan's period. One that was already silent as a juror gets no grace period.
-        let plan = &tracked.manifest.plan;
+        let plan = &rollout.manifest.plan;
         let heard_since = |period: Span, since: Time| {
             let heard = |leader: NodeId| leader == self.me || self.freshness.is_fresh(&leader, now, period);
-            now < since + period.times(FRESH_PERIODS) || tracked.roster.leader(term).is_none_or(heard)
+            now < since + period.times(FRESH_PERIODS) || rollout.roster.leader(term).is_none_or(heard)
         };
-        let silent = !heard_since(plan.beacon_period(), tracked.timers.term_since)
-            || !heard_since(tracked.roster.juror_period(plan), tracked.timers.since);
-        let clock = tracked.view.clock();
-        let timed_out = tracked
+        let silent = !heard_since(plan.beacon_period(), rollout.timers.term_since)
+            || !heard_since(rollout.roster.juror_period(plan), rollout.timers.since);
+        let clock = rollout.view.clock();
+        let timed_out = rollout
             .timers
             .awaiting_leader_since
-            .is_some_and(|since| clock.0 - since.0 >= tracked.timers.leader_timeout.0);
+            .is_some_and(|since| clock.0 - since.0 >= rollout.timers.leader_timeout.0);
         mark!(LeaderSilent if silent);
         mark!(LeaderStuck if timed_out && !silent);
         silent || timed_out
     }
 
-    fn propose_if_leading(&mut self, tracked: &mut Rollout, now: Time, out: &mut impl Outbox) {
-        let (term, open) = (tracked.derived.term, tracked.allowed.open);
-        if !tracked.may_propose(self.me) || open <= tracked.derived.open {
+    fn propose_if_leading(&mut self, rollout: &mut Rollout, now: Time, out: &mut impl Outbox) {
+        let (term, open) = (rollout.derived.term, rollout.allowed.open);
+        if !rollout.may_propose(self.me) || open <= rollout.derived.open {
             return;
         }
-        let propose = Propose { rollout: tracked.id, term, leader: self.me, open };
+        let propose = Propose { rollout: rollout.id, term, leader: self.me, open };
         if self.sign_if_new(Statement::Propose(propose), out) {
-            tracked.timers.proposed_at = Some(now);
-            out.report(Event::Proposed { rollout: tracked.id, term, open });
-        } else if tracked.timers.proposed_at.is_none_or(|at| at + PROPOSE_EVERY <= now)
-            && let Some(fact) = self.registers.get(&Key::Propose(tracked.id, self.me)).cloned()
+            rollout.timers.proposed_at = Some(now);
+            out.report(Event::Proposed { rollout: rollout.id, term, open });
+        } else if rollout.timers.proposed_at.is_none_or(|at| at + PROPOSE_EVERY <= now)
+            && let Some(fact) = self.registers.get(&Key::Propose(rollout.id, self.me)).cloned()
         {
-            tracked.timers.proposed_at = Some(now);
+            rollout.timers.proposed_at = Some(now);
             self.publish(&fact, out);
         }
     }
 
-    fn open_if_proposed(&mut self, tracked: &Rollout, blockers: &GateBlockers, out: &mut impl Outbox) {
-        let Some(open) = tracked.proposal(&self.registers).map(|propose| propose.open) else { return };
-        if open > tracked.allowed.open
-            || open <= tracked.ballot_number(&self.registers, self.me, BallotKind::Open)
+    fn open_if_proposed(&mut self, rollout: &Rollout, blockers: &GateBlockers, out: &mut impl Outbox) {
+        let Some(open) = rollout.proposal(&self.registers).map(|propose| propose.open) else { return };
+        if open > rollout.allowed.open
+            || open <= rollout.ballot_number(&self.registers, self.me, BallotKind::Open)
             || blockers.bound
         {
             return;
         }
-        if self.bind(tracked, out) {
-            self.cast_ballot(tracked, BallotValue::Open(open), out);
+        if self.bind(rollout, out) {
+            self.cast_ballot(rollout, BallotValue::Open(open), out);
         }
     }
 
     /// Binds the component's order to this rollout, before the first opening and for ever (S8). The
     /// record goes to disk before the ballot does, so the ballot's durability covers it.
-    fn bind(&mut self, tracked: &Rollout, out: &mut impl Outbox) -> bool {
-        let key = (tracked.manifest.component.clone(), tracked.manifest.order);
+    fn bind(&mut self, rollout: &Rollout, out: &mut impl Outbox) -> bool {
+        let key = (rollout.manifest.component.clone(), rollout.manifest.order);
         if let Some(bound) = self.bindings.get(&key) {
-            return *bound == tracked.id;
+            return *bound == rollout.id;
         }
-        let record = Record::Binding { component: key.0.clone(), order: key.1, rollout: tracked.id };
+        let record = Record::Binding { component: key.0.clone(), order: key.1, rollout: rollout.id };
         let taken = self.writes.write(record, AfterWrite::Nothing, out);
         if taken {
-            self.bindings.insert(key, tracked.id);
+            self.bindings.insert(key, rollout.id);
         }
         taken
     }

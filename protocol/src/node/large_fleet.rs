@@ -78,63 +78,63 @@ impl Node {
     /// Whether any decision here depends on that node's beacons.
     pub(super) fn is_watched(&self, node: &NodeId) -> bool {
         !self.is_large()
-            || self.rollouts.iter().any(|tracked| {
-                !tracked.has_drawn_jury()
-                    || tracked.roster.is_juror(node)
-                    || tracked.is_juror && tracked.roster.rank(node).is_some()
+            || self.rollouts.iter().any(|rollout| {
+                !rollout.has_drawn_jury()
+                    || rollout.roster.is_juror(node)
+                    || rollout.is_juror && rollout.roster.rank(node).is_some()
             })
     }
 
     pub(super) fn tracks_freshness_of(&self, node: &NodeId) -> bool {
-        let near = |tracked: &Rollout| !tracked.has_drawn_jury() || tracked.roster.is_juror(node);
+        let near = |rollout: &Rollout| !rollout.has_drawn_jury() || rollout.roster.is_juror(node);
         !self.is_large() || self.rollouts.iter().any(near)
     }
 
     /// True in a small fleet, or while any rollout has all electors as jurors.
     pub(super) fn is_all_to_all(&self) -> bool {
-        !self.is_large() || self.rollouts.iter().any(|tracked| !tracked.has_drawn_jury())
+        !self.is_large() || self.rollouts.iter().any(|rollout| !rollout.has_drawn_jury())
     }
 
     /// Whether all nodes track this node's beacons, so that syncs should carry one.
     pub(super) fn is_watched_by_all(&self) -> bool {
-        self.is_all_to_all() || self.rollouts.iter().any(|tracked| tracked.is_juror)
+        self.is_all_to_all() || self.rollouts.iter().any(|rollout| rollout.is_juror)
     }
 
     /// Live rollouts whose drawn jury must hear from this node.
     fn rollouts_to_report_on(&self, now: Time) -> impl Iterator<Item = &Rollout> {
-        self.rollouts.live(now).filter(|tracked| tracked.has_drawn_jury() && tracked.takes_part())
+        self.rollouts.live(now).filter(|rollout| rollout.has_drawn_jury() && rollout.takes_part())
     }
 
     pub(super) fn spread_beacon(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
-        let of_version = |tracked: &Rollout| tracked.needs == fact.needs;
-        let small = |tracked: &Rollout| !tracked.has_drawn_jury() && tracked.is_live(now);
-        if !self.is_large() || self.rollouts.iter().any(|tracked| of_version(tracked) && small(tracked)) {
+        let of_version = |rollout: &Rollout| rollout.needs == fact.needs;
+        let small = |rollout: &Rollout| !rollout.has_drawn_jury() && rollout.is_live(now);
+        if !self.is_large() || self.rollouts.iter().any(|rollout| of_version(rollout) && small(rollout)) {
             self.publish(fact, out);
         }
         if self.is_large() {
-            for tracked in self.rollouts_to_report_on(now).filter(|tracked| of_version(tracked)) {
-                let vote = self.registers.get(&Key::Vote(tracked.id, self.me));
+            for rollout in self.rollouts_to_report_on(now).filter(|rollout| of_version(rollout)) {
+                let vote = self.registers.get(&Key::Vote(rollout.id, self.me));
                 let facts: Vec<_> = std::iter::once(fact).chain(vote).collect();
-                self.send_to_jury(tracked, &facts, out);
+                self.send_to_jury(rollout, &facts, out);
             }
         }
     }
 
     /// Whether any node needs this node's beacon for this agent version.
     pub(super) fn is_beacon_needed(&self, version: AgentVersion, now: Time) -> bool {
-        let of_version = |tracked: &Rollout| tracked.needs == version;
-        let small = |tracked: &Rollout| !tracked.has_drawn_jury() && tracked.is_live(now);
+        let of_version = |rollout: &Rollout| rollout.needs == version;
+        let small = |rollout: &Rollout| !rollout.has_drawn_jury() && rollout.is_live(now);
         !self.is_large()
-            || self.rollouts.iter().any(|tracked| of_version(tracked) && small(tracked))
+            || self.rollouts.iter().any(|rollout| of_version(rollout) && small(rollout))
             || self.rollouts_to_report_on(now).any(of_version)
     }
 
     /// Sends one of this node's facts once it is durable.
     pub(super) fn spread(&mut self, fact: &Arc<Fact>, out: &mut impl Outbox) {
         if let Statement::Vote(vote) = &fact.statement
-            && let Some(tracked) = self.rollouts.get(vote.rollout).filter(|tracked| tracked.has_drawn_jury())
+            && let Some(rollout) = self.rollouts.get(vote.rollout).filter(|rollout| rollout.has_drawn_jury())
         {
-            self.send_to_jury(tracked, &[fact], out);
+            self.send_to_jury(rollout, &[fact], out);
             self.beacons.speed_up_after_vote();
         } else {
             self.publish(fact, out);
@@ -157,10 +157,10 @@ impl Node {
     /// they do that only if no wave admits it.
     fn must_wait(&self, member: &NodeId) -> bool {
         let mut must_wait = false;
-        for tracked in self.rollouts.unfinished().filter(|tracked| tracked.has_drawn_jury()) {
-            let rank = tracked.roster.rank(member).filter(|rank| *rank < tracked.derived.open);
-            let Some(rank) = rank.filter(|_| tracked.is_juror) else { continue };
-            if tracked.wave_admits(rank) {
+        for rollout in self.rollouts.unfinished().filter(|rollout| rollout.has_drawn_jury()) {
+            let rank = rollout.roster.rank(member).filter(|rank| *rank < rollout.derived.open);
+            let Some(rank) = rank.filter(|_| rollout.is_juror) else { continue };
+            if rollout.wave_admits(rank) {
                 return false;
             }
             must_wait = true;
@@ -180,18 +180,18 @@ impl Node {
             return;
         }
         if let Some(beacon) = self.beacon_on_demand(now, version, out) {
-            let of_asker = self.rollouts.unfinished().filter(|tracked| tracked.has_drawn_jury());
-            let of_asker = of_asker.filter(|tracked| tracked.needs <= version);
-            let votes = of_asker.filter_map(|tracked| self.registers.get(&Key::Vote(tracked.id, to)));
+            let of_asker = self.rollouts.unfinished().filter(|rollout| rollout.has_drawn_jury());
+            let of_asker = of_asker.filter(|rollout| rollout.needs <= version);
+            let votes = of_asker.filter_map(|rollout| self.registers.get(&Key::Vote(rollout.id, to)));
             let facts = votes.map(|vote| vote.signed.clone()).chain([beacon]).collect();
             out.send(to, Frame::Facts { facts, confirm: false, last: false }.encode());
         }
     }
 
-    fn send_to_jury(&self, tracked: &Rollout, facts: &[&Arc<Fact>], out: &mut impl Outbox) {
+    fn send_to_jury(&self, rollout: &Rollout, facts: &[&Arc<Fact>], out: &mut impl Outbox) {
         let facts = facts.iter().map(|fact| fact.signed.clone()).collect();
         let frame = Frame::Facts { facts, confirm: false, last: false }.encode();
-        out.send_all(tracked.roster.jury.iter().copied().filter(|juror| *juror != self.me), frame);
+        out.send_all(rollout.roster.jury.iter().copied().filter(|juror| *juror != self.me), frame);
     }
 
     /// Longer in a large fleet, where a node hears from few others.

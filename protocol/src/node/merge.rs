@@ -41,18 +41,18 @@ impl Node {
         if !fact.key.is_beacon() {
             self.last_change = now;
         }
-        let mine = fact.statement.author() == Some(self.me);
-        if mine || !self.can_defer(&fact.statement) {
+        let is_own = fact.statement.author() == Some(self.me);
+        if is_own || !self.can_defer(&fact.statement) {
             self.schedule.mark_changed();
         } else if !matches!(fact.statement, Statement::Ballot(_)) {
             self.schedule.mark_timers_changed();
         }
-        if must_persist(&fact.statement) && !mine {
+        if must_persist(&fact.statement) && !is_own {
             self.writes.write(Record::Fact(fact.signed.clone()), AfterWrite::Nothing, out);
         }
-        if let Some(tracked) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
-            tracked.record(&fact.statement);
-            tracked.schedule_review(&fact.statement, now, &mut self.schedule);
+        if let Some(rollout) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
+            rollout.record(&fact.statement);
+            rollout.schedule_review(&fact.statement, now, &mut self.schedule);
         }
         match &fact.statement {
             Statement::Policy(policy) => {
@@ -129,8 +129,8 @@ impl Node {
             self.freshness.record(beacon.node, beacon.rank(), now);
         }
         if is_newest {
-            for tracked in self.rollouts.iter_mut().filter(|tracked| tracked.counts_votes()) {
-                tracked.record_beacon(&beacon.node, last, now);
+            for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.counts_votes()) {
+                rollout.record_beacon(&beacon.node, last, now);
             }
         }
         out.learn(beacon.node, &beacon.addresses);
@@ -150,11 +150,11 @@ impl Node {
         self.freshness.retain(|node| census.member(node).is_some());
         self.installed_elsewhere.retain(|node| census.member(node).is_some());
         self.forget_versions();
-        for tracked in self.rollouts.iter_mut() {
-            let roster = Arc::clone(&tracked.roster);
+        for rollout in self.rollouts.iter_mut() {
+            let roster = Arc::clone(&rollout.roster);
             let stays = |node: Option<&NodeId>| node.is_some_and(|node| census.member(node).is_some());
-            tracked.view.retain_heard(|rank| stays(roster.members.get(rank)));
-            tracked.view.jurors().retain(|seat| stays(roster.jury.get(seat)));
+            rollout.view.retain_heard(|rank| stays(roster.members.get(rank)));
+            rollout.view.jurors().retain(|seat| stays(roster.jury.get(seat)));
         }
         let gone: Vec<Key> = self
             .registers
@@ -174,16 +174,16 @@ impl Node {
         manifest: &Arc<Manifest>,
         out: &mut impl Outbox,
     ) {
-        let Some(mut tracked) = self.new_rollout(fact, manifest, now) else { return };
+        let Some(mut rollout) = self.new_rollout(fact, manifest, now) else { return };
         out.report(Event::Rollout {
-            rollout: tracked.id,
+            rollout: rollout.id,
             component: manifest.component.clone(),
             version: manifest.version.clone(),
             order: manifest.order,
-            members: tracked.roster.count(),
+            members: rollout.roster.count(),
         });
-        tracked.record_earlier_beacons(&self.freshness);
-        self.rollouts.insert(tracked);
+        rollout.record_earlier_beacons(&self.freshness);
+        self.rollouts.insert(rollout);
         for other in self.rollouts.iter_mut() {
             other.review_at = now;
             other.stale |=
@@ -203,13 +203,13 @@ impl Node {
     ) -> Option<Box<Rollout>> {
         let id = RolloutId(fact.id);
         let roster = self.reader.roster(id, manifest, self.trust.census(manifest.census)?);
-        let mut tracked = Rollout::new(id, Arc::clone(fact), Arc::clone(manifest), roster, &self.me, now);
-        tracked.needs = self.registers.document_needs(fact.id);
-        if tracked.has_drawn_jury() {
+        let mut rollout = Rollout::new(id, Arc::clone(fact), Arc::clone(manifest), roster, &self.me, now);
+        rollout.needs = self.registers.document_needs(fact.id);
+        if rollout.has_drawn_jury() {
             // Votes go to a drawn jury directly; syncs do not carry them.
             self.registers.exclude_votes_from_sync(id);
         }
-        Some(Box::new(tracked))
+        Some(Box::new(rollout))
     }
 
     /// Whether another manifest has the same component and order.
@@ -234,7 +234,7 @@ impl Node {
 
     /// Re-derives stale rollouts and persists the ballots behind each change.
     pub(super) fn refresh(&mut self, now: Time, out: &mut impl Outbox) {
-        if self.rollouts.iter().all(|tracked| !tracked.stale) {
+        if self.rollouts.iter().all(|rollout| !rollout.stale) {
             return;
         }
         for position in self.rederive_stale(now, out) {
@@ -245,10 +245,10 @@ impl Node {
     /// Others' ballots are persisted only once they open or stop something, so no juror can force writes at will. The
     /// rest come back by sync after a restart.
     fn persist_ballots(&mut self, position: Position, out: &mut impl Outbox) {
-        let tracked = self.rollouts.at(position);
-        let (id, open) = (tracked.id, tracked.derived.open);
+        let rollout = self.rollouts.at(position);
+        let (id, open) = (rollout.id, rollout.derived.open);
 
-        let others = tracked.roster.jury.iter().filter(|juror| **juror != self.me);
+        let others = rollout.roster.jury.iter().filter(|juror| **juror != self.me);
         let keys = others
             .flat_map(|juror| [BallotKind::Open, BallotKind::Stop].map(|kind| Key::Ballot(id, *juror, kind)));
         let kept: Vec<SignedFact> = keys
@@ -267,11 +267,11 @@ impl Node {
     pub(super) fn rederive_stale(&mut self, now: Time, out: &mut impl Outbox) -> Vec<Position> {
         let mut moved = Vec::new();
         for position in self.rollouts.positions() {
-            let tracked = self.rollouts.at(position);
-            if !tracked.stale {
+            let rollout = self.rollouts.at(position);
+            if !rollout.stale {
                 continue;
             }
-            let (before, after) = (tracked.derived, self.derive(tracked));
+            let (before, after) = (rollout.derived, self.derive(rollout));
             self.rollouts.at_mut(position).advance(after, now, out);
             if after != before {
                 self.schedule.mark_changed();
@@ -295,10 +295,10 @@ fn must_persist(statement: &Statement) -> bool {
 }
 
 /// Whether a ballot supports the current opening, or a stop.
-fn is_decisive(say: BallotValue, open: u32) -> bool {
-    swappable!(is_decisive(say));
-    match say {
-        BallotValue::Open(said) => said >= open,
+fn is_decisive(value: BallotValue, open: u32) -> bool {
+    swappable!(is_decisive(value));
+    match value {
+        BallotValue::Open(ranks) => ranks >= open,
         BallotValue::Stop(_) => true,
         BallotValue::Term(_) => false,
     }

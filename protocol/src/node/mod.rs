@@ -242,8 +242,8 @@ impl Node {
     fn start(&mut self, now: Time, out: &mut impl Outbox) {
         self.last_change = now;
         self.census_since = now;
-        for tracked in self.rollouts.iter_mut() {
-            (tracked.timers.since, tracked.timers.term_since) = (now, now);
+        for rollout in self.rollouts.iter_mut() {
+            (rollout.timers.since, rollout.timers.term_since) = (now, now);
         }
         self.freeze.start(now);
         self.syncs.start(now);

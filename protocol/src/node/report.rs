@@ -101,7 +101,7 @@ impl Node {
 
     /// The tree indexes and deltas that tracked rollouts refer to.
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
-        let manifests = || self.rollouts.iter().map(|tracked| &tracked.manifest);
+        let manifests = || self.rollouts.iter().map(|rollout| &rollout.manifest);
         let deltas = manifests().flat_map(|manifest| manifest.deltas.iter().map(|delta| delta.blob));
         manifests().map(|manifest| manifest.tree).chain(deltas).collect()
     }
@@ -129,13 +129,13 @@ impl Node {
     /// Trees of live releases with fewer than [`COPIES_ENOUGH`] known holders, so local bytes may be the last copy.
     /// With a drawn jury holders are unknown, and every tree counts as scarce.
     pub fn scarce_trees(&self) -> BTreeSet<Digest> {
-        let is_scarce = |tracked: &&Rollout| {
-            let others = (tracked.roster.count() as usize).saturating_sub(1);
-            !tracked.ended() && self.holders(tracked).len() < COPIES_ENOUGH.min(others.max(1))
+        let is_scarce = |rollout: &&Rollout| {
+            let others = (rollout.roster.count() as usize).saturating_sub(1);
+            !rollout.ended() && self.holders(rollout).len() < COPIES_ENOUGH.min(others.max(1))
         };
-        let holders_unknown = |tracked: &&Rollout| tracked.has_drawn_jury() && !tracked.ended();
-        let scarce = self.rollouts.iter().filter(|tracked| holders_unknown(tracked) || is_scarce(tracked));
-        scarce.map(|tracked| tracked.manifest.tree).collect()
+        let holders_unknown = |rollout: &&Rollout| rollout.has_drawn_jury() && !rollout.ended();
+        let scarce = self.rollouts.iter().filter(|rollout| holders_unknown(rollout) || is_scarce(rollout));
+        scarce.map(|rollout| rollout.manifest.tree).collect()
     }
 
     fn member_statuses(&self, now: Time) -> Vec<MemberStatus> {
@@ -163,24 +163,24 @@ impl Node {
     }
 
     fn rollout_statuses(&self, now: Time) -> Vec<RolloutStatus> {
-        let mut tracked: Vec<&Rollout> = self.rollouts.iter().collect();
-        tracked.sort_by(|a, b| {
+        let mut rollouts: Vec<&Rollout> = self.rollouts.iter().collect();
+        rollouts.sort_by(|a, b| {
             (&a.manifest.component, a.manifest.order, a.id).cmp(&(
                 &b.manifest.component,
                 b.manifest.order,
                 b.id,
             ))
         });
-        tracked.into_iter().map(|t| self.rollout_status(t, now)).collect()
+        rollouts.into_iter().map(|t| self.rollout_status(t, now)).collect()
     }
 
-    fn rollout_status(&self, tracked: &Rollout, now: Time) -> RolloutStatus {
-        let (manifest, derived, roster) = (&tracked.manifest, &tracked.derived, &tracked.roster);
+    fn rollout_status(&self, rollout: &Rollout, now: Time) -> RolloutStatus {
+        let (manifest, derived, roster) = (&rollout.manifest, &rollout.derived, &rollout.roster);
         let plan = &manifest.plan;
-        let ending = tracked.ending();
-        let hold_left = plan.hold_time().0.saturating_sub(tracked.timers.stalled_for.0);
+        let ending = rollout.ending();
+        let hold_left = plan.hold_time().0.saturating_sub(rollout.timers.stalled_for.0);
         RolloutStatus {
-            rollout: tracked.id,
+            rollout: rollout.id,
             component: manifest.component.clone(),
             kind: manifest.kind,
             version: manifest.version.clone(),
@@ -196,38 +196,38 @@ impl Node {
             open: derived.open,
             term: derived.term,
             leader: roster.leader(derived.term).unwrap_or(self.me),
-            proposed: tracked.proposal(&self.registers).map(|propose| propose.open),
+            proposed: rollout.proposal(&self.registers).map(|propose| propose.open),
             quorum: roster.quorum,
-            tally: tracked.tally,
-            allowed: tracked.allowed.open,
-            hold: if ending.is_some() { Hold::Ended } else { tracked.timers.hold },
-            signed_by: self.release_signers(tracked),
-            outside_limits: tracked
+            tally: rollout.tally,
+            allowed: rollout.allowed.open,
+            hold: if ending.is_some() { Hold::Ended } else { rollout.timers.hold },
+            signed_by: self.release_signers(rollout),
+            outside_limits: rollout
                 .policy_check
                 .as_ref()
                 .and_then(|review| review.outside_limits.as_ref())
                 .map(OutsideLimits::to_string),
-            hold_left_ms: (ending.is_none() && tracked.view.clock_runs()).then_some(hold_left),
-            my_rank: tracked.my_rank,
-            my_stage: tracked.install.stage,
-            trial_wait: self.trial_wait(tracked),
-            local_error: tracked.install.local_error(tracked.is_stopped(), now),
+            hold_left_ms: (ending.is_none() && rollout.view.clock_runs()).then_some(hold_left),
+            my_rank: rollout.my_rank,
+            my_stage: rollout.install.stage,
+            trial_wait: self.trial_wait(rollout),
+            local_error: rollout.install.local_error(rollout.is_stopped(), now),
             requires: self.requirement_statuses(manifest),
-            trial_left_ms: tracked.install.trial_ends().map(|at| at.since(now).0),
+            trial_left_ms: rollout.install.trial_ends().map(|at| at.since(now).0),
             votes: roster
                 .members
                 .iter()
                 .zip(0..)
-                .map(|(node, rank)| self.vote_status(tracked, *node, rank))
+                .map(|(node, rank)| self.vote_status(rollout, *node, rank))
                 .collect(),
-            ballots: roster.jury.iter().map(|juror| self.ballot_status(tracked, *juror, now)).collect(),
+            ballots: roster.jury.iter().map(|juror| self.ballot_status(rollout, *juror, now)).collect(),
             plan: PlanStatus {
                 trial_s: plan.trial_s,
                 bake_s: plan.bake_s,
                 stage_s: plan.stage_s,
                 hold_s: plan.hold_s,
             },
-            needs_agent: tracked.needs,
+            needs_agent: rollout.needs,
             left_out: self.left_out(manifest),
         }
     }
@@ -247,8 +247,8 @@ impl Node {
         members.map(|member| member.node).collect()
     }
 
-    fn vote_status(&self, tracked: &Rollout, node: NodeId, rank: u32) -> VoteStatus {
-        let vote = tracked.vote_of(&self.registers, node);
+    fn vote_status(&self, rollout: &Rollout, node: NodeId, rank: u32) -> VoteStatus {
+        let vote = rollout.vote_of(&self.registers, node);
         VoteStatus {
             rank,
             node,
@@ -259,14 +259,14 @@ impl Node {
         }
     }
 
-    fn ballot_status(&self, tracked: &Rollout, juror: NodeId, now: Time) -> BallotStatus {
-        let number = |kind| tracked.ballot_number(&self.registers, juror, kind);
-        let period = tracked.roster.juror_period(&tracked.manifest.plan);
+    fn ballot_status(&self, rollout: &Rollout, juror: NodeId, now: Time) -> BallotStatus {
+        let number = |kind| rollout.ballot_number(&self.registers, juror, kind);
+        let period = rollout.roster.juror_period(&rollout.manifest.plan);
         BallotStatus {
             juror,
             term: number(BallotKind::Term),
             open: number(BallotKind::Open),
-            stop: match ballot_of(&self.registers, tracked.id, juror, BallotKind::Stop) {
+            stop: match ballot_of(&self.registers, rollout.id, juror, BallotKind::Stop) {
                 Some(BallotValue::Stop(reason)) => Some(reason),
                 _ => None,
             },

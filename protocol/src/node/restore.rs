@@ -126,13 +126,13 @@ impl Node {
             Statement::Policy(policy) => self.trust.add_policy(fact.id, Arc::clone(policy)),
             Statement::Census(census) => self.trust.add_census(fact.id, Arc::clone(census)),
             Statement::Manifest(manifest) => {
-                if let Some(tracked) = self.new_rollout(fact, manifest, Time(0)) {
-                    self.rollouts.insert(tracked);
+                if let Some(rollout) = self.new_rollout(fact, manifest, Time(0)) {
+                    self.rollouts.insert(rollout);
                 }
             }
             statement => {
-                if let Some(tracked) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
-                    tracked.record(statement);
+                if let Some(rollout) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
+                    rollout.record(statement);
                 }
             }
         }

@@ -42,10 +42,10 @@ impl Node {
 
     /// The newest done rollout stays, for late joiners and nodes that were offline. A stopped one stays until it is
     /// displaced, so that its stop spreads.
-    fn is_displaced(&self, tracked: &Rollout, now: Time) -> bool {
-        !tracked.is_done()
-            && now >= tracked.timers.since + RETIRE_AFTER
-            && self.successor_count(&tracked.manifest.component, tracked.manifest.order, tracked.needs)
+    fn is_displaced(&self, rollout: &Rollout, now: Time) -> bool {
+        !rollout.is_done()
+            && now >= rollout.timers.since + RETIRE_AFTER
+            && self.successor_count(&rollout.manifest.component, rollout.manifest.order, rollout.needs)
                 > ROLLOUTS_MAX
     }
 
@@ -53,7 +53,7 @@ impl Node {
     pub(super) fn next_retirement(&self, now: Time) -> Time {
         let mut next = Time(u64::MAX);
         if self.rollouts.len() > ROLLOUTS_MAX {
-            let times = self.rollouts.iter().map(|tracked| tracked.timers.since + RETIRE_AFTER);
+            let times = self.rollouts.iter().map(|rollout| rollout.timers.since + RETIRE_AFTER);
             next = times.filter(|at| *at > now).min().unwrap_or(next);
         }
         next
@@ -84,15 +84,15 @@ impl Node {
 
     fn retire(&mut self, id: RolloutId, out: &mut impl Outbox) {
         let Some(position) = self.rollouts.position(id) else { return };
-        let tracked = self.rollouts.at(position);
-        mark!(PushedOut if !tracked.ended()
-            && !self.is_obsolete(&tracked.manifest.component, tracked.manifest.order, id, tracked.needs));
-        let is_void = self.ruling(tracked) == Some(Ruling::Void);
-        let tracked = self.rollouts.remove(position);
+        let rollout = self.rollouts.at(position);
+        mark!(PushedOut if !rollout.ended()
+            && !self.is_obsolete(&rollout.manifest.component, rollout.manifest.order, id, rollout.needs));
+        let is_void = self.ruling(rollout) == Some(Ruling::Void);
+        let rollout = self.rollouts.remove(position);
         out.cancel(id);
-        let ending = tracked.ending().unwrap_or(Ending::Superseded);
-        let component = tracked.manifest.component.clone();
-        let tombstone = Tombstone { rollout: id, component, order: tracked.manifest.order, ending };
+        let ending = rollout.ending().unwrap_or(Ending::Superseded);
+        let component = rollout.manifest.component.clone();
+        let tombstone = Tombstone { rollout: id, component, order: rollout.manifest.order, ending };
         // A withdrawn release cannot be resubmitted and must not block its sequence, so it gets no tombstone.
         if is_void {
             self.forget_slot(&tombstone.component, id, out);
@@ -105,7 +105,7 @@ impl Node {
         } else {
             self.add_tombstone(tombstone, out);
         }
-        self.forget_bindings(&tracked.manifest.component, out);
+        self.forget_bindings(&rollout.manifest.component, out);
         let of_rollout = |key: &&Key| key.rollout() == Some(id);
         let mut keys: Vec<Key> =
             self.registers.iter().map(|(key, _)| key).filter(of_rollout).cloned().collect();
@@ -116,7 +116,7 @@ impl Node {
         }
         self.registers.include_votes_in_sync(id);
         self.registers.forget_needs(id.0);
-        self.forget_later_beacons(tracked.needs);
+        self.forget_later_beacons(rollout.needs);
     }
 
     fn add_tombstone(&mut self, tombstone: Tombstone, out: &mut impl Outbox) {

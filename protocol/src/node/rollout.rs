@@ -248,11 +248,11 @@ impl Rollout {
             self.view.jurors().record(seat, now);
         }
         let silent_after = self.roster.juror_period(&self.manifest.plan).times(FRESH_PERIODS);
-        let came_back = self.settled_at.is_none() && last.is_none_or(|at| now >= at + silent_after);
-        mark!(MemberComesBack if came_back);
+        let has_returned = self.settled_at.is_none() && last.is_none_or(|at| now >= at + silent_after);
+        mark!(MemberComesBack if has_returned);
         let due = match self.has_drawn_jury() && seat.is_none() {
             true => was_silent.then(|| now + self.count_every()),
-            false => came_back.then_some(now),
+            false => has_returned.then_some(now),
         };
         self.review_at = due.map_or(self.review_at, |at| at.min(self.review_at));
     }

@@ -34,8 +34,8 @@ impl Node {
     }
 
     /// Verified once, then cached.
-    pub(super) fn release_signers(&self, tracked: &Rollout) -> Vec<SignedBy> {
-        tracked.signed_by.get_or_init(|| self.signers(&tracked.fact)).clone()
+    pub(super) fn release_signers(&self, rollout: &Rollout) -> Vec<SignedBy> {
+        rollout.signed_by.get_or_init(|| self.signers(&rollout.fact)).clone()
     }
 
     fn document_of(&self, event: &Event) -> Option<&Arc<Fact>> {

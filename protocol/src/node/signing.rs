@@ -165,20 +165,23 @@ impl Node {
     }
 
     /// Whether this node has recovered its facts about a rollout, from enough jurors whose agents understand it.
-    pub(super) fn has_recovered_for(&self, tracked: &Rollout) -> bool {
-        let Some(told_all) = self.signer.synced_versions.as_ref().filter(|_| !tracked.needs.is_first())
+    pub(super) fn has_recovered_for(&self, rollout: &Rollout) -> bool {
+        let Some(synced_versions) =
+            self.signer.synced_versions.as_ref().filter(|_| !rollout.needs.is_first())
         else {
             return true;
         };
-        let knows = |told: &AgentVersion| *told >= tracked.needs;
-        let jurors =
-            told_all.iter().filter(|(node, told)| knows(told) && tracked.roster.is_juror(node)).count();
-        jurors as u64 >= u64::from(tracked.roster.quorum.confirmers())
+        let knows = |synced_version: &AgentVersion| *synced_version >= rollout.needs;
+        let jurors = synced_versions
+            .iter()
+            .filter(|(node, synced_version)| knows(synced_version) && rollout.roster.is_juror(node))
+            .count();
+        jurors as u64 >= u64::from(rollout.roster.quorum.confirmers())
     }
 
     pub(super) fn has_unrecovered_rollout(&self) -> bool {
         self.signer.synced_versions.is_some()
-            && self.rollouts.unfinished().any(|tracked| !self.has_recovered_for(tracked))
+            && self.rollouts.unfinished().any(|rollout| !self.has_recovered_for(rollout))
     }
 
     pub(super) fn can_recover_more(&self) -> bool {
@@ -188,9 +191,9 @@ impl Node {
     /// Whether a sync with this peer could advance recovery.
     pub(super) fn helps_recovery(&self, node: &NodeId) -> bool {
         match &self.signer.synced_versions {
-            Some(told_all) if !self.is_recovering() => {
-                told_all.get(node).is_none_or(|told| *told < self.versions.shared_with(node))
-            }
+            Some(synced_versions) if !self.is_recovering() => synced_versions
+                .get(node)
+                .is_none_or(|synced_version| *synced_version < self.versions.shared_with(node)),
             _ => !self.signer.has_synced_with(node),
         }
     }
@@ -200,10 +203,12 @@ impl Node {
         self.signer.record_sync(node);
         let (elector, needed) = (self.members.electors.contains(&node), self.electors().confirmers());
         let own = self.versions.own();
-        if let Some(told_all) = self.signer.synced_versions.as_mut().filter(|_| elector) {
-            let told = told_all.get(&node).copied().unwrap_or_default().max(version);
-            told_all.insert(node, told);
-            if told_all.values().filter(|told| **told == own).count() as u64 >= u64::from(needed) {
+        if let Some(synced_versions) = self.signer.synced_versions.as_mut().filter(|_| elector) {
+            let synced_version = synced_versions.get(&node).copied().unwrap_or_default().max(version);
+            synced_versions.insert(node, synced_version);
+            if synced_versions.values().filter(|synced_version| **synced_version == own).count() as u64
+                >= u64::from(needed)
+            {
                 self.signer.synced_versions = None;
             }
         }

@@ -28,10 +28,10 @@ impl SigningSource {
     }
 
     /// Supplies the signatures for the next input. Does nothing with a key.
-    pub(super) fn load_signatures(&mut self, made: &[Signature]) {
+    pub(super) fn load_signatures(&mut self, recorded_signatures: &[Signature]) {
         if let Self::Recorded { signatures, .. } = self {
             signatures.clear();
-            signatures.extend(made);
+            signatures.extend(recorded_signatures);
         }
     }
 
@@ -54,8 +54,10 @@ impl SigningSource {
             let signature = match self {
                 Self::Key(key) => reader.sign(key, message),
                 Self::Recorded { signatures, .. } => {
-                    let made = signatures.pop_front();
-                    made.filter(|made| node.verify(message, made)).unwrap_or(INVALID_SIGNATURE)
+                    let next_signature = signatures.pop_front();
+                    next_signature
+                        .filter(|next_signature| node.verify(message, next_signature))
+                        .unwrap_or(INVALID_SIGNATURE)
                 }
             };
             out.signed(signature);

@@ -26,8 +26,8 @@ impl Node {
     pub fn sizes(&self) -> Vec<TableSize> {
         let size = |name, count, most| TableSize { name, count, most };
         let mut of_component: BTreeMap<&ComponentName, usize> = BTreeMap::new();
-        for tracked in self.rollouts.iter() {
-            *of_component.entry(&tracked.manifest.component).or_default() += 1;
+        for rollout in self.rollouts.iter() {
+            *of_component.entry(&rollout.manifest.component).or_default() += 1;
         }
         let bound: BTreeSet<&ComponentName> = self.bindings.keys().map(|(component, _)| component).collect();
         let lead = usize::try_from(SEQUENCE_LEAD_MAX).unwrap_or(usize::MAX);
@@ -67,10 +67,10 @@ impl Node {
 
     /// Bounded because the set of authors is.
     fn registers_max(&self) -> usize {
-        let of_rollouts = self.rollouts.iter().map(|tracked| {
-            let jury = tracked.roster.jury.len().min(JURY_MAX);
+        let of_rollouts = self.rollouts.iter().map(|rollout| {
+            let jury = rollout.roster.jury.len().min(JURY_MAX);
             // Term, open, stop and proposal of each juror; a vote of each member; three commands; the manifest.
-            4 * jury + tracked.roster.members.len() + 4
+            4 * jury + rollout.roster.members.len() + 4
         });
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
         of_rollouts.sum::<usize>() + members + self.trust.policy_count() + self.censuses_max()

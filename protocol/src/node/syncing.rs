@@ -151,10 +151,10 @@ impl Node {
     }
 
     pub(super) fn sync_if_behind(&mut self, now: Time, beacon: &Beacon, out: &mut impl Outbox) {
-        let mine = self.heads(beacon.needs_agent);
-        let lacks = beacon.heads.policy > mine.policy || beacon.heads.census > mine.census;
+        let own_heads = self.heads(beacon.needs_agent);
+        let lacks = beacon.heads.policy > own_heads.policy || beacon.heads.census > own_heads.census;
         // While facts are spreading digests differ all the time; a difference that stays is a gap.
-        let gap = beacon.heads.facts != mine.facts && now >= self.last_change + SETTLED_AFTER;
+        let gap = beacon.heads.facts != own_heads.facts && now >= self.last_change + SETTLED_AFTER;
         mark!(StopSeenInBeacon if self.shows_unknown_stop(beacon));
         mark!(GapFound if gap);
         if lacks || gap || self.shows_unknown_stop(beacon) {
@@ -169,8 +169,8 @@ impl Node {
 
     /// Stops of unknown rollouts must not block a trial: of three releases with one sequence, each node accepts only
     /// two.
-    pub(super) fn shows_stop_of_tracked(&self, beacon: &Beacon) -> bool {
-        let goes_on = |id| self.rollouts.get(id).is_some_and(|tracked| !tracked.is_stopped());
+    pub(super) fn shows_new_stop(&self, beacon: &Beacon) -> bool {
+        let goes_on = |id| self.rollouts.get(id).is_some_and(|rollout| !rollout.is_stopped());
         beacon.active.iter().any(|active| active.stop && goes_on(active.rollout))
     }
 

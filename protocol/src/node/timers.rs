@@ -49,9 +49,9 @@ impl Node {
         for component in self.components.values() {
             at(component.restart_at);
         }
-        for tracked in self.rollouts.iter() {
-            at((!tracked.ended()).then_some(tracked.review_at));
-            at(tracked.install.deadline);
+        for rollout in self.rollouts.iter() {
+            at((!rollout.ended()).then_some(rollout.review_at));
+            at(rollout.install.deadline);
         }
         Some(due).filter(|due| *due < Time(u64::MAX))
     }

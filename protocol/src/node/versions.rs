@@ -151,7 +151,7 @@ impl Node {
         if version < AgentVersion::EXTENSIBLE || version >= self.versions.own {
             return;
         }
-        let live = self.rollouts.iter().filter(|tracked| !tracked.is_stopped()).map(|tracked| &tracked.fact);
+        let live = self.rollouts.iter().filter(|rollout| !rollout.is_stopped()).map(|rollout| &rollout.fact);
         let newest = self.trust.newest_census().map(|(id, census)| Key::Census(census.version, id));
         let policy = self.trust.newest_policy().map(|policy| policy.version);
         let policies = policy
@@ -282,7 +282,7 @@ impl Node {
 
     /// The agent versions above the first that tracked rollouts need; may repeat.
     fn later_versions(&self) -> impl Iterator<Item = AgentVersion> + '_ {
-        self.rollouts.iter().map(|tracked| tracked.needs).filter(|needs| !needs.is_first())
+        self.rollouts.iter().map(|rollout| rollout.needs).filter(|needs| !needs.is_first())
     }
 
     /// A beacon for another agent version can arrive after a later one, and then proves no freshness.
@@ -319,7 +319,7 @@ impl Node {
     /// not exist.
     pub(super) fn beacons_due(&self, now: Time) -> Vec<AgentVersion> {
         let live = self.rollouts.live(now);
-        let mut due: Vec<AgentVersion> = live.map(|tracked| tracked.needs).collect();
+        let mut due: Vec<AgentVersion> = live.map(|rollout| rollout.needs).collect();
         if due.is_empty() || self.beacons.last_compatible_at().is_none_or(|at| now >= at + BEACON_IDLE) {
             due.push(AgentVersion::FIRST);
         }

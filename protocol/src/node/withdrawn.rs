@@ -37,13 +37,13 @@ impl Node {
     }
 
     /// A rollout that is already done is never void.
-    pub(super) fn ruling(&self, tracked: &Rollout) -> Option<Ruling> {
+    pub(super) fn ruling(&self, rollout: &Rollout) -> Option<Ruling> {
         swappable!(ruling());
         let policy = self.trust.newest_policy()?;
-        match policy.ending(tracked.id.0) {
+        match policy.ending(rollout.id.0) {
             Some(ending) if ending.done => Some(Ruling::Done),
             Some(_) => Some(Ruling::Stopped),
-            None if !tracked.is_done() && self.is_withdrawn(&tracked.fact, tracked.id, RoleName::Release) => {
+            None if !rollout.is_done() && self.is_withdrawn(&rollout.fact, rollout.id, RoleName::Release) => {
                 Some(Ruling::Void)
             }
             None => None,
@@ -51,13 +51,13 @@ impl Node {
     }
 
     /// A rollout's state according to its registers and the newest policy.
-    pub(super) fn derive(&self, tracked: &Rollout) -> Derived {
-        let ruling = self.ruling(tracked);
-        let conflict = ruling != Some(Ruling::Done) && self.conflicts(tracked);
-        let mut derived = tracked.derived.after(&tracked.ballots, &tracked.roster, conflict);
+    pub(super) fn derive(&self, rollout: &Rollout) -> Derived {
+        let ruling = self.ruling(rollout);
+        let conflict = ruling != Some(Ruling::Done) && self.conflicts(rollout);
+        let mut derived = rollout.derived.after(&rollout.ballots, &rollout.roster, conflict);
         match ruling {
             Some(Ruling::Done) => {
-                derived.open = tracked.roster.done();
+                derived.open = rollout.roster.done();
                 derived.stop = None;
             }
             Some(Ruling::Stopped | Ruling::Void) => derived.stop = derived.stop.or(Some(Stop::Policy)),

@@ -74,8 +74,8 @@ pub fn replay(
             None => None,
             Some(_) => return Err(Unreadable::Strange { at }),
         };
-        let made = recorded.as_ref().map_or(&[][..], |effects| &effects.signatures);
-        node.load_signatures(made);
+        let recorded_signatures = recorded.as_ref().map_or(&[][..], |effects| &effects.signatures);
+        node.load_signatures(recorded_signatures);
         let mut effects = Effects::default();
         node.handle(now, input.clone(), &mut effects);
         replayed.inputs += 1;
@@ -110,20 +110,21 @@ fn difference(
     replayed: &Effects,
 ) -> Difference {
     let longer = recorded.list.len().max(replayed.list.len());
-    let index = (0..longer).find(|place| recorded.list.get(*place) != replayed.list.get(*place));
+    let index = (0..longer).find(|position| recorded.list.get(*position) != replayed.list.get(*position));
     let (effect, recorded, replayed) = match index {
-        Some(place) => {
-            let words = |effect: Option<&Effect>| effect.map_or("nothing more".to_owned(), describe_effect);
-            (place, words(recorded.list.get(place)), words(replayed.list.get(place)))
+        Some(position) => {
+            let describe =
+                |effect: Option<&Effect>| effect.map_or("nothing more".to_owned(), describe_effect);
+            (position, describe(recorded.list.get(position)), describe(replayed.list.get(position)))
         }
         None => {
-            let words = |effects: &Effects| {
+            let describe = |effects: &Effects| {
                 let others =
                     effects.signatures.iter().filter(|one| !recorded.signatures.contains(one)).count();
                 let signatures = effects.signatures.len();
                 format!("the verdict {:?} and {signatures} signatures, {others} unknown", effects.verdict)
             };
-            (longer, words(recorded), words(replayed))
+            (longer, describe(recorded), describe(replayed))
         }
     };
     Difference { input: number, now, words: describe_input(input), effect: effect + 1, recorded, replayed }

@@ -63,8 +63,8 @@ impl BallotBox {
         let mut all = Self::default();
         for juror in &roster.jury {
             for kind in [BallotKind::Open, BallotKind::Term, BallotKind::Stop] {
-                if let Some(say) = ballot_of(registers, rollout, *juror, kind) {
-                    all.record_ballot(roster, juror, say);
+                if let Some(value) = ballot_of(registers, rollout, *juror, kind) {
+                    all.record_ballot(roster, juror, value);
                 }
             }
         }
@@ -130,8 +130,8 @@ impl Derived {
     }
 
     /// Whether this ballot could change anything. Most that arrive after a quorum cannot.
-    pub fn may_rise(&self, say: BallotValue) -> bool {
-        match say {
+    pub fn may_rise(&self, value: BallotValue) -> bool {
+        match value {
             BallotValue::Open(open) => open > self.open,
             BallotValue::Term(term) => term > self.term.min(self.hinted_term),
             BallotValue::Stop(_) => true,

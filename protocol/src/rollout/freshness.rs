@@ -101,17 +101,17 @@ impl LastHeard {
     }
 
     pub fn retain(&mut self, keep: impl Fn(usize) -> bool) {
-        for (_, at) in self.0.iter_mut().enumerate().filter(|(place, _)| !keep(*place)) {
+        for (_, at) in self.0.iter_mut().enumerate().filter(|(index, _)| !keep(*index)) {
             *at = 0;
         }
     }
 
     /// How many rose within `FRESH_PERIODS` periods. This node's own seat always counts.
-    pub fn fresh(&self, now: Time, period: Span, mine: Option<usize>) -> u32 {
+    pub fn fresh(&self, now: Time, period: Span, own_seat: Option<usize>) -> u32 {
         let span = period.times(FRESH_PERIODS);
         let is_fresh = |at: Time| now < at + span;
         let fresh = self.all().flatten().filter(|at| is_fresh(*at)).count();
-        let me = mine.is_some_and(|seat| !self.last(seat).is_some_and(is_fresh));
+        let me = own_seat.is_some_and(|seat| !self.last(seat).is_some_and(is_fresh));
         u32::try_from(fresh + usize::from(me)).unwrap_or(u32::MAX)
     }
 }

@@ -38,7 +38,7 @@ fn order(rollout: RolloutId, purpose: &[u8], node: NodeId) -> Digest {
 impl Roster {
     pub fn draw(rollout: RolloutId, manifest: &Manifest, census: &Census) -> Self {
         let takes_part = |index: usize| !manifest.left_out.contains(index);
-        let members = || census.members.iter().enumerate().filter(|(place, _)| takes_part(*place));
+        let members = || census.members.iter().enumerate().filter(|(position, _)| takes_part(*position));
         let mut jury: Vec<NodeId> =
             members().filter(|(_, member)| member.elector).map(|(_, member)| member.node).collect();
         let everybody_judges = jury.len() <= JURY_MAX;

@@ -248,7 +248,7 @@ impl View {
 
     pub fn retain_heard(&mut self, keep: impl Fn(usize) -> bool) {
         let count = self.heard.len();
-        (0..).zip(0..count).filter(|(_, place)| !keep(*place)).for_each(|(rank, _)| self.note_changed(rank));
+        (0..).zip(0..count).filter(|(_, index)| !keep(*index)).for_each(|(rank, _)| self.note_changed(rank));
         self.heard.retain(keep);
     }
 

@@ -82,12 +82,12 @@ pub fn compare(
     if !entries.is_sorted() {
         entries.to_mut().sort_unstable();
     }
-    let mine = local_entries(registers, agent, &keys);
+    let own_entries = local_entries(registers, agent, &keys);
     let mut difference = Difference::default();
     let mut from = 0;
     for theirs in entries.iter() {
-        from += mine[from..].iter().take_while(|(own, _)| own.key < theirs.key).count();
-        let held = || mine[from..].iter().map(|(own, _)| own).take_while(|own| own.key == theirs.key);
+        from += own_entries[from..].iter().take_while(|(own, _)| own.key < theirs.key).count();
+        let held = || own_entries[from..].iter().map(|(own, _)| own).take_while(|own| own.key == theirs.key);
         let same = held().any(|own| own == theirs);
         let behind = held().all(|own| own.rank <= theirs.rank);
         if !same && behind && difference.wanted.last() != Some(&theirs.key) {
@@ -95,7 +95,7 @@ pub fn compare(
         }
     }
     let mut from = 0;
-    for (own, fact) in &mine {
+    for (own, fact) in &own_entries {
         from += entries[from..].iter().take_while(|theirs| theirs.key < own.key).count();
         let theirs = || entries[from..].iter().take_while(|theirs| theirs.key == own.key);
         let same = theirs().any(|theirs| theirs == own);

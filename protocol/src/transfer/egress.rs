@@ -111,7 +111,7 @@ pub(super) enum BudgetState {
 }
 
 #[derive(Default)]
-struct Budget {
+struct EgressBudget {
     permille: u32,
     payload: u64,
     distinct: u64,
@@ -119,7 +119,7 @@ struct Budget {
     referred: u64,
 }
 
-impl Budget {
+impl EgressBudget {
     fn limit(&self) -> u64 {
         let limit = u128::from(self.payload) * u128::from(self.permille) / 1000;
         u64::try_from(limit).unwrap_or(u64::MAX)
@@ -138,7 +138,7 @@ struct Account {
 /// The budgets of all releases.
 #[derive(Default)]
 pub struct Egress {
-    budgets: BTreeMap<Digest, Budget>,
+    budgets: BTreeMap<Digest, EgressBudget>,
     order: VecDeque<Digest>,
     accounts: BTreeMap<Digest, Account>,
     deferred_since: BTreeMap<PieceId, Time>,
@@ -352,7 +352,7 @@ impl Egress {
         }
     }
 
-    fn lookup(&self, blob: &Digest) -> Option<(&Account, &Budget)> {
+    fn lookup(&self, blob: &Digest) -> Option<(&Account, &EgressBudget)> {
         let account = self.accounts.get(blob)?;
         Some((account, self.budgets.get(&account.release)?))
     }

@@ -262,8 +262,8 @@ impl PieceBuffers {
         if subtree_value(buffer.offset + u64::from(from), &data) != *value {
             return GroupOutcome::Corrupt;
         }
-        let Some(place) = buffer.groups.get_mut(usize::from(group)) else { return GroupOutcome::Corrupt };
-        *place = data;
+        let Some(slot) = buffer.groups.get_mut(usize::from(group)) else { return GroupOutcome::Corrupt };
+        *slot = data;
         buffer.here = buffer.here.with(group);
         GroupOutcome::New
     }

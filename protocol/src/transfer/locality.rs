@@ -238,15 +238,16 @@ mod tests {
         let site = site(10);
         let mut view = Locality::new(site[0], &site, BLOB, 1000);
         view.record_progress(Time(0));
-        let mine = |view: &Locality| (0..1000).filter(|piece| view.allows(Time(0), *piece, false)).count();
-        let before = mine(&view);
+        let count_allowed =
+            |view: &Locality| (0..1000).filter(|piece| view.allows(Time(0), *piece, false)).count();
+        let before = count_allowed(&view);
         let other = (0..1000).find(|piece| !view.allows(Time(0), *piece, false)).unwrap();
         view.take_over(other, |_| true);
-        assert_eq!(mine(&view), before, "they take part");
+        assert_eq!(count_allowed(&view), before, "they take part");
         view.take_over(other, |_| false);
-        assert!(view.allows(Time(0), other, false) && mine(&view) > before);
+        assert!(view.allows(Time(0), other, false) && count_allowed(&view) > before);
         site[1..].iter().for_each(|node| view.exclude(node));
-        assert_eq!(mine(&view), 1000);
+        assert_eq!(count_allowed(&view), 1000);
     }
 
     #[test]

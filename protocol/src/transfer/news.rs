@@ -94,14 +94,14 @@ mod tests {
             let lacks = |piece: &u32| !gained.contains(piece) && !has(*piece);
             let partial = partial.into_iter().map(|(piece, here)| PartialPiece { piece, here });
             let partial: Vec<PartialPiece> = partial.filter(|begun| lacks(&begun.piece)).collect();
-            let mut told = (Vec::new(), Vec::new());
+            let mut received = (Vec::new(), Vec::new());
             for answer in news.answers(BLOB, has) {
                 prop_assert_eq!(Answer::decode(&answer.encode()), Ok(answer.clone()), "within its bounds");
                 let Answer::News { blob: BLOB, gained, partial } = answer else { panic!("not of that blob: {answer:?}") };
-                told.0.extend(gained);
-                told.1.extend(partial);
+                received.0.extend(gained);
+                received.1.extend(partial);
             }
-            prop_assert_eq!(told, (expected, partial));
+            prop_assert_eq!(received, (expected, partial));
         }
     }
 }

@@ -64,8 +64,8 @@ impl Pace {
     pub fn take(&mut self, now: Time, wanted: u64) -> u64 {
         self.advance(now);
         let Some(rate) = self.bytes_per_second else { return wanted };
-        let room = window_limit(rate).saturating_sub(self.sum);
-        let granted = wanted.min(self.level / 1000).min(room);
+        let headroom = window_limit(rate).saturating_sub(self.sum);
+        let granted = wanted.min(self.level / 1000).min(headroom);
         if granted < wanted.min(slice(rate)) {
             return 0;
         }

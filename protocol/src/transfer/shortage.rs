@@ -95,7 +95,7 @@ mod tests {
     use crate::identity::{NodeId, PublicKey};
     use crate::transfer::PIECE_BYTES;
     use crate::transfer::PieceSet;
-    use crate::transfer::download::Event;
+    use crate::transfer::download::DownloadEvent;
     use crate::transfer::wire::{Answer, Have};
 
     const BLOB: Digest = Digest([3; 32]);
@@ -111,15 +111,15 @@ mod tests {
         set
     }
 
-    fn deliver(download: &mut Download, now: Time, peer: NodeId, event: impl Fn(NodeId) -> Event) {
-        download.handle(now, Event::PeerFound { peer, hinted: true }, &mut Vec::new());
+    fn deliver(download: &mut Download, now: Time, peer: NodeId, event: impl Fn(NodeId) -> DownloadEvent) {
+        download.handle(now, DownloadEvent::PeerFound { peer, hinted: true }, &mut Vec::new());
         download.handle(now, event(peer), &mut Vec::new());
     }
 
-    fn has(pieces: &PieceSet) -> impl Fn(NodeId) -> Event + '_ {
+    fn has(pieces: &PieceSet) -> impl Fn(NodeId) -> DownloadEvent + '_ {
         move |peer| {
             let have = Have::new(BLOB, bytes(), pieces, Vec::new());
-            Event::Answered { peer, answer: Answer::Have(have) }
+            DownloadEvent::Answered { peer, answer: Answer::Have(have) }
         }
     }
 
@@ -139,7 +139,7 @@ mod tests {
 
         deliver(&mut download, Time(31_000), other, has(&set(10..200)));
         assert_eq!(watch.check(Time(31_000), &download), None);
-        deliver(&mut download, Time(32_000), other, |peer| Event::Lost { peer });
+        deliver(&mut download, Time(32_000), other, |peer| DownloadEvent::Lost { peer });
         assert_eq!(watch.check(Time(32_000), &download), None, "the grace period restarts");
         assert!(watch.check(Time(32_000) + SHORTAGE_GRACE, &download).is_some());
     }

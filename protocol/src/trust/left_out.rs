@@ -31,9 +31,9 @@ impl LeftOut {
 }
 
 impl FromIterator<usize> for LeftOut {
-    fn from_iter<I: IntoIterator<Item = usize>>(places: I) -> Self {
+    fn from_iter<I: IntoIterator<Item = usize>>(indices: I) -> Self {
         let mut bits = Vec::new();
-        for index in places.into_iter().filter(|place| *place < MEMBERS_MAX) {
+        for index in indices.into_iter().filter(|position| *position < MEMBERS_MAX) {
             if bits.len() <= index / 8 {
                 bits.resize(index / 8 + 1, 0);
             }
@@ -44,8 +44,8 @@ impl FromIterator<usize> for LeftOut {
 }
 
 impl From<Vec<usize>> for LeftOut {
-    fn from(places: Vec<usize>) -> Self {
-        places.into_iter().collect()
+    fn from(indices: Vec<usize>) -> Self {
+        indices.into_iter().collect()
     }
 }
 
@@ -67,8 +67,8 @@ mod tests {
         assert!(left_out.contains(8) && !left_out.contains(9) && !left_out.contains(usize::MAX));
         assert!(LeftOut::default().is_valid() && LeftOut::default().is_empty());
         assert!(!LeftOut(vec![1, 0]).is_valid() && !LeftOut(vec![1; MEMBERS_MAX]).is_valid());
-        let places = Vec::from(left_out.clone());
-        assert_eq!(places, [3, 8, 17]);
-        assert_eq!(LeftOut::from(places), left_out);
+        let indices = Vec::from(left_out.clone());
+        assert_eq!(indices, [3, 8, 17]);
+        assert_eq!(LeftOut::from(indices), left_out);
     }
 }

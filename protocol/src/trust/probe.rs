@@ -128,11 +128,11 @@ impl ProbeAction {
                 fits.then_some(()).ok_or(ProbeFault::Path)
             }
             Self::Exec { command } => {
-                let words = (1..=PROBE_COMMAND_WORDS_MAX).contains(&command.len());
+                let has_valid_length = (1..=PROBE_COMMAND_WORDS_MAX).contains(&command.len());
                 let bytes = command.iter().map(String::len).sum::<usize>() <= PROBE_COMMAND_BYTES_MAX;
                 let clean = command.iter().all(|word| !word.contains('\0'));
                 let named = command.first().is_some_and(|program| !program.is_empty());
-                (words && bytes && clean && named).then_some(()).ok_or(ProbeFault::Command)
+                (has_valid_length && bytes && clean && named).then_some(()).ok_or(ProbeFault::Command)
             }
             Self::Tcp { .. } | Self::Process => Ok(()),
         }

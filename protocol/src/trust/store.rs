@@ -11,10 +11,10 @@ type Documents<T> = Vec<((u32, Digest), Arc<T>)>;
 
 fn put<T>(documents: &mut Documents<T>, name: (u32, Digest), document: Arc<T>) {
     match documents.binary_search_by_key(&name, |(held, _)| *held) {
-        Ok(place) => documents[place].1 = document,
-        Err(place) => {
+        Ok(index) => documents[index].1 = document,
+        Err(index) => {
             documents.reserve_exact(1);
-            documents.insert(place, (name, document));
+            documents.insert(index, (name, document));
         }
     }
 }

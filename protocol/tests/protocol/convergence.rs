@@ -17,7 +17,7 @@ use groundswell_protocol::wire::frame::{Entry, Frame};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::fleet::effects::{Effect, Effects};
+use crate::fleet::effects::{CollectedEffects, Effect};
 use crate::fleet::fixtures::{Fixtures, key, web};
 use crate::fleet::{Fleet, gossip};
 use crate::pool::pool;
@@ -67,8 +67,8 @@ impl Listener {
         Self { node: Node::new(config, Vec::new(), Entropy(Digest::of(name.as_bytes()).0)), id, now: Time(1) }
     }
 
-    fn handle(&mut self, input: Input<'_>) -> Effects {
-        let mut out = Effects::default();
+    fn handle(&mut self, input: Input<'_>) -> CollectedEffects {
+        let mut out = CollectedEffects::default();
         self.now = self.now + Span::milliseconds(700);
         self.node.handle(self.now, input, &mut out);
         out

@@ -184,8 +184,8 @@ fn invalid_facts_are_refused_with_the_right_reason_and_blame() {
     let outsider = key("outsider");
     let seat = Fact::sign(fixtures.fleet, vote(rollout, outsider.public()), &[&outsider]).signed;
     assert_eq!(refusal(&mut fleet, seat), Refusal::NoSeat);
-    let say = BallotValue::Open(6);
-    let high = fixtures.sign_as_node(1, Statement::Ballot(Ballot { rollout, juror: id, say })).signed;
+    let value = BallotValue::Open(6);
+    let high = fixtures.sign_as_node(1, Statement::Ballot(Ballot { rollout, juror: id, say: value })).signed;
     assert_eq!(refusal(&mut fleet, high), Refusal::OutOfRange);
     let nobody = fixtures.sign_as_node(1, vote(RolloutId(Digest([5; 32])), id)).signed;
     assert_eq!(refusal(&mut fleet, nobody), Refusal::MissingParent);

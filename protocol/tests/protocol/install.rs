@@ -34,8 +34,9 @@ fn runs(fleet: &Fleet, node: usize) -> Option<Digest> {
 
 fn voted(fleet: &Fleet, of: usize, wanted: VoteState) -> usize {
     let id = fleet.machines[of].id;
-    let says = |e: &Event| matches!(e, Event::Vote { node, state, .. } if *node == id && *state == wanted);
-    fleet.count_events(|node, e| node == of && says(e))
+    let is_wanted_vote =
+        |e: &Event| matches!(e, Event::Vote { node, state, .. } if *node == id && *state == wanted);
+    fleet.count_events(|node, e| node == of && is_wanted_vote(e))
 }
 
 #[test]

@@ -31,8 +31,8 @@ fn beacons_of_unknown_jurors_are_fresh_only_once_their_count_rises() {
         fleet.input(node, Input::Received { from, via: Via::Gossip, frame: &frame });
     };
     for juror in &jurors {
-        let say = BallotValue::Open(1);
-        let ballot = Ballot { rollout, juror: fleet.machines[*juror].id, say };
+        let value = BallotValue::Open(1);
+        let ballot = Ballot { rollout, juror: fleet.machines[*juror].id, say: value };
         let ballot = fleet.fixtures.sign_as_node(*juror, Statement::Ballot(ballot));
         deliver(&mut fleet, &ballot);
     }
@@ -115,7 +115,7 @@ fn in_a_drawn_jury_only_the_leader_sends_beacons_at_the_plans_rate() {
         [0, 1, 2].map(|index| after[index] - before[index] - 1)
     };
     let [much, rarely @ ..] = beacons_sent(&mut fleet, [leader, others[0], others[1]], 60);
-    assert!(much >= 110 && rarely.iter().all(|said| (5..=8).contains(said)), "{much}, {rarely:?}");
+    assert!(much >= 110 && rarely.iter().all(|count| (5..=8).contains(count)), "{much}, {rarely:?}");
     fleet.crash(leader);
     let term = |fleet: &Fleet| fleet.rollout(others[0], rollout).map(|status| status.term);
     assert!(fleet.run_until(Span::seconds(5), |fleet| term(fleet) == Some(1)));

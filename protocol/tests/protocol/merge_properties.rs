@@ -117,9 +117,9 @@ proptest! {
     fn stop_wins_every_merge(stoppers in subsequence((0..NODES).collect::<Vec<_>>(), 3), seed in any::<u64>()) {
         let (fixtures, rollout, roster, facts) = parts();
         let stop = |node: &usize| {
-            let say = BallotValue::Stop(StopReason::Evidence);
+            let value = BallotValue::Stop(StopReason::Evidence);
             let juror = fixtures.nodes[*node].public();
-            Arc::new(fixtures.sign_as_node(*node, Statement::Ballot(Ballot { rollout, juror, say })))
+            Arc::new(fixtures.sign_as_node(*node, Statement::Ballot(Ballot { rollout, juror, say: value })))
         };
         let stops: Vec<_> = stoppers.iter().map(stop).collect();
         let rest: Vec<_> = facts.into_iter().filter(|f| {
@@ -142,11 +142,11 @@ proptest! {
         let (fixtures, rollout, roster, _) = parts();
         let quorum = Quorum::of(u32::try_from(NODES).unwrap()).quorum as usize;
         let mut registers = Registers::default();
-        for (said, open) in numbers.iter().enumerate() {
-            let ballot = Ballot { rollout, juror: fixtures.nodes[said].public(), say: BallotValue::Open(*open) };
-            registers.merge(&Arc::new(fixtures.sign_as_node(said, Statement::Ballot(ballot))));
+        for (seat, open) in numbers.iter().enumerate() {
+            let ballot = Ballot { rollout, juror: fixtures.nodes[seat].public(), say: BallotValue::Open(*open) };
+            registers.merge(&Arc::new(fixtures.sign_as_node(seat, Statement::Ballot(ballot))));
             let derived = Derived::read(rollout, &roster, &registers, false);
-            let mut sorted = numbers[..=said].to_vec();
+            let mut sorted = numbers[..=seat].to_vec();
             sorted.sort_unstable_by(|a, b| b.cmp(a));
             prop_assert_eq!(derived.open, sorted.get(quorum - 1).copied().unwrap_or(0));
         }

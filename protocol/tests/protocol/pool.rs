@@ -37,7 +37,7 @@ pub(crate) fn pool() -> FactPool {
     let mut facts = vec![fixtures.policy_fact.clone(), policy, fixtures.census.clone(), newer, fact];
     facts.push(fixtures.release(2, "2.0").1);
     for (node, id) in members.iter().copied().enumerate() {
-        let says = [
+        let values = [
             BallotValue::Term(1),
             BallotValue::Term(3),
             BallotValue::Open(1),
@@ -46,8 +46,10 @@ pub(crate) fn pool() -> FactPool {
             BallotValue::Stop(StopReason::Expired),
             BallotValue::Stop(StopReason::Evidence),
         ];
-        for say in says {
-            facts.push(fixtures.sign_as_node(node, Statement::Ballot(Ballot { rollout, juror: id, say })));
+        for value in values {
+            facts.push(
+                fixtures.sign_as_node(node, Statement::Ballot(Ballot { rollout, juror: id, say: value })),
+            );
         }
         let seat = u32::try_from(roster.jury.iter().position(|juror| *juror == id).unwrap()).unwrap();
         for (term, open) in [(seat, 1), (seat, 3), (seat + 7, 2)] {

@@ -20,7 +20,7 @@ use crate::vectors::should_rewrite;
 
 const TIMEOUT: Span = Span::seconds(1200);
 
-struct Scenario {
+struct ScenarioRunner {
     fleet: Fleet,
     began: Time,
     events_printed: usize,
@@ -33,12 +33,12 @@ struct Scenario {
 
 type Args<'a> = &'a [&'a str];
 
-impl Scenario {
-    fn run_step(line: &str, scenario: &mut Option<Scenario>) -> String {
+impl ScenarioRunner {
+    fn run_step(line: &str, scenario: &mut Option<ScenarioRunner>) -> String {
         let args: Vec<&str> = line.split_whitespace().collect();
         let (verb, rest) = args.split_first().expect("a step has a verb");
         if *verb == "fleet" {
-            *scenario = Some(Scenario::fleet(rest));
+            *scenario = Some(ScenarioRunner::fleet(rest));
             return scenario.as_mut().unwrap().new_events();
         }
         let scenario = scenario.as_mut().expect("a scenario begins with a fleet");
@@ -339,7 +339,7 @@ fn run_scenario(text: &str) -> String {
             let _ = writeln!(out, "{line}");
             continue;
         }
-        let output = Scenario::run_step(line, &mut scenario);
+        let output = ScenarioRunner::run_step(line, &mut scenario);
         let _ = write!(out, "{line}\n----\n{output}");
     }
     out.truncate(out.trim_end().len());

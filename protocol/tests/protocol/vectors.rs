@@ -33,12 +33,12 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     probes.push(probes[0].clone());
     probes[1].action = ProbeAction::Http { port: 8080, path: "/health".into() };
     manifest.plan.probes = probes;
-    let later = Manifest {
+    let with_extensions = Manifest {
         needs_agent: AgentVersion::EXTENSIBLE,
         left_out: [0, 2].into_iter().collect(),
         ..manifest.clone()
     };
-    let (_, later) = fixtures.sign(later);
+    let (_, later) = fixtures.sign(with_extensions);
     let (rollout, manifest) = fixtures.sign(manifest);
     let node = fixtures.nodes[0].public();
     let vote = Vote {

@@ -25,7 +25,7 @@ use crate::world::fingerprint::RunOptions;
 
 /// The result of one benchmark.
 #[derive(Clone, Debug, Serialize)]
-pub struct Row {
+pub struct BenchRow {
     pub name: &'static str,
     /// Description of the workload.
     pub run: String,
@@ -54,7 +54,7 @@ pub struct BenchOptions {
 }
 
 /// Runs the named benchmark and reports each row as it completes. Returns false if the name is unknown.
-pub fn measure(name: &str, options: BenchOptions, on_row: &mut dyn FnMut(Row)) -> bool {
+pub fn measure(name: &str, options: BenchOptions, on_row: &mut dyn FnMut(BenchRow)) -> bool {
     match name {
         "seven" => on_row(seven(options)),
         "ci" => on_row(ci(options)),
@@ -134,7 +134,7 @@ const SEVEN_SEEDS: u64 = 200;
 const SEVEN_SECONDS: u64 = 3_600;
 const SEVEN_GOAL: u64 = 20_000;
 
-fn seven(options: BenchOptions) -> Row {
+fn seven(options: BenchOptions) -> BenchRow {
     let seeds = options.seeds.unwrap_or(SEVEN_SEEDS);
     let started = Instant::now();
     let mut sum = Totals::default();
@@ -145,7 +145,7 @@ fn seven(options: BenchOptions) -> Row {
     });
     let took = hundredths(started);
     let pace = sum.virtual_ms / 10 / took;
-    Row {
+    BenchRow {
         name: "seven",
         run: format!("7 nodes, every fault, {seeds} seeds of an hour"),
         goal: "at least 20,000 simulated seconds a second",
@@ -159,21 +159,21 @@ fn seven(options: BenchOptions) -> Row {
 const CI_SEEDS: u64 = 300;
 const CI_SECONDS: u64 = 600;
 
-fn ci(options: BenchOptions) -> Row {
+fn ci(options: BenchOptions) -> BenchRow {
     let seeds = options.seeds.unwrap_or(CI_SEEDS);
     let started = Instant::now();
     let mut sum = Totals::default();
     let one = |turn| {
         let seed = turn + 1;
-        let mut story = random::generate(seed, &(100..=100));
-        story.limit_seconds = CI_SECONDS;
+        let mut generated = random::generate(seed, &(100..=100));
+        generated.limit_seconds = CI_SECONDS;
         let notary = Arc::new(SignatureCache::default());
         let keep = || RunOptions {
             until_seconds: CI_SECONDS,
             signature_cache: Some(Arc::clone(&notary)),
             ..RunOptions::default()
         };
-        let runs = [story.clone(), story].map(|scenario| play_with(scenario, seed, keep()));
+        let runs = [generated.clone(), generated].map(|scenario| play_with(scenario, seed, keep()));
         (runs, notary.stats())
     };
     let mut asked = [(0, 0); 2];
@@ -187,7 +187,7 @@ fn ci(options: BenchOptions) -> Row {
         true
     });
     let took = hundredths(started);
-    Row {
+    BenchRow {
         name: "ci",
         run: format!("{seeds} seeds of 100 nodes for {CI_SECONDS} simulated s, each twice"),
         goal: "at most 120 s",
@@ -220,12 +220,12 @@ fn rollout(nodes: u32, options: BenchOptions, until_seconds: u64) -> (Totals, Ou
     (sum, outcome)
 }
 
-fn ten_thousand(nodes: u32, options: BenchOptions) -> Row {
+fn ten_thousand(nodes: u32, options: BenchOptions) -> BenchRow {
     let started = Instant::now();
     let (sum, outcome) = rollout(nodes, options, 0);
     let took = hundredths(started);
     let pace = outcome.virtual_ms / 10 / took;
-    Row {
+    BenchRow {
         name: "ten-thousand",
         run: format!("{nodes} nodes, a rollout with faults ({} s)", outcome.virtual_ms / 1000),
         goal: "at least 60 simulated seconds a second",
@@ -236,13 +236,13 @@ fn ten_thousand(nodes: u32, options: BenchOptions) -> Row {
     }
 }
 
-fn hundred_thousand(nodes: u32, options: BenchOptions) -> Row {
+fn hundred_thousand(nodes: u32, options: BenchOptions) -> BenchRow {
     let started = Instant::now();
     let (sum, outcome) = rollout(nodes, options, 3_600);
     let took = hundredths(started);
     let pace = sum.events.saturating_mul(100) / took;
     let memory = peak_memory_kib();
-    Row {
+    BenchRow {
         name: "hundred-thousand",
         run: format!("{nodes} nodes, a rollout of {} s with faults", outcome.virtual_ms / 1000),
         goal: "at least 2,000,000 events a second, at most 10 min and 3 GiB",

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::heap::Heap;
-use super::{Row, hundredths};
+use super::{BenchRow, hundredths};
 use crate::generator::{Generator, mix};
 use crate::report::kinds::EventCounts;
 use crate::world::queue::{Moment, Queue, Source};
@@ -63,10 +63,10 @@ fn measure_queue(queue: &mut impl EventQueue) -> (u64, u64) {
     (ITERATIONS * 100 / hundredths(started), order)
 }
 
-pub(super) fn row() -> Row {
+pub(super) fn row() -> BenchRow {
     let (slow, one) = measure_queue(&mut Heap::default());
     let (fast, other) = measure_queue(&mut Queue::default());
-    Row {
+    BenchRow {
         name: "queue",
         run: format!("{PENDING} entries pending, one push for each pop"),
         goal: "a calendar faster than a heap, in the same order",

@@ -3,9 +3,9 @@
 //! Blobs are sized so that a run ends within minutes. The smaller the blob, the more fixed costs weigh, such as getting
 //! the first piece to every node.
 
-use super::{BenchOptions, Row};
+use super::{BenchOptions, BenchRow};
 use crate::report::kinds::EventCounts;
-use crate::spread::{Outcome, Plan, play};
+use crate::spread::{Plan, SpreadOutcome, play};
 
 /// Blob size for 1,000 machines: 16 s at 4 MiB/s.
 const BYTES: u64 = 64 << 20;
@@ -17,7 +17,7 @@ const CHURN_PERMILLE: u32 = 100;
 const BETWEEN_MICROS: u64 = 25_000;
 
 /// Runs the benchmarks and reports each row as it completes.
-pub(super) fn rows(options: BenchOptions, on_row: &mut dyn FnMut(Row)) {
+pub(super) fn rows(options: BenchOptions, on_row: &mut dyn FnMut(BenchRow)) {
     let nodes = options.nodes.unwrap_or(1_000);
     let plan = Plan { nodes, bytes: BYTES, ..Plan::default() };
     let Some(calm) = run(&plan, on_row) else { return };
@@ -48,7 +48,7 @@ pub(super) fn rows(options: BenchOptions, on_row: &mut dyn FnMut(Row)) {
     }
 }
 
-fn sites(plan: &Plan, on_row: &mut dyn FnMut(Row)) {
+fn sites(plan: &Plan, on_row: &mut dyn FnMut(BenchRow)) {
     let plan = Plan { sites: 10, latency_micros: BETWEEN_MICROS, ..plan.clone() };
     if let Some(outcome) = run(&plan, on_row) {
         let copies = outcome.copies_permille(plan.bytes);
@@ -65,12 +65,12 @@ fn sites(plan: &Plan, on_row: &mut dyn FnMut(Row)) {
 }
 
 /// Runs a plan. A stalled run is reported as a failed row.
-fn run(plan: &Plan, on_row: &mut dyn FnMut(Row)) -> Option<Outcome> {
+fn run(plan: &Plan, on_row: &mut dyn FnMut(BenchRow)) -> Option<SpreadOutcome> {
     let stuck = match play(plan, &mut |_| {}) {
         Ok(outcome) => return Some(outcome),
         Err(stuck) => stuck,
     };
-    on_row(Row {
+    on_row(BenchRow {
         name: "swarm-stuck",
         run: plan.command(),
         goal: "every machine has the blob",
@@ -86,7 +86,13 @@ fn permille_of(micros: u64, other: u64) -> u64 {
     micros.saturating_mul(1000) / other.max(1)
 }
 
-fn ratio_row(name: &'static str, plan: &Plan, outcome: &Outcome, goal: &'static str, most: u64) -> Row {
+fn ratio_row(
+    name: &'static str,
+    plan: &Plan,
+    outcome: &SpreadOutcome,
+    goal: &'static str,
+    most: u64,
+) -> BenchRow {
     let permille = outcome.ratio_permille();
     row(name, plan, goal, permille, permille <= most, outcome)
 }
@@ -97,10 +103,10 @@ fn row(
     goal: &'static str,
     permille: u64,
     ok: bool,
-    outcome: &Outcome,
-) -> Row {
+    outcome: &SpreadOutcome,
+) -> BenchRow {
     let seconds = |micros: u64| format!("{}.{:02} s", micros / 1_000_000, micros / 10_000 % 100);
-    Row {
+    BenchRow {
         name,
         run: plan.command(),
         goal,

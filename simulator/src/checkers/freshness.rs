@@ -21,9 +21,9 @@ impl Seats {
     }
 
     pub(super) fn count_except(self, seat: Option<usize>) -> usize {
-        let mut mine = Self::default();
-        mine.insert(seat);
-        (self.0 & !mine.0).count_ones() as usize
+        let mut own_seat = Self::default();
+        own_seat.insert(seat);
+        (self.0 & !own_seat.0).count_ones() as usize
     }
 }
 

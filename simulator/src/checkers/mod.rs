@@ -475,6 +475,6 @@ fn machine_range(machine: u32) -> std::ops::RangeInclusive<(u32, RolloutId)> {
 }
 
 fn is_liar(nodes: &[NodeId], liars: &BTreeSet<u32>, node: &NodeId) -> bool {
-    let machine = nodes.binary_search(node).ok().and_then(|place| u32::try_from(place).ok());
+    let machine = nodes.binary_search(node).ok().and_then(|index| u32::try_from(index).ok());
     machine.is_none_or(|machine| liars.contains(&machine))
 }

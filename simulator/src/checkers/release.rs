@@ -294,6 +294,6 @@ struct MemberCounts {
 }
 
 pub(super) fn juror_indices(nodes: &[NodeId], jury: &[NodeId]) -> BTreeSet<u32> {
-    let machine = |node: &NodeId| nodes.binary_search(node).ok().and_then(|place| u32::try_from(place).ok());
+    let machine = |node: &NodeId| nodes.binary_search(node).ok().and_then(|index| u32::try_from(index).ok());
     jury.iter().filter_map(machine).collect()
 }

@@ -47,10 +47,10 @@ impl Fixture {
         Fact::sign(self.fleet.id, statement, &[&self.fleet.keys[machine as usize]]).signed
     }
 
-    fn ballot(&self, machine: u32, release: usize, say: BallotValue) -> SignedFact {
+    fn ballot(&self, machine: u32, release: usize, value: BallotValue) -> SignedFact {
         let juror = self.fleet.nodes[machine as usize];
         let rollout = self.releases[release].rollout;
-        self.sign(machine, Statement::Ballot(Ballot { rollout, juror, say }))
+        self.sign(machine, Statement::Ballot(Ballot { rollout, juror, say: value }))
     }
 
     fn persist(&mut self, machine: u32, fact: &SignedFact) {

@@ -1,10 +1,10 @@
 //! `swell-sim bench`: runs the benchmarks and prints them beside their goals.
 
 use clap::Args;
-use groundswell_simulator::bench::{BenchOptions, ROWS, Row, measure};
+use groundswell_simulator::bench::{BenchOptions, BenchRow, ROWS, measure};
 use groundswell_simulator::report::EXIT_OK;
 
-use super::{Failure, print_json, print_line};
+use super::{CliError, print_json, print_line};
 
 /// Exit code for a missed goal; shared with liveness violations.
 const EXIT_MISSED: u8 = groundswell_simulator::report::EXIT_STUCK;
@@ -32,19 +32,19 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    pub(crate) fn measure(&self) -> Result<u8, Failure> {
+    pub(crate) fn measure(&self) -> Result<u8, CliError> {
         let all = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let cores = self.cores.map_or_else(all, usize::from);
         let names: Vec<&str> = match &self.only {
             Some(name) if !ROWS.contains(&name.as_str()) => {
                 let hint = format!("the rows are {}", ROWS.join(", "));
-                return Err(Failure::new(format!("there is no row {name:?}"), hint));
+                return Err(CliError::new(format!("there is no row {name:?}"), hint));
             }
             Some(name) => vec![name],
             None => ROWS.to_vec(),
         };
         let options = BenchOptions { cores, seeds: self.seeds, nodes: self.nodes, seconds: self.seconds };
-        let mut rows: Vec<Row> = Vec::new();
+        let mut rows: Vec<BenchRow> = Vec::new();
         for name in names {
             measure(name, options, &mut |row| {
                 if !self.json {
@@ -61,7 +61,7 @@ impl Bench {
     }
 }
 
-fn print(row: &Row) {
+fn print(row: &BenchRow) {
     print_line(&format!("{:<18}{}", row.name, row.run));
     print_line(&format!("  goal            {}", row.goal));
     print_line(&format!("  reached         {}  {}", row.reached, if row.ok { "ok" } else { "MISSED" }));

@@ -3,7 +3,7 @@
 use clap::Args;
 use groundswell_simulator::scenario::catalogue;
 
-use super::{Failure, print_json, print_line};
+use super::{CliError, print_json, print_line};
 
 #[derive(Args)]
 pub(crate) struct List {
@@ -13,7 +13,7 @@ pub(crate) struct List {
 }
 
 impl List {
-    pub(crate) fn print(&self) -> Result<u8, Failure> {
+    pub(crate) fn print(&self) -> Result<u8, CliError> {
         let scenarios: Vec<_> =
             catalogue::names().into_iter().filter_map(|name| catalogue::find(name, None)?.ok()).collect();
         if self.json {

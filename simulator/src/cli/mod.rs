@@ -41,12 +41,12 @@ EXAMPLES
   swell-sim what-if --plan plan.toml --fleet roster.json";
 
 /// A usage or file error, with a hint on how to fix it.
-pub(crate) struct Failure {
+pub(crate) struct CliError {
     message: String,
     hint: String,
 }
 
-impl Failure {
+impl CliError {
     /// An empty `hint` is not printed.
     pub(crate) fn new(what: impl Into<String>, hint: impl Into<String>) -> Self {
         Self { message: what.into(), hint: hint.into() }

@@ -11,14 +11,15 @@ use groundswell_protocol::recording::{describe_input, replay};
 use groundswell_protocol::time::Time;
 use groundswell_simulator::report::{EXIT_DIFFERS, EXIT_OK};
 
-use super::{Failure, print_json, print_line, runner::OutputMode};
+use super::{CliError, print_json, print_line, runner::OutputMode};
 
 /// No agent writes a larger recording.
 const BYTES_MAX: u64 = 1 << 30;
 
 /// The bytes of the file at `path`, if it is a recording.
-pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
-    let failed = |error: std::io::Error| Failure::new(format!("cannot read {}: {error}", path.display()), "");
+pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, CliError> {
+    let failed =
+        |error: std::io::Error| CliError::new(format!("cannot read {}: {error}", path.display()), "");
     let mut file = match File::open(path) {
         Ok(file) => file.take(BYTES_MAX),
         // The scenario loader has a better message for a missing file.
@@ -37,9 +38,10 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
 }
 
 /// Replays a recording and prints what the node did.
-pub(super) fn play(bytes: &[u8], mode: OutputMode, inputs: bool) -> Result<u8, Failure> {
+pub(super) fn play(bytes: &[u8], mode: OutputMode, inputs: bool) -> Result<u8, CliError> {
     let verbose = matches!(mode, OutputMode::Full);
-    let unreadable = |error: groundswell_protocol::recording::Unreadable| Failure::new(error.to_string(), "");
+    let unreadable =
+        |error: groundswell_protocol::recording::Unreadable| CliError::new(error.to_string(), "");
     let head = Recording::open(bytes).map_err(unreadable)?.head().clone();
     if verbose {
         print_line(&format!("node {} with {} records", head.node.short(), head.restored.len()));

@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::Args;
 use groundswell_simulator::swarm;
 
-use super::{Failure, recording, runner, sizes};
+use super::{CliError, recording, runner, sizes};
 
 #[derive(Args)]
 pub(crate) struct Replay {
@@ -31,7 +31,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub(crate) fn play(&self) -> Result<u8, Failure> {
+    pub(crate) fn play(&self) -> Result<u8, CliError> {
         if let Some(bytes) = recording::read(Path::new(&self.what))? {
             return recording::play(&bytes, runner::OutputMode::new(self.json, self.quiet), self.inputs);
         }

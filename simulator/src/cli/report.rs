@@ -8,10 +8,10 @@ use groundswell_simulator::report::{EXIT_USAGE, page};
 use groundswell_simulator::scenario::Scenario;
 use groundswell_simulator::swarm;
 
-use super::{Failure, runner, sizes};
+use super::{CliError, runner, sizes};
 
 #[derive(Args)]
-pub(crate) struct Report {
+pub(crate) struct ReportArgs {
     /// A name from `swell-sim list`, a .toml file, or a swarm seed.
     #[arg(value_name = "SCENARIO|FILE|SEED")]
     what: String,
@@ -26,11 +26,11 @@ pub(crate) struct Report {
     seed: Option<u64>,
 }
 
-impl Report {
-    pub(crate) fn write(&self) -> Result<u8, Failure> {
+impl ReportArgs {
+    pub(crate) fn write(&self) -> Result<u8, CliError> {
         check(&self.out)?;
         if self.what.parse::<u64>().is_ok() {
-            let drawn = sizes(swarm::SIZES).map_err(|what| Failure::new(what, ""))?;
+            let drawn = sizes(swarm::SIZES).map_err(|what| CliError::new(what, ""))?;
             let sizes = self.nodes.clone().unwrap_or(drawn);
             let (scenario, seed) = runner::generate_or_load(&self.what, &sizes)?;
             let again = swarm::command(seed, &sizes);
@@ -44,9 +44,9 @@ impl Report {
 }
 
 /// Fails before the run if the report could not be written after it.
-pub(super) fn check(path: &Path) -> Result<(), Failure> {
+pub(super) fn check(path: &Path) -> Result<(), CliError> {
     page::check_writable(path).map_err(|error| {
-        Failure::new(
+        CliError::new(
             format!("the report {} cannot be written: {error}", path.display()),
             "name a file in a folder that exists and that you may write to",
         )
@@ -60,7 +60,7 @@ pub(super) fn play(
     again: String,
     mode: runner::OutputMode,
     path: &Path,
-) -> Result<u8, Failure> {
+) -> Result<u8, CliError> {
     let (outcome, trace) = runner::play_recorded(scenario, seed, again, mode);
     let Some(trace) = trace else { return Ok(outcome.exit_code()) };
     match page::write(path, &outcome, &trace) {

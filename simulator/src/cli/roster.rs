@@ -72,8 +72,8 @@ mod tests {
             ("\"a\"", "\"rack 7\"", "`zone` is \"rack 7\": a label"),
             ("true", "\"yes\"", "`elector` is \"yes\": write true or false"),
         ] {
-            let told = clean(&format!("[{NODE}, {}]", NODE.replace(from, to))).unwrap_err();
-            assert!(told.contains(why), "{told}");
+            let error = clean(&format!("[{NODE}, {}]", NODE.replace(from, to))).unwrap_err();
+            assert!(error.contains(why), "{error}");
         }
         assert!(clean("{\"node\": []}").unwrap_err().contains("is `node` meant"));
         assert!(clean("zone;ring").unwrap_err().contains("not JSON"));

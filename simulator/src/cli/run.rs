@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{Failure, report, runner};
+use super::{CliError, report, runner};
 
 #[derive(Args)]
-pub(crate) struct Run {
+pub(crate) struct RunArgs {
     /// A name from `swell-sim list`, or a .toml file.
     scenario: String,
     /// Overrides the scenario's fleet size.
@@ -27,8 +27,8 @@ pub(crate) struct Run {
     quiet: bool,
 }
 
-impl Run {
-    pub(crate) fn play(&self) -> Result<u8, Failure> {
+impl RunArgs {
+    pub(crate) fn play(&self) -> Result<u8, CliError> {
         let scenario = runner::load(&self.scenario, self.nodes)?;
         if let Some(path) = &self.report {
             report::check(path)?;

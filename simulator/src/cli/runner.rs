@@ -9,14 +9,14 @@ use groundswell_simulator::report::trace::Trace;
 use groundswell_simulator::scenario::{Scenario, catalogue, file, random};
 use groundswell_simulator::world::World;
 
-use super::{Failure, print_json, print_line};
+use super::{CliError, print_json, print_line};
 
 pub(super) fn is_file(word: &str) -> bool {
     Path::new(word).extension().is_some_and(|end| end == "toml") || word.contains(std::path::MAIN_SEPARATOR)
 }
 
 /// Loads a scenario file or a shipped scenario.
-pub(super) fn load(word: &str, nodes: Option<u32>) -> Result<Scenario, Failure> {
+pub(super) fn load(word: &str, nodes: Option<u32>) -> Result<Scenario, CliError> {
     let read = if is_file(word) {
         file::load(Path::new(word), nodes)
     } else if let Some(found) = catalogue::find(word, nodes) {
@@ -26,13 +26,13 @@ pub(super) fn load(word: &str, nodes: Option<u32>) -> Result<Scenario, Failure> 
             Some(near) => format!("did you mean `{near}`? `swell-sim list` shows all"),
             None => "`swell-sim list` shows all; a file's name ends in .toml".to_owned(),
         };
-        return Err(Failure::new(format!("there is no scenario {word:?}"), hint));
+        return Err(CliError::new(format!("there is no scenario {word:?}"), hint));
     };
-    read.map_err(|fault| Failure::new(fault.to_string(), ""))
+    read.map_err(|fault| CliError::new(fault.to_string(), ""))
 }
 
 /// Generates the scenario if the argument is a seed, and loads it otherwise. Also returns the seed to run it with.
-pub(super) fn generate_or_load(word: &str, sizes: &RangeInclusive<u32>) -> Result<(Scenario, u64), Failure> {
+pub(super) fn generate_or_load(word: &str, sizes: &RangeInclusive<u32>) -> Result<(Scenario, u64), CliError> {
     if let Ok(seed) = word.parse() {
         return Ok((random::generate(seed, sizes), seed));
     }

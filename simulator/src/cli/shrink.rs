@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use clap::Args;
 use groundswell_simulator::scenario::file;
-use groundswell_simulator::shrink::{Failing, Progress, Settings, shrink};
+use groundswell_simulator::shrink::{Failing, Settings, ShrinkProgress, shrink};
 use groundswell_simulator::swarm::{self, RunResult};
 use groundswell_simulator::world::World;
 
-use super::{Failure, print_line, runner, sizes};
+use super::{CliError, print_line, runner, sizes};
 
 #[derive(Args)]
 pub(crate) struct Shrink {
@@ -43,7 +43,7 @@ fn budget(text: &str) -> Result<Duration, String> {
 }
 
 impl Shrink {
-    pub(crate) fn shrink(&self) -> Result<u8, Failure> {
+    pub(crate) fn shrink(&self) -> Result<u8, CliError> {
         let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes)?;
         let (mut end, _) = swarm::play(&scenario, seed, false);
         if end == RunResult::Held {
@@ -51,7 +51,7 @@ impl Shrink {
         }
         if end == RunResult::Held {
             let hint = "name a scenario that fails: a failing seed of `swell-sim swarm`, or its file";
-            return Err(Failure::new("there is nothing to shrink: every property held", hint));
+            return Err(CliError::new("there is nothing to shrink: every property held", hint));
         }
         let mut failing = Failing { scenario, seed };
         failing.scenario.seed = Some(seed);
@@ -74,14 +74,14 @@ impl Shrink {
     }
 
     /// Saves the best scenario so far and the log, so that an interruption loses nothing.
-    fn save(&self, failing: &Failing, log: &str) -> Result<(), Failure> {
+    fn save(&self, failing: &Failing, log: &str) -> Result<(), CliError> {
         let text =
             format!("# Shrunk by `swell-sim shrink {}`.\n{}", self.what, file::write(&failing.scenario));
         write_atomically(&self.out, &text)
             .and_then(|()| write_atomically(&self.out.with_extension("log"), log))
             .map_err(|error| {
                 let what = format!("{} cannot be written: {error}", self.out.display());
-                Failure::new(what, "name a file in a folder that exists and that you may write to")
+                CliError::new(what, "name a file in a folder that exists and that you may write to")
             })
     }
 }
@@ -99,7 +99,7 @@ fn describe(failing: &Failing) -> String {
     format!("{} machines, {steps} steps, {liars} liars, {limit} s at most, seed {seed}", scenario.nodes)
 }
 
-fn progress_line(failing: &Failing, progress: &Progress) -> String {
+fn progress_line(failing: &Failing, progress: &ShrinkProgress) -> String {
     let (seconds, tenth) = (progress.elapsed.as_secs(), progress.elapsed.subsec_millis() / 100);
     format!("{seconds:>5}.{tenth} s {:>6} played  {}: {}", progress.played, progress.what, describe(failing))
 }

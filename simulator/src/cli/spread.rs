@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use groundswell_simulator::report::{EXIT_OK, EXIT_STUCK};
 use groundswell_simulator::scenario::notation;
-use groundswell_simulator::spread::{self, NODES_MAX, Outcome, Plan, SpreadError};
+use groundswell_simulator::spread::{self, NODES_MAX, Plan, SpreadError, SpreadOutcome};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{Failure, print_json, print_line};
+use super::{CliError, print_json, print_line};
 
 /// The progress bar appears after this long.
 const PROGRESS_DELAY: Duration = Duration::from_secs(1);
@@ -63,7 +63,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    pub(crate) fn play(&self) -> Result<u8, Failure> {
+    pub(crate) fn play(&self) -> Result<u8, CliError> {
         let plan = Plan {
             nodes: self.nodes,
             bytes: self.bytes,
@@ -104,7 +104,7 @@ impl Spread {
                 }
                 Ok(EXIT_STUCK)
             }
-            Err(why @ SpreadError::InvalidPlan(_)) => Err(Failure::new(why.to_string(), "")),
+            Err(why @ SpreadError::InvalidPlan(_)) => Err(CliError::new(why.to_string(), "")),
         }
     }
 }
@@ -119,7 +119,7 @@ fn bar(json: bool) -> ProgressBar {
     ProgressBar::with_draw_target(Some(1000), ProgressDrawTarget::stderr()).with_style(style)
 }
 
-fn as_json(plan: &Plan, outcome: &Outcome, real_ms: u64) -> serde_json::Value {
+fn as_json(plan: &Plan, outcome: &SpreadOutcome, real_ms: u64) -> serde_json::Value {
     serde_json::json!({
         "ok": true, "plan": plan, "outcome": outcome, "ratio_permille": outcome.ratio_permille(),
         "publisher_permille": outcome.publisher_bytes * 1000 / plan.bytes.max(1),
@@ -127,7 +127,7 @@ fn as_json(plan: &Plan, outcome: &Outcome, real_ms: u64) -> serde_json::Value {
     })
 }
 
-fn describe(plan: &Plan, outcome: &Outcome, real_ms: u64) -> String {
+fn describe(plan: &Plan, outcome: &SpreadOutcome, real_ms: u64) -> String {
     let seconds = |micros: u64| format!("{}.{:03} s", micros / 1_000_000, micros / 1000 % 1000);
     let payload = u128::from(plan.bytes) * u128::from(plan.nodes);
     let of_payload = |bytes: u64| {

@@ -9,7 +9,7 @@ use clap::Args;
 use groundswell_simulator::swarm::{self, SeedBatch, SeedRun};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{Failure, print_json, print_line, sizes};
+use super::{CliError, print_json, print_line, sizes};
 
 /// Hex digits of a commit hash used for the first seed: 48 bits, short enough to type.
 const COMMIT_DIGITS: usize = 12;
@@ -43,7 +43,7 @@ pub(crate) struct Swarm {
 }
 
 impl Swarm {
-    pub(crate) fn run(&self) -> Result<u8, Failure> {
+    pub(crate) fn run(&self) -> Result<u8, CliError> {
         let first = match &self.from {
             Some(commit) => first_seed(commit)?,
             None => self.first,
@@ -134,7 +134,7 @@ fn summary(runs: &[SeedRun], real_ms: u64, first: u64) -> String {
 }
 
 /// The leading digits of the commit's hash, as a number.
-fn first_seed(commit: &str) -> Result<u64, Failure> {
+fn first_seed(commit: &str) -> Result<u64, CliError> {
     let output = Command::new("git")
         .args(["rev-parse", "--verify", "--quiet", "--end-of-options"])
         .arg(format!("{commit}^{{commit}}"))
@@ -145,7 +145,7 @@ fn first_seed(commit: &str) -> Result<u64, Failure> {
     };
     let letters = name.get(..COMMIT_DIGITS).unwrap_or_default();
     u64::from_str_radix(letters, 16).map_err(|_| {
-        Failure::new(
+        CliError::new(
             format!("{commit:?} is not a commit"),
             format!("name one that git knows here, or write at least {COMMIT_DIGITS} digits of its hash"),
         )

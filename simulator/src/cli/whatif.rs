@@ -9,7 +9,7 @@ use groundswell_simulator::scenario::{file, notation};
 use groundswell_simulator::whatif::{Answer, Percentiles, Question, predict, read_roster};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{Failure, print_json, print_line, roster};
+use super::{CliError, print_json, print_line, roster};
 
 /// Size limit for a plan or roster file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -40,14 +40,14 @@ pub(crate) struct WhatIf {
 }
 
 impl WhatIf {
-    pub(crate) fn answer(&self) -> Result<u8, Failure> {
+    pub(crate) fn answer(&self) -> Result<u8, CliError> {
         let plan = read_plan(&self.plan)?;
         let roster = read(&self.fleet)?;
         let clean = roster::clean(&roster);
         let groups = clean.and_then(|roster| read_roster(&roster).map_err(|bad| bad.to_string()));
         let groups = groups.map_err(|bad| {
             let what = format!("the roster {} cannot be used: {bad}", self.fleet.display());
-            Failure::new(what, "make one with `swell fleet show --json > roster.json`")
+            CliError::new(what, "make one with `swell fleet show --json > roster.json`")
         })?;
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let question = Question {
@@ -86,8 +86,8 @@ impl WhatIf {
     }
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
-    let unreadable = |why: String| Failure::new(format!("{} cannot be read: {why}", path.display()), "");
+fn read(path: &Path) -> Result<String, CliError> {
+    let unreadable = |why: String| CliError::new(format!("{} cannot be read: {why}", path.display()), "");
     let size = std::fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
     if size > FILE_BYTES_MAX {
         return Err(unreadable(format!("it has {size} bytes, more than {FILE_BYTES_MAX}")));
@@ -96,11 +96,11 @@ fn read(path: &Path) -> Result<String, Failure> {
     file::decode(bytes).map_err(unreadable)
 }
 
-fn read_plan(path: &Path) -> Result<Plan, Failure> {
+fn read_plan(path: &Path) -> Result<Plan, CliError> {
     let plan: Plan = file::read_as(&read(path)?, &path.display().to_string())
-        .map_err(|fault| Failure::new(fault.to_string(), "see every field with `swell release plan`"))?;
+        .map_err(|fault| CliError::new(fault.to_string(), "see every field with `swell release plan`"))?;
     plan.check().map_err(|bad| {
-        Failure::new(format!("the plan {} is not valid: {bad}", path.display()), "see `swell release plan`")
+        CliError::new(format!("the plan {} is not valid: {bad}", path.display()), "see `swell release plan`")
     })?;
     Ok(plan)
 }

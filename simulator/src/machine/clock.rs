@@ -9,7 +9,7 @@ use crate::world::queue::Moment;
 const MILLION: u64 = 1_000_000;
 
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub struct SimClock {
     /// The moment at which the monotonic clock read `anchor_ms`.
     anchor: Moment,
     anchor_ms: u64,
@@ -19,13 +19,13 @@ pub struct Clock {
     wall_ahead: i64,
 }
 
-impl Default for Clock {
+impl Default for SimClock {
     fn default() -> Self {
         Self { anchor: Moment::default(), anchor_ms: 0, rate: MILLION, wall_ahead: 0 }
     }
 }
 
-impl Clock {
+impl SimClock {
     /// Gives the monotonic clock a new origin, in milliseconds.
     pub fn restart(&mut self, origin: u64) {
         self.anchor = Moment::default();
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_clock_is_monotonic_and_invertible_under_drift() {
-        let mut clock = Clock::default();
+        let mut clock = SimClock::default();
         clock.restart(1_000);
         assert_eq!(clock.monotonic_ms(Moment::seconds(5)), 6_000);
         assert_eq!(clock.reaches(6_000), Moment::seconds(5));
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn drift_accumulates_at_the_given_rate() {
-        let mut clock = Clock::default();
+        let mut clock = SimClock::default();
         clock.drift(Moment::default(), 100);
         assert_eq!(clock.monotonic_ms(Moment::seconds(10_000)), 10_001_000);
         clock.drift(Moment::seconds(10_000), -100);
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_wall_clock_applies_its_offset() {
-        let mut clock = Clock::default();
+        let mut clock = SimClock::default();
         clock.set_wall(-3_000);
         assert_eq!(clock.wall(Moment::seconds(10)), WALL_START + 7);
         clock.set_wall(0);

@@ -14,7 +14,7 @@ use super::message::{Message, Payload};
 pub type Effect = groundswell_protocol::node::Effect<Payload>;
 
 /// A reusable buffer for the effects of a `handle` call.
-pub struct Effects {
+pub struct EffectBuffer {
     pub all: Vec<Effect>,
     /// The verdict on the input, and how many effects preceded it.
     pub verdict: Option<(InputVerdict, usize)>,
@@ -29,13 +29,13 @@ const SENT_CACHE_SIZE: usize = 1024;
 /// Larger frames are not cached.
 const SENT_BYTES_MAX: usize = 1024;
 
-impl Default for Effects {
+impl Default for EffectBuffer {
     fn default() -> Self {
         Self { all: Vec::new(), verdict: None, sent: vec![(0, None); SENT_CACHE_SIZE] }
     }
 }
 
-impl Effects {
+impl EffectBuffer {
     /// Shares identical small frames, so that they are stored and decoded once.
     fn intern(&mut self, frame: Vec<u8>) -> Payload {
         let message = Message::new(frame);
@@ -58,7 +58,7 @@ impl Effects {
     }
 }
 
-impl Outbox for Effects {
+impl Outbox for EffectBuffer {
     fn send(&mut self, to: NodeId, frame: Vec<u8>) {
         // Share a frame that goes to several peers in a row.
         let frame = match self.all.last() {

@@ -31,13 +31,13 @@ use groundswell_protocol::trust::policy::FleetId;
 use crate::generator::Generator;
 use crate::scenario::DiskFault;
 use crate::world::queue::Moment;
-use clock::Clock;
+use clock::SimClock;
 use disk::Disk;
-use effects::Effects;
+use effects::EffectBuffer;
 use fetch::Fetch;
 use reader::CachingReader;
 use service::Prober;
-use slots::Slots;
+use slots::SimSlots;
 
 /// Upper bound of the random clock origin, which exposes any comparison of clocks across machines.
 const CLOCK_ORIGIN_MILLISECONDS: u64 = 1_000_000_000;
@@ -46,8 +46,8 @@ pub struct Machine {
     pub index: u32,
     pub id: NodeId,
     pub disk: Disk,
-    pub clock: Clock,
-    pub slots: SmallMap<ComponentName, Slots>,
+    pub clock: SimClock,
+    pub slots: SmallMap<ComponentName, SimSlots>,
     pub probing: SmallMap<ComponentName, Prober>,
     /// When each component's service was started.
     pub running_since: SmallMap<ComponentName, Moment>,
@@ -66,9 +66,9 @@ pub struct Machine {
     /// Whether it has lost state that older versions need.
     pub state_corrupted: bool,
     /// The slots at the start of a `Forgets` fault. A crash restores them.
-    slots_before_fault: Option<SmallMap<ComponentName, Slots>>,
+    slots_before_fault: Option<SmallMap<ComponentName, SimSlots>>,
     /// Records and slots saved by `take_snapshot`.
-    snapshot: Option<(Vec<Record>, SmallMap<ComponentName, Slots>)>,
+    snapshot: Option<(Vec<Record>, SmallMap<ComponentName, SimSlots>)>,
     config: Config,
     reader: Arc<CachingReader>,
     node: Option<Node>,
@@ -79,12 +79,12 @@ impl Machine {
     /// Creates a machine that is powered off.
     pub fn new(index: u32, config: Config, reader: Arc<CachingReader>, root: &Generator) -> Self {
         let generator = root.split("machine", u64::from(index));
-        let slots = config.components.iter().map(|c| (c.clone(), Slots::default())).collect();
+        let slots = config.components.iter().map(|c| (c.clone(), SimSlots::default())).collect();
         Self {
             index,
             id: config.key.public(),
             disk: Disk::default(),
-            clock: Clock::default(),
+            clock: SimClock::default(),
             slots,
             probing: SmallMap::default(),
             running_since: SmallMap::default(),
@@ -172,13 +172,13 @@ impl Machine {
     ) {
         self.disk.replace(records.into_iter().map(|record| (record.key(fleet).into(), record)));
         self.state_corrupted = false;
-        let slots = Slots { active: tree, trees: tree.into_iter().collect(), ..Slots::default() };
+        let slots = SimSlots { active: tree, trees: tree.into_iter().collect(), ..SimSlots::default() };
         self.slots = std::iter::once((component.clone(), slots)).collect();
         self.slots_before_fault = None;
     }
 
     /// Passes an input to the core. Does nothing while the machine is off.
-    pub fn handle(&mut self, now: Moment, input: Input<'_>, effects: &mut Effects) {
+    pub fn handle(&mut self, now: Moment, input: Input<'_>, effects: &mut EffectBuffer) {
         let time = self.core_time(now);
         if let Some(node) = &mut self.node {
             node.handle(time, input, effects);
@@ -216,8 +216,8 @@ impl Machine {
     }
 
     /// A component's slots, created empty if missing.
-    pub fn slots_of(&mut self, component: &ComponentName) -> &mut Slots {
-        self.slots.get_or_insert_with(component, Slots::default)
+    pub fn slots_of(&mut self, component: &ComponentName) -> &mut SimSlots {
+        self.slots.get_or_insert_with(component, SimSlots::default)
     }
 
     fn core_time(&self, now: Moment) -> Time {

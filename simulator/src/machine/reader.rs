@@ -285,15 +285,17 @@ mod tests {
         let mut forged = ballot(9);
         forged.body = ballot(8).body;
         for open in 10..200 {
-            let say = BallotValue::Open(open);
-            let ballot = Ballot { rollout: RolloutId(Digest([7; 32])), juror: fleet.nodes[0], say };
-            let made = Arc::new(Fact::sign(fleet.id, Statement::Ballot(ballot), &[&fleet.keys[0]]));
-            reader.made(&made);
-            let one = &made.signed.signatures[0];
-            assert!(Strict.is_signed(&made, one), "a fresh signature is valid");
-            assert!(reader.is_signed(&made, one));
-            let read = reader.fact(fleet.id, &made.signed).expect("BUG: the test states well-formed facts");
-            let strict = Strict.fact(fleet.id, &made.signed).expect("BUG: the test states well-formed facts");
+            let value = BallotValue::Open(open);
+            let ballot = Ballot { rollout: RolloutId(Digest([7; 32])), juror: fleet.nodes[0], say: value };
+            let own_fact = Arc::new(Fact::sign(fleet.id, Statement::Ballot(ballot), &[&fleet.keys[0]]));
+            reader.made(&own_fact);
+            let one = &own_fact.signed.signatures[0];
+            assert!(Strict.is_signed(&own_fact, one), "a fresh signature is valid");
+            assert!(reader.is_signed(&own_fact, one));
+            let read =
+                reader.fact(fleet.id, &own_fact.signed).expect("BUG: the test states well-formed facts");
+            let strict =
+                Strict.fact(fleet.id, &own_fact.signed).expect("BUG: the test states well-formed facts");
             assert_eq!((read.id, read.rank, &read.statement), (strict.id, strict.rank, &strict.statement));
         }
         let (asked, verified) = (reader.verify_counts().requested, reader.verify_counts().verified);

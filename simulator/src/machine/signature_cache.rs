@@ -60,9 +60,9 @@ impl SignatureCache {
     }
 
     pub fn sign(&self, key: &KeyPair, message: &[u8]) -> Signature {
-        let Tables { signatures: made, signing, .. } = &mut *self.tables();
+        let Tables { signatures, signing, .. } = &mut *self.tables();
         let digest = Digest::of(message);
-        get_or_compute(made, ((digest, key.public()), digest.0[0]), signing, || key.sign(message))
+        get_or_compute(signatures, ((digest, key.public()), digest.0[0]), signing, || key.sign(message))
     }
 
     /// Caches the result of `verify` for this body and signature.

@@ -7,7 +7,7 @@ use groundswell_protocol::small_map::{SmallMap, SmallSet};
 use super::parts::BlobParts;
 
 #[derive(Clone, Debug, Default)]
-pub struct Slots {
+pub struct SimSlots {
     pub active: Option<Digest>,
     /// Complete and verified trees.
     pub trees: SmallSet<Digest>,
@@ -17,7 +17,7 @@ pub struct Slots {
     pub parts: SmallMap<RolloutId, BlobParts>,
 }
 
-impl Slots {
+impl SimSlots {
     /// Whether the tree's bytes can be served to others.
     pub fn serves(&self, rollout: RolloutId, tree: Digest) -> bool {
         self.blobs.contains(&rollout) || self.trees.contains(&tree)

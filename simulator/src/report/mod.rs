@@ -11,12 +11,12 @@ use serde::Serialize;
 
 use crate::checkers::impossible::Impossible;
 use crate::checkers::{Property, Violation};
-use crate::world::fetch::Traffic;
+use crate::world::fetch::PayloadTraffic;
 use crate::world::links::LinkStats;
 use kinds::EventCounts;
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct Counters {
+pub struct RunCounters {
     /// Events taken from the queue.
     pub happenings: u64,
     /// Events by kind.
@@ -93,10 +93,10 @@ pub struct Outcome {
     /// Machines on which the release failed, and which kept the previous version although the rollout is done.
     pub left_behind: u32,
     pub waves: Vec<Wave>,
-    pub counters: Counters,
+    pub counters: RunCounters,
     /// Payload bytes by sender and receiver; too large for the summary.
     #[serde(skip)]
-    pub traffic: Traffic,
+    pub traffic: PayloadTraffic,
     /// Digest of everything that happened: equal for equal seeds.
     pub fingerprint: String,
     /// Why the scenario made progress impossible, if it did. This is not a violation.

@@ -25,9 +25,9 @@ pub struct Narrator {
 }
 
 impl Narrator {
-    pub fn new(tell: Box<dyn FnMut(&str)>, releases: &[Release]) -> Self {
+    pub fn new(sink: Box<dyn FnMut(&str)>, releases: &[Release]) -> Self {
         Self {
-            on_line: tell,
+            on_line: sink,
             versions: releases.iter().map(|r| (r.rollout, r.spec.version.clone())).collect(),
             publishers: BTreeMap::new(),
             opened: BTreeMap::new(),

@@ -81,8 +81,8 @@ fn zone(draw: &mut Generator, fleet: &FleetShape) -> Selector {
 
 /// Picks a machine that may lose signed state.
 fn forgetful(draw: &mut Generator, fleet: &FleetShape) -> Option<Selector> {
-    let place = draw.index(fleet.forgetful.len());
-    fleet.forgetful.get(place).copied().map(Selector::Node)
+    let index = draw.index(fleet.forgetful.len());
+    fleet.forgetful.get(index).copied().map(Selector::Node)
 }
 
 fn start_time(draw: &mut Generator) -> When {

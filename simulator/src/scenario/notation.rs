@@ -244,9 +244,9 @@ pub fn size(text: &str) -> Result<u64, String> {
 
 /// Parses a command-line quantity.
 pub fn quantity<U: Unit>(text: &str) -> Result<u64, String> {
-    U::KIND.read(text, U::GRAIN).map_err(|words| match words.split_once(NEAREST) {
+    U::KIND.read(text, U::GRAIN).map_err(|message| match message.split_once(NEAREST) {
         Some((what, near)) => format!("{what}; did you mean {near}?"),
-        None => words,
+        None => message,
     })
 }
 
@@ -507,8 +507,8 @@ mod tests {
             ("soon", None),
             ("5", Some("5ms")),
         ] {
-            let words = TIME.read(text, 1000).expect_err(text);
-            assert_eq!(words.split_once(NEAREST).map(|(_, near)| near), near, "{text}");
+            let message = TIME.read(text, 1000).expect_err(text);
+            assert_eq!(message.split_once(NEAREST).map(|(_, near)| near), near, "{text}");
         }
         assert!(TIME.read("250us", 1000).expect_err("too fine").ends_with("1ms"));
         assert!(permille("120%").expect_err("too much").ends_with("100%"));

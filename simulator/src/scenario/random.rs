@@ -291,9 +291,9 @@ mod tests {
     fn generated_scenarios_are_valid_at_every_size() {
         for seed in 0..300 {
             for sizes in [1..=1, 4..=12, 50..=100] {
-                let story = generate(seed, &sizes);
-                assert_eq!(story.check(), Ok(()), "seed {seed}");
-                assert!(sizes.contains(&story.nodes));
+                let scenario = generate(seed, &sizes);
+                assert_eq!(scenario.check(), Ok(()), "seed {seed}");
+                assert!(sizes.contains(&scenario.nodes));
             }
         }
     }
@@ -301,8 +301,8 @@ mod tests {
     #[test]
     fn liars_are_fewer_than_a_third_of_the_jury() {
         for seed in 0..300 {
-            let story = generate(seed, &(1..=40));
-            assert!(story.liars.len() * 3 < story.nodes as usize, "seed {seed}");
+            let scenario = generate(seed, &(1..=40));
+            assert!(scenario.liars.len() * 3 < scenario.nodes as usize, "seed {seed}");
         }
     }
 

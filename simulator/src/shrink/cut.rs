@@ -1,6 +1,6 @@
 //! Shrinking pass that removes steps, liars and releases: halves first, then quarters, down to single items.
 
-use super::{Candidate, Failing, Shrinker};
+use super::{Failing, ShrinkCandidate, Shrinker};
 use crate::scenario::{Act, Goal, Scenario, Step, When};
 
 pub(super) fn all(shrinker: &mut Shrinker<'_>) {
@@ -31,7 +31,7 @@ fn sort_steps(shrinker: &mut Shrinker<'_>) {
         _ => u64::MAX,
     });
     *steps = sorted.concat();
-    shrinker.try_candidates(vec![Candidate { failing, what: "steps in order".to_owned() }]);
+    shrinker.try_candidates(vec![ShrinkCandidate { failing, what: "steps in order".to_owned() }]);
 }
 
 fn single(count: usize) -> Vec<Vec<usize>> {
@@ -78,7 +78,7 @@ fn remove_chunks(
                 fix_first_step(&mut failing.scenario);
                 let count = end - begin;
                 let many = if count == 1 { "" } else { "s" };
-                Candidate { failing, what: format!("{count} {what}{many} removed") }
+                ShrinkCandidate { failing, what: format!("{count} {what}{many} removed") }
             })
             .collect();
         // After a success, retry the same size: one removal can enable another.
@@ -108,7 +108,7 @@ fn remove_releases(shrinker: &mut Shrinker<'_>) {
             [scenario.goal.release(), if scenario.installed { 0 } else { usize::MAX }, scenario.back_to];
         let candidates = (0..scenario.releases.len())
             .filter(|release| !needed.contains(release))
-            .map(|release| Candidate {
+            .map(|release| ShrinkCandidate {
                 what: format!("without release {}", scenario.releases[release].version),
                 failing: Failing { scenario: without_release(scenario, release), seed: shrinker.best.seed },
             })

@@ -33,7 +33,7 @@ pub struct Failing {
 
 /// Reported after each successful reduction.
 #[derive(Clone, Debug)]
-pub struct Progress {
+pub struct ShrinkProgress {
     pub elapsed: Duration,
     /// Scenarios run so far.
     pub played: u64,
@@ -69,7 +69,7 @@ pub fn shrink(
     failing: Failing,
     end: &RunResult,
     settings: Settings,
-    on_progress: &mut dyn FnMut(&Failing, &Progress),
+    on_progress: &mut dyn FnMut(&Failing, &ShrinkProgress),
 ) -> Failing {
     let twice = matches!(end, RunResult::Differs { .. });
     shrink_with(failing, end, settings, &|one| swarm::play(&one.scenario, one.seed, twice), on_progress)
@@ -81,7 +81,7 @@ pub fn shrink_with(
     end: &RunResult,
     settings: Settings,
     runner: &Runner<'_>,
-    on_progress: &mut dyn FnMut(&Failing, &Progress),
+    on_progress: &mut dyn FnMut(&Failing, &ShrinkProgress),
 ) -> Failing {
     let reproduces = |candidate: &Failing| has_same_failure(end, &runner(candidate));
     let mut shrinker = Shrinker::new(failing, is_liveness_failure(end), settings, &reproduces, on_progress);
@@ -126,7 +126,7 @@ fn ample_seconds(failing: &Failing, runner: &Runner<'_>) -> Option<u64> {
 }
 
 /// A smaller scenario and a description of the change.
-struct Candidate {
+struct ShrinkCandidate {
     failing: Failing,
     what: String,
 }
@@ -137,7 +137,7 @@ struct Shrinker<'a> {
     liveness: bool,
     search: Search<'a>,
     begun: Instant,
-    on_progress: &'a mut dyn FnMut(&Failing, &Progress),
+    on_progress: &'a mut dyn FnMut(&Failing, &ShrinkProgress),
 }
 
 impl<'a> Shrinker<'a> {
@@ -146,7 +146,7 @@ impl<'a> Shrinker<'a> {
         liveness: bool,
         settings: Settings,
         reproduces: &'a Reproduces<'a>,
-        on_progress: &'a mut dyn FnMut(&Failing, &Progress),
+        on_progress: &'a mut dyn FnMut(&Failing, &ShrinkProgress),
     ) -> Self {
         failing.scenario.nodes_min = 1;
         let started = Instant::now();
@@ -165,7 +165,7 @@ impl<'a> Shrinker<'a> {
         let mut shorter = self.best.clone();
         shorter.scenario.limit_seconds = self.best.scenario.limit_seconds.min(seconds);
         let what = format!("the limit is {} s", shorter.scenario.limit_seconds);
-        self.try_candidates(vec![Candidate { failing: shorter, what }]);
+        self.try_candidates(vec![ShrinkCandidate { failing: shorter, what }]);
     }
 
     fn reduce_fleet(&mut self) {
@@ -186,21 +186,21 @@ impl<'a> Shrinker<'a> {
     }
 
     /// Adopts the first valid, fair candidate that still fails. Returns whether there was one.
-    fn try_candidates(&mut self, candidates: Vec<Candidate>) -> bool {
-        let fair = |candidate: &Candidate| {
+    fn try_candidates(&mut self, candidates: Vec<ShrinkCandidate>) -> bool {
+        let fair = |candidate: &ShrinkCandidate| {
             let scenario = &candidate.failing.scenario;
             *scenario != self.best.scenario
                 && scenario.check().is_ok()
                 && fair::is_as_fair_as(scenario, &self.original, self.liveness)
         };
-        let candidates: Vec<Candidate> = candidates.into_iter().filter(fair).collect();
+        let candidates: Vec<ShrinkCandidate> = candidates.into_iter().filter(fair).collect();
         let scenarios: Vec<&Failing> = candidates.iter().map(|candidate| &candidate.failing).collect();
         let Some(index) = self.search.first_failing(&scenarios) else { return false };
         let Some(taken) = candidates.into_iter().nth(index) else { return false };
         self.best = taken.failing;
         self.best.scenario.seed = Some(self.best.seed);
         let progress =
-            Progress { elapsed: self.begun.elapsed(), played: self.search.played(), what: taken.what };
+            ShrinkProgress { elapsed: self.begun.elapsed(), played: self.search.played(), what: taken.what };
         (self.on_progress)(&self.best, &progress);
         true
     }

@@ -4,7 +4,7 @@
 
 use toml::{Table, Value};
 
-use super::{Candidate, Failing, Shrinker};
+use super::{Failing, ShrinkCandidate, Shrinker};
 use crate::scenario::notation::Rounder;
 use crate::scenario::{Scenario, plan};
 use crate::world::links::LinkSpec;
@@ -18,11 +18,13 @@ pub(super) fn all(shrinker: &mut Shrinker<'_>) {
 fn try_defaults(shrinker: &mut Shrinker<'_>) {
     let mut alike = shrinker.best.clone();
     alike.scenario.groups.clear();
-    shrinker.try_candidates(vec![Candidate { failing: alike, what: "machines all alike".to_owned() }]);
+    shrinker.try_candidates(vec![ShrinkCandidate { failing: alike, what: "machines all alike".to_owned() }]);
     let mut all = shrinker.best.clone();
     (all.scenario.links, all.scenario.plan, all.scenario.gossip) = (LinkSpec::default(), plan(), true);
     let usual = all.scenario.clone();
-    if shrinker.try_candidates(vec![Candidate { failing: all, what: "default links and plan".to_owned() }]) {
+    if shrinker
+        .try_candidates(vec![ShrinkCandidate { failing: all, what: "default links and plan".to_owned() }])
+    {
         return;
     }
     let (Some(usual), Some(table)) = (table(&usual), table(&shrinker.best.scenario)) else { return };
@@ -107,7 +109,7 @@ fn at<'a>(table: &'a Table, path: &[String]) -> Option<&'a Value> {
 }
 
 /// The scenario with one value replaced; `None` if it no longer deserialises.
-fn replaced(best: &Failing, path: &[String], value: Value, what: &str) -> Option<Candidate> {
+fn replaced(best: &Failing, path: &[String], value: Value, what: &str) -> Option<ShrinkCandidate> {
     let mut root = Value::Table(table(&best.scenario)?);
     let mut target = &mut root;
     for word in path {
@@ -119,5 +121,5 @@ fn replaced(best: &Failing, path: &[String], value: Value, what: &str) -> Option
     }
     *target = value;
     let scenario: Scenario = root.try_into().ok()?;
-    Some(Candidate { failing: Failing { scenario, seed: best.seed }, what: what.to_owned() })
+    Some(ShrinkCandidate { failing: Failing { scenario, seed: best.seed }, what: what.to_owned() })
 }

@@ -1,6 +1,6 @@
 //! Shrinking pass that reduces the fleet and remaps machine indices to fit.
 
-use super::{Candidate, Failing, Shrinker};
+use super::{Failing, ShrinkCandidate, Shrinker};
 use crate::scenario::{Act, Count, Scenario, Selector, Step, When};
 
 /// Sizes to try before stepping down one machine at a time.
@@ -33,15 +33,15 @@ fn try_size(shrinker: &mut Shrinker<'_>, size: u32, seeds: u64) -> bool {
     let mappings: [fn(u32, u32, u32) -> u32; 2] = [scaled, wrapped];
     let mut scenarios: Vec<Scenario> = Vec::new();
     for remap in mappings {
-        let story = resized(&best.scenario, size, remap);
-        if !scenarios.contains(&story) {
-            scenarios.push(story);
+        let candidate = resized(&best.scenario, size, remap);
+        if !scenarios.contains(&candidate) {
+            scenarios.push(candidate);
         }
     }
     let seeds = std::iter::once(best.seed).chain((1..=seeds).filter(|seed| *seed != best.seed));
     let candidates = seeds
-        .flat_map(|seed| scenarios.iter().map(move |story| (seed, story.clone())))
-        .map(|(seed, scenario)| Candidate {
+        .flat_map(|seed| scenarios.iter().map(move |candidate| (seed, candidate.clone())))
+        .map(|(seed, scenario)| ShrinkCandidate {
             failing: Failing { scenario, seed },
             what: format!("{size} machines, seed {seed}"),
         })
@@ -63,8 +63,8 @@ fn resized(scenario: &Scenario, size: u32, remap: fn(u32, u32, u32) -> u32) -> S
     let mut smaller = scenario.clone();
     let from = std::mem::replace(&mut smaller.nodes, size);
     let remap_selector = |who: &mut Selector| {
-        if let Selector::Node(place) = who {
-            *place = remap(*place, from, size);
+        if let Selector::Node(index) = who {
+            *index = remap(*index, from, size);
         }
     };
     for liar in &mut smaller.liars {

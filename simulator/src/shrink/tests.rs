@@ -18,17 +18,17 @@ fn shrunk(scenario: Scenario, liveness: bool, reproduces: &Reproduces<'_>) -> Fa
 /// A large scenario with every kind of fault.
 fn big() -> Scenario {
     let sizes = 1000..=1000;
-    let mut story = random::generate(1, &sizes);
+    let mut scenario = random::generate(1, &sizes);
     for seed in 2..40 {
-        story.steps.extend(random::generate(seed, &sizes).steps.into_iter().skip(1));
-        story.liars.extend(random::generate(seed, &sizes).liars);
+        scenario.steps.extend(random::generate(seed, &sizes).steps.into_iter().skip(1));
+        scenario.liars.extend(random::generate(seed, &sizes).liars);
     }
     // The merged steps come from scenarios with different zones, so use the default ones.
-    story.groups.clear();
-    story.steps.retain(|step| !releases(&step.act, 2));
-    assert!(story.steps.len() > 100 && story.liars.len() > 100);
-    assert_eq!(story.check(), Ok(()));
-    story
+    scenario.groups.clear();
+    scenario.steps.retain(|step| !releases(&step.act, 2));
+    assert!(scenario.steps.len() > 100 && scenario.liars.len() > 100);
+    assert_eq!(scenario.check(), Ok(()));
+    scenario
 }
 
 fn releases(act: &Act, of: usize) -> bool {
@@ -78,7 +78,7 @@ fn result_does_not_depend_on_thread_count() {
 fn every_reported_reduction_still_fails() {
     let reproduces = |f: &Failing| crashes(&f.scenario) >= 2;
     let mut reports = 0;
-    let mut on_progress = |failing: &Failing, _: &super::Progress| {
+    let mut on_progress = |failing: &Failing, _: &super::ShrinkProgress| {
         assert!(reproduces(failing));
         reports += 1;
     };

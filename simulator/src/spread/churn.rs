@@ -4,17 +4,17 @@
 //! only when the transport times out.
 
 use groundswell_protocol::transfer::PieceSet;
-use groundswell_protocol::transfer::download::Event;
+use groundswell_protocol::transfer::download::DownloadEvent;
 
-use super::machine::Machine;
-use super::run::{Run, SimEvent};
+use super::machine::SpreadMachine;
+use super::run::{SimEvent, SpreadRun};
 
 const AWAY_MICROS: u64 = 10_000_000;
 
 /// The idle timeout of the agent's transport.
 const SILENCE_MICROS: u64 = 18_000_000;
 
-impl Run<'_> {
+impl SpreadRun<'_> {
     /// Takes a random machine offline. The publisher is exempt, since at first it has the only copy.
     pub(super) fn depart_random(&mut self) {
         let node = 1 + u32::try_from(self.rng.below(u64::from(self.plan.nodes))).unwrap_or(0);
@@ -38,7 +38,7 @@ impl Run<'_> {
                 self.push(noticed, node, SimEvent::Lost { at: peer, peer: node, epoch });
             }
         }
-        let nothing = Machine::new(PieceSet::none(1));
+        let nothing = SpreadMachine::new(PieceSet::none(1));
         let machine = &mut self.machines[node as usize];
         let before = std::mem::replace(machine, nothing);
         machine.held = before.held;
@@ -63,7 +63,7 @@ impl Run<'_> {
         let me = self.topology.node_id(node);
         for other in self.topology.links(node).to_vec() {
             if self.is_online(other) {
-                self.drive_download(other, Event::PeerFound { peer: me, hinted: true });
+                self.drive_download(other, DownloadEvent::PeerFound { peer: me, hinted: true });
             }
         }
     }
@@ -88,7 +88,7 @@ impl Run<'_> {
             self.send(at);
         }
         if asked {
-            self.drive_download(at, Event::Lost { peer: name });
+            self.drive_download(at, DownloadEvent::Lost { peer: name });
         }
     }
 }

@@ -8,14 +8,14 @@ use groundswell_protocol::transfer::news::News;
 use groundswell_protocol::transfer::serving::Serving;
 use groundswell_protocol::transfer::upload::Upload;
 
-use super::uplink::Uplink;
+use super::uplink::SimUplink;
 
-pub(super) struct Machine {
+pub(super) struct SpreadMachine {
     /// `None` for the publisher and once complete.
     pub(super) download: Option<Download>,
     pub(super) held: PieceSet,
     pub(super) serving: Serving,
-    pub(super) uplink: Uplink,
+    pub(super) uplink: SimUplink,
     /// Peers with an incoming stream, and when each last asked.
     pub(super) answered: BTreeMap<u32, u64>,
     pub(super) is_online: bool,
@@ -37,13 +37,13 @@ pub(super) struct Machine {
     pub(super) payload_sent: u64,
 }
 
-impl Machine {
+impl SpreadMachine {
     pub(super) fn new(held: PieceSet) -> Self {
         Self {
             download: None,
             held,
             serving: Serving::new(Upload::new(None)),
-            uplink: Uplink::default(),
+            uplink: SimUplink::default(),
             answered: BTreeMap::new(),
             is_online: true,
             boot: 0,

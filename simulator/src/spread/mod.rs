@@ -100,7 +100,7 @@ impl Plan {
 
 /// Results of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Outcome {
+pub struct SpreadOutcome {
     /// Completion time of the slowest machine, excluding its time offline.
     pub micros: u64,
     pub median_micros: u64,
@@ -120,7 +120,7 @@ pub struct Outcome {
     pub fingerprint: u64,
 }
 
-impl Outcome {
+impl SpreadOutcome {
     /// Time over bound, in thousandths.
     pub fn ratio_permille(&self) -> u64 {
         self.micros.saturating_mul(1000) / self.bound_micros.max(1)
@@ -146,7 +146,7 @@ pub enum SpreadError {
 }
 
 /// Runs a plan to completion. `watch` is called periodically with the progress in thousandths.
-pub fn play(plan: &Plan, watch: &mut dyn FnMut(u64)) -> Result<Outcome, SpreadError> {
+pub fn play(plan: &Plan, watch: &mut dyn FnMut(u64)) -> Result<SpreadOutcome, SpreadError> {
     let refuse = |what: &str| Err(SpreadError::InvalidPlan(what.to_owned()));
     if plan.nodes == 0 || plan.nodes > NODES_MAX {
         return refuse("there must be 1 to 100,000 machines");
@@ -160,5 +160,5 @@ pub fn play(plan: &Plan, watch: &mut dyn FnMut(u64)) -> Result<Outcome, SpreadEr
     if plan.sites > SITES_MAX || plan.sites > plan.nodes {
         return refuse("there may be at most 1,000 sites, each with at least one machine");
     }
-    run::Run::new(plan).play(watch)
+    run::SpreadRun::new(plan).play(watch)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::Time;
-use groundswell_protocol::transfer::download::{Action, Download, Event};
+use groundswell_protocol::transfer::download::{Action, Download, DownloadEvent};
 use groundswell_protocol::transfer::groups::{GroupSet, group_range};
 use groundswell_protocol::transfer::locality::INITIAL_SITE_PEERS_MAX;
 use groundswell_protocol::transfer::news::{NEWS_INTERVAL, News};
@@ -14,10 +14,10 @@ use groundswell_protocol::transfer::wire::{Answer, Ask};
 use groundswell_protocol::transfer::{PieceHashes, PieceSet};
 
 use super::content::Content;
-use super::machine::Machine;
+use super::machine::SpreadMachine;
 use super::topology::{PUBLISHER, Topology, index_of};
-use super::uplink::{Burst, Frame, StreamId};
-use super::{Outcome, Plan, SpreadError};
+use super::uplink::{Burst, StreamFrame, StreamId};
+use super::{Plan, SpreadError, SpreadOutcome};
 use crate::generator::{Generator, mix};
 use crate::world::queue::{Moment, Queue, WORLD};
 
@@ -56,13 +56,13 @@ pub(super) struct Arrival {
     from: u32,
     to: u32,
     epoch: u32,
-    frames: Vec<Frame>,
+    frames: Vec<StreamFrame>,
 }
 
-pub(super) struct Run<'a> {
+pub(super) struct SpreadRun<'a> {
     pub(super) plan: &'a Plan,
     pub(super) topology: Topology,
-    pub(super) machines: Vec<Machine>,
+    pub(super) machines: Vec<SpreadMachine>,
     pub(super) now: u64,
     /// Machines that still lack pieces.
     pub(super) incomplete: u32,
@@ -81,14 +81,14 @@ pub(super) struct Run<'a> {
     fingerprint: u64,
 }
 
-impl<'a> Run<'a> {
+impl<'a> SpreadRun<'a> {
     pub(super) fn new(plan: &'a Plan) -> Self {
         let content = Content::new(plan.bytes);
         let hashes = Arc::new(content.piece_hashes());
         let pieces = hashes.pieces();
         let topology = Topology::new(plan);
         let held = |node| if node == PUBLISHER { PieceSet::all(pieces) } else { PieceSet::none(pieces) };
-        let machines = (0..=plan.nodes).map(|node| Machine::new(held(node))).collect();
+        let machines = (0..=plan.nodes).map(|node| SpreadMachine::new(held(node))).collect();
         let rng = Generator::new(plan.seed).split("churn", 0);
         let sites = vec![0; plan.sites as usize];
         Self {
@@ -112,7 +112,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub(super) fn play(mut self, watch: &mut dyn FnMut(u64)) -> Result<Outcome, SpreadError> {
+    pub(super) fn play(mut self, watch: &mut dyn FnMut(u64)) -> Result<SpreadOutcome, SpreadError> {
         if self.plan.sites > 0 && self.plan.labelled {
             for node in 1..=self.plan.nodes {
                 let site = self.topology.site_members(node);
@@ -140,7 +140,7 @@ impl<'a> Run<'a> {
         }
         let mut took: Vec<u64> = self.machines.iter().filter_map(|machine| machine.took).collect();
         took.sort_unstable();
-        Ok(Outcome {
+        Ok(SpreadOutcome {
             micros: took.last().copied().unwrap_or(0),
             median_micros: took.get(took.len() / 2).copied().unwrap_or(0),
             bound_micros: bound,
@@ -179,7 +179,7 @@ impl<'a> Run<'a> {
             .map(|other| self.topology.node_id(*other))
             .collect();
         for peer in linked.into_iter().chain(near) {
-            self.drive_download(node, Event::PeerFound { peer, hinted: true });
+            self.drive_download(node, DownloadEvent::PeerFound { peer, hinted: true });
         }
     }
 
@@ -201,7 +201,7 @@ impl<'a> Run<'a> {
                 let machine = &mut self.machines[node as usize];
                 if machine.wakes_at <= self.now {
                     machine.wakes_at = u64::MAX;
-                    self.drive_download(node, Event::Wake);
+                    self.drive_download(node, DownloadEvent::Wake);
                 }
             }
             SimEvent::News(node) => self.send_news(node),
@@ -231,9 +231,11 @@ impl<'a> Run<'a> {
         }
         for what in what {
             match what {
-                Frame::Ask(ask) => self.on_ask(from, to, ask),
-                Frame::Answer(answer) => self.drive_download(to, Event::Answered { peer, answer }),
-                Frame::Payload { serve, group, is_first, .. } => {
+                StreamFrame::Ask(ask) => self.on_ask(from, to, ask),
+                StreamFrame::Answer(answer) => {
+                    self.drive_download(to, DownloadEvent::Answered { peer, answer });
+                }
+                StreamFrame::Payload { serve, group, is_first, .. } => {
                     self.on_payload(from, to, &serve, group, is_first);
                 }
             }
@@ -245,7 +247,7 @@ impl<'a> Run<'a> {
         let notified_at = self.machines[to as usize].alive_at.entry(from).or_default();
         if self.now >= *notified_at + ALIVE_MICROS {
             *notified_at = self.now;
-            self.drive_download(to, Event::Alive { peer: self.topology.node_id(from) });
+            self.drive_download(to, DownloadEvent::Alive { peer: self.topology.node_id(from) });
         }
     }
 
@@ -268,11 +270,11 @@ impl<'a> Run<'a> {
         if self.machines[to as usize].download.is_none() {
             self.wasted += answer.payload_bytes();
         }
-        self.drive_download(to, Event::Answered { peer, answer });
+        self.drive_download(to, DownloadEvent::Answered { peer, answer });
     }
 
     /// Passes an event to a machine's download and carries out the actions.
-    pub(super) fn drive_download(&mut self, node: u32, event: Event) {
+    pub(super) fn drive_download(&mut self, node: u32, event: DownloadEvent) {
         let now = Time(self.now / 1000);
         let Some(download) = &mut self.machines[node as usize].download else { return };
         let mut actions = Vec::new();
@@ -281,7 +283,7 @@ impl<'a> Run<'a> {
         for action in actions {
             match action {
                 Action::Send { peer, ask } => {
-                    self.send_frame(node, (index_of(&peer), false), Frame::Ask(ask));
+                    self.send_frame(node, (index_of(&peer), false), StreamFrame::Ask(ask));
                 }
                 Action::StorePiece { piece, .. } => self.store_piece(node, piece),
                 Action::AdvertisePartial(partial) => self.note_news(node, |news| news.add_partial(partial)),
@@ -337,7 +339,7 @@ impl<'a> Run<'a> {
             let download = self.machines[node as usize].download.as_ref();
             let has = |piece| download.is_some_and(|download| download.peer_has_piece(&peer, piece));
             for answer in news.answers(blob, has) {
-                self.enqueue(node, (index_of(&peer), true), Frame::Answer(answer));
+                self.enqueue(node, (index_of(&peer), true), StreamFrame::Answer(answer));
             }
         }
         self.send(node);
@@ -346,15 +348,15 @@ impl<'a> Run<'a> {
     fn on_ask(&mut self, from: u32, at: u32, ask: Ask) {
         let peer = self.topology.node_id(from);
         if let Ask::Subscribe { .. } = ask {
-            self.drive_download(at, Event::PeerFound { peer, hinted: false });
+            self.drive_download(at, DownloadEvent::PeerFound { peer, hinted: false });
         }
         self.touch_stream(from, at);
         let is_complete = self.machines[at as usize].held.is_full() && self.topology.same_site(from, at);
         if let Some(brings) = ask.lease_reply_when_complete(self.topology.node_id(at)).filter(|_| is_complete)
         {
-            self.send_frame(at, (from, false), Frame::Ask(brings));
+            self.send_frame(at, (from, false), StreamFrame::Ask(brings));
         } else if ask.is_lease_message() {
-            self.drive_download(at, Event::LeaseMessage { peer, ask: ask.clone() });
+            self.drive_download(at, DownloadEvent::LeaseMessage { peer, ask: ask.clone() });
         }
         let now = Time(self.now / 1000);
         let machine = &mut self.machines[at as usize];
@@ -378,13 +380,13 @@ impl<'a> Run<'a> {
         };
         let has = matches!(answer, Some(Answer::Have(_)));
         if let Some(answer) = answer {
-            self.enqueue(at, (from, true), Frame::Answer(answer));
+            self.enqueue(at, (from, true), StreamFrame::Answer(answer));
         }
         let blob = self.hashes.blob();
         let partial =
             self.machines[at as usize].download.as_ref().filter(|_| has).map(Download::rare_partial_pieces);
         for answer in partial.unwrap_or_default().answers(blob, |_| false) {
-            self.enqueue(at, (from, true), Frame::Answer(answer));
+            self.enqueue(at, (from, true), StreamFrame::Answer(answer));
         }
         self.serve(at);
         self.send(at);
@@ -420,16 +422,16 @@ impl<'a> Run<'a> {
     fn enqueue_payload(&mut self, node: u32, to: StreamId, serve: Serve) {
         let (blob, piece) = serve.piece;
         if serve.share.groups == GroupSet::all(self.content.length(piece)) && !serve.as_groups {
-            let frame = Frame::Payload { serve, group: None, is_first: true, is_last: true };
+            let frame = StreamFrame::Payload { serve, group: None, is_first: true, is_last: true };
             return self.enqueue(node, to, frame);
         }
         let groups: Vec<u8> = serve.share.groups.iter().collect();
         for (number, group) in (1..).zip(&groups) {
             let (is_first, is_last) = (number == 1 && !serve.share.has_values, number == groups.len());
-            self.enqueue(node, to, Frame::Payload { serve, group: Some(*group), is_first, is_last });
+            self.enqueue(node, to, StreamFrame::Payload { serve, group: Some(*group), is_first, is_last });
         }
         if !serve.share.completes {
-            self.enqueue(node, to, Frame::Answer(Answer::NoMore { blob, piece }));
+            self.enqueue(node, to, StreamFrame::Answer(Answer::NoMore { blob, piece }));
         }
     }
 
@@ -445,13 +447,13 @@ impl<'a> Run<'a> {
         any
     }
 
-    fn send_frame(&mut self, node: u32, to: StreamId, frame: Frame) {
+    fn send_frame(&mut self, node: u32, to: StreamId, frame: StreamFrame) {
         self.enqueue(node, to, frame);
         self.send(node);
     }
 
     /// Queues a frame, opening the stream if necessary.
-    fn enqueue(&mut self, node: u32, to: StreamId, frame: Frame) {
+    fn enqueue(&mut self, node: u32, to: StreamId, frame: StreamFrame) {
         let epoch = self.epoch(node, to.0);
         if self.machines[node as usize].uplink.epoch(to).is_none() {
             let linked = to.1 || self.topology.are_linked(node, to.0);
@@ -463,11 +465,11 @@ impl<'a> Run<'a> {
             }
         }
         let payload = match &frame {
-            Frame::Payload { serve, group, .. } => {
+            StreamFrame::Payload { serve, group, .. } => {
                 let length = self.content.length(serve.piece.1);
                 group.and_then(|group| group_range(length, group)).map_or(length, |(_, length)| length)
             }
-            Frame::Ask(_) | Frame::Answer(_) => 0,
+            StreamFrame::Ask(_) | StreamFrame::Answer(_) => 0,
         };
         let weight = frame.overhead_bytes();
         self.message_bytes += weight;
@@ -486,9 +488,10 @@ impl<'a> Run<'a> {
             return;
         }
         let mut uplink = std::mem::take(&mut machines[node as usize].uplink);
-        let mine = machines[node as usize].boot;
-        let burst = uplink
-            .burst(|to, epoch| machines[to as usize].is_online && machines[to as usize].boot + mine == epoch);
+        let own_boot = machines[node as usize].boot;
+        let burst = uplink.burst(|to, epoch| {
+            machines[to as usize].is_online && machines[to as usize].boot + own_boot == epoch
+        });
         uplink.is_busy = burst.is_some();
         machines[node as usize].uplink = uplink;
         let Some(Burst { to, bytes, opens_at, epoch, completed: ended }) = burst else { return };

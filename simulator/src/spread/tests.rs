@@ -6,7 +6,7 @@ fn small() -> Plan {
     Plan { nodes: 8, bytes: (2 << 20) - 17, ..Plan::default() }
 }
 
-fn outcome(plan: &Plan) -> Outcome {
+fn outcome(plan: &Plan) -> SpreadOutcome {
     play(plan, &mut |_| {}).unwrap_or_else(|stuck| panic!("{stuck}: {}", plan.command()))
 }
 
@@ -69,12 +69,12 @@ fn slow_site_links_cause_few_duplicates_and_no_stalls() {
         // Average two seeds, since one piece is 6 % of this blob.
         let plan = |seed| Plan { nodes, sites, site_line: Some(line), bytes: 1 << 20, seed, ..small() };
         let narrow = [1, 2].map(|seed| outcome(&plan(seed)));
-        let sum = |of: fn(&Outcome) -> u64| narrow.iter().map(of).sum::<u64>();
+        let sum = |of: fn(&SpreadOutcome) -> u64| narrow.iter().map(of).sum::<u64>();
         let payload = 2 * plan(1).bytes;
         let entered = sum(|one| one.entered.iter().sum());
         assert!(entered * 1000 <= payload * u64::from(sites) * 1_150, "{narrow:?}");
         assert!(sum(|one| one.publisher_bytes) * 1000 <= payload * 1_150, "{narrow:?}");
-        assert!(sum(Outcome::ratio_permille) <= 2 * 1_700, "{narrow:?}");
+        assert!(sum(SpreadOutcome::ratio_permille) <= 2 * 1_700, "{narrow:?}");
     }
 }
 

@@ -66,7 +66,7 @@ impl Topology {
 
     /// `None` for the publisher, and if there are no sites.
     pub(super) fn site(&self, index: u32) -> Option<u32> {
-        index.checked_sub(1).and_then(|place| place.checked_rem(self.sites))
+        index.checked_sub(1).and_then(|position| position.checked_rem(self.sites))
     }
 
     pub(super) fn site_members(&self, index: u32) -> Vec<NodeId> {

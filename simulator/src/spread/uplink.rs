@@ -29,7 +29,7 @@ const VALUE_BYTES: u64 = 32;
 
 /// A message on a stream. Payload bytes are generated only on arrival.
 #[derive(Debug)]
-pub(super) enum Frame {
+pub(super) enum StreamFrame {
     Ask(Ask),
     Answer(Answer),
     /// A granted piece or one of its groups. The first group carries the chaining values.
@@ -41,7 +41,7 @@ pub(super) enum Frame {
     },
 }
 
-impl Frame {
+impl StreamFrame {
     /// Size on the wire, excluding payload.
     pub(super) fn overhead_bytes(&self) -> u64 {
         let bytes = match self {
@@ -59,13 +59,13 @@ impl Frame {
 
 struct QueuedFrame {
     remaining: u64,
-    frame: Frame,
+    frame: StreamFrame,
 }
 
 /// The peer, and whether this stream carries answers rather than asks.
 pub(super) type StreamId = (u32, bool);
 
-struct Stream {
+struct UplinkStream {
     frames: VecDeque<QueuedFrame>,
     pushed: u64,
     sent: u64,
@@ -84,25 +84,25 @@ pub(super) struct Burst {
     pub(super) bytes: u64,
     pub(super) opens_at: u64,
     pub(super) epoch: u32,
-    pub(super) completed: Vec<Frame>,
+    pub(super) completed: Vec<StreamFrame>,
 }
 
 #[derive(Default)]
-pub(super) struct Uplink {
-    streams: BTreeMap<StreamId, Stream>,
+pub(super) struct SimUplink {
+    streams: BTreeMap<StreamId, UplinkStream>,
     fresh: VecDeque<StreamId>,
     round_robin: VecDeque<StreamId>,
     pub(super) is_busy: bool,
 }
 
-impl Uplink {
+impl SimUplink {
     /// `None` if the stream is not open.
     pub(super) fn epoch(&self, to: StreamId) -> Option<u32> {
         self.streams.get(&to).map(|stream| stream.epoch)
     }
 
     pub(super) fn open(&mut self, to: StreamId, opens_at: u64, epoch: u32) {
-        let stream = Stream {
+        let stream = UplinkStream {
             frames: VecDeque::new(),
             pushed: 0,
             sent: 0,
@@ -122,10 +122,10 @@ impl Uplink {
     }
 
     /// Queues a frame, unless the stream is closed.
-    pub(super) fn push(&mut self, to: StreamId, bytes: u64, frame: Frame) {
+    pub(super) fn push(&mut self, to: StreamId, bytes: u64, frame: StreamFrame) {
         let Some(stream) = self.streams.get_mut(&to) else { return };
         stream.pushed += bytes;
-        if let Frame::Payload { serve, is_last: true, .. } = &frame {
+        if let StreamFrame::Payload { serve, is_last: true, .. } = &frame {
             stream.unsent.push_back((*serve, stream.pushed));
         }
         stream.frames.push_back(QueuedFrame { remaining: bytes, frame });

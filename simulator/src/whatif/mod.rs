@@ -21,7 +21,7 @@ use crate::world::links::LinkSpec;
 pub use percentiles::Percentiles;
 pub use roster::{BadRoster, read_roster};
 
-const PUBLISHED_MILLISECONDS: u64 = 5_000;
+const PUBLISH_AT_MS: u64 = 5_000;
 /// Frame loss in [`Situation::GoodOnARoughDay`].
 const ROUGH_LOSS_PERMILLE: u32 = 10;
 
@@ -98,7 +98,7 @@ pub struct Answer {
 }
 
 /// One run of a situation.
-struct Run {
+struct SituationRun {
     ending: Option<String>,
     violated: bool,
     milliseconds: u64,
@@ -110,7 +110,7 @@ struct Run {
 /// Simulates every situation, calling `on_finish` after each run.
 pub fn predict(question: &Question, on_finish: &mut dyn FnMut()) -> Vec<Answer> {
     let count = Situation::ALL.len() as u64 * question.seeds;
-    let mut runs: Vec<(u64, Run)> = Vec::new();
+    let mut runs: Vec<(u64, SituationRun)> = Vec::new();
     // Interleave the situations so that they all progress evenly.
     let situation = |number: u64| Situation::ALL[usize::try_from(number).unwrap_or(0) % Situation::ALL.len()];
     let seed = |number: u64| 1 + number / Situation::ALL.len() as u64;
@@ -129,9 +129,9 @@ pub fn predict(question: &Question, on_finish: &mut dyn FnMut()) -> Vec<Answer> 
         .collect()
 }
 
-fn answer(situation: Situation, runs: &[&Run]) -> Answer {
+fn answer(situation: Situation, runs: &[&SituationRun]) -> Answer {
     let ended = |how: &str| runs.iter().filter(|run| run.ending.as_deref() == Some(how)).count() as u64;
-    let spread = |of: fn(&Run) -> u64| Percentiles::of(runs.iter().map(|run| of(run)).collect());
+    let spread = |of: fn(&SituationRun) -> u64| Percentiles::of(runs.iter().map(|run| of(run)).collect());
     Answer {
         situation,
         runs: runs.len() as u64,
@@ -145,15 +145,15 @@ fn answer(situation: Situation, runs: &[&Run]) -> Answer {
     }
 }
 
-fn play(question: &Question, situation: Situation, seed: u64) -> Run {
+fn play(question: &Question, situation: Situation, seed: u64) -> SituationRun {
     let scenario = scenario_for(question, situation);
     let (end, outcome) = swarm::play(&scenario, seed, false);
     let settled = outcome.as_ref().and_then(|outcome| outcome.settled_ms);
     let until = settled.unwrap_or(scenario.limit_seconds * 1000);
-    Run {
+    SituationRun {
         ending: outcome.as_ref().and_then(|outcome| outcome.ending.clone()),
         violated: end.exit_code() != 0,
-        milliseconds: until.saturating_sub(PUBLISHED_MILLISECONDS),
+        milliseconds: until.saturating_sub(PUBLISH_AT_MS),
         exposed: outcome.as_ref().map_or(0, |outcome| u64::from(outcome.exposed)),
         payload_bytes: outcome.as_ref().map_or(0, |outcome| outcome.counters.payload_bytes),
         talk_bytes: outcome.as_ref().map_or(0, |outcome| outcome.counters.frame_bytes),
@@ -179,7 +179,7 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
     let waves = plan.targets(nodes).len() as u64;
     let wave_seconds = u64::from(plan.trial_s) + u64::from(plan.bake_s) + u64::from(plan.stage_s);
     let at = |milliseconds, act| Step { when: When::At(milliseconds), act };
-    let mut steps = vec![at(PUBLISHED_MILLISECONDS, Act::Publish { release: 1, on: Selector::Node(0) })];
+    let mut steps = vec![at(PUBLISH_AT_MS, Act::Publish { release: 1, on: Selector::Node(0) })];
     let mut links = LinkSpec::default();
     if situation == Situation::GoodOnARoughDay {
         links.loss_permille = ROUGH_LOSS_PERMILLE;
@@ -211,7 +211,7 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
 fn outages(nodes: u32, milliseconds: u64) -> impl Iterator<Item = Step> {
     let count = u64::from(nodes.div_ceil(20)).min(1_000);
     (0..count).map(move |number| Step {
-        when: When::At(PUBLISHED_MILLISECONDS + (number + 1) * milliseconds / (count + 1)),
+        when: When::At(PUBLISH_AT_MS + (number + 1) * milliseconds / (count + 1)),
         act: Act::Crash { who: Selector::Any, back_after: Some(30_000) },
     })
 }

@@ -134,7 +134,7 @@ pub(super) enum SimEvent {
 impl SimEvent {
     /// Encodes the variant and machine for the fingerprint.
     pub(super) fn tag(&self) -> u64 {
-        let (sort, node) = match self {
+        let (kind, node) = match self {
             Self::PowerOn { node } => (1, *node),
             Self::Wake { node, .. } => (2, *node),
             Self::Direct { to, .. } => (3, *to),
@@ -158,7 +158,7 @@ impl SimEvent {
             Self::FaultTurn { .. } => (21, WORLD),
             Self::FaultEnds { .. } => (22, WORLD),
         };
-        sort << 32 | u64::from(node)
+        kind << 32 | u64::from(node)
     }
 
     /// The category for statistics. `None` for wake-ups and frames, which are classified on delivery.

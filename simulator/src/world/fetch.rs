@@ -57,7 +57,7 @@ pub(super) struct PartDelivery {
 
 /// Release bytes by sender and receiver.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Traffic {
+pub struct PayloadTraffic {
     /// Indexed by machine.
     pub sent: Vec<u64>,
     /// Indexed by machine.
@@ -66,7 +66,7 @@ pub struct Traffic {
     pub zones: Vec<Vec<u64>>,
 }
 
-impl Traffic {
+impl PayloadTraffic {
     fn count(&mut self, (from, from_zone): (u32, u16), (to, to_zone): (u32, u16), bytes: u64) {
         self.sent[from as usize] += bytes;
         self.received[to as usize] += bytes;
@@ -116,17 +116,17 @@ pub(super) struct Transfers {
     flows: Flows<PartId>,
     /// Past holders by blob and part. Callers check that they still have it.
     holders: BTreeMap<(RolloutId, u64), Vec<PartHolders>>,
-    traffic: Traffic,
+    traffic: PayloadTraffic,
 }
 
 impl Transfers {
     pub(super) fn new(rates: Vec<(u64, u64)>) -> Self {
         let nodes = rates.len();
-        let traffic = Traffic { sent: vec![0; nodes], received: vec![0; nodes], zones: Vec::new() };
+        let traffic = PayloadTraffic { sent: vec![0; nodes], received: vec![0; nodes], zones: Vec::new() };
         Self { flows: Flows::new(rates), holders: BTreeMap::new(), traffic }
     }
 
-    pub(super) fn traffic(&self) -> &Traffic {
+    pub(super) fn traffic(&self) -> &PayloadTraffic {
         &self.traffic
     }
 }

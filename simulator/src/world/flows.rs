@@ -60,7 +60,7 @@ struct MachineFlows {
     down: Vec<FlowId>,
 }
 
-struct Slot<T> {
+struct FlowSlot<T> {
     generation: u32,
     flow: Option<Flow<T>>,
 }
@@ -68,7 +68,7 @@ struct Slot<T> {
 pub struct Flows<T> {
     rates: Vec<(u64, u64)>,
     by_machine: Vec<MachineFlows>,
-    slots: Vec<Slot<T>>,
+    slots: Vec<FlowSlot<T>>,
     free: Vec<u32>,
     count: usize,
     /// Flows that now finish before their scheduled poll.
@@ -125,7 +125,7 @@ impl<T> Flows<T> {
     /// Starts a flow. [`Flows::take_rescheduled`] gives the time to poll it.
     pub fn begin(&mut self, now: Moment, from: u32, to: u32, bytes: u64, payload: T) -> FlowId {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { generation: 0, flow: None });
+            self.slots.push(FlowSlot { generation: 0, flow: None });
             u32::try_from(self.slots.len() - 1).expect("BUG: flows are bounded by the machines")
         });
         let slot = &mut self.slots[index as usize];

@@ -39,13 +39,13 @@ use crate::checkers::{Checkers, Property};
 use crate::fleet::{Fleet, Release};
 use crate::generator::Generator;
 use crate::machine::Machine;
-use crate::machine::effects::Effects;
+use crate::machine::effects::EffectBuffer;
 use crate::machine::reader::CachingReader;
 use crate::machine::records::RecordKey;
 use crate::report::kinds::EventKind;
 use crate::report::narrator::Narrator;
-use crate::report::trace::{Recorder, Trace};
-use crate::report::{Counters, Outcome};
+use crate::report::trace::{Trace, TraceRecorder};
+use crate::report::{Outcome, RunCounters};
 use crate::scenario::{Act, Group, Lie, Scenario, Step};
 use event::SimEvent;
 use faults::Faults;
@@ -77,12 +77,12 @@ pub struct World {
     overlay: Overlay,
     checkers: Checkers,
     narrator: Narrator,
-    recorder: Recorder,
-    counters: Counters,
+    recorder: TraceRecorder,
+    counters: RunCounters,
     fingerprint: Fingerprint,
     reader: Arc<CachingReader>,
     /// Reused for every input.
-    effects: Effects,
+    effects: EffectBuffer,
     /// Root of the per-step random streams that select machines.
     selection_rng: Generator,
     liars: Vec<(u32, Lie)>,
@@ -145,7 +145,7 @@ impl World {
         on_line: Box<dyn FnMut(&str)>,
     ) -> (Outcome, Option<Trace>) {
         let mut world = Self::new(scenario, seed, on_line, RunOptions::default());
-        world.recorder = Recorder::of(Trace::new(&world.scenario, &world.fleet, &world.releases));
+        world.recorder = TraceRecorder::of(Trace::new(&world.scenario, &world.fleet, &world.releases));
         let (outcome, trace, _) = world.run(seed);
         (outcome, trace)
     }
@@ -220,10 +220,10 @@ impl World {
             checkers: Checkers::new(&fleet, &releases, lying, Arc::clone(&reader))
                 .with_gossip(scenario.gossip),
             narrator: Narrator::new(on_line, &releases),
-            recorder: Recorder::default(),
-            counters: Counters::default(),
+            recorder: TraceRecorder::default(),
+            counters: RunCounters::default(),
             fingerprint: Fingerprint::new(options),
-            effects: Effects::default(),
+            effects: EffectBuffer::default(),
             selection_rng,
             liar_state: LiarState::new(&liars, &root),
             liars,
@@ -297,7 +297,7 @@ impl World {
         }
         match event {
             SimEvent::PowerOn { node } => self.power_on(node),
-            SimEvent::Wake { node, boot: life, serial } => self.wake(node, life, serial),
+            SimEvent::Wake { node, boot, serial } => self.wake(node, boot, serial),
             SimEvent::Direct { to, from, frame } => self.arrive(to, from, &frame),
             SimEvent::Gossip { to, from, hops, flight } => self.arrive_gossip(to, from, hops, &flight),
             SimEvent::Damaged { to, from, frame, gossip } => self.arrive_damaged(to, from, &frame, gossip),
@@ -311,22 +311,22 @@ impl World {
             SimEvent::Links { node, changes } => {
                 changes.into_iter().for_each(|(peer, up)| self.dispatch(SimEvent::Link { node, peer, up }));
             }
-            SimEvent::Commit { node, boot: life } => self.commit(node, life),
-            SimEvent::Seek { node, boot: life, rollout } => self.retry_fetch(node, life, *rollout),
+            SimEvent::Commit { node, boot } => self.commit(node, boot),
+            SimEvent::Seek { node, boot, rollout } => self.retry_fetch(node, boot, *rollout),
             SimEvent::Flow { flow } => self.poll_flow(flow),
-            SimEvent::Part { node, boot: life, part } => self.on_part_delivery(node, life, *part),
-            SimEvent::Fetched { node, boot: life, rollout } => self.finish_fetch(node, life, *rollout),
-            SimEvent::Built { node, boot: life, work } => self.finish_staging(node, life, &work),
-            SimEvent::Switched { node, boot: life, switch } => {
-                self.finish_switch(node, life, switch.0, switch.1);
+            SimEvent::Part { node, boot, part } => self.on_part_delivery(node, boot, *part),
+            SimEvent::Fetched { node, boot, rollout } => self.finish_fetch(node, boot, *rollout),
+            SimEvent::Built { node, boot, work } => self.finish_staging(node, boot, &work),
+            SimEvent::Switched { node, boot, switch } => {
+                self.finish_switch(node, boot, switch.0, switch.1);
             }
-            SimEvent::Probe { node, boot: life, probing } => self.probe(node, life, probing),
-            SimEvent::HostDies { node, boot: life } => {
-                if self.is_same_boot(node, life) {
+            SimEvent::Probe { node, boot, probing } => self.probe(node, boot, probing),
+            SimEvent::HostDies { node, boot } => {
+                if self.is_same_boot(node, boot) {
                     self.crash(node, Some(10_000));
                 }
             }
-            SimEvent::WallClock { node, boot: life } => self.wall_clock(node, life),
+            SimEvent::WallClock { node, boot } => self.wall_clock(node, boot),
             SimEvent::Heartbeat => self.heartbeat(),
             SimEvent::Step { step } => self.perform_step(step),
             SimEvent::FaultTurn { step } => self.repeat_fault(step),

@@ -77,8 +77,8 @@ impl World {
         let (rollout, fact) = (self.releases[release].rollout, self.releases[release].fact.clone());
         self.narrator.published(self.now, node, &self.releases[release]);
         let version = &self.releases[release].spec.version;
-        let words = format_args!("{version} is published on machine {node}");
-        self.recorder.marked(self.now, OPERATOR, Some(node), words);
+        let message = format_args!("{version} is published on machine {node}");
+        self.recorder.marked(self.now, OPERATOR, Some(node), message);
         self.submit(node, fact, Some(rollout));
     }
 

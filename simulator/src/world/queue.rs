@@ -52,31 +52,31 @@ pub const WORLD: Source = u32::MAX;
 /// Unique within a run.
 type SortKey = (Moment, Source, u64);
 
-struct Entry<T> {
+struct QueueEntry<T> {
     at: Moment,
     counter: u64,
     source: Source,
     event: T,
 }
 
-impl<T> Entry<T> {
+impl<T> QueueEntry<T> {
     fn sort_key(&self) -> SortKey {
         (self.at, self.source, self.counter)
     }
 }
 
-impl<T> PartialEq for Entry<T> {
+impl<T> PartialEq for QueueEntry<T> {
     fn eq(&self, other: &Self) -> bool {
         self.sort_key() == other.sort_key()
     }
 }
-impl<T> Eq for Entry<T> {}
-impl<T> PartialOrd for Entry<T> {
+impl<T> Eq for QueueEntry<T> {}
+impl<T> PartialOrd for QueueEntry<T> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
-impl<T> Ord for Entry<T> {
+impl<T> Ord for QueueEntry<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         self.sort_key().cmp(&other.sort_key())
     }
@@ -99,7 +99,7 @@ const NONE: u32 = u32::MAX;
 /// A slab shared by all buckets. It grows to the peak number of pending entries.
 struct Cells<T> {
     /// Allocated in blocks, so that growth neither moves entries nor doubles capacity.
-    entries: Vec<Vec<Option<Entry<T>>>>,
+    entries: Vec<Vec<Option<QueueEntry<T>>>>,
     /// Links the cells of a bucket. Kept apart from the entries, so that walking a list touches little memory and the
     /// entries load in parallel.
     next: Vec<u32>,
@@ -110,12 +110,12 @@ struct Cells<T> {
 const BLOCK_CELLS: usize = 1 << 12;
 
 impl<T> Cells<T> {
-    fn entry(&mut self, cell: u32) -> &mut Option<Entry<T>> {
+    fn entry(&mut self, cell: u32) -> &mut Option<QueueEntry<T>> {
         &mut self.entries[cell as usize / BLOCK_CELLS][cell as usize % BLOCK_CELLS]
     }
 
     /// Stores an entry and returns its cell.
-    fn put(&mut self, entry: Entry<T>) -> u32 {
+    fn put(&mut self, entry: QueueEntry<T>) -> u32 {
         if self.free == NONE {
             let cell = self.next.len();
             if cell.is_multiple_of(BLOCK_CELLS) {
@@ -132,7 +132,7 @@ impl<T> Cells<T> {
     }
 
     /// Moves the entries linked from `first` into `list` and frees their cells.
-    fn take_all(&mut self, first: u32, list: &mut Vec<Entry<T>>) {
+    fn take_all(&mut self, first: u32, list: &mut Vec<QueueEntry<T>>) {
         let mut cell = first;
         while cell != NONE {
             list.extend(self.entry(cell).take());
@@ -181,9 +181,9 @@ impl Wheel {
 
 pub struct Queue<T> {
     /// The current bucket's entries, in reverse order.
-    current: Vec<Entry<T>>,
+    current: Vec<QueueEntry<T>>,
     /// Entries pushed for the current bucket, or the past, after it was sorted.
-    late: BinaryHeap<Reverse<Entry<T>>>,
+    late: BinaryHeap<Reverse<QueueEntry<T>>>,
     /// Subdivides the current coarse bucket.
     fine: Wheel,
     /// Subdivides the current epoch.
@@ -191,7 +191,7 @@ pub struct Queue<T> {
     /// Storage for both wheels.
     cells: Cells<T>,
     /// Entries beyond the current epoch.
-    overflow: BinaryHeap<Reverse<Entry<T>>>,
+    overflow: BinaryHeap<Reverse<QueueEntry<T>>>,
     /// The current fine bucket, counted from the start of the run.
     bucket: u64,
     length: usize,
@@ -216,7 +216,7 @@ impl<T> Default for Queue<T> {
     }
 }
 
-fn put<T>(cells: &mut Cells<T>, wheel: &mut Wheel, bucket: usize, entry: Entry<T>) {
+fn put<T>(cells: &mut Cells<T>, wheel: &mut Wheel, bucket: usize, entry: QueueEntry<T>) {
     let cell = cells.put(entry);
     cells.next[cell as usize] = wheel.put(bucket, cell);
 }
@@ -229,7 +229,7 @@ impl<T> Queue<T> {
     pub fn push(&mut self, at: Moment, source: Source, event: T) {
         let counter = self.next_counter(source);
         self.length += 1;
-        self.insert(Entry { at, counter, source, event });
+        self.insert(QueueEntry { at, counter, source, event });
     }
 
     pub fn pop(&mut self) -> Option<(Moment, T)> {
@@ -267,7 +267,7 @@ impl<T> Queue<T> {
         *counter
     }
 
-    fn insert(&mut self, entry: Entry<T>) {
+    fn insert(&mut self, entry: QueueEntry<T>) {
         let bucket = entry.at.0 >> BUCKET_BITS;
         let (coarse, present) = (bucket >> WHEEL_BITS, self.bucket >> WHEEL_BITS);
         if bucket <= self.bucket {
@@ -318,7 +318,7 @@ impl<T> Queue<T> {
 
     /// Advances to the epoch of the earliest overflow entry.
     fn begin_epoch(&mut self) -> Option<()> {
-        let epoch = |entry: &Entry<T>| entry.at.0 >> (BUCKET_BITS + 2 * WHEEL_BITS);
+        let epoch = |entry: &QueueEntry<T>| entry.at.0 >> (BUCKET_BITS + 2 * WHEEL_BITS);
         let next = epoch(&self.overflow.peek()?.0);
         self.bucket = next << (2 * WHEEL_BITS);
         while self.overflow.peek().is_some_and(|Reverse(entry)| epoch(entry) == next) {

@@ -13,7 +13,7 @@ use crate::fleet::Release;
 use crate::machine::Machine;
 use crate::machine::service::HealthModel;
 use crate::report::trace::PARTITION;
-use crate::report::{Counters, Outcome};
+use crate::report::{Outcome, RunCounters};
 use crate::scenario::{Act, Goal, Step, When};
 
 /// How long the run continues after the fleet has settled.
@@ -242,7 +242,7 @@ impl World {
         ending == Ending::Done
             && (active == self.expected_tree(Ending::Stopped)
                 || active.is_some_and(|tree| self.is_valid_fallback(machine.index, tree)))
-            && machine.progress(rollout).is_some_and(|standing| standing.stage == Stage::Failed)
+            && machine.progress(rollout).is_some_and(|progress| progress.stage == Stage::Failed)
     }
 
     /// Whether `tree` belongs to an older release that the machine does not know to be stopped, even one that was
@@ -260,7 +260,7 @@ impl World {
         let rollout = self.releases[self.scenario.goal.release()].rollout;
         ending == Ending::Stopped
             && self.expected_tree(ending).is_none()
-            && machine.progress(rollout).is_some_and(|standing| standing.stage == Stage::Stuck)
+            && machine.progress(rollout).is_some_and(|progress| progress.stage == Stage::Stuck)
     }
 
     /// The number of machines that reverted from a completed release.
@@ -415,7 +415,7 @@ impl World {
         let ending = self.ending();
         let traffic = self.transfers.traffic().clone();
         let checks = self.reader.verify_counts();
-        let counters = Counters {
+        let counters = RunCounters {
             signatures_asked: checks.requested,
             signatures_verified: checks.verified,
             way: self.links.stats(),

@@ -6,16 +6,16 @@ use groundswell_tests::binary::swell;
 use groundswell_tests::cluster::Cluster;
 use groundswell_tests::trees::{self, BAD_FILE};
 
-fn run_swell(cluster: &Cluster, index: usize, words: &[&str]) -> Output {
+fn run_swell(cluster: &Cluster, index: usize, args: &[&str]) -> Output {
     let socket = cluster.fleet.machines()[index].socket();
-    Command::new(swell()).args(words).arg("--socket").arg(socket).output().expect("swell runs")
+    Command::new(swell()).args(args).arg("--socket").arg(socket).output().expect("swell runs")
 }
 
 /// Runs `swell`, asserts its exit code, and returns stdout followed by stderr.
-fn swell_output(cluster: &Cluster, index: usize, words: &[&str], code: i32) -> String {
-    let output = run_swell(cluster, index, words);
+fn swell_output(cluster: &Cluster, index: usize, args: &[&str], code: i32) -> String {
+    let output = run_swell(cluster, index, args);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{words:?}: {text}");
+    assert_eq!(output.status.code(), Some(code), "{args:?}: {text}");
     text
 }
 
@@ -46,10 +46,10 @@ async fn rollout_history_and_stop_reasons_survive_a_restart() {
     cluster.wait_ready().await;
     let list = swell_output(&cluster, 1, &["rollout", "list", "--all"], 0);
     let lines: Vec<&str> = list.lines().skip(1).collect();
-    for (line, words) in
+    for (line, expected) in
         lines.iter().zip([["files 3.0", "done"], ["files 2.0", "stopped"], ["files 1.0", "done"]])
     {
-        assert!(words.iter().all(|word| line.contains(word)), "{words:?} in {list}");
+        assert!(expected.iter().all(|word| line.contains(word)), "{expected:?} in {list}");
     }
     assert_eq!(lines.len(), 3, "{list}");
     let shown = swell_output(&cluster, 1, &["rollout", "show", "2.0"], 1);

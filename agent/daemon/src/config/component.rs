@@ -76,20 +76,20 @@ fn default_grace_ms() -> u64 {
 fn command_line<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "`run` must be a list of strings, as in run = [\"./server\", \"--quiet\"]")]
-    enum Run {
+    enum RunSetting {
         Word(String),
         Words(Vec<String>),
     }
-    match Run::deserialize(from)? {
-        Run::Words(words) => Ok(words),
-        Run::Word(line) if line.trim().contains(char::is_whitespace) => {
+    match RunSetting::deserialize(from)? {
+        RunSetting::Words(words) => Ok(words),
+        RunSetting::Word(line) if line.trim().contains(char::is_whitespace) => {
             let words: Vec<&str> = line.split_whitespace().collect();
             Err(serde::de::Error::custom(format!(
                 "a string in `run` is a program without arguments, not a shell command; with arguments write a list: \
                  run = {words:?}"
             )))
         }
-        Run::Word(word) => Ok(vec![word]),
+        RunSetting::Word(word) => Ok(vec![word]),
     }
 }
 

@@ -422,8 +422,8 @@ download = 'fast'
             "line 11: ",
         ];
         assert_eq!(lines.len(), expected.len(), "{message}");
-        for (line, words) in lines.iter().zip(expected) {
-            assert!(line.starts_with(words), "{line:?} should begin with {words:?}");
+        for (line, expected_text) in lines.iter().zip(expected) {
+            assert!(line.starts_with(expected_text), "{line:?} should begin with {expected_text:?}");
         }
     }
 

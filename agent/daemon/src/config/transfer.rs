@@ -19,7 +19,7 @@ const RATE_MIN: u64 = 2_000;
 #[derive(Clone, Debug, Default)]
 pub struct TransferConfig {
     default_caps: Caps,
-    windows: Vec<Window>,
+    windows: Vec<TimeWindow>,
     /// Index into `windows` for each minute since Monday 00:00; empty if there is no schedule.
     minutes: Vec<Option<u8>>,
     zone: Option<TimeZone>,
@@ -45,7 +45,7 @@ pub(super) struct TransferFile {
     metered: bool,
     interface: Option<String>,
     clock: ScheduleClock,
-    schedule: Vec<Window>,
+    schedule: Vec<TimeWindow>,
 }
 
 /// The time zone of a schedule.
@@ -61,7 +61,7 @@ enum ScheduleClock {
 /// Overrides the caps between two times of day.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Window {
+struct TimeWindow {
     from: TimeOfDay,
     /// Exclusive. If before `from`, it is on the next day.
     to: TimeOfDay,
@@ -175,7 +175,7 @@ impl TransferConfig {
         }
     }
 
-    fn window_at(&self, unix_ms: u64) -> Option<&Window> {
+    fn window_at(&self, unix_ms: u64) -> Option<&TimeWindow> {
         let zone = self.zone.clone()?;
         let moment = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?.to_zoned(zone);
         let day = usize::try_from(moment.weekday().to_monday_zero_offset()).ok()?;
@@ -186,7 +186,7 @@ impl TransferConfig {
     }
 }
 
-impl Window {
+impl TimeWindow {
     fn check(&self) -> Result<(), String> {
         if self.from == self.to {
             return Err(format!(
@@ -222,7 +222,7 @@ impl Window {
     }
 }
 
-impl fmt::Display for Window {
+impl fmt::Display for TimeWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} to {}", self.from, self.to)
     }
@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn invalid_settings_are_rejected_with_a_reason() {
-        for (text, words) in [
+        for (text, expected) in [
             ("upload = '2 MBps'", "`2 MBps` is not a rate: write it like `2 MB/s`"),
             ("upload = '0 MB/s'", "is too low"),
             (
@@ -406,7 +406,7 @@ mod tests {
             ("interface = 'eth0'", "nothing yields to it: set yield_to_others = true"),
         ] {
             let error = read(text).expect_err(text);
-            assert!(error.contains(words), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 

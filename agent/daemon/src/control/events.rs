@@ -20,10 +20,10 @@ pub const BATCH_MAX: usize = 64;
 /// The ring. Clones share it.
 #[derive(Clone)]
 pub struct EventLog {
-    shared: Arc<Shared>,
+    shared: Arc<SharedEvents>,
 }
 
-struct Shared {
+struct SharedEvents {
     ring: Mutex<VecDeque<EventLine>>,
     newest: watch::Sender<u64>,
 }
@@ -37,8 +37,10 @@ impl Default for EventLog {
 impl EventLog {
     /// An empty ring; the first event will have the number 1.
     pub fn new() -> Self {
-        let shared =
-            Shared { ring: Mutex::new(VecDeque::with_capacity(RING_MAX)), newest: watch::Sender::new(0) };
+        let shared = SharedEvents {
+            ring: Mutex::new(VecDeque::with_capacity(RING_MAX)),
+            newest: watch::Sender::new(0),
+        };
         Self { shared: Arc::new(shared) }
     }
 

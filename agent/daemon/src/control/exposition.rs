@@ -24,8 +24,8 @@ fn to_prometheus_text(openmetrics: &str) -> String {
     let mut help = None;
     let mut put = |parts: &[&str]| parts.iter().for_each(|part| text.push_str(part));
     for line in openmetrics.lines() {
-        if let Some(said) = line.strip_prefix("# HELP ") {
-            help = said.split_once(' ');
+        if let Some(help_line) = line.strip_prefix("# HELP ") {
+            help = help_line.split_once(' ');
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
         {
             let end = if kind == "counter" { "_total" } else { "" };

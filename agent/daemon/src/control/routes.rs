@@ -35,7 +35,7 @@ const BLOB_DRAIN: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-struct Shared<B> {
+struct RouterState<B> {
     backend: B,
     stop: CancellationToken,
 }
@@ -57,7 +57,7 @@ pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router
         .route("/metrics", get(metrics_text::<B>))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
-        .with_state(Shared { backend, stop })
+        .with_state(RouterState { backend, stop })
 }
 
 /// `GET /metrics` and nothing else, for a TCP address.
@@ -66,7 +66,7 @@ pub(super) fn metrics<B: Backend>(backend: B) -> Router {
         .route("/metrics", get(metrics_text::<B>))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
-        .with_state(Shared { backend, stop: CancellationToken::new() })
+        .with_state(RouterState { backend, stop: CancellationToken::new() })
 }
 
 /// An error response.
@@ -92,12 +92,12 @@ impl IntoResponse for ApiError {
     }
 }
 
-async fn status<B: Backend>(State(shared): State<Shared<B>>) -> Response {
+async fn status<B: Backend>(State(shared): State<RouterState<B>>) -> Response {
     Json(shared.backend.status().await).into_response()
 }
 
 async fn events<B: Backend>(
-    State(shared): State<Shared<B>>,
+    State(shared): State<RouterState<B>>,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Query(query) = query.map_err(|error| {
@@ -119,7 +119,7 @@ async fn events<B: Backend>(
 }
 
 async fn submit<B: Backend>(
-    State(shared): State<Shared<B>>,
+    State(shared): State<RouterState<B>>,
     request: Request,
 ) -> Result<Json<Submission>, ApiError> {
     let body = read_body(request, FACT_BODY_MAX, "fact").await?;
@@ -139,13 +139,13 @@ async fn submit<B: Backend>(
     }
 }
 
-async fn trust<B: Backend>(State(shared): State<Shared<B>>) -> Response {
+async fn trust<B: Backend>(State(shared): State<RouterState<B>>) -> Response {
     let bundle = encode_facts(&shared.backend.trust().await);
     ([(CONTENT_TYPE, "application/octet-stream")], bundle).into_response()
 }
 
 async fn release<B: Backend>(
-    State(shared): State<Shared<B>>,
+    State(shared): State<RouterState<B>>,
     Path(rollout): Path<String>,
 ) -> Result<Response, ApiError> {
     let rollout: Digest = rollout.parse().map_err(|error: groundswell_protocol::digest::NotHex| {
@@ -161,7 +161,7 @@ async fn release<B: Backend>(
 }
 
 async fn missing<B: Backend>(
-    State(shared): State<Shared<B>>,
+    State(shared): State<RouterState<B>>,
     request: Request,
 ) -> Result<Json<MissingAnswer>, ApiError> {
     let todo = "send {\"digests\": [...]} with at most 100,000 digests of 64 hexadecimal digits";
@@ -182,7 +182,7 @@ async fn missing<B: Backend>(
 }
 
 async fn egress<B: Backend>(
-    State(shared): State<Shared<B>>,
+    State(shared): State<RouterState<B>>,
     request: Request,
 ) -> Result<StatusCode, ApiError> {
     let body = read_body(request, JSON_BODY_MAX, "budget").await?;
@@ -207,7 +207,7 @@ async fn egress<B: Backend>(
     })
 }
 
-async fn reload<B: Backend>(State(shared): State<Shared<B>>) -> Result<Json<ReloadOutcome>, ApiError> {
+async fn reload<B: Backend>(State(shared): State<RouterState<B>>) -> Result<Json<ReloadOutcome>, ApiError> {
     shared.backend.reload().await.map(Json).map_err(|why| {
         let todo = "correct it, and try again; the agent goes on as before";
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the configuration was not applied", why, todo)
@@ -215,7 +215,7 @@ async fn reload<B: Backend>(State(shared): State<Shared<B>>) -> Result<Json<Relo
 }
 
 async fn import<B: Backend>(
-    State(shared): State<Shared<B>>,
+    State(shared): State<RouterState<B>>,
     Path(digest): Path<String>,
     request: Request,
 ) -> Result<StatusCode, ApiError> {
@@ -231,7 +231,7 @@ async fn import<B: Backend>(
 }
 
 async fn import_many<B: Backend>(
-    State(shared): State<Shared<B>>,
+    State(shared): State<RouterState<B>>,
     request: Request,
 ) -> Result<StatusCode, ApiError> {
     let body = read_body(request, batch::BODY_MAX, "batch of blobs").await?;
@@ -321,12 +321,12 @@ fn import_error(what: &str, error: &ImportError) -> ApiError {
     ApiError::new(status, what, error.to_string(), todo)
 }
 
-async fn metrics_text<B: Backend>(State(shared): State<Shared<B>>, headers: HeaderMap) -> Response {
+async fn metrics_text<B: Backend>(State(shared): State<RouterState<B>>, headers: HeaderMap) -> Response {
     let (kind, text) = exposition::negotiate(shared.backend.metrics(), &headers);
     ([(CONTENT_TYPE, kind)], text).into_response()
 }
 
-async fn rollouts<B: Backend>(State(shared): State<Shared<B>>) -> Response {
+async fn rollouts<B: Backend>(State(shared): State<RouterState<B>>) -> Response {
     Json(RolloutsAnswer { rollouts: shared.backend.rollouts().await }).into_response()
 }
 

@@ -62,7 +62,7 @@ const OTHER_ROUTE_DIVISOR: u64 = 8;
 
 /// Counter increments since the previous sample.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
+pub(super) struct TrafficSample {
     pub(super) elapsed: Duration,
     /// Sent by the interface.
     pub(super) uplink_bytes: u64,
@@ -135,14 +135,14 @@ impl TrafficSplit {
 
 impl RateController {
     /// Returns the new limit in bytes/s; `None` if our traffic uses another interface.
-    pub(super) fn update(&mut self, look: Sample) -> Option<u64> {
-        let moment = self.attribute(look);
+    pub(super) fn update(&mut self, sample: TrafficSample) -> Option<u64> {
+        let moment = self.attribute(sample);
         self.check_route(moment);
         self.push_recent(moment);
         let recent = self.sum_last(self.recent.len());
         self.bandwidth = self.bandwidth.max(per_second(recent.uplink, recent.elapsed)).min(CAP_MAX);
-        self.quiet = if self.others_send() { Duration::ZERO } else { self.quiet + look.elapsed };
-        self.since_saturated += look.elapsed;
+        self.quiet = if self.others_send() { Duration::ZERO } else { self.quiet + sample.elapsed };
+        self.since_saturated += sample.elapsed;
         self.update_overhead(recent);
         self.detect_saturation(recent);
         if self.is_yielding() {
@@ -174,7 +174,7 @@ impl RateController {
     }
 
     /// Splits the interface's bytes into ours and others'.
-    fn attribute(&mut self, sample: Sample) -> TrafficSplit {
+    fn attribute(&mut self, sample: TrafficSample) -> TrafficSplit {
         let acknowledgements = sample.own_received_bytes.saturating_mul(ACKNOWLEDGED_PERCENT) / 100;
         let own =
             (sample.own_sent_bytes.saturating_mul(self.overhead) / 1000).saturating_add(acknowledgements);
@@ -228,14 +228,14 @@ impl RateController {
         }
     }
 
-    fn sum_last(&self, looks: usize) -> TrafficSplit {
-        self.recent.iter().rev().take(looks).fold(TrafficSplit::NONE, |sum, one| sum.merge(*one))
+    fn sum_last(&self, sample_count: usize) -> TrafficSplit {
+        self.recent.iter().rev().take(sample_count).fold(TrafficSplit::NONE, |sum, one| sum.merge(*one))
     }
 
     fn others_send(&self) -> bool {
         let least = OTHERS_MIN.max(self.bandwidth / OTHERS_BANDWIDTH_DIVISOR);
-        [self.recent.len(), SHORT_WINDOW_SAMPLES].into_iter().any(|looks| {
-            let recent = self.sum_last(looks);
+        [self.recent.len(), SHORT_WINDOW_SAMPLES].into_iter().any(|sample_count| {
+            let recent = self.sum_last(sample_count);
             let others = per_second(recent.others, recent.elapsed);
             others > least && recent.others > recent.own / OTHERS_OWN_DIVISOR
         })
@@ -331,12 +331,12 @@ mod tests {
         /// Advances one sample interval and returns the payload we wrote.
         fn step(&mut self, others: u64) -> u64 {
             // The send buffer is finite.
-            let room = (self.bytes_per_second / 4).saturating_sub(self.queue) * 100 / self.weight;
+            let headroom = (self.bytes_per_second / 4).saturating_sub(self.queue) * 100 / self.weight;
             if self.written.len() as u64 >= STEPS_PER_SECOND {
                 self.written.pop_front();
             }
             let left = self.cap.saturating_sub(self.written.iter().sum());
-            let own = (self.cap / STEPS_PER_SECOND).min(room).min(left);
+            let own = (self.cap / STEPS_PER_SECOND).min(headroom).min(left);
             self.written.push_back(own);
             self.queue += own * self.weight / 100 + others;
             let line_bytes = self.queue.min(self.bytes_per_second / STEPS_PER_SECOND);
@@ -348,7 +348,7 @@ mod tests {
                 let late = if self.refreshed_every > 1 { line_bytes } else { 0 };
                 let line_bytes = left + std::mem::replace(&mut self.late_bytes, late) - late;
                 let passed = STEP * self.refreshed_every;
-                let sample = Sample {
+                let sample = TrafficSample {
                     elapsed: passed,
                     uplink_bytes: line_bytes,
                     own_sent_bytes,
@@ -424,7 +424,7 @@ mod tests {
             let mut controller = RateController::default();
             for (passed, line_bytes, own_sent_bytes, own_received_bytes) in looks {
                 let passed = Duration::from_millis(passed);
-                let cap = controller.update(Sample { elapsed: passed, uplink_bytes: line_bytes, own_sent_bytes, own_received_bytes });
+                let cap = controller.update(TrafficSample { elapsed: passed, uplink_bytes: line_bytes, own_sent_bytes, own_received_bytes });
                 prop_assert!(cap.is_none_or(|cap| (CAP_MIN..=CAP_MAX).contains(&cap)));
             }
         }
@@ -456,15 +456,15 @@ mod tests {
     #[test]
     fn light_own_traffic_does_not_lower_the_limit() {
         let mut controller = RateController::default();
-        for look in 0..2_000_u64 {
+        for tick in 0..2_000_u64 {
             // A piece now and then, and some of it is seen late.
-            let own = if look.is_multiple_of(7) { 64 << 10 } else { 0 };
-            let line_bytes = match look % 7 {
+            let own = if tick.is_multiple_of(7) { 64 << 10 } else { 0 };
+            let line_bytes = match tick % 7 {
                 0 => 40 << 10,
                 1 => 26 << 10,
                 _ => 200,
             };
-            let sample = Sample {
+            let sample = TrafficSample {
                 elapsed: STEP,
                 uplink_bytes: line_bytes,
                 own_sent_bytes: own,
@@ -478,7 +478,7 @@ mod tests {
     fn idle_traffic_on_another_interface_is_not_saturation() {
         let mut controller = RateController::default();
         for _ in 0..600 {
-            let sample = Sample {
+            let sample = TrafficSample {
                 elapsed: Duration::from_secs(1),
                 uplink_bytes: 0,
                 own_sent_bytes: 3_000,
@@ -495,7 +495,7 @@ mod tests {
         for _ in 0..60 * STEPS_PER_SECOND {
             // We send at the limit; this interface carries only a little other traffic.
             let own_sent_bytes = cap.unwrap_or(8 << 20) / STEPS_PER_SECOND;
-            cap = controller.update(Sample {
+            cap = controller.update(TrafficSample {
                 elapsed: STEP,
                 uplink_bytes: 300,
                 own_sent_bytes,
@@ -507,7 +507,7 @@ mod tests {
         for _ in 0..30 * STEPS_PER_SECOND {
             let own_sent_bytes = cap.unwrap_or(8 << 20) / STEPS_PER_SECOND;
             let line_bytes = own_sent_bytes * 104 / 100;
-            cap = controller.update(Sample {
+            cap = controller.update(TrafficSample {
                 elapsed: STEP,
                 uplink_bytes: line_bytes,
                 own_sent_bytes,

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use controller::{RateController, Sample};
+use controller::{RateController, TrafficSample};
 pub use uplink::Uplink;
 
 /// While pieces are being uploaded.
@@ -119,8 +119,8 @@ struct CounterReading {
 
 impl CounterReading {
     /// `None` unless the interface existed at both readings.
-    fn since(&self, earlier: &Self) -> Option<Sample> {
-        Some(Sample {
+    fn since(&self, earlier: &Self) -> Option<TrafficSample> {
+        Some(TrafficSample {
             elapsed: self.at - earlier.at,
             uplink_bytes: self.uplink_bytes?.saturating_sub(earlier.uplink_bytes?),
             own_sent_bytes: self.own.sent_bytes.saturating_sub(earlier.own.sent_bytes),

@@ -41,7 +41,7 @@ pub(super) fn ensure_data_folder(data: &Path) -> io::Result<()> {
             }
             Ok(())
         }
-        made => made,
+        result => result,
     }
 }
 

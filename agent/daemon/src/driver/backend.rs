@@ -21,7 +21,7 @@ use crate::history::{self, RolloutRecord};
 use crate::slots::Slots;
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::telemetry::metrics::Metrics;
-use crate::transfer::{Budget, Transfer};
+use crate::transfer::{Transfer, UploadBudget};
 
 /// Capacity of the request queue.
 pub(super) const REQUESTS_MAX: usize = 64;
@@ -165,7 +165,7 @@ impl Backend for AgentBackend {
         };
         let known = request.digests.iter().filter_map(|digest| bytes(digest).map(|bytes| (*digest, bytes)));
         let budget =
-            Budget { release: request.release.0, permille: request.permille, blobs: known.collect() };
+            UploadBudget { release: request.release.0, permille: request.permille, blobs: known.collect() };
         let set = self.transfer.set_budget(budget).await.map_err(|error| error.to_string())?;
         set.map_err(|error| error.to_string())
     }

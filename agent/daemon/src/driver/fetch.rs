@@ -21,7 +21,7 @@ use super::wanted::WantedBlobs;
 use crate::control::api::{MissingView, SHORTAGES_SHOWN, TransferView};
 use crate::slots::{Component, Slots, StageError};
 use crate::store::blobs::{BlobStore, StoreError};
-use crate::transfer::{FetchError, Progress, Transfer, Want};
+use crate::transfer::{DownloadProgress, FetchError, Transfer, Want};
 
 /// Enough for about half a million files.
 const INDEX_BYTES_MAX: u64 = 64 << 20;
@@ -138,14 +138,14 @@ impl Fetcher {
             .filter(|(_, job)| job.missing.is_requested(&blob))
             .map(|(rollout, _)| *rollout)
             .collect();
-        let trouble = match why {
+        let failure = match why {
             FetchError::Store(error) => driver_error(error),
             FetchError::TooMany => DriverError::Local(why.to_string()),
         };
         hit.into_iter()
             .map(|rollout| {
                 self.cancel(rollout);
-                (rollout, Err(trouble.clone()))
+                (rollout, Err(failure.clone()))
             })
             .collect()
     }
@@ -261,7 +261,7 @@ impl Fetcher {
 
 impl Job {
     /// Bytes received, including partial blobs.
-    fn done_bytes(&self, progress: &[Progress]) -> u64 {
+    fn done_bytes(&self, progress: &[DownloadProgress]) -> u64 {
         let of_job = progress.iter().filter(|p| self.missing.is_requested(&p.blob));
         let partial: u64 = of_job.map(|p| p.done_bytes).sum();
         let left: u64 = self.missing.bytes();

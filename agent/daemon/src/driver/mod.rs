@@ -71,7 +71,7 @@ use crate::courtesy::BackgroundLimit;
 use crate::link::{self, Link, LinkEvent};
 use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
-use crate::store::journal::{Outcome, Outcomes, Writer};
+use crate::store::journal::{Outcomes, WriteOutcome, Writer};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::process;
 use crate::transfer::{Caps, Offence, Transfer, TransferEvent};
@@ -186,13 +186,13 @@ impl Agent {
         }
     }
 
-    fn handle_journal_outcome(&mut self, outcome: Option<Outcome>) {
+    fn handle_journal_outcome(&mut self, outcome: Option<WriteOutcome>) {
         match outcome {
-            Some(Outcome::Persisted(id)) => {
+            Some(WriteOutcome::Persisted(id)) => {
                 self.answer_submissions(|write| write <= id, &InputVerdict::Accepted);
                 self.feed(Input::Persisted(id));
             }
-            Some(Outcome::Failed { first, error }) => {
+            Some(WriteOutcome::Failed { first, error }) => {
                 tracing::error!("The journal cannot be written: {error}.");
                 self.answer_submissions(|write| write >= first, &InputVerdict::Refused(Refusal::NotKept));
                 self.feed(Input::PersistFailed(first));

@@ -19,7 +19,7 @@ use super::Agent;
 use super::fetch::FetchResult;
 use super::snapshot::needs_snapshot;
 use crate::link;
-use crate::slots::{DeltaSource, Progress, Slots, Source};
+use crate::slots::{DeltaSource, Progress, Slots, StagingSource};
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::store::journal::{Write, Writer};
 use crate::telemetry::logs::log_event;
@@ -141,13 +141,13 @@ fn build(
             }
             let steps: Vec<_> =
                 steps.iter().zip(&deltas).map(|(step, delta)| source_of(step, delta)).collect();
-            let source = Source::Deltas { old: *from, steps: &steps, cancelled: Some(cancelled) };
+            let source = StagingSource::Deltas { old: *from, steps: &steps, cancelled: Some(cancelled) };
             component.stage(&work.tree, work.bytes, source, progress)
         }
         Recipe::Chunks => {
             let index =
                 store.read(&work.tree).map_err(store_error)?.ok_or_else(|| gone("the tree's index"))?;
-            let source = Source::Chunks { index: &index, blobs: &blobs };
+            let source = StagingSource::Chunks { index: &index, blobs: &blobs };
             component.stage(&work.tree, work.bytes, source, progress)
         }
     };

@@ -100,12 +100,12 @@ fn prepare_path(target: &Path, head: &Head) -> io::Result<PathBuf> {
         return Ok(target.to_owned());
     }
     fs::create_dir_all(target)?;
-    let mine = format!("swell-{}-", head.node.short());
+    let own_prefix = format!("swell-{}-", head.node.short());
     let mut old: Vec<PathBuf> = Vec::new();
     for entry in fs::read_dir(target)? {
         let path = entry?.path();
-        let is_mine = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&mine));
-        if is_mine && path.extension().is_some_and(|ending| ending == FILE_EXTENSION) {
+        let is_own = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&own_prefix));
+        if is_own && path.extension().is_some_and(|ending| ending == FILE_EXTENSION) {
             old.push(path);
         }
     }
@@ -114,7 +114,7 @@ fn prepare_path(target: &Path, head: &Head) -> io::Result<PathBuf> {
     for path in old.iter().take((old.len() + 1).saturating_sub(RECORDINGS_MAX)) {
         fs::remove_file(path)?;
     }
-    Ok(target.join(format!("{mine}{:013}.{FILE_EXTENSION}", head.origin_unix_ms)))
+    Ok(target.join(format!("{own_prefix}{:013}.{FILE_EXTENSION}", head.origin_unix_ms)))
 }
 
 #[cfg(test)]

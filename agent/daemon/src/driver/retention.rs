@@ -35,8 +35,8 @@ impl Arrivals {
     /// Blobs present at start-up count as just arrived, since their age is unknown.
     pub(super) fn new(here: impl Iterator<Item = Digest>) -> Self {
         let now = Instant::now();
-        let came = here.take(ARRIVALS_MAX).map(|blob| (blob, now)).collect();
-        Self { arrived_at: Arc::new(Mutex::new(came)), publications: Publications::default() }
+        let arrived = here.take(ARRIVALS_MAX).map(|blob| (blob, now)).collect();
+        Self { arrived_at: Arc::new(Mutex::new(arrived)), publications: Publications::default() }
     }
 
     /// Records that a publisher asked which of these blobs are missing.

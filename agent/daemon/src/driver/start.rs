@@ -142,8 +142,8 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
     let (bundle, later) = Bundle::read_supported(&config.fleet)?;
     let fleet = bundle.fleet();
     prepare_data(config, fleet)?;
-    let (key, made) = keys::read_or_make(&config.data.join("identity.key"))?;
-    if made {
+    let (key, is_new) = keys::read_or_make(&config.data.join("identity.key"))?;
+    if is_new {
         tracing::info!(node = %key.public(), "This node has a new identity: enrol it.");
     }
     // Bind first: this gives the clearest error to a second agent on the same data directory.
@@ -309,7 +309,7 @@ fn version_number(version: AgentVersion) -> u64 {
 }
 
 fn newer_agent_error(writer: u64) -> AgentError {
-    let part = |place: u32| u16::try_from(writer >> (16 * place) & 0xFFFF).unwrap_or(u16::MAX);
+    let part = |index: u32| u16::try_from(writer >> (16 * index) & 0xFFFF).unwrap_or(u16::MAX);
     AgentError::LaterAgent { writer: AgentVersion::new(part(2), part(1), part(0)) }
 }
 

@@ -243,7 +243,7 @@ impl Worker {
         self.monitor = None;
         let opened = match self.ensure_open().await {
             Ok(opened) => opened,
-            Err(trouble) => return (Err(trouble), true),
+            Err(failure) => return (Err(failure), true),
         };
         let is_new = opened.slots.active().is_none_or(|active| active.tree != tree);
         if is_new && let Err(why) = check_user(opened, limits).await {
@@ -252,7 +252,7 @@ impl Worker {
         }
         match switch(opened, tree).await {
             Ok(()) => (Ok(()), false),
-            Err(SwitchError::Slots(trouble)) => (Err(trouble), false),
+            Err(SwitchError::Slots(failure)) => (Err(failure), false),
             Err(SwitchError::Service(error)) => {
                 let is_blocked = error.is_local_problem();
                 if is_blocked {

@@ -59,8 +59,8 @@ pub(super) async fn run(
     Err(ProbeFailure { why, output: last_line(&tail).map(|line| shorten(&line, LINE_MAX)) })
 }
 
-fn start(words: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, Receiver)> {
-    let (name, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, Receiver)> {
+    let (name, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let slot = std::path::absolute(&subject.slot)?;
     let mut program = OsString::from(name);
     if name.contains('/') {

@@ -135,8 +135,8 @@ async fn evaluate_response(title: &str, response: Response<Incoming>) -> Result<
         _ => {}
     }
     let line = tokio::time::timeout(BODY_TIME, first_line(response.into_body())).await.ok().flatten();
-    let said = line.map(|line| shorten(&line, LINE_MAX));
-    Err(ProbeFailure { why: format!("GET {title} answered {status}"), output: said })
+    let last_line = line.map(|line| shorten(&line, LINE_MAX));
+    Err(ProbeFailure { why: format!("GET {title} answered {status}"), output: last_line })
 }
 
 async fn first_line(mut body: Incoming) -> Option<String> {

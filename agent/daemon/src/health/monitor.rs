@@ -120,9 +120,9 @@ impl Prober {
             let begun = Instant::now();
             let tried = self.try_once().await.map(|remark| (begun.elapsed(), remark));
             let outcome = tried.map_err(|failure| {
-                if let Some(said) = failure.output.filter(|said| logged.as_ref() != Some(said)) {
-                    tracing::info!("The probe failed: {}. Output: {}", failure.why, note(&said));
-                    logged = Some(said);
+                if let Some(output) = failure.output.filter(|output| logged.as_ref() != Some(output)) {
+                    tracing::info!("The probe failed: {}. Output: {}", failure.why, note(&output));
+                    logged = Some(output);
                 }
                 failure.why
             });

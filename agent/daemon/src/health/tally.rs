@@ -84,14 +84,14 @@ pub(super) fn explanation(tallies: &[Tally]) -> String {
         return shaky.describe_failure();
     }
     let passing = tallies.iter().filter(|tally| tally.health == Health::Healthy).count();
-    let words = match (passing, tallies.len()) {
+    let summary = match (passing, tallies.len()) {
         (_, 0) => "there is nothing to probe".to_owned(),
         (1, 1) => "the probe passes".to_owned(),
         (passing, all) => format!("{passing} of {all} probes pass"),
     };
     match tallies.iter().find_map(|tally| tally.remark.as_ref()) {
-        Some(remark) => format!("{words}; {remark}"),
-        None => words,
+        Some(remark) => format!("{summary}; {remark}"),
+        None => summary,
     }
 }
 

@@ -168,8 +168,8 @@ async fn a_redirect_to_another_host_passes_with_a_note_and_is_not_followed() {
     let (port, _) = serve_redirects("127.0.0.1:0", vec![("/health", 302, location.clone())]).await;
     let report =
         TestMonitor::start(vec![get(port.port())], bare_target(slot.path())).until(Health::Healthy).await;
-    let words = "the probe passes; GET /health redirects to another host, not followed: ";
-    assert_eq!(report.note, format!("{words}{location}"));
+    let expected = "the probe passes; GET /health redirects to another host, not followed: ";
+    assert_eq!(report.note, format!("{expected}{location}"));
     assert_eq!(connections.load(Ordering::Relaxed), 0);
 }
 

@@ -40,7 +40,7 @@ pub(super) enum AddressSource {
     Beacon,
 }
 
-struct Entry {
+struct AddressEntry {
     /// From the configuration: never forgotten.
     configured: Vec<Multiaddr>,
     /// The last address known to work from here.
@@ -60,7 +60,7 @@ struct Entry {
 /// Addresses of nodes and the state of their dials.
 pub(super) struct AddressBook {
     own: NodeId,
-    entries: BTreeMap<NodeId, Entry>,
+    entries: BTreeMap<NodeId, AddressEntry>,
     host_backoff: HostBackoff,
 }
 
@@ -319,7 +319,8 @@ impl AddressBook {
 
     /// Whether the other node still has its head start for dialling first.
     pub(super) fn defers_to(&self, node: &NodeId, now: Instant) -> bool {
-        let waits = |entry: &Entry| entry.failures == 0 && now < entry.due && entry.due <= now + HEAD_START;
+        let waits =
+            |entry: &AddressEntry| entry.failures == 0 && now < entry.due && entry.due <= now + HEAD_START;
         self.own > *node && self.entries.get(node).is_some_and(waits)
     }
 
@@ -327,8 +328,8 @@ impl AddressBook {
         head_start(&self.own, node)
     }
 
-    fn entry(&mut self, node: NodeId, due: Instant) -> &mut Entry {
-        self.entries.entry(node).or_insert_with(|| Entry {
+    fn entry(&mut self, node: NodeId, due: Instant) -> &mut AddressEntry {
+        self.entries.entry(node).or_insert_with(|| AddressEntry {
             configured: Vec::new(),
             last_working: None,
             learned: Vec::new(),

@@ -22,7 +22,7 @@ use super::outgoing::QueuedFrame;
 use super::receive_budget::{ReceiveBudget, Reservation};
 use super::settings::{DIRECT_FRAME_BYTES_MAX, INCOMING_BYTES_MAX};
 use super::streams;
-use super::traffic::Counters;
+use super::traffic::TrafficCounters;
 
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/frames/1");
 /// How long a peer may take over each [`PART_BYTES`] of a frame, in either direction.
@@ -97,7 +97,7 @@ async fn with_timeout<T>(transfer: impl Future<Output = io::Result<T>>) -> io::R
 pub(super) async fn accept(
     mut incoming: IncomingStreams,
     inbound: mpsc::Sender<Inbound>,
-    counters: Arc<Counters>,
+    counters: Arc<TrafficCounters>,
 ) {
     let budget = ReceiveBudget::new(INCOMING_BYTES_MAX);
     let mut readers = JoinSet::new();
@@ -122,7 +122,7 @@ async fn read_frames(
     mut stream: Stream,
     budget: Arc<ReceiveBudget>,
     inbound: mpsc::Sender<Inbound>,
-    counters: Arc<Counters>,
+    counters: Arc<TrafficCounters>,
 ) {
     if streams::greet(&mut stream).await.is_err() {
         return;
@@ -154,7 +154,7 @@ pub(super) async fn write_frames(
     to: NodeId,
     mut control: Control,
     mut queue: mpsc::Receiver<QueuedFrame>,
-    counters: Arc<Counters>,
+    counters: Arc<TrafficCounters>,
 ) {
     let mut stream = None;
     while let Some(queued) = queue.recv().await {

@@ -73,7 +73,7 @@ pub use traffic::Traffic;
 
 use outgoing::QueuedFrame;
 use topics::Audience;
-use traffic::Counters;
+use traffic::TrafficCounters;
 
 /// How long [`Link::open_pieces`] waits for a link to a node that is known but not linked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -137,7 +137,7 @@ pub enum LinkEvent {
 }
 
 /// A request from the driver to the swarm task.
-enum Command {
+enum LinkCommand {
     Send {
         to: NodeId,
         frame: QueuedFrame,
@@ -155,12 +155,12 @@ enum Command {
 /// The handle of a running link. Clones are cheap; when the last one is dropped the link closes.
 #[derive(Clone)]
 pub struct Link {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLink>,
 }
 
-struct Shared {
+struct SharedLink {
     own: NodeId,
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::Sender<LinkCommand>,
     members: watch::Sender<Option<Arc<BTreeSet<NodeId>>>>,
     linked: watch::Receiver<Arc<BTreeSet<NodeId>>>,
     addresses: watch::Receiver<Arc<Vec<String>>>,
@@ -168,7 +168,7 @@ struct Shared {
     streams: libp2p_stream::Control,
     /// One permit per byte of outgoing frames.
     send_budget: Arc<Semaphore>,
-    counters: Arc<Counters>,
+    counters: Arc<TrafficCounters>,
     registry: Registry,
 }
 
@@ -196,8 +196,8 @@ impl Link {
         let queued = Some(frame)
             .filter(|frame| !frame.is_empty() && frame.len() <= DIRECT_FRAME_BYTES_MAX)
             .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
-        let sent =
-            queued.is_some_and(|frame| self.shared.commands.try_send(Command::Send { to, frame }).is_ok());
+        let sent = queued
+            .is_some_and(|frame| self.shared.commands.try_send(LinkCommand::Send { to, frame }).is_ok());
         if !sent {
             self.shared.counters.frames_dropped.add_one();
         }
@@ -216,7 +216,7 @@ impl Link {
             .filter(|frame| !frame.is_empty() && frame.len() <= GOSSIP_FRAME_BYTES_MAX)
             .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
         let sent = queued.is_some_and(|frame| {
-            let command = Command::Broadcast(Audience::of(agents), frame);
+            let command = LinkCommand::Broadcast(Audience::of(agents), frame);
             self.shared.commands.try_send(command).is_ok()
         });
         if !sent {
@@ -226,7 +226,7 @@ impl Link {
 
     /// Only an accepted frame is forwarded.
     pub fn report_validation(&self, token: GossipToken, verdict: GossipValidation) {
-        self.command(Command::ReportValidation(token, verdict));
+        self.command(LinkCommand::ReportValidation(token, verdict));
     }
 
     /// Replaces the set of admitted nodes (the census members) and closes links to those removed. Until the first call
@@ -241,7 +241,7 @@ impl Link {
         let addresses: Vec<_> =
             addresses.iter().take(2 * ADDRESSES_MAX).filter_map(|text| text.parse().ok()).collect();
         if !addresses.is_empty() {
-            self.command(Command::LearnAddresses { node, addresses });
+            self.command(LinkCommand::LearnAddresses { node, addresses });
         }
     }
 
@@ -253,7 +253,7 @@ impl Link {
     pub async fn open_pieces(&self, to: NodeId) -> io::Result<PieceStream> {
         let mut linked = self.shared.linked.clone();
         if !linked.borrow_and_update().contains(&to) {
-            self.command(Command::Connect(to));
+            self.command(LinkCommand::Connect(to));
             let up =
                 tokio::time::timeout(CONNECT_TIMEOUT, linked.wait_for(|linked| linked.contains(&to))).await;
             if !matches!(up, Ok(Ok(_))) {
@@ -286,7 +286,7 @@ impl Link {
         self.shared.counters.snapshot(&self.shared.registry)
     }
 
-    fn command(&self, command: Command) {
+    fn command(&self, command: LinkCommand) {
         if self.shared.commands.try_send(command).is_err() {
             self.shared.counters.commands_dropped.add_one();
         }

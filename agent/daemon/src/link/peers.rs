@@ -221,8 +221,8 @@ mod tests {
 
     #[test]
     fn too_many_nodes_or_addresses_are_refused() {
-        for told in [sample_entries(ANSWER_NODES_MAX + 1, 1, 8), sample_entries(1, ADDRESSES_MAX + 1, 8)] {
-            assert!(matches!(read(&framed(&told)), Err(QueryError::Malformed)));
+        for entries in [sample_entries(ANSWER_NODES_MAX + 1, 1, 8), sample_entries(1, ADDRESSES_MAX + 1, 8)] {
+            assert!(matches!(read(&framed(&entries)), Err(QueryError::Malformed)));
         }
         let mut trailing = framed(&sample_entries(1, 1, 8));
         trailing[3] += 1;

@@ -16,21 +16,21 @@ const INITIAL_DELAYS: [Duration; 4] =
 /// bytes/s.
 const STEADY_INTERVAL: Duration = Duration::from_secs(30);
 
-struct Peer {
+struct ScheduledPeer {
     since: Instant,
     /// How many of the [`INITIAL_DELAYS`] have passed.
     passed: usize,
     in_flight: bool,
 }
 
-impl Peer {
+impl ScheduledPeer {
     fn next(&self) -> Option<Instant> {
         INITIAL_DELAYS.get(self.passed).map(|wait| self.since + *wait)
     }
 }
 
 pub(super) struct QuerySchedule {
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, ScheduledPeer>,
     steady_due: Instant,
 }
 
@@ -40,7 +40,7 @@ impl QuerySchedule {
     }
 
     pub(super) fn linked(&mut self, node: NodeId, now: Instant) {
-        self.peers.insert(node, Peer { since: now, passed: 0, in_flight: false });
+        self.peers.insert(node, ScheduledPeer { since: now, passed: 0, in_flight: false });
     }
 
     pub(super) fn unlinked(&mut self, node: &NodeId) {
@@ -91,7 +91,7 @@ impl QuerySchedule {
 
     /// When the next query is due.
     pub(super) fn next_due(&self) -> Instant {
-        let quick = self.peers.values().filter_map(Peer::next).min();
+        let quick = self.peers.values().filter_map(ScheduledPeer::next).min();
         quick.map_or(self.steady_due, |quick| quick.min(self.steady_due))
     }
 }

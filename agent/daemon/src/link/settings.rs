@@ -137,8 +137,8 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, LinkError> {
         Some((prefix, id)) => (prefix, id.trim_end_matches('/').parse::<NodeId>().ok()),
         None => (text, None),
     };
-    if let (Some(node), Ok(place)) = (node, prefix.parse::<Multiaddr>()) {
-        return Ok(place.with(Protocol::P2p(peer_of(node))));
+    if let (Some(node), Ok(address)) = (node, prefix.parse::<Multiaddr>()) {
+        return Ok(address.with(Protocol::P2p(peer_of(node))));
     }
     text.parse().map_err(|why: libp2p::multiaddr::Error| LinkError::NotAnAddress {
         text: text.into(),
@@ -149,11 +149,11 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, LinkError> {
 
 /// Suggests a correction for text that does not parse.
 fn suggest_address(text: &str) -> String {
-    if let Some((place, peer)) = text.rsplit_once('/')
+    if let Some((address, peer)) = text.rsplit_once('/')
         && peer.parse::<PeerId>().is_ok()
-        && place.parse::<Multiaddr>().is_ok()
+        && address.parse::<Multiaddr>().is_ok()
     {
-        return format!("the id of a peer goes after /p2p/: write {place}/p2p/{peer}");
+        return format!("the id of a peer goes after /p2p/: write {address}/p2p/{peer}");
     }
     let host_and_port =
         text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));

@@ -22,8 +22,8 @@ use super::settings::{
 };
 use super::swarm::{Channels, Random, SwarmTask, SwarmTaskSetup};
 use super::topics::Topics;
-use super::traffic::Counters;
-use super::{IncomingPieces, Link, LinkEvent, Shared, frames, peer_cache, peers, pieces, transport};
+use super::traffic::TrafficCounters;
+use super::{IncomingPieces, Link, LinkEvent, SharedLink, frames, peer_cache, peers, pieces, transport};
 
 /// Effectively disabled: idle links stay open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -65,7 +65,7 @@ pub(super) async fn start(
         book.add_cached(node, addresses.into_iter(), now);
     }
     let streams = swarm.behaviour().streams.new_control();
-    let counters = Arc::new(Counters::default());
+    let counters = Arc::new(TrafficCounters::default());
     let (commands, from_driver) = mpsc::channel(COMMANDS_MAX);
     let (events, to_driver) = mpsc::channel(EVENTS_MAX);
     let (members, admitted) = watch::channel(None);
@@ -119,7 +119,7 @@ pub(super) async fn start(
     ));
     tokio::spawn(task.run());
 
-    let shared = Shared {
+    let shared = SharedLink {
         own,
         commands,
         members,

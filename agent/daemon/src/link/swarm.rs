@@ -38,9 +38,9 @@ use super::query_schedule::QuerySchedule;
 use super::settings::{ADDRESSES_MAX, GOSSIP_FRAME_BYTES_MAX, ip_of};
 use super::starvation::Starvation;
 use super::topics::{Audience, Topics};
-use super::traffic::Counters;
+use super::traffic::TrafficCounters;
 use super::unpublished::Unpublished;
-use super::{Command, GossipToken, GossipValidation, LinkEvent, Notice, Via, announcing, behaviour};
+use super::{GossipToken, GossipValidation, LinkCommand, LinkEvent, Notice, Via, announcing, behaviour};
 
 /// A link that lasts this long counts as stable; a shorter one was probably refused by the peer.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(5);
 const LINGER: Duration = Duration::from_secs(2);
 /// The ends of the channels that the task holds.
 pub(super) struct Channels {
-    pub(super) commands: mpsc::Receiver<Command>,
+    pub(super) commands: mpsc::Receiver<LinkCommand>,
     pub(super) admitted: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
     pub(super) inbound: mpsc::Receiver<Inbound>,
     pub(super) exchange_events: mpsc::Receiver<PeerExchangeEvent>,
@@ -88,7 +88,7 @@ pub(super) struct SwarmTask {
     topics: Topics,
     target: usize,
     random: Random,
-    counters: Arc<Counters>,
+    counters: Arc<TrafficCounters>,
     channels: Channels,
     book: AddressBook,
     connections: Connections,
@@ -127,7 +127,7 @@ pub(super) struct SwarmTaskSetup {
     pub(super) peer_cache: Option<PeerCache>,
     pub(super) listeners: Listeners,
     pub(super) random: Random,
-    pub(super) counters: Arc<Counters>,
+    pub(super) counters: Arc<TrafficCounters>,
     pub(super) channels: Channels,
 }
 
@@ -214,26 +214,26 @@ impl SwarmTask {
         }
     }
 
-    fn on_command(&mut self, command: Command) {
+    fn on_command(&mut self, command: LinkCommand) {
         // Members arrive on a separate channel. Apply them first to preserve the driver's order.
         if self.channels.admitted.has_changed().unwrap_or(false) {
             self.on_admitted();
         }
         match command {
-            Command::Send { to, frame } => self.send(to, frame),
-            Command::Broadcast(audience, frame) => {
+            LinkCommand::Send { to, frame } => self.send(to, frame),
+            LinkCommand::Broadcast(audience, frame) => {
                 let frame = frame.into_frame();
                 if !self.publish(audience, &frame, false) {
                     let dropped = self.unpublished[audience as usize].push(frame, Instant::now());
                     self.count_gossip_dropped(dropped);
                 }
             }
-            Command::ReportValidation(token, verdict) => self.report_validation(token, verdict),
-            Command::LearnAddresses { node, addresses } => {
+            LinkCommand::ReportValidation(token, verdict) => self.report_validation(token, verdict),
+            LinkCommand::LearnAddresses { node, addresses } => {
                 self.book.learn(node, addresses.into_iter(), AddressSource::Beacon, Instant::now());
                 self.upkeep_soon();
             }
-            Command::Connect(node) => {
+            LinkCommand::Connect(node) => {
                 self.dial_on_demand(node);
             }
         }

@@ -20,7 +20,7 @@ const SOON: Duration = Duration::from_secs(30);
 /// How long to wait when asserting that nothing happens.
 const QUIET_PERIOD: Duration = Duration::from_millis(1500);
 
-struct Peer {
+struct TestPeer {
     link: Link,
     events: mpsc::Receiver<LinkEvent>,
     pieces: IncomingPieces,
@@ -44,18 +44,18 @@ fn settings(number: u8) -> LinkSettings {
     settings
 }
 
-async fn start_with(settings: LinkSettings) -> Peer {
+async fn start_with(settings: LinkSettings) -> TestPeer {
     let (link, events, pieces) = Link::start(settings).await.unwrap();
-    Peer { link, events, pieces }
+    TestPeer { link, events, pieces }
 }
 
-async fn start(number: u8, members: &BTreeSet<NodeId>) -> Peer {
+async fn start(number: u8, members: &BTreeSet<NodeId>) -> TestPeer {
     let peer = start_with(settings(number)).await;
     peer.link.admit(members.clone());
     peer
 }
 
-async fn start_over_tcp(number: u8, members: &BTreeSet<NodeId>) -> Peer {
+async fn start_over_tcp(number: u8, members: &BTreeSet<NodeId>) -> TestPeer {
     let mut settings = settings(number);
     settings.listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
     let peer = start_with(settings).await;
@@ -63,7 +63,7 @@ async fn start_over_tcp(number: u8, members: &BTreeSet<NodeId>) -> Peer {
     peer
 }
 
-fn introduce(peer: &Peer, other: &Peer) {
+fn introduce(peer: &TestPeer, other: &TestPeer) {
     peer.link.learn_addresses(other.link.own_node(), &other.link.own_addresses());
 }
 
@@ -78,11 +78,11 @@ async fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-async fn wait_for_links(peer: &Peer, count: usize) {
+async fn wait_for_links(peer: &TestPeer, count: usize) {
     wait_for(&format!("{count} links"), || (peer.link.connected().len() == count).then_some(())).await;
 }
 
-impl Peer {
+impl TestPeer {
     async fn event<T>(&mut self, what: &str, mut wanted: impl FnMut(LinkEvent) -> Option<T>) -> T {
         let search = async {
             loop {
@@ -150,7 +150,7 @@ async fn frames_arrive_both_ways_over_quic_and_over_tcp() {
 }
 
 /// A chain of six nodes, so that gossip must be forwarded.
-async fn start_chain(members: &BTreeSet<NodeId>) -> Vec<Peer> {
+async fn start_chain(members: &BTreeSet<NodeId>) -> Vec<TestPeer> {
     let mut peers = Vec::new();
     for number in 1..=6 {
         peers.push(start(number, members).await);
@@ -353,7 +353,7 @@ async fn peer_shutdown_and_restart_are_reported() {
     // The port may take a moment to be free again.
     let two = loop {
         match Link::start(settings.clone()).await {
-            Ok((link, events, pieces)) => break Peer { link, events, pieces },
+            Ok((link, events, pieces)) => break TestPeer { link, events, pieces },
             Err(LinkError::AddressInUse { .. }) => tokio::time::sleep(Duration::from_millis(50)).await,
             Err(other) => panic!("{other}"),
         }

@@ -56,7 +56,7 @@ impl Counter {
 
 /// The counters that the link's tasks keep; [`Traffic`] says what each means.
 #[derive(Default)]
-pub(super) struct Counters {
+pub(super) struct TrafficCounters {
     pub(super) frames_sent: Counter,
     pub(super) frames_received: Counter,
     pub(super) frames_dropped: Counter,
@@ -70,7 +70,7 @@ pub(super) struct Counters {
     pub(super) peers_unresponsive: Counter,
 }
 
-impl Counters {
+impl TrafficCounters {
     pub(super) fn snapshot(&self, registry: &Registry) -> Traffic {
         let text = MetricsText::of(registry);
         Traffic {

@@ -239,12 +239,12 @@ mod tests {
             found,
             RunAs { user: None, ..run_as("") }.look_up_blocking().expect("as configured by nobody")
         );
-        for (wanted, words) in [
+        for (wanted, expected) in [
             (run_as("nobody-of-that-name"), "has no user nobody-of-that-name"),
             (RunAs { group: Some("no-such-group".to_owned()), ..run_as(&own) }, "has no group no-such-group"),
         ] {
-            let why = wanted.look_up_blocking().expect_err(words);
-            assert!(why.contains(words), "{why}");
+            let why = wanted.look_up_blocking().expect_err(expected);
+            assert!(why.contains(expected), "{why}");
         }
     }
 

@@ -21,7 +21,7 @@ type SwitchReply = oneshot::Sender<Result<Switched, ServiceError>>;
 
 /// A request from the supervisor's handle. Slot paths are absolute.
 #[derive(Debug)]
-pub(super) enum Command {
+pub(super) enum ActorCommand {
     /// Switch to the version in the slot, if it starts.
     Switch { slot: PathBuf, reply: SwitchReply },
     /// Run the version in the slot, retrying until it starts. Replies with the outcome of the next attempt.
@@ -30,8 +30,8 @@ pub(super) enum Command {
     Stop { reply: oneshot::Sender<()> },
 }
 
-enum Event {
-    Command(Option<Command>),
+enum ActorEvent {
+    Command(Option<ActorCommand>),
     Ready,
     NotReady,
     StartEnded,
@@ -92,22 +92,24 @@ impl Actor {
 
     /// Handles commands until the handle is dropped, then waits for retiring processes. The serving process keeps
     /// running.
-    pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+    pub(super) async fn run(mut self, mut commands: mpsc::Receiver<ActorCommand>) {
         loop {
             match self.next_event(&mut commands).await {
-                Event::Command(None) => break,
-                Event::Command(Some(Command::Switch { slot, reply })) => self.switch(&slot, reply).await,
-                Event::Command(Some(Command::KeepRunning { slot, reply })) => {
+                ActorEvent::Command(None) => break,
+                ActorEvent::Command(Some(ActorCommand::Switch { slot, reply })) => {
+                    self.switch(&slot, reply).await
+                }
+                ActorEvent::Command(Some(ActorCommand::KeepRunning { slot, reply })) => {
                     self.keep_running(slot, reply).await;
                 }
-                Event::Command(Some(Command::Stop { reply })) => self.stop(reply).await,
-                Event::Ready => self.take_over(),
-                Event::NotReady => self.start_timed_out(),
-                Event::StartEnded => self.start_ended().await,
-                Event::ServingEnded => self.serving_ended().await,
-                Event::OrphanEnded(index) => self.orphan_ended(index),
-                Event::RestartDue => self.restart(),
-                Event::RetiredOne => {}
+                ActorEvent::Command(Some(ActorCommand::Stop { reply })) => self.stop(reply).await,
+                ActorEvent::Ready => self.take_over(),
+                ActorEvent::NotReady => self.start_timed_out(),
+                ActorEvent::StartEnded => self.start_ended().await,
+                ActorEvent::ServingEnded => self.serving_ended().await,
+                ActorEvent::OrphanEnded(index) => self.orphan_ended(index),
+                ActorEvent::RestartDue => self.restart(),
+                ActorEvent::RetiredOne => {}
             }
             self.publish_status();
             if self.desired.is_none()
@@ -122,7 +124,7 @@ impl Actor {
         self.retiring.all_ended().await;
     }
 
-    async fn next_event(&mut self, commands: &mut mpsc::Receiver<Command>) -> Event {
+    async fn next_event(&mut self, commands: &mut mpsc::Receiver<ActorCommand>) -> ActorEvent {
         let Self { serving, orphans, starting, retiring, restart_at, launcher, .. } = self;
         let readiness = launcher.settings.ready;
         let starting = starting.as_ref();
@@ -132,20 +134,20 @@ impl Actor {
         };
         tokio::select! {
             biased;
-            command = commands.recv() => Event::Command(command),
-            () = async { exited(starting.map(|starting| &starting.process)).await } => Event::StartEnded,
-            () = async { exited(serving.as_ref()).await } => Event::ServingEnded,
+            command = commands.recv() => ActorEvent::Command(command),
+            () = async { exited(starting.map(|starting| &starting.process)).await } => ActorEvent::StartEnded,
+            () = async { exited(serving.as_ref()).await } => ActorEvent::ServingEnded,
             ready = async {
                 match starting {
                     Some(starting) => starting.process.ready(readiness).await,
                     None => std::future::pending().await,
                 }
-            } => if ready { Event::Ready } else { Event::NotReady },
-            index = orphan_ended, if !orphans.is_empty() => Event::OrphanEnded(index),
+            } => if ready { ActorEvent::Ready } else { ActorEvent::NotReady },
+            index = orphan_ended, if !orphans.is_empty() => ActorEvent::OrphanEnded(index),
             () = tokio::time::sleep_until(restart_at.unwrap_or_else(Instant::now)), if restart_at.is_some() => {
-                Event::RestartDue
+                ActorEvent::RestartDue
             }
-            () = retiring.one_ended(), if !retiring.is_empty() => Event::RetiredOne,
+            () = retiring.one_ended(), if !retiring.is_empty() => ActorEvent::RetiredOne,
         }
     }
 

@@ -37,7 +37,7 @@ pub const KILL_NOW: Signal = Signal::QUIT;
 
 /// A one-line message from a keeper to the agent that started it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Report {
+pub(super) enum KeeperReport {
     /// Carries the service's pid.
     Started(u32),
     Ready,
@@ -48,7 +48,7 @@ pub(super) enum Report {
     },
 }
 
-impl Report {
+impl KeeperReport {
     fn line(self) -> String {
         match self {
             Self::Started(pid) => format!("started {pid}\n"),
@@ -87,7 +87,7 @@ pub(super) fn run_keeper(program: &[OsString]) -> io::Result<u8> {
 struct ReportPipe(File);
 
 impl ReportPipe {
-    fn send(&mut self, report: Report) {
+    fn send(&mut self, report: KeeperReport) {
         let _ = self.0.write_all(report.line().as_bytes());
     }
 }
@@ -117,7 +117,7 @@ async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<
                 if let Some(status) = status {
                     // After SIGTERM the remaining processes are already shutting down.
                     let left = if is_terminating { 0 } else { proc::descendants(getpid()).len() };
-                    reports.send(Report::Ended { status, left });
+                    reports.send(KeeperReport::Ended { status, left });
                     ended = Some(status);
                     if left > 0 {
                         signal_descendants(Signal::TERM);
@@ -130,7 +130,7 @@ async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<
             }
             _ = exec_pipe.readable(), if !begun => {
                 begun = true;
-                reports.send(Report::Started(main.as_raw_nonzero().get().unsigned_abs()));
+                reports.send(KeeperReport::Started(main.as_raw_nonzero().get().unsigned_abs()));
             }
             _ = terminate.recv() => {
                 is_terminating = true;
@@ -148,7 +148,7 @@ async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<
                 }
             } => if !reported_ready && is_ready_message(&said) {
                 reported_ready = true;
-                reports.send(Report::Ready);
+                reports.send(KeeperReport::Ready);
             },
         }
     }
@@ -224,11 +224,13 @@ mod tests {
 
     #[test]
     fn reports_round_trip_through_text() {
-        for report in [Report::Started(77), Report::Ready, Report::Ended { status: 256, left: 3 }] {
-            assert_eq!(Report::parse(report.line().trim_end()), Some(report));
+        for report in
+            [KeeperReport::Started(77), KeeperReport::Ready, KeeperReport::Ended { status: 256, left: 3 }]
+        {
+            assert_eq!(KeeperReport::parse(report.line().trim_end()), Some(report));
         }
         for other in ["", "started", "started x", "ended 1", "late"] {
-            assert_eq!(Report::parse(other), None);
+            assert_eq!(KeeperReport::parse(other), None);
         }
     }
 

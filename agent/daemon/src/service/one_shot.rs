@@ -1,7 +1,7 @@
 //! Runs a short-lived command, such as a probe, under its own keeper, so that none of its descendants outlives it.
 
 use super::group::{ExitWatch, KILL_WAIT, start_keeper, wait_for_exit};
-use super::keeper::{KILL_NOW, Report};
+use super::keeper::{KILL_NOW, KeeperReport};
 use super::shim::keeper_command;
 use rustix::process::{Signal, pidfd_send_signal};
 use std::ffi::OsStr;
@@ -42,7 +42,7 @@ impl OneShotCommand {
         while self.status.is_none()
             && let Ok(Some(line)) = self.reports.next_line().await
         {
-            if let Some(Report::Ended { status, .. }) = Report::parse(&line) {
+            if let Some(KeeperReport::Ended { status, .. }) = KeeperReport::parse(&line) {
                 self.status = Some(ExitStatus::from_raw(status));
             }
         }

@@ -244,7 +244,9 @@ mod tests {
         let restarts: Vec<Output> =
             (0..50).map(|_| directory.create_next(None, true).expect("file")).collect();
         assert!(first.path().exists() && before[9].path().exists() && !before[0].path().exists());
-        assert!(restarts[45..].iter().all(|life| life.path().exists()) && !restarts[44].path().exists());
+        assert!(
+            restarts[45..].iter().all(|instance| instance.path().exists()) && !restarts[44].path().exists()
+        );
         assert_eq!(directory.files().expect("files").len(), FILES_MAX);
     }
 }

@@ -5,7 +5,7 @@ use super::environment::base_environment;
 use super::error::ServiceError;
 use super::group::start_keeper;
 use super::handle::ProcessHandle;
-use super::keeper::Report;
+use super::keeper::KeeperReport;
 use super::output::{Output, OutputDirectory};
 use super::ownership::chown_private_files;
 use super::record::Records;
@@ -171,11 +171,11 @@ fn grant_read_access(account: &Account, slot: &Path) -> Result<(), ServiceError>
 async fn forward_reports(reports: Receiver, sender: watch::Sender<ReportedState>) {
     let mut lines = BufReader::new(reports).lines();
     while let Ok(Some(line)) = lines.next_line().await {
-        let Some(report) = Report::parse(&line) else { continue };
+        let Some(report) = KeeperReport::parse(&line) else { continue };
         sender.send_modify(|state| match report {
-            Report::Started(pid) => state.started = Some((pid, Instant::now())),
-            Report::Ready => state.ready = true,
-            Report::Ended { status, left } => state.ended = Some((status, left)),
+            KeeperReport::Started(pid) => state.started = Some((pid, Instant::now())),
+            KeeperReport::Ready => state.ready = true,
+            KeeperReport::Ended { status, left } => state.ended = Some((status, left)),
         });
     }
 }
@@ -230,7 +230,7 @@ impl Process {
                 }
             }
             Readiness::Settle(time) => {
-                let state = reported.wait_for(|told| told.started.is_some()).await.map(|told| *told);
+                let state = reported.wait_for(|report| report.started.is_some()).await.map(|report| *report);
                 let started = state.ok().and_then(|state| state.started);
                 let Some((_, started)) = started else { return std::future::pending().await };
                 sleep_until(started + time).await;
@@ -257,7 +257,8 @@ impl Process {
     }
 
     async fn into_exit(mut self, keeper: Option<i32>) -> ProcessExit {
-        let state = async { self.reported.wait_for(|told| told.ended.is_some()).await.map(|told| *told) };
+        let state =
+            async { self.reported.wait_for(|report| report.ended.is_some()).await.map(|report| *report) };
         let ended = timeout(REPORT_WAIT, state).await.ok().and_then(|state| state.ok()?.ended);
         let exit = match (ended, keeper) {
             (Some((0, left)), _) if left > 0 => format!(

@@ -40,12 +40,12 @@ pub(super) fn keeper_command(shim: &Path, program: &OsStr, arguments: &[String])
 pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let mut words = args.into_iter().peekable();
     let is_keeper = words.next_if(|word| word == KEEP_FLAG).is_some();
-    let words: Vec<OsString> = words.skip_while(|word| word == "--").collect();
-    let Some((program, arguments)) = words.split_first() else {
+    let argv: Vec<OsString> = words.skip_while(|word| word == "--").collect();
+    let Some((program, arguments)) = argv.split_first() else {
         return io::Error::new(io::ErrorKind::InvalidInput, "exec-service: no program was named");
     };
     if is_keeper {
-        match run_keeper(&words) {
+        match run_keeper(&argv) {
             Ok(code) => std::process::exit(code.into()),
             Err(error) => return error,
         }

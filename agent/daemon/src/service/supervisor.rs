@@ -1,7 +1,7 @@
 //! The supervisor's public interface: locks the state directory, adopts running processes and sends commands to the
 //! actor.
 
-use super::actor::{Actor, Command};
+use super::actor::{Actor, ActorCommand};
 use super::error::ServiceError;
 use super::folders::Folders;
 use super::handle::ProcessHandle;
@@ -34,7 +34,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 /// supervisor of the same state directory adopts it.
 #[derive(Debug)]
 pub struct Supervisor {
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::Sender<ActorCommand>,
     status: watch::Receiver<ServiceStatus>,
     addresses: Vec<SocketAddr>,
     task: JoinHandle<()>,
@@ -132,7 +132,7 @@ impl Supervisor {
     /// The new process failed to start, exited early, timed out or was superseded. The previous version keeps serving.
     pub async fn switch_to(&self, slot: &Path) -> Result<Switched, ServiceError> {
         let slot = absolute(slot)?;
-        self.ask(|reply| Command::Switch { slot, reply }).await
+        self.ask(|reply| ActorCommand::Switch { slot, reply }).await
     }
 
     /// Keeps the version in `slot` running, retrying with backoff. Used for reverts and after the agent starts. Does
@@ -143,12 +143,12 @@ impl Supervisor {
     /// meanwhile.
     pub async fn keep_running(&self, slot: &Path) -> Result<Switched, ServiceError> {
         let slot = absolute(slot)?;
-        self.ask(|reply| Command::KeepRunning { slot, reply }).await
+        self.ask(|reply| ActorCommand::KeepRunning { slot, reply }).await
     }
 
     async fn ask(
         &self,
-        command: impl FnOnce(oneshot::Sender<Result<Switched, ServiceError>>) -> Command,
+        command: impl FnOnce(oneshot::Sender<Result<Switched, ServiceError>>) -> ActorCommand,
     ) -> Result<Switched, ServiceError> {
         let (reply, answer) = oneshot::channel();
         self.commands.send(command(reply)).await.map_err(|_| ServiceError::Closed)?;
@@ -159,7 +159,7 @@ impl Supervisor {
     /// sockets stay bound, but refuse connections until the next switch.
     pub async fn stop(&self) {
         let (reply, answer) = oneshot::channel();
-        if self.commands.send(Command::Stop { reply }).await.is_ok() {
+        if self.commands.send(ActorCommand::Stop { reply }).await.is_ok() {
             let _ = answer.await;
         }
     }

@@ -17,7 +17,7 @@ use std::thread;
 use groundswell_delta::{Private, TreePath, WriteTree};
 use rustix::fs::{Mode, OFlags, fchmod, mkdirat, openat, symlinkat};
 
-use super::disk::{Step, step};
+use super::disk::{DiskStep, step};
 use groundswell_release::tree_files::Directory;
 
 /// Open files that may await a sync.
@@ -93,17 +93,17 @@ impl<'a> NewFiles<'a> {
 
     fn sync_directory(&self, path: Option<&TreePath>) -> io::Result<()> {
         let shown = path.map_or_else(|| self.root.path().to_owned(), |path| self.root.path().join(path));
-        step(Step::SyncDirectory, &shown)?;
+        step(DiskStep::SyncDirectory, &shown)?;
         Ok(rustix::fs::fsync(self.root.directory(path.map(TreePath::as_str))?)?)
     }
 
     fn sync_files(&mut self) -> io::Result<()> {
         if self.uses_syncfs() {
-            step(Step::Sync, self.root.path())?;
+            step(DiskStep::Sync, self.root.path())?;
             rustix::fs::syncfs(self.root.directory(None)?)?;
         } else {
             for (path, _) in &self.unsynced {
-                step(Step::Sync, &self.root.path().join(path))?;
+                step(DiskStep::Sync, &self.root.path().join(path))?;
             }
             sync_in_parallel(&self.unsynced)?;
         }
@@ -129,7 +129,7 @@ impl<'a> WriteTree for NewFiles<'a> {
     type File = NewFile<'a>;
 
     fn directory(&mut self, path: &TreePath, private: Option<Private>) -> io::Result<()> {
-        step(Step::MakeDirectory, &self.root.path().join(path))?;
+        step(DiskStep::MakeDirectory, &self.root.path().join(path))?;
         let mode = private.map_or(DIRECTORY_MODE, mode_of);
         mkdirat(self.parent_of(path)?, path.name(), mode)?;
         // The mode above is subject to the umask.
@@ -139,7 +139,7 @@ impl<'a> WriteTree for NewFiles<'a> {
     }
 
     fn symlink(&mut self, path: &TreePath, target: &str) -> io::Result<()> {
-        step(Step::Link, &self.root.path().join(path))?;
+        step(DiskStep::Link, &self.root.path().join(path))?;
         Ok(symlinkat(target, self.parent_of(path)?, path.name())?)
     }
 
@@ -149,7 +149,7 @@ impl<'a> WriteTree for NewFiles<'a> {
         executable: bool,
         private: Option<Private>,
     ) -> io::Result<NewFile<'a>> {
-        step(Step::Create, &self.root.path().join(path))?;
+        step(DiskStep::Create, &self.root.path().join(path))?;
         let mode = if executable { EXECUTABLE_MODE } else { FILE_MODE };
         let mode = private.map_or(mode, mode_of);
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -217,7 +217,7 @@ struct Metered<'a> {
 
 impl Write for Metered<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        step(Step::Write, std::path::Path::new(""))?;
+        step(DiskStep::Write, std::path::Path::new(""))?;
         let written = self.file.write(bytes)?;
         self.bytes += written as u64;
         let total = self.meter.written.get() + written as u64;

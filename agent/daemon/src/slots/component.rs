@@ -15,7 +15,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use super::disk;
 use super::error::SlotError;
 use super::inventory::{ChunkLocation, Inventory};
-use super::layout::{Layout, Link, short_name};
+use super::layout::{Layout, SlotLink, short_name};
 use groundswell_release::tree_files::Directory;
 
 /// A complete slot.
@@ -28,19 +28,19 @@ pub struct Slot {
 
 /// The slots of one component. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Component(pub(super) Arc<Shared>);
+pub struct Component(pub(super) Arc<SharedSlots>);
 
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct SharedSlots {
     pub(super) name: ComponentName,
     pub(super) layout: Layout,
-    pub(super) state: Mutex<State>,
+    pub(super) state: Mutex<SlotsState>,
     /// Held while a slot is built: one at a time.
     pub(super) staging: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct SlotsState {
     /// Complete slots by short name.
     pub(super) complete: BTreeMap<String, Arc<Inventory>>,
     /// The slot that a delta is being applied to.
@@ -58,19 +58,19 @@ impl Component {
     /// The slot to run.
     #[must_use]
     pub fn active(&self) -> Option<Slot> {
-        self.linked(Link::Active)
+        self.linked(SlotLink::Active)
     }
 
     /// The slot that was active before. After a revert it is the active one itself.
     #[must_use]
     pub fn previous(&self) -> Option<Slot> {
-        self.linked(Link::Previous)
+        self.linked(SlotLink::Previous)
     }
 
     /// The newest slot that completed fleet-wide.
     #[must_use]
     pub fn anchor(&self) -> Option<Slot> {
-        self.linked(Link::Anchor)
+        self.linked(SlotLink::Anchor)
     }
 
     /// Whether a complete slot holds the tree.
@@ -91,11 +91,11 @@ impl Component {
         self.apply_pending_repair(tree)?;
         let state = self.lock();
         let target = self.require(&state, tree)?;
-        let active = self.linked_in(&state, Link::Active);
+        let active = self.linked_in(&state, SlotLink::Active);
         if let Some(active) = active.filter(|active| active.tree != *tree) {
-            self.set_link(Link::Previous, &active.tree)?;
+            self.set_link(SlotLink::Previous, &active.tree)?;
         }
-        self.set_link(Link::Active, tree)?;
+        self.set_link(SlotLink::Active, tree)?;
         Ok(target.path.clone())
     }
 
@@ -113,7 +113,7 @@ impl Component {
     pub fn revert_to(&self, tree: &Digest) -> Result<PathBuf, SlotError> {
         let state = self.lock();
         let target = self.require(&state, tree)?;
-        self.set_link(Link::Active, tree)?;
+        self.set_link(SlotLink::Active, tree)?;
         let changes = target.changes();
         if !changes.is_empty() {
             tracing::warn!(
@@ -129,7 +129,7 @@ impl Component {
     /// Removes the `active` link, for when no version may run. The slots stay.
     pub fn deactivate(&self) -> Result<(), SlotError> {
         let _state = self.lock();
-        let link = self.0.layout.link(Link::Active);
+        let link = self.0.layout.link(SlotLink::Active);
         disk::remove(&link)
             .and_then(|()| disk::sync_directory(&self.0.layout.directory))
             .map_err(SlotError::disk("remove", &link))
@@ -139,7 +139,7 @@ impl Component {
     pub fn set_anchor(&self, tree: &Digest) -> Result<(), SlotError> {
         let state = self.lock();
         self.require(&state, tree)?;
-        self.set_link(Link::Anchor, tree)
+        self.set_link(SlotLink::Anchor, tree)
     }
 
     /// Removes unused slots and returns the bytes freed. Spares those that are linked, in `keep`, staged after
@@ -167,9 +167,9 @@ impl Component {
         Ok(bytes)
     }
 
-    fn unused_slots(&self, state: &State, keep: &[Digest], listed_at: Instant) -> Vec<Arc<Inventory>> {
+    fn unused_slots(&self, state: &SlotsState, keep: &[Digest], listed_at: Instant) -> Vec<Arc<Inventory>> {
         let mut kept: BTreeSet<String> = keep.iter().chain(&state.in_use).map(short_name).collect();
-        kept.extend(Link::ALL.into_iter().filter_map(|link| self.0.layout.read_link(link)));
+        kept.extend(SlotLink::ALL.into_iter().filter_map(|link| self.0.layout.read_link(link)));
         let complete = state.complete.iter();
         let unused = complete.filter(|(short, slot)| !kept.contains(*short) && slot.since <= listed_at);
         unused.map(|(_, inventory)| Arc::clone(inventory)).collect()
@@ -231,7 +231,7 @@ impl Component {
         missing
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, SlotsState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -254,23 +254,23 @@ impl Component {
         self.lock().complete.values().cloned().collect()
     }
 
-    fn require<'a>(&self, state: &'a State, tree: &Digest) -> Result<&'a Inventory, SlotError> {
+    fn require<'a>(&self, state: &'a SlotsState, tree: &Digest) -> Result<&'a Inventory, SlotError> {
         let found = state.get(tree).filter(|inventory| inventory.path.is_dir());
         found
             .map(Arc::as_ref)
             .ok_or_else(|| SlotError::NotHere { component: self.0.name.to_string(), tree: *tree })
     }
 
-    fn linked(&self, link: Link) -> Option<Slot> {
+    fn linked(&self, link: SlotLink) -> Option<Slot> {
         self.linked_in(&self.lock(), link)
     }
 
-    fn linked_in(&self, state: &State, link: Link) -> Option<Slot> {
+    fn linked_in(&self, state: &SlotsState, link: SlotLink) -> Option<Slot> {
         let short = self.0.layout.read_link(link)?;
         state.complete.get(&short).filter(|inventory| inventory.path.is_dir()).map(|found| slot_of(found))
     }
 
-    fn set_link(&self, link: Link, tree: &Digest) -> Result<(), SlotError> {
+    fn set_link(&self, link: SlotLink, tree: &Digest) -> Result<(), SlotError> {
         let layout = &self.0.layout;
         let path = layout.link(link);
         disk::replace_symlink(&path, &layout.new_link(link), &Layout::link_target(&short_name(tree)))
@@ -289,7 +289,7 @@ impl Component {
     }
 }
 
-impl State {
+impl SlotsState {
     fn get(&self, tree: &Digest) -> Option<&Arc<Inventory>> {
         self.complete.get(&short_name(tree)).filter(|inventory| inventory.tree == *tree)
     }

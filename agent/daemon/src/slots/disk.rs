@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 /// The type of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum DiskStep {
     MakeDirectory,
     Create,
     Write,
@@ -24,7 +24,7 @@ pub(super) enum Step {
 /// Fault injection hook, called before each operation.
 #[cfg(not(test))]
 #[expect(clippy::unnecessary_wraps, reason = "in tests it may fail")]
-pub(super) fn step(_: Step, _: &Path) -> io::Result<()> {
+pub(super) fn step(_: DiskStep, _: &Path) -> io::Result<()> {
     Ok(())
 }
 
@@ -33,7 +33,7 @@ pub(super) use super::tests::injection::step;
 
 /// Durably creates a directory if it is missing.
 pub(super) fn ensure_directory(path: &Path) -> io::Result<()> {
-    step(Step::MakeDirectory, path)?;
+    step(DiskStep::MakeDirectory, path)?;
     match fs::create_dir(path) {
         Ok(()) => sync_directory(path.parent().unwrap_or(Path::new("/"))),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
@@ -43,11 +43,11 @@ pub(super) fn ensure_directory(path: &Path) -> io::Result<()> {
 
 /// Writes a file atomically and durably.
 pub(super) fn write_atomic(path: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
-    step(Step::Create, temporary)?;
+    step(DiskStep::Create, temporary)?;
     let mut file = File::create(temporary)?;
-    step(Step::Write, temporary)?;
+    step(DiskStep::Write, temporary)?;
     file.write_all(bytes)?;
-    step(Step::Sync, temporary)?;
+    step(DiskStep::Sync, temporary)?;
     file.sync_all()?;
     rename(temporary, path)?;
     sync_directory(path.parent().unwrap_or(Path::new("/")))
@@ -56,14 +56,14 @@ pub(super) fn write_atomic(path: &Path, temporary: &Path, bytes: &[u8]) -> io::R
 /// Points a link at a target, atomically and durably.
 pub(super) fn replace_symlink(link: &Path, temporary: &Path, target: &Path) -> io::Result<()> {
     remove(temporary)?;
-    step(Step::Link, temporary)?;
+    step(DiskStep::Link, temporary)?;
     symlink(target, temporary)?;
     rename(temporary, link)?;
     sync_directory(link.parent().unwrap_or(Path::new("/")))
 }
 
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    step(Step::Rename, to)?;
+    step(DiskStep::Rename, to)?;
     move_to(from, to)
 }
 
@@ -92,7 +92,7 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Swaps two paths atomically. Where that is unsupported, as on NFS, `other` is briefly missing.
 pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
-    step(Step::Rename, other)?;
+    step(DiskStep::Rename, other)?;
     match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::XDEV) => exchange_by_renames(one, other),
         done => Ok(done?),
@@ -107,7 +107,7 @@ fn exchange_by_renames(one: &Path, other: &Path) -> io::Result<()> {
 }
 
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
-    step(Step::SyncDirectory, path)?;
+    step(DiskStep::SyncDirectory, path)?;
     File::open(path)?.sync_all()
 }
 
@@ -117,7 +117,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     let Some(metadata) = existing(path)? else {
         return Ok(());
     };
-    step(Step::Remove, path)?;
+    step(DiskStep::Remove, path)?;
     if !metadata.is_dir() {
         return fs::remove_file(path);
     }

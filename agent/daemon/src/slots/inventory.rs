@@ -58,7 +58,7 @@ pub struct ChunkLocation {
 impl Inventory {
     pub(super) fn new(tree: &Tree, name: Digest, path: PathBuf) -> Self {
         let mut files = Vec::new();
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for entry in tree.entries() {
             let EntryKind::File { chunks, .. } = &entry.kind else { continue };
             let file = u32::try_from(files.len()).expect("BUG: more files in a tree than ENTRIES_MAX");
@@ -66,13 +66,13 @@ impl Inventory {
             let mut offset = 0;
             for chunk in chunks {
                 let digest = Digest(*chunk.digest.as_bytes());
-                places.push(ChunkEntry { digest, bytes: chunk.bytes, file, offset });
+                locations.push(ChunkEntry { digest, bytes: chunk.bytes, file, offset });
                 offset += u64::from(chunk.bytes);
             }
         }
-        places.sort_by_key(|location| location.digest);
-        places.dedup_by_key(|location| location.digest);
-        places.shrink_to_fit();
+        locations.sort_by_key(|location| location.digest);
+        locations.dedup_by_key(|location| location.digest);
+        locations.shrink_to_fit();
         // The index is always on disk by now.
         let built = BuildPeriod::of(&path, &path.with_extension(INDEX_EXTENSION)).ok();
         Self {
@@ -82,7 +82,7 @@ impl Inventory {
             bytes: tree.bytes(),
             since: Instant::now(),
             files,
-            chunks: places,
+            chunks: locations,
             corrupt: Mutex::default(),
             last_scan: Mutex::default(),
         }

@@ -21,13 +21,13 @@ const KEPT: &str = "kept";
 
 /// The links of a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Link {
+pub(super) enum SlotLink {
     Active,
     Previous,
     Anchor,
 }
 
-impl Link {
+impl SlotLink {
     pub(super) const ALL: [Self; 3] = [Self::Active, Self::Previous, Self::Anchor];
 
     fn name(self) -> &'static str {
@@ -115,11 +115,11 @@ impl Layout {
             .expect("BUG: four thousand million leftovers of one slot")
     }
 
-    pub(super) fn link(&self, link: Link) -> PathBuf {
+    pub(super) fn link(&self, link: SlotLink) -> PathBuf {
         self.directory.join(link.name())
     }
 
-    pub(super) fn new_link(&self, link: Link) -> PathBuf {
+    pub(super) fn new_link(&self, link: SlotLink) -> PathBuf {
         self.directory.join(format!("{}{LINK_SUFFIX}", link.name()))
     }
 
@@ -129,7 +129,7 @@ impl Layout {
     }
 
     /// The short name that a link points to; `None` without a link, or if it points elsewhere.
-    pub(super) fn read_link(&self, link: Link) -> Option<String> {
+    pub(super) fn read_link(&self, link: SlotLink) -> Option<String> {
         let target = std::fs::read_link(self.link(link)).ok()?;
         let short = target.strip_prefix(SLOTS).ok()?.to_str()?;
         is_short_name(short).then(|| short.to_owned())

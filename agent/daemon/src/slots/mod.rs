@@ -44,7 +44,7 @@ pub use changes::Changes;
 pub use component::{Component, Slot};
 pub use error::{SlotError, StageError};
 pub use inventory::ChunkLocation;
-pub use staging::{DeltaSource, Source, Staged};
+pub use staging::{DeltaSource, Staged, StagingSource};
 
 /// The slots of all components.
 #[derive(Debug)]

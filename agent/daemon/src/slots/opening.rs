@@ -10,11 +10,11 @@ use groundswell_delta::scan;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 
-use super::component::{Component, Shared, State, read_tree};
+use super::component::{Component, SharedSlots, SlotsState, read_tree};
 use super::disk;
 use super::error::SlotError;
 use super::inventory::Inventory;
-use super::layout::{Layout, Link, SlotsEntry, classify, short_name};
+use super::layout::{Layout, SlotLink, SlotsEntry, classify, short_name};
 use groundswell_release::tree_files::Directory;
 
 /// A listing of the slots directory.
@@ -32,20 +32,21 @@ pub(super) fn open(name: &ComponentName, directory: PathBuf) -> Result<Component
         disk::ensure_directory(path).map_err(SlotError::disk("make", path))?;
     }
     let mut contents = list(&layout).map_err(SlotError::disk("list", &layout.slots))?;
-    contents.leftovers.extend(Link::ALL.map(|link| layout.new_link(link)));
+    contents.leftovers.extend(SlotLink::ALL.map(|link| layout.new_link(link)));
     let orphans = contents.indexes.difference(&contents.slots);
     contents.leftovers.extend(orphans.map(|short| layout.index(short)));
     sweep(&contents.leftovers);
 
-    let linked: BTreeSet<String> = Link::ALL.into_iter().filter_map(|link| layout.read_link(link)).collect();
-    let component = Component(Arc::new(Shared {
+    let linked: BTreeSet<String> =
+        SlotLink::ALL.into_iter().filter_map(|link| layout.read_link(link)).collect();
+    let component = Component(Arc::new(SharedSlots {
         name: name.clone(),
         layout,
         state: Mutex::default(),
         staging: Mutex::default(),
     }));
     let complete = find_complete(&component, &contents.slots, &linked);
-    *component.lock() = State { complete, ..State::default() };
+    *component.lock() = SlotsState { complete, ..SlotsState::default() };
     Ok(component)
 }
 

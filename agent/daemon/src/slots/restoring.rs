@@ -17,7 +17,7 @@ use groundswell_protocol::digest::Digest;
 use super::building::NewFiles;
 use super::changes::Changes;
 use super::component::Component;
-use super::disk::{self, Step, step};
+use super::disk::{self, DiskStep, step};
 use super::error::{SlotError, StageError};
 use super::inventory::Inventory;
 use super::layout::short_name;
@@ -247,7 +247,7 @@ impl Exchange<'_> {
                 if found.is_some() {
                     self.salvaged.salvage(self.slot, Path::new(entry.path.as_str()))?;
                 }
-                step(Step::Link, &destination)?;
+                step(DiskStep::Link, &destination)?;
                 symlink(target, &destination)
             }
         }

@@ -11,7 +11,7 @@ use groundswell_delta::{ReadAt, Scratch, ScratchFile};
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use super::building::BuildCancelled;
-use super::disk::{Step, step};
+use super::disk::{DiskStep, step};
 use super::layout::STAGING_PREFIX;
 
 /// Creates scratch files on the file system of a directory.
@@ -34,7 +34,7 @@ impl ScratchSpace {
 
 impl Scratch for ScratchSpace {
     fn file(&self) -> io::Result<Box<dyn ScratchFile>> {
-        step(Step::Create, &self.directory)?;
+        step(DiskStep::Create, &self.directory)?;
         // NFS, FUSE and overlayfs on older kernels lack `O_TMPFILE`.
         let file = open_tmpfile(&self.directory).or_else(|_| unlinked(&self.directory))?;
         Ok(Box::new(AnonymousFile { file, bytes: 0, cancelled: Arc::clone(&self.cancelled) }))
@@ -108,9 +108,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let by_hand =
             AnonymousFile { file: unlinked(dir.path()).unwrap(), bytes: 0, cancelled: Arc::default() };
-        let made: [Box<dyn ScratchFile>; 2] =
+        let files: [Box<dyn ScratchFile>; 2] =
             [ScratchSpace::in_directory(dir.path()).file().unwrap(), Box::new(by_hand)];
-        for mut file in made {
+        for mut file in files {
             file.write_all(b"on the ").unwrap();
             file.write_all(b"way").unwrap();
             let mut end = [0; 5];

@@ -17,7 +17,7 @@ use super::component::Component;
 use super::disk;
 use super::error::{SlotError, StageError};
 use super::inventory::Inventory;
-use super::layout::{Link, short_name};
+use super::layout::{SlotLink, short_name};
 use super::salvage;
 use super::scratch::ScratchSpace;
 use groundswell_release::tree_files::Directory;
@@ -32,7 +32,7 @@ const BLOCK_BYTES: u64 = 4096;
 
 /// What a version is built from.
 #[derive(Clone, Copy)]
-pub enum Source<'a> {
+pub enum StagingSource<'a> {
     /// A chain of deltas from a local version.
     Deltas {
         /// The base of the first delta.
@@ -78,7 +78,7 @@ impl Component {
         &self,
         tree: &Digest,
         bytes: u64,
-        source: Source<'_>,
+        source: StagingSource<'_>,
         progress: &Progress<'_>,
     ) -> Result<Staged, StageError> {
         let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
@@ -135,7 +135,8 @@ impl Component {
         let layout = &self.0.layout;
         let _ = disk::remove(&layout.staging(short));
         let _ = disk::remove(&layout.staging_index(short));
-        let is_linked = Link::ALL.into_iter().any(|link| layout.read_link(link).as_deref() == Some(short));
+        let is_linked =
+            SlotLink::ALL.into_iter().any(|link| layout.read_link(link).as_deref() == Some(short));
         if !is_linked
             && layout.slot(short).is_dir()
             && let Ok(trash) = self.discard(short)
@@ -149,7 +150,7 @@ impl Component {
         &self,
         tree: &Digest,
         bytes: u64,
-        source: Source<'_>,
+        source: StagingSource<'_>,
         progress: &Progress<'_>,
     ) -> Result<Tree, StageError> {
         let path = self.0.layout.staging(&short_name(tree));
@@ -158,14 +159,14 @@ impl Component {
         disk::ensure_directory(&path).map_err(failed())?;
         let mut files = NewFiles::new(Directory::open(&path).map_err(failed())?, progress);
         let built = match source {
-            Source::Deltas { old, steps, cancelled } => {
+            StagingSource::Deltas { old, steps, cancelled } => {
                 let scratch = ScratchSpace::in_directory(&self.0.layout.slots)
                     .cancelled_by(cancelled.cloned().unwrap_or_default());
                 self.with_slot_pinned(&old, || {
                     self.build_from_deltas(tree, bytes, &old, steps, &scratch, &mut files)
                 })?
             }
-            Source::Chunks { index, blobs } => {
+            StagingSource::Chunks { index, blobs } => {
                 self.build_from_blobs(tree, bytes, index, blobs, &mut files)?
             }
         };

@@ -127,14 +127,14 @@ pub fn describe_health_numbers(numbers: &HealthNumbers) -> String {
     if passed == 0 && failed == 0 && restarts == 0 {
         return String::new();
     }
-    let mut words = format!("{passed} passed, {failed} failed");
+    let mut summary = format!("{passed} passed, {failed} failed");
     if restarts > 0 {
-        words.push_str(&format!(", {restarts} restarts"));
+        summary.push_str(&format!(", {restarts} restarts"));
     }
     if slowest_micros > 0 {
-        words.push_str(&format!(", slowest {}", format_micros(slowest_micros)));
+        summary.push_str(&format!(", slowest {}", format_micros(slowest_micros)));
     }
-    words
+    summary
 }
 
 fn format_micros(micros: u32) -> String {

@@ -5,9 +5,9 @@ use tokio::time::{Duration, Instant};
 
 /// Counts milliseconds since it was started.
 #[derive(Clone, Copy)]
-pub struct Clock(Instant);
+pub struct TransferClock(Instant);
 
-impl Clock {
+impl TransferClock {
     pub fn start() -> Self {
         Self(Instant::now())
     }

@@ -39,7 +39,7 @@ pub(super) enum DiskOutcome {
     HashesRead { peer: NodeId, blob: Digest, page: u16, session: SessionId, hashes: Option<Arc<PieceHashes>> },
 }
 
-pub(super) struct Disk {
+pub(super) struct TransferDisk {
     done: mpsc::UnboundedSender<DiskOutcome>,
     permits: Arc<Semaphore>,
     /// Limits the threads stuck in the kernel, which cannot be cancelled.
@@ -47,7 +47,7 @@ pub(super) struct Disk {
     pending: usize,
 }
 
-impl Disk {
+impl TransferDisk {
     /// The channel is unbounded, but the engine limits jobs to [`JOBS_MAX`].
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<DiskOutcome>) {
         let (done, outcomes) = mpsc::unbounded_channel();

@@ -11,8 +11,8 @@ use groundswell_protocol::transfer::groups::PartialPiece;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::clock::Clock;
-use super::disk::{Disk, DiskOutcome};
+use super::clock::TransferClock;
+use super::disk::{DiskOutcome, TransferDisk};
 use super::fetches::Fetches;
 use super::offences::{BanList, CORRUPTIONS_MAX, Offence, UNASKED_MAX};
 use super::pacing::Pacing;
@@ -24,7 +24,7 @@ use super::sessions::{
 use super::sources::Sources;
 use super::stats::TransferStats;
 use super::stream::{PieceStream, Streams};
-use super::{Caps, Command, TransferEvent, TransferLimits};
+use super::{Caps, TransferCommand, TransferEvent, TransferLimits};
 
 /// Queue size for all streams together: at most 4 MiB of pieces.
 const STREAM_EVENTS_MAX: usize = 64;
@@ -62,9 +62,9 @@ struct AnswerSession {
 
 /// Access to peers, disk and caller, shared by the fetching and serving sides.
 pub(super) struct EngineContext<S> {
-    pub(super) clock: Clock,
+    pub(super) clock: TransferClock,
     pub(super) stats: Arc<TransferStats>,
-    pub(super) disk: Disk,
+    pub(super) disk: TransferDisk,
     pub(super) sources: Sources,
     pub(super) outbox: VecDeque<TransferEvent>,
     bans: BanList,
@@ -105,10 +105,10 @@ impl<S: Streams> Engine<S> {
         streams: S,
         limits: TransferLimits,
         stats: Arc<TransferStats>,
-        clock: Clock,
+        clock: TransferClock,
     ) -> Self {
         let (stream_events, stream_event_queue) = mpsc::channel(STREAM_EVENTS_MAX);
-        let (disk, outcomes) = Disk::new();
+        let (disk, outcomes) = TransferDisk::new();
         let context = EngineContext {
             clock,
             stats,
@@ -144,7 +144,7 @@ impl<S: Streams> Engine<S> {
     /// Runs until every handle is dropped. Streams are then aborted, and running disk jobs finish.
     pub(super) async fn run(
         mut self,
-        mut commands: mpsc::Receiver<Command>,
+        mut commands: mpsc::Receiver<TransferCommand>,
         mut incoming: mpsc::Receiver<(NodeId, PieceStream)>,
         events: mpsc::Sender<TransferEvent>,
     ) {
@@ -203,37 +203,41 @@ impl<S: Streams> Engine<S> {
         deadlines.into_iter().flatten().chain(housekeeping).min().unwrap_or(Time(u64::MAX))
     }
 
-    fn on_command(&mut self, command: Command) {
+    fn on_command(&mut self, command: TransferCommand) {
         match command {
-            Command::Fetch { wants, holders } => self.fetches.want(wants, &holders, &mut self.context),
-            Command::AddHolders { blob, holders } => {
+            TransferCommand::Fetch { wants, holders } => {
+                self.fetches.want(wants, &holders, &mut self.context)
+            }
+            TransferCommand::AddHolders { blob, holders } => {
                 self.fetches.add_holders(blob, &holders, true, &mut self.context);
             }
-            Command::Cancel { blobs } => self.fetches.cancel(&blobs, &mut self.context),
-            Command::Announce { blobs } => {
+            TransferCommand::Cancel { blobs } => self.fetches.cancel(&blobs, &mut self.context),
+            TransferCommand::Announce { blobs } => {
                 self.fetches.end_stored(&blobs, &mut self.context);
                 for blob in blobs {
                     self.serves.announce(blob, &mut self.context, &self.fetches);
                 }
             }
-            Command::SetSite { site } => {
+            TransferCommand::SetSite { site } => {
                 self.serves.set_site(&site);
                 self.fetches.set_site(site);
             }
-            Command::SetCaps { caps } => {
+            TransferCommand::SetCaps { caps } => {
                 self.caps = caps;
                 self.context.limiter.set(caps.download_bytes_per_second);
                 self.fetches.set_download_cap(caps.download_bytes_per_second);
                 self.pace_uploads();
             }
-            Command::SetBackgroundLimit { upload_bytes_per_second } => {
+            TransferCommand::SetBackgroundLimit { upload_bytes_per_second } => {
                 self.background_limit = upload_bytes_per_second;
                 self.pace_uploads();
             }
             // The caller may have stopped waiting for the answer.
-            Command::SetBudget { budget, answer } => drop(answer.send(self.serves.set_budget(&budget))),
-            Command::RestoreBudgets { records } => self.serves.restore_budgets(&records),
-            Command::GetBudgetRecords { answer } => drop(answer.send(self.serves.budget_records())),
+            TransferCommand::SetBudget { budget, answer } => {
+                drop(answer.send(self.serves.set_budget(&budget)))
+            }
+            TransferCommand::RestoreBudgets { records } => self.serves.restore_budgets(&records),
+            TransferCommand::GetBudgetRecords { answer } => drop(answer.send(self.serves.budget_records())),
         }
     }
 

@@ -8,7 +8,7 @@ use super::*;
 
 /// A peer that replies to each ask with the raw bytes from `answer`.
 pub(super) fn hostile_holder(
-    fleet: &Fleet,
+    fleet: &TestFleet,
     number: u8,
     answer: impl Fn(Ask) -> Vec<Vec<u8>> + Clone + Send + 'static,
 ) {
@@ -38,7 +38,7 @@ pub(super) fn framed(answer: &Answer) -> Vec<u8> {
 
 /// Checks that the offence is counted and that the blob still arrives from an honest peer.
 async fn survives(offence: Offence, answer: impl Fn(Ask) -> Vec<Vec<u8>> + Clone + Send + 'static) {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let blob = content(300_000, 1);
     hostile_holder(&fleet, 9, answer);
     let mut receiver = fleet.node(2);
@@ -96,7 +96,7 @@ async fn pieces_that_nobody_asked_for_end_the_stream() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_corrupts_three_blobs_is_banned_and_all_blobs_complete() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let blobs: Vec<Vec<u8>> = (0..5).map(|seed| content(200_000, seed)).collect();
     let known = blobs.clone();
     hostile_holder(&fleet, 9, move |ask| {
@@ -143,7 +143,7 @@ async fn a_peer_that_corrupts_three_blobs_is_banned_and_all_blobs_complete() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_flood_closes_only_the_senders_stream() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let blob = content(4 << 20, 1);
     let publisher = fleet.node(1);
     publisher.store.insert(&blob).unwrap();

@@ -33,10 +33,10 @@ use crate::store::ContentLocator;
 use crate::store::blobs::{BlobStore, StoreError};
 
 pub use offences::{CORRUPTIONS_MAX, Offence, Offences};
-pub use stats::{Counters, Progress};
+pub use stats::{DownloadProgress, TransferCounters};
 pub use stream::{Duplex, PieceStream, Streams};
 
-pub use clock::Clock;
+pub use clock::TransferClock;
 pub use pacing::Pacing;
 
 use engine::Engine;
@@ -134,7 +134,7 @@ pub enum FetchError {
 #[error("the transfer has stopped or its queue is full")]
 pub struct TransferUnavailable;
 
-pub(super) enum Command {
+pub(super) enum TransferCommand {
     Fetch { wants: Vec<Want>, holders: Vec<NodeId> },
     AddHolders { blob: Digest, holders: Vec<NodeId> },
     Cancel { blobs: Vec<Digest> },
@@ -142,14 +142,14 @@ pub(super) enum Command {
     SetCaps { caps: Caps },
     SetBackgroundLimit { upload_bytes_per_second: Option<u64> },
     SetSite { site: Vec<NodeId> },
-    SetBudget { budget: Budget, answer: oneshot::Sender<Result<(), BudgetError>> },
+    SetBudget { budget: UploadBudget, answer: oneshot::Sender<Result<(), BudgetError>> },
     RestoreBudgets { records: Vec<EgressRecord> },
     GetBudgetRecords { answer: oneshot::Sender<Vec<EgressRecord>> },
 }
 
 /// How much may be sent of a release while others can serve it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Budget {
+pub struct UploadBudget {
     /// The digest of the release's rollout.
     pub release: Digest,
     /// The multiple of the payload, in thousandths.
@@ -161,7 +161,7 @@ pub struct Budget {
 /// A handle on the running transfer. It ends when the last clone is dropped.
 #[derive(Clone)]
 pub struct Transfer {
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::Sender<TransferCommand>,
     stats: Arc<TransferStats>,
 }
 
@@ -179,7 +179,7 @@ impl Transfer {
         let (commands, command_queue) = mpsc::channel(COMMANDS_MAX);
         let (events, event_queue) = mpsc::channel(EVENTS_MAX);
         let stats = Arc::new(TransferStats::default());
-        let clock = Clock::start();
+        let clock = TransferClock::start();
         let sources = sources::Sources::new(store, contents);
         let engine = Engine::new(me, sources, streams, limits, stats.clone(), clock);
         tokio::spawn(engine.run(command_queue, incoming, events));
@@ -195,26 +195,26 @@ impl Transfer {
     /// Fetches many blobs, some at a time, over the same streams, in an order that differs from node to
     /// node so that peers soon have different ones to share.
     pub fn fetch_many(&self, wants: Vec<Want>, holders: Vec<NodeId>) -> Result<(), TransferUnavailable> {
-        self.call(Command::Fetch { wants, holders })
+        self.call(TransferCommand::Fetch { wants, holders })
     }
 
     /// Has no effect if the blob is not wanted.
     pub fn add_holders(&self, blob: Digest, holders: Vec<NodeId>) -> Result<(), TransferUnavailable> {
-        self.call(Command::AddHolders { blob, holders })
+        self.call(TransferCommand::AddHolders { blob, holders })
     }
 
     /// Stops fetching `blobs`. Received pieces stay in the store until it is cleaned.
     pub fn cancel(&self, blobs: Vec<Digest>) -> Result<(), TransferUnavailable> {
-        self.call(Command::Cancel { blobs })
+        self.call(TransferCommand::Cancel { blobs })
     }
 
     /// Notifies subscribers of blobs that reached this node other than by a fetch.
     pub fn announce(&self, blobs: Vec<Digest>) -> Result<(), TransferUnavailable> {
-        self.call(Command::Announce { blobs })
+        self.call(TransferCommand::Announce { blobs })
     }
 
     pub fn set_caps(&self, caps: Caps) -> Result<(), TransferUnavailable> {
-        self.call(Command::SetCaps { caps })
+        self.call(TransferCommand::SetCaps { caps })
     }
 
     /// Limits uploads to the bandwidth that other programs leave unused, on top of the caps. `None` lifts the limit.
@@ -222,31 +222,34 @@ impl Transfer {
         &self,
         upload_bytes_per_second: Option<u64>,
     ) -> Result<(), TransferUnavailable> {
-        self.call(Command::SetBackgroundLimit { upload_bytes_per_second })
+        self.call(TransferCommand::SetBackgroundLimit { upload_bytes_per_second })
     }
 
     /// Sets the other live members of this node's site, so that each piece enters it once. Applies to downloads started
     /// from now on.
     pub fn set_site(&self, site: Vec<NodeId>) -> Result<(), TransferUnavailable> {
-        self.call(Command::SetSite { site })
+        self.call(TransferCommand::SetSite { site })
     }
 
     /// Sets or changes a release's budget. On either error nothing is changed.
-    pub async fn set_budget(&self, budget: Budget) -> Result<Result<(), BudgetError>, TransferUnavailable> {
+    pub async fn set_budget(
+        &self,
+        budget: UploadBudget,
+    ) -> Result<Result<(), BudgetError>, TransferUnavailable> {
         let (answer, answered) = oneshot::channel();
-        self.call(Command::SetBudget { budget, answer })?;
+        self.call(TransferCommand::SetBudget { budget, answer })?;
         answered.await.map_err(|_| TransferUnavailable)
     }
 
     /// Restores the budgets of an earlier run.
     pub fn restore_budgets(&self, records: Vec<EgressRecord>) -> Result<(), TransferUnavailable> {
-        self.call(Command::RestoreBudgets { records })
+        self.call(TransferCommand::RestoreBudgets { records })
     }
 
     /// The budgets and their accounts, for persisting across restarts.
     pub async fn budget_records(&self) -> Result<Vec<EgressRecord>, TransferUnavailable> {
         let (answer, answered) = oneshot::channel();
-        self.call(Command::GetBudgetRecords { answer })?;
+        self.call(TransferCommand::GetBudgetRecords { answer })?;
         answered.await.map_err(|_| TransferUnavailable)
     }
 
@@ -259,12 +262,12 @@ impl Transfer {
         self.stats.budgets()
     }
 
-    pub fn progress(&self) -> Vec<Progress> {
+    pub fn progress(&self) -> Vec<DownloadProgress> {
         self.stats.progress()
     }
 
     /// Totals since the start.
-    pub fn counters(&self) -> Counters {
+    pub fn counters(&self) -> TransferCounters {
         self.stats.counters()
     }
 
@@ -273,7 +276,7 @@ impl Transfer {
         self.stats.offences()
     }
 
-    fn call(&self, command: Command) -> Result<(), TransferUnavailable> {
+    fn call(&self, command: TransferCommand) -> Result<(), TransferUnavailable> {
         self.commands.try_send(command).map_err(|_| TransferUnavailable)
     }
 }

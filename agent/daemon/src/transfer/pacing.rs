@@ -12,17 +12,17 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
 use super::Caps;
-use super::clock::Clock;
+use super::clock::TransferClock;
 use super::stream::{flush, with_write_timeout, write_message};
 
 /// Shared by all streams.
 #[derive(Clone)]
 pub struct Pacing {
-    shared: Arc<Mutex<Shared>>,
-    clock: Clock,
+    shared: Arc<Mutex<SharedPace>>,
+    clock: TransferClock,
 }
 
-struct Shared {
+struct SharedPace {
     all: Pace,
     per_link: Option<u64>,
 }
@@ -34,9 +34,9 @@ pub struct LinkPacing {
 }
 
 impl Pacing {
-    pub fn new(caps: &Caps, clock: Clock) -> Self {
+    pub fn new(caps: &Caps, clock: TransferClock) -> Self {
         let all = Pace::new(caps.upload_bytes_per_second, clock.now());
-        let shared = Shared { all, per_link: caps.link_upload_bytes_per_second };
+        let shared = SharedPace { all, per_link: caps.link_upload_bytes_per_second };
         Self { shared: Arc::new(Mutex::new(shared)), clock }
     }
 
@@ -52,7 +52,7 @@ impl Pacing {
         LinkPacing { pacing: self.clone(), link: Pace::new(per_link, self.clock.now()) }
     }
 
-    fn shared(&self) -> MutexGuard<'_, Shared> {
+    fn shared(&self) -> MutexGuard<'_, SharedPace> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -120,7 +120,7 @@ mod tests {
 
     /// Sends `messages` on each of `links` streams at once. Returns the time (ms) and size of each stream's reads.
     async fn send(caps: Caps, links: usize, messages: usize, bytes: usize) -> Vec<Vec<(u64, usize)>> {
-        let clock = Clock::start();
+        let clock = TransferClock::start();
         let pacing = Pacing::new(&caps, clock);
         let mut readers = Vec::new();
         for _ in 0..links {

@@ -6,7 +6,7 @@ use super::hostile::{framed, hostile_holder};
 use super::*;
 
 /// A peer that advertises all of `content` but sends only the first `groups` groups of each piece, altered by `change`.
-fn partial_holder(fleet: &Fleet, number: u8, content: Vec<u8>, groups: u8, change: fn(&mut Vec<u8>)) {
+fn partial_holder(fleet: &TestFleet, number: u8, content: Vec<u8>, groups: u8, change: fn(&mut Vec<u8>)) {
     let hashes = PieceHashes::of(&content).unwrap();
     hostile_holder(fleet, number, move |ask| match ask {
         Ask::Subscribe { blob } => {
@@ -32,7 +32,7 @@ fn partial_holder(fleet: &Fleet, number: u8, content: Vec<u8>, groups: u8, chang
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_are_relayed_before_the_piece_is_complete_without_duplicates() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let content = content(2 * PIECE_BYTES as usize, 1);
     partial_holder(&fleet, 9, content.clone(), 3, |_| ());
     let (mut first, mut second) = (fleet.node(1), fleet.node(2));
@@ -55,7 +55,7 @@ async fn groups_are_relayed_before_the_piece_is_complete_without_duplicates() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_sender_of_a_corrupt_group_is_blamed() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let content = content(3 * PIECE_BYTES as usize, 2);
     partial_holder(&fleet, 8, content.clone(), 4, |group| group[7] ^= 1);
     partial_holder(&fleet, 9, content.clone(), 2, |_| ());

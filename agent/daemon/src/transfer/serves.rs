@@ -14,7 +14,7 @@ use groundswell_protocol::transfer::upload::{HolderRole, Serve, Upload};
 use groundswell_protocol::transfer::wire::{Answer, Ask, Have};
 use groundswell_protocol::transfer::{PIECE_BYTES, PieceHashes, PieceSet, TokenBucket, piece_count};
 
-use super::Budget;
+use super::UploadBudget;
 use super::disk::DiskOutcome;
 use super::engine::EngineContext;
 use super::fetches::{Fetches, empty_piece_set};
@@ -60,7 +60,7 @@ impl Serves {
         self.serving.upload.set_rate(now, bytes_per_second);
     }
 
-    pub(super) fn set_budget(&mut self, budget: &Budget) -> Result<(), BudgetError> {
+    pub(super) fn set_budget(&mut self, budget: &UploadBudget) -> Result<(), BudgetError> {
         self.budgets_dirty = true;
         self.serving.upload.egress.set(budget.release, budget.permille, &budget.blobs)
     }

@@ -14,7 +14,7 @@ use tokio::io::{BufReader, BufWriter};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Duration, Instant};
 
-use super::clock::Clock;
+use super::clock::TransferClock;
 use super::offences::Offence;
 use super::pacing::LinkPacing;
 use super::stream::{PieceStream, flush, offence_of, read_message, write_message};
@@ -80,11 +80,11 @@ pub(super) struct Outgoing {
 #[derive(Clone)]
 pub(super) struct DownloadLimiter {
     bucket: Arc<Mutex<Option<TokenBucket>>>,
-    clock: Clock,
+    clock: TransferClock,
 }
 
 impl DownloadLimiter {
-    pub(super) fn new(bytes_per_second: Option<u64>, clock: Clock) -> Self {
+    pub(super) fn new(bytes_per_second: Option<u64>, clock: TransferClock) -> Self {
         let bucket = bytes_per_second.map(|rate| TokenBucket::new(rate, clock.now()));
         Self { bucket: Arc::new(Mutex::new(bucket)), clock }
     }

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hundreds_of_small_blobs_share_one_round_trip() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let mut incoming = fleet.net.join(id(9));
     let receiver = fleet.node(2);
     let wants = (0..1_000).map(|seed| want(&content(2_000, seed))).collect();
@@ -22,7 +22,7 @@ async fn hundreds_of_small_blobs_share_one_round_trip() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_blob_published_during_its_own_fetch_is_served() {
-    let (fleet, blob) = (Fleet::new(), content(2_000, 1));
+    let (fleet, blob) = (TestFleet::new(), content(2_000, 1));
     let (publisher, mut receiver) = (fleet.node(1), fleet.node(2));
     publisher.transfer.fetch(want(&blob), vec![receiver.id]).unwrap();
     receiver.transfer.fetch(want(&blob), vec![publisher.id]).unwrap();

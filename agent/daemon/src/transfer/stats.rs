@@ -11,7 +11,7 @@ use super::offences::{Offence, Offences};
 
 /// Progress of one blob's download.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct DownloadProgress {
     pub blob: Digest,
     pub bytes: u64,
     /// Received and verified.
@@ -22,7 +22,7 @@ pub struct Progress {
 
 /// Payload bytes and events since the transfer started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counters {
+pub struct TransferCounters {
     /// Payload handed to the network.
     pub uploaded_bytes: u64,
     /// Payload received, useful or not.
@@ -40,9 +40,9 @@ pub(super) struct TransferStats(Mutex<StatsInner>);
 
 #[derive(Default)]
 struct StatsInner {
-    progress: BTreeMap<Digest, Progress>,
+    progress: BTreeMap<Digest, DownloadProgress>,
     shortages: BTreeMap<Digest, Shortage>,
-    counters: Counters,
+    counters: TransferCounters,
     offences: Offences,
     budgets: Vec<EgressReport>,
 }
@@ -52,7 +52,7 @@ impl TransferStats {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn progress(&self) -> Vec<Progress> {
+    pub(super) fn progress(&self) -> Vec<DownloadProgress> {
         self.lock().progress.values().cloned().collect()
     }
 
@@ -64,7 +64,7 @@ impl TransferStats {
         self.lock().offences.count(offence);
     }
 
-    pub(super) fn counters(&self) -> Counters {
+    pub(super) fn counters(&self) -> TransferCounters {
         self.lock().counters
     }
 
@@ -88,7 +88,7 @@ impl TransferStats {
         self.lock().budgets = budgets;
     }
 
-    pub(super) fn set_progress(&self, progress: Progress) {
+    pub(super) fn set_progress(&self, progress: DownloadProgress) {
         self.lock().progress.insert(progress.blob, progress);
     }
 

@@ -50,8 +50,8 @@ pub(super) async fn read_message<M: Message>(
         return Err(io::Error::new(io::ErrorKind::InvalidData, WireError::Length(length)));
     }
     let mut bytes = vec![0; length];
-    let patience = read_timeout(length);
-    let read = tokio::time::timeout(patience, async {
+    let time_limit = read_timeout(length);
+    let read = tokio::time::timeout(time_limit, async {
         let mut rest = bytes.as_mut_slice();
         while !rest.is_empty() {
             let read = from.read(rest).await?;

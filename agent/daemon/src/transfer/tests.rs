@@ -85,13 +85,13 @@ struct Node {
     events: mpsc::Receiver<TransferEvent>,
 }
 
-struct Fleet {
+struct TestFleet {
     net: Net,
     folders: TempDir,
     limits: TransferLimits,
 }
 
-impl Fleet {
+impl TestFleet {
     fn new() -> Self {
         let limits = TransferLimits::default();
         Self { net: Net::default(), folders: TempDir::new().unwrap(), limits }
@@ -142,7 +142,7 @@ impl Node {
 
 /// A peer that advertises the first `held` pieces and serves them through `pieces`. `None` from it closes the stream.
 fn fake_holder(
-    fleet: &Fleet,
+    fleet: &TestFleet,
     number: u8,
     content: Vec<u8>,
     held: u32,
@@ -188,7 +188,7 @@ fn fake_holder(
 }
 
 async fn publish_to_eleven(bytes: usize, permille_max: u64) {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let publisher = fleet.node(1);
     let blob = content(bytes, 1);
     publisher.store.insert(&blob).unwrap();
@@ -222,16 +222,16 @@ async fn eleven_receivers_cost_the_publisher_at_most_a_copy_each_of_a_small_blob
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_budget_is_enforced_reported_and_survives_a_restart() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let publisher = fleet.node(1);
     let blob = content(4 << 20, 1);
     publisher.store.insert(&blob).unwrap();
-    let budget = Budget {
+    let budget = UploadBudget {
         release: Digest([5; 32]),
         permille: 1_050,
         blobs: vec![(want(&blob).blob, blob.len() as u64)],
     };
-    let too_little = Budget { permille: 999, ..budget.clone() };
+    let too_little = UploadBudget { permille: 999, ..budget.clone() };
     assert!(publisher.transfer.set_budget(too_little).await.unwrap().is_err());
     publisher.transfer.set_budget(budget).await.unwrap().unwrap();
     let mut receivers: Vec<Node> = (2..=9).map(|number| fleet.node(number)).collect();
@@ -276,7 +276,7 @@ async fn a_budget_is_enforced_reported_and_survives_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_sites_take_about_one_copy_each_and_account_for_it() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let publisher = fleet.node(1);
     let blob = content(2 << 20, 1);
     publisher.store.insert(&blob).unwrap();
@@ -293,7 +293,7 @@ async fn two_sites_take_about_one_copy_each_and_account_for_it() {
     }
     for site in &sites {
         let of_site = receivers.iter().filter(|receiver| site.contains(&receiver.id));
-        let counters: Vec<Counters> = of_site.map(|receiver| receiver.transfer.counters()).collect();
+        let counters: Vec<TransferCounters> = of_site.map(|receiver| receiver.transfer.counters()).collect();
         let outside: u64 = counters.iter().map(|c| c.downloaded_bytes - c.site_bytes).sum();
         let permille = outside * 1000 / blob.len() as u64;
         println!("a site of 4 took in {permille} permille");
@@ -303,7 +303,7 @@ async fn two_sites_take_about_one_copy_each_and_account_for_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unavailable_pieces_are_reported_and_do_not_block_other_blobs() {
-    let mut fleet = Fleet::new();
+    let mut fleet = TestFleet::new();
     fleet.limits.shortage_grace_ms = 0;
     fleet.limits.fetches_at_once = 1;
     let (scarce, plenty) = (content(1 << 20, 1), content(300_000, 2));
@@ -329,7 +329,7 @@ async fn unavailable_pieces_are_reported_and_do_not_block_other_blobs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_chunks_travel_together() {
-    let mut fleet = Fleet::new();
+    let mut fleet = TestFleet::new();
     // With an unlimited uplink the publisher would serve everyone directly.
     fleet.limits.caps.upload_bytes_per_second = Some(15_000_000);
     let publisher = fleet.node(1);
@@ -356,7 +356,7 @@ async fn many_chunks_travel_together() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_peer_is_reported_and_the_blob_completes() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let blob = content(2 << 20, 1);
     fake_holder(&fleet, 9, blob.clone(), u32::MAX, |_, mut data| {
         data[17] ^= 1;
@@ -376,7 +376,7 @@ async fn a_corrupt_peer_is_reported_and_the_blob_completes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_that_break_off_or_die_midway_only_cost_time() {
-    let mut fleet = Fleet::new();
+    let mut fleet = TestFleet::new();
     fleet.limits.caps.upload_bytes_per_second = Some(4 << 20);
     let blob = content(4 << 20, 1);
     fake_holder(&fleet, 9, blob.clone(), u32::MAX, |piece, data| (piece % 3 != 0).then_some(data));
@@ -398,7 +398,7 @@ async fn peers_that_break_off_or_die_midway_only_cost_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_resumes_where_a_killed_run_stopped() {
-    let mut fleet = Fleet::new();
+    let mut fleet = TestFleet::new();
     let blob = content(4 << 20, 1);
     let publisher = fleet.node(1);
     publisher.store.insert(&blob).unwrap();
@@ -423,7 +423,7 @@ async fn a_fetch_resumes_where_a_killed_run_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upload_download_and_background_limits_are_enforced() {
     for held_by in ["upload", "download", "others"] {
-        let mut fleet = Fleet::new();
+        let mut fleet = TestFleet::new();
         let cap = Some(1 << 20);
         // The background limit is below the cap, and the lower one applies.
         fleet.limits.caps.upload_bytes_per_second = match held_by {
@@ -450,7 +450,7 @@ async fn upload_download_and_background_limits_are_enforced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_store_is_reported_and_other_blobs_continue() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let (large, small) = (content(300_000, 1), content(30_000, 2));
     let publisher = fleet.node(1);
     publisher.store.insert(&large).unwrap();
@@ -471,7 +471,7 @@ async fn a_full_store_is_reported_and_other_blobs_continue() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_waits_for_a_holder_until_it_is_cancelled() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let (blob, never) = (content(200_000, 1), content(10, 2));
     let mut receiver = fleet.node(2);
     receiver.transfer.fetch(want(&blob), vec![id(1)]).unwrap();
@@ -491,13 +491,13 @@ async fn a_fetch_waits_for_a_holder_until_it_is_cancelled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chunk_in_a_slot_is_served_only_while_unmodified() {
-    struct Slot(BTreeMap<Digest, ContentLocation>);
-    impl ContentLocator for Slot {
+    struct SlotLocator(BTreeMap<Digest, ContentLocation>);
+    impl ContentLocator for SlotLocator {
         fn locate(&self, digest: &Digest) -> Option<ContentLocation> {
             self.0.get(digest).cloned()
         }
     }
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let file = content(900_000, 1);
     let path = fleet.folders.path().join("binary");
     std::fs::write(&path, &file).unwrap();
@@ -505,7 +505,7 @@ async fn a_chunk_in_a_slot_is_served_only_while_unmodified() {
     let spoilt = &content(900, 3)[..];
     let located =
         |offset: u64, bytes: usize| ContentLocation { path: path.clone(), offset, bytes: bytes as u64 };
-    let slot = Slot(BTreeMap::from([
+    let slot = SlotLocator(BTreeMap::from([
         (Digest::of(chunks[0]), located(1000, chunks[0].len())),
         (Digest::of(chunks[1]), located(200_000, chunks[1].len())),
         (Digest::of(spoilt), located(5, 900)),
@@ -529,7 +529,7 @@ async fn a_file_replaced_by_a_pipe_does_not_block_serving() {
             Some(ContentLocation { path: self.0.clone(), offset: 0, bytes: 1000 })
         }
     }
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let path = fleet.folders.path().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
     let holder = fleet.node_with(1, 1 << 20, vec![Arc::new(Pipe(path))]);
@@ -545,7 +545,7 @@ async fn a_file_replaced_by_a_pipe_does_not_block_serving() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_on_a_stream_ends_that_stream_alone() {
-    let fleet = Fleet::new();
+    let fleet = TestFleet::new();
     let blob = content(100_000, 1);
     let publisher = fleet.node(1);
     publisher.store.insert(&blob).unwrap();

@@ -5,7 +5,7 @@ use std::io;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use groundswell_agent::transfer::{Caps, Clock, Pacing};
+use groundswell_agent::transfer::{Caps, Pacing, TransferClock};
 
 /// Streams that share the cap.
 const STREAMS: usize = 4;
@@ -38,7 +38,7 @@ impl CapAccuracy {
 
 /// Sends on four in-memory streams under one cap for six seconds.
 pub async fn measure_cap_accuracy(bytes_per_second: u64) -> io::Result<CapAccuracy> {
-    let clock = Clock::start();
+    let clock = TransferClock::start();
     let caps = Caps {
         upload_bytes_per_second: Some(bytes_per_second),
         download_bytes_per_second: None,

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use super::{ContenderResult, Run};
+use super::{BenchRun, ContenderResult};
 
 const WIDTH: f64 = 960.0;
 const LEFT: f64 = 56.0;
@@ -18,7 +18,7 @@ const STYLE: &str = "text{font:13px sans-serif;fill:#333}.t{font-weight:bold}.f{
 /// Draws each contender's median run, with cases stacked vertically.
 #[must_use]
 pub fn draw(all: &[ContenderResult]) -> String {
-    let drawn: Vec<(&ContenderResult, &Run)> =
+    let drawn: Vec<(&ContenderResult, &BenchRun)> =
         all.iter().filter_map(|measured| Some((measured, median_run(&measured.runs)?))).collect();
     let mut svg = String::new();
     let height = PANEL * drawn.len() as f64 + 20.0;
@@ -36,13 +36,13 @@ pub fn draw(all: &[ContenderResult]) -> String {
     svg
 }
 
-fn median_run(runs: &[Run]) -> Option<&Run> {
-    let mut sorted: Vec<&Run> = runs.iter().collect();
+fn median_run(runs: &[BenchRun]) -> Option<&BenchRun> {
+    let mut sorted: Vec<&BenchRun> = runs.iter().collect();
     sorted.sort_by(|one, other| one.seconds.total_cmp(&other.seconds));
     sorted.get(sorted.len() / 2).copied()
 }
 
-fn draw_panel(svg: &mut String, top: f64, measured: &ContenderResult, run: &Run, span: f64) {
+fn draw_panel(svg: &mut String, top: f64, measured: &ContenderResult, run: &BenchRun, span: f64) {
     let x = |seconds: f64| LEFT + seconds / span * (WIDTH - LEFT - RIGHT);
     let bottom = top + 12.0 + PLOT;
     let ratio = measured
@@ -58,10 +58,10 @@ fn draw_panel(svg: &mut String, top: f64, measured: &ContenderResult, run: &Run,
     );
     let _ =
         writeln!(svg, "<path class='a' fill='none' d='M{LEFT} {}V{bottom}H{}'/>", top + 12.0, WIDTH - RIGHT);
-    for (share, words) in [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")] {
+    for (share, label) in [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")] {
         let _ = writeln!(
             svg,
-            "<text class='f' x='{}' y='{:.0}' text-anchor='end'>{words}</text>",
+            "<text class='f' x='{}' y='{:.0}' text-anchor='end'>{label}</text>",
             LEFT - 6.0,
             bottom - share * PLOT + 4.0
         );
@@ -107,11 +107,11 @@ fn draw_panel(svg: &mut String, top: f64, measured: &ContenderResult, run: &Run,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::{Contender, Sample};
+    use crate::bench::{Contender, ProgressSample};
 
     #[test]
     fn chart_has_one_curve_per_receiver() {
-        let run = Run {
+        let run = BenchRun {
             seconds: 2.0,
             node_seconds: vec![1.5, 2.0],
             publisher_payload_bytes: None,
@@ -122,7 +122,7 @@ mod tests {
             machine_busy: None,
             samples: [(0.5, vec![10, 20]), (1.7, vec![100, 90])]
                 .into_iter()
-                .map(|(seconds, held)| Sample { seconds, held, sent: vec![0; 3] })
+                .map(|(seconds, held)| ProgressSample { seconds, held, sent: vec![0; 3] })
                 .collect(),
         };
         let case = "2x100B".parse().unwrap();

@@ -39,7 +39,7 @@ pub use case::{CAP, Case, size};
 pub use chart::draw;
 pub use contender::Contender;
 pub use node::run as run_node;
-pub use runner::{Run, Sample};
+pub use runner::{BenchRun, ProgressSample};
 pub use scale::{Cost, Workload, measure_cost};
 
 use contender::RunPaths;
@@ -78,7 +78,7 @@ pub struct ContenderResult {
     /// The size of the blob.
     pub bytes: u64,
     /// Successful runs, in order.
-    pub runs: Vec<Run>,
+    pub runs: Vec<BenchRun>,
     /// Error messages of failed runs.
     pub failures: Vec<String>,
 }
@@ -126,7 +126,7 @@ impl ContenderResult {
     /// Mean uplink utilisation of the nodes; the median over all runs.
     #[must_use]
     pub fn uplinks_used(&self) -> Option<f64> {
-        let mean = |run: &Run| {
+        let mean = |run: &BenchRun| {
             let used = run.uplinks_used(&self.case);
             let nodes = u32::try_from(used.len()).ok().filter(|nodes| *nodes > 0)?;
             Some(used.iter().sum::<f64>() / f64::from(nodes))

@@ -23,7 +23,7 @@ const TIMEOUT_FACTOR: f64 = 12.0;
 
 /// The measurements of one run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Run {
+pub struct BenchRun {
     /// Until the last healthy receiver had the complete blob.
     pub seconds: f64,
     /// Completion time of each healthy receiver.
@@ -40,12 +40,12 @@ pub struct Run {
     pub dropped_packets: u64,
     /// CPU utilisation of the machine during the run, from 0 to 1. Includes unrelated processes.
     pub machine_busy: Option<f64>,
-    pub samples: Vec<Sample>,
+    pub samples: Vec<ProgressSample>,
 }
 
 /// Progress at one point in time.
 #[derive(Clone, Debug, Serialize)]
-pub struct Sample {
+pub struct ProgressSample {
     /// Since the start of the run.
     pub seconds: f64,
     /// Bytes on the disk of each receiver.
@@ -54,7 +54,7 @@ pub struct Sample {
     pub sent: Vec<u64>,
 }
 
-impl Run {
+impl BenchRun {
     /// Uplink utilisation of each capped node over the run, publisher first.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "only displayed")]
@@ -78,14 +78,14 @@ pub(super) struct Runner<'a> {
 
 impl Runner<'_> {
     /// Removes its files even on failure.
-    pub(super) fn run(&self) -> Result<Run, String> {
+    pub(super) fn run(&self) -> Result<BenchRun, String> {
         let _ = fs::remove_dir_all(self.paths.work);
         let outcome = self.run_once();
         let _ = fs::remove_dir_all(self.paths.work);
         outcome
     }
 
-    fn run_once(&self) -> Result<Run, String> {
+    fn run_once(&self) -> Result<BenchRun, String> {
         let nodes = self.case.receivers + 1;
         self.paths.prepare(self.contender, nodes)?;
         let network = Network::build(self.case)?;
@@ -174,7 +174,7 @@ impl Runner<'_> {
         lines: &Receiver<OutputLine>,
         running: &mut Vec<NodeProcess>,
         began: u128,
-    ) -> Result<Run, String> {
+    ) -> Result<BenchRun, String> {
         let bound = self.case.bound_seconds().unwrap_or(1.0);
         let started = Instant::now();
         let deadline = started + STEP_TIMEOUT + Duration::from_secs_f64(bound * TIMEOUT_FACTOR);
@@ -219,7 +219,7 @@ impl Runner<'_> {
         let node_seconds: Vec<f64> =
             stored[1..=self.case.healthy_receivers()].iter().copied().flatten().collect();
         let seconds = node_seconds.iter().copied().fold(0.0, f64::max);
-        Ok(Run {
+        Ok(BenchRun {
             seconds,
             node_seconds,
             publisher_payload_bytes: None,
@@ -232,7 +232,7 @@ impl Runner<'_> {
         })
     }
 
-    fn sample(&self, started: Instant, running: &[NodeProcess]) -> Sample {
+    fn sample(&self, started: Instant, running: &[NodeProcess]) -> ProgressSample {
         let held = |number| allocated_bytes(&self.paths.directory(number)).min(self.case.bytes);
         let mut sent = vec![0; self.case.receivers + 1];
         for node in running {
@@ -241,10 +241,10 @@ impl Runner<'_> {
             }
         }
         let seconds = started.elapsed().as_secs_f64();
-        Sample { seconds, held: (1..=self.case.receivers).map(held).collect(), sent }
+        ProgressSample { seconds, held: (1..=self.case.receivers).map(held).collect(), sent }
     }
 
-    fn collect_byte_counts(&self, lines: &Receiver<OutputLine>, run: &mut Run, nodes: usize) {
+    fn collect_byte_counts(&self, lines: &Receiver<OutputLine>, run: &mut BenchRun, nodes: usize) {
         let (mut reports, mut downloaded) = (0, 0_u64);
         let deadline = Instant::now() + STEP_TIMEOUT;
         while reports < nodes && Instant::now() < deadline {

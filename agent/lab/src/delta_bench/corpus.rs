@@ -13,13 +13,13 @@ const CORPUS: &str = include_str!("corpus.toml");
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Corpus {
-    pair: Vec<Pair>,
+    pair: Vec<ReleasePair>,
 }
 
 /// Two successive releases.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Pair {
+pub(super) struct ReleasePair {
     pub(super) name: String,
     pub(super) kind: FileKind,
     /// Human-readable description.
@@ -86,12 +86,12 @@ pub(super) struct CorpusFile {
     pub(super) bytes: u64,
     pub(super) sha256: String,
     /// Where to download it, or why that is impossible.
-    pub(super) origin: Result<Origin, String>,
+    pub(super) origin: Result<PackageFile, String>,
 }
 
 /// A file in a package.
 #[derive(Clone, Debug)]
-pub(super) struct Origin {
+pub(super) struct PackageFile {
     pub(super) client: PackageClient,
     pub(super) package: String,
     pub(super) version: String,
@@ -100,7 +100,7 @@ pub(super) struct Origin {
     pub(super) inside: PathBuf,
 }
 
-impl Pair {
+impl ReleasePair {
     /// The old and the new file.
     pub(super) fn files(&self) -> [CorpusFile; 2] {
         [("old", &self.old), ("new", &self.new)].map(|(end, side)| CorpusFile {
@@ -111,12 +111,12 @@ impl Pair {
         })
     }
 
-    fn origin(&self, side: &PairSide) -> Result<Origin, String> {
+    fn origin(&self, side: &PairSide) -> Result<PackageFile, String> {
         if let Some(why) = &self.not_fetched {
             return Err(why.clone());
         }
         let lacks = |what: &str| format!("BUG: the corpus entry has no {what}");
-        Ok(Origin {
+        Ok(PackageFile {
             client: self.client.ok_or_else(|| lacks("client"))?,
             package: side.package.as_ref().or(self.package.as_ref()).ok_or_else(|| lacks("package"))?.clone(),
             version: side.version.clone(),
@@ -127,7 +127,7 @@ impl Pair {
 }
 
 /// The pairs named in `only`, or all if it is empty. An unknown name is an error.
-pub(super) fn pairs(only: &[String]) -> Result<Vec<Pair>, Problem> {
+pub(super) fn pairs(only: &[String]) -> Result<Vec<ReleasePair>, Problem> {
     let corpus: Corpus = toml::from_str(CORPUS).expect("BUG: corpus.toml is malformed");
     let names: Vec<&str> = corpus.pair.iter().map(|pair| pair.name.as_str()).collect();
     if let Some(unknown) = only.iter().find(|name| !names.contains(&name.as_str())) {
@@ -138,7 +138,7 @@ pub(super) fn pairs(only: &[String]) -> Result<Vec<Pair>, Problem> {
         let what = "cannot choose from the corpus";
         return Err(Problem::usage(what, format!("there is no pair {unknown:?} in it"), todo));
     }
-    let chosen = |pair: &Pair| only.is_empty() || only.contains(&pair.name);
+    let chosen = |pair: &ReleasePair| only.is_empty() || only.contains(&pair.name);
     Ok(corpus.pair.into_iter().filter(chosen).collect())
 }
 

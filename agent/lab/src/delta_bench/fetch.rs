@@ -11,7 +11,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-use super::corpus::{CorpusFile, Extraction, Origin, PackageClient};
+use super::corpus::{CorpusFile, Extraction, PackageClient, PackageFile};
 use super::process::{find_program, run};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -83,8 +83,8 @@ fn matches_size_and_digest(path: &Path, wanted: &CorpusFile) -> Result<bool, Str
 }
 
 /// Downloads a package into `directory`, which must be empty.
-fn download(directory: &Path, origin: &Origin) -> Result<PathBuf, String> {
-    let Origin { client, package, version, .. } = origin;
+fn download(directory: &Path, origin: &PackageFile) -> Result<PathBuf, String> {
+    let PackageFile { client, package, version, .. } = origin;
     let mut command = match client {
         PackageClient::Pip | PackageClient::PipSource => program(&["pip", "pip3"])?,
         PackageClient::Npm => program(&["npm"])?,
@@ -123,7 +123,7 @@ fn program(names: &[&str]) -> Result<Command, String> {
     found.map(Command::new).ok_or_else(|| format!("{} is not installed", names.join(" or ")))
 }
 
-fn extract(work: &TempDir, package: &Path, origin: &Origin) -> Result<PathBuf, String> {
+fn extract(work: &TempDir, package: &Path, origin: &PackageFile) -> Result<PathBuf, String> {
     let extracted = work.path().join("taken");
     match origin.extraction {
         Extraction::Whole => Ok(package.to_owned()),

@@ -63,7 +63,7 @@ fn measure_once(
     settings: RunSettings,
 ) -> Result<Measurement, String> {
     remove_if_exists(files.delta)?;
-    let made = run_one(&programs.maker, diff_args, settings.timeout)?;
+    let diff_run = run_one(&programs.maker, diff_args, settings.timeout)?;
     let bytes = fs::metadata(files.delta).map_err(|error| format!("it wrote no delta: {error}"))?.len();
     let mut applied: Option<Usage> = None;
     for _ in 0..settings.runs.max(1) {
@@ -83,8 +83,8 @@ fn measure_once(
     }
     Ok(Measurement {
         bytes,
-        make_seconds: made.cpu.as_secs_f64(),
-        make_memory_bytes: made.memory_bytes,
+        make_seconds: diff_run.cpu.as_secs_f64(),
+        make_memory_bytes: diff_run.memory_bytes,
         apply_seconds: applied.cpu.as_secs_f64(),
         apply_memory_bytes: applied.memory_bytes,
     })

@@ -32,7 +32,7 @@ pub use kind::FileKind;
 pub use measure::Measurement;
 pub use tools::Tool;
 
-use corpus::Pair;
+use corpus::ReleasePair;
 use groundswell_release::problem::Problem;
 use measure::{RunSettings, measure};
 use tools::{Files, Programs};
@@ -192,7 +192,7 @@ fn pair_from_paths(old: &Path, new: &Path) -> Result<FilePair, Problem> {
     Ok(FilePair { name, what: None, kind, old: old.to_owned(), new: new.to_owned() })
 }
 
-fn fetch_pair(cache: &Path, pair: &Pair, progress: &dyn Fn(&str)) -> Result<FilePair, SkippedPair> {
+fn fetch_pair(cache: &Path, pair: &ReleasePair, progress: &dyn Fn(&str)) -> Result<FilePair, SkippedPair> {
     let skipped = |why| SkippedPair { name: pair.name.clone(), why };
     let [old, new] = pair.files();
     Ok(FilePair {

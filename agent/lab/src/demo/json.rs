@@ -7,7 +7,7 @@ use super::timeline::Wave;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
+pub(super) enum ReleaseOutcome {
     /// It runs on every node.
     Completed,
     /// It was stopped, and runs on none.
@@ -18,7 +18,7 @@ pub(super) enum Outcome {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct ReleaseReport {
     pub(super) version: String,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: ReleaseOutcome,
     pub(super) waves: Vec<Wave>,
     /// From publishing to the last node's confirmation.
     pub(super) seconds: Option<f64>,
@@ -48,7 +48,7 @@ pub(super) struct ReleaseReport {
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Report {
+pub(super) struct DemoReport {
     pub(super) nodes: usize,
     /// The installation of the first version.
     pub(super) installed: Option<ReleaseReport>,

@@ -45,10 +45,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::json::{Outcome, Report};
+use self::json::{DemoReport, ReleaseOutcome};
 use self::narrator::Narrator;
 use self::promises::{RunConditions, evaluate};
-use self::scenario::Scenario;
+use self::scenario::DemoScenario;
 use self::testbed::{Testbed, prepare_releases};
 use groundswell_release::problem::Problem;
 
@@ -160,7 +160,7 @@ async fn set_up_and_run(
     options: &DemoOptions,
     narrator: &mut Narrator,
     testbed: &mut Option<Testbed>,
-) -> Result<Report, Problem> {
+) -> Result<DemoReport, Problem> {
     let binary = std::env::current_exe()
         .map_err(|error| Problem::local("cannot find this program", error.to_string(), "mount /proc"))?;
     narrator.line(&format!(
@@ -179,7 +179,7 @@ async fn set_up_and_run(
     let testbed = testbed.insert(Testbed::start(root.path(), &binary, options)?);
     let building =
         tokio::spawn(prepare_releases(root.path().to_owned(), testbed.fleet.directory().clone(), own));
-    let mut report = Report { nodes: options.nodes, ..Report::default() };
+    let mut report = DemoReport { nodes: options.nodes, ..DemoReport::default() };
     let timeout = READY_TIMEOUT + READY_TIMEOUT_PER_NODE * u32::try_from(options.nodes).unwrap_or(u32::MAX);
     let nodes = options.nodes;
     testbed
@@ -195,13 +195,13 @@ async fn set_up_and_run(
     })??;
     narrator.line("they are 1.0, 2.0, 3.0 and 4.0");
     let outcome =
-        run_scenario(&mut Scenario { testbed, narrator, report: &mut report }, &releases, options).await;
+        run_scenario(&mut DemoScenario { testbed, narrator, report: &mut report }, &releases, options).await;
     finish_report(&mut report, testbed, narrator, options, outcome).await;
     Ok(report)
 }
 
 async fn run_scenario(
-    scenario: &mut Scenario<'_>,
+    scenario: &mut DemoScenario<'_>,
     releases: &testbed::Releases,
     options: &DemoOptions,
 ) -> Result<(), Problem> {
@@ -224,7 +224,7 @@ async fn run_scenario(
 }
 
 async fn finish_report(
-    report: &mut Report,
+    report: &mut DemoReport,
     testbed: &mut Testbed,
     narrator: &mut Narrator,
     options: &DemoOptions,
@@ -234,7 +234,7 @@ async fn finish_report(
     report.requests_total = reading.requests.iter().map(|requests| requests.served + requests.failed).sum();
     report.requests_failed = reading.requests.iter().map(|requests| requests.failed).sum();
     report.agent_rss_bytes_max = testbed.peak_bytes();
-    let completed = report.releases.last().is_some_and(|last| last.outcome == Outcome::Completed);
+    let completed = report.releases.last().is_some_and(|last| last.outcome == ReleaseOutcome::Completed);
     report.trouble = match outcome {
         Err(problem) => Some(problem.to_string()),
         Ok(()) if completed && options.own.is_none() => find_wrong_version(testbed),
@@ -256,12 +256,12 @@ async fn finish_report(
 
 /// Describes the first service that does not report the final version, if any.
 fn find_wrong_version(testbed: &Testbed) -> Option<String> {
-    let said = testbed.load.last_bodies();
-    let index = said.iter().position(|said| said != "4.0")?;
-    Some(format!("the service of {} answers {:?}", testbed.fleet.machines()[index].name(), said[index]))
+    let bodies = testbed.load.last_bodies();
+    let index = bodies.iter().position(|body| body != "4.0")?;
+    Some(format!("the service of {} answers {:?}", testbed.fleet.machines()[index].name(), bodies[index]))
 }
 
-fn print(report: &Report, json: bool) -> Result<(), Problem> {
+fn print(report: &DemoReport, json: bool) -> Result<(), Problem> {
     let text = if json {
         serde_json::to_string_pretty(report).expect("BUG: a report serialises to JSON") + "\n"
     } else {

@@ -92,14 +92,14 @@ mod tests {
 
     #[test]
     fn bytes_are_formatted_in_the_largest_fitting_unit() {
-        for (number, words) in [
+        for (number, expected) in [
             (0, "0 B"),
             (999, "999 B"),
             (1_000, "1.0 kB"),
             (4_260_000, "4.2 MB"),
             (u64::MAX, "18446744073.7 GB"),
         ] {
-            assert_eq!(bytes(number), words);
+            assert_eq!(bytes(number), expected);
         }
     }
 }

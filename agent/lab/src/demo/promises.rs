@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::json::{Outcome, ReleaseReport, Report};
+use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
 use super::narrator::bytes;
 
 /// Copies of the payload that the publisher's agent may send.
@@ -43,7 +43,7 @@ pub(super) struct RunConditions {
     pub(super) builtin_trees: bool,
 }
 
-pub(super) fn evaluate(report: &Report, conditions: RunConditions) -> Vec<Promise> {
+pub(super) fn evaluate(report: &DemoReport, conditions: RunConditions) -> Vec<Promise> {
     let mut promises = Vec::new();
     let timed = conditions.builtin_trees && report.nodes <= SMALL_FLEET;
     for release in &report.releases {
@@ -84,7 +84,7 @@ fn evaluate_good_release(release: &ReleaseReport, nodes: usize, promises: &mut V
         what: format!("{version} completes"),
         promised: format!("on {nodes} of {nodes} nodes"),
         measured: format!("{}, ran on {}", describe_outcome(release.outcome), release.nodes_exposed),
-        kept: release.outcome == Outcome::Completed,
+        kept: release.outcome == ReleaseOutcome::Completed,
     });
     if release.requests_served + release.requests_failed > 0 {
         promises.push(Promise {
@@ -109,7 +109,7 @@ fn evaluate_bad_release(release: &ReleaseReport, conditions: RunConditions, prom
         what: format!("{version} is caught and rolled back"),
         promised: format!("at most {} nodes ever run it", conditions.exposed_max),
         measured: format!("{}, ran on {}", describe_outcome(release.outcome), release.nodes_exposed),
-        kept: release.outcome == Outcome::RolledBack
+        kept: release.outcome == ReleaseOutcome::RolledBack
             && (1..=conditions.exposed_max).contains(&release.nodes_exposed),
     });
     promises.push(time_promise(
@@ -132,11 +132,11 @@ fn evaluate_bad_release(release: &ReleaseReport, conditions: RunConditions, prom
     }
 }
 
-fn describe_outcome(outcome: Outcome) -> &'static str {
+fn describe_outcome(outcome: ReleaseOutcome) -> &'static str {
     match outcome {
-        Outcome::Completed => "completed",
-        Outcome::RolledBack => "rolled back",
-        Outcome::Unfinished => "unfinished",
+        ReleaseOutcome::Completed => "completed",
+        ReleaseOutcome::RolledBack => "rolled back",
+        ReleaseOutcome::Unfinished => "unfinished",
     }
 }
 
@@ -161,7 +161,7 @@ fn time_promise(what: &str, most: f64, measured: Option<f64>) -> Promise {
 mod tests {
     use super::*;
 
-    fn release(version: &str, outcome: Outcome) -> ReleaseReport {
+    fn release(version: &str, outcome: ReleaseOutcome) -> ReleaseReport {
         ReleaseReport {
             version: version.to_owned(),
             outcome,
@@ -181,25 +181,25 @@ mod tests {
         }
     }
 
-    fn good() -> Report {
-        Report {
+    fn good() -> DemoReport {
+        DemoReport {
             nodes: 12,
             releases: vec![
-                release("2.0", Outcome::Completed),
-                ReleaseReport { requests_failed: 70, ..release("3.0", Outcome::RolledBack) },
-                release("4.0", Outcome::Completed),
+                release("2.0", ReleaseOutcome::Completed),
+                ReleaseReport { requests_failed: 70, ..release("3.0", ReleaseOutcome::RolledBack) },
+                release("4.0", ReleaseOutcome::Completed),
             ],
             leader_failover_seconds: Some(3.5),
             agent_idle_rss_bytes_max: 30_000_000,
             seconds: 60.0,
-            ..Report::default()
+            ..DemoReport::default()
         }
     }
 
     const CONDITIONS: RunConditions =
         RunConditions { exposed_max: 2, leader_killed: true, builtin_trees: true };
 
-    fn broken(report: &Report) -> Vec<String> {
+    fn broken(report: &DemoReport) -> Vec<String> {
         evaluate(report, CONDITIONS)
             .into_iter()
             .filter(|promise| !promise.kept)
@@ -214,9 +214,9 @@ mod tests {
 
     #[test]
     fn each_promise_can_be_broken() {
-        type Break = fn(&mut Report);
+        type Break = fn(&mut DemoReport);
         let breaks: [(Break, &str); 10] = [
-            (|r| r.releases[0].outcome = Outcome::Unfinished, "completes"),
+            (|r| r.releases[0].outcome = ReleaseOutcome::Unfinished, "completes"),
             (|r| r.releases[2].requests_failed = 1, "during 4.0"),
             (|r| r.releases[0].publisher_bytes = 700_000, "few copies"),
             (|r| r.releases[0].seconds = Some(20.0), "last node"),

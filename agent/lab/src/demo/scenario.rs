@@ -7,7 +7,7 @@ use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::rollout::roster::Roster;
 use tokio::time::Instant;
 
-use super::json::{Outcome, ReleaseReport, Report};
+use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
 use super::narrator::{Narrator, bytes};
 use super::publisher::{client_problem, publish_to_agent};
 use super::testbed::{CounterSnapshot, Testbed};
@@ -21,10 +21,10 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
 const TIMEOUT_PER_MEGABYTE: Duration = Duration::from_millis(1_500);
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) struct Scenario<'a> {
+pub(super) struct DemoScenario<'a> {
     pub(super) testbed: &'a mut Testbed,
     pub(super) narrator: &'a mut Narrator,
-    pub(super) report: &'a mut Report,
+    pub(super) report: &'a mut DemoReport,
 }
 
 struct ActiveRelease<'a> {
@@ -35,7 +35,7 @@ struct ActiveRelease<'a> {
     deadline: Instant,
 }
 
-impl Scenario<'_> {
+impl DemoScenario<'_> {
     /// Installs the first version on all nodes.
     pub(super) async fn install(&mut self, release: &ReleaseDirectory) -> Result<(), Problem> {
         self.narrator.heading("Version 1.0 for everybody");
@@ -279,9 +279,9 @@ impl Scenario<'_> {
         let nodes = 0..after.sent.len();
         let failed = |index: usize| after.requests[index].failed - before.requests[index].failed;
         let outcome = match (course.confirmed() == nodes.len(), course.is_rolled_back(nodes.len())) {
-            (true, false) => Outcome::Completed,
-            (_, true) => Outcome::RolledBack,
-            (false, false) => Outcome::Unfinished,
+            (true, false) => ReleaseOutcome::Completed,
+            (_, true) => ReleaseOutcome::RolledBack,
+            (false, false) => ReleaseOutcome::Unfinished,
         };
         let with_failures = nodes.clone().filter(|index| failed(*index) > 0);
         let worst = with_failures.min_by_key(|index| exposed.contains(index) && course.was_stopped());
@@ -289,7 +289,7 @@ impl Scenario<'_> {
             version: manifest.version.clone(),
             outcome,
             waves: course.waves(),
-            seconds: course.seconds_to_last_confirmed().filter(|_| outcome == Outcome::Completed),
+            seconds: course.seconds_to_last_confirmed().filter(|_| outcome == ReleaseOutcome::Completed),
             full_bytes: manifest.bytes,
             delta_bytes: manifest.deltas.first().map(|delta| delta.bytes),
             publisher_bytes: sent(publisher),

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::json::{Outcome, ReleaseReport, Report};
+use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
 use super::narrator::bytes;
 
 #[derive(Clone, Copy, Debug)]
@@ -10,7 +10,7 @@ pub(super) struct Style {
     pub(super) colour: bool,
 }
 
-pub(super) fn render(report: &Report, style: Style) -> String {
+pub(super) fn render(report: &DemoReport, style: Style) -> String {
     let mut text = String::new();
     let mut rows = vec![
         [
@@ -49,8 +49,8 @@ pub(super) fn render(report: &Report, style: Style) -> String {
         ]);
     }
     text.push_str(&columns(&rows));
-    if let Some(trouble) = &report.trouble {
-        let _ = writeln!(text, "\nit ended early: {trouble}");
+    if let Some(error) = &report.trouble {
+        let _ = writeln!(text, "\nit ended early: {error}");
     }
     let verdict = if report.ok { "All went as promised." } else { "Not all went as promised." };
     let _ = writeln!(text, "\n{verdict} ({:.0} s)", report.seconds);
@@ -62,9 +62,9 @@ pub(super) fn render(report: &Report, style: Style) -> String {
 
 fn row(release: &ReleaseReport) -> [String; 9] {
     let outcome = match release.outcome {
-        Outcome::Completed => "completed",
-        Outcome::RolledBack => "rolled back",
-        Outcome::Unfinished => "unfinished",
+        ReleaseOutcome::Completed => "completed",
+        ReleaseOutcome::RolledBack => "rolled back",
+        ReleaseOutcome::Unfinished => "unfinished",
     };
     let waves: Vec<String> =
         release.waves.iter().map(|wave| format!("{} in {:.1}", wave.nodes, wave.seconds)).collect();
@@ -105,7 +105,7 @@ mod tests {
     fn columns_fit_their_content_and_plain_output_has_no_escapes() {
         let rows = [["a".to_owned(), "bb".to_owned()], ["✓ccc".to_owned(), "d".to_owned()]];
         assert_eq!(columns(&rows), "a     bb\n✓ccc  d\n");
-        let plain = render(&Report::default(), Style { colour: false });
+        let plain = render(&DemoReport::default(), Style { colour: false });
         assert!(!plain.contains('\u{1b}') && plain.contains("Not all went as promised."));
     }
 }

@@ -100,11 +100,11 @@ fn generate_version(
 /// A synthetic program after `edits` edits. Each record has an opcode, two registers and another record's address, so
 /// an insertion shifts all later addresses.
 fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
-    let mut generator = Generator(SEED ^ which);
+    let mut generator = ContentGenerator(SEED ^ which);
     let mut code: Vec<(u64, usize)> =
         (0..records).map(|_| (generator.next(), generator.below(records))).collect();
     for edit in 0..edits {
-        let mut generator = Generator(SEED ^ (which << 32) ^ edit as u64);
+        let mut generator = ContentGenerator(SEED ^ (which << 32) ^ edit as u64);
         for _ in 0..6 {
             let at = generator.below(code.len());
             let inserted: Vec<(u64, usize)> =
@@ -129,10 +129,10 @@ fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
 
 /// Random data, of which each version replaces one range.
 fn model(number: usize) -> Vec<u8> {
-    let mut bytes = Generator(SEED ^ 4).bytes(MODEL_BYTES);
+    let mut bytes = ContentGenerator(SEED ^ 4).bytes(MODEL_BYTES);
     for edit in 1..=number {
         let at = edit * MODEL_REPLACED_BYTES % (MODEL_BYTES - MODEL_REPLACED_BYTES);
-        let part = Generator(SEED ^ 5 ^ ((edit as u64) << 40)).bytes(MODEL_REPLACED_BYTES);
+        let part = ContentGenerator(SEED ^ 5 ^ ((edit as u64) << 40)).bytes(MODEL_REPLACED_BYTES);
         bytes[at..at + MODEL_REPLACED_BYTES].copy_from_slice(&part);
     }
     bytes
@@ -144,13 +144,13 @@ fn words(number: usize) -> String {
         "an", "ber", "co", "dun", "el", "fa", "gro", "hin", "is", "ka", "lo", "mer", "no", "swell", "ta",
         "und",
     ];
-    let word = |generator: &mut Generator| -> String {
+    let word = |generator: &mut ContentGenerator| -> String {
         (0..generator.below(3) + 1).map(|_| SYLLABLES[generator.below(SYLLABLES.len())]).collect()
     };
-    let mut generator = Generator(SEED ^ 6);
+    let mut generator = ContentGenerator(SEED ^ 6);
     let mut words: Vec<String> = (0..WORDS).map(|_| word(&mut generator)).collect();
     for edit in 0..number {
-        let mut generator = Generator(SEED ^ 7 ^ ((edit as u64) << 40));
+        let mut generator = ContentGenerator(SEED ^ 7 ^ ((edit as u64) << 40));
         for _ in 0..50 {
             let at = generator.below(words.len());
             words[at] = word(&mut generator);
@@ -160,9 +160,9 @@ fn words(number: usize) -> String {
 }
 
 /// SplitMix64, which gives the same sequence on every platform.
-struct Generator(u64);
+struct ContentGenerator(u64);
 
-impl Generator {
+impl ContentGenerator {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

@@ -74,9 +74,9 @@ impl LockedKey {
         let mut key = [0; 32];
         let params = Params::new(memory_kib, passes, lanes, Some(key.len()));
         let argon2 = params.map(|params| Argon2::new(Algorithm::Argon2id, Version::V0x13, params));
-        let made =
+        let result =
             argon2.and_then(|argon2| argon2.hash_password_into(passphrase.as_bytes(), &self.salt, &mut key));
-        made.map_err(|error| {
+        result.map_err(|error| {
             Problem::local("cannot use a passphrase", error.to_string(), "free some memory")
         })?;
         let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("BUG: a key of 32 bytes");
@@ -243,8 +243,8 @@ mod tests {
             ("scrypt 1 2 3", "how it is locked"),
             ("", "how it is locked"),
         ] {
-            let said = parse(&text.replace(cost, other)).expect_err("refused");
-            assert!(said.contains(why), "{said}");
+            let error = parse(&text.replace(cost, other)).expect_err("refused");
+            assert!(error.contains(why), "{error}");
         }
         for end in 0..text.len() - 1 {
             assert!(parse(&text[..end]).is_err(), "cut at {end}");

@@ -105,7 +105,7 @@ impl ProgramSigner {
         };
         tokio::select! {
             biased;
-            ((), output, said) = exchange => output.and(said)?,
+            ((), output, stderr_bytes) = exchange => output.and(stderr_bytes)?,
             () = ended => {}
         }
         Ok((child.wait().await?, output, errors))
@@ -136,10 +136,10 @@ fn parse_hex_output<const BYTES: usize>(output: &[u8]) -> Option<[u8; BYTES]> {
     Some(bytes)
 }
 
-fn quoted(said: &[u8]) -> String {
-    let said = String::from_utf8_lossy(said);
-    let said: String = said.trim().chars().take(QUOTED_MAX).collect();
-    if said.is_empty() { String::new() } else { format!(": {said}") }
+fn quoted(stderr: &[u8]) -> String {
+    let stderr = String::from_utf8_lossy(stderr);
+    let stderr: String = stderr.trim().chars().take(QUOTED_MAX).collect();
+    if stderr.is_empty() { String::new() } else { format!(": {stderr}") }
 }
 
 impl Signer for ProgramSigner {

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::bytes;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{CapAccuracy, measure_cap_accuracy, size};
 
@@ -36,19 +36,19 @@ fn parse_cap(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("`{text}` is not a cap between 1KiB and 1GiB, such as 64KiB"))
 }
 
-pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let caps = if args.cap.is_empty() {
         CAPS.iter().filter_map(|cap| size(cap)).collect()
     } else {
         args.cap.clone()
     };
-    let progress = Progress::new(screen);
+    let progress = ProgressDisplay::new(screen);
     let runtime = crate::cli::run::runtime("measure caps")?;
     let mut held = Vec::new();
     for (done, cap) in (0..).zip(&caps) {
         progress.step(&format!("{} a second", bytes(*cap)), done, caps.len() as u64);
         held.push(runtime.block_on(measure_cap_accuracy(*cap)).map_err(|error| {
-            Failure::new(Code::Local, "cannot measure caps", error.to_string(), "try again")
+            CliError::new(Code::Local, "cannot measure caps", error.to_string(), "try again")
         })?);
     }
     drop(progress);

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::setup::{blob_directory, require_root, stop_on_signal, this_program, unless_interrupted};
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::bytes;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{
     BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
@@ -40,10 +40,10 @@ pub(in crate::cli) struct CourtesyArgs {
     directory: Option<PathBuf>,
 }
 
-pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     require_root()?;
     let (swell, directory) = (this_program()?, blob_directory(args.directory.as_ref()));
-    let progress = Progress::new(screen);
+    let progress = ProgressDisplay::new(screen);
     let stop = stop_on_signal()?;
     let done = std::cell::Cell::new(0);
     let on_step = |what: &str| {
@@ -54,7 +54,7 @@ pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, 
         BackgroundLimitOptions { swell: &swell, directory: &directory, seconds: args.seconds, stop: &stop };
     let measured = measure_background_limit(&options, &on_step).map_err(|why| {
         let todo = "see `swell bench courtesy --help` for what it needs";
-        unless_interrupted(&stop, Failure::new(Code::Local, "cannot measure", why, todo))
+        unless_interrupted(&stop, CliError::new(Code::Local, "cannot measure", why, todo))
     })?;
     drop(progress);
     let good = measured.growth_permille() <= GOAL_PERMILLE;

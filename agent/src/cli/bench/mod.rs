@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use super::failure::{Code, Failure};
+use super::failure::{CliError, Code};
 use super::screen::Screen;
 
 /// Runs transfer and scaling benchmarks
@@ -32,7 +32,7 @@ pub(super) struct NodeArgs {
     task: String,
 }
 
-pub(super) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, Failure> {
+pub(super) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, CliError> {
     match verb {
         BenchVerb::Transfer(args) => screen.print(&transfer::run(&args, screen)?),
         BenchVerb::Caps(args) => screen.print(&caps::run(&args, screen)?),
@@ -42,7 +42,7 @@ pub(super) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, Failure> 
     }
 }
 
-fn node(args: &NodeArgs) -> Result<ExitCode, Failure> {
+fn node(args: &NodeArgs) -> Result<ExitCode, CliError> {
     match super::run::runtime("run a node of a bench")?.block_on(groundswell_lab::bench::run_node(&args.task))
     {
         Ok(()) => Ok(ExitCode::SUCCESS),

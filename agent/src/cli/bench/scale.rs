@@ -6,9 +6,9 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use super::setup::{stop_on_signal, this_program, unless_interrupted};
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{bytes, count};
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{Cost, Workload, measure_cost};
 
@@ -54,7 +54,7 @@ impl Dimension {
 }
 
 #[derive(Serialize)]
-struct Row {
+struct ScaleRow {
     grows: Dimension,
     #[serde(flatten)]
     load: Workload,
@@ -62,13 +62,13 @@ struct Row {
     cost: Cost,
 }
 
-pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let all = if args.only.is_empty() { Dimension::value_variants() } else { &args.only };
     let directory = args.directory.clone().unwrap_or_else(std::env::temp_dir);
     if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
         check_free_space(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
     }
-    let (swell, stop, progress) = (this_program()?, stop_on_signal()?, Progress::new(screen));
+    let (swell, stop, progress) = (this_program()?, stop_on_signal()?, ProgressDisplay::new(screen));
     let runtime = crate::cli::run::runtime("measure")?;
     let mut rows = Vec::new();
     for &grows in all {
@@ -76,14 +76,14 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Fai
             progress.step(&name(grows, load), rows.len() as u64, 2 * all.len() as u64);
             let cost = runtime.block_on(measure_cost(load, &swell, &directory, &stop));
             let cost = cost.map_err(|problem| unless_interrupted(&stop, problem.into()))?;
-            rows.push(Row { grows, load, cost });
+            rows.push(ScaleRow { grows, load, cost });
         }
     }
     Ok(CommandOutput::new(render(&rows, screen), &rows))
 }
 
 /// Fails early if the run would fill the disk.
-fn check_free_space(all: &[Dimension], percent: u8, directory: &Path, free: u64) -> Result<(), Failure> {
+fn check_free_space(all: &[Dimension], percent: u8, directory: &Path, free: u64) -> Result<(), CliError> {
     let need = |percent| all.iter().map(|grows| grows.workload(percent, 10).disk_bytes()).max().unwrap_or(0);
     if need(percent) <= free {
         return Ok(());
@@ -92,7 +92,7 @@ fn check_free_space(all: &[Dimension], percent: u8, directory: &Path, free: u64)
         Some(percent) => format!("use --percent {percent} or less"),
         None => format!("free some space (--percent 1 needs {})", bytes(need(1))),
     };
-    Err(Failure::new(
+    Err(CliError::new(
         Code::Local,
         format!("cannot measure in {}", directory.display()),
         format!("it needs about {} of disk, and {} are free", bytes(need(percent)), bytes(free)),
@@ -111,10 +111,10 @@ fn name(grows: Dimension, load: Workload) -> String {
     }
 }
 
-fn render(rows: &[Row], screen: Screen) -> String {
+fn render(rows: &[ScaleRow], screen: Screen) -> String {
     let mut lines = Vec::new();
     for pair in rows.chunks(2) {
-        for (index, Row { grows, load, cost }) in pair.iter().enumerate() {
+        for (index, ScaleRow { grows, load, cost }) in pair.iter().enumerate() {
             let time = |of: fn(&Cost) -> u128| {
                 let (ms, base) = (of(cost) as f64, of(&pair[0].cost) as f64);
                 let times =
@@ -147,8 +147,8 @@ mod tests {
     fn low_disk_error_gives_the_space_needed_and_a_percent_that_fits() {
         let check =
             |percent| check_free_space(Dimension::value_variants(), percent, Path::new("x"), 1_000_000_000);
-        let said = format!("{:?}", check(100).unwrap_err());
-        assert!(said.contains("about 12.") && said.contains("--percent 7 "), "{said}");
+        let message = format!("{:?}", check(100).unwrap_err());
+        assert!(message.contains("about 12.") && message.contains("--percent 7 "), "{message}");
         assert!(check(7).is_ok());
     }
 }

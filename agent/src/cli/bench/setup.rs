@@ -4,17 +4,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 
 /// A tmpfs, to keep disk speed out of the results.
 const MEMORY: &str = "/dev/shm";
 
 /// Network namespaces require root.
-pub(super) fn require_root() -> Result<(), Failure> {
+pub(super) fn require_root() -> Result<(), CliError> {
     if rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(CliError::new(
         Code::Local,
         "cannot build network namespaces",
         "this requires root",
@@ -23,9 +23,9 @@ pub(super) fn require_root() -> Result<(), Failure> {
 }
 
 /// Path of this executable, which the benchmark's nodes run.
-pub(super) fn this_program() -> Result<PathBuf, Failure> {
+pub(super) fn this_program() -> Result<PathBuf, CliError> {
     std::env::current_exe().map_err(|error| {
-        Failure::new(Code::Local, "cannot find this program", error.to_string(), "run it from its file")
+        CliError::new(Code::Local, "cannot find this program", error.to_string(), "run it from its file")
     })
 }
 
@@ -36,12 +36,12 @@ pub(super) fn blob_directory(given: Option<&PathBuf>) -> PathBuf {
 }
 
 /// Ctrl-C also kills the measured processes, so report the interruption instead of the failure it caused.
-pub(super) fn unless_interrupted(stop: &AtomicBool, failure: Failure) -> Failure {
+pub(super) fn unless_interrupted(stop: &AtomicBool, failure: CliError) -> CliError {
     if stop.load(Ordering::Relaxed) { groundswell_lab::bench::interrupted().into() } else { failure }
 }
 
 /// Returns a flag that SIGINT or SIGTERM sets.
-pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, Failure> {
+pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, CliError> {
     use tokio::signal::unix::{SignalKind, signal};
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
@@ -66,9 +66,9 @@ mod tests {
 
     #[test]
     fn interruption_is_reported_instead_of_the_failure_it_caused() {
-        for (stop, words) in [(true, "interrupted"), (false, "an agent ended")] {
-            let failure = Failure::new(Code::Local, "cannot measure", "an agent ended", "try again");
-            assert!(format!("{:?}", unless_interrupted(&AtomicBool::new(stop), failure)).contains(words));
+        for (stop, expected) in [(true, "interrupted"), (false, "an agent ended")] {
+            let failure = CliError::new(Code::Local, "cannot measure", "an agent ended", "try again");
+            assert!(format!("{:?}", unless_interrupted(&AtomicBool::new(stop), failure)).contains(expected));
         }
     }
 }

@@ -7,9 +7,9 @@ use clap::Args;
 use serde::Serialize;
 
 use super::setup::{blob_directory, require_root, stop_on_signal, this_program, unless_interrupted};
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::bytes;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{CAP, Case, Contender, ContenderResult, Options, Spread, draw, run as measure};
 use groundswell_release::nearest::nearest;
@@ -57,7 +57,7 @@ pub(in crate::cli) struct TransferArgs {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct TransferReport {
     measured: Vec<ContenderResult>,
     skipped: Vec<Skipped>,
 }
@@ -76,10 +76,10 @@ fn parse_contender(text: &str) -> Result<Contender, String> {
     })
 }
 
-pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     require_root()?;
     let (skipped, options) = args.options()?;
-    let progress = Progress::new(screen);
+    let progress = ProgressDisplay::new(screen);
     let stop = stop_on_signal()?;
     let total = options.cases.len() * (options.against.len() + 1) * options.runs as usize;
     let done = std::cell::Cell::new(0);
@@ -89,12 +89,12 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
     };
     let measured = measure(&options, &stop, &on_step).map_err(|why| {
         let todo = "see `swell bench transfer --help` for what it needs";
-        unless_interrupted(&stop, Failure::new(Code::Local, "cannot measure", why, todo))
+        unless_interrupted(&stop, CliError::new(Code::Local, "cannot measure", why, todo))
     })?;
     drop(progress);
     if let Some(path) = &args.picture {
         std::fs::write(path, draw(&measured)).map_err(|error| {
-            Failure::new(
+            CliError::new(
                 Code::Local,
                 format!("cannot write {}", path.display()),
                 error.to_string(),
@@ -105,12 +105,12 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
     let failed = measured
         .iter()
         .any(|measured| measured.contender == Contender::Swell && !measured.failures.is_empty());
-    let report = Report { measured, skipped };
+    let report = TransferReport { measured, skipped };
     Ok(CommandOutput::new(render(&report, screen), &report).with_success(!failed))
 }
 
 impl TransferArgs {
-    fn options(&self) -> Result<(Vec<Skipped>, Options), Failure> {
+    fn options(&self) -> Result<(Vec<Skipped>, Options), CliError> {
         let swell = this_program()?;
         let mut skipped = Vec::new();
         let mut against = Vec::new();
@@ -130,7 +130,7 @@ impl TransferArgs {
     }
 }
 
-fn render(report: &Report, screen: Screen) -> String {
+fn render(report: &TransferReport, screen: Screen) -> String {
     let mut text = String::new();
     let rows: Vec<[String; 10]> = report.measured.iter().map(row).collect();
     let heading = [

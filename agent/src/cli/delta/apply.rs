@@ -6,9 +6,9 @@ use std::time::Instant;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{bytes, span};
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::deltas::engine::{self, DeltaKind, ProgressFn};
 use crate::deltas::output::NewFile;
@@ -51,12 +51,12 @@ struct ApplyReport {
     seconds: f64,
 }
 
-pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let kind = engine::detect_kind(&args.delta)?;
     check_old(&args.old, kind, &args.delta)?;
     let target = args.target()?;
     let began = Instant::now();
-    let progress = Progress::unless(args.quiet, screen);
+    let progress = ProgressDisplay::unless(args.quiet, screen);
     let on_progress = |label: &str, done, total| progress.set_bytes(label, done, total);
     let new_bytes = match kind {
         DeltaKind::Files => apply_file(args, &target, &on_progress)?,
@@ -74,14 +74,14 @@ pub(super) fn run(args: &ApplyArgs, screen: Screen) -> Result<CommandOutput, Fai
     Ok(CommandOutput::new(if args.quiet { String::new() } else { text }, &answer))
 }
 
-fn apply_file(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, Failure> {
+fn apply_file(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, CliError> {
     let mut out = NewFile::begin(target, args.force, engine::mode_of(&args.old)?)?;
     let new_bytes = engine::apply_file(&args.old, &args.delta, target, &mut out, on_progress)?;
     out.finish()?;
     Ok(new_bytes)
 }
 
-fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, Failure> {
+fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>) -> Result<u64, CliError> {
     let out = NewDirectory::begin(target)?;
     let new_bytes = engine::apply_directory(&args.old, &args.delta, target, out.path(), on_progress)?;
     out.finish()?;
@@ -89,7 +89,7 @@ fn apply_directory(args: &ApplyArgs, target: &Path, on_progress: ProgressFn<'_>)
 }
 
 /// Rejects a file where the delta needs a directory, and vice versa.
-fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), Failure> {
+fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), CliError> {
     if !old.exists() {
         return Err(Problem::reading(old, &std::io::ErrorKind::NotFound.into()).into());
     }
@@ -100,7 +100,7 @@ fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), Failure> {
     if old.is_dir() == is_directory {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(CliError::new(
         Code::BadInput,
         format!("cannot use the delta {}", delta.display()),
         format!("it applies to {wanted}, and {} is not one", old.display()),
@@ -109,14 +109,14 @@ fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), Failure> {
 }
 
 impl ApplyArgs {
-    fn target(&self) -> Result<PathBuf, Failure> {
+    fn target(&self) -> Result<PathBuf, CliError> {
         if let Some(target) = &self.output {
             return Ok(target.clone());
         }
         let name = self.delta.file_name().map(Path::new);
         match name.filter(|name| name.extension().is_some_and(|found| found == SUFFIX)) {
             Some(name) => Ok(name.with_extension("")),
-            None => Err(Failure::new(
+            None => Err(CliError::new(
                 Code::Usage,
                 "cannot choose a name for the new version",
                 format!("{} does not end in .{SUFFIX}", self.delta.display()),

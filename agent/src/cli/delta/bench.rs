@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::bytes;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::delta_bench::{
     BenchEvent, BenchOptions, BenchReport, Goal, Measurement, PairReport, Tool, run as measure,
@@ -64,9 +64,9 @@ fn parse_peer(text: &str) -> Result<Tool, String> {
     })
 }
 
-pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     if !args.corpus && args.pair.is_empty() {
-        return Err(Failure::new(
+        return Err(CliError::new(
             Code::Usage,
             "there is nothing to measure",
             "neither the corpus nor a pair of files was named",
@@ -74,7 +74,7 @@ pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, Fai
         ));
     }
     let options = args.options()?;
-    let progress = Progress::new(screen);
+    let progress = ProgressDisplay::new(screen);
     let report = measure(&options, &|event| report_progress(&progress, screen, &event))?;
     drop(progress);
     let ok = report.ok;
@@ -82,9 +82,9 @@ pub(super) fn run(args: &BenchArgs, screen: Screen) -> Result<CommandOutput, Fai
 }
 
 impl BenchArgs {
-    fn options(&self) -> Result<BenchOptions, Failure> {
+    fn options(&self) -> Result<BenchOptions, CliError> {
         let swell = std::env::current_exe().map_err(|error| {
-            Failure::new(Code::Local, "cannot find this program", error.to_string(), "run it from its file")
+            CliError::new(Code::Local, "cannot find this program", error.to_string(), "run it from its file")
         })?;
         let (pairs, _) = self.pair.as_chunks::<2>();
         Ok(BenchOptions {
@@ -101,11 +101,11 @@ impl BenchArgs {
 }
 
 /// Follows the XDG base directory specification.
-fn default_cache() -> Result<PathBuf, Failure> {
+fn default_cache() -> Result<PathBuf, CliError> {
     let from = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = from("XDG_CACHE_HOME").or_else(|| Some(from("HOME")?.join(".cache")));
     cache.map(|cache| cache.join(CACHE)).ok_or_else(|| {
-        Failure::new(
+        CliError::new(
             Code::Usage,
             "cannot choose a directory for the corpus",
             "neither XDG_CACHE_HOME nor HOME is set",
@@ -114,7 +114,7 @@ fn default_cache() -> Result<PathBuf, Failure> {
     })
 }
 
-fn report_progress(progress: &Progress, screen: Screen, event: &BenchEvent<'_>) {
+fn report_progress(progress: &ProgressDisplay, screen: Screen, event: &BenchEvent<'_>) {
     match event {
         BenchEvent::Step(what, number, of) => progress.step(what, *number as u64, *of as u64),
         _ if screen.json => {}

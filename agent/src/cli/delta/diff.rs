@@ -7,11 +7,11 @@ use clap::Args;
 use serde::Serialize;
 
 use super::picture::percent;
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{bytes, span};
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen};
-use crate::deltas::engine::{self, DiffSettings, Effort};
+use crate::deltas::engine::{self, DeltaEffort, DiffSettings};
 use crate::deltas::output::NewFile;
 
 const MODE: u32 = 0o644;
@@ -62,12 +62,12 @@ struct DiffReport {
     seconds: f64,
 }
 
-pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let directories = are_directories(&args.old, &args.new)?;
     let target = args.target()?;
     let began = Instant::now();
     let mut out = NewFile::begin(&target, args.force, MODE)?;
-    let progress = Progress::unless(args.quiet, screen);
+    let progress = ProgressDisplay::unless(args.quiet, screen);
     let on_progress = |label: &str, done, total| progress.set_bytes(label, done, total);
     let diff = if directories { engine::diff_directories } else { engine::diff_files };
     let sizes = diff(&args.old, &args.new, &args.diff_settings(), &mut out, &target, &on_progress)?;
@@ -98,7 +98,7 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, Fail
 }
 
 /// True for two directories, false for two files, an error for one of each.
-fn are_directories(old: &Path, new: &Path) -> Result<bool, Failure> {
+fn are_directories(old: &Path, new: &Path) -> Result<bool, CliError> {
     match (old.is_dir(), new.is_dir()) {
         (true, true) => Ok(true),
         (false, false) => Ok(false),
@@ -111,7 +111,7 @@ fn are_directories(old: &Path, new: &Path) -> Result<bool, Failure> {
                 )
                 .into());
             }
-            Err(Failure::new(
+            Err(CliError::new(
                 Code::Usage,
                 format!("cannot make a delta from {} to {}", old.display(), new.display()),
                 format!("{} is a directory and {} is not", directory.display(), other.display()),
@@ -122,12 +122,12 @@ fn are_directories(old: &Path, new: &Path) -> Result<bool, Failure> {
 }
 
 impl DiffArgs {
-    fn target(&self) -> Result<PathBuf, Failure> {
+    fn target(&self) -> Result<PathBuf, CliError> {
         if let Some(target) = &self.output {
             return Ok(target.clone());
         }
         let Some(name) = self.new.file_name() else {
-            return Err(Failure::new(
+            return Err(CliError::new(
                 Code::Usage,
                 "cannot choose a name for the delta",
                 format!("{} has no file name", self.new.display()),
@@ -141,7 +141,7 @@ impl DiffArgs {
 
     fn diff_settings(&self) -> DiffSettings {
         DiffSettings {
-            effort: if self.fast { Effort::Fast } else { Effort::Best },
+            effort: if self.fast { DeltaEffort::Fast } else { DeltaEffort::Best },
             threads: self.threads.map(usize::from),
             apply_memory_bytes: self.apply_memory,
         }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::picture::{self, percent};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::formatting::{bytes, count};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::deltas::engine;
@@ -40,7 +40,7 @@ pub(in crate::cli) struct InspectArgs {
     force: bool,
 }
 
-pub(super) fn run(args: &InspectArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &InspectArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let inspection = engine::inspect(&args.delta, args.old.as_deref())?;
     let mut text = render(&inspection, screen);
     if let Some(path) = &args.svg {
@@ -97,7 +97,7 @@ fn render(inspection: &Inspection, screen: Screen) -> String {
     if let Some(map) = &inspection.map {
         // The map counts containers decompressed, so the total may exceed the new file's size.
         let all = Origin::ALL.map(|origin| map.of(origin)).iter().sum();
-        let row = |words: &str, amount| [words.to_owned(), bytes(amount), percent(amount, all)];
+        let row = |label: &str, amount| [label.to_owned(), bytes(amount), percent(amount, all)];
         let mut rows: Vec<[String; 3]> =
             Origin::ALL.map(|origin| row(picture::label_of(origin), map.of(origin))).into();
         rows.push(row("in opened containers", map.opened()));

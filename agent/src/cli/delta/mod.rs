@@ -8,7 +8,7 @@ mod picture;
 
 use clap::Subcommand;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use super::screen::{CommandOutput, Screen};
 
 /// Makes, applies, inspects and benchmarks deltas between files or directories
@@ -20,7 +20,7 @@ pub(super) enum DeltaVerb {
     Bench(bench::BenchArgs),
 }
 
-pub(super) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         DeltaVerb::Diff(args) => diff::run(&args, screen),
         DeltaVerb::Apply(args) => apply::run(&args, screen),

@@ -36,7 +36,7 @@ fn is_unconfirmed_here(status: &Status, required: &RequirementStatus) -> bool {
 /// Describes the best release that could meet the requirement, preferring one in progress.
 fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
     let RequirementStatus { component, min_sequence, .. } = required;
-    let tracked = status
+    let rollout = status
         .rollouts
         .iter()
         .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
@@ -46,7 +46,7 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
         .iter()
         .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
         .max_by_key(|other| other.order);
-    let (release, ending, why) = match (tracked, past) {
+    let (release, ending, why) = match (rollout, past) {
         (Some(other), _) => match other.ending {
             None => return format!("{} has not ended ({})", name(other), describe_hold(other.hold)),
             Some(ending) => (name(other), ending, other.stopped_why.as_deref()),

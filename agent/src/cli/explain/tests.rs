@@ -161,15 +161,15 @@ fn before_the_first_wave_nobody_has_voted() {
     let mut rollout = rollout("web", 1);
     rollout.hold = Hold::WaitingForLeader;
     rollout.allowed = 1;
-    let said = explanation(&rollout);
+    let text = explanation(&rollout);
     assert!(
-        said.starts_with("web 1.1.0 (sequence 1) has not begun: none of its 12 members is open"),
-        "{said}"
+        text.starts_with("web 1.1.0 (sequence 1) has not begun: none of its 12 members is open"),
+        "{text}"
     );
     assert!(
-        said.contains("This node has rank 5 in wave 3, which brings it to 12 nodes: not open yet, staged")
+        text.contains("This node has rank 5 in wave 3, which brings it to 12 nodes: not open yet, staged")
     );
-    assert!(!said.contains("Votes"), "{said}");
+    assert!(!text.contains("Votes"), "{text}");
 }
 
 #[test]
@@ -221,16 +221,16 @@ fn local_error_is_shown_on_members_and_on_nodes_enrolled_later() {
     done.local_error = Some(LocalError { what: "no inodes".to_owned(), retry_in_ms: Some(0) });
     for rank in [Some(5), None] {
         done.my_rank = rank;
-        let said = explanation(&done);
-        assert!(said.contains("here: no inodes. It is being retried now."), "{said}");
-        assert!(!said.contains("Nothing is left") && !said.contains("not among"), "{said}");
+        let text = explanation(&done);
+        assert!(text.contains("here: no inodes. It is being retried now."), "{text}");
+        assert!(!text.contains("Nothing is left") && !text.contains("not among"), "{text}");
     }
 }
 
 #[test]
 fn failing_first_release_suggests_abort() {
-    let said = explanation(&opened(rollout("web", 1), 1, &[VoteState::Failed(Failure::Doubt)]));
-    assert!(said.contains("first release") && said.contains("swell rollout abort"), "{said}");
+    let text = explanation(&opened(rollout("web", 1), 1, &[VoteState::Failed(Failure::Doubt)]));
+    assert!(text.contains("first release") && text.contains("swell rollout abort"), "{text}");
 }
 
 #[test]
@@ -253,6 +253,6 @@ fn unmet_requirement_is_shown_with_its_state() {
 fn points_to_the_canary_that_has_not_started() {
     let mut rollout = opened(rollout("web", 2), 1, &[VoteState::Staged; 12]);
     rollout.hold = Hold::WaitingForHealth;
-    let said = explanation(&rollout);
-    assert!(said.contains("begun on 00000000:") && said.contains("on that machine"), "{said}");
+    let text = explanation(&rollout);
+    assert!(text.contains("begun on 00000000:") && text.contains("on that machine"), "{text}");
 }

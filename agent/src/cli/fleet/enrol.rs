@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::formatting::count;
 use crate::cli::identity::parse_node;
 use crate::cli::screen::CommandOutput;
@@ -73,7 +73,7 @@ pub(super) struct CensusReport {
     handed_over: bool,
 }
 
-pub(super) fn run(args: &EnrolArgs) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &EnrolArgs) -> Result<CommandOutput, CliError> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(args.socket.as_deref())?;
     let _lock = directory.lock()?;
@@ -92,7 +92,7 @@ pub(super) fn finish(
     bundle: &Bundle,
     change: CensusChange,
     handover: &Handover,
-) -> Result<CommandOutput, Failure> {
+) -> Result<CommandOutput, CliError> {
     bundle.write(&directory.bundle_path())?;
     let handed_over = handover.submit(bundle)?;
     let census = bundle.census().expect("BUG: a census was just made");

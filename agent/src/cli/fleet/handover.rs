@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::cli::daemon::Daemon;
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::bundle::Bundle;
 
@@ -13,19 +13,19 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    pub(super) fn to(socket: Option<&Path>) -> Result<Self, Failure> {
+    pub(super) fn to(socket: Option<&Path>) -> Result<Self, CliError> {
         Ok(Self { daemon: socket.map(Daemon::at).transpose()? })
     }
 
-    pub(super) fn status(&self) -> Result<Option<AgentStatus>, Failure> {
+    pub(super) fn status(&self) -> Result<Option<AgentStatus>, CliError> {
         self.daemon.as_ref().map(Daemon::status).transpose()
     }
 
     /// Returns the newer of `bundle` and the agent's. A change based on an older one would fork the chain.
-    pub(super) fn newest(&self, bundle: Bundle) -> Result<Bundle, Failure> {
+    pub(super) fn newest(&self, bundle: Bundle) -> Result<Bundle, CliError> {
         let Some(daemon) = &self.daemon else { return Ok(bundle) };
         bundle.newer_of(&daemon.bundle()?).map_err(|why| {
-            Failure::new(
+            CliError::new(
                 Code::Refused,
                 "the fleet directory and the agent disagree",
                 why,
@@ -36,7 +36,7 @@ impl Handover {
     }
 
     /// Returns false if no agent was given.
-    pub(super) fn submit(&self, bundle: &Bundle) -> Result<bool, Failure> {
+    pub(super) fn submit(&self, bundle: &Bundle) -> Result<bool, CliError> {
         let Some(daemon) = &self.daemon else { return Ok(false) };
         daemon.submit_bundle(bundle).map_err(|mut failure| {
             failure.todo = format!(

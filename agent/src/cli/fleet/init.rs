@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::arguments::{parse_role_key, parse_role_number};
 use super::questions::{NewKeyArgs, prompt_for_missing};
 use crate::cli::clock;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::fleet::{FleetDirectory, NewRole};
@@ -64,7 +64,7 @@ struct InitReport {
     keys: Vec<PathBuf>,
 }
 
-pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let directory = FleetDirectory::at(&args.dir);
     let may_ask = !screen.json && args.keys.is_empty() && args.trust.is_empty();
     let choices = prompt_for_missing(&args.threshold, &args.places, &args.passphrases, &directory, may_ask)?;

@@ -7,7 +7,7 @@ use groundswell_protocol::identity::PublicKey;
 use serde::Serialize;
 
 use super::questions::{NewKeyArgs, new_key_storage};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::keys::{self, ProgramSigner, Signer};
@@ -42,7 +42,7 @@ struct KeyReport {
     key: PublicKey,
 }
 
-pub(super) fn run(args: &KeyArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &KeyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let key = match &args.file {
         Some(file) if args.new => {
             let storage = new_key_storage(&NewKeyArgs::default(), &args.passphrases, !screen.json)?;

@@ -6,7 +6,7 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::handover::Handover;
 use crate::cli::agents::{OutdatedAgents, describe_members, parse_agent};
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 
 /// The minimum agent version for the fleet's documents.
 #[derive(Args, Clone, Copy, Debug)]
@@ -33,10 +33,10 @@ impl MinAgentArgs {
         before: AgentVersion,
         handover: &Handover,
         leaving: &[NodeId],
-    ) -> Result<AgentVersion, Failure> {
+    ) -> Result<AgentVersion, CliError> {
         let needs = self.needs_agent.unwrap_or(before);
         let refused = |why: String, todo: &str| {
-            Failure::new(Code::Refused, format!("cannot ask for agent {needs}"), why, todo)
+            CliError::new(Code::Refused, format!("cannot ask for agent {needs}"), why, todo)
         };
         if needs < before {
             let why =

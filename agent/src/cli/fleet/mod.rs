@@ -17,7 +17,7 @@ mod sync;
 
 use clap::Subcommand;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use super::screen::{CommandOutput, Screen};
 
 /// Makes and changes the fleet's keys, policy and census
@@ -33,7 +33,7 @@ pub(super) enum FleetVerb {
     Passphrase(passphrase::LockArgs),
 }
 
-pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         FleetVerb::Init(args) => init::run(&args, screen),
         FleetVerb::Enrol(args) => enrol::run(&args),

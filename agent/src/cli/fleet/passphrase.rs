@@ -6,7 +6,7 @@ use clap::Args;
 use groundswell_protocol::identity::KeyPair;
 use serde::Serialize;
 
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::prompt;
 use crate::cli::screen::CommandOutput;
 use crate::cli::signers::{PassphraseArgs, read_passphrase};
@@ -43,7 +43,7 @@ struct PassphraseReport {
     locked: bool,
 }
 
-pub(super) fn run(args: &LockArgs) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &LockArgs) -> Result<CommandOutput, CliError> {
     let is_identity = |path: &&PathBuf| path.file_name().is_some_and(|name| name == IDENTITY);
     if let Some(path) = args.key.iter().find(is_identity).filter(|_| !args.remove) {
         return Err(usage_error(
@@ -66,7 +66,7 @@ pub(super) fn run(args: &LockArgs) -> Result<CommandOutput, Failure> {
 }
 
 impl LockArgs {
-    fn new_passphrase(&self) -> Result<Option<String>, Failure> {
+    fn new_passphrase(&self) -> Result<Option<String>, CliError> {
         if self.remove {
             return Ok(None);
         }
@@ -82,6 +82,6 @@ impl LockArgs {
     }
 }
 
-fn usage_error(what: impl Into<String>, why: &str, todo: &str) -> Failure {
-    Failure::new(Code::Usage, what, why, todo)
+fn usage_error(what: impl Into<String>, why: &str, todo: &str) -> CliError {
+    CliError::new(Code::Usage, what, why, todo)
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::trust::policy::RoleName;
 
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::prompt;
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::fleet::{FleetDirectory, KeyStorage};
@@ -30,7 +30,7 @@ pub(super) fn prompt_for_missing(
     passphrases: &PassphraseArgs,
     directory: &FleetDirectory,
     may_ask: bool,
-) -> Result<InitChoices, Failure> {
+) -> Result<InitChoices, CliError> {
     let mut thresholds = thresholds.to_vec();
     let mut storage = KeyStorage {
         root_keys: locations.root_keys.clone(),
@@ -79,7 +79,7 @@ pub(super) fn new_key_storage(
 /// Most frequently used role first.
 const PROMPT_ORDER: [RoleName; 4] = [RoleName::Release, RoleName::Operator, RoleName::Enrol, RoleName::Root];
 
-fn ask_threshold(role: RoleName) -> Result<u8, Failure> {
+fn ask_threshold(role: RoleName) -> Result<u8, CliError> {
     let signs = match role {
         RoleName::Release => "release, for what machines run",
         RoleName::Operator => "operator, for pause, promote and abort",
@@ -96,7 +96,7 @@ fn ask_threshold(role: RoleName) -> Result<u8, Failure> {
     }
 }
 
-fn ask_root_key_folder(directory: &FleetDirectory) -> Result<Option<PathBuf>, Failure> {
+fn ask_root_key_folder(directory: &FleetDirectory) -> Result<Option<PathBuf>, CliError> {
     loop {
         let answer = answer(&format!("  Folder for them [{}]: ", directory.keys_path().display()))?;
         if answer.is_empty() {
@@ -110,9 +110,9 @@ fn ask_root_key_folder(directory: &FleetDirectory) -> Result<Option<PathBuf>, Fa
     }
 }
 
-fn answer(question: &str) -> Result<String, Failure> {
+fn answer(question: &str) -> Result<String, CliError> {
     prompt::line(question)?.ok_or_else(|| {
-        Failure::new(
+        CliError::new(
             Code::Usage,
             "nothing was made",
             "the questions were not answered",

@@ -8,7 +8,7 @@ use groundswell_protocol::identity::NodeId;
 use super::enrol::finish;
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::identity::parse_node;
 use crate::cli::screen::CommandOutput;
 use crate::cli::signers::SignerArgs;
@@ -41,7 +41,7 @@ pub(in crate::cli) struct RetireArgs {
     least_agent: MinAgentArgs,
 }
 
-pub(super) fn run(args: &RetireArgs) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &RetireArgs) -> Result<CommandOutput, CliError> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(args.socket.as_deref())?;
     let _lock = directory.lock()?;

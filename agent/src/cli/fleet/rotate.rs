@@ -15,7 +15,7 @@ use super::min_agent::MinAgentArgs;
 use super::notes;
 use super::questions::{NewKeyArgs, new_key_storage};
 use crate::cli::clock;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::SignerArgs;
 use groundswell_release::fleet::{FleetDirectory, NewKeys};
@@ -111,7 +111,7 @@ struct RotateReport {
     advice: Vec<String>,
 }
 
-pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(args.socket.as_deref())?;
     let _lock = directory.lock()?;

@@ -14,7 +14,7 @@ use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
 use crate::cli::clock;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::formatting::{KINDS, count, seconds, thousandths, when};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_release::bundle::Bundle;
@@ -58,7 +58,7 @@ struct RoleReport {
     here: Vec<PublicKey>,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let directory = FleetDirectory::at(&args.dir);
     let bundle = directory.read_bundle()?;
     let here = match keys::read_all(&directory.keys_path()) {
@@ -102,8 +102,9 @@ fn describe_limits(limits: &ReleaseLimits) -> String {
         Rung::Nodes(nodes) => nodes.to_string(),
         Rung::Permille(permille) => format!("{} %", thousandths(u64::from(permille) * 100)),
     };
-    let list =
-        |name: &str, words: Vec<String>| (!words.is_empty()).then(|| format!("{name} {}", words.join(", ")));
+    let list = |name: &str, values: Vec<String>| {
+        (!values.is_empty()).then(|| format!("{name} {}", values.join(", ")))
+    };
     let time = |name: &str, least: u32| (least > 0).then(|| format!("{name} of {} at least", seconds(least)));
     let approval = |one: &Approval| format!("{} ({} of {} keys)", one.name, one.threshold, one.keys.len());
     let kinds = KINDS.iter().filter(|(_, kind)| limits.kinds.contains(kind));

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::handover::Handover;
 use super::notes;
 use crate::cli::daemon::SocketArgs;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::screen::CommandOutput;
 use groundswell_release::fleet::FleetDirectory;
 
@@ -35,7 +35,7 @@ struct SyncReport {
     advice: Vec<String>,
 }
 
-pub(super) fn run(args: &SyncArgs) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &SyncArgs) -> Result<CommandOutput, CliError> {
     let directory = FleetDirectory::at(&args.dir);
     let handover = Handover::to(Some(&args.socket.path()))?;
     let _lock = directory.lock()?;

@@ -18,10 +18,10 @@ use serde::Serialize;
 use crate::cli::agents::{OutdatedAgents, describe_members, parse_agent};
 use crate::cli::clock;
 use crate::cli::daemon::{Daemon, named_socket};
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{KINDS, bytes, count};
 use crate::cli::identity::parse_node;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::release::component_checks::{check_component, check_required, check_written};
 use crate::cli::release::{check_agent_knows_all_releases, known_releases};
 use crate::cli::screen::{CommandOutput, Screen};
@@ -186,14 +186,14 @@ struct DeltaReport {
     why_none: Option<String>,
 }
 
-pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let plan = args.plan.as_deref().map_or_else(|| Ok(Plan::default()), plan_file::read)?;
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
     if let Some(socket) = named_socket(args.socket.as_deref()) {
         let daemon = Daemon::at(&socket)?;
         fleet = fleet.newer_of(&daemon.bundle()?).map_err(|why| {
-            Failure::new(
+            CliError::new(
                 Code::Refused,
                 "the fleet directory and the agent disagree",
                 why,
@@ -223,7 +223,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Fai
     let needs_agent = min_agent(args.needs_agent, &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
     let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
     if let Some(stranger) = args.leave_out.iter().find(|node| !is_member(node)) {
-        return Err(Failure::new(
+        return Err(CliError::new(
             Code::NotFound,
             format!("cannot leave out {}", stranger.short()),
             "it is not a member of the fleet",
@@ -231,7 +231,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Fai
         ));
     }
     if needs_agent.is_first() && !args.leave_out.is_empty() {
-        return Err(Failure::new(
+        return Err(CliError::new(
             Code::Usage,
             "cannot leave out members",
             format!("all agents take part in a release that needs agent {needs_agent}"),
@@ -266,7 +266,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Fai
         delta_time: std::time::Duration::from_secs(args.delta_seconds.into()),
         out: &out,
     };
-    let progress = Progress::new(screen);
+    let progress = ProgressDisplay::new(screen);
     let built = build(&request, &|at| report_progress(&progress, at))?;
     drop(progress);
     warnings.extend(built.deltas.iter().filter_map(|delta| {
@@ -283,7 +283,7 @@ fn check_jury(
     agents: &OutdatedAgents,
     leave_out: &[NodeId],
     needs: AgentVersion,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let Some(census) = fleet.census() else { return Ok(()) };
     let jury = census.electors().filter(|node| !agents.older.contains(node) && !leave_out.contains(node));
     let (unknown, able): (Vec<NodeId>, Vec<NodeId>) = jury.partition(|node| agents.unknown.contains(node));
@@ -291,7 +291,7 @@ fn check_jury(
     if unknown.is_empty() || able.len() >= quorum.quorum as usize {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(CliError::new(
         Code::Refused,
         "cannot build the release",
         format!(
@@ -322,7 +322,7 @@ fn min_agent(asked: Option<AgentVersion>, fleet: &Bundle) -> AgentVersion {
     asked.unwrap_or_default().max(fleet.newest_policy().needs_agent).max(census)
 }
 
-fn report_progress(progress: &Progress, at: BuildProgress) {
+fn report_progress(progress: &ProgressDisplay, at: BuildProgress) {
     if let BuildStep::Diff { left, .. } = at.step {
         progress.set_deadline(left);
     }

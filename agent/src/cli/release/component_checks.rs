@@ -8,7 +8,7 @@ use groundswell_protocol::trust::manifest::Requirement;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::known_releases;
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::status::describe_written_files;
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::nearest::nearest;
@@ -20,7 +20,7 @@ pub(super) fn check_component(
     component: &ComponentName,
     what: &str,
     force: bool,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>, CliError> {
     let Some(unknown) = UnknownComponent::of(node, component) else { return Ok(None) };
     match unknown.near.as_ref().filter(|_| !force) {
         None => Ok(Some(format!("{unknown}: the release goes to machines that have it in their agent.toml"))),
@@ -37,7 +37,7 @@ pub(super) fn check_required(
     required: &Requirement,
     what: &str,
     force: bool,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>, CliError> {
     let Requirement { component, min_sequence } = required;
     let waits = "no machine takes this release until that requirement is met";
     let Some(unknown) = UnknownComponent::of(node, component) else {
@@ -86,11 +86,11 @@ impl<'a> UnknownComponent<'a> {
         Some(Self { agent: node.node.short(), component, known: names.join(", "), near })
     }
 
-    fn refuse(&self, what: &str, todo: String) -> Failure {
+    fn refuse(&self, what: &str, todo: String) -> CliError {
         let (component, near) = (self.component, self.near.as_deref().unwrap_or("another one"));
         let why =
             format!("no machine that the agent knows of has a component {component}; did you mean {near}?");
-        Failure::new(Code::Refused, what, why, todo)
+        CliError::new(Code::Refused, what, why, todo)
     }
 }
 

@@ -18,7 +18,7 @@ use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 
-use super::failure::{Code, Failure};
+use super::failure::{CliError, Code};
 use super::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
 
@@ -32,7 +32,7 @@ pub(super) enum ReleaseVerb {
     Plan(plan::PlanArgs),
 }
 
-pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         ReleaseVerb::Build(args) => build::run(&args, screen),
         ReleaseVerb::Show(args) => show::run(&args, screen),
@@ -64,7 +64,7 @@ fn known_releases(
 
 /// Rejects an older agent that does not know every release its members run. Relying on it could reuse a sequence, and
 /// two releases with one sequence stop each other. Current agents also report releases that they are too old for.
-fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), Failure> {
+fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), CliError> {
     if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::OWN) {
         return Ok(());
     }
@@ -81,7 +81,7 @@ fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(),
     let runs_unknown =
         |member: &&MemberStatus| member.installed.iter().any(|one| !known.contains(&one.rollout));
     let Some(member) = node.members.iter().find(runs_unknown) else { return Ok(()) };
-    Err(Failure::new(
+    Err(CliError::new(
         Code::Refused,
         what,
         format!(

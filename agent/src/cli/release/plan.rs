@@ -8,7 +8,7 @@ use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::trust::plan::Plan;
 use serde::Serialize;
 
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::formatting::span;
 use crate::cli::screen::CommandOutput;
 use groundswell_release::plan_file::{DEFAULT_PLAN, read};
@@ -39,7 +39,7 @@ struct PlanReport {
     least_seconds: Option<u64>,
 }
 
-pub(super) fn run(args: &PlanArgs) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &PlanArgs) -> Result<CommandOutput, CliError> {
     let Some(path) = &args.check else {
         return Ok(CommandOutput::new(
             DEFAULT_PLAN.to_owned(),

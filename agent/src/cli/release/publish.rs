@@ -10,9 +10,9 @@ use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
 use crate::cli::daemon::SocketArgs;
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{bytes, count};
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressDisplay;
 use crate::cli::release::component_checks::{check_component, check_written};
 use crate::cli::release::{check_agent_knows_all_releases, known_releases};
 use crate::cli::screen::{CommandOutput, Screen};
@@ -71,7 +71,7 @@ struct PublishReport {
     published: PublishSummary,
 }
 
-pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let release = ReleaseDirectory::open(&args.release)?;
     let mut daemon = args.socket.daemon()?;
     let status = daemon.status()?;
@@ -87,7 +87,7 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, F
     let warnings = unknown.into_iter().chain(check_written(&status, component));
     let warnings: String =
         warnings.map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect();
-    let progress = Progress::new(screen);
+    let progress = ProgressDisplay::new(screen);
     let published = publish(&release, &mut daemon, args.egress, &|done, total| {
         progress.set_bytes("sending", done, Some(total));
     })?;
@@ -109,13 +109,13 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, F
 }
 
 /// An agent that is too old for a release could not forward it.
-fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Failure> {
+fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), CliError> {
     let (manifest, agent) = (release.manifest(), agent.parse::<AgentVersion>().unwrap_or_default());
     let needs = Statement::Manifest(manifest.clone()).needs();
     if agent >= needs {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(CliError::new(
         Code::Refused,
         format!("{} {} was not published", manifest.component, manifest.version),
         format!("it needs agent {needs}, and this one is {agent}"),
@@ -124,13 +124,13 @@ fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), Failu
 }
 
 /// Two releases with the same sequence stop each other permanently.
-fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Result<(), Failure> {
+fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Result<(), CliError> {
     let manifest = release.manifest();
     let component = &manifest.component;
     let duplicate = known_releases(node, component)
         .find(|(order, rollout)| *order == manifest.order && *rollout != release.rollout());
     let Some((order, rollout)) = duplicate else { return Ok(()) };
-    Err(Failure::new(
+    Err(CliError::new(
         Code::Refused,
         format!("{component} {} was not published", manifest.version),
         format!(

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::review::render_review;
 use crate::cli::clock;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::fleet::FleetDirectory;
@@ -26,7 +26,7 @@ pub(in crate::cli) struct ShowArgs {
     dir: PathBuf,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let release = ReleaseDirectory::open(&args.release)?;
     let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
     let review = review(&release, &bundle, clock::now())?;

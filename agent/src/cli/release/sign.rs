@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::review::render_review;
 use crate::cli::clock;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::SignerArgs;
 use groundswell_release::directory::ReleaseDirectory;
@@ -49,7 +49,7 @@ struct SignReport {
     review: Review,
 }
 
-pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let mut release = ReleaseDirectory::open(&args.release)?;
     let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
     // Do not sign a release whose census or index is damaged.

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::find::{RolloutSelector, ended_error};
 use super::past;
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::count;
 use crate::cli::operator::OperatorArgs;
 use crate::cli::screen::{CommandOutput, Screen, sanitise};
@@ -112,7 +112,7 @@ fn parse_target(text: &str) -> Result<PromoteTarget, String> {
     }
 }
 
-pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, true, screen, |rollout| {
         Ok((
             command::pause(rollout),
@@ -121,13 +121,13 @@ pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, F
     })
 }
 
-pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, true, screen, |rollout| {
         Ok((command::resume(rollout), "jurors open the next nodes as soon as the evidence allows".to_owned()))
     })
 }
 
-pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, args.yes, screen, |rollout| {
         let open = promotion(rollout, args.to)?;
         let next = if open > rollout.members {
@@ -143,7 +143,7 @@ pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutpu
     })
 }
 
-pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, args.yes, screen, |_| {
         Ok((
             Instruction::Stop,
@@ -153,9 +153,9 @@ pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, F
 }
 
 /// How many ranks a promotion opens.
-fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, Failure> {
+fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, CliError> {
     let refuse = |why: String| {
-        Failure::new(
+        CliError::new(
             Code::Usage,
             "cannot promote the rollout",
             why,
@@ -196,8 +196,8 @@ fn send_command(
     args: &CommandArgs,
     confirmed: bool,
     screen: Screen,
-    choose: impl FnOnce(&RolloutStatus) -> Result<(Instruction, String), Failure>,
-) -> Result<CommandOutput, Failure> {
+    choose: impl FnOnce(&RolloutStatus) -> Result<(Instruction, String), CliError>,
+) -> Result<CommandOutput, CliError> {
     let daemon = args.which.socket.daemon()?;
     let status = daemon.status()?.node;
     let claimed = args.which.find_for_command(&status, || past::records(&args.which.socket))?;
@@ -237,7 +237,7 @@ fn send_command(
     Ok(CommandOutput::new(text, &ordered))
 }
 
-fn check_live(rollout: &RolloutStatus) -> Result<(), Failure> {
+fn check_live(rollout: &RolloutStatus) -> Result<(), CliError> {
     if rollout.ending.is_none() {
         return Ok(());
     }
@@ -245,9 +245,9 @@ fn check_live(rollout: &RolloutStatus) -> Result<(), Failure> {
 }
 
 /// Asks for confirmation. Fails without a terminal.
-fn confirm(question: &str) -> Result<(), Failure> {
+fn confirm(question: &str) -> Result<(), CliError> {
     let refuse = |why: &str| {
-        Failure::new(Code::Usage, "nothing was signed", why, "use --yes to skip the confirmation")
+        CliError::new(Code::Usage, "nothing was signed", why, "use --yes to skip the confirmation")
     };
     if !io::stdin().is_terminal() {
         return Err(refuse("this must be confirmed, and there is no terminal to ask on"));

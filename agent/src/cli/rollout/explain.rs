@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
 use crate::cli::explain::{explain, missing_lines};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::screen::CommandOutput;
 
 /// Explains a rollout's state as this node sees it
@@ -36,7 +36,7 @@ struct ExplainReport {
     requires: Vec<RequirementStatus>,
 }
 
-pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
     let agent = args.which.socket.daemon()?.status()?;
     let (status, transfers) = (agent.node, agent.transfers);
     let rollout = match args.which.find(&status, || past::records(&args.which.socket))? {

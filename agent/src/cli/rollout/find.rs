@@ -6,7 +6,7 @@ use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::names::ComponentName;
 
 use crate::cli::daemon::SocketArgs;
-use crate::cli::failure::{Code, Failure};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::truncated_list;
 use groundswell_agent::history::RolloutRecord;
 
@@ -41,8 +41,8 @@ impl RolloutSelector {
     pub(super) fn find<'a>(
         &self,
         status: &'a Status,
-        history: impl FnOnce() -> Result<Vec<RolloutRecord>, Failure>,
-    ) -> Result<RolloutMatch<'a>, Failure> {
+        history: impl FnOnce() -> Result<Vec<RolloutRecord>, CliError>,
+    ) -> Result<RolloutMatch<'a>, CliError> {
         match &self.id {
             None => newest(&status.rollouts, history()?),
             Some(id) => find_by_name(&status.rollouts, id.trim(), history),
@@ -54,8 +54,8 @@ impl RolloutSelector {
     pub(super) fn find_for_command<'a>(
         &self,
         status: &'a Status,
-        history: impl FnOnce() -> Result<Vec<RolloutRecord>, Failure>,
-    ) -> Result<&'a RolloutStatus, Failure> {
+        history: impl FnOnce() -> Result<Vec<RolloutRecord>, CliError>,
+    ) -> Result<&'a RolloutStatus, CliError> {
         let Some(id) = &self.id else {
             let candidates = live_or_all(&status.rollouts);
             let first = candidates.first().ok_or_else(no_rollouts_error)?;
@@ -72,8 +72,8 @@ impl RolloutSelector {
     }
 }
 
-pub(super) fn ended_error(component: &ComponentName, version: &str) -> Failure {
-    Failure::new(
+pub(super) fn ended_error(component: &ComponentName, version: &str) -> CliError {
+    CliError::new(
         Code::Refused,
         format!("cannot change {component} {version}"),
         "the rollout has ended",
@@ -81,8 +81,8 @@ pub(super) fn ended_error(component: &ComponentName, version: &str) -> Failure {
     )
 }
 
-fn no_rollouts_error() -> Failure {
-    Failure::new(
+fn no_rollouts_error() -> CliError {
+    CliError::new(
         Code::NotFound,
         "cannot show a rollout",
         "this agent knows of none",
@@ -95,7 +95,7 @@ fn live_or_all(all: &[RolloutStatus]) -> Vec<&RolloutStatus> {
     if live.is_empty() { all.iter().collect() } else { live }
 }
 
-fn newest(all: &[RolloutStatus], records: Vec<RolloutRecord>) -> Result<RolloutMatch<'_>, Failure> {
+fn newest(all: &[RolloutStatus], records: Vec<RolloutRecord>) -> Result<RolloutMatch<'_>, CliError> {
     let newness = |rollout: &&RolloutStatus| {
         let record = records.iter().find(|record| record.rollout == rollout.rollout);
         let began = record.and_then(|record| record.began_unix_ms);
@@ -115,17 +115,17 @@ fn newest(all: &[RolloutStatus], records: Vec<RolloutRecord>) -> Result<RolloutM
 fn find_by_name<'a>(
     all: &'a [RolloutStatus],
     id: &str,
-    history: impl FnOnce() -> Result<Vec<RolloutRecord>, Failure>,
-) -> Result<RolloutMatch<'a>, Failure> {
-    let tracked = |is_meant: &dyn Fn(&RolloutStatus) -> bool| -> Vec<&'a RolloutStatus> {
+    history: impl FnOnce() -> Result<Vec<RolloutRecord>, CliError>,
+) -> Result<RolloutMatch<'a>, CliError> {
+    let matching = |is_meant: &dyn Fn(&RolloutStatus) -> bool| -> Vec<&'a RolloutStatus> {
         all.iter().filter(|rollout| is_meant(rollout)).collect()
     };
-    let of_component = tracked(&|rollout| rollout.component.as_str() == id);
+    let of_component = matching(&|rollout| rollout.component.as_str() == id);
     if !of_component.is_empty() {
         return Ok(RolloutMatch::Tracked(highest(&of_component)));
     }
     let mut found: Vec<RolloutMatch<'_>> =
-        tracked(&|rollout| rollout.version == id).into_iter().map(RolloutMatch::Tracked).collect();
+        matching(&|rollout| rollout.version == id).into_iter().map(RolloutMatch::Tracked).collect();
     if found.is_empty() {
         let mut records = history()?;
         records.retain(|record| all.iter().all(|kept| kept.rollout != record.rollout));
@@ -136,7 +136,7 @@ fn find_by_name<'a>(
         found.extend(records.iter().filter(|record| record.version == id).map(past));
         if found.is_empty() {
             found.extend(
-                tracked(&|rollout| has_prefix(rollout.rollout, id)).into_iter().map(RolloutMatch::Tracked),
+                matching(&|rollout| has_prefix(rollout.rollout, id)).into_iter().map(RolloutMatch::Tracked),
             );
             found.extend(records.iter().filter(|record| has_prefix(record.rollout, id)).map(past));
         }
@@ -145,7 +145,7 @@ fn find_by_name<'a>(
         0 => {
             let all: Vec<RolloutMatch<'_>> = all.iter().map(RolloutMatch::Tracked).collect();
             let there = if all.is_empty() { "none".to_owned() } else { list(&all) };
-            Err(Failure::new(
+            Err(CliError::new(
                 Code::NotFound,
                 format!("cannot find the rollout {id:?}"),
                 format!("no component, version or rollout here has that name; there are {there}"),
@@ -165,8 +165,8 @@ fn highest<'a>(rollouts: &[&'a RolloutStatus]) -> &'a RolloutStatus {
     rollouts.iter().max_by_key(|rollout| rollout.order).expect("BUG: there is at least one")
 }
 
-fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> Failure {
-    Failure::new(
+fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> CliError {
+    CliError::new(
         Code::Usage,
         "cannot tell which rollout is meant",
         format!("{why}: {}", list(candidates)),
@@ -196,7 +196,7 @@ mod tests {
         RolloutSelector { id: id.map(ToOwned::to_owned), socket: SocketArgs::default() }
     }
 
-    fn find<'a>(id: Option<&str>, status: &'a Status) -> Result<&'a RolloutStatus, Failure> {
+    fn find<'a>(id: Option<&str>, status: &'a Status) -> Result<&'a RolloutStatus, CliError> {
         which(id).find(status, || Ok(Vec::new())).map(|found| match found {
             RolloutMatch::Tracked(rollout) => rollout,
             RolloutMatch::Past(record) => panic!("nothing was recorded, and {record:?} was found"),

@@ -12,7 +12,7 @@ use super::find::recency_key;
 use super::past;
 use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::formatting::when;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use groundswell_agent::history::RolloutRecord;
@@ -45,7 +45,7 @@ struct ListReport<'a> {
     history: &'a [RolloutRecord],
 }
 
-struct Row {
+struct RolloutRow {
     rollout: RolloutId,
     release: String,
     state: &'static str,
@@ -57,7 +57,7 @@ struct Row {
     is_live: bool,
 }
 
-pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let (status, history) = (args.socket.daemon()?.status()?.node, past::records(&args.socket)?);
     let rows = rows(&status, &history);
     let most = if args.all { usize::MAX } else { SHOWN };
@@ -67,12 +67,12 @@ pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<CommandOutput, Fail
 }
 
 /// Merges tracked rollouts, history records and bare endings, in that order of preference.
-fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<Row> {
+fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
     let records: BTreeMap<RolloutId, &RolloutRecord> =
         history.iter().map(|record| (record.rollout, record)).collect();
     let tracked: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
     let began = |rollout: &RolloutId| records.get(rollout).and_then(|record| record.began_unix_ms);
-    let of_fleet = status.rollouts.iter().map(|rollout| Row {
+    let of_fleet = status.rollouts.iter().map(|rollout| RolloutRow {
         rollout: rollout.rollout,
         release: format!("{} {}", rollout.component, rollout.version),
         state: describe_rollout_state(rollout),
@@ -85,19 +85,20 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<Row> {
         sequence: rollout.order.sequence,
         is_live: rollout.ending.is_none(),
     });
-    let recorded = history.iter().filter(|record| !tracked.contains(&record.rollout)).map(|record| Row {
-        rollout: record.rollout,
-        release: format!("{} {}", record.component, record.version),
-        state: record.ending.map_or("not known", describe_ending),
-        open: format!("{}/{}", record.open, record.members),
-        why: record.stopped_why.clone().unwrap_or_default(),
-        began: record.began_unix_ms,
-        sequence: record.order.sequence,
-        is_live: false,
-    });
+    let recorded =
+        history.iter().filter(|record| !tracked.contains(&record.rollout)).map(|record| RolloutRow {
+            rollout: record.rollout,
+            release: format!("{} {}", record.component, record.version),
+            state: record.ending.map_or("not known", describe_ending),
+            open: format!("{}/{}", record.open, record.members),
+            why: record.stopped_why.clone().unwrap_or_default(),
+            began: record.began_unix_ms,
+            sequence: record.order.sequence,
+            is_live: false,
+        });
     let unrecorded =
         |ended: &&EndedStatus| !tracked.contains(&ended.rollout) && !records.contains_key(&ended.rollout);
-    let left = status.ended.iter().filter(unrecorded).map(|ended| Row {
+    let left = status.ended.iter().filter(unrecorded).map(|ended| RolloutRow {
         rollout: ended.rollout,
         release: format!("{} sequence {}", ended.component, ended.order.sequence),
         state: describe_ending(ended.ending),
@@ -107,26 +108,26 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<Row> {
         sequence: ended.order.sequence,
         is_live: false,
     });
-    let mut rows: Vec<Row> = of_fleet.chain(recorded).chain(left).collect();
+    let mut rows: Vec<RolloutRow> = of_fleet.chain(recorded).chain(left).collect();
     rows.sort_by_key(|row| std::cmp::Reverse(recency_key(row.began, row.is_live, row.sequence)));
     rows
 }
 
 /// All that have not ended, since they may need an operator, and the newest others up to `most` rows.
-fn shown(rows: &[Row], most: usize) -> Vec<&Row> {
+fn shown(rows: &[RolloutRow], most: usize) -> Vec<&RolloutRow> {
     let live = rows.iter().filter(|row| row.is_live).count();
     let mut spare_rows = live..most;
     rows.iter().filter(|row| row.is_live || spare_rows.next().is_some()).collect()
 }
 
-fn render(rows: &[Row], most: usize, screen: Screen, now: u64) -> String {
+fn render(rows: &[RolloutRow], most: usize, screen: Screen, now: u64) -> String {
     if rows.is_empty() {
         return "no rollouts yet\n".to_owned();
     }
     let shown = shown(rows, most);
     let cells = shown.iter().map(|row| {
         let began = row.began.map_or_else(|| "-".to_owned(), |ms| when(ms / 1000, now));
-        let Row { release, state, open, why, .. } = row;
+        let RolloutRow { release, state, open, why, .. } = row;
         [row.rollout.0.short(), release.clone(), (*state).to_owned(), open.clone(), began, why.clone()]
     });
     let cells: Vec<[String; 6]> = cells.collect();

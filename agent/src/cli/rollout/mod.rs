@@ -10,7 +10,7 @@ mod votes;
 
 use clap::Subcommand;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use super::screen::{CommandOutput, Screen};
 
 /// Shows and controls rollouts
@@ -25,7 +25,7 @@ pub(super) enum RolloutVerb {
     Abort(command::AbortArgs),
 }
 
-pub(super) fn run(verb: RolloutVerb, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(verb: RolloutVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         RolloutVerb::List(args) => list::run(&args, screen),
         RolloutVerb::Show(args) => show::run(&args, screen),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::votes;
 use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::formatting::{count, span, when};
 use crate::cli::run::runtime;
 use crate::cli::screen::Screen;
@@ -17,7 +17,7 @@ use groundswell_agent::history::{RolloutRecord, Stopper};
 use groundswell_agent::telemetry::describe::{describe_ending, describe_signers};
 
 /// The agent's history, newest first.
-pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, Failure> {
+pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, CliError> {
     Ok(runtime("talk to the agent")?.block_on(Client::new(socket.path()).rollouts())?)
 }
 

@@ -8,7 +8,7 @@ use groundswell_protocol::node::status::RolloutStatus;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::{past, votes};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliError;
 use crate::cli::formatting::{bytes, seconds};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::status::rollout_line;
@@ -28,7 +28,7 @@ pub(in crate::cli) struct ShowArgs {
     which: RolloutSelector,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, Failure> {
+pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let status = args.which.socket.daemon()?.status()?.node;
     let stopped = Some(Ending::Stopped);
     Ok(match args.which.find(&status, || past::records(&args.which.socket))? {

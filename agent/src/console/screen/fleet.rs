@@ -82,8 +82,8 @@ fn service_line(service: &ServiceView, palette: Palette) -> Line<'static> {
 fn usage_line(status: &AgentStatus, palette: Palette) -> Line<'static> {
     let counters = &status.counters;
     let (up, down) = (bytes(counters.uploaded_bytes), bytes(counters.downloaded_bytes));
-    let words = format!(" ↑ {up}  ↓ {down}  {} ", bytes(counters.resident_bytes));
-    Line::from(Span::styled(words, palette.dim()))
+    let text = format!(" ↑ {up}  ↓ {down}  {} ", bytes(counters.resident_bytes));
+    Line::from(Span::styled(text, palette.dim()))
 }
 
 /// One bar per release, most common first. Those that do not fit are counted in a last line.
@@ -99,8 +99,8 @@ fn version_lines(
         for installed in &member.installed {
             let entry = running.entry(installed.rollout).or_default();
             entry.nodes += 1;
-            let standing = MemberHealth::of(&status.node, member, installed);
-            entry.unhealthy += usize::from(standing == MemberHealth::Unhealthy);
+            let health = MemberHealth::of(&status.node, member, installed);
+            entry.unhealthy += usize::from(health == MemberHealth::Unhealthy);
         }
     }
     let mut named: Vec<(String, VersionCount)> = running

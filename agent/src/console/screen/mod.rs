@@ -35,15 +35,15 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let area = frame.area();
     if area.width < TERMINAL_SIZE_MIN.0 || area.height < TERMINAL_SIZE_MIN.1 {
         let (width, height) = TERMINAL_SIZE_MIN;
-        let words = format!(
+        let message = format!(
             "The console needs {width} columns and {height} rows; this terminal has {} and {}. q quits.",
             area.width, area.height
         );
-        frame.render_widget(Paragraph::new(words).wrap(Wrap { trim: true }), area);
+        frame.render_widget(Paragraph::new(message).wrap(Wrap { trim: true }), area);
         return;
     }
     let alarm =
-        alarm(model).map_or(Vec::new(), |words| wrap(&words, usize::from(area.width) - 4, ALARM_ROWS));
+        alarm(model).map_or(Vec::new(), |message| wrap(&message, usize::from(area.width) - 4, ALARM_ROWS));
     let alarm_rows = u16::try_from(alarm.len()).unwrap_or(0);
     let top = if area.height >= TALL_ROWS { 9 } else { 6 };
     let waves = model.selected().map_or(1, |rollout| rollout.targets.len());
@@ -65,9 +65,9 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
         Layout::horizontal([Constraint::Percentage(50), Constraint::Fill(1)]).areas(tail_rows);
 
     draw_title(frame, title_row, model, palette);
-    let alarm = alarm.iter().enumerate().map(|(row, words)| {
+    let alarm = alarm.iter().enumerate().map(|(row, message)| {
         let mark = if row == 0 { "!" } else { " " };
-        Line::from(format!(" {mark} {words}"))
+        Line::from(format!(" {mark} {message}"))
     });
     frame.render_widget(Paragraph::new(Vec::from_iter(alarm)).style(palette.alarm()), alarm_row);
     fleet::draw(frame, fleet_area, model, palette);
@@ -94,13 +94,13 @@ fn heading(text: &str, palette: Palette) -> Line<'static> {
 
 fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let time = model.status.as_ref().map_or(String::new(), |status| clock(status.now_unix_ms));
-    let (words, style) = match model.link {
+    let (text, style) = match model.link {
         AgentLink::Connecting => ("○ connecting ".to_owned(), palette.dim()),
         AgentLink::Live => (format!("● live {time} UTC "), palette.good()),
         AgentLink::Gone { .. } if time.is_empty() => ("✗ no agent ".to_owned(), palette.bad()),
         AgentLink::Gone { .. } => (format!("✗ agent gone, as of {time} UTC "), palette.bad()),
     };
-    let right = Line::from(Span::styled(words, style));
+    let right = Line::from(Span::styled(text, style));
     let right_columns = u16::try_from(right.width()).unwrap_or(u16::MAX);
     let [left_area, right_area] =
         Layout::horizontal([Constraint::Fill(1), Constraint::Length(right_columns)]).areas(area);

@@ -90,9 +90,9 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
         "A wave's bar shows its nodes in the order of their turn:",
         palette.dim(),
     )));
-    let standings = NodeProgress::ALL.map(|standing| {
-        let (symbol, style) = (standing.symbol(), standing.style(palette));
-        [Span::styled(format!("{symbol} "), style), Span::raw(format!("{:<13}", standing.label()))]
+    let standings = NodeProgress::ALL.map(|progress| {
+        let (symbol, style) = (progress.symbol(), progress.style(palette));
+        [Span::styled(format!("{symbol} "), style), Span::raw(format!("{:<13}", progress.label()))]
     });
     for row in standings.chunks(3) {
         lines.push(Line::from_iter(row.iter().flatten().cloned()));

@@ -21,8 +21,8 @@ pub(super) fn draw_list(frame: &mut Frame<'_>, area: Rect, model: &Model, palett
     let inside = panel(frame, area, heading("Rollouts", palette), palette);
     let rollouts = model.rollouts();
     if rollouts.is_empty() {
-        let words = "none yet";
-        frame.render_widget(Line::from(Span::styled(words, palette.dim())), inside);
+        let message = "none yet";
+        frame.render_widget(Line::from(Span::styled(message, palette.dim())), inside);
         return;
     }
     let selected = model.selected().map(|rollout| rollout.rollout);
@@ -76,8 +76,8 @@ fn list_line(rollout: &RolloutStatus, chosen: bool, columns: usize, palette: Pal
 pub(super) fn draw_details(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let Some(rollout) = model.selected() else {
         let inside = panel(frame, area, heading("Rollout", palette), palette);
-        let words = "Nothing is being released: `swell release publish` begins a rollout.";
-        frame.render_widget(Line::from(Span::styled(words, palette.dim())), inside);
+        let message = "Nothing is being released: `swell release publish` begins a rollout.";
+        frame.render_widget(Line::from(Span::styled(message, palette.dim())), inside);
         return;
     };
     let inside = panel(frame, area, title(rollout, palette), palette);
@@ -127,7 +127,7 @@ fn leader_line(rollout: &RolloutStatus, palette: Palette) -> Line<'static> {
 
 fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Line<'static> {
     let (symbol, word, style) = state_of(rollout, palette);
-    let words = match rollout.ending {
+    let text = match rollout.ending {
         Some(Ending::Done) => "done: complete on the fleet".to_owned(),
         Some(Ending::Superseded) => "superseded by a later release".to_owned(),
         Some(Ending::Stopped) => {
@@ -140,7 +140,7 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
             format!("{}; stops at {} bad{clock}", describe_hold(rollout.hold), rollout.tally.stop_at)
         }
     };
-    Line::from(Span::styled(cut(&format!("{symbol} {words}"), columns), style))
+    Line::from(Span::styled(cut(&format!("{symbol} {text}"), columns), style))
 }
 
 fn describe_stop_ballots(rollout: &RolloutStatus) -> String {
@@ -151,22 +151,22 @@ fn describe_stop_ballots(rollout: &RolloutStatus) -> String {
 }
 
 fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Palette) -> Line<'static> {
-    let mut words = match rollout.my_rank {
+    let mut text = match rollout.my_rank {
         Some(rank) => {
             format!("this node: rank {rank}, {}", describe_stage(rollout.my_stage))
         }
         None => "this node: takes no part".to_owned(),
     };
     if let Some(left) = rollout.trial_left_ms {
-        words.push_str(&format!(", {} left", span(left)));
+        text.push_str(&format!(", {} left", span(left)));
     }
     let transfers = model.status.iter().flat_map(|status| &status.transfers);
     if let Some(transfer) = transfers.into_iter().find(|transfer| transfer.rollout == rollout.rollout) {
         let (done, all) = (bytes(transfer.done_bytes), bytes(transfer.bytes));
-        words.push_str(&format!(", {done} of {all} from {} peers", transfer.peers));
+        text.push_str(&format!(", {done} of {all} from {} peers", transfer.peers));
         if transfer.missing_blobs > 0 {
-            words.push_str(", no peer has some pieces: see `swell status`");
+            text.push_str(", no peer has some pieces: see `swell status`");
         }
     }
-    Line::from(Span::styled(cut(&words, columns), palette.dim()))
+    Line::from(Span::styled(cut(&text, columns), palette.dim()))
 }

@@ -59,8 +59,8 @@ pub(super) fn draw_events(frame: &mut Frame<'_>, area: Rect, model: &Model, pale
     let blocks = model.events.iter().rev().take(rows).map(|line| match line {
         TailLine::Event(line) => event_lines(line, model, columns, palette),
         TailLine::Missed(missed) => {
-            let words = format!("… {missed} events were missed");
-            vec![Line::from(Span::styled(cut(&words, columns), palette.dim()))]
+            let message = format!("… {missed} events were missed");
+            vec![Line::from(Span::styled(cut(&message, columns), palette.dim()))]
         }
     });
     let blocks = Vec::from_iter(blocks);
@@ -130,8 +130,8 @@ fn vote_lines(
 
 fn event_lines(line: &EventLine, model: &Model, columns: usize, palette: Palette) -> Vec<Line<'static>> {
     let (symbol, style) = event_style(&line.event, palette);
-    let words = summarise_event(&line.event, model);
-    let mut wrapped = wrap(&words, columns.saturating_sub(LEAD_COLUMNS), WRAP_LINES).into_iter();
+    let text = summarise_event(&line.event, model);
+    let mut wrapped = wrap(&text, columns.saturating_sub(LEAD_COLUMNS), WRAP_LINES).into_iter();
     let mut lines = vec![Line::from(vec![
         Span::styled(format!("{} ", clock(line.unix_ms)), palette.dim()),
         Span::styled(format!("{symbol} "), style),

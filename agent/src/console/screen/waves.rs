@@ -132,12 +132,12 @@ pub(super) fn lines(
 
 fn bar(wave: &[NodeProgress], cell: usize, columns: usize, palette: Palette) -> Vec<Span<'static>> {
     let mut spans: Vec<_> = if wave.len() <= columns {
-        wave.iter().map(|standing| node_cell(*standing, cell, palette)).collect()
+        wave.iter().map(|progress| node_cell(*progress, cell, palette)).collect()
     } else {
         shares(wave, columns)
             .into_iter()
-            .map(|(standing, columns)| {
-                Span::styled(standing.symbol().repeat(columns), standing.style(palette))
+            .map(|(progress, columns)| {
+                Span::styled(progress.symbol().repeat(columns), progress.style(palette))
             })
             .collect()
     };
@@ -160,11 +160,11 @@ fn node_cell(state: NodeProgress, columns: usize, palette: Palette) -> Span<'sta
 /// Divides `columns` proportionally, with at least one for each state that occurs.
 fn shares(wave: &[NodeProgress], columns: usize) -> Vec<(NodeProgress, usize)> {
     let counts =
-        NodeProgress::ALL.map(|standing| (standing, wave.iter().filter(|it| **it == standing).count()));
+        NodeProgress::ALL.map(|progress| (progress, wave.iter().filter(|it| **it == progress).count()));
     let mut shares: Vec<_> = counts
         .into_iter()
         .filter(|(_, count)| *count > 0)
-        .map(|(standing, count)| (standing, (count * columns / wave.len()).max(1)))
+        .map(|(progress, count)| (progress, (count * columns / wave.len()).max(1)))
         .collect();
     let used: usize = shares.iter().map(|(_, columns)| columns).sum();
     if let Some((_, largest)) = shares.iter_mut().max_by_key(|(_, columns)| *columns) {
@@ -174,9 +174,9 @@ fn shares(wave: &[NodeProgress], columns: usize) -> Vec<(NodeProgress, usize)> {
 }
 
 fn summary(wave: &[NodeProgress]) -> String {
-    let counts = NodeProgress::ALL.into_iter().filter_map(|standing| {
-        let count = wave.iter().filter(|it| **it == standing).count();
-        (count > 0).then(|| format!("{count} {}", standing.label()))
+    let counts = NodeProgress::ALL.into_iter().filter_map(|progress| {
+        let count = wave.iter().filter(|it| **it == progress).count();
+        (count > 0).then(|| format!("{count} {}", progress.label()))
     });
     Vec::from_iter(counts).join(", ")
 }
@@ -191,6 +191,6 @@ mod tests {
         wave.extend([NodeProgress::Failed, NodeProgress::Open]);
         let shares = shares(&wave, 40);
         assert_eq!(shares.iter().map(|(_, columns)| columns).sum::<usize>(), 40);
-        assert!(shares.iter().any(|(standing, columns)| *standing == NodeProgress::Failed && *columns == 1));
+        assert!(shares.iter().any(|(progress, columns)| *progress == NodeProgress::Failed && *columns == 1));
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn cover(
         }
         cover.sources.push(best);
         cover.bytes += gain;
-        hits.retain(|hit| hit.occurrences.iter().all(|place| place.entry != best));
+        hits.retain(|hit| hit.occurrences.iter().all(|occurrence| occurrence.entry != best));
     }
     cover
 }
@@ -44,8 +44,8 @@ pub(super) fn cover(
 /// The file that covers the most bytes, and that count. Ties go to the same path, then the lowest index.
 fn best(hits: &[Hit], same_path: Option<u32>, admits: &dyn Fn(u32) -> bool) -> Option<(u32, u64)> {
     let mut sums = BTreeMap::new();
-    for place in hits.iter().flat_map(|hit| &hit.occurrences) {
-        *sums.entry(place.entry).or_insert(0) += place.bytes;
+    for occurrence in hits.iter().flat_map(|hit| &hit.occurrences) {
+        *sums.entry(occurrence.entry).or_insert(0) += occurrence.bytes;
     }
     let worth = |entry: u32, bytes: u64| {
         let same = same_path == Some(entry);

@@ -41,10 +41,10 @@ pub(super) struct Occurrence {
 struct FingerprintIndex(Vec<(u64, u32)>);
 
 impl FingerprintIndex {
-    fn new(mut places: Vec<(u64, u32)>) -> Self {
-        places.sort_unstable();
-        places.dedup();
-        Self(places)
+    fn new(mut entries: Vec<(u64, u32)>) -> Self {
+        entries.sort_unstable();
+        entries.dedup();
+        Self(entries)
     }
 
     /// The old files with this fingerprint; empty if it is too common.
@@ -62,9 +62,9 @@ pub(super) struct ChunkFingerprints(FingerprintIndex);
 
 impl ChunkFingerprints {
     pub(super) fn new(old: &Tree) -> Self {
-        let places = files(old)
+        let entries = files(old)
             .flat_map(|file| file.chunks.iter().map(move |chunk| (chunk_fingerprint(chunk), file.at)));
-        Self(FingerprintIndex::new(places.collect()))
+        Self(FingerprintIndex::new(entries.collect()))
     }
 
     pub(super) fn hits(&self, chunks: &[ChunkRef]) -> Vec<Hit> {
@@ -104,14 +104,14 @@ impl TreeFingerprints {
         let total = files(old).map(|file| file.bytes).sum();
         let level_min = level(total, TREE_FINGERPRINTS_MAX).max(LEVEL_MIN);
         let mut levels = vec![0; old.entries().len()];
-        let mut places = Vec::new();
+        let mut entries = Vec::new();
         for file in files(old) {
             let level = level(file.bytes, FILE_FINGERPRINTS_MAX).max(level_min);
             let marks = fingerprint_file(old_files, file.entry, level)?;
-            places.extend(marks.hashes.into_iter().map(|name| (name, file.at)));
+            entries.extend(marks.hashes.into_iter().map(|name| (name, file.at)));
             levels[file.at as usize] = level;
         }
-        Ok(Self { index: FingerprintIndex::new(places), levels, level_min })
+        Ok(Self { index: FingerprintIndex::new(entries), levels, level_min })
     }
 
     /// The level for a new file of this size.
@@ -120,14 +120,14 @@ impl TreeFingerprints {
     }
 
     pub(super) fn hits(&self, new: &FileFingerprints) -> Vec<Hit> {
-        let place = |entry: u32| {
+        let occurrence = |entry: u32| {
             let level = self.levels.get(entry as usize).copied().unwrap_or_default();
             Occurrence { entry, bytes: 1 << level.max(new.level) }
         };
         let hits = new
             .hashes
             .iter()
-            .map(|name| Hit { occurrences: self.index.files_with(*name).map(place).collect() });
+            .map(|name| Hit { occurrences: self.index.files_with(*name).map(occurrence).collect() });
         hits.filter(|hit| !hit.occurrences.is_empty()).collect()
     }
 }

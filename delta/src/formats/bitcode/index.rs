@@ -161,6 +161,6 @@ impl Renumbering {
     /// Unknown ids map to themselves.
     pub(super) fn apply(&self, number: u64) -> u64 {
         let index = self.0.binary_search_by_key(&number, |(number, _)| *number);
-        index.ok().and_then(|place| self.0.get(place)).map_or(number, |(_, given)| *given)
+        index.ok().and_then(|position| self.0.get(position)).map_or(number, |(_, given)| *given)
     }
 }

@@ -6,7 +6,7 @@
 use super::bits::BitWriter;
 use super::{MAGIC, OUTER_BLOCKS};
 
-struct Generator {
+struct SampleGenerator {
     seed: u64,
     bits: BitWriter,
     /// Remaining record budget.
@@ -20,7 +20,7 @@ const CONSTANTS: u64 = 11;
 
 /// Encoding of an abbreviation operand.
 #[derive(Clone, Copy)]
-enum Field {
+enum OperandEncoding {
     Literal,
     Fixed(u32),
     Vbr(u32),
@@ -29,14 +29,14 @@ enum Field {
 
 #[derive(Clone)]
 struct Abbreviation {
-    fields: Vec<Field>,
-    array: Option<Field>,
+    fields: Vec<OperandEncoding>,
+    array: Option<OperandEncoding>,
     has_blob: bool,
 }
 
 /// A pseudo-random module.
 pub(crate) fn module(seed: u64) -> Vec<u8> {
-    let mut maker = Generator { seed, bits: BitWriter::default(), left: 200, block_info: Vec::new() };
+    let mut maker = SampleGenerator { seed, bits: BitWriter::default(), left: 200, block_info: Vec::new() };
     maker.bits.extend(&MAGIC, |_| {});
     for _ in 0..=maker.below(4) {
         let id = OUTER_BLOCKS[maker.below(4) as usize % OUTER_BLOCKS.len()];
@@ -61,11 +61,11 @@ pub(crate) fn any(seed: u8) -> Vec<u8> {
 pub(crate) fn function(more: bool) -> Vec<u8> {
     let first = u64::from(more);
     let [number, pointer, kind] = [first, first + 1, first + 2];
-    let mut maker = Generator { seed: 0, bits: BitWriter::default(), left: 0, block_info: Vec::new() };
+    let mut maker = SampleGenerator { seed: 0, bits: BitWriter::default(), left: 0, block_info: Vec::new() };
     maker.bits.extend(&MAGIC, |_| {});
     maker.bits.write(1, 2);
     let module_at = maker.enter(8, 3);
-    let records = |maker: &mut Generator, id, records: &[(u64, &[u64])]| {
+    let records = |maker: &mut SampleGenerator, id, records: &[(u64, &[u64])]| {
         maker.bits.write(1, 3);
         let at = maker.enter(id, 3);
         records.iter().for_each(|(code, values)| maker.plain(3, *code, values));
@@ -113,7 +113,7 @@ pub(crate) fn index(values: u64, version: u64) -> Vec<u8> {
     digests.sort_unstable();
     let number =
         |value| digests.iter().position(|(_, found)| *found == value % values).map_or(0, |at| at as u64 + 1);
-    let mut maker = Generator { seed: 0, bits: BitWriter::default(), left: 0, block_info: Vec::new() };
+    let mut maker = SampleGenerator { seed: 0, bits: BitWriter::default(), left: 0, block_info: Vec::new() };
     maker.bits.extend(&MAGIC, |_| {});
     maker.bits.write(1, 2);
     let module_at = maker.enter(8, 3);
@@ -144,7 +144,7 @@ pub(crate) fn index(values: u64, version: u64) -> Vec<u8> {
 /// Number of modules in a sample index.
 const MODULES: u64 = 5;
 
-impl Generator {
+impl SampleGenerator {
     fn below(&mut self, limit: u64) -> u64 {
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.seed >> 33) % limit
@@ -246,44 +246,44 @@ impl Generator {
         abbreviation
     }
 
-    fn field(&mut self, allow_literal: bool) -> Field {
+    fn field(&mut self, allow_literal: bool) -> OperandEncoding {
         let width = 2 + self.below(31);
         match self.below(if allow_literal { 4 } else { 3 }) {
             0 => {
                 self.bits.write(0b0010, 4);
                 self.write_vbr(width, 5);
-                Field::Fixed(width as u32)
+                OperandEncoding::Fixed(width as u32)
             }
             1 => {
                 self.bits.write(0b0100, 4);
                 self.write_vbr(width, 5);
-                Field::Vbr(width as u32)
+                OperandEncoding::Vbr(width as u32)
             }
             2 => {
                 self.bits.write(0b1000, 4);
-                Field::Char6
+                OperandEncoding::Char6
             }
             _ => {
                 let value = self.value();
                 self.bits.write(1, 1);
                 self.write_vbr(value, 8);
-                Field::Literal
+                OperandEncoding::Literal
             }
         }
     }
 
-    fn put(&mut self, field: Field) {
+    fn put(&mut self, field: OperandEncoding) {
         match field {
-            Field::Literal => {}
-            Field::Fixed(width) => {
+            OperandEncoding::Literal => {}
+            OperandEncoding::Fixed(width) => {
                 let value = self.value() & ((1 << width) - 1);
                 self.bits.write(value, width);
             }
-            Field::Vbr(width) => {
+            OperandEncoding::Vbr(width) => {
                 let value = self.value();
                 self.write_vbr(value, width);
             }
-            Field::Char6 => {
+            OperandEncoding::Char6 => {
                 let letter = self.below(64);
                 self.bits.write(letter, 6);
             }

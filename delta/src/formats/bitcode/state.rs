@@ -174,11 +174,11 @@ impl ModuleState {
 
     #[inline]
     pub(super) fn next_operand_kind(&self) -> OperandKind {
-        let Record { pattern: (letters, _), index: place, type_follows, .. } = self.record;
+        let Record { pattern: (letters, _), index: operand_index, type_follows, .. } = self.record;
         if type_follows {
             return OperandKind::Type;
         }
-        letters.get(place).map_or(OperandKind::Plain, |letter| OperandKind::from_letter(*letter))
+        letters.get(operand_index).map_or(OperandKind::Plain, |letter| OperandKind::from_letter(*letter))
     }
 
     /// Advances past an operand, given in both forms.

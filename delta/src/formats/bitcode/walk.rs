@@ -37,12 +37,12 @@ const OUTER_WIDTH: u32 = 2;
 /// The bit layout of a record.
 #[derive(Debug)]
 struct Abbreviation {
-    fields: Vec<Field>,
+    fields: Vec<AbbreviationField>,
     tail: Tail,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Field {
+enum AbbreviationField {
     /// A constant, which is not stored in the record.
     Literal(u64),
     Number(BitCoding),
@@ -61,7 +61,7 @@ const CHAR6: BitCoding = BitCoding::Fixed(6);
 const VBR6: BitCoding = BitCoding::Vbr(6);
 
 /// An open block.
-struct Block {
+struct OpenBlock {
     id: u64,
     /// Bits per abbreviation id.
     width: u32,
@@ -154,14 +154,14 @@ impl<W: Transcoder> Walker<'_, W> {
         Some(())
     }
 
-    fn enter(&mut self) -> Option<Block> {
+    fn enter(&mut self) -> Option<OpenBlock> {
         let id = self.transcoder.number(BitCoding::Vbr(8), ByteCoding::Small)?;
         let width = self.transcoder.number(BitCoding::Vbr(4), ByteCoding::Small)?;
         let width = u32::try_from(width).ok().filter(|_| (2..=ID_WIDTH_MAX).contains(&width))?;
         self.transcoder.align()?;
         self.transcoder.begin_block()?;
         self.state.enter_block(id, self.transcoder.word_offset())?;
-        Some(Block { id, width, abbreviations: self.block_info.get(&id).cloned().unwrap_or_default() })
+        Some(OpenBlock { id, width, abbreviations: self.block_info.get(&id).cloned().unwrap_or_default() })
     }
 
     fn define_abbreviation(&mut self) -> Option<Abbreviation> {
@@ -174,7 +174,9 @@ impl<W: Transcoder> Walker<'_, W> {
             match self.field()? {
                 AbbrevOperand::Field(field) => fields.push(field),
                 AbbrevOperand::Array if position + 1 == count => {
-                    let AbbrevOperand::Field(Field::Number(coding)) = self.field()? else { return None };
+                    let AbbrevOperand::Field(AbbreviationField::Number(coding)) = self.field()? else {
+                        return None;
+                    };
                     return Some(Abbreviation { fields, tail: Tail::Array(coding) });
                 }
                 AbbrevOperand::Blob if position == count => {
@@ -189,7 +191,7 @@ impl<W: Transcoder> Walker<'_, W> {
     /// Transcodes one operand of an abbreviation definition.
     fn field(&mut self) -> Option<AbbrevOperand> {
         if self.transcoder.number(BitCoding::Fixed(1), ByteCoding::Small)? == 1 {
-            return Some(AbbrevOperand::Field(Field::Literal(
+            return Some(AbbrevOperand::Field(AbbreviationField::Literal(
                 self.transcoder.number(BitCoding::Vbr(8), ByteCoding::Small)?,
             )));
         }
@@ -204,9 +206,9 @@ impl<W: Transcoder> Walker<'_, W> {
             _ => return None,
         };
         if matches!(coding, BitCoding::Fixed(0) | BitCoding::Vbr(0)) {
-            return Some(AbbrevOperand::Field(Field::Literal(0)));
+            return Some(AbbrevOperand::Field(AbbreviationField::Literal(0)));
         }
-        coding.checked().map(|coding| AbbrevOperand::Field(Field::Number(coding)))
+        coding.checked().map(|coding| AbbrevOperand::Field(AbbreviationField::Number(coding)))
     }
 
     fn unabbreviated_record(&mut self) -> Option<()> {
@@ -223,8 +225,8 @@ impl<W: Transcoder> Walker<'_, W> {
         self.begin_record();
         for field in &abbreviation.fields {
             match field {
-                Field::Literal(value) => self.literal(*value)?,
-                Field::Number(coding) => self.operand(*coding)?,
+                AbbreviationField::Literal(value) => self.literal(*value)?,
+                AbbreviationField::Number(coding) => self.operand(*coding)?,
             }
         }
         match abbreviation.tail {
@@ -313,7 +315,7 @@ impl<W: Transcoder> Walker<'_, W> {
 
 /// An operand of an abbreviation definition.
 enum AbbrevOperand {
-    Field(Field),
+    Field(AbbreviationField),
     Array,
     Blob,
 }

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use super::{ContainerLayout, Method, RecompressingReader, decompress};
 use crate::access::{ReadAt, Scratch, ScratchFile, view};
-use crate::codec::{Section, Stream};
+use crate::codec::{SectionReader, StoredStream};
 use crate::error::Reason;
 use crate::formats::Format;
 use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, copy_all_exact};
@@ -65,7 +65,7 @@ impl BodyCodec for Containers {
 
     fn read(
         &self,
-        section: &mut Section<'_>,
+        section: &mut SectionReader<'_>,
         delta: &dyn ReadAt,
         _: u64,
         new_bytes: u64,
@@ -87,7 +87,7 @@ impl BodyCodec for Containers {
 struct ContainersHeader {
     old: ContainerLayout,
     new: ContainerLayout,
-    streams: [Stream; 2],
+    streams: [StoredStream; 2],
     new_plain_bytes: u64,
     new_bytes: u64,
 }
@@ -152,8 +152,11 @@ impl ContainersHeader {
     }
 }
 
-fn read_layout(section: &mut Section<'_>, delta: &dyn ReadAt) -> Result<(ContainerLayout, Stream), Reason> {
-    let stream = Stream::locate(section, CHAIN_BYTES_MAX)?;
+fn read_layout(
+    section: &mut SectionReader<'_>,
+    delta: &dyn ReadAt,
+) -> Result<(ContainerLayout, StoredStream), Reason> {
+    let stream = StoredStream::locate(section, CHAIN_BYTES_MAX)?;
     let encoded = stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG)?;
     let mut rest = &encoded[..];
     let layout = ContainerLayout::decode(&mut rest)?;

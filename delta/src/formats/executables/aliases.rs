@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io;
 
 use super::dynamic::{RELOCATION_BYTES, SYMBOL_BYTES, u32_at, u64_at};
-use super::elf::{Header, KIND_RELOCATIONS};
+use super::elf::{ElfHeader, KIND_RELOCATIONS};
 use super::layout::Layout;
 use super::source::Source;
 
@@ -36,7 +36,7 @@ impl GotAliases {
             let Some(at) = layout.position_in_window(element.at).filter(|_| !element.is_relocatable()) else {
                 continue;
             };
-            let Some(header) = Header::read(&source, u64::from(at))? else { continue };
+            let Some(header) = ElfHeader::read(&source, u64::from(at))? else { continue };
             let sections = header.sections(&source)?;
             for section in sections.iter().filter(|section| section.kind == KIND_RELOCATIONS) {
                 let Some(symbols) = sections.get(section.link as usize) else { continue };

@@ -18,16 +18,16 @@ const SEGMENT_HEADER_BYTES: usize = 56;
 const NAME_BYTES_MAX: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Machine {
+pub(super) enum Architecture {
     X86,
     Aarch64,
 }
 
 /// The header of an ELF file that starts at offset `at` of the source.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
+pub(super) struct ElfHeader {
     pub(super) at: u64,
-    pub(super) machine: Machine,
+    pub(super) machine: Architecture,
     /// A relocatable object, such as a kernel module. Its sections have no addresses.
     pub(super) relocatable: bool,
     segments_at: u64,
@@ -100,15 +100,15 @@ impl Section {
     }
 }
 
-impl Header {
+impl ElfHeader {
     /// None unless a supported ELF header starts at `at`.
     pub(super) fn read(source: &Source<'_>, at: u64) -> io::Result<Option<Self>> {
         let Some(bytes) = source.get::<HEADER_BYTES>(at)? else { return Ok(None) };
         let short = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]);
         let long = |at: usize| bytes[at..].first_chunk().map_or(0, |long| u64::from_le_bytes(*long));
         let machine = match short(18) {
-            62 => Machine::X86,
-            183 => Machine::Aarch64,
+            62 => Architecture::X86,
+            183 => Architecture::Aarch64,
             _ => return Ok(None),
         };
         let header = Self {

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::elf::{self, Header, Machine, Section};
+use super::elf::{self, Architecture, ElfHeader, Section};
 use super::jump_tables::JumpTableStarts;
 use super::kind::ReferenceKind;
 use super::layout::Layout;
@@ -30,7 +30,7 @@ impl References {
         let source = Source::new(bytes, 0..bytes.size());
         let mut parts = Vec::new();
         for (index, element) in (0..).zip(&layout.elements) {
-            let Some(header) = Header::read(&source, element.at)? else { continue };
+            let Some(header) = ElfHeader::read(&source, element.at)? else { continue };
             let mut sections = header.sections(&source)?;
             elf::clear_overlapping(&mut sections);
             if !element.is_relocatable() {
@@ -57,7 +57,7 @@ const LINKED_SECTIONS_MAX: usize = 256;
 pub(super) struct ElfFile<'a> {
     pub(super) source: &'a Source<'a>,
     pub(super) layout: &'a Layout,
-    pub(super) header: Header,
+    pub(super) header: ElfHeader,
     pub(super) sections: Vec<Section>,
     /// The address range it occupies in memory.
     pub(super) bounds: Range<u64>,
@@ -156,7 +156,7 @@ fn find_code(
         let start = file.visible(section).start;
         match file.header.machine {
             _ if file.visible(section).is_empty() => {}
-            Machine::X86 => {
+            Architecture::X86 => {
                 x86::mark_lea_targets(file, section, tables)?;
                 let Some(code) = x86::CodeSection::new(file, section, &context) else { continue };
                 if !eager {
@@ -166,7 +166,7 @@ fn find_code(
                     parts.push(ReferenceSource::Stored(writer.finish()));
                 }
             }
-            Machine::Aarch64 => {
+            Architecture::Aarch64 => {
                 if let Some(mut writer) = file.writer(start, Dialect::Aarch64) {
                     aarch64::find(file, section, tables, &mut writer)?;
                     parts.push(ReferenceSource::Stored(writer.finish()));

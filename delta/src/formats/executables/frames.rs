@@ -19,9 +19,9 @@ const FUNCTION_BYTES_MAX: u32 = 16 << 10;
 #[derive(Default)]
 pub(super) struct FramePredictor {
     /// Displacements from the stack pointer.
-    stack: Slots,
+    stack: FrameSlots,
     /// Displacements from the frame pointer.
-    frame: Slots,
+    frame: FrameSlots,
     /// Old and new frame size.
     size: Option<SlotMove>,
     last_at: u32,
@@ -29,7 +29,7 @@ pub(super) struct FramePredictor {
 
 /// Observed displacements from one base register.
 #[derive(Default)]
-struct Slots {
+struct FrameSlots {
     /// Sorted by old displacement; excludes `pending`.
     known: Vec<SlotMove>,
     /// Unchanged displacements, the common case. Sorting is deferred until one changes.
@@ -114,7 +114,7 @@ fn value(kind: ReferenceKind, field: u64) -> i64 {
     (if kind.bytes() == 1 { signed_byte(field) } else { signed(field) }).cast_signed()
 }
 
-impl Slots {
+impl FrameSlots {
     fn clear(&mut self) {
         self.known.clear();
         self.pending.clear();

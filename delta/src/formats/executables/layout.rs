@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::io;
 use std::ops::Range;
 
-use super::elf::{Header, MAGIC, Machine, Segment};
+use super::elf::{Architecture, ElfHeader, MAGIC, Segment};
 use super::source::Source;
 use crate::access::ReadAt;
 
@@ -31,7 +31,7 @@ pub(crate) struct Layout {
     pub(super) window: Range<u64>,
     pub(super) elements: Vec<Element>,
     /// Sorted by element, then address.
-    spans: Vec<Span>,
+    spans: Vec<MappedRange>,
     /// Indexes into `spans`, sorted by position.
     by_position: Vec<u32>,
     /// In a decoded layout: for each element, the index of the old linked file it was encoded against.
@@ -45,7 +45,7 @@ pub(super) struct Element {
     pub(super) at: u64,
     /// Size; zero if unknown, as it is not encoded in deltas.
     pub(super) bytes: u64,
-    pub(super) machine: Machine,
+    pub(super) machine: Architecture,
     /// Empty for a relocatable object.
     pub(super) segments: Vec<Segment>,
     spans: Range<u32>,
@@ -53,7 +53,7 @@ pub(super) struct Element {
 
 /// A range that is contiguous in both addresses and positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Span {
+pub(super) struct MappedRange {
     pub(super) address: u64,
     pub(super) position: u32,
     pub(super) bytes: u32,
@@ -62,7 +62,7 @@ pub(super) struct Span {
     pub(super) role: u8,
 }
 
-impl Span {
+impl MappedRange {
     pub(super) fn has_position(&self, position: u32) -> bool {
         position.wrapping_sub(self.position) < self.bytes
     }
@@ -143,7 +143,7 @@ impl Layout {
                     if length > 0 && position.checked_add(length).is_some() {
                         let role = u8::try_from(number * PARTS + part).unwrap_or(u8::MAX);
                         let element = u32::try_from(index).unwrap_or(u32::MAX);
-                        self.spans.push(Span {
+                        self.spans.push(MappedRange {
                             address: bytes.start,
                             position,
                             bytes: length,
@@ -178,24 +178,24 @@ impl Layout {
         self.elements.get(index as usize)
     }
 
-    pub(super) fn spans(&self) -> &[Span] {
+    pub(super) fn spans(&self) -> &[MappedRange] {
         &self.spans
     }
 
-    fn spans_of(&self, element: u32) -> &[Span] {
+    fn spans_of(&self, element: u32) -> &[MappedRange] {
         let range = self.element(element).map_or(0..0, |element| element.spans.clone());
         self.spans.get(range.start as usize..range.end as usize).unwrap_or_default()
     }
 
     #[inline]
-    pub(super) fn span_at(&self, position: u32) -> Option<Span> {
+    pub(super) fn span_at(&self, position: u32) -> Option<MappedRange> {
         let at = self.by_position.partition_point(|index| self.spans[*index as usize].position <= position);
         let index = *self.by_position.get(at.checked_sub(1)?)?;
         self.spans.get(index as usize).copied().filter(|span| span.has_position(position))
     }
 
     #[inline]
-    pub(super) fn span_of(&self, element: u32, address: u64) -> Option<Span> {
+    pub(super) fn span_of(&self, element: u32, address: u64) -> Option<MappedRange> {
         let spans = self.spans_of(element);
         let at = spans.partition_point(|span| span.address <= address);
         let span = spans.get(at.checked_sub(1)?)?;
@@ -220,7 +220,7 @@ impl Layout {
         first.wrapping_add(u64::from(number).wrapping_mul(PAGE_BYTES))
     }
 
-    pub(super) fn span_with_role(&self, element: u32, role: u8) -> Option<Span> {
+    pub(super) fn span_with_role(&self, element: u32, role: u8) -> Option<MappedRange> {
         self.spans_of(element).iter().find(|span| span.role == role).copied()
     }
 
@@ -253,7 +253,7 @@ fn parts(element_at: u64, segment: &Segment, window: &Range<u64>) -> [Range<u64>
 
 /// Reads the ELF file at `at`, charging its headers to `budget`. None if it is invalid or over budget.
 fn read_element(source: &Source<'_>, at: u64, budget: &mut usize) -> io::Result<Option<Element>> {
-    let header = Header::read(source, at)?;
+    let header = ElfHeader::read(source, at)?;
     let cost = header.map(|header| 1 + usize::from(header.sections));
     let Some((header, left)) = header.zip(cost.and_then(|cost| budget.checked_sub(cost))) else {
         return Ok(None);
@@ -301,7 +301,7 @@ fn find_magic(bytes: &[u8]) -> Option<usize> {
 }
 
 impl Element {
-    pub(super) fn new(at: u64, machine: Machine, segments: Vec<Segment>) -> Self {
+    pub(super) fn new(at: u64, machine: Architecture, segments: Vec<Segment>) -> Self {
         Self { at, bytes: 0, machine, segments, spans: 0..0 }
     }
 

@@ -17,7 +17,7 @@
 
 use std::ops::Range;
 
-use super::elf::{Machine, SEGMENTS_MAX, Segment};
+use super::elf::{Architecture, SEGMENTS_MAX, Segment};
 use super::layout::{ALL_SEGMENTS_MAX, ELEMENTS_MAX, Element, Layout};
 use crate::error::Reason;
 use crate::numbers;
@@ -109,7 +109,7 @@ impl Layout {
             if at > 1 << 60 || segments.is_empty() {
                 return Err(Reason::Malformed("invalid ELF file in the layout"));
             }
-            elements.push(Element::new(at, old.map_or(Machine::X86, |old| old.machine), segments));
+            elements.push(Element::new(at, old.map_or(Architecture::X86, |old| old.machine), segments));
         }
         if !elements.is_sorted_by_key(|element| element.at) {
             return Err(Reason::Malformed("ELF files are not in order"));

@@ -1,7 +1,7 @@
 //! A page table for span lookups. Targets alternate between code, constants and variables, so trying spans in turn is
 //! slower.
 
-use super::layout::Span;
+use super::layout::MappedRange;
 
 const PAGE_SHIFT: u32 = 12;
 /// Later pages are not indexed; callers fall back to a search.
@@ -11,14 +11,14 @@ const NONE: u8 = u8::MAX;
 
 /// Finds a candidate span for a position or an address.
 pub(super) struct PageIndex {
-    spans: Vec<Span>,
+    spans: Vec<MappedRange>,
     first: u64,
     span_indexes: Vec<u8>,
 }
 
 impl PageIndex {
     /// `start` selects the key: a span's position or its address.
-    pub(super) fn new(spans: &[Span], start: impl Fn(&Span) -> u64) -> Self {
+    pub(super) fn new(spans: &[MappedRange], start: impl Fn(&MappedRange) -> u64) -> Self {
         let spans: Vec<_> = spans.iter().take(NONE.into()).copied().collect();
         let first = spans.iter().map(|span| start(span) >> PAGE_SHIFT).min().unwrap_or(0);
         let mut pages = Self { spans: Vec::new(), first, span_indexes: Vec::new() };
@@ -41,7 +41,7 @@ impl PageIndex {
 
     /// A span on the same page as `at`. The caller must check that it contains `at`.
     #[inline]
-    pub(super) fn get(&self, at: u64) -> Option<&Span> {
+    pub(super) fn get(&self, at: u64) -> Option<&MappedRange> {
         let page = (at >> PAGE_SHIFT).wrapping_sub(self.first);
         let number = *self.span_indexes.get(usize::try_from(page).ok()?)?;
         self.spans.get(usize::from(number))

@@ -113,14 +113,14 @@ struct PreviousField {
 
 #[derive(Clone, Copy)]
 enum Target {
-    Place(u32),
+    Position(u32),
     Address(Address),
 }
 
 impl Target {
     fn address(self, locator: &mut Locator<'_>) -> Address {
         match self {
-            Self::Place(position) => locator.target(position),
+            Self::Position(position) => locator.target(position),
             Self::Address(address) => address,
         }
     }
@@ -241,7 +241,7 @@ impl<'a> Predictor<'a> {
         let Some(actual) = self.actual_target(reference, &last, new_value, before) else { return };
         let expected = last.projected == Some(Projected { position: actual, covered: true });
         if reference.kind.may_precede_length() {
-            let (old, new) = (Target::Place(last.target), Target::Place(actual));
+            let (old, new) = (Target::Position(last.target), Target::Position(actual));
             self.previous = Some(PreviousField { old_at: reference.at, old, new, expected });
         }
         if expected && last.guess == Some(actual) {

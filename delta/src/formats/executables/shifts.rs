@@ -3,7 +3,7 @@
 //! Most targets lie well inside one region and move with it. The lookups (old span, region, new span) then give the
 //! same result for a whole block, so they are done once.
 
-use super::layout::{Layout, Span, VIRTUAL_START};
+use super::layout::{Layout, MappedRange, VIRTUAL_START};
 use super::projection::Projection;
 use super::target::Address;
 
@@ -18,19 +18,19 @@ pub(super) struct ShiftCache {
     /// The first address.
     start: u64,
     block_log: u32,
-    blocks: Vec<Block>,
+    blocks: Vec<ShiftBlock>,
 }
 
 /// All zeros until first used, so untouched blocks take no memory.
 #[derive(Clone, Copy, Default)]
-struct Block {
+struct ShiftBlock {
     /// The address shift with its sign bit flipped, or [`UNCOMPUTED`] or [`NOT_UNIFORM`].
     moved: u32,
     /// Added to an address to get its position, modulo 2³².
     to_position: u32,
 }
 
-impl Block {
+impl ShiftBlock {
     /// None unless the block is known to have shifted uniformly.
     #[inline]
     fn shifted(self, address: u64) -> Option<Shifted> {
@@ -69,7 +69,7 @@ impl ShiftCache {
         let Some(block_log) = (BLOCK_LOG..=BLOCK_LOG_MAX).find(fits) else { return none };
         let start = bounds.start >> block_log << block_log;
         let count = bounds.end.saturating_sub(start).div_ceil(1 << block_log);
-        let blocks = vec![Block::default(); usize::try_from(count).unwrap_or_default()];
+        let blocks = vec![ShiftBlock::default(); usize::try_from(count).unwrap_or_default()];
         Self { start, block_log, blocks }
     }
 
@@ -103,11 +103,11 @@ impl ShiftCache {
     }
 
     #[inline(never)]
-    fn compute(&mut self, number: usize, layouts: (&Layout, &Layout), projection: &Projection) -> Block {
+    fn compute(&mut self, number: usize, layouts: (&Layout, &Layout), projection: &Projection) -> ShiftBlock {
         let first = self.start + ((number as u64) << self.block_log);
         let bytes = 1 << self.block_log;
         let block = uniform_block(first, bytes, layouts, projection);
-        let block = block.unwrap_or(Block { moved: NOT_UNIFORM, to_position: 0 });
+        let block = block.unwrap_or(ShiftBlock { moved: NOT_UNIFORM, to_position: 0 });
         if let Some(known) = self.blocks.get_mut(number) {
             *known = block;
         }
@@ -121,7 +121,7 @@ fn uniform_block(
     bytes: u32,
     (old, new): (&Layout, &Layout),
     projection: &Projection,
-) -> Option<Block> {
+) -> Option<ShiftBlock> {
     let reach = bytes - 1;
     let last = first.checked_add(u64::from(reach))?;
     let span = old.span_of(0, first).filter(|span| span.has_address(last))?;
@@ -135,16 +135,16 @@ fn uniform_block(
     let moved = i32::try_from(new_first.wrapping_sub(first).cast_signed()).ok()?.cast_unsigned() ^ SIGN;
     let [a, b, c, d, ..] = first.to_le_bytes();
     let to_position = position.wrapping_sub(u32::from_le_bytes([a, b, c, d]));
-    (moved > NOT_UNIFORM).then_some(Block { moved, to_position })
+    (moved > NOT_UNIFORM).then_some(ShiftBlock { moved, to_position })
 }
 
 /// Whether the layout has one element, whose spans overlap in neither addresses nor positions.
 fn is_simple(layout: &Layout) -> bool {
-    let mut by_address: Vec<&Span> = layout.spans().iter().collect();
+    let mut by_address: Vec<&MappedRange> = layout.spans().iter().collect();
     by_address.sort_by_key(|span| span.address);
     let mut by_position = by_address.clone();
     by_position.sort_by_key(|span| span.position);
-    let apart = |pair: &[&Span], distance: u64| u64::from(pair[0].bytes) <= distance;
+    let apart = |pair: &[&MappedRange], distance: u64| u64::from(pair[0].bytes) <= distance;
     layout.elements.len() == 1
         && by_address.windows(2).all(|pair| apart(pair, pair[1].address - pair[0].address))
         && by_position.windows(2).all(|pair| apart(pair, (pair[1].position - pair[0].position).into()))
@@ -157,7 +157,7 @@ pub(super) fn address(value: u64) -> Address {
 
 #[cfg(test)]
 mod tests {
-    use super::super::elf::{Machine, Segment};
+    use super::super::elf::{Architecture, Segment};
     use super::super::layout::Element;
     use super::*;
     use crate::matching::Region;
@@ -170,7 +170,7 @@ mod tests {
             memory_bytes: *bytes,
         };
         let segments = segments.iter().map(segment).collect();
-        Layout::from_elements(0..1 << 20, vec![Element::new(0, Machine::X86, segments)], Vec::new())
+        Layout::from_elements(0..1 << 20, vec![Element::new(0, Architecture::X86, segments)], Vec::new())
     }
 
     #[test]

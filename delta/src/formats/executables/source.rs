@@ -13,11 +13,11 @@ const BLOCKS: usize = 256;
 pub(super) struct Source<'a> {
     bytes: &'a dyn ReadAt,
     window: Range<u64>,
-    blocks: RefCell<Vec<Block>>,
+    blocks: RefCell<Vec<SourceBlock>>,
 }
 
 #[derive(Default)]
-struct Block {
+struct SourceBlock {
     /// Block number plus one; zero if empty.
     tag: u64,
     bytes: Vec<u8>,
@@ -28,7 +28,7 @@ impl<'a> Source<'a> {
     pub(super) fn new(bytes: &'a dyn ReadAt, window: Range<u64>) -> Self {
         let end = window.end.min(bytes.size());
         let window = window.start.min(end)..end;
-        let blocks = RefCell::new((0..BLOCKS).map(|_| Block::default()).collect());
+        let blocks = RefCell::new((0..BLOCKS).map(|_| SourceBlock::default()).collect());
         Self { bytes, window, blocks }
     }
 
@@ -68,7 +68,7 @@ impl<'a> Source<'a> {
         Ok(Some(found))
     }
 
-    fn load(&self, block: &mut Block, number: u64) -> io::Result<()> {
+    fn load(&self, block: &mut SourceBlock, number: u64) -> io::Result<()> {
         if block.tag == number + 1 {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! Decodes a field's value to its target position, and encodes a target as a field value.
 
 use super::kind::{Reference, ReferenceKind, branch_offset, signed, signed_byte};
-use super::layout::{Layout, Span, VIRTUAL_START};
+use super::layout::{Layout, MappedRange, VIRTUAL_START};
 use super::pages::PageIndex;
 
 /// Marks an address outside every span. Its value is a position.
@@ -21,7 +21,7 @@ impl Address {
 }
 
 #[inline]
-fn address_in(span: Option<Span>, position: u32) -> Address {
+fn address_in(span: Option<MappedRange>, position: u32) -> Address {
     match span {
         Some(span) => {
             let within = u64::from(position.wrapping_sub(span.position));
@@ -35,9 +35,9 @@ fn address_in(span: Option<Span>, position: u32) -> Address {
 pub(super) struct Locator<'a> {
     pub(super) layout: &'a Layout,
     /// The span of the last field.
-    fields: Option<Span>,
+    fields: Option<MappedRange>,
     /// Spans of recent targets, newest first. Targets alternate between code, constants and variables.
-    targets: [Option<Span>; RECENT_SPANS],
+    targets: [Option<MappedRange>; RECENT_SPANS],
     by_position: PageIndex,
     by_address: PageIndex,
 }
@@ -72,7 +72,7 @@ impl<'a> Locator<'a> {
         address_in(span, position)
     }
 
-    fn remember(&mut self, span: Option<Span>) -> Option<Span> {
+    fn remember(&mut self, span: Option<MappedRange>) -> Option<MappedRange> {
         self.targets.rotate_right(1);
         self.targets[0] = span;
         span
@@ -83,7 +83,7 @@ impl<'a> Locator<'a> {
         if address.element == NO_ELEMENT {
             return u32::try_from(address.value).ok().filter(|position| *position < VIRTUAL_START);
         }
-        let is_in = |span: &&Span| span.element == address.element && span.has_address(address.value);
+        let is_in = |span: &&MappedRange| span.element == address.element && span.has_address(address.value);
         if let Some(span) = self.by_address.get(address.value).filter(is_in) {
             let within = u32::try_from(address.value.wrapping_sub(span.address)).ok()?;
             return span.position.checked_add(within);

@@ -7,7 +7,7 @@ use super::encode::raw;
 use super::model::{GroupMode, Model};
 use super::range::RangeDecoder;
 use crate::access::ReadAt;
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::error::Reason;
 
 /// Decodes block by block, using at most [`TENSORS_MEMORY_BYTES`](super::TENSORS_MEMORY_BYTES).
@@ -21,15 +21,15 @@ pub(crate) struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     /// `range` locates the output of [`encode()`](super::encode()) in the delta.
     pub(crate) fn new(delta: &'a dyn ReadAt, range: Range<u64>) -> Result<Self, Reason> {
-        let mut head = Section::new(delta, range.clone())?;
+        let mut head = SectionReader::new(delta, range.clone())?;
         let coded_bytes = head.number()?;
         let plain_bytes = head.number()?;
         let plain_at = head.position().checked_add(coded_bytes).ok_or(Reason::Truncated)?;
         if plain_at.checked_add(plain_bytes) != Some(range.end) {
             return Err(Reason::Malformed("tensor streams do not match their declared lengths"));
         }
-        let coded = Section::new(delta, head.position()..plain_at)?;
-        let plain = Section::new(delta, plain_at..range.end)?;
+        let coded = SectionReader::new(delta, head.position()..plain_at)?;
+        let plain = SectionReader::new(delta, plain_at..range.end)?;
         let models = [const { None }; ELEMENT_TYPES.len()];
         Ok(Self { reader: RangeDecoder::new(coded, plain), models, element: None })
     }

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use super::{Decoder, TensorPair};
 use crate::access::ReadAt;
-use crate::codec::{Section, Stream};
+use crate::codec::{SectionReader, StoredStream};
 use crate::error::Reason;
 use crate::formats::Format;
 use crate::formats::interface::{BodyCodec, BodyHeader, Candidate};
@@ -60,12 +60,12 @@ impl BodyCodec for Tensors {
 
     fn read(
         &self,
-        section: &mut Section<'_>,
+        section: &mut SectionReader<'_>,
         delta: &dyn ReadAt,
         old_bytes: u64,
         new_bytes: u64,
     ) -> Result<Box<dyn BodyHeader>, Reason> {
-        let stream = Stream::locate(section, PAIRS_BYTES_MAX)?;
+        let stream = StoredStream::locate(section, PAIRS_BYTES_MAX)?;
         let encoded = stream.decompress_all(delta, &[], NUMBERS_WINDOW_LOG)?;
         let mut rest = &encoded[..];
         let pairs = super::read_pairs(&mut rest, old_bytes, new_bytes)?;

@@ -4,7 +4,7 @@
 
 use std::io::Read;
 
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::error::Reason;
 
 /// Probability of a zero bit, out of 65,536: the mean of a fast- and a slow-adapting estimate.
@@ -130,7 +130,7 @@ pub(super) struct RangeDecoder<'a> {
 }
 
 impl<'a> RangeDecoder<'a> {
-    pub(super) fn new(coded: Section<'a>, plain: Section<'a>) -> Self {
+    pub(super) fn new(coded: SectionReader<'a>, plain: SectionReader<'a>) -> Self {
         let mut reader = Self {
             code: 0,
             range: u64::MAX,
@@ -195,7 +195,7 @@ impl Coder for RangeDecoder<'_> {
 
 /// Reads a range of the delta four bytes at a time.
 struct WordReader<'a> {
-    section: Section<'a>,
+    section: SectionReader<'a>,
     buffer: Vec<u8>,
     used: usize,
     /// Bytes requested past the end.
@@ -206,7 +206,7 @@ struct WordReader<'a> {
 const BUFFER_BYTES: usize = 16 << 10;
 
 impl<'a> WordReader<'a> {
-    fn new(section: Section<'a>) -> Self {
+    fn new(section: SectionReader<'a>) -> Self {
         Self { section, buffer: Vec::new(), used: 0, missing: 0, failed: None }
     }
 

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use super::{BlockMap, FieldIndex, Hints, IndexModel, NarrowingReader, ShiftSurvey, WidenError};
 use crate::access::{ReadAt, Scratch, ScratchFile, view};
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::error::Reason;
 use crate::formats::Format;
 use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, FieldPredictor, copy_all_exact};
@@ -54,7 +54,7 @@ impl BodyCodec for Wasm {
 
     fn read(
         &self,
-        section: &mut Section<'_>,
+        section: &mut SectionReader<'_>,
         _: &dyn ReadAt,
         _: u64,
         new_bytes: u64,

@@ -6,20 +6,20 @@ use super::{Choices, Pair};
 /// A minimal program with every kind of reference. Functions and strings have numeric ids.
 #[derive(Clone)]
 struct Program {
-    machine: Machine,
-    functions: Vec<(usize, Vec<Step>)>,
+    machine: Architecture,
+    functions: Vec<(usize, Vec<CodeStep>)>,
     strings: Vec<(usize, Vec<u8>)>,
     next: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Machine {
+enum Architecture {
     X86,
     Aarch64,
 }
 
 #[derive(Clone, Copy)]
-enum Step {
+enum CodeStep {
     Plain(u8),
     Call(usize),
     Jump(usize),
@@ -28,7 +28,7 @@ enum Step {
 
 /// Two versions of a program.
 pub(crate) fn pair(choices: &mut Choices<'_>) -> Pair {
-    let machine = if choices.below(4) == 3 { Machine::Aarch64 } else { Machine::X86 };
+    let machine = if choices.below(4) == 3 { Architecture::Aarch64 } else { Architecture::X86 };
     let mut program = Program { machine, functions: Vec::new(), strings: Vec::new(), next: 0 };
     for at in 0..10 {
         program.insert_string(at, choices);
@@ -64,18 +64,18 @@ impl Program {
     fn change_function(&mut self, at: usize, choices: &mut Choices<'_>) {
         let step = self.step(choices);
         let steps = &mut self.functions[at].1;
-        let place = choices.below(steps.len());
-        if choices.below(2) == 0 { steps[place] = step } else { steps.insert(place, step) }
+        let index = choices.below(steps.len());
+        if choices.below(2) == 0 { steps[index] = step } else { steps.insert(index, step) }
     }
 
-    fn step(&self, choices: &mut Choices<'_>) -> Step {
+    fn step(&self, choices: &mut Choices<'_>) -> CodeStep {
         let what = choices.byte();
         let named = choices.below(self.next + 1);
         match what % 8 {
-            0 | 1 => Step::Call(named),
-            2 => Step::Jump(named),
-            3 => Step::Point(named),
-            _ => Step::Plain(what),
+            0 | 1 => CodeStep::Call(named),
+            2 => CodeStep::Jump(named),
+            3 => CodeStep::Point(named),
+            _ => CodeStep::Plain(what),
         }
     }
 
@@ -134,7 +134,7 @@ impl<'a> Linker<'a> {
         let pointers: Vec<usize> = self.functions.iter().map(|(_, address)| *address).collect();
         let table: Vec<u8> = pointers.iter().flat_map(|to| (*to as u64).to_le_bytes()).collect();
         let table_at = self.section(b".data.rel.ro", 1, 3, 3 * PAGE, 0, &table);
-        let relocation: u64 = if self.program.machine == Machine::X86 { 8 } else { 1027 };
+        let relocation: u64 = if self.program.machine == Architecture::X86 { 8 } else { 1027 };
         let mut relocations = Vec::new();
         let mut symbols = vec![0; 24];
         for (index, to) in pointers.iter().enumerate() {
@@ -159,9 +159,9 @@ impl<'a> Linker<'a> {
         let start = self.out.len() + PAGE;
         for step in self.program.functions.iter().flat_map(|(_, steps)| steps) {
             let target = match step {
-                Step::Plain(_) => 0,
-                Step::Call(name) | Step::Jump(name) => nearest(&self.functions, *name),
-                Step::Point(name) => nearest(&self.strings, *name),
+                CodeStep::Plain(_) => 0,
+                CodeStep::Call(name) | CodeStep::Jump(name) => nearest(&self.functions, *name),
+                CodeStep::Point(name) => nearest(&self.strings, *name),
             };
             code.extend(self.program.machine.encode(*step, start + code.len(), target));
         }
@@ -217,7 +217,7 @@ impl<'a> Linker<'a> {
         }
         let count = u16::try_from(self.sections.len() + 1).unwrap_or_default();
         let mut header = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x03\0".to_vec();
-        header.extend(if self.program.machine == Machine::X86 { 62_u16 } else { 183 }.to_le_bytes());
+        header.extend(if self.program.machine == Architecture::X86 { 62_u16 } else { 183 }.to_le_bytes());
         header.extend(1_u32.to_le_bytes());
         header.extend((self.functions[0].1 as u64).to_le_bytes());
         header.extend((HEADER_BYTES as u64).to_le_bytes());
@@ -249,8 +249,8 @@ fn short(to: usize, from: usize) -> [u8; 4] {
     [a, b, c, d]
 }
 
-impl Machine {
-    fn encode(self, step: Step, at: usize, target: usize) -> Vec<u8> {
+impl Architecture {
+    fn encode(self, step: CodeStep, at: usize, target: usize) -> Vec<u8> {
         let plain: [&[u8]; 4] = [b"\x55", b"\x48\x89\xe5", b"\x31\xc0", b"\x83\xc0\x07"];
         let with = |code: &[u8]| [code, &short(target, at + code.len() + 4)].concat();
         let word = |code: u32, field: usize, bits: u32, shift: u32| {
@@ -258,14 +258,14 @@ impl Machine {
             (code | (field << shift)).to_le_bytes().to_vec()
         };
         match (self, step) {
-            (Self::X86, Step::Plain(which)) => plain[usize::from(which >> 3) % 4].to_vec(),
-            (Self::X86, Step::Call(_)) => with(b"\xe8"),
-            (Self::X86, Step::Jump(_)) => with(b"\xe9"),
-            (Self::X86, Step::Point(_)) => with(b"\x48\x8d\x3d"),
-            (Self::Aarch64, Step::Plain(which)) => word(0x5280_0000, usize::from(which), 16, 5),
-            (Self::Aarch64, Step::Call(_)) => word(0x9400_0000, target.wrapping_sub(at) >> 2, 26, 0),
-            (Self::Aarch64, Step::Jump(_)) => word(0x1400_0000, target.wrapping_sub(at) >> 2, 26, 0),
-            (Self::Aarch64, Step::Point(_)) => {
+            (Self::X86, CodeStep::Plain(which)) => plain[usize::from(which >> 3) % 4].to_vec(),
+            (Self::X86, CodeStep::Call(_)) => with(b"\xe8"),
+            (Self::X86, CodeStep::Jump(_)) => with(b"\xe9"),
+            (Self::X86, CodeStep::Point(_)) => with(b"\x48\x8d\x3d"),
+            (Self::Aarch64, CodeStep::Plain(which)) => word(0x5280_0000, usize::from(which), 16, 5),
+            (Self::Aarch64, CodeStep::Call(_)) => word(0x9400_0000, target.wrapping_sub(at) >> 2, 26, 0),
+            (Self::Aarch64, CodeStep::Jump(_)) => word(0x1400_0000, target.wrapping_sub(at) >> 2, 26, 0),
+            (Self::Aarch64, CodeStep::Point(_)) => {
                 let pages = (target >> 12).wrapping_sub(at >> 12);
                 let page = word(0x9000_0000 | (u32::from(pages & 1 == 1) << 29), pages >> 2, 19, 5);
                 [page, word(0x9100_0000, target & 0xfff, 12, 10)].concat()

@@ -146,7 +146,7 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         let (jury, acknowledged) = (&rollout.roster.jury, &rollout.install.acknowledged);
-        mark!(ToldAgain if !acknowledged.is_empty());
+        mark!(AnnouncementRepeated if !acknowledged.is_empty());
         if let Some(vote) = self.node.registers.get(&Key::Vote(rollout.id, me)) {
             for juror in jury.iter().filter(|juror| **juror != me && !acknowledged.contains(juror)) {
                 send_facts(*juror, std::slice::from_ref(vote), true, false, self.out);
@@ -219,7 +219,7 @@ impl Rollout {
     /// True on a node that counts no votes: the jurors decide for it.
     fn wave_admits_me(&self) -> bool {
         let admits = !self.counts_votes() || self.my_rank.is_none_or(|rank| self.wave_admits(rank));
-        mark!(PlaceIsTaken if !admits);
+        mark!(WaveIsFull if !admits);
         admits
     }
 
@@ -263,11 +263,11 @@ impl Node {
         match newest.map(|fact| (&fact.statement, fact.rank)) {
             Some((Statement::Beacon(beacon), rank)) => {
                 let heads = self.heads(beacon.needs_agent);
-                mark!(NewsShowsStop if rank > base && self.shows_stop_of_tracked(beacon));
+                mark!(NewsShowsStop if rank > base && self.shows_new_stop(beacon));
                 rank > base
                     && beacon.heads.policy <= heads.policy
                     && beacon.heads.census <= heads.census
-                    && !self.shows_stop_of_tracked(beacon)
+                    && !self.shows_new_stop(beacon)
             }
             _ => false,
         }
@@ -276,14 +276,14 @@ impl Node {
     pub(in crate::node) fn handle_acknowledgement(&mut self, from: NodeId, entries: &[Entry]) {
         let me = self.me;
         self.schedule.mark_changed();
-        for tracked in self.rollouts.iter_mut() {
-            if tracked.install.stage != Stage::Announcing || !tracked.roster.is_juror(&from) {
+        for rollout in self.rollouts.iter_mut() {
+            if rollout.install.stage != Stage::Announcing || !rollout.roster.is_juror(&from) {
                 continue;
             }
-            let key = Key::Vote(tracked.id, me);
+            let key = Key::Vote(rollout.id, me);
             let rank = self.registers.get(&key).map_or(u64::MAX, |fact| fact.rank);
             if entries.iter().any(|entry| entry.key == key.short() && entry.rank >= rank) {
-                tracked.install.acknowledged.insert(from);
+                rollout.install.acknowledged.insert(from);
             }
         }
     }

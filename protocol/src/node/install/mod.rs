@@ -369,17 +369,17 @@ impl Node {
         }
     }
 
-    fn participation(&self, tracked: &Rollout) -> Participation {
-        if let Some(rank) = tracked.my_rank {
+    fn participation(&self, rollout: &Rollout) -> Participation {
+        if let Some(rank) = rollout.my_rank {
             return Participation::Member(rank);
         }
-        let pinned = self.trust.census(tracked.manifest.census);
+        let pinned = self.trust.census(rollout.manifest.census);
         // A node that was left out but tracks the release has since upgraded its agent.
-        let is_left_out = |index| tracked.manifest.left_out.contains(index);
+        let is_left_out = |index| rollout.manifest.left_out.contains(index);
         let index = pinned.and_then(|census| census.index_of(&self.me));
         let was_there = index.is_some_and(|index| !is_left_out(index));
         let late = self.trust.newest_census().is_some_and(|(_, census)| {
-            census.member(&self.me).is_some_and(|member| tracked.manifest.select.includes(census, member))
+            census.member(&self.me).is_some_and(|member| rollout.manifest.select.includes(census, member))
         });
         if late && !was_there { Participation::Late } else { Participation::None }
     }

@@ -17,13 +17,13 @@ pub(super) fn recipes(manifest: &Manifest, earlier: &[&Manifest], slots: &[Diges
     let offers = manifest.deltas.iter().filter(|delta| slots.contains(&delta.from));
     let mut direct: Vec<DeltaChain> =
         offers.map(|delta| DeltaChain::begin(delta.from).with(manifest, delta)).collect();
-    direct.sort_by_key(|way| way.bytes);
+    direct.sort_by_key(|route| route.bytes);
     // An upper bound: the real cost of chunks is unknown until the index arrives.
     let whole = manifest.index_bytes.saturating_add(manifest.bytes);
-    let least = direct.first().map_or(whole, |way| way.bytes);
-    let chain = cheapest_chain(manifest, earlier, slots).filter(|way| way.bytes < least);
+    let least = direct.first().map_or(whole, |route| route.bytes);
+    let chain = cheapest_chain(manifest, earlier, slots).filter(|route| route.bytes < least);
     let deltas =
-        chain.into_iter().chain(direct).map(|way| Recipe::Deltas { from: way.from, steps: way.steps });
+        chain.into_iter().chain(direct).map(|route| Recipe::Deltas { from: route.from, steps: route.steps });
     deltas.chain([Recipe::Chunks]).collect()
 }
 
@@ -53,14 +53,14 @@ fn cheapest_chain(manifest: &Manifest, earlier: &[&Manifest], slots: &[Digest]) 
     for _ in 1..DELTA_CHAIN_MAX {
         let before = best.clone();
         for (to, delta) in earlier.iter().flat_map(|to| to.deltas.iter().map(move |delta| (*to, delta))) {
-            let Some(way) = before.get(&delta.from).map(|way| way.with(to, delta)) else { continue };
-            if best.get(&to.tree).is_none_or(|known| way.bytes < known.bytes) {
-                best.insert(to.tree, way);
+            let Some(route) = before.get(&delta.from).map(|route| route.with(to, delta)) else { continue };
+            if best.get(&to.tree).is_none_or(|known| route.bytes < known.bytes) {
+                best.insert(to.tree, route);
             }
         }
     }
     let last = manifest.deltas.iter().filter_map(|delta| Some(best.get(&delta.from)?.with(manifest, delta)));
-    last.filter(|way| way.steps.len() > 1).min_by_key(|way| way.bytes)
+    last.filter(|route| route.steps.len() > 1).min_by_key(|route| route.bytes)
 }
 
 #[cfg(test)]

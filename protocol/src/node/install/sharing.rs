@@ -8,12 +8,12 @@ use crate::node::status::{TrialWait, WaitReason};
 use crate::trust::manifest::{ComponentKind, Manifest};
 
 impl Node {
-    pub(super) fn blocking_trials(&self, tracked: &Rollout) -> Option<TrialWait> {
-        let manifest = &tracked.manifest;
+    pub(super) fn blocking_trials(&self, rollout: &Rollout) -> Option<TrialWait> {
+        let manifest = &rollout.manifest;
         let others = self.rollouts.iter().filter(|other| {
             // An old version that cannot start, say because its port is taken, blocks only its own component.
             let cannot_end = other.install.cannot_revert() && other.manifest.component != manifest.component;
-            other.id != tracked.id && other.install.is_in_progress() && !cannot_end
+            other.id != rollout.id && other.install.is_in_progress() && !cannot_end
         });
         let mut rollouts: Vec<RolloutId> = Vec::new();
         for other in others {
@@ -27,10 +27,10 @@ impl Node {
     }
 
     /// The blocking trials, but only while this release is staged and its rank is open.
-    pub(in crate::node) fn trial_wait(&self, tracked: &Rollout) -> Option<TrialWait> {
-        let is_open = tracked.is_done() || tracked.my_rank.is_some_and(|rank| rank < tracked.derived.open);
-        let waits = is_open && tracked.install.stage == Stage::Staged && !tracked.is_stopped();
-        waits.then(|| self.blocking_trials(tracked)).flatten()
+    pub(in crate::node) fn trial_wait(&self, rollout: &Rollout) -> Option<TrialWait> {
+        let is_open = rollout.is_done() || rollout.my_rank.is_some_and(|rank| rank < rollout.derived.open);
+        let waits = is_open && rollout.install.stage == Stage::Staged && !rollout.is_stopped();
+        waits.then(|| self.blocking_trials(rollout)).flatten()
     }
 
     /// Two trials conflict if one's failure could be blamed on the other.
@@ -50,7 +50,7 @@ impl Node {
         let mut index = 0;
         while let Some(&component) = required.get(index) {
             let releases = self.rollouts.of_component(component);
-            for next in releases.flat_map(|tracked| &tracked.manifest.requires) {
+            for next in releases.flat_map(|rollout| &rollout.manifest.requires) {
                 if !required.contains(&&next.component) {
                     required.push(&next.component);
                 }

@@ -146,18 +146,18 @@ impl<O: Outbox> Installer<'_, O> {
 impl Node {
     /// With a drawn jury, every new link is a possible holder.
     pub(in crate::node) fn note_possible_holder(&mut self) {
-        for tracked in self.rollouts.iter_mut().filter(|tracked| tracked.has_drawn_jury()) {
-            tracked.install.holders_grew = true;
+        for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.has_drawn_jury()) {
+            rollout.install.holders_grew = true;
         }
     }
 
     /// Members whose votes show that they hold the tree; with a drawn jury, the linked peers.
-    pub(in crate::node) fn holders(&self, tracked: &Rollout) -> Vec<NodeId> {
-        if tracked.has_drawn_jury() {
+    pub(in crate::node) fn holders(&self, rollout: &Rollout) -> Vec<NodeId> {
+        if rollout.has_drawn_jury() {
             return self.links.iter().take(HOLDERS_MAX).copied().collect();
         }
         self.registers
-            .votes(tracked.id)
+            .votes(rollout.id)
             .into_iter()
             .filter_map(|fact| match &fact.statement {
                 Statement::Vote(vote) if !matches!(vote.state, VoteState::Skip(_)) => Some(vote.node),

@@ -23,18 +23,18 @@ impl FullRecount {
         open: u32,
     ) -> (u32, u32, u32, u32, Option<Span>) {
         let (mut good, mut bad, mut doubt, mut lost, mut next) = (0, 0, 0, 0, None::<Span>);
-        for (place, node) in context.roster.open_members(open).iter().enumerate() {
-            if self.seen.len() <= place {
-                self.seen.resize(place + 1, None);
+        for (rank, node) in context.roster.open_members(open).iter().enumerate() {
+            if self.seen.len() <= rank {
+                self.seen.resize(rank + 1, None);
             }
-            let what = self.votes.get(place).copied().flatten();
-            let heard = self.heard.get(place).copied().flatten();
+            let what = self.votes.get(rank).copied().flatten();
+            let heard = self.heard.get(rank).copied().flatten();
             let within = |period: Span| {
                 let lately = |at| context.now < at + period.times(FRESH_PERIODS);
                 *node == context.me || heard.is_some_and(lately)
             };
             let (fresh, here) = (within(context.member_period()), within(context.quiet_period()));
-            let seen = self.seen[place].get_or_insert((what, clock, false));
+            let seen = self.seen[rank].get_or_insert((what, clock, false));
             if phase(seen.0) != phase(what) {
                 *seen = (what, clock, false);
             }
@@ -64,7 +64,7 @@ impl FullRecount {
                 }
                 Some(VoteState::Healthy) => {
                     seen.2 |= passed(bake_limit) && fresh;
-                    seen.2 |= !here && self.baked.get(place).copied().flatten() == Some(true);
+                    seen.2 |= !here && self.baked.get(rank).copied().flatten() == Some(true);
                     match (seen.2, passed(silent_limit) && !here) {
                         (true, false) => good += 1,
                         (true, true) => lost += 1,
@@ -163,19 +163,19 @@ fn a_late_juror_does_not_count_a_silent_baked_member_as_bad() {
     let members: Vec<_> = (0_u32..8).map(|n| PublicKey(Digest::of(&n.to_be_bytes()).0)).collect();
     let roster = Roster::of(members.clone(), members.clone());
     let plan = Plan { bake_s: 60, trial_s: 10, hold_s: 900, beacon_ms: 5_000, ..Plan::default() };
-    for says_so in [true, false] {
+    for baked in [true, false] {
         let mut view = View::default();
-        let look = |view: &mut View, second: u64| {
+        let tally_at = |view: &mut View, second: u64| {
             let now = Time(second * 1_000);
             (0..8).for_each(|seat| view.jurors().record(seat, now));
             view.tally(&ViewContext { roster: &roster, plan: &plan, me: members[0], open: 2, now }, 2)
         };
         view.record_vote(1, 1, VoteState::Healthy, false);
         view.record_beacon(1, Time(1_000));
-        look(&mut view, 1);
+        tally_at(&mut view, 1);
         view.record_beacon(1, Time(20_000));
-        view.record_vote(1, 1, VoteState::Healthy, says_so);
-        let tally = (20..=400).map(|second| look(&mut view, second)).last().expect("BUG: a range");
-        assert_eq!((tally.bad, tally.lost), (u32::from(!says_so), 1), "{tally:?}");
+        view.record_vote(1, 1, VoteState::Healthy, baked);
+        let tally = (20..=400).map(|second| tally_at(&mut view, second)).last().expect("BUG: a range");
+        assert_eq!((tally.bad, tally.lost), (u32::from(!baked), 1), "{tally:?}");
     }
 }

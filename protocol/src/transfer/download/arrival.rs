@@ -16,7 +16,7 @@ use crate::transfer::wire::{Answer, Ask};
 const RARE_HOLDERS_MAX: u16 = 1;
 
 /// A received group, not yet verified.
-pub(super) struct Group {
+pub(super) struct ReceivedGroup {
     pub(super) piece: u32,
     pub(super) group: u8,
     pub(super) values: Vec<[u8; 32]>,
@@ -114,8 +114,8 @@ impl Download {
     }
 
     /// Groups of one piece may arrive from two peers. The first copy of each is kept.
-    pub(super) fn on_group(&mut self, now: Time, id: NodeId, received: Group, out: &mut Vec<Action>) {
-        let Group { piece, group, values, data } = received;
+    pub(super) fn on_group(&mut self, now: Time, id: NodeId, received: ReceivedGroup, out: &mut Vec<Action>) {
+        let ReceivedGroup { piece, group, values, data } = received;
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.mark_alive(now);
         let wasted = Action::Wasted { peer: id, bytes: data.len() as u64 };
@@ -196,7 +196,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::super::model::id;
-    use super::super::{Download, Event};
+    use super::super::{Download, DownloadEvent};
     use super::*;
     use crate::transfer::groups::{GROUP_BYTES, group_values};
     use crate::transfer::piece_hashes::PIECE_BYTES;
@@ -220,7 +220,7 @@ mod tests {
             for peer in [1, 2] {
                 fixture.download.handle(
                     Time(0),
-                    Event::PeerFound { peer: id(peer), hinted: true },
+                    DownloadEvent::PeerFound { peer: id(peer), hinted: true },
                     &mut fixture.out,
                 );
                 fixture.deliver(peer, Answer::Have(Have::new(blob, bytes, &PieceSet::none(2), Vec::new())));
@@ -230,7 +230,7 @@ mod tests {
         }
 
         fn deliver(&mut self, peer: usize, answer: Answer) {
-            self.download.handle(Time(1), Event::Answered { peer: id(peer), answer }, &mut self.out);
+            self.download.handle(Time(1), DownloadEvent::Answered { peer: id(peer), answer }, &mut self.out);
         }
 
         /// The peer advertises the first `groups` groups of the second piece.

@@ -8,7 +8,7 @@ use crate::transfer::piece_hashes::PieceHashes;
 use crate::transfer::wire::{Answer, Ask};
 
 #[derive(Debug)]
-pub enum Event {
+pub enum DownloadEvent {
     /// A peer may have the blob.
     PeerFound {
         peer: NodeId,

@@ -91,7 +91,7 @@ impl Download {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Event;
+    use super::super::DownloadEvent;
     use super::super::model::id;
     use super::*;
     use crate::transfer::PieceSet;
@@ -104,9 +104,9 @@ mod tests {
         let mut download = Download::new(id(0), blob, bytes, PieceSet::none(pieces), None, 1);
         let mut out = Vec::new();
         for peer in (1..=3).map(id) {
-            download.handle(Time(0), Event::PeerFound { peer, hinted: true }, &mut out);
+            download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
             let answer = Answer::Have(Have::new(blob, bytes, &PieceSet::all(pieces), Vec::new()));
-            download.handle(Time(0), Event::Answered { peer, answer }, &mut out);
+            download.handle(Time(0), DownloadEvent::Answered { peer, answer }, &mut out);
         }
         let mut asked = Vec::new();
         let mut now = Time(0);
@@ -116,13 +116,13 @@ mod tests {
                 _ => None,
             }));
             now = download.next_deadline().unwrap();
-            download.handle(now, Event::Wake, &mut out);
+            download.handle(now, DownloadEvent::Wake, &mut out);
         }
         let (peers, times): (Vec<NodeId>, Vec<Time>) = asked.into_iter().unzip();
         assert_eq!(times, [Time(0), Time(1000), Time(3000)]);
         assert!(peers[0] != peers[1] && peers[1] != peers[2] && peers[2] != peers[0]);
         let answer = Answer::hash_page(&hashes, 0);
-        download.handle(now, Event::Answered { peer: peers[0], answer }, &mut out);
+        download.handle(now, DownloadEvent::Answered { peer: peers[0], answer }, &mut out);
         assert!(out.iter().any(|action| matches!(action, Action::StoreHashes(_))));
     }
 }

@@ -38,8 +38,8 @@ use super::wire::{Answer, Ask};
 use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
-use arrival::Group;
-pub use events::{Action, Event};
+use arrival::ReceivedGroup;
+pub use events::{Action, DownloadEvent};
 use hash_pages::HashFetch;
 use peer::{Peer, PeerState};
 use selection::AffectedPeers;
@@ -200,12 +200,13 @@ impl Download {
     }
 
     /// Handles an event and appends the resulting actions to `out`.
-    pub fn handle(&mut self, now: Time, event: Event, out: &mut Vec<Action>) {
+    pub fn handle(&mut self, now: Time, event: DownloadEvent, out: &mut Vec<Action>) {
         if self.complete {
             return;
         }
         if self.is_only_news(now, &event) {
-            if let Event::Answered { peer: id, answer: Answer::News { gained, partial, .. } } = event {
+            if let DownloadEvent::Answered { peer: id, answer: Answer::News { gained, partial, .. } } = event
+            {
                 self.on_news(now, id, &gained, &partial);
                 self.flush_lease_messages(out);
                 self.peers.get_mut(&id).into_iter().for_each(|peer| peer.mark_alive(now));
@@ -216,23 +217,23 @@ impl Download {
         let affected = self.affected_peers(&event);
         let (group_sender, received_before) = (self.fast_path_group_sender(now, &event), self.received.len());
         match event {
-            Event::PeerFound { peer, hinted } => {
+            DownloadEvent::PeerFound { peer, hinted } => {
                 let ask_at = if hinted { now } else { self.contact_time(now) };
                 self.add_peer(peer, hinted, ask_at);
             }
-            Event::Answered { peer, answer } => self.on_answer(now, peer, answer, out),
-            Event::Alive { peer } => {
+            DownloadEvent::Answered { peer, answer } => self.on_answer(now, peer, answer, out),
+            DownloadEvent::Alive { peer } => {
                 if let Some(peer) = self.peers.get_mut(&peer) {
                     peer.mark_alive(now);
                 }
                 return;
             }
-            Event::LeaseMessage { peer, ask } => self.on_lease_message(now, peer, &ask),
-            Event::Lost { peer } => {
+            DownloadEvent::LeaseMessage { peer, ask } => self.on_lease_message(now, peer, &ask),
+            DownloadEvent::Lost { peer } => {
                 self.leases.on_disconnect(now, peer);
                 self.mark_failed(now, peer);
             }
-            Event::Wake => {}
+            DownloadEvent::Wake => {}
         }
         if group_sender
             .is_some_and(|id| self.received.len() == received_before && self.peers.contains_key(&id))
@@ -320,7 +321,7 @@ impl Download {
         let answer = match answer {
             Answer::Piece { piece, data, .. } => return self.on_piece(now, id, piece, data, out),
             Answer::Group { piece, group, values, data, .. } => {
-                return self.on_group(now, id, Group { piece, group, values, data }, out);
+                return self.on_group(now, id, ReceivedGroup { piece, group, values, data }, out);
             }
             other => other,
         };

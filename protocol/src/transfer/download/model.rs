@@ -61,7 +61,7 @@ const FRAGMENT_INTERVAL: Span = Span::milliseconds(50);
 const QUANTUM: u64 = 4096;
 
 /// Sends answers round-robin by stream. Asks are small and have their own streams, so they bypass it.
-struct Uplink {
+struct ModelUplink {
     bytes_per_second: u64,
     /// Queued messages with their unsent byte counts.
     waiting: BTreeMap<NodeId, VecDeque<(u64, Delivery)>>,
@@ -74,7 +74,7 @@ struct Uplink {
     free_at: u64,
 }
 
-pub(super) struct Member {
+pub(super) struct ModelMember {
     pub(super) behaviour: Behaviour,
     pub(super) download: Option<Download>,
     pub(super) held: PieceSet,
@@ -83,14 +83,14 @@ pub(super) struct Member {
     pub(super) uploaded: u64,
     pub(super) wasted: u64,
     pub(super) corrupt: BTreeSet<NodeId>,
-    uplink: Option<Uplink>,
+    uplink: Option<ModelUplink>,
 }
 
 pub(super) struct Swarm {
     pub(super) now: Time,
     content: Vec<u8>,
     pub(super) hashes: Arc<PieceHashes>,
-    pub(super) members: BTreeMap<NodeId, Member>,
+    pub(super) members: BTreeMap<NodeId, ModelMember>,
     queue: BTreeMap<(Time, u64), (NodeId, NodeId, Delivery)>,
     posted: u64,
     /// Arrival time of the last message on each stream.
@@ -144,7 +144,7 @@ impl Swarm {
         let none = PieceSet::none(pieces);
         let download =
             (!origin).then(|| Download::new(id(number), blob, bytes, none, None, mix(seed ^ number as u64)));
-        let member = Member {
+        let member = ModelMember {
             behaviour,
             download,
             held: if origin { PieceSet::all(pieces) } else { PieceSet::none(pieces) },
@@ -178,7 +178,7 @@ impl Swarm {
                 self.member(*member).download = Some(download);
             }
             for other in site.iter().filter(|other| *other != member) {
-                self.event(*member, Event::PeerFound { peer: *other, hinted: true });
+                self.event(*member, DownloadEvent::PeerFound { peer: *other, hinted: true });
             }
         }
     }
@@ -191,7 +191,8 @@ impl Swarm {
 
     pub(super) fn announce_publisher(&mut self) {
         let all: Vec<NodeId> = self.members.keys().copied().filter(|member| *member != id(0)).collect();
-        all.into_iter().for_each(|member| self.event(member, Event::PeerFound { peer: id(0), hinted: true }));
+        all.into_iter()
+            .for_each(|member| self.event(member, DownloadEvent::PeerFound { peer: id(0), hinted: true }));
     }
 
     fn is_alive(&self, member: NodeId) -> bool {
@@ -205,7 +206,7 @@ impl Swarm {
     }
 
     pub(super) fn set_uplink(&mut self, number: usize, bytes_per_second: u64) {
-        let uplink = Uplink {
+        let uplink = ModelUplink {
             bytes_per_second,
             waiting: BTreeMap::new(),
             turns: VecDeque::new(),
@@ -257,9 +258,9 @@ impl Swarm {
         }
         if !waiting.is_empty() {
             uplink.turns.push_back(to);
-            let told = uplink.notified_at.entry(to).or_default();
-            if now.since(*told) >= FRAGMENT_INTERVAL {
-                *told = now;
+            let notified_at = uplink.notified_at.entry(to).or_default();
+            if now.since(*notified_at) >= FRAGMENT_INTERVAL {
+                *notified_at = now;
                 uplink.transmitting.push((to, Delivery::Fragment));
             }
         }
@@ -282,7 +283,7 @@ impl Swarm {
         self.queue.insert((at, self.posted), (from, to, delivery));
     }
 
-    pub(super) fn event(&mut self, at: NodeId, event: Event) {
+    pub(super) fn event(&mut self, at: NodeId, event: DownloadEvent) {
         if !self.is_alive(at) {
             return;
         }
@@ -310,7 +311,7 @@ impl Swarm {
         }
     }
 
-    pub(super) fn member(&mut self, member: NodeId) -> &mut Member {
+    pub(super) fn member(&mut self, member: NodeId) -> &mut ModelMember {
         self.members.get_mut(&member).unwrap()
     }
 
@@ -344,14 +345,14 @@ impl Swarm {
             _ => {}
         }
         if let Ask::Subscribe { .. } = ask {
-            self.event(at, Event::PeerFound { peer: from, hinted: false });
+            self.event(at, DownloadEvent::PeerFound { peer: from, hinted: false });
         }
         let member = self.member(at);
         let is_complete = member.held.is_full() && !member.origin;
         if let Some(brings) = ask.lease_reply_when_complete(at).filter(|_| is_complete) {
             self.post(at, from, Delivery::Ask(brings));
         } else if ask.is_lease_message() {
-            self.event(at, Event::LeaseMessage { peer: from, ask: ask.clone() });
+            self.event(at, DownloadEvent::LeaseMessage { peer: from, ask: ask.clone() });
         }
         let member = self.member(at);
         let role = if member.origin { upload::HolderRole::Origin } else { upload::HolderRole::Relay };
@@ -448,9 +449,9 @@ impl Swarm {
         }
         match delivery {
             Delivery::Ask(ask) => self.on_ask(from, to, ask),
-            Delivery::Answer(answer, _) => self.event(to, Event::Answered { peer: from, answer }),
-            Delivery::Lost => self.event(to, Event::Lost { peer: from }),
-            Delivery::Fragment => self.event(to, Event::Alive { peer: from }),
+            Delivery::Answer(answer, _) => self.event(to, DownloadEvent::Answered { peer: from, answer }),
+            Delivery::Lost => self.event(to, DownloadEvent::Lost { peer: from }),
+            Delivery::Fragment => self.event(to, DownloadEvent::Alive { peer: from }),
             Delivery::UplinkFree => {}
         }
     }
@@ -495,7 +496,7 @@ impl Swarm {
                 }
                 let due = self.members[&member].download.as_ref().and_then(Download::next_deadline);
                 if due.is_some_and(|due| due <= self.now) {
-                    self.event(member, Event::Wake);
+                    self.event(member, DownloadEvent::Wake);
                     let next = self.members[&member].download.as_ref().and_then(Download::next_deadline);
                     assert!(next.is_none_or(|next| next > self.now), "a wake-up must advance the deadline");
                 }

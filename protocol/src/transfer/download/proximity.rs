@@ -63,7 +63,7 @@ impl Peer {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::{Action, Download, Event};
+    use super::super::{Action, Download, DownloadEvent};
     use super::*;
     use crate::identity::PublicKey;
     use crate::transfer::piece_hashes::PIECE_BYTES;
@@ -73,7 +73,7 @@ mod tests {
     const HOLDERS: [NodeId; 2] = [PublicKey([1; 32]), PublicKey([2; 32])];
 
     /// A download whose two holders answered with these delays, and the hash page it is waiting for.
-    fn held_by_two(pieces: u32, milliseconds: [u64; 2]) -> (Download, Event) {
+    fn held_by_two(pieces: u32, milliseconds: [u64; 2]) -> (Download, DownloadEvent) {
         let content = vec![3; pieces as usize * PIECE_BYTES as usize];
         let hashes = Arc::new(PieceHashes::of(&content).unwrap());
         let (blob, bytes) = (hashes.blob(), hashes.bytes());
@@ -81,18 +81,22 @@ mod tests {
         let mut download = Download::new(PublicKey([0; 32]), blob, bytes, none, None, 1);
         let mut out = Vec::new();
         for peer in HOLDERS {
-            download.handle(Time(0), Event::PeerFound { peer, hinted: true }, &mut out);
+            download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
         }
         let have = Have::new(blob, bytes, &PieceSet::all(pieces), Vec::new());
         for (peer, at) in HOLDERS.into_iter().zip(milliseconds) {
-            download.handle(Time(at), Event::Answered { peer, answer: Answer::Have(have.clone()) }, &mut out);
+            download.handle(
+                Time(at),
+                DownloadEvent::Answered { peer, answer: Answer::Have(have.clone()) },
+                &mut out,
+            );
         }
         let first = out.iter().find_map(|action| match action {
             Action::Send { peer, ask: Ask::Hashes { .. } } => Some(*peer),
             _ => None,
         });
         let page = Answer::hash_page(&hashes, 0);
-        (download, Event::Answered { peer: first.unwrap(), answer: page })
+        (download, DownloadEvent::Answered { peer: first.unwrap(), answer: page })
     }
 
     /// Counts requests per holder.

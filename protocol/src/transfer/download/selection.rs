@@ -1,7 +1,7 @@
 //! Piece selection: chooses which piece to request from which peer, rarest first.
 
 use super::peer::{Peer, PeerState};
-use super::{Action, CANDIDATES_MAX, Download, Event, REFERRALS_MAX, mix};
+use super::{Action, CANDIDATES_MAX, Download, DownloadEvent, REFERRALS_MAX, mix};
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::transfer::groups::PartialPiece;
@@ -22,19 +22,19 @@ pub(super) enum AffectedPeers {
 
 impl Download {
     /// Avoids scanning every peer on news, which make up most events in a large fleet.
-    pub(super) fn affected_peers(&self, event: &Event) -> AffectedPeers {
+    pub(super) fn affected_peers(&self, event: &DownloadEvent) -> AffectedPeers {
         match event {
-            Event::Answered { answer: Answer::News { gained, partial, .. }, peer } => {
+            DownloadEvent::Answered { answer: Answer::News { gained, partial, .. }, peer } => {
                 if self.are_claimed(gained, partial) {
                     AffectedPeers::Nobody
                 } else {
                     AffectedPeers::One(*peer)
                 }
             }
-            Event::LeaseMessage { ask: Ask::RequestLease { .. } | Ask::LeaseQueued { .. }, .. } => {
-                AffectedPeers::Nobody
-            }
-            Event::LeaseMessage { ask: Ask::LeaseHolder { who, .. }, .. } if *who != self.me => {
+            DownloadEvent::LeaseMessage {
+                ask: Ask::RequestLease { .. } | Ask::LeaseQueued { .. }, ..
+            } => AffectedPeers::Nobody,
+            DownloadEvent::LeaseMessage { ask: Ask::LeaseHolder { who, .. }, .. } if *who != self.me => {
                 AffectedPeers::Nobody
             }
             _ => AffectedPeers::All,
@@ -42,8 +42,8 @@ impl Download {
     }
 
     /// Fast path: whether the event is news that cannot lead to a request, with nothing else due.
-    pub(super) fn is_only_news(&self, now: Time, event: &Event) -> bool {
-        let Event::Answered { peer, answer: Answer::News { gained, partial, .. } } = event else {
+    pub(super) fn is_only_news(&self, now: Time, event: &DownloadEvent) -> bool {
+        let DownloadEvent::Answered { peer, answer: Answer::News { gained, partial, .. } } = event else {
             return false;
         };
         let is_full = || self.hashes.is_some() && self.available_peer(now, *peer, 0).is_none();
@@ -52,8 +52,8 @@ impl Download {
 
     /// Fast path: the sender, if the event is one group and nothing else is due. Only the buffer changes, unless the
     /// group is corrupt or completes the piece.
-    pub(super) fn fast_path_group_sender(&self, now: Time, event: &Event) -> Option<NodeId> {
-        let Event::Answered { peer, answer: Answer::Group { .. } } = event else { return None };
+    pub(super) fn fast_path_group_sender(&self, now: Time, event: &DownloadEvent) -> Option<NodeId> {
+        let DownloadEvent::Answered { peer, answer: Answer::Group { .. } } = event else { return None };
         self.nothing_is_due(now, peer).then_some(*peer)
     }
 

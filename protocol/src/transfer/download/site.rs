@@ -151,7 +151,7 @@ impl Download {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::Event;
+    use super::super::DownloadEvent;
     use super::*;
     use crate::digest::Digest;
     use crate::identity::PublicKey;
@@ -166,7 +166,8 @@ mod tests {
         let mut download = Download::new(me, blob, 9, PieceSet::none(1), None, 1).with_site(Time(0), &site);
         download.leases.suspend_coordinator(&site[1]);
         assert_eq!(download.leases.coordinators().count(), 2);
-        let messages = Event::LeaseMessage { peer: site[1], ask: Ask::LeaseQueued { blob, piece: 0 } };
+        let messages =
+            DownloadEvent::LeaseMessage { peer: site[1], ask: Ask::LeaseQueued { blob, piece: 0 } };
         download.handle(Time(600), messages, &mut Vec::new());
         assert_eq!(download.leases.coordinators().count(), 3);
     }
@@ -175,9 +176,9 @@ mod tests {
 
     fn found(download: &mut Download, now: Time, peer: NodeId, pieces: &PieceSet) -> Vec<Action> {
         let mut out = Vec::new();
-        download.handle(now, Event::PeerFound { peer, hinted: true }, &mut out);
+        download.handle(now, DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
         let answer = Answer::Have(Have::new(download.blob(), download.bytes(), pieces, Vec::new()));
-        download.handle(now, Event::Answered { peer, answer }, &mut out);
+        download.handle(now, DownloadEvent::Answered { peer, answer }, &mut out);
         out
     }
 
@@ -201,12 +202,12 @@ mod tests {
             if let Action::Send { peer, ask: Ask::RequestLease { blob, piece } } = action {
                 download.handle(
                     now,
-                    Event::LeaseMessage { peer, ask: Ask::LeaseHolder { blob, piece, who } },
+                    DownloadEvent::LeaseMessage { peer, ask: Ask::LeaseHolder { blob, piece, who } },
                     &mut out,
                 );
             }
         }
-        download.handle(now, Event::Wake, &mut out);
+        download.handle(now, DownloadEvent::Wake, &mut out);
         let is_asked =
             |action: &Action| matches!(action, Action::Send { peer: PUBLISHER, ask: Ask::Request { .. } });
         out.iter().any(is_asked)
@@ -228,7 +229,7 @@ mod tests {
             if lies {
                 let answer =
                     Answer::Piece { blob: download.blob(), piece: 0, data: vec![8; PIECE_BYTES as usize] };
-                download.handle(Time(0), Event::Answered { peer: other, answer }, &mut Vec::new());
+                download.handle(Time(0), DownloadEvent::Answered { peer: other, answer }, &mut Vec::new());
             }
             let sought = found(&mut download, Time(0), PUBLISHER, &PieceSet::all(16));
             assert_eq!(asks_outside(&mut download, Time(10), sought, other), lies);

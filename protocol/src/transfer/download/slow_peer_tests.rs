@@ -22,7 +22,7 @@ enum PeerFault {
 
 /// Results in thousandths: of the time bound, of the blob, and of the total payload.
 #[derive(Debug)]
-struct Run {
+struct DownloadResult {
     time: u64,
     published: u64,
     duplicates: u64,
@@ -34,7 +34,7 @@ fn bound(receivers: usize, bytes: usize) -> u64 {
     (bytes * 1000 / UPLINK_RATE).max(receivers * bytes * 1000 / (UPLINK_RATE * (receivers + 1)))
 }
 
-fn run(receivers: usize, bytes: usize, fault: PeerFault, seed: u64) -> Run {
+fn run(receivers: usize, bytes: usize, fault: PeerFault, seed: u64) -> DownloadResult {
     let bound = bound(receivers, bytes);
     let mut behaviours = healthy(receivers);
     if let PeerFault::Dead(dead) = fault {
@@ -51,7 +51,7 @@ fn run(receivers: usize, bytes: usize, fault: PeerFault, seed: u64) -> Run {
     let took = swarm.run(Span::seconds(600)).unwrap();
     let judged = swarm.members.iter().filter(|(id, _)| !swarm.ignored.contains(id));
     let wasted: u64 = judged.map(|(_, member)| member.wasted).sum();
-    Run {
+    DownloadResult {
         time: took.0 * 1000 / bound,
         published: swarm.permille_from(0),
         duplicates: wasted * 1000 / (bytes as u64 * receivers as u64),
@@ -62,7 +62,7 @@ fn run(receivers: usize, bytes: usize, fault: PeerFault, seed: u64) -> Run {
 fn a_peer_at_a_hundredth_of_the_rate_delays_the_others_by_less_than_a_tenth() {
     let runs = |ill| (1..=4).map(|seed| run(8, 8 << 20, ill, seed)).collect::<Vec<_>>();
     let (well, slow) = (runs(PeerFault::None), runs(PeerFault::Slow));
-    let sum = |runs: &[Run], of: fn(&Run) -> u64| runs.iter().map(of).sum::<u64>();
+    let sum = |runs: &[DownloadResult], of: fn(&DownloadResult) -> u64| runs.iter().map(of).sum::<u64>();
     let time = |runs| sum(runs, |run| run.time);
     assert!(time(&slow) < time(&well) * 11 / 10, "{slow:?} beside {well:?}");
     assert!(sum(&slow, |run| run.published) <= 4 * 1050, "{slow:?}");
@@ -89,9 +89,13 @@ fn downloading_from(peers: &[NodeId], pieces: u32) -> (Download, Vec<Action>) {
     let mut download = Download::new(id(0), blob, bytes, none, Some(hashes), 1);
     let mut out = Vec::new();
     for peer in peers {
-        download.handle(Time(0), Event::PeerFound { peer: *peer, hinted: true }, &mut out);
+        download.handle(Time(0), DownloadEvent::PeerFound { peer: *peer, hinted: true }, &mut out);
         let have = Have::new(blob, bytes, &PieceSet::all(pieces), Vec::new());
-        download.handle(Time(0), Event::Answered { peer: *peer, answer: Answer::Have(have) }, &mut out);
+        download.handle(
+            Time(0),
+            DownloadEvent::Answered { peer: *peer, answer: Answer::Have(have) },
+            &mut out,
+        );
     }
     (download, out)
 }
@@ -107,12 +111,12 @@ fn cancels_requests_to_a_silent_peer_unless_this_node_stalled() {
     let mut now = Time(0);
     while now < Time(9000) && count_cancels(&out) == 0 {
         now = now.max(download.next_deadline().unwrap());
-        download.handle(now, Event::Alive { peer: id(2) }, &mut out);
-        download.handle(now, Event::Wake, &mut out);
+        download.handle(now, DownloadEvent::Alive { peer: id(2) }, &mut out);
+        download.handle(now, DownloadEvent::Wake, &mut out);
     }
     assert!(count_cancels(&out) > 0 && now < Time(9000));
     let (mut download, mut out) = downloading_from(&[id(1), id(2)], FEW);
-    download.handle(Time(20_000), Event::Wake, &mut out);
+    download.handle(Time(20_000), DownloadEvent::Wake, &mut out);
     assert_eq!(count_cancels(&out), 0, "nobody could be heard meanwhile");
 }
 
@@ -122,12 +126,12 @@ fn retries_a_lagging_peer_when_no_other_is_left() {
     let mut now = Time(0);
     while count_cancels(&out) == 0 && now < Time(9000) {
         now = now.max(download.next_deadline().unwrap());
-        download.handle(now, Event::Alive { peer: id(2) }, &mut out);
-        download.handle(now, Event::Wake, &mut out);
+        download.handle(now, DownloadEvent::Alive { peer: id(2) }, &mut out);
+        download.handle(now, DownloadEvent::Wake, &mut out);
     }
     // The silent peer recovers and the other disconnects.
-    download.handle(now, Event::Lost { peer: id(2) }, &mut out);
-    download.handle(now, Event::Alive { peer: id(1) }, &mut out);
+    download.handle(now, DownloadEvent::Lost { peer: id(2) }, &mut out);
+    download.handle(now, DownloadEvent::Alive { peer: id(1) }, &mut out);
     out.clear();
     let limit = now + Span::seconds(5);
     let asked = |out: &[Action]| {
@@ -136,7 +140,7 @@ fn retries_a_lagging_peer_when_no_other_is_left() {
     };
     while !asked(&out) && now < limit {
         now = now.max(download.next_deadline().unwrap()) + Span(1);
-        download.handle(now, Event::Wake, &mut out);
+        download.handle(now, DownloadEvent::Wake, &mut out);
     }
     assert!(asked(&out));
 }
@@ -147,8 +151,8 @@ fn never_cancels_requests_to_the_only_holder() {
     let mut now = Time(0);
     while now < Time(5000) {
         now = now.max(download.next_deadline().unwrap());
-        download.handle(now, Event::Alive { peer: id(1) }, &mut out);
-        download.handle(now, Event::Wake, &mut out);
+        download.handle(now, DownloadEvent::Alive { peer: id(1) }, &mut out);
+        download.handle(now, DownloadEvent::Wake, &mut out);
         now = now + Span(1);
     }
     assert_eq!(count_cancels(&out), 0);
@@ -171,12 +175,12 @@ fn time_until_cancel(is_responsive: bool) -> Span {
         }
         if let Some(piece) = coming.pop_front() {
             let answer = Answer::Piece { blob, piece, data: data.clone() };
-            download.handle(now, Event::Answered { peer: id(1), answer }, &mut out);
+            download.handle(now, DownloadEvent::Answered { peer: id(1), answer }, &mut out);
         }
         if is_responsive {
-            download.handle(now, Event::Alive { peer: id(2) }, &mut out);
+            download.handle(now, DownloadEvent::Alive { peer: id(2) }, &mut out);
         }
-        download.handle(now, Event::Wake, &mut out);
+        download.handle(now, DownloadEvent::Wake, &mut out);
     }
     panic!("waited for until the end");
 }

@@ -119,16 +119,16 @@ fn waits_on_referral_even_when_connection_limit_is_reached() {
     for number in 1..=REFERRED_MAX + 1 {
         let (peer, hinted) = (id(number), number == 1);
         let pieces = if hinted { PieceSet::all(2) } else { PieceSet::none(2) };
-        download.handle(Time(0), Event::PeerFound { peer, hinted }, &mut out);
-        download.handle(Time(0), Event::Answered { peer, answer: have(&pieces) }, &mut out);
+        download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted }, &mut out);
+        download.handle(Time(0), DownloadEvent::Answered { peer, answer: have(&pieces) }, &mut out);
     }
     out.clear();
     let stranger = id(100);
     let answer = Answer::Refer { blob, piece: 0, peers: vec![stranger] };
-    download.handle(Time(10), Event::Answered { peer: id(1), answer }, &mut out);
+    download.handle(Time(10), DownloadEvent::Answered { peer: id(1), answer }, &mut out);
     assert!(!download.peers.contains_key(&stranger) && out.is_empty(), "{out:?}");
     while download.next_deadline().is_some_and(|deadline| deadline < Time(60_000)) && out.is_empty() {
-        download.handle(download.next_deadline().unwrap(), Event::Wake, &mut out);
+        download.handle(download.next_deadline().unwrap(), DownloadEvent::Wake, &mut out);
     }
     assert!(!out.is_empty(), "the wait must time out");
 }
@@ -141,20 +141,24 @@ fn small_blobs_delay_contacting_new_peers_except_on_referral() {
         let (blob, bytes) = (hashes.blob(), hashes.bytes());
         let mut download = Download::new(id(0), blob, bytes, PieceSet::none(pieces), Some(hashes), 1);
         let mut out = Vec::new();
-        download.handle(Time(0), Event::PeerFound { peer: id(1), hinted: true }, &mut out);
+        download.handle(Time(0), DownloadEvent::PeerFound { peer: id(1), hinted: true }, &mut out);
         let all = PieceSet::all(pieces);
         let have = crate::transfer::wire::Have::new(blob, bytes, &all, vec![id(2), id(3)]);
-        download.handle(Time(1), Event::Answered { peer: id(1), answer: Answer::Have(have) }, &mut out);
-        download.handle(Time(2), Event::PeerFound { peer: id(4), hinted: false }, &mut out);
+        download.handle(
+            Time(1),
+            DownloadEvent::Answered { peer: id(1), answer: Answer::Have(have) },
+            &mut out,
+        );
+        download.handle(Time(2), DownloadEvent::PeerFound { peer: id(4), hinted: false }, &mut out);
         let asks =
             |out: &[Action], who| out.contains(&Action::Send { peer: id(who), ask: Ask::Subscribe { blob } });
         assert!([2, 3, 4].into_iter().all(|who| asks(&out, who) == at_once));
         let piece = download.requested_from.keys().next().copied().unwrap();
         let answer = Answer::Refer { blob, piece, peers: vec![id(2)] };
-        download.handle(Time(3), Event::Answered { peer: id(1), answer }, &mut out);
+        download.handle(Time(3), DownloadEvent::Answered { peer: id(1), answer }, &mut out);
         assert!(asks(&out, 2) && asks(&out, 3) == at_once);
         while download.next_deadline().is_some_and(|deadline| deadline <= Time(300)) {
-            download.handle(download.next_deadline().unwrap(), Event::Wake, &mut out);
+            download.handle(download.next_deadline().unwrap(), DownloadEvent::Wake, &mut out);
         }
         assert!(asks(&out, 3) && asks(&out, 4));
     }
@@ -169,9 +173,9 @@ fn respects_the_limit_on_requests_in_flight() {
     let mut download = Download::new(id(0), blob, bytes, none, Some(hashes), 1).with_requests_max(3);
     let mut out = Vec::new();
     for peer in [id(1), id(2)] {
-        download.handle(Time(0), Event::PeerFound { peer, hinted: true }, &mut out);
+        download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
         let have = crate::transfer::wire::Have::new(blob, bytes, &PieceSet::all(20), Vec::new());
-        download.handle(Time(0), Event::Answered { peer, answer: Answer::Have(have) }, &mut out);
+        download.handle(Time(0), DownloadEvent::Answered { peer, answer: Answer::Have(have) }, &mut out);
     }
     let requested = |out: &[Action]| {
         let is_request = |action: &&Action| matches!(action, Action::Send { ask: Ask::Request { .. }, .. });
@@ -203,15 +207,15 @@ fn a_referral_to_a_banned_peer_counts_as_tried_at_once() {
     let mut download = Download::new(id(0), blob, bytes, PieceSet::none(2), Some(hashes), 1);
     let mut out = Vec::new();
     for (peer, pieces) in [(id(1), PieceSet::all(2)), (id(2), PieceSet::none(2))] {
-        download.handle(Time(0), Event::PeerFound { peer, hinted: true }, &mut out);
+        download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
         let have = crate::transfer::wire::Have::new(blob, bytes, &pieces, Vec::new());
-        download.handle(Time(0), Event::Answered { peer, answer: Answer::Have(have) }, &mut out);
+        download.handle(Time(0), DownloadEvent::Answered { peer, answer: Answer::Have(have) }, &mut out);
     }
     let wrong = Answer::Piece { blob, piece: 0, data: vec![4; PIECE_BYTES as usize] };
-    download.handle(Time(1), Event::Answered { peer: id(2), answer: wrong }, &mut out);
+    download.handle(Time(1), DownloadEvent::Answered { peer: id(2), answer: wrong }, &mut out);
     out.clear();
     let answer = Answer::Refer { blob, piece: 0, peers: vec![id(2)] };
-    download.handle(Time(1), Event::Answered { peer: id(1), answer }, &mut out);
+    download.handle(Time(1), DownloadEvent::Answered { peer: id(1), answer }, &mut out);
     let tried = out.iter().find_map(|action| match action {
         Action::Send { peer, ask: Ask::Request { tried, .. } } if *peer == id(1) => Some(tried.clone()),
         _ => None,
@@ -225,15 +229,15 @@ fn wrong_piece_hashes_are_blamed_on_their_sender() {
     let hashes = PieceHashes::of(&content).unwrap();
     let mut download = Download::new(id(1), hashes.blob(), hashes.bytes(), PieceSet::none(4), None, 1);
     let mut out = Vec::new();
-    download.handle(Time(0), Event::PeerFound { peer: id(2), hinted: true }, &mut out);
+    download.handle(Time(0), DownloadEvent::PeerFound { peer: id(2), hinted: true }, &mut out);
     let have = crate::transfer::wire::Have::new(hashes.blob(), hashes.bytes(), &PieceSet::all(4), Vec::new());
     let answer = Answer::Have(have);
-    download.handle(Time(1), Event::Answered { peer: id(2), answer }, &mut out);
+    download.handle(Time(1), DownloadEvent::Answered { peer: id(2), answer }, &mut out);
     let mut values = hashes.values().to_vec();
     values[0][0] ^= 1;
     out.clear();
     let answer = Answer::Hashes { blob: hashes.blob(), page: 0, values };
-    download.handle(Time(2), Event::Answered { peer: id(2), answer }, &mut out);
+    download.handle(Time(2), DownloadEvent::Answered { peer: id(2), answer }, &mut out);
     assert!(out.contains(&Action::Corrupt { peer: id(2) }));
 }
 
@@ -278,26 +282,26 @@ proptest! {
         for (now, (from, kind, piece, names)) in (0_u64..).zip(answers) {
             let names: Vec<NodeId> = names.into_iter().map(id).collect();
             let event = match kind {
-                0 => Event::PeerFound { peer: id(from), hinted: piece % 2 == 0 },
+                0 => DownloadEvent::PeerFound { peer: id(from), hinted: piece % 2 == 0 },
                 1 => {
                     let mut pieces = PieceSet::none(hashes.pieces());
                     pieces.insert(piece);
                     let have = crate::transfer::wire::Have::new(blob, hashes.bytes(), &pieces, names);
-                    Event::Answered { peer: id(from), answer: Answer::Have(have) }
+                    DownloadEvent::Answered { peer: id(from), answer: Answer::Have(have) }
                 }
-                2 => Event::Answered { peer: id(from), answer: Answer::Refer { blob, piece, peers: names } },
-                3 => Event::Answered { peer: id(from), answer: Answer::News { blob, gained: vec![piece, piece / 2], partial: vec![PartialPiece { piece: piece / 3, here: GroupSet::NONE.with(2) }] } },
-                4 => Event::Answered { peer: id(from), answer: Answer::Piece { blob, piece, data: vec![5; 65_536] } },
-                5 => Event::Answered { peer: id(from), answer: Answer::Hashes { blob, page: 0, values: hashes.values().to_vec() } },
-                6 => Event::Answered { peer: id(from), answer: Answer::News { blob, gained: Vec::new(), partial: vec![PartialPiece { piece, here: GroupSet::NONE.with(1) }] } },
-                7 => Event::Answered { peer: id(from), answer: Answer::NoMore { blob, piece } },
+                2 => DownloadEvent::Answered { peer: id(from), answer: Answer::Refer { blob, piece, peers: names } },
+                3 => DownloadEvent::Answered { peer: id(from), answer: Answer::News { blob, gained: vec![piece, piece / 2], partial: vec![PartialPiece { piece: piece / 3, here: GroupSet::NONE.with(2) }] } },
+                4 => DownloadEvent::Answered { peer: id(from), answer: Answer::Piece { blob, piece, data: vec![5; 65_536] } },
+                5 => DownloadEvent::Answered { peer: id(from), answer: Answer::Hashes { blob, page: 0, values: hashes.values().to_vec() } },
+                6 => DownloadEvent::Answered { peer: id(from), answer: Answer::News { blob, gained: Vec::new(), partial: vec![PartialPiece { piece, here: GroupSet::NONE.with(1) }] } },
+                7 => DownloadEvent::Answered { peer: id(from), answer: Answer::NoMore { blob, piece } },
                 8 => {
                     let data = vec![5; 16_384].into();
                     let values = group_values(u64::from(piece) * u64::from(PIECE_BYTES), &[5; 65_536]);
                     let group = u8::try_from(now % 4).unwrap();
-                    Event::Answered { peer: id(from), answer: Answer::Group { blob, piece, group, values, data } }
+                    DownloadEvent::Answered { peer: id(from), answer: Answer::Group { blob, piece, group, values, data } }
                 }
-                _ => Event::Lost { peer: id(from) },
+                _ => DownloadEvent::Lost { peer: id(from) },
             };
             download.handle(Time(now * 50), event, &mut out);
             prop_assert!(download.peers.len() <= PEERS_MAX && download.banned.len() <= BANNED_MAX);

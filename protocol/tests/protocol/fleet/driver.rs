@@ -3,7 +3,7 @@
 use super::*;
 
 impl Fleet {
-    pub(super) fn perform(&mut self, node: usize, effects: &Effects) {
+    pub(super) fn perform(&mut self, node: usize, effects: &CollectedEffects) {
         let fleet = self.fixtures.fleet;
         for effect in &effects.0 {
             match effect.clone() {

@@ -29,9 +29,9 @@ pub(crate) enum Effect {
 
 /// The effects of one or more inputs, in order.
 #[derive(Default)]
-pub(crate) struct Effects(pub(crate) Vec<Effect>);
+pub(crate) struct CollectedEffects(pub(crate) Vec<Effect>);
 
-impl Effects {
+impl CollectedEffects {
     pub(crate) fn verdict(&self) -> Option<InputVerdict> {
         self.0.iter().find_map(|effect| match effect {
             Effect::Verdict(verdict) => Some(verdict.clone()),
@@ -57,7 +57,7 @@ impl Effects {
     }
 }
 
-impl Outbox for Effects {
+impl Outbox for CollectedEffects {
     fn send(&mut self, to: NodeId, frame: Vec<u8>) {
         self.0.push(Effect::Send(to, frame));
     }
@@ -107,7 +107,7 @@ impl Outbox for Effects {
     }
 }
 
-impl Effects {
+impl CollectedEffects {
     fn has_no_verdict(&self) -> bool {
         self.verdict().is_none()
     }

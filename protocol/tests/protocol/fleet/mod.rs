@@ -30,7 +30,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::{Entry, Frame};
 
 use self::checker::{Checker, Published};
-use self::effects::{Effect, Effects};
+use self::effects::{CollectedEffects, Effect};
 use self::fixtures::{Fixtures, plan, web};
 use self::machine::{DiskMode, DiskOp, Machine};
 use self::reader::CachingReader;
@@ -315,7 +315,7 @@ impl Fleet {
 
     pub(crate) fn stage(&self, node: usize, rollout: RolloutId) -> Option<Stage> {
         let core = self.machines[node].node.as_ref().expect("the node runs");
-        core.standing(rollout).map(|standing| standing.stage)
+        core.standing(rollout).map(|progress| progress.stage)
     }
 
     /// Whether every running node is in this stage.
@@ -337,7 +337,7 @@ impl Fleet {
         let from = self.machines[(node + 1) % self.machines.len()].id;
         let frame =
             Frame::Digest { digest: Digest([1; 32]), beacon: None, yours: None, equal: false }.encode();
-        let mut out = Effects::default();
+        let mut out = CollectedEffects::default();
         let input = Input::Received { from, via: Via::Direct, frame: &frame };
         self.machines[node].node.as_mut().unwrap().handle(self.now, input, &mut out);
         let mut entries = Vec::new();
@@ -523,10 +523,10 @@ impl Fleet {
     }
 
     /// Passes an input to a node and performs its effects. `None` if the node is down.
-    pub(crate) fn input(&mut self, node: usize, input: Input<'_>) -> Option<Effects> {
+    pub(crate) fn input(&mut self, node: usize, input: Input<'_>) -> Option<CollectedEffects> {
         let now = self.now;
         let core = self.machines[node].node.as_mut()?;
-        let mut out = Effects::default();
+        let mut out = CollectedEffects::default();
         core.handle(now, input, &mut out);
         let deadline = core.next_deadline();
         assert!(deadline.is_none_or(|at| at > now), "node {node} asks for {deadline:?} at {now:?}");

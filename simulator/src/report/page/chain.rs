@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::html::{Escaped, duration};
-use crate::report::trace::{Causation, Chain, Link};
+use crate::report::trace::{CausalLink, Causation, Chain};
 
 pub(super) fn draw(out: &mut String, chain: &Chain) {
     if chain.failure {
@@ -16,8 +16,8 @@ pub(super) fn draw(out: &mut String, chain: &Chain) {
 }
 
 /// Merges signing a fact and sending it once durable into a single link.
-fn folded(links: &[Link]) -> Vec<(Link, Option<String>)> {
-    let mut folded: Vec<(Link, Option<String>)> = Vec::new();
+fn folded(links: &[CausalLink]) -> Vec<(CausalLink, Option<String>)> {
+    let mut folded: Vec<(CausalLink, Option<String>)> = Vec::new();
     for link in links {
         let only_sends = link.actions.iter().all(|action| action.starts_with("sends its "));
         match (link.causation, folded.last_mut()) {
@@ -43,7 +43,7 @@ fn list(out: &mut String, chain: &Chain) {
     out.push_str("<ol class=\"chain\">");
     let links = folded(&chain.links);
     for (index, (link, sent)) in links.iter().enumerate() {
-        let (class, way) = match link.causation {
+        let (class, cause) = match link.causation {
             Causation::Beginning => ("start", String::new()),
             Causation::Message(micros) => ("message", format!("↘ {} later", duration(micros))),
             Causation::SameNode(micros) => ("memory", format!("↓ {} later", duration(micros))),
@@ -52,7 +52,7 @@ fn list(out: &mut String, chain: &Chain) {
         let who = link.node.map_or("the world".to_owned(), |node| format!("machine {node}"));
         let _ = write!(
             out,
-            "<li class=\"{class}{last}\"><span class=\"way\">{way}</span><span class=\"at\">{} s</span><span class=\"who\">{who}</span><span class=\"what\"><span class=\"heard\">{}</span>",
+            "<li class=\"{class}{last}\"><span class=\"way\">{cause}</span><span class=\"at\">{} s</span><span class=\"who\">{who}</span><span class=\"what\"><span class=\"heard\">{}</span>",
             link.at.to_string().trim(),
             Escaped(&link.trigger)
         );

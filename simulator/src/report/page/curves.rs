@@ -158,7 +158,7 @@ pub(super) fn adoption(out: &mut String, trace: &Trace, time: &TimeAxis) {
             counts.y(last),
         ));
     }
-    let off = &trace.state_counts[crate::report::trace::State::Off as usize];
+    let off = &trace.state_counts[crate::report::trace::DisplayState::Off as usize];
     if off
         .points()
         .iter()
@@ -258,13 +258,13 @@ pub(super) fn bytes_over_time(out: &mut String, trace: &Trace, time: &TimeAxis) 
         let class = ["sync", "gossip", "payload"][layer];
         let _ = write!(out, "<path class=\"stack {class}\" d=\"{path}V{bottom}Z\"/>");
     }
-    for (place, (class, words)) in
+    for (position, (class, label)) in
         [("payload", "releases"), ("gossip", "gossip"), ("sync", "sync")].into_iter().enumerate()
     {
-        let y = top + 12 + 18 * place as u64;
+        let y = top + 12 + 18 * position as u64;
         let _ = write!(
             out,
-            "<rect class=\"stack {class}\" x=\"{}\" y=\"{}\" width=\"10\" height=\"10\"/><text class=\"name\" x=\"{}\" y=\"{y}\">{words}</text>",
+            "<rect class=\"stack {class}\" x=\"{}\" y=\"{}\" width=\"10\" height=\"10\"/><text class=\"name\" x=\"{}\" y=\"{y}\">{label}</text>",
             RIGHT + 8,
             y - 9,
             RIGHT + 24

@@ -8,7 +8,9 @@ use groundswell_protocol::node::event::Hold;
 use super::curves::open;
 use super::html::{Escaped, Tenths, count, pluralise, px};
 use super::scale::{LEFT, RIGHT, TimeAxis, WIDTH, clusters, label_width, rows_for};
-use crate::report::trace::{FAILED, HEALTHY, HOLDS, OPERATOR, RolloutHistory, Span, Trace, describe_hold};
+use crate::report::trace::{
+    FAILED, FaultSpan, HEALTHY, HOLDS, OPERATOR, RolloutHistory, Trace, describe_hold,
+};
 use crate::world::queue::Moment;
 
 const TOP: u64 = 8;
@@ -27,7 +29,7 @@ struct Item {
     from: Tenths,
     to: Tenths,
     class: &'static str,
-    words: String,
+    label: String,
     title: String,
     /// A tick's label goes beside it, a bar's inside it.
     tick: bool,
@@ -64,7 +66,7 @@ impl Lanes<'_> {
         let spans: Vec<(Tenths, Tenths)> = items
             .iter()
             .map(|item| {
-                let label = label_width(&item.words).plus(px(8));
+                let label = label_width(&item.label).plus(px(8));
                 (
                     item.from,
                     if item.tick { item.from.plus(label) } else { item.to.max(item.from.plus(px(2))) },
@@ -92,15 +94,15 @@ impl Lanes<'_> {
             item.from,
             Escaped(&item.title)
         );
-        if !crowded && !item.words.is_empty() {
-            let fits = px(WIDTH).minus(item.from).minus(px(6)) >= label_width(&item.words);
+        if !crowded && !item.label.is_empty() {
+            let fits = px(WIDTH).minus(item.from).minus(px(6)) >= label_width(&item.label);
             let (x, anchor) =
                 if fits { (item.from.plus(px(5)), "start") } else { (item.from.minus(px(5)), "end") };
             let _ = write!(
                 self.body,
                 "<text class=\"mark\" x=\"{x}\" y=\"{}\" text-anchor=\"{anchor}\">{}</text>",
                 y + 11,
-                Escaped(&item.words)
+                Escaped(&item.label)
             );
         }
         self.body.push_str("</g>");
@@ -115,13 +117,13 @@ impl Lanes<'_> {
             item.from,
             Escaped(&item.title)
         );
-        if label_width(&item.words).plus(px(8)) <= width {
+        if label_width(&item.label).plus(px(8)) <= width {
             let _ = write!(
                 self.body,
                 "<text class=\"inbar\" x=\"{}\" y=\"{}\">{}</text>",
                 item.from.plus(px(5)),
                 y + 11,
-                Escaped(&item.words)
+                Escaped(&item.label)
             );
         }
         self.body.push_str("</g>");
@@ -173,7 +175,7 @@ pub(super) fn draw(out: &mut String, trace: &Trace, history: &RolloutHistory, ti
 
 fn tick(lanes: &Lanes<'_>, at: Moment, class: &'static str, text: String, title: String) -> Option<Item> {
     let x = lanes.time.x(at);
-    lanes.time.shows(at).then_some(Item { from: x, to: x, class, words: text, title, tick: true })
+    lanes.time.shows(at).then_some(Item { from: x, to: x, class, label: text, title, tick: true })
 }
 
 fn bar(
@@ -188,7 +190,7 @@ fn bar(
         from: lanes.time.x(from),
         to: lanes.time.x(to),
         class,
-        words: text,
+        label: text,
         title,
         tick: false,
     })
@@ -388,7 +390,7 @@ fn faults(lanes: &mut Lanes<'_>, trace: &Trace) {
         }
     }
     for kind in kinds {
-        let spans: Vec<&Span> = trace.faults.spans().iter().filter(|span| span.lane == kind).collect();
+        let spans: Vec<&FaultSpan> = trace.faults.spans().iter().filter(|span| span.lane == kind).collect();
         if spans.len() > BARS_MAX {
             fault_density(lanes, trace, kind, &spans);
             continue;
@@ -410,7 +412,7 @@ fn faults(lanes: &mut Lanes<'_>, trace: &Trace) {
 }
 
 /// Draws the number of concurrent faults, for a lane with too many to show singly.
-fn fault_density(lanes: &mut Lanes<'_>, trace: &Trace, kind: &str, spans: &[&Span]) {
+fn fault_density(lanes: &mut Lanes<'_>, trace: &Trace, kind: &str, spans: &[&FaultSpan]) {
     let mut at_once = vec![0_u64; usize::try_from((RIGHT - LEFT).div_ceil(CELL)).unwrap_or(1)];
     for span in spans.iter().filter(|span| lanes.time.shows(span.began)) {
         let index =

@@ -5,26 +5,26 @@ use std::fmt::Write as _;
 use super::curves::open;
 use super::html::{count, px};
 use super::scale::{LEFT, RIGHT, TimeAxis};
-use crate::report::trace::{State, Trace};
+use crate::report::trace::{DisplayState, Trace};
 
 /// Maximum row segments on a page; beyond this, short ones are merged with their neighbours.
 const SEGMENTS_MAX: usize = 24_000;
 const TOP: u64 = 26;
 
-pub(super) fn state_label(state: State) -> &'static str {
+pub(super) fn state_label(state: DisplayState) -> &'static str {
     match state {
-        State::Off => "off",
-        State::Idle => "on, old version",
-        State::Skipped => "takes no part",
-        State::Fetching => "fetching",
-        State::Staged => "staged, waits for its rank",
-        State::Switching => "switching",
-        State::Trial => "on trial",
-        State::Healthy => "healthy",
-        State::Confirmed => "confirmed",
-        State::Failed => "failed, reverting",
-        State::Reverted => "reverted after the stop",
-        State::Stuck => "stuck",
+        DisplayState::Off => "off",
+        DisplayState::Idle => "on, old version",
+        DisplayState::Skipped => "takes no part",
+        DisplayState::Fetching => "fetching",
+        DisplayState::Staged => "staged, waits for its rank",
+        DisplayState::Switching => "switching",
+        DisplayState::Trial => "on trial",
+        DisplayState::Healthy => "healthy",
+        DisplayState::Confirmed => "confirmed",
+        DisplayState::Failed => "failed, reverting",
+        DisplayState::Reverted => "reverted after the stop",
+        DisplayState::Stuck => "stuck",
     }
 }
 
@@ -47,10 +47,10 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
     let segments: usize = trace.rows.iter().map(|row| row.runs.len()).sum();
     // With too many segments, start one only every `coarse` buckets.
     let coarse = u32::try_from(segments.div_ceil(SEGMENTS_MAX)).unwrap_or(u32::MAX).max(1);
-    let mut paths = vec![String::new(); State::ALL.len()];
+    let mut paths = vec![String::new(); DisplayState::ALL.len()];
     for (index, row) in trace.rows.iter().enumerate() {
         let y = px(TOP + each * index as u64).plus(super::html::Tenths(each * 5));
-        let mut runs: Vec<(u32, State)> = Vec::with_capacity(row.runs.len());
+        let mut runs: Vec<(u32, DisplayState)> = Vec::with_capacity(row.runs.len());
         for (bucket, state) in &row.runs {
             let bucket = bucket / coarse * coarse;
             match runs.last_mut() {
@@ -77,7 +77,7 @@ pub(super) fn draw(out: &mut String, trace: &Trace, time: &TimeAxis) {
         positions.join(","),
         ranks.join(",")
     );
-    for state in State::ALL {
+    for state in DisplayState::ALL {
         let path = &paths[state as usize];
         if !path.is_empty() {
             let _ = write!(
@@ -104,7 +104,7 @@ fn labels(out: &mut String, trace: &Trace, each: u64) {
         TOP - 10
     );
     let every = [1, 2, 5, 10, 20, 50, 100].into_iter().find(|every| every * each >= 14).unwrap_or(100);
-    for index in (0..rows).filter(|place| place % every == 0) {
+    for index in (0..rows).filter(|position| position % every == 0) {
         let row = &trace.rows[usize::try_from(index).unwrap_or(0)];
         let text = row.rank.map_or_else(|| "—".to_owned(), |rank| count(u64::from(rank)));
         let y = TOP + each * index + each / 2 + 4;
@@ -123,7 +123,7 @@ fn labels(out: &mut String, trace: &Trace, each: u64) {
 /// The states that occur, with their colours.
 pub(super) fn legend(out: &mut String, trace: &Trace) {
     out.push_str("<ul class=\"legend\">");
-    for state in State::ALL {
+    for state in DisplayState::ALL {
         let seen = trace.rows.iter().any(|row| row.runs.iter().any(|(_, one)| *one == state));
         if seen {
             let _ = write!(

@@ -108,8 +108,8 @@ fn a_run_in_which_nothing_happens_has_a_page_too() {
     scenario.limit_seconds = 1;
     let (outcome, trace) = recorded(scenario, 1);
     let text = well_formed(&render(&outcome, &trace));
-    for words in ["was never published", "No gate opened", "No fact travelled"] {
-        assert!(text.contains(words), "{words}");
+    for expected in ["was never published", "No gate opened", "No fact travelled"] {
+        assert!(text.contains(expected), "{expected}");
     }
 }
 
@@ -122,7 +122,7 @@ fn the_page_of_a_huge_run_is_small() {
         scenario.releases.iter().map(|law| fleet.release(law, &scenario.plan, &[])).collect();
     let mut trace = Trace::new(&scenario, &fleet, &releases);
     // Every row changes its state in every bucket, and faults fill their lanes.
-    let states = crate::report::trace::State::ALL;
+    let states = crate::report::trace::DisplayState::ALL;
     for row in &mut trace.rows {
         row.runs = (0..2_000).map(|bucket| (bucket, states[bucket as usize % states.len()])).collect();
     }

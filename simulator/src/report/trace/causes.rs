@@ -29,18 +29,18 @@ pub(super) enum Trigger {
 
 /// Where a fact was first sent.
 #[derive(Clone, Debug)]
-pub(super) struct Origin {
+pub(super) struct FactOrigin {
     pub(super) node: u32,
     pub(super) at: Moment,
     pub(super) kind: FrameKind,
     /// When a frame carries several facts, the highest weight is taken as the cause.
     pub(super) weight: u8,
-    words: String,
+    description: String,
     entry: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct CauseEntry {
     at: Moment,
     node: Option<u32>,
     trigger: String,
@@ -63,7 +63,7 @@ pub enum Causation {
 }
 
 #[derive(Clone, Debug)]
-pub struct Link {
+pub struct CausalLink {
     pub at: Moment,
     /// `None` for a fleet-wide event.
     pub node: Option<u32>,
@@ -81,7 +81,7 @@ pub struct Chain {
     pub title: String,
     /// True for a violation or a stop, false for a successful end.
     pub failure: bool,
-    pub links: Vec<Link>,
+    pub links: Vec<CausalLink>,
     /// Whether earlier links were dropped.
     pub truncated: bool,
 }
@@ -97,9 +97,9 @@ struct Current {
 #[derive(Debug, Default)]
 pub(super) struct Causes {
     first: u64,
-    entries: VecDeque<Entry>,
+    entries: VecDeque<CauseEntry>,
     last: BTreeMap<u32, u64>,
-    origins: BTreeMap<u64, Origin>,
+    origins: BTreeMap<u64, FactOrigin>,
     order: VecDeque<u64>,
     current: Option<Current>,
 }
@@ -133,11 +133,11 @@ impl Causes {
         });
         // The entry that is being written will get this number.
         let entry = self.next();
-        self.origins.insert(name, Origin { node, at, kind, weight, words: text, entry });
+        self.origins.insert(name, FactOrigin { node, at, kind, weight, description: text, entry });
         self.order.push_back(name);
     }
 
-    pub(super) fn origin(&self, name: u64) -> Option<&Origin> {
+    pub(super) fn origin(&self, name: u64) -> Option<&FactOrigin> {
         self.origins.get(&name)
     }
 
@@ -153,17 +153,17 @@ impl Causes {
         };
         let message = origin.map(|origin| (origin.entry, origin.at));
         let trigger = match &current.trigger {
-            Trigger::Local(words) => words.clone(),
+            Trigger::Local(description) => description.clone(),
             Trigger::Frame(kind, from) => format!("{} from machine {from}", kind.label()),
             Trigger::Fact { name, from, by_sync } => match self.origins.get(name) {
                 Some(origin) => {
-                    let way = match (by_sync, origin.node == *from) {
+                    let causation = match (by_sync, origin.node == *from) {
                         (true, true) => "sent directly".to_owned(),
                         (true, false) => format!("by sync with machine {from}"),
                         (false, true) => "by gossip from it".to_owned(),
                         (false, false) => format!("by gossip, last over machine {from}"),
                     };
-                    format!("machine {}’s {} — {way}", origin.node, origin.words)
+                    format!("machine {}’s {} — {causation}", origin.node, origin.description)
                 }
                 None => format!("a fact from machine {from}"),
             },
@@ -199,10 +199,10 @@ impl Causes {
         }
         let number = self.next();
         let before = node.and_then(|node| self.last.insert(node, number));
-        self.entries.push_back(Entry { at, node, trigger, actions, message, before, root: false });
+        self.entries.push_back(CauseEntry { at, node, trigger, actions, message, before, root: false });
     }
 
-    fn entry(&self, number: u64) -> Option<&Entry> {
+    fn entry(&self, number: u64) -> Option<&CauseEntry> {
         self.entries.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 
@@ -210,7 +210,7 @@ impl Causes {
     pub(super) fn chain(&self, title: String, failure: bool, node: Option<u32>) -> Chain {
         let newest = self.next().checked_sub(1);
         let mut next = node.map_or(newest, |node| self.last.get(&node).copied());
-        let mut links: Vec<Link> = Vec::new();
+        let mut links: Vec<CausalLink> = Vec::new();
         let mut cut = false;
         while let Some(number) = next {
             let Some(entry) = self.entry(number).filter(|_| links.len() < LINKS_MAX) else {
@@ -218,17 +218,17 @@ impl Causes {
                 break;
             };
             let memory = entry.before.and_then(|before| self.entry(before));
-            let way = match (entry.message, memory) {
+            let causation = match (entry.message, memory) {
                 (Some((_, sent)), _) => Causation::Message(entry.at.0.saturating_sub(sent.0)),
                 (None, Some(before)) => Causation::SameNode(entry.at.0.saturating_sub(before.at.0)),
                 (None, None) => Causation::Beginning,
             };
-            links.push(Link {
+            links.push(CausalLink {
                 at: entry.at,
                 node: entry.node,
                 trigger: entry.trigger.clone(),
                 actions: entry.actions.clone(),
-                causation: way,
+                causation,
             });
             next = entry.message.map(|(origin, _)| origin).or(entry.before).filter(|_| !entry.root);
         }
@@ -263,13 +263,13 @@ mod tests {
         causes.add_action("stops".to_owned());
         causes.finish_input();
         let chain = causes.chain("stop".to_owned(), true, Some(2));
-        let ways: Vec<_> = chain.links.iter().map(|link| (link.node, link.causation)).collect();
+        let causations: Vec<_> = chain.links.iter().map(|link| (link.node, link.causation)).collect();
         let wanted = [
             (Some(5), Causation::Beginning),
             (Some(2), Causation::Message(9)),
             (Some(2), Causation::SameNode(20)),
         ];
-        assert_eq!(ways, wanted);
+        assert_eq!(causations, wanted);
         assert!(chain.links[1].trigger.contains("last over machine 9"));
         assert!(!chain.truncated);
     }

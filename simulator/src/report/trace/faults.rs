@@ -11,7 +11,7 @@ const DESCRIPTION_MAX: usize = 160;
 
 /// A fault, operator action or other external event.
 #[derive(Clone, Debug)]
-pub struct Span {
+pub struct FaultSpan {
     /// Which lane it belongs to: "power", "partition", "disk" and so on.
     pub lane: &'static str,
     /// The affected node; `None` if fleet-wide.
@@ -22,7 +22,7 @@ pub struct Span {
     pub ended: Option<Moment>,
 }
 
-impl Span {
+impl FaultSpan {
     /// Whether the span is a single instant.
     pub fn is_mark(&self) -> bool {
         self.ended == Some(self.began)
@@ -32,7 +32,7 @@ impl Span {
 /// All spans of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    spans: Vec<Span>,
+    spans: Vec<FaultSpan>,
     /// Unfinished spans: index, and the step that will end each.
     open: Vec<(usize, Option<usize>)>,
     left_out: u64,
@@ -77,7 +77,7 @@ impl Faults {
         self.end(now, |_, began_by| began_by == Some(step));
     }
 
-    fn end(&mut self, now: Moment, ends: impl Fn(&Span, Option<usize>) -> bool) {
+    fn end(&mut self, now: Moment, ends: impl Fn(&FaultSpan, Option<usize>) -> bool) {
         let spans = &mut self.spans;
         self.open.retain(|(index, step)| {
             let span = &mut spans[*index];
@@ -106,12 +106,12 @@ impl Faults {
             self.left_out += 1;
             return false;
         }
-        self.spans.push(Span { lane, node, description: clipped(&text.to_string()), began, ended });
+        self.spans.push(FaultSpan { lane, node, description: clipped(&text.to_string()), began, ended });
         true
     }
 
     /// In the order in which they began.
-    pub fn spans(&self) -> &[Span] {
+    pub fn spans(&self) -> &[FaultSpan] {
         &self.spans
     }
 

@@ -27,16 +27,16 @@ use crate::fleet::{Fleet, Release};
 use crate::scenario::{Scenario, file};
 use crate::world::queue::Moment;
 
-pub use causes::{Causation, Chain, LINKS_MAX, Link};
-pub use faults::{Faults, SPANS_MAX, Span};
+pub use causes::{CausalLink, Causation, Chain, LINKS_MAX};
+pub use faults::{FaultSpan, Faults, SPANS_MAX};
 pub use histogram::Histogram;
-pub use recorder::{OPERATOR, PARTITION, Recorder};
+pub use recorder::{OPERATOR, PARTITION, TraceRecorder};
 pub use rollouts::{
     FAILED, Gate, HEALTHY, HOLDS, Proposal, RolloutEnd, RolloutHistory, StopBallot, Term, describe_hold,
 };
-pub use states::{ROWS_MAX, Row, State};
+pub use states::{DisplayState, ROWS_MAX, StateRow};
 pub use timeline::{BUCKETS_MAX, BucketScale, Point, Series, Sums};
-pub use traffic::{Amount, FrameKind, GOSSIP, KINDS, PAYLOAD, SYNC, Traffic};
+pub use traffic::{Amount, FrameKind, GOSSIP, KINDS, PAYLOAD, SYNC, TrafficTrace};
 
 /// Longest text of a scenario that a trace keeps, in bytes.
 const SCENARIO_TEXT_MAX: usize = 65_536;
@@ -72,12 +72,12 @@ pub struct Trace {
     /// Machines that are on.
     pub on: Series,
     /// Machines in each state, in the order of [`State::ALL`].
-    pub state_counts: [Series; State::ALL.len()],
+    pub state_counts: [Series; DisplayState::ALL.len()],
     /// Raster rows, in rank order.
-    pub rows: Vec<Row>,
+    pub rows: Vec<StateRow>,
     /// Faults and operator actions.
     pub faults: Faults,
-    pub traffic: Traffic,
+    pub traffic: TrafficTrace,
     pub latency: Latency,
     /// Causal chains of the first violation, the stop or the end, in that order, where present.
     pub chains: Vec<Chain>,
@@ -88,7 +88,7 @@ pub struct Trace {
     /// The row of each machine that has one.
     row_of: Vec<Option<u16>>,
     machines: Vec<MachineStatus>,
-    counts: [u64; State::ALL.len()],
+    counts: [u64; DisplayState::ALL.len()],
     running: Vec<u64>,
     violations_seen: usize,
     has_stop_chain: bool,
@@ -98,11 +98,11 @@ pub struct Trace {
 #[derive(Clone, Debug)]
 struct MachineStatus {
     on: bool,
-    state: State,
+    state: DisplayState,
     /// Index of the running release.
     runs: Option<u8>,
     /// State per release; `newest` indexes the one that changed last.
-    stages: Vec<State>,
+    stages: Vec<DisplayState>,
     newest: usize,
 }
 
@@ -120,7 +120,9 @@ impl Trace {
         let ranks = releases.get(goal).map(|release| &release.roster.members);
         let mut by_rank: Vec<(Option<u32>, u32)> = (0..scenario.nodes).map(|node| (None, node)).collect();
         for (rank, member) in (0..).zip(ranks.into_iter().flatten()) {
-            if let Some(slot) = names.index_of(*member).and_then(|place| by_rank.get_mut(place as usize)) {
+            if let Some(slot) =
+                names.index_of(*member).and_then(|position| by_rank.get_mut(position as usize))
+            {
                 slot.0 = Some(rank);
             }
         }
@@ -131,17 +133,17 @@ impl Trace {
         for index in states::sample(&order) {
             let (rank, node) = by_rank[index];
             row_of[node as usize] = u16::try_from(rows.len()).ok();
-            rows.push(Row { node, rank, runs: vec![(0, State::Off)] });
+            rows.push(StateRow { node, rank, runs: vec![(0, DisplayState::Off)] });
         }
         let machine = MachineStatus {
             on: false,
-            state: State::Off,
+            state: DisplayState::Off,
             runs: None,
-            stages: vec![State::Idle; releases.len()],
+            stages: vec![DisplayState::Idle; releases.len()],
             newest: 0,
         };
-        let mut counts = [0; State::ALL.len()];
-        counts[State::Off as usize] = u64::from(scenario.nodes);
+        let mut counts = [0; DisplayState::ALL.len()];
+        counts[DisplayState::Off as usize] = u64::from(scenario.nodes);
         let mut text = file::write(scenario);
         if text.len() > SCENARIO_TEXT_MAX {
             let end = (0..=SCENARIO_TEXT_MAX).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
@@ -160,7 +162,7 @@ impl Trace {
             state_counts: Default::default(),
             rows,
             faults: Faults::default(),
-            traffic: Traffic::default(),
+            traffic: TrafficTrace::default(),
             latency: Latency::default(),
             chains: Vec::new(),
             scenario_text: text,
@@ -241,7 +243,7 @@ impl Trace {
             _ => {}
         }
         let machine = &mut self.machines[node as usize];
-        machine.stages[release] = State::of(to);
+        machine.stages[release] = DisplayState::of(to);
         machine.newest = release;
         self.update_state(bucket, node);
     }
@@ -249,8 +251,8 @@ impl Trace {
     /// The machine learnt of a stop, so it returns to idle unless it has begun switching.
     fn abandon(&mut self, bucket: u32, node: u32, release: usize) {
         let state = &mut self.machines[node as usize].stages[release];
-        if matches!(state, State::Fetching | State::Staged) {
-            *state = State::Idle;
+        if matches!(state, DisplayState::Fetching | DisplayState::Staged) {
+            *state = DisplayState::Idle;
             self.update_state(bucket, node);
         }
     }
@@ -260,9 +262,9 @@ impl Trace {
         let machine = &mut self.machines[node as usize];
         let state = if machine.on {
             let busy = machine.stages.iter().copied().find(|state| state.is_busy());
-            busy.or(machine.stages.get(machine.newest).copied()).unwrap_or(State::Idle)
+            busy.or(machine.stages.get(machine.newest).copied()).unwrap_or(DisplayState::Idle)
         } else {
-            State::Off
+            DisplayState::Off
         };
         let before = std::mem::replace(&mut machine.state, state);
         if before == state {

@@ -30,7 +30,7 @@ impl Names {
     }
 
     pub(super) fn machine(&self, node: NodeId) -> String {
-        self.index_of(node).map_or_else(|| "an unknown node".to_owned(), |place| format!("machine {place}"))
+        self.index_of(node).map_or_else(|| "an unknown node".to_owned(), |index| format!("machine {index}"))
     }
 
     fn version(&self, rollout: RolloutId) -> &str {

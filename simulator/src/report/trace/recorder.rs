@@ -30,7 +30,7 @@ const BEACON_MILLISECONDS: u64 = 30_000;
 
 /// An optional trace. Without one, every hook does nothing.
 #[derive(Default)]
-pub struct Recorder(Option<Box<Recording>>);
+pub struct TraceRecorder(Option<Box<Recording>>);
 
 struct Recording {
     trace: Trace,
@@ -69,7 +69,7 @@ fn body_kind(body: &[u8]) -> FrameKind {
     }
 }
 
-impl Recorder {
+impl TraceRecorder {
     /// Records into `trace`.
     pub fn of(trace: Trace) -> Self {
         Self(Some(Box::new(Recording { trace, beacons: BTreeMap::new(), tracked: VecDeque::new() })))

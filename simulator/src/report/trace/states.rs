@@ -11,7 +11,7 @@ const FIRST_RANKS: usize = 64;
 
 /// A node's install stage, simplified for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
+pub enum DisplayState {
     /// Without power.
     Off,
     /// On, and nothing to do.
@@ -37,7 +37,7 @@ pub enum State {
     Stuck,
 }
 
-impl State {
+impl DisplayState {
     pub const ALL: [Self; 12] = [
         Self::Off,
         Self::Idle,
@@ -90,21 +90,21 @@ impl State {
 
 /// One node's states by time.
 #[derive(Clone, Debug)]
-pub struct Row {
+pub struct StateRow {
     pub node: u32,
     /// Its rank in the goal release.
     pub rank: Option<u32>,
     /// State changes, as (first bucket, state).
-    pub runs: Vec<(u32, State)>,
+    pub runs: Vec<(u32, DisplayState)>,
 }
 
-impl Row {
-    pub(super) fn set(&mut self, bucket: u32, state: State) {
+impl StateRow {
+    pub(super) fn set(&mut self, bucket: u32, state: DisplayState) {
         push(&mut self.runs, bucket, state);
     }
 }
 
-impl Coarsen for Row {
+impl Coarsen for StateRow {
     fn coarsen(&mut self) {
         let mut merged = Vec::with_capacity(self.runs.len());
         for (bucket, state) in &self.runs {
@@ -115,7 +115,7 @@ impl Coarsen for Row {
 }
 
 /// Appends a state. If a more important state occupies the bucket, the new one moves to the next bucket.
-fn push(runs: &mut Vec<(u32, State)>, bucket: u32, state: State) {
+fn push(runs: &mut Vec<(u32, DisplayState)>, bucket: u32, state: DisplayState) {
     let Some(last) = runs.last_mut() else { return runs.push((bucket, state)) };
     if last.1 == state {
         return;
@@ -152,15 +152,15 @@ mod tests {
 
     #[test]
     fn important_states_survive_coarsening() {
-        let mut row = Row { node: 0, rank: None, runs: Vec::new() };
-        row.set(0, State::Idle);
-        row.set(100, State::Trial);
-        row.set(101, State::Failed);
-        row.set(102, State::Idle);
+        let mut row = StateRow { node: 0, rank: None, runs: Vec::new() };
+        row.set(0, DisplayState::Idle);
+        row.set(100, DisplayState::Trial);
+        row.set(101, DisplayState::Failed);
+        row.set(102, DisplayState::Idle);
         for _ in 0..5 {
             row.coarsen();
         }
-        assert_eq!(row.runs, [(0, State::Idle), (3, State::Failed), (4, State::Idle)]);
+        assert_eq!(row.runs, [(0, DisplayState::Idle), (3, DisplayState::Failed), (4, DisplayState::Idle)]);
     }
 
     #[test]

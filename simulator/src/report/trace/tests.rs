@@ -1,6 +1,6 @@
 //! Tests that a trace is accurate, bounded and does not affect the run.
 
-use super::{BUCKETS_MAX, Causation, ROWS_MAX, State, Trace};
+use super::{BUCKETS_MAX, Causation, DisplayState, ROWS_MAX, Trace};
 use crate::report::Outcome;
 use crate::scenario::catalogue;
 use crate::world::World;
@@ -37,7 +37,7 @@ fn a_trace_agrees_with_what_the_world_counted() {
     let payload = trace.traffic.from_publisher.bytes + trace.traffic.from_peers.bytes;
     assert_eq!(payload, outcome.counters.payload_bytes);
     assert_eq!(trace.on.last(), 7);
-    assert_eq!(trace.state_counts[State::Confirmed as usize].last(), 7);
+    assert_eq!(trace.state_counts[DisplayState::Confirmed as usize].last(), 7);
     assert!(trace.latency.votes.total() > 0 && trace.latency.beacons.total() > 0);
 }
 

@@ -138,7 +138,7 @@ impl Amount {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Traffic {
+pub struct TrafficTrace {
     /// Frames by kind, every copy on the overlay counted.
     pub frames: [Amount; KINDS],
     /// Bytes of releases from the machine that published them.
@@ -149,7 +149,7 @@ pub struct Traffic {
     pub streams: Sums<STREAMS>,
 }
 
-impl Traffic {
+impl TrafficTrace {
     pub(super) fn frame(&mut self, bucket: u32, frame: &[u8]) {
         let kind = kind(frame);
         let bytes = frame.len() as u64;
@@ -169,7 +169,7 @@ impl Traffic {
     }
 }
 
-impl Coarsen for Traffic {
+impl Coarsen for TrafficTrace {
     fn coarsen(&mut self) {
         self.streams.coarsen();
     }

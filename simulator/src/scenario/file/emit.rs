@@ -120,8 +120,8 @@ fn name_releases(value: &mut Value, versions: &[&str]) {
 fn name_all(value: &mut Value, versions: &[&str]) {
     match value {
         Value::Table(table) => table.iter_mut().for_each(|(_, value)| name_all(value, versions)),
-        Value::Integer(place) => {
-            if let Some(version) = usize::try_from(*place).ok().and_then(|index| versions.get(index)) {
+        Value::Integer(position) => {
+            if let Some(version) = usize::try_from(*position).ok().and_then(|index| versions.get(index)) {
                 *value = Value::String((*version).to_owned());
             }
         }

@@ -64,8 +64,11 @@ fn clogs_and_weather_end() {
                    loss = \"100%\" }, duplicates = \"10%\", reordered = \"30%\", damage = \"5%\", delay = \"20ms\", \
                    lasts = \"40s\" }";
     let (outcome, _) = run_checked(weather, &["bad weather", "clears up"]);
-    let way = outcome.counters.way;
-    assert!(way.lost > 0 && way.doubled > 0 && way.late > 0 && way.damaged > 0, "{way:?}");
+    let link_stats = outcome.counters.way;
+    assert!(
+        link_stats.lost > 0 && link_stats.doubled > 0 && link_stats.late > 0 && link_stats.damaged > 0,
+        "{link_stats:?}"
+    );
     assert!(outcome.counters.refusals > 0, "the core refuses what is damaged");
 }
 

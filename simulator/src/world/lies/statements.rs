@@ -40,7 +40,7 @@ impl World {
         let Some(release) = self.releases.iter().find(|release| release.rollout == rollout) else { return };
         let (me, beat) = (self.fleet.nodes[node as usize], self.beat());
         let (members, done) = (release.roster.count(), release.roster.done());
-        let ballot = |say| Statement::Ballot(Ballot { rollout, juror: me, say });
+        let ballot = |value| Statement::Ballot(Ballot { rollout, juror: me, say: value });
         let statements = match lie {
             Lie::CriesStop => vec![ballot(BallotValue::Stop(StopReason::Evidence))],
             Lie::Floods => {
@@ -90,8 +90,8 @@ impl World {
         let me = self.fleet.nodes[node as usize];
         let term = (0..2).find(|term| release.roster.leader(*term) != Some(me)).unwrap_or(0);
         for juror in jury.into_iter().filter(|juror| *juror != me) {
-            let say = BallotValue::Open(open);
-            let mut fact = self.signed_by(node, Statement::Ballot(Ballot { rollout, juror, say }));
+            let value = BallotValue::Open(open);
+            let mut fact = self.signed_by(node, Statement::Ballot(Ballot { rollout, juror, say: value }));
             fact.signatures[0].key = juror;
             self.gossip_lie(node, fact);
         }

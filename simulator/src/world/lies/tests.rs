@@ -58,8 +58,8 @@ fn colluders_below_a_third_cannot_spread_a_bad_release() {
 #[test]
 fn an_eclipsed_node_does_not_activate_a_stopped_release() {
     // The S5 check catches any activation by an eclipsed machine after the stop.
-    let words = "[[step]]\nat = \"9s\"\neclipse = { who = [3, 4], lasts = \"60s\" }";
-    run("eclipses", "health = { fails-after = \"3s\" }", "stops", words);
+    let text = "[[step]]\nat = \"9s\"\neclipse = { who = [3, 4], lasts = \"60s\" }";
+    run("eclipses", "health = { fails-after = \"3s\" }", "stops", text);
     let abort = "[[step]]\nat = \"6s\"\neclipse = { who = 3, lasts = \"60s\" }\n\
                  [[step]]\nat = \"20s\"\ncommand = { release = \"2\", order = \"stop\" }";
     run("eclipses", "", "ends", abort);

@@ -10,7 +10,7 @@ use super::{Links, Reach};
 /// Everything that determines a machine's connectivity: side, reach, zone and membership of each cut.
 type ConnectivityKey = (u8, Reach, u16, Vec<(bool, bool)>);
 
-struct Group {
+struct IslandGroup {
     first: u32,
     second: Option<u32>,
     island: u32,
@@ -20,14 +20,14 @@ impl Links {
     /// Each machine's island number. A machine that is off is its own island.
     pub fn islands(&self, on: &[bool]) -> Vec<u32> {
         let mut kinds: BTreeMap<ConnectivityKey, usize> = BTreeMap::new();
-        let mut groups: Vec<Group> = Vec::new();
+        let mut groups: Vec<IslandGroup> = Vec::new();
         let mut of: Vec<Option<usize>> = vec![None; on.len()];
-        for (index, group) in (0..).zip(&mut of).filter(|(place, _)| on[*place as usize]) {
+        for (index, group) in (0..).zip(&mut of).filter(|(position, _)| on[*position as usize]) {
             let number = groups.len();
             let found = *kinds.entry(self.connectivity_key(index)).or_insert(number);
             match groups.get_mut(found) {
                 Some(known) => known.second = known.second.or(Some(index)),
-                None => groups.push(Group { first: index, second: None, island: index }),
+                None => groups.push(IslandGroup { first: index, second: None, island: index }),
             }
             *group = Some(found);
         }
@@ -43,7 +43,7 @@ impl Links {
         }
         let is_connected: Vec<bool> = (0..groups.len())
             .map(|group| {
-                let Group { first, second, island } = groups[group];
+                let IslandGroup { first, second, island } = groups[group];
                 let alone = groups.iter().filter(|other| other.island == island).count() == 1;
                 !alone || second.is_none_or(|second| self.passes_either_way(first, second))
             })

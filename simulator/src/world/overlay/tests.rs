@@ -87,14 +87,14 @@ fn only_machines_lacking_a_message_get_announcements() {
         assert!(overlay.mark_received(Moment::seconds(1), node, &flight));
         assert!(!overlay.mark_received(Moment::seconds(1), node, &flight), "a duplicate");
     }
-    let mut told = BTreeSet::new();
+    let mut notified = BTreeSet::new();
     for second in 2..5 {
         for announced in overlay.announce(Moment::seconds(second), |_| true) {
             assert!(flight.has(announced.from));
-            told.insert(announced.to);
+            notified.insert(announced.to);
         }
     }
-    assert_eq!(told, BTreeSet::from([59]));
+    assert_eq!(notified, BTreeSet::from([59]));
     overlay.expire(Moment::seconds(62));
     let again = overlay.publish(Moment::seconds(62), 3, &Message::new(vec![1; 100]));
     assert!(!again.has(0), "it was forgotten after a minute");

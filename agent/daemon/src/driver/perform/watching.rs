@@ -18,10 +18,10 @@ const PAUSE_FACTOR: u32 = 200;
 
 /// The scan schedule and latest results. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub(in crate::driver) struct SlotWatcher(Arc<Mutex<State>>);
+pub(in crate::driver) struct SlotWatcher(Arc<Mutex<WatchState>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct WatchState {
     /// `None` before the first scan.
     next: Option<Instant>,
     is_scanning: bool,

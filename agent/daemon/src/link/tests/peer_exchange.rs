@@ -17,7 +17,7 @@ use super::*;
 /// Longer than any gap between the initial queries on a new link.
 const QUERIES_END_WITHIN: Duration = Duration::from_secs(4);
 
-fn bootstrap_of(peer: &Peer) -> Multiaddr {
+fn bootstrap_of(peer: &TestPeer) -> Multiaddr {
     let node = peer.link.own_node();
     format!("{}/p2p/{}", peer.link.own_addresses()[0], peer_of(node)).parse().unwrap()
 }
@@ -25,7 +25,7 @@ fn bootstrap_of(peer: &Peer) -> Multiaddr {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twelve_nodes_with_three_bootstrap_peers_form_a_full_mesh_and_stop_querying() {
     let members = nodes(1..=12);
-    let mut peers: Vec<Peer> = Vec::new();
+    let mut peers: Vec<TestPeer> = Vec::new();
     for number in 1..=12 {
         let mut settings = settings(number);
         settings.bootstrap = peers.iter().take(3).map(bootstrap_of).collect();

@@ -19,7 +19,7 @@ fn bootstrap_address(address: &str, number: u8) -> Multiaddr {
     format!("{address}/p2p/{}", peer_of(node(number))).parse().unwrap()
 }
 
-async fn notice(peer: &Peer, kind: NoticeKind) -> Notice {
+async fn notice(peer: &TestPeer, kind: NoticeKind) -> Notice {
     let find = || peer.link.notices().into_iter().find(|notice| notice.kind == kind);
     wait_for(&format!("a notice of {kind:?}"), find).await
 }
@@ -58,7 +58,7 @@ async fn cached_peers_reconnect_without_their_bootstrap_peer() {
     for settings in settings {
         let peer = loop {
             match Link::start(settings.clone()).await {
-                Ok((link, events, pieces)) => break Peer { link, events, pieces },
+                Ok((link, events, pieces)) => break TestPeer { link, events, pieces },
                 Err(LinkError::AddressInUse { .. }) => tokio::time::sleep(Duration::from_millis(50)).await,
                 Err(other) => panic!("{other}"),
             }

@@ -5,18 +5,18 @@ use std::time::Instant;
 
 use tempfile::TempDir;
 
-use super::super::disk::Step;
+use super::super::disk::DiskStep;
 use super::injection::{Failure, with_failure};
 use super::*;
 
 /// Three versions: the first is active and the anchor, the second is staged, the third is not.
-struct Scenario {
+struct CrashScenario {
     dir: TempDir,
     versions: [Version; 3],
     delta: Vec<u8>,
 }
 
-impl Scenario {
+impl CrashScenario {
     fn new() -> Self {
         // Prefer tmpfs: there are thousands of steps, and only their order matters.
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempdir()).unwrap();
@@ -92,7 +92,7 @@ fn text(error: impl std::fmt::Display) -> String {
 
 #[test]
 fn staging_by_chunks_survives_failure_at_any_step() {
-    let scenario = Scenario::new();
+    let scenario = CrashScenario::new();
     scenario.inject_crash_and_full_disk(|component| {
         scenario.versions[2].stage_by_chunks(component).map(drop).map_err(text)
     });
@@ -100,7 +100,7 @@ fn staging_by_chunks_survives_failure_at_any_step() {
 
 #[test]
 fn staging_by_delta_survives_failure_at_any_step() {
-    let scenario = Scenario::new();
+    let scenario = CrashScenario::new();
     let [one, _, three] = &scenario.versions;
     scenario.inject_crash_and_full_disk(|component| {
         three.stage_by_delta(component, &one.digest, &scenario.delta).map(drop).map_err(text)
@@ -109,7 +109,7 @@ fn staging_by_delta_survives_failure_at_any_step() {
 
 #[test]
 fn switching_survives_failure_at_any_step() {
-    let scenario = Scenario::new();
+    let scenario = CrashScenario::new();
     let [one, two, _] = &scenario.versions;
     scenario.inject_crash_and_full_disk(|component| {
         component.activate(&two.digest).map_err(text)?;
@@ -127,7 +127,7 @@ fn switching_survives_failure_at_any_step() {
 
 #[test]
 fn removing_slots_survives_failure_at_any_step() {
-    let scenario = Scenario::new();
+    let scenario = CrashScenario::new();
     scenario.inject_crash_and_full_disk(|component| {
         component.remove_unused(&[], Instant::now()).map(drop).map_err(text)
     });
@@ -135,7 +135,7 @@ fn removing_slots_survives_failure_at_any_step() {
 
 #[test]
 fn replacing_a_damaged_slot_survives_failure_at_any_step() {
-    let scenario = Scenario::new();
+    let scenario = CrashScenario::new();
     let one = &scenario.versions[0];
     scenario.fail_at_each_step(Failure::Crash, |component| {
         let path = component.active().unwrap().path;
@@ -149,7 +149,7 @@ fn replacing_a_damaged_slot_survives_failure_at_any_step() {
 
 #[test]
 fn opening_survives_failure_at_any_step() {
-    let scenario = Scenario::new();
+    let scenario = CrashScenario::new();
     let slots = scenario.dir.path().join("components/web/slots");
     scenario.inject_crash_and_full_disk(|_| {
         fs::create_dir_all(slots.join("staging-0123456789abcdef")).unwrap();
@@ -162,35 +162,35 @@ fn opening_survives_failure_at_any_step() {
 
 #[test]
 fn everything_is_synced_before_it_becomes_visible() {
-    let scenario = Scenario::new();
+    let scenario = CrashScenario::new();
     let component = open(&scenario.dir);
     let three = &scenario.versions[2];
     let (staged, trace) = with_failure(None, || three.stage_by_chunks(&component).unwrap());
     let slots = scenario.dir.path().join("components/web/slots");
     let short = &three.digest.to_string()[..16];
     let (staging, index) = (slots.join(format!("staging-{short}")), slots.join(format!("{short}.tree")));
-    let at = |wanted: &(Step, PathBuf)| {
+    let at = |wanted: &(DiskStep, PathBuf)| {
         trace.iter().position(|step| step == wanted).unwrap_or_else(|| panic!("{wanted:?} is missing"))
     };
-    let shown = at(&(Step::Rename, staged.path.clone()));
+    let shown = at(&(DiskStep::Rename, staged.path.clone()));
     for entry in three.tree.entries() {
         let path = staging.join(&entry.path);
         match entry.kind {
-            groundswell_delta::EntryKind::File { .. } => assert!(at(&(Step::Sync, path)) < shown),
-            groundswell_delta::EntryKind::Directory => assert!(at(&(Step::SyncDirectory, path)) < shown),
+            groundswell_delta::EntryKind::File { .. } => assert!(at(&(DiskStep::Sync, path)) < shown),
+            groundswell_delta::EntryKind::Directory => assert!(at(&(DiskStep::SyncDirectory, path)) < shown),
             groundswell_delta::EntryKind::Symlink { .. } => {}
         }
     }
-    assert!(at(&(Step::SyncDirectory, staging)) < shown);
-    let marked = at(&(Step::Rename, index));
-    assert_eq!(trace[shown + 1], (Step::SyncDirectory, slots.clone()));
+    assert!(at(&(DiskStep::SyncDirectory, staging)) < shown);
+    let marked = at(&(DiskStep::Rename, index));
+    assert_eq!(trace[shown + 1], (DiskStep::SyncDirectory, slots.clone()));
     assert!(shown + 1 < marked);
-    assert_eq!(trace[marked + 1], (Step::SyncDirectory, slots));
+    assert_eq!(trace[marked + 1], (DiskStep::SyncDirectory, slots));
 
     let (_, trace) = with_failure(None, || component.activate(&three.digest).unwrap());
     let directory = scenario.dir.path().join("components/web");
-    let order: Vec<&(Step, PathBuf)> = trace.iter().filter(|(step, _)| *step != Step::Link).collect();
-    let rename = |link: &str| (Step::Rename, directory.join(link));
-    let sync = (Step::SyncDirectory, directory.clone());
+    let order: Vec<&(DiskStep, PathBuf)> = trace.iter().filter(|(step, _)| *step != DiskStep::Link).collect();
+    let rename = |link: &str| (DiskStep::Rename, directory.join(link));
+    let sync = (DiskStep::SyncDirectory, directory.clone());
     assert_eq!(order, [&rename("previous"), &sync, &rename("active"), &sync]);
 }

@@ -20,9 +20,9 @@ fn unsupported_entries_are_rejected_with_their_path() {
     let dir = tempdir().unwrap();
     let files = Directory::open(dir.path()).unwrap();
     fs::create_dir(dir.path().join("run")).unwrap();
-    let refused = |says: &str, name: &Path| {
+    let refused = |expected: &str, name: &Path| {
         let error = scan(&files).unwrap_err().to_string();
-        assert!(error.contains(says) && error.contains(&*name.to_string_lossy()), "{error}");
+        assert!(error.contains(expected) && error.contains(&*name.to_string_lossy()), "{error}");
     };
 
     let socket = dir.path().join("run/socket");
@@ -32,8 +32,8 @@ fn unsupported_entries_are_rejected_with_their_path() {
     fs::remove_file(&socket).unwrap();
 
     let pipe = dir.path().join("run/pipe");
-    let made = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
-    assert!(made.success());
+    let status = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
+    assert!(status.success());
     refused("named pipe", &pipe);
     assert!(files.open(&path("run/pipe")).is_err());
     fs::remove_file(&pipe).unwrap();

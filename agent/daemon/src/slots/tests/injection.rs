@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::super::disk::Step;
+use super::super::disk::DiskStep;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Failure {
@@ -17,14 +17,14 @@ pub(in super::super) enum Failure {
 #[derive(Default)]
 struct Injected {
     at: Option<(usize, Failure)>,
-    trace: Vec<(Step, PathBuf)>,
+    trace: Vec<(DiskStep, PathBuf)>,
 }
 
 thread_local! {
     static INJECTED: RefCell<Injected> = RefCell::default();
 }
 
-pub(in super::super) fn step(step: Step, path: &Path) -> io::Result<()> {
+pub(in super::super) fn step(step: DiskStep, path: &Path) -> io::Result<()> {
     INJECTED.with_borrow_mut(|injected| {
         let number = injected.trace.len();
         injected.trace.push((step, path.to_owned()));
@@ -40,7 +40,7 @@ pub(in super::super) fn step(step: Step, path: &Path) -> io::Result<()> {
 pub(in super::super) fn with_failure<T>(
     at: Option<(usize, Failure)>,
     work: impl FnOnce() -> T,
-) -> (T, Vec<(Step, PathBuf)>) {
+) -> (T, Vec<(DiskStep, PathBuf)>) {
     INJECTED.set(Injected { at, trace: Vec::new() });
     let done = work();
     (done, INJECTED.take().trace)

@@ -173,7 +173,7 @@ fn oversized_version_or_bad_index_is_rejected_before_writing() {
     let component = open(&dir);
     let one = Version::numbered(1);
     let stage = |tree: &Digest, bytes, index: &[u8]| {
-        let source = Source::Chunks { index, blobs: &|_| panic!("nothing may be built") };
+        let source = StagingSource::Chunks { index, blobs: &|_| panic!("nothing may be built") };
         component.stage(tree, bytes, source, &|_| ControlFlow::Continue(())).unwrap_err()
     };
     let error = stage(&one.digest, one.tree.bytes() - 1, &one.index);
@@ -199,7 +199,7 @@ fn staging_can_be_cancelled() {
     let component = open(&dir);
     let one = Version::numbered(1);
     let blobs = |digest: &Digest| Ok(one.chunks.get(digest).cloned());
-    let source = Source::Chunks { index: &one.index, blobs: &blobs };
+    let source = StagingSource::Chunks { index: &one.index, blobs: &blobs };
     let after_some = |bytes| if bytes > 100_000 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     let error = component.stage(&one.digest, one.tree.bytes(), source, &after_some).unwrap_err();
     assert!(matches!(error, StageError::Cancelled), "{error}");
@@ -214,7 +214,7 @@ fn a_tree_whose_short_name_is_taken_is_refused() {
     one.stage_by_chunks(&component).unwrap();
     let mut alike = one.digest;
     alike.0[31] ^= 1;
-    let source = Source::Chunks { index: &one.index, blobs: &|_| Ok(None) };
+    let source = StagingSource::Chunks { index: &one.index, blobs: &|_| Ok(None) };
     let error = component.stage(&alike, 1 << 20, source, &|_| ControlFlow::Continue(())).unwrap_err();
     assert!(matches!(error, StageError::NameTaken { .. }), "{error}");
     assert!(!component.has(&alike));
@@ -304,8 +304,8 @@ fn components_do_not_mix_and_hostile_names_are_refused() {
         let error = slots.component(name).unwrap_err();
         assert!(matches!(error, SlotError::Name { .. }), "{name:?}: {error}");
     }
-    let made = fs::read_dir(dir.path().join("components")).unwrap().count();
-    assert_eq!(made, 2);
+    let created = fs::read_dir(dir.path().join("components")).unwrap().count();
+    assert_eq!(created, 2);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use groundswell_delta::{ReadTree, Reading, Tree, chunks, diff_trees, scan, verif
 use groundswell_protocol::digest::Digest;
 use tempfile::TempDir;
 
-use super::super::{Component, DeltaSource, Slots, Source, StageError, Staged};
+use super::super::{Component, DeltaSource, Slots, StageError, Staged, StagingSource};
 use groundswell_release::tree_files::Directory;
 
 /// A version's files, with its index and chunks.
@@ -120,7 +120,7 @@ impl Version {
         component: &Component,
         blobs: &dyn Fn(&Digest) -> io::Result<Option<Vec<u8>>>,
     ) -> Result<Staged, StageError> {
-        let source = Source::Chunks { index: &self.index, blobs };
+        let source = StagingSource::Chunks { index: &self.index, blobs };
         component.stage(&self.digest, self.tree.bytes(), source, &|_| ControlFlow::Continue(()))
     }
 
@@ -149,7 +149,7 @@ impl Version {
                 delta_bytes: delta.len() as u64,
             })
             .collect();
-        let source = Source::Deltas { old: *old, steps: &steps, cancelled: None };
+        let source = StagingSource::Deltas { old: *old, steps: &steps, cancelled: None };
         let last = Cell::new(0);
         let progress = |bytes| {
             assert!(bytes > last.replace(bytes), "progress goes forward");

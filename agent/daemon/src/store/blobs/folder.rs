@@ -226,7 +226,7 @@ fn with_parent<T>(path: &Path, make: impl Fn() -> io::Result<T>) -> io::Result<T
             fs::create_dir_all(folder)?;
             make()
         }
-        (made, _) => made,
+        (result, _) => result,
     }
 }
 

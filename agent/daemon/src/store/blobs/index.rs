@@ -200,7 +200,7 @@ impl Index {
     }
 
     fn is_cache_over_limit(&self) -> bool {
-        let values: usize = self.piece_hashes.values().map(|(_, outline)| outline.values().len()).sum();
+        let values: usize = self.piece_hashes.values().map(|(_, hashes)| hashes.values().len()).sum();
         self.piece_hashes.len() > CACHE_ENTRIES_MAX || values > CACHED_HASHES_MAX
     }
 }

@@ -253,7 +253,8 @@ impl BlobStore {
 
     /// Hashes the whole file. The result is trusted until the store is reopened.
     fn verify_file(&self, file: &File, digest: &Digest, bytes: u64) -> Result<Arc<PieceHashes>, StoreError> {
-        let hashes = hash_file_range(file, 0, bytes).ok().filter(|outline| outline.blob() == *digest);
+        let hashes =
+            hash_file_range(file, 0, bytes).ok().filter(|piece_hashes| piece_hashes.blob() == *digest);
         let Some(hashes) = hashes else { return Err(self.discard_damaged(digest, bytes)) };
         self.inner.index().set_checked(digest);
         self.inner.try_save_piece_hashes(&hashes);

@@ -22,10 +22,10 @@ pub struct PartialBlob {
     store: Arc<Inner>,
     digest: Digest,
     bytes: u64,
-    state: Mutex<State>,
+    state: Mutex<PartialState>,
 }
 
-struct State {
+struct PartialState {
     piece_hashes: Option<Arc<PieceHashes>>,
     held: PieceSet,
     storage: Storage,
@@ -48,7 +48,7 @@ impl PartialBlob {
             return Err(PieceHashesError::TooLarge(bytes).into());
         }
         store.index().begin_write(digest)?;
-        match State::open(&store, digest, bytes) {
+        match PartialState::open(&store, digest, bytes) {
             Ok(state) => Ok(Self { store, digest, bytes, state: Mutex::new(state) }),
             Err(refused) => {
                 store.index().end_write(&digest);
@@ -128,7 +128,7 @@ impl PartialBlob {
             }
             match (&state.storage, &state.piece_hashes) {
                 (Storage::Memory(data), _) => return Ok(data.clone()),
-                (Storage::Disk { file, .. }, Some(outline)) => (file.clone(), outline.clone()),
+                (Storage::Disk { file, .. }, Some(piece_hashes)) => (file.clone(), piece_hashes.clone()),
                 (Storage::Disk { .. }, None) => return Ok(None),
                 (Storage::Stored, _) => {
                     drop(state);
@@ -169,7 +169,7 @@ impl PartialBlob {
         Ok(())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PartialState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -180,7 +180,7 @@ impl Drop for PartialBlob {
     }
 }
 
-impl State {
+impl PartialState {
     fn open(store: &Inner, digest: Digest, bytes: u64) -> Result<Self, StoreError> {
         let held = PieceSet::none(piece_count(bytes));
         if let Some(hashes) = PieceHashes::single(digest, bytes) {

@@ -28,7 +28,7 @@ use redb::{
 };
 
 pub use error::JournalError;
-pub use writer::{Outcome, Outcomes, QUEUE_BYTES_MAX, QUEUE_RECORDS_MAX, Writer};
+pub use writer::{Outcomes, QUEUE_BYTES_MAX, QUEUE_RECORDS_MAX, WriteOutcome, Writer};
 
 pub const KEY_BYTES_MAX: usize = 128;
 /// Enough for a full census and its envelope.

@@ -183,7 +183,7 @@ fn child(name: &str, dir: &Path, file_blocks_max: Option<u32>) -> Child {
 
 /// `None` unless this process is a [`child`].
 fn child_journal_path() -> Option<PathBuf> {
-    std::env::var_os(CHILD_DIRECTORY).map(|room| PathBuf::from(room).join("journal"))
+    std::env::var_os(CHILD_DIRECTORY).map(|directory| PathBuf::from(directory).join("journal"))
 }
 
 /// The child's own output lines, without those of the test harness.
@@ -207,10 +207,11 @@ fn acknowledged_batches_survive_sigkill_and_are_never_torn() {
     if let Some(path) = child_journal_path() {
         return commit_until_killed(&path);
     }
-    let (room, path) = temp_journal_path();
+    let (directory, path) = temp_journal_path();
     let mut acknowledged = 0;
     for kill in 0..6 {
-        let mut running = child("acknowledged_batches_survive_sigkill_and_are_never_torn", room.path(), None);
+        let mut running =
+            child("acknowledged_batches_survive_sigkill_and_are_never_torn", directory.path(), None);
         let mut reports = child_reports(&mut running);
         for _ in 0..=kill * 3 {
             acknowledged = reports.next().expect("the child goes on").parse::<u64>().unwrap();
@@ -247,12 +248,12 @@ fn write_on_a_full_disk(path: &Path) {
     writer.write(1, vec![large]);
     writer.write(2, vec![put("lost", "")]);
     let outcome = block_on(outcomes.next());
-    let Some(Outcome::Failed { first: 1, error: JournalError::DiskFull { .. } }) = outcome else {
+    let Some(WriteOutcome::Failed { first: 1, error: JournalError::DiskFull { .. } }) = outcome else {
         panic!("{outcome:?}");
     };
     writer.write(3, vec![put("later", "written")]);
     let outcome = block_on(outcomes.next());
-    assert!(matches!(outcome, Some(Outcome::Persisted(3))), "{outcome:?}");
+    assert!(matches!(outcome, Some(WriteOutcome::Persisted(3))), "{outcome:?}");
     writeln!(io::stdout().lock(), "said done").unwrap();
 }
 
@@ -261,10 +262,10 @@ fn a_full_disk_loses_nothing_that_was_acknowledged_and_writing_goes_on() {
     if let Some(path) = child_journal_path() {
         return write_on_a_full_disk(&path);
     }
-    let (room, path) = temp_journal_path();
+    let (directory, path) = temp_journal_path();
     let mut running = child(
         "a_full_disk_loses_nothing_that_was_acknowledged_and_writing_goes_on",
-        room.path(),
+        directory.path(),
         Some(6 << 10),
     );
     assert_eq!(child_reports(&mut running).last().as_deref(), Some("done"));
@@ -283,7 +284,7 @@ async fn writes_queued_together_become_durable_in_fewer_commits_than_batches() {
     let (mut reached, mut commits) = (0, 0);
     while reached < 1_000 {
         match outcomes.next().await {
-            Some(Outcome::Persisted(id)) => {
+            Some(WriteOutcome::Persisted(id)) => {
                 assert!(id > reached, "{id} after {reached}");
                 (reached, commits) = (id, commits + 1);
             }
@@ -304,19 +305,19 @@ async fn writes_are_dropped_until_a_failure_has_been_received() {
     let (_dir, path) = temp_journal_path();
     let (writer, mut outcomes) = Writer::start(Journal::open(&path).unwrap()).unwrap();
     writer.write(1, vec![put("a", "1")]);
-    assert!(matches!(outcomes.next().await, Some(Outcome::Persisted(1))));
+    assert!(matches!(outcomes.next().await, Some(WriteOutcome::Persisted(1))));
     // A batch of three writes fails with the id of the first.
     writer
         .write(4, vec![put("a", "2"), put("a", "3"), Write { key: vec![0; KEY_BYTES_MAX + 1], value: None }]);
     writer.write(5, vec![put("a", "5")]);
     writer.forget(b"a".to_vec());
     match outcomes.next().await {
-        Some(Outcome::Failed { first: 2, error: JournalError::TooLarge { .. } }) => {}
+        Some(WriteOutcome::Failed { first: 2, error: JournalError::TooLarge { .. } }) => {}
         other => panic!("{other:?}"),
     }
     // The deletion is kept, and applied before later writes.
     writer.write(6, vec![put("b", "6")]);
-    assert!(matches!(outcomes.next().await, Some(Outcome::Persisted(6))));
+    assert!(matches!(outcomes.next().await, Some(WriteOutcome::Persisted(6))));
     drop(writer);
     assert_eq!(texts(&Journal::open(&path).unwrap()), [("b".into(), "6".into())]);
 }
@@ -331,8 +332,8 @@ async fn full_queue_fails_only_the_later_writes() {
     let (mut persisted, mut failed) = (0, None);
     while failed.is_none_or(|first| persisted + 1 < first) {
         match outcomes.next().await {
-            Some(Outcome::Persisted(to)) => persisted = to,
-            Some(Outcome::Failed { first, error: JournalError::Backlog { .. } }) => failed = Some(first),
+            Some(WriteOutcome::Persisted(to)) => persisted = to,
+            Some(WriteOutcome::Failed { first, error: JournalError::Backlog { .. } }) => failed = Some(first),
             other => panic!("{other:?}"),
         }
     }

@@ -19,7 +19,7 @@ pub const QUEUE_RECORDS_MAX: usize = 16_384;
 pub const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug)]
-pub enum Outcome {
+pub enum WriteOutcome {
     /// All writes up to this one are durable.
     Persisted(WriteId),
     /// This write and all later ones so far were lost.
@@ -33,25 +33,25 @@ pub enum Outcome {
 /// Queues writes. Dropping it flushes the queue and joins the thread.
 #[derive(Debug)]
 pub struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedWriter>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// Receives the results of writes.
 #[derive(Debug)]
 pub struct Outcomes {
-    shared: Arc<Shared>,
+    shared: Arc<SharedWriter>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    state: Mutex<State>,
+struct SharedWriter {
+    state: Mutex<WriterState>,
     work: Condvar,
     outcome: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct WriterState {
     queue: VecDeque<Queued>,
     queued_bytes: usize,
     queued_records: usize,
@@ -77,7 +77,7 @@ struct Queued {
 impl Writer {
     /// Spawns the writer thread.
     pub fn start(journal: Journal) -> io::Result<(Self, Outcomes)> {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SharedWriter::default());
         let of_thread = Arc::clone(&shared);
         let thread =
             thread::Builder::new().name("journal".to_owned()).spawn(move || run(&journal, &of_thread))?;
@@ -130,17 +130,17 @@ impl Drop for Writer {
 
 impl Outcomes {
     /// Waits for the next outcome; `None` once the writer has exited and none is left. Cancel-safe.
-    pub async fn next(&mut self) -> Option<Outcome> {
+    pub async fn next(&mut self) -> Option<WriteOutcome> {
         loop {
             let changed = self.shared.outcome.notified();
             {
                 let mut state = self.shared.lock();
                 if let Some(id) = state.persisted.take() {
-                    return Some(Outcome::Persisted(id));
+                    return Some(WriteOutcome::Persisted(id));
                 }
                 // What was queued before a backlog is still being written, and its success comes first.
                 if let Some((first, error)) = state.take_failure() {
-                    return Some(Outcome::Failed { first, error });
+                    return Some(WriteOutcome::Failed { first, error });
                 }
                 if state.ended {
                     return None;
@@ -151,20 +151,20 @@ impl Outcomes {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SharedWriter {
+    fn lock(&self) -> MutexGuard<'_, WriterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl WriterState {
     /// Checks a batch against the record and queue limits.
     fn admit(&self, batch: &[Write]) -> Result<(), JournalError> {
         batch.iter().try_for_each(check_bounds)?;
-        let has_room = self.queue.is_empty()
+        let has_capacity = self.queue.is_empty()
             || (self.queued_records + batch.len() <= QUEUE_RECORDS_MAX
                 && self.queued_bytes + bytes_of(batch) <= QUEUE_BYTES_MAX);
-        if !has_room {
+        if !has_capacity {
             return Err(JournalError::Backlog { records: QUEUE_RECORDS_MAX, bytes: QUEUE_BYTES_MAX });
         }
         Ok(())
@@ -203,9 +203,9 @@ impl State {
     }
 
     /// What to commit next: deletions left over, then the whole queue in its order.
-    fn next_group(&mut self) -> Group {
+    fn next_group(&mut self) -> WriteGroup {
         let left_over = std::mem::take(&mut self.pending_deletions).into_iter();
-        let mut group = Group {
+        let mut group = WriteGroup {
             first: None,
             last: None,
             writes: left_over.map(|key| Write { key, value: None }).collect(),
@@ -219,7 +219,7 @@ impl State {
     }
 
     /// Handles a failed commit: drops the queue except deletions, and reports the error if any write awaits an outcome.
-    fn fail(&mut self, mut group: Group, error: JournalError) {
+    fn fail(&mut self, mut group: WriteGroup, error: JournalError) {
         for queued in self.take_queue() {
             group.first = group.first.or(queued.ids.map(|ids| ids.0));
             group.writes.extend(queued.writes);
@@ -236,7 +236,7 @@ impl State {
 }
 
 /// The writes of one transaction.
-struct Group {
+struct WriteGroup {
     first: Option<WriteId>,
     last: Option<WriteId>,
     writes: Vec<Write>,
@@ -247,7 +247,7 @@ fn bytes_of(batch: &[Write]) -> usize {
 }
 
 /// The writer thread.
-fn run(journal: &Journal, shared: &Shared) {
+fn run(journal: &Journal, shared: &SharedWriter) {
     let _ending = ExitGuard(shared);
     while let Some(group) = wait_for_work(shared) {
         let done = journal.commit(&group.writes);
@@ -262,7 +262,7 @@ fn run(journal: &Journal, shared: &Shared) {
 }
 
 /// The next group to commit; `None` when the writer is closed and all is done.
-fn wait_for_work(shared: &Shared) -> Option<Group> {
+fn wait_for_work(shared: &SharedWriter) -> Option<WriteGroup> {
     let mut state = shared.lock();
     loop {
         if !state.queue.is_empty() {
@@ -276,7 +276,7 @@ fn wait_for_work(shared: &Shared) -> Option<Group> {
 }
 
 /// Signals on drop that no outcome will follow, even if the thread panicked.
-struct ExitGuard<'a>(&'a Shared);
+struct ExitGuard<'a>(&'a SharedWriter);
 
 impl Drop for ExitGuard<'_> {
     fn drop(&mut self) {

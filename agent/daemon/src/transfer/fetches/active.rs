@@ -8,12 +8,12 @@ use groundswell_protocol::transfer::upload::{PIECE_WEIGHT, weight};
 
 #[derive(Default)]
 pub(super) struct ActiveBlobs {
-    blobs: BTreeMap<Digest, Entry>,
+    blobs: BTreeMap<Digest, FetchEntry>,
     deadlines: BTreeSet<(Time, Digest)>,
     weight: usize,
 }
 
-struct Entry {
+struct FetchEntry {
     weight: usize,
     deadline: Option<Time>,
 }
@@ -22,7 +22,7 @@ impl ActiveBlobs {
     pub(super) fn insert(&mut self, blob: Digest, bytes: u64) {
         self.remove(&blob);
         self.weight += weight(bytes);
-        self.blobs.insert(blob, Entry { weight: weight(bytes), deadline: None });
+        self.blobs.insert(blob, FetchEntry { weight: weight(bytes), deadline: None });
     }
 
     pub(super) fn remove(&mut self, blob: &Digest) {

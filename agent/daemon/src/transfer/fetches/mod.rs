@@ -10,7 +10,7 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::{Span, Time};
-use groundswell_protocol::transfer::download::{Action, Download, Event};
+use groundswell_protocol::transfer::download::{Action, Download, DownloadEvent};
 use groundswell_protocol::transfer::locality::INITIAL_SITE_PEERS_MAX;
 use groundswell_protocol::transfer::shortage::ShortageWatch;
 use groundswell_protocol::transfer::wire::{Answer, Ask};
@@ -20,7 +20,7 @@ use super::disk::{DiskOutcome, JOBS_MAX, Prepared};
 use super::engine::EngineContext;
 use super::offences::Offence;
 use super::sessions::outgoing;
-use super::stats::Progress;
+use super::stats::DownloadProgress;
 use super::stream::Streams;
 use super::{FetchError, TransferEvent, TransferLimits, WANTS_MAX, Want};
 use crate::store::blobs::{BlobStore, PartialBlob, StoreError};
@@ -189,7 +189,7 @@ impl Fetches {
         let Some(fetch) = self.fetches.get_mut(&blob) else { return };
         if let FetchState::Running(_) = fetch.state {
             for peer in holders {
-                self.handle(blob, Event::PeerFound { peer: *peer, hinted }, context);
+                self.handle(blob, DownloadEvent::PeerFound { peer: *peer, hinted }, context);
             }
             return;
         }
@@ -240,7 +240,7 @@ impl Fetches {
             context.stats.count_offence(Offence::Size);
         }
         if matches!(self.fetches.get(&blob), Some(Fetch { state: FetchState::Running(_), .. })) {
-            self.handle(blob, Event::Answered { peer, answer }, context);
+            self.handle(blob, DownloadEvent::Answered { peer, answer }, context);
             return false;
         }
         if payload > 0 {
@@ -256,7 +256,7 @@ impl Fetches {
         ask: Ask,
         context: &mut EngineContext<S>,
     ) {
-        self.handle(blob, Event::LeaseMessage { peer, ask }, context);
+        self.handle(blob, DownloadEvent::LeaseMessage { peer, ask }, context);
     }
 
     /// Replies directly if the blob is complete, since no download is left to do so.
@@ -280,21 +280,21 @@ impl Fetches {
     /// Part of an answer arrived.
     pub(super) fn on_alive<S: Streams>(&mut self, peer: NodeId, context: &mut EngineContext<S>) {
         for blob in self.active.all() {
-            self.handle(blob, Event::Alive { peer }, context);
+            self.handle(blob, DownloadEvent::Alive { peer }, context);
         }
     }
 
     /// Our stream to a peer could not be opened, or ended.
     pub(super) fn on_disconnect<S: Streams>(&mut self, peer: NodeId, context: &mut EngineContext<S>) {
         for blob in self.active.all() {
-            self.handle(blob, Event::Lost { peer }, context);
+            self.handle(blob, DownloadEvent::Lost { peer }, context);
         }
     }
 
     /// Wakes the downloads whose deadline has passed.
     pub(super) fn wake<S: Streams>(&mut self, context: &mut EngineContext<S>) {
         for blob in self.active.due(context.clock.now()) {
-            self.handle(blob, Event::Wake, context);
+            self.handle(blob, DownloadEvent::Wake, context);
         }
     }
 
@@ -333,9 +333,9 @@ impl Fetches {
         fetch.state = FetchState::Running(Box::new(running));
         let holders = std::mem::take(&mut fetch.holders);
         for (peer, hinted) in holders.into_iter().chain(near.into_iter().map(|peer| (peer, true))) {
-            self.handle(blob, Event::PeerFound { peer, hinted }, context);
+            self.handle(blob, DownloadEvent::PeerFound { peer, hinted }, context);
         }
-        self.handle(blob, Event::Wake, context);
+        self.handle(blob, DownloadEvent::Wake, context);
     }
 
     /// Returns whether the piece can now be served.
@@ -438,7 +438,7 @@ impl Fetches {
             fetch.state = FetchState::Preparing;
             self.active.insert(blob, fetch.bytes);
             let (number, bytes, store) = (fetch.number, fetch.bytes, context.sources.store.clone());
-            context.stats.set_progress(Progress { blob, bytes, done_bytes: 0, peers: 0 });
+            context.stats.set_progress(DownloadProgress { blob, bytes, done_bytes: 0, peers: 0 });
             let prepared = move |opened: Result<PartialBlob, StoreError>| {
                 let outcome = opened.map(|partial| {
                     let (held, hashes) = (partial.held(), partial.piece_hashes());
@@ -453,7 +453,7 @@ impl Fetches {
         }
     }
 
-    fn handle<S: Streams>(&mut self, blob: Digest, event: Event, context: &mut EngineContext<S>) {
+    fn handle<S: Streams>(&mut self, blob: Digest, event: DownloadEvent, context: &mut EngineContext<S>) {
         let Some(Fetch { state: FetchState::Running(running), number, .. }) = self.fetches.get_mut(&blob)
         else {
             return;
@@ -503,7 +503,7 @@ impl Fetches {
         let deadline = running.download.next_deadline();
         self.active.set_deadline(blob, deadline);
         if running.download.held().held() != held_before || deadline.is_none() {
-            context.stats.set_progress(Progress {
+            context.stats.set_progress(DownloadProgress {
                 blob,
                 bytes: running.download.bytes(),
                 done_bytes: running.download.held_bytes(),

@@ -38,13 +38,13 @@ impl Canvas {
     }
 
     /// Writes text with its baseline at the cursor.
-    pub(super) fn text(&mut self, x: u32, class: &str, words: &str) {
-        let _ = writeln!(self.body, "<text class='{class}' x='{x}' y='{}'>{}</text>", self.y, escaped(words));
+    pub(super) fn text(&mut self, x: u32, class: &str, label: &str) {
+        let _ = writeln!(self.body, "<text class='{class}' x='{x}' y='{}'>{}</text>", self.y, escaped(label));
     }
 
     /// Writes text right-aligned at `x`.
-    pub(super) fn text_end(&mut self, x: u32, class: &str, words: &str) {
-        self.text(x, &format!("end {class}"), words);
+    pub(super) fn text_end(&mut self, x: u32, class: &str, label: &str) {
+        self.text(x, &format!("end {class}"), label);
     }
 
     /// Draws a legend's colour square on the current line.
@@ -104,7 +104,7 @@ pub(super) struct Bounds {
 }
 
 /// Scales `part / whole` to the width between the margins.
-pub(super) fn share(part: u64, whole: u64) -> f64 {
+pub(super) fn bar_width(part: u64, whole: u64) -> f64 {
     f64::from(INNER) * ratio(part, whole)
 }
 

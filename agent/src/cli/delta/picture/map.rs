@@ -77,10 +77,10 @@ fn legend(canvas: &mut Canvas, map: &Map, whole: u64) {
     entries.retain(|(_, _, amount)| *amount > 0);
     let width = INNER / LEGEND_COLUMNS;
     for line in entries.chunks(LEGEND_COLUMNS as usize) {
-        for (column, (class, words, amount)) in (0..).zip(line) {
+        for (column, (class, label, amount)) in (0..).zip(line) {
             let x = MARGIN + width * column;
             canvas.swatch(x, class);
-            canvas.text(x + 20, "", words);
+            canvas.text(x + 20, "", label);
             let end = (x + width - 24).min(WIDTH - MARGIN);
             canvas.text_end(end, "faint", &format!("{}, {}", bytes(*amount), percent(*amount, whole)));
         }

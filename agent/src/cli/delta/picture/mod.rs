@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn percentages_get_more_digits_near_the_extremes() {
-        for (part, whole, words) in [
+        for (part, whole, expected) in [
             (0, 10, "0 %"),
             (1, 1_000_000_000, "< 0.001 %"),
             (1, 20_000, "0.005 %"),
@@ -115,14 +115,14 @@ mod tests {
             (u64::MAX, u64::MAX, "100 %"),
             (5, 0, "500 %"),
         ] {
-            assert_eq!(percent(part, whole), words);
+            assert_eq!(percent(part, whole), expected);
         }
     }
 
     #[test]
     fn picture_is_well_formed_and_shows_every_figure() {
         let picture = draw("web.delta", &sample());
-        for words in [
+        for expected in [
             "literals",
             "zstd, plain",
             "header and tables",
@@ -132,7 +132,7 @@ mod tests {
             "prefers-color-scheme: dark",
             "4.0 % of the new size",
         ] {
-            assert!(picture.contains(words), "{words} is missing in:\n{picture}");
+            assert!(picture.contains(expected), "{expected} is missing in:\n{picture}");
         }
         assert!(
             !picture.contains("http://") || picture.matches("http://").count() == 1,

@@ -2,7 +2,7 @@
 
 use groundswell_delta::inspect::Inspection;
 
-use super::canvas::{Bounds, Canvas, share};
+use super::canvas::{Bounds, Canvas, bar_width};
 use super::style::{STREAM_COLOURS, stream_class};
 use super::{INNER, MARGIN, WIDTH, percent};
 use crate::cli::formatting::{bytes, count};
@@ -16,7 +16,7 @@ const RAW_END: u32 = MARGIN + 560;
 const PACKED_END: u32 = MARGIN + 720;
 
 /// A line of the legend.
-struct Share {
+struct LegendRow {
     name: String,
     method: String,
     raw_bytes: Option<u64>,
@@ -35,7 +35,7 @@ pub(super) fn draw(canvas: &mut Canvas, inspection: &Inspection) {
     let track = Bounds { x, top: 0.0, width: f64::from(INNER), height: BAR_HEIGHT };
     canvas.rectangle("track", track, "");
     for (number, each) in shares.iter().enumerate() {
-        let width = share(each.packed_bytes, inspection.delta_bytes);
+        let width = bar_width(each.packed_bytes, inspection.delta_bytes);
         let title = format!(
             "{}: {}, {} of the delta",
             each.name,
@@ -67,17 +67,17 @@ pub(super) fn draw(canvas: &mut Canvas, inspection: &Inspection) {
 }
 
 /// Non-empty streams, largest first. The smallest are merged when the colours run out.
-fn shares(inspection: &Inspection) -> Vec<Share> {
+fn shares(inspection: &Inspection) -> Vec<LegendRow> {
     let streams = inspection.streams.iter().filter(|stream| stream.packed_bytes > 0);
-    let mut shares: Vec<Share> = streams
-        .map(|stream| Share {
+    let mut shares: Vec<LegendRow> = streams
+        .map(|stream| LegendRow {
             name: stream.name.clone(),
             method: stream.method.clone(),
             raw_bytes: Some(stream.raw_bytes),
             packed_bytes: stream.packed_bytes,
         })
         .collect();
-    shares.push(Share {
+    shares.push(LegendRow {
         name: "header and tables".to_owned(),
         method: String::new(),
         raw_bytes: None,
@@ -86,7 +86,7 @@ fn shares(inspection: &Inspection) -> Vec<Share> {
     shares.sort_by_key(|share| std::cmp::Reverse(share.packed_bytes));
     if shares.len() > STREAM_COLOURS {
         let rest = shares.split_off(STREAM_COLOURS - 1);
-        shares.push(Share {
+        shares.push(LegendRow {
             name: format!("{} smaller streams", rest.len()),
             method: String::new(),
             raw_bytes: Some(rest.iter().filter_map(|share| share.raw_bytes).sum()),

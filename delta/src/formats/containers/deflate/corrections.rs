@@ -22,7 +22,7 @@
 //!
 //! Everything after the last correction is as predicted.
 
-use super::token::{Block, BlockCoding, Codes, Token};
+use super::token::{BlockCoding, Codes, DeflateBlock, Token};
 use super::trees::{self, SymbolCounts, run_bits};
 use crate::error::Reason;
 use crate::numbers;
@@ -69,7 +69,7 @@ impl CorrectionWriter {
     }
 
     /// Records a block. `ends` is true if no plain bytes follow it.
-    pub(super) fn block(&mut self, block: &Block, tokens: &[Token], block_tokens: usize, ends: bool) {
+    pub(super) fn block(&mut self, block: &DeflateBlock, tokens: &[Token], block_tokens: usize, ends: bool) {
         let counts = SymbolCounts::of(tokens);
         let predicted_count = tokens.len() == block_tokens || tokens.len() < block_tokens && ends;
         let predicted_codes = || match &block.coding {
@@ -95,7 +95,7 @@ impl CorrectionWriter {
     }
 }
 
-fn put_block(out: &mut Vec<u8>, block: &Block, counts: &SymbolCounts, count: Option<usize>) {
+fn put_block(out: &mut Vec<u8>, block: &DeflateBlock, counts: &SymbolCounts, count: Option<usize>) {
     let last = u8::from(block.last) << 2;
     let codes = match &block.coding {
         BlockCoding::Stored(size) => {

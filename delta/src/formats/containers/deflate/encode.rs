@@ -167,9 +167,9 @@ impl Encoder {
         self.writer.put((codes.distances.len() as u32).wrapping_sub(1) & 31, 5, out);
         self.writer.put((codes.symbols.len() as u32).wrapping_sub(4) & 15, 4, out);
         let mut lengths = [0; 19];
-        for (place, length) in SYMBOL_ORDER.iter().zip(&codes.symbols) {
+        for (symbol_index, length) in SYMBOL_ORDER.iter().zip(&codes.symbols) {
             self.writer.put(u32::from(*length), 3, out);
-            lengths[*place] = *length;
+            lengths[*symbol_index] = *length;
         }
         let table = canonical_codes(&lengths);
         for (symbol, extra) in &codes.runs {

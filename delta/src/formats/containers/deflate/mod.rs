@@ -29,7 +29,7 @@ pub(crate) use parse::ParseError;
 use corrections::{CorrectionWriter, TOKENS_MAX};
 use matcher::{Matcher, PlainWindow};
 use parse::TokenSink;
-use token::{Block, BlockCoding, Token};
+use token::{BlockCoding, DeflateBlock, Token};
 
 /// Memory for re-encoding: the window, hash tables, and one block's tokens and corrections.
 pub(crate) const ENCODER_BYTES: u64 = 8 << 20;
@@ -92,7 +92,7 @@ pub(crate) fn infer_settings(
 #[derive(Default)]
 struct ParsedStream {
     tokens: Vec<Token>,
-    blocks: Vec<Block>,
+    blocks: Vec<DeflateBlock>,
 }
 
 impl TokenSink for ParsedStream {
@@ -101,7 +101,7 @@ impl TokenSink for ParsedStream {
         self.tokens.push(token);
     }
 
-    fn block(&mut self, block: Block) {
+    fn block(&mut self, block: DeflateBlock) {
         self.blocks.push(block);
     }
 }

@@ -1,7 +1,7 @@
 //! A strict deflate parser that reports every token and block. Rejects encodings that no known encoder produces.
 
 use super::bits::BitReader;
-use super::token::{Block, BlockCoding, Codes, DISTANCES, LENGTHS, SYMBOL_ORDER, Token, fixed_codes};
+use super::token::{BlockCoding, Codes, DISTANCES, DeflateBlock, LENGTHS, SYMBOL_ORDER, Token, fixed_codes};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ParseError {
@@ -14,13 +14,13 @@ pub(crate) enum ParseError {
 pub(super) trait TokenSink {
     fn token(&mut self, token: Token);
     /// Called at the end of each block.
-    fn block(&mut self, block: Block);
+    fn block(&mut self, block: DeflateBlock);
 }
 
 /// Discards everything.
 impl TokenSink for () {
     fn token(&mut self, _: Token) {}
-    fn block(&mut self, _: Block) {}
+    fn block(&mut self, _: DeflateBlock) {}
 }
 
 /// Parses the stream at the start of `bytes`, appending its output to `plain`, which may grow to `limit`. Returns the
@@ -54,7 +54,7 @@ pub(super) fn parse(
         if bits.overrun() {
             return Err(ParseError::Malformed);
         }
-        sink.block(Block { coding, tokens, last });
+        sink.block(DeflateBlock { coding, tokens, last });
         if last {
             bits.align().ok_or(ParseError::Malformed)?;
             return Ok(bits.position());
@@ -154,10 +154,10 @@ fn read_codes(bits: &mut BitReader<'_>) -> Option<Codes> {
     }
     let mut codes = Codes::default();
     let mut lengths = [0; 19];
-    for place in &SYMBOL_ORDER[..symbols] {
+    for symbol_index in &SYMBOL_ORDER[..symbols] {
         let length = bits.take(3) as u8;
         codes.symbols.push(length);
-        lengths[*place] = length;
+        lengths[*symbol_index] = length;
     }
     if !is_complete(&lengths, false) {
         return None;

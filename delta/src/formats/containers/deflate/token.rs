@@ -55,7 +55,7 @@ pub(super) struct Codes {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Block {
+pub(super) struct DeflateBlock {
     pub(super) coding: BlockCoding,
     /// Token count; 0 for a stored block.
     pub(super) tokens: usize,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::decode::{INSTRUCTION_BYTES_MAX, decode};
 use super::fields::{FieldEmitter, FileContext};
-use super::lanes::{Candidate, LEAD_BYTES, Lanes, size_at};
+use super::lanes::{CandidateInstruction, LEAD_BYTES, Lanes, size_at};
 use super::steps::{OperandClass, StepTable};
 use crate::formats::executables::elf::Section;
 use crate::formats::executables::find::ElfFile;
@@ -77,7 +77,7 @@ impl CodeSection {
         &self,
         start: u32,
         code: &[u8],
-        candidate: &Candidate,
+        candidate: &CandidateInstruction,
         fields: &mut FieldEmitter<'_, impl FnMut(Reference)>,
     ) {
         let after = candidate.at + candidate.bytes;

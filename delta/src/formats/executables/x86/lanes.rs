@@ -55,7 +55,7 @@ impl ScanFilter {
 
 /// An instruction that may contain a reference.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Candidate {
+pub(super) struct CandidateInstruction {
     pub(super) at: u32,
     pub(super) bytes: u32,
     pub(super) operand: OperandClass,
@@ -72,9 +72,9 @@ impl PackedCandidate {
     }
 
     #[inline(always)]
-    fn unpack(self) -> Candidate {
+    fn unpack(self) -> CandidateInstruction {
         let operand = OperandClass::ALL.get((self.0 & 0xf) as usize).copied().unwrap_or(OperandClass::Other);
-        Candidate { at: self.0 >> 8, bytes: self.0 >> 4 & 0xf, operand }
+        CandidateInstruction { at: self.0 >> 8, bytes: self.0 >> 4 & 0xf, operand }
     }
 }
 
@@ -116,7 +116,7 @@ impl Lanes {
         code: &[u8],
         from: u32,
         interest: &ScanFilter,
-    ) -> impl Iterator<Item = Candidate> + use<'a> {
+    ) -> impl Iterator<Item = CandidateInstruction> + use<'a> {
         let bytes = u32::try_from(code.len()).unwrap_or(u32::MAX).min(CODE_BYTES_MAX);
         let mut lanes = split_into_lanes(code, from.min(bytes)..bytes);
         self.found.iter_mut().for_each(Vec::clear);
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn candidates(code: &[u8], from: u32) -> Vec<Candidate> {
+    fn candidates(code: &[u8], from: u32) -> Vec<CandidateInstruction> {
         Lanes::default().scan(code, from, &ScanFilter::new(true, 0..0)).collect()
     }
 

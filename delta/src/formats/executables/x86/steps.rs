@@ -91,9 +91,9 @@ static TABLE: LazyLock<Box<[u8; ENTRIES]>> = LazyLock::new(table);
 
 /// Bits 0-3 hold the [`OperandClass`] and bits 4-7 the length. The high byte holds two flags.
 #[derive(Clone, Copy)]
-pub(super) struct Step(u16);
+pub(super) struct DecodeStep(u16);
 
-impl Step {
+impl DecodeStep {
     /// The instruction passes the filter.
     const CANDIDATE: u16 = 1 << 8;
     const UNKNOWN: u16 = 1 << 15;
@@ -158,7 +158,7 @@ impl StepTable {
 
     /// `word` holds the instruction's first eight bytes. A prefix that does not affect the layout is a step of its own.
     #[inline(always)]
-    pub(super) fn step(self, word: u64, filter: OperandFilter) -> Step {
+    pub(super) fn step(self, word: u64, filter: OperandFilter) -> DecodeStep {
         let rex = REX[usize::from(low(word))];
         let word = word >> (rex & 8);
         let escaped = u8::from(low(word) == ESCAPE);
@@ -168,7 +168,7 @@ impl StepTable {
         let key = entry & CASE_MASK | SIB[usize::from(low(word >> 16))] | rex & !0xf;
         let resolved = RESOLVED[usize::from(u16::from_le_bytes([key, filter.0])) & (RESOLVED.len() - 1)];
         let bytes = (entry & BYTES_MASK) + (rex << 1 & 0x10) + (escaped << BYTES_SHIFT);
-        Step(resolved + u16::from(bytes))
+        DecodeStep(resolved + u16::from(bytes))
     }
 }
 
@@ -223,8 +223,8 @@ const fn resolve_cases() -> [u16; 1024] {
         let more: u16 = if case == BASELESS && baseless { 4 } else { 0 };
         table[at] = operand as u16
             | more << BYTES_SHIFT
-            | if passes_filter(low(at as u64 >> 8), operand) { Step::CANDIDATE } else { 0 }
-            | if is_unknown { Step::UNKNOWN } else { 0 };
+            | if passes_filter(low(at as u64 >> 8), operand) { DecodeStep::CANDIDATE } else { 0 }
+            | if is_unknown { DecodeStep::UNKNOWN } else { 0 };
         at += 1;
     }
     table

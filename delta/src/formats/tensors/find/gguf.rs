@@ -4,7 +4,7 @@ use std::io::Read;
 
 use super::{DIMENSIONS_MAX, NAME_BYTES_MAX, TENSORS_MAX, Tensor, bytes_of};
 use crate::access::ReadAt;
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::formats::tensors::element::ElementType;
 
 /// Real models have a few dozen metadata entries.
@@ -16,7 +16,7 @@ const ALIGNMENT_DEFAULT: u64 = 32;
 const ALIGNMENT_MAX: u64 = 1 << 20;
 
 pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
-    let mut section = Section::new(file, 4..file.size()).ok()?;
+    let mut section = SectionReader::new(file, 4..file.size()).ok()?;
     let version = u32(&mut section)?;
     if !(2..=3).contains(&version) {
         return None;
@@ -48,7 +48,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
 }
 
 /// Reads an index entry, whose offset is relative to the data. `Some(None)` for an unsupported type.
-fn entry(section: &mut Section<'_>) -> Option<Option<Tensor>> {
+fn entry(section: &mut SectionReader<'_>) -> Option<Option<Tensor>> {
     let name = name(section)?;
     let dimensions = usize::try_from(u32(section)?).ok().filter(|count| *count <= DIMENSIONS_MAX)?;
     let mut shape = [1; DIMENSIONS_MAX];
@@ -68,7 +68,7 @@ fn entry(section: &mut Section<'_>) -> Option<Option<Tensor>> {
     Some(Some(Tensor { at, bytes: bytes_of(&shape, element)?, element, name }))
 }
 
-fn skip_value(section: &mut Section<'_>, kind: u32, depth: u32) -> Option<()> {
+fn skip_value(section: &mut SectionReader<'_>, kind: u32, depth: u32) -> Option<()> {
     match (fixed_bytes(kind), kind) {
         (Some(bytes), _) => section.skip(bytes).ok(),
         (None, 8) => {
@@ -99,17 +99,17 @@ fn fixed_bytes(kind: u32) -> Option<u64> {
     }
 }
 
-fn name(section: &mut Section<'_>) -> Option<Vec<u8>> {
+fn name(section: &mut SectionReader<'_>) -> Option<Vec<u8>> {
     let length = usize::try_from(u64(section)?).ok().filter(|length| *length <= NAME_BYTES_MAX)?;
     let mut name = vec![0; length];
     section.read_exact(&mut name).ok()?;
     Some(name)
 }
 
-fn u32(section: &mut Section<'_>) -> Option<u32> {
+fn u32(section: &mut SectionReader<'_>) -> Option<u32> {
     section.array().ok().map(u32::from_le_bytes)
 }
 
-fn u64(section: &mut Section<'_>) -> Option<u64> {
+fn u64(section: &mut SectionReader<'_>) -> Option<u64> {
     section.array().ok().map(u64::from_le_bytes)
 }

@@ -5,7 +5,7 @@ use std::io::Read;
 
 use super::{NAME_BYTES_MAX, TENSORS_MAX, Tensor};
 use crate::access::ReadAt;
-use crate::codec::Section;
+use crate::codec::SectionReader;
 use crate::formats::tensors::element::ElementType;
 
 /// The tag of the first field, the format's version.
@@ -49,7 +49,7 @@ struct PartialTensor {
 }
 
 pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
-    let mut section = Section::new(file, 0..file.size()).ok()?;
+    let mut section = SectionReader::new(file, 0..file.size()).ok()?;
     let mut stack = vec![(Message::Model, file.size())];
     let mut partial = PartialTensor::default();
     let mut tensors = Vec::new();
@@ -73,7 +73,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
 
 /// Reads one field. For a relevant nested message, reads only the header and returns its type and end offset.
 fn field(
-    section: &mut Section<'_>,
+    section: &mut SectionReader<'_>,
     message: Message,
     end: u64,
     partial: &mut PartialTensor,

@@ -13,7 +13,7 @@ const INDEX_BYTES_MAX: u64 = 16 << 20;
 
 /// An entry of the index. `__metadata__` has none of these fields.
 #[derive(Deserialize)]
-struct Entry {
+struct TensorEntry {
     #[serde(default)]
     dtype: Option<String>,
     #[serde(default)]
@@ -31,7 +31,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
         return None;
     }
     let index = load(file, 8..data_at).ok()?;
-    let index: BTreeMap<String, Entry> = serde_json::from_slice(&index).ok()?;
+    let index: BTreeMap<String, TensorEntry> = serde_json::from_slice(&index).ok()?;
     let mut tensors = Vec::new();
     for (name, entry) in index {
         let (Some(dtype), Some((start, end))) = (entry.dtype, entry.data_offsets) else { continue };

@@ -13,7 +13,7 @@ const DIRECTORY_BYTES_MAX: u64 = 16 << 20;
 const PICKLE_BYTES_MAX: u64 = 4 << 20;
 
 /// An uncompressed member.
-struct Member<'a> {
+struct ZipMember<'a> {
     name: &'a [u8],
     at: u64,
     bytes: u64,
@@ -37,7 +37,7 @@ pub(super) fn find(file: &dyn ReadAt) -> Option<Vec<Tensor>> {
 }
 
 /// The tensors in a checkpoint's data folder.
-fn checkpoint(members: &[Member<'_>], folder: &[u8], element: ElementType) -> Vec<Tensor> {
+fn checkpoint(members: &[ZipMember<'_>], folder: &[u8], element: ElementType) -> Vec<Tensor> {
     let tensors = members.iter().filter_map(|member| {
         let number = member.name.strip_prefix(folder)?.strip_prefix(b"/")?;
         let is_tensor =
@@ -48,7 +48,7 @@ fn checkpoint(members: &[Member<'_>], folder: &[u8], element: ElementType) -> Ve
     tensors.collect()
 }
 
-fn pickled_element(file: &dyn ReadAt, pickle: &Member<'_>) -> Option<ElementType> {
+fn pickled_element(file: &dyn ReadAt, pickle: &ZipMember<'_>) -> Option<ElementType> {
     if pickle.bytes > PICKLE_BYTES_MAX {
         return None;
     }
@@ -79,7 +79,7 @@ fn directory(file: &dyn ReadAt) -> Option<Vec<u8>> {
 }
 
 /// The uncompressed members, in directory order.
-fn members<'a>(file: &dyn ReadAt, directory: &'a [u8]) -> Option<Vec<Member<'a>>> {
+fn members<'a>(file: &dyn ReadAt, directory: &'a [u8]) -> Option<Vec<ZipMember<'a>>> {
     let mut members = Vec::new();
     let mut rest = directory;
     while rest.starts_with(b"PK\x01\x02") {
@@ -90,7 +90,7 @@ fn members<'a>(file: &dyn ReadAt, directory: &'a [u8]) -> Option<Vec<Member<'a>>
         if u16(rest, 10)? == 0 && compressed_bytes == bytes {
             let at = data_at(file, u32(rest, 42)?.into())?;
             let ends = at.checked_add(bytes.into()).filter(|ends| *ends <= file.size())?;
-            members.push(Member { name, at, bytes: ends - at });
+            members.push(ZipMember { name, at, bytes: ends - at });
         }
         if members.len() > TENSORS_MAX {
             return None;
