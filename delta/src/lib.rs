@@ -57,7 +57,6 @@
 //!
 //! A delta between trees (`GSDELT`, format 3) is described in `blob/mod.rs`; a single-file patch (`GSPT`, format 6) in
 //! `patch/mod.rs`, its body in `patch/body.rs` and `patch/window.rs`.
-//! traits, `reading` what is read in order, `numbers` integers · `limits` every bound.
 
 // Shared code has helpers that only some formats call, and must not name those formats. The full build finds dead code.
 #![cfg_attr(not(feature = "all-formats"), allow(dead_code))]

@@ -141,13 +141,13 @@ fn check_signatures(release: &ReleaseDirectory, policy: &Policy, newest: &Policy
     let signatures = SignatureReview::of(release, policy, newest);
     let why = match signatures.approvals.iter().find(|approval| !approval.is_enough()) {
         _ if !signatures.has_release_keys() => format!(
-            "{} of the {} signatures that policy {} asks for are there",
+            "it has {} of the {} signatures that policy {} requires",
             signatures.valid.len(),
             signatures.threshold,
             policy.version
         ),
         Some(approval) => format!(
-            "{} of the {} signatures for the approval `{}` are there",
+            "it has {} of the {} signatures for the approval `{}`",
             approval.valid.len(),
             approval.threshold,
             approval.name

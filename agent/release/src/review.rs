@@ -330,7 +330,7 @@ fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> 
         format_seconds(plan.bake_s)
     ));
     lines.push(format!(
-        "failures of {} ‰ of the open nodes hold it, of {} ‰ stop it (in fleets of four or more at least two)",
+        "failures of {} ‰ of the open nodes hold it, of {} ‰ stop it (with four or more nodes, a stop needs two failures)",
         plan.hold_permille, plan.stop_permille
     ));
     lines.push(format!(

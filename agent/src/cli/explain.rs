@@ -57,7 +57,7 @@ pub(super) fn missing_lines(transfer: &TransferView) -> Vec<String> {
     let line = |missing: &MissingView| {
         let shortage = &missing.shortage;
         format!(
-            "of the blob {} no peer that answers has the pieces {} ({} of {}, {}), for {}",
+            "blob {}: no peer that answers has the pieces {} ({} of {}, {}), for {}",
             missing.blob.short(),
             shortage.describe(),
             shortage.pieces,
@@ -125,8 +125,9 @@ fn describe_progress(rollout: &RolloutStatus) -> String {
     match open_count(rollout).checked_sub(1) {
         None => format!("{name} has not begun: none of its {members} is open, and there will be {waves}."),
         Some(last) => format!(
-            "{name} is in wave {} of {waves}: {} of {members} open.",
+            "{name} is in wave {} of {}: {} of {members} open.",
             wave_of(rollout, last),
+            rollout.targets.len(),
             open_count(rollout)
         ),
     }
@@ -172,7 +173,7 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
         Some(_) => "never opened",
     };
     let reach = count(target, "node");
-    format!("This node has rank {rank} in wave {wave}, which brings it to {reach}: {turn}, {stage}{left}.")
+    format!("This node has rank {rank} in wave {wave} ({reach} open by then): {turn}, {stage}{left}.")
 }
 
 /// Good nodes that this juror requires before it opens more.
@@ -203,7 +204,7 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
             describe_allowed(rollout)
         ),
         Hold::WaitingForHealth => format!(
-            "It waits for health: of the {} open {} count as good ({}), and {} are needed to go on.",
+            "It waits for health: {} open, {} good ({}), {} needed to go on.",
             open_count(rollout),
             tally.good,
             match rollout.plan.bake_s {

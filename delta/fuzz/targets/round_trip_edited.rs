@@ -1,3 +1,5 @@
+//! A libFuzzer entry point. The checks are in `delta/src/fuzzing`, where the plain tests run them too.
+
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| groundswell_delta::fuzzing::round_trip_edited(data));

@@ -22,8 +22,8 @@ const CASES: [&str; 4] = ["8x64MiB", "16x32MiB", "8x16MiB", "8x64MiB:publisher=1
     after_help = "A case is RECEIVERSxSIZE, and after colons: cap=RATE and publisher=RATE (bytes a second that the kernel lets a \
 receiver or the publisher send, 4MiB by default, or none), kill=COUNT (receivers that are killed half-way), \
 slow=COUNT (receivers that send at a hundredth of the cap and are not waited for).
-The bound is the time that no swarm can beat: the larger of F/u of the publisher and N·F/Σu of all.
-It can also be compared with `stream`, one stream of our link to each receiver, and `star`, \
+The bound is the time that no swarm can beat: size ÷ the publisher's rate, or receivers × size ÷ the total rate if that is longer.
+swell can also be compared with `stream`, one stream of our link to each receiver, and `star`, \
 plain TCP to each receiver: neither is a swarm, verifies or keeps anything.
 Needs root, Linux, iproute2 and util-linux. Cleans up afterwards, even when interrupted.
 

@@ -37,9 +37,9 @@ fn waiting_for_health_is_explained_in_full() {
     rollout.allowed = 3;
     assert_eq!(
         explanation(&rollout),
-        "web 1.2.0 (sequence 2) is in wave 2 of 3 waves: 3 of 12 members open.
-This node has rank 2 in wave 2, which brings it to 3 nodes: open, on trial, 90 s left.
-It waits for health: of the 3 open 2 count as good (healthy for the bake of 10 min and heard from), and 3 are needed to go on. 8 of 12 jurors must agree to open more.
+        "web 1.2.0 (sequence 2) is in wave 2 of 3: 3 of 12 members open.
+This node has rank 2 in wave 2 (3 nodes open by then): open, on trial, 90 s left.
+It waits for health: 3 open, 2 good (healthy for the bake of 10 min and heard from), 3 needed to go on. 8 of 12 jurors must agree to open more.
 Votes of the open nodes: 2 healthy: 00000000, 01010101; 1 trying: 02020202.
 It would be stopped by 2 bad nodes (0 now), by no progress for 50 min more, by 4 jurors saying so, or by an operator.
 An operator can wait, pause it, abort it, or promote it past the jury."
@@ -166,9 +166,7 @@ fn before_the_first_wave_nobody_has_voted() {
         text.starts_with("web 1.1.0 (sequence 1) has not begun: none of its 12 members is open"),
         "{text}"
     );
-    assert!(
-        text.contains("This node has rank 5 in wave 3, which brings it to 12 nodes: not open yet, staged")
-    );
+    assert!(text.contains("This node has rank 5 in wave 3 (12 nodes open by then): not open yet, staged"));
     assert!(!text.contains("Votes"), "{text}");
 }
 
@@ -188,7 +186,7 @@ fn ending_is_reported_with_its_reason() {
     assert_eq!(
         explanation(&stopped),
         "web 1.2.0 (sequence 2) was stopped with 3 of 12 members open: 4 jurors saw enough nodes fail.
-This node has rank 5 in wave 3, which brings it to 12 nodes: never opened, staged.
+This node has rank 5 in wave 3 (12 nodes open by then): never opened, staged.
 Votes of the open nodes: 1 failed, and the old version is healthy: 00000000; 1 healthy: 01010101; 1 trying: 02020202.
 Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
     );
@@ -197,7 +195,7 @@ Nodes on it go back to the version before, the failing ones at once; a fixed rel
     assert!(
         explanation(&done).starts_with("web 1.2.0 (sequence 2) is done: all of its 12 members were opened")
     );
-    assert!(explanation(&done).contains("rank 5 in wave 3, which brings it to 12 nodes: open, confirmed."));
+    assert!(explanation(&done).contains("rank 5 in wave 3 (12 nodes open by then): open, confirmed."));
     let mut superseded = held(Hold::Ended);
     superseded.ending = Some(Ending::Superseded);
     assert!(explanation(&superseded).contains("was superseded by a later release with 3 of 12 members open"));
@@ -209,8 +207,8 @@ fn a_large_step_waits_for_what_the_quorum_can_spare() {
     let mut rollout = opened(rollout("web", 2), 7, &[HEALTHY, HEALTHY, HEALTHY]);
     rollout.hold = Hold::WaitingForHealth;
     rollout.tally.good = 3;
-    assert!(hold_line(&rollout).contains("of the 7 open 3 count as good"), "{}", hold_line(&rollout));
-    assert!(hold_line(&rollout).contains("and 4 are needed to go on"), "{}", hold_line(&rollout));
+    assert!(hold_line(&rollout).contains("7 open, 3 good"), "{}", hold_line(&rollout));
+    assert!(hold_line(&rollout).contains("4 needed to go on"), "{}", hold_line(&rollout));
 }
 
 #[test]

@@ -121,7 +121,10 @@ fn render(answer: &CensusReport, change: CensusChange) -> String {
     let next = if answer.handed_over {
         "the agent has it and spreads it".to_owned()
     } else {
-        format!("{} is for every node; running agents take it with --socket", answer.bundle.display())
+        format!(
+            "{} is for every node; this command's --socket updates running agents",
+            answer.bundle.display()
+        )
     };
     format!("{what}\n{next}\n")
 }

@@ -189,7 +189,7 @@ fn render(rotated: &RotateReport) -> String {
         text.push_str("the agent has it and spreads it\n");
     } else {
         text.push_str(&format!(
-            "{} is for every node; running agents take it with --socket\n",
+            "{} is for every node; this command's --socket updates running agents\n",
             rotated.bundle.display()
         ));
     }

@@ -96,7 +96,7 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, C
     let what = format!("{} {}", manifest.component, manifest.version);
     let news = if published.news { "published" } else { "was published already" };
     let text = format!(
-        "{} {news}: sent {} in {}, {} of {} were there\n{}{}\n",
+        "{} {news}: sent {} in {}; the agent already had {} of {}\n{}{}\n",
         screen.strong(&what),
         bytes(published.uploaded_bytes),
         count(published.uploaded_blobs as u64, "blob"),

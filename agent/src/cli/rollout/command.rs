@@ -134,7 +134,7 @@ pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutpu
             "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
         } else {
             format!(
-                "{} may run it at once instead of {}, whatever their votes say; a stop still stops it",
+                "{} may run it at once instead of {}, whatever their votes say; the rollout can still be stopped",
                 count(open, "node"),
                 rollout.open
             )
@@ -211,7 +211,7 @@ fn send_command(
     let (policy, signers) = subject.signers(&keys)?;
     let mut now = rollout_line(rollout, screen);
     if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
-        now.push_str(&format!("\n  {vouched}, by {}", own.path.display()));
+        now.push_str(&format!("\n  {vouched}, verified against {}", own.path.display()));
     }
     let what = describe_instruction(instruction);
     if !confirmed {
