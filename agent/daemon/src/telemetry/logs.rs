@@ -64,9 +64,23 @@ fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
     if level.trim().is_empty() {
         return Err(bad("it is empty".to_owned()));
     }
-    let directives = normalise_filter(level).map_err(bad)?;
+    let directives = with_current_module_names(normalise_filter(level).map_err(bad)?);
     // The overlay warns of each fact that is gossiped a second time, which the core does on purpose.
     EnvFilter::try_new(format!("libp2p_gossipsub=error,{directives}")).map_err(|error| bad(error.to_string()))
+}
+
+/// Filters that name a module of an earlier version keep working.
+fn with_current_module_names(filter: String) -> String {
+    const RENAMED: [(&str, &str); 7] = [
+        ("::driver::keeping", "::driver::retention"),
+        ("::driver::bytes", "::driver::fetch"),
+        ("::driver::manager", "::driver::systemd"),
+        ("::link::neighbours", "::link::peer_cache"),
+        ("::link::swarm::introductions", "::link::swarm::peer_exchange"),
+        ("::link::swarm::trouble", "::link::swarm::diagnostics"),
+        ("::slots::kept", "::slots::salvage"),
+    ];
+    RENAMED.iter().fold(filter, |filter, (old, new)| filter.replace(old, new))
 }
 
 /// Maps level aliases to the names that `tracing` knows. It would take an unknown word for a module, and log only that
@@ -210,6 +224,12 @@ mod tests {
         let error = filter("info,=?").unwrap_err().to_string();
         assert!(error.contains("groundswell=debug"), "{error}");
         assert!(filter("").is_err());
+    }
+
+    #[test]
+    fn filters_may_use_old_module_names() {
+        let filter = filter("warn,groundswell_agent::driver::keeping=info").unwrap().to_string();
+        assert!(filter.contains("groundswell_agent::driver::retention=info"), "{filter}");
     }
 
     #[test]
