@@ -23,7 +23,7 @@ pub use diagnostics::Diagnostic;
 use diagnostics::Diagnostics;
 pub use transfer::TransferConfig;
 
-use crate::link::{Multiaddr, parse_address};
+use crate::link::{Multiaddr, parse_address, parse_bootstrap};
 use crate::telemetry::logs::{LogFormat, check_level};
 use crate::transfer::Caps;
 use groundswell_release::disk::read_bounded;
@@ -216,7 +216,7 @@ impl Config {
             }),
             listen,
             announce: parse_addresses(&file.announce, diagnostics),
-            bootstrap: parse_addresses(&file.bootstrap, diagnostics),
+            bootstrap: parse_bootstrap_addresses(&file.bootstrap, diagnostics),
             metrics: file.metrics.map(Spanned::into_inner),
             transfer: check_caps(
                 [file.upload_bytes_per_second, file.download_bytes_per_second],
@@ -268,6 +268,17 @@ fn parse_addresses(texts: &[Spanned<String>], diagnostics: &mut Diagnostics<'_>)
         }
     }
     read
+}
+
+fn parse_bootstrap_addresses(texts: &[Spanned<String>], diagnostics: &mut Diagnostics<'_>) -> Vec<Multiaddr> {
+    for text in texts {
+        if let Ok(address) = parse_address(text.get_ref())
+            && let Err(error) = parse_bootstrap(&[address])
+        {
+            diagnostics.add_error(Some(text.span()), error.to_string());
+        }
+    }
+    parse_addresses(texts, diagnostics)
 }
 
 /// Reads the caps from `[transfer]`, or from the legacy top-level upload and download keys.
@@ -501,6 +512,13 @@ download = 'fast'
         assert!(error.contains("line 4") && error.contains("did you mean \"info\""), "{error}");
         assert!(parse("data='d'\nfleet='f'\n[log]\nlevel=' '\n").is_err());
         assert_eq!(parse("data='d'\nfleet='f'\n[log]\nformat='json'\n").expect("valid").log.level, "info");
+    }
+
+    #[test]
+    fn a_bootstrap_address_needs_a_peer_id() {
+        let error =
+            parse("data='d'\nfleet='f'\nbootstrap=['/ip4/127.0.0.1/tcp/1']\n").expect_err("no peer id");
+        assert!(error.contains("line 3") && error.contains("has no peer id"), "{error}");
     }
 
     #[test]

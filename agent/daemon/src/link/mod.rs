@@ -69,6 +69,7 @@ pub use settings::{
     ADDRESSES_MAX, CONFIGURED_ADDRESSES_MAX, CONNECTIONS_TARGET, DIRECT_FRAME_BYTES_MAX,
     GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings, MEMORY_BYTES_MAX, parse_address,
 };
+pub(crate) use start::parse_bootstrap;
 pub use traffic::Traffic;
 
 use outgoing::QueuedFrame;

@@ -143,7 +143,7 @@ fn check_counts(settings: &LinkSettings) -> Result<(), LinkError> {
     }
 }
 
-fn parse_bootstrap(addresses: &[Multiaddr]) -> Result<BTreeSet<(NodeId, Multiaddr)>, LinkError> {
+pub(crate) fn parse_bootstrap(addresses: &[Multiaddr]) -> Result<BTreeSet<(NodeId, Multiaddr)>, LinkError> {
     addresses
         .iter()
         .map(|address| {
