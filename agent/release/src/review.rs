@@ -261,7 +261,7 @@ fn census_review(
         _ => None,
     });
     // Prefer the signer's own census, because the builder chose the one shipped with the release.
-    let other = bundle.census().filter(|census| census.version != pinned.version).cloned().or(before);
+    let other = bundle.census().filter(|census| census.as_ref() != pinned).cloned().or(before);
     let change = other.map(|other| {
         let CensusChange { added, changed, removed } = CensusChange::between(Some(&other), pinned);
         CensusComparison { from_version: other.version, added, changed, removed }
@@ -299,12 +299,19 @@ fn warn_of_policy(manifest: &Manifest, bundle: &Bundle, now: UnixSeconds, warnin
 
 fn warn_of_census(pinned: Option<&Census>, bundle: &Bundle, warnings: &mut Vec<String>) {
     if let (Some(pinned), Some(newest)) = (pinned, bundle.census()) {
-        if pinned.version < newest.version {
+        // Versions may restart under a newer policy.
+        let order = (pinned.policy, pinned.version).cmp(&(newest.policy, newest.version));
+        if order.is_lt() {
             warnings.push(format!(
                 "it pins census {}, and {} is the newest: jurors soon refuse to begin it; build it again",
                 pinned.version, newest.version
             ));
-        } else if pinned.version > newest.version {
+        } else if order.is_eq() && pinned != newest.as_ref() {
+            warnings.push(format!(
+                "it pins a different census {} than this bundle has: see below what changed",
+                pinned.version
+            ));
+        } else if order.is_gt() {
             warnings.push(format!(
                 "it pins census {}, newer than the {} in this bundle: see below what changed",
                 pinned.version, newest.version

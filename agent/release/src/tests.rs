@@ -301,6 +301,19 @@ fn damaged_chunks_indexes_and_manifests_are_detected() {
 }
 
 #[test]
+fn review_notices_another_census_of_the_same_version() {
+    let mut fixture = Fixture::new();
+    let mut known_to_signer = fixture.fleet.clone();
+    for (bundle, node) in [(&mut fixture.fleet, 8), (&mut known_to_signer, 9)] {
+        enrol(bundle, &[enrolment(node)], AgentVersion::FIRST, std::slice::from_ref(&fixture.keys.enrol))
+            .expect("enrolled");
+    }
+    let summary = review(&fixture.build("one", &[]).release, &known_to_signer, 0).expect("reviewed");
+    assert!(summary.warnings.iter().any(|warning| warning.contains("a different census 2")));
+    assert_eq!(summary.census.change.map(|change| (change.added, change.removed)), Some((1, 1)));
+}
+
+#[test]
 fn review_shows_census_changes() {
     let mut fixture = Fixture::new();
     let known_to_signer = fixture.fleet.clone();
