@@ -39,7 +39,7 @@ impl RecentRegions {
         self.regions.iter().flat_map(move |region| {
             let alignment = i64::from(region.old) - i64::from(region.new);
             let end = i64::from(region.old) + i64::from(region.bytes);
-            [new + alignment, end]
+            [new.saturating_add(alignment), end]
         })
     }
 
@@ -133,6 +133,15 @@ mod tests {
             });
             regions.collect()
         })
+    }
+
+    #[test]
+    fn a_huge_gap_is_refused() {
+        let mut control = ControlStreams::encode(&[Region { old: 100, new: 0, bytes: 1 }]);
+        numbers::put(&mut control.lengths, 1);
+        numbers::put(&mut control.gaps, u64::MAX / 2 - 1);
+        control.turns.push(0);
+        assert!(control.decode(2, OLD_BYTES, NEW_BYTES).is_err());
     }
 
     proptest! {

@@ -70,8 +70,6 @@ pub(crate) fn find(bytes: &[u8], depth: usize, budget: &mut ScanBudget) -> Vec<F
         at += 1;
         for mut found in found {
             at = at.max(found.end());
-            budget.containers = budget.containers.saturating_sub(1);
-            budget.plain -= found.plain.len().min(budget.plain);
             if depth + 1 < DEPTH_MAX {
                 found.inner = find(&found.plain, depth + 1, budget);
             }
@@ -179,11 +177,15 @@ fn accept_within_budget(
         *compressed >= COMPRESSED_BYTES_MIN
             && (plain.len() <= HARMLESS_BYTES || plain.len() / EXPANSION_MAX <= *compressed)
             && plain.len() <= budget.plain
+            && budget.containers > 0
     };
     let Some(compressed) = compressed.filter(fits) else {
         budget.waste = budget.waste.saturating_sub(plain.len() + 256);
         return None;
     };
+    // Charged at once, because all blocks of an xz stream are held together.
+    budget.containers -= 1;
+    budget.plain -= plain.len();
     let compressed = start..start + compressed;
     let digest = blake3::hash(&bytes[compressed.clone()]);
     Some(FoundStream { compressed, method, plain, inner: Vec::new(), digest })

@@ -165,6 +165,9 @@ fn xz_opens_with_filters_or_multiple_blocks() {
         out
     };
     assert!(opens(stream));
+    let file = stream(&text(1, 60_000));
+    let blocks = find::find(&file, 0, &mut find::ScanBudget::new(&file, 20_000));
+    assert_eq!(blocks.len(), 2, "the blocks share one budget");
 }
 
 #[test]

@@ -238,7 +238,9 @@ fn prepare_buckets(
     let Some(start) = file.file_at(module.function_buckets) else { return };
     let Some(index) = table.position(file, table.index) else { return };
     let text = file.section(b".text").map_or(0, |section: &Section| section.bytes);
-    for number in 0..text / 4096 {
+    // A section without contents may claim any size; buckets beyond the window have no position.
+    let in_window = file.layout.window.end.saturating_sub(start).div_ceil(BUCKET_BYTES as u64);
+    for number in 0..(text / 4096).min(in_window) {
         if let Some(position) = file.position(start.saturating_add(number * BUCKET_BYTES as u64)) {
             out.add(position, ReferenceKind::FunctionIndex, index);
         }
