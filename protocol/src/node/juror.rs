@@ -39,7 +39,7 @@ impl Node {
         if rollout.is_juror {
             self.inquire_if_due(&mut rollout, now, out);
         }
-        if rollout.is_juror && self.may_sign() {
+        if rollout.is_juror && self.may_sign() && self.has_recovered_for(&rollout) {
             self.stop_if_needed(&rollout, out);
             self.vote_on_term(&rollout, now, out);
             self.propose_if_leading(&mut rollout, now, out);

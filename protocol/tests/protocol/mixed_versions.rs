@@ -290,6 +290,18 @@ fn a_restored_node_does_not_vote_on_an_extended_release_until_it_syncs_with_newe
     assert!(fleet.run_until(LONG, |fleet| fleet.status(victim).signing == Signing::Yes));
     fleet.advance(Span::seconds(30));
     assert!(voted(&fleet, None), "old agents do not hold its vote");
+    // A higher term invites a ballot, which could contradict a forgotten one.
+    let term = Ballot { rollout, juror: fleet.machines[others[0]].id, say: BallotValue::Term(1) };
+    let term = fleet.fixtures.sign_as_node(others[0], Statement::Ballot(term));
+    let records = fleet.machines[victim].disk.durable.clone();
+    assert_eq!(fleet.submit(victim, term.signed), InputVerdict::Accepted);
+    fleet.advance(Span::seconds(5));
+    let machine = &fleet.machines[victim];
+    let is_own =
+        |record: &Record| matches!(record, Record::Fact(fact) if fact.signatures[0].key == machine.id);
+    assert!(
+        machine.disk.durable.iter().all(|(key, record)| !is_own(record) || records.get(key) == Some(record))
+    );
     fleet.partition(&[]);
     assert!(fleet.run_until(LONG, |fleet| voted(fleet, Some(VoteState::Healthy))));
 }
