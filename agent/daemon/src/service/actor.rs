@@ -97,7 +97,7 @@ impl Actor {
             match self.next_event(&mut commands).await {
                 ActorEvent::Command(None) => break,
                 ActorEvent::Command(Some(ActorCommand::Switch { slot, reply })) => {
-                    self.switch(&slot, reply).await
+                    self.switch(&slot, reply).await;
                 }
                 ActorEvent::Command(Some(ActorCommand::KeepRunning { slot, reply })) => {
                     self.keep_running(slot, reply).await;

@@ -206,7 +206,7 @@ impl<S: Streams> Engine<S> {
     fn on_command(&mut self, command: TransferCommand) {
         match command {
             TransferCommand::Fetch { wants, holders } => {
-                self.fetches.want(wants, &holders, &mut self.context)
+                self.fetches.want(wants, &holders, &mut self.context);
             }
             TransferCommand::AddHolders { blob, holders } => {
                 self.fetches.add_holders(blob, &holders, true, &mut self.context);
@@ -234,7 +234,7 @@ impl<S: Streams> Engine<S> {
             }
             // The caller may have stopped waiting for the answer.
             TransferCommand::SetBudget { budget, answer } => {
-                drop(answer.send(self.serves.set_budget(&budget)))
+                let _ = answer.send(self.serves.set_budget(&budget));
             }
             TransferCommand::RestoreBudgets { records } => self.serves.restore_budgets(&records),
             TransferCommand::GetBudgetRecords { answer } => drop(answer.send(self.serves.budget_records())),
