@@ -1,7 +1,7 @@
 //! The `swell` command line, one file per subcommand.
 //!
 //! A subcommand takes its parsed arguments, calls the crate that does the work, and returns a `screen::CommandOutput`
-//! or a [`Failure`]. This file prints the result and sets the exit code.
+//! or a [`CliError`]. This file prints the result and sets the exit code.
 
 mod agents;
 mod bench;

@@ -8,8 +8,8 @@
 //! - A Bloom filter rules out absent strings before the search (`bloom`).
 //! - The finished list is optimised by cost (`optimise`).
 //!
-//! The old file is indexed by a suffix array (`suffixes`, [`Effort::Best`]) or a sampled hash table (`seeds`,
-//! [`Effort::Fast`]). Threads scan fixed pieces of the new file, so their number does not affect the result (`pieces`).
+//! The old file is indexed by a suffix array (`suffixes`, [`MatchEffort::Best`]) or a sampled hash table (`seeds`,
+//! [`MatchEffort::Fast`]). Threads scan fixed pieces of the new file, so their number does not affect the result (`pieces`).
 //! Files above 256 MiB are first split into windows (`window`).
 
 mod bloom;

@@ -2,7 +2,7 @@
 //!
 //! A document that needs a newer agent is withheld from older ones, with all facts about it: they would refuse it,
 //! blame the sender and keep requesting it. So syncs carry what both sides understand, gossip uses
-//! [`Outbox::broadcast_to`](super::Outbox::broadcast_to), and a second beacon is sent while such a rollout is live. An
+//! [`Outbox::broadcast_to`], and a second beacon is sent while such a rollout is live. An
 //! agent that is too old for a release reports that and keeps running what it has.
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! One simulated machine: a protocol node with a disk, slots and a service.
 //!
-//! Only [`disk::Disk`] and [`slots::Slots`] survive [`Machine::crash`]. A machine never touches another:
+//! Only [`disk::Disk`] and [`slots::SimSlots`] survive [`Machine::crash`]. A machine never touches another:
 //! [`Machine::handle`] produces effects, and the world performs them.
 
 pub mod clock;

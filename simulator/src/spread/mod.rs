@@ -1,6 +1,6 @@
 //! Simulates one blob spreading from a publisher to a fleet, using the agent's own `groundswell_protocol::transfer`.
 //!
-//! [`play`] turns a [`Plan`] into an [`Outcome`], deterministically. The event loop is in `run`.
+//! [`play`] turns a [`Plan`] into a [`SpreadOutcome`], deterministically. The event loop is in `run`.
 //!
 //! It models each machine's uplink as a fair queue, per-pair latency, a round trip to connect, the size of every
 //! message and optionally a limited link into each site. It ignores packet headers and loss, CPU, disks and machines'

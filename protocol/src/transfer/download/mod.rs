@@ -1,6 +1,6 @@
 //! State machine that downloads one blob from many peers, rarest piece first, and verifies each piece.
 //!
-//! [`Download::handle`] turns an [`Event`] into [`Action`]s, and [`Download::next_deadline`] says when to wake it. It
+//! [`Download::handle`] turns a [`DownloadEvent`] into [`Action`]s, and [`Download::next_deadline`] says when to wake it. It
 //! completes as long as every piece has a responsive holder: silent peers are retried for ever with backoff, and after
 //! a failed referral the holder is asked again with the list of peers tried.
 //!
@@ -255,7 +255,7 @@ impl Download {
         self.deadline = self.compute_deadline(now);
     }
 
-    /// When to call with [`Event::Wake`] at the latest; none when complete or without peers.
+    /// When to call with [`DownloadEvent::Wake`] at the latest; none when complete or without peers.
     pub fn next_deadline(&self) -> Option<Time> {
         self.deadline.filter(|_| !self.complete)
     }

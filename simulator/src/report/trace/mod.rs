@@ -1,7 +1,7 @@
 //! The trace of a run: the data behind its HTML report.
 //!
 //! Tracing only observes, so it never changes a run's fingerprint. Memory is independent of the run's length: at most
-//! [`timeline::BUCKETS_MAX`] time buckets, bounded lists, and a few bytes per machine. The world calls a [`Recorder`],
+//! [`timeline::BUCKETS_MAX`] time buckets, bounded lists, and a few bytes per machine. The world calls a [`TraceRecorder`],
 //! which costs one comparison per call when tracing is off.
 
 mod causes;
@@ -71,7 +71,7 @@ pub struct Trace {
     pub rollouts: Vec<RolloutHistory>,
     /// Machines that are on.
     pub on: Series,
-    /// Machines in each state, in the order of [`State::ALL`].
+    /// Machines in each state, in the order of [`DisplayState::ALL`].
     pub state_counts: [Series; DisplayState::ALL.len()],
     /// Raster rows, in rank order.
     pub rows: Vec<StateRow>,

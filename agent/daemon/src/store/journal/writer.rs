@@ -85,7 +85,7 @@ impl Writer {
     }
 
     /// Queues the writes that follow the previous batch, up to the id `last`. They are durable once
-    /// [`Outcome::Persisted`] reports this id or a later one.
+    /// [`WriteOutcome::Persisted`] reports this id or a later one.
     pub fn write(&self, last: WriteId, batch: Vec<Write>) {
         let mut state = self.shared.lock();
         let first = state.last.saturating_add(1);
