@@ -179,6 +179,8 @@ pub const TRIAL_EXTRA: Span = Span(ANNOUNCE_TIMEOUT.0 + 2 * SWITCH_TIMEOUT.0 + 2
 pub const STAGE_RETRY: Span = Span::seconds(5);
 /// Longest pause between two tries to stage.
 pub const STAGE_RETRY_MAX: Span = Span::seconds(300);
+/// Shorter for a release that the machine refused, since asking again costs nothing.
+pub const REFUSED_RETRY_MAX: Span = Span::seconds(30);
 /// A write that the driver reported as failed is tried again after this.
 pub const PERSIST_RETRY: Span = Span::seconds(2);
 /// With no beacon from f+1 electors for this long while linked, a freeze is suspected.

@@ -300,6 +300,8 @@ impl Fleet {
             note: String::new(),
             needs_agent: spec.needs_agent,
             left_out: LeftOut::default(),
+            definition: None,
+            rolls_back: false,
         };
         let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec);
         let rollout = RolloutId(fact.id);

@@ -203,6 +203,8 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         note: request.note.clone(),
         needs_agent: request.needs_agent.max(min_agent_version(new.has_private())),
         left_out,
+        definition: None,
+        rolls_back: false,
     };
     write_documents(&paths, request, manifest, census, &earlier)?;
     pending.finish()?;

@@ -118,6 +118,8 @@ pub fn released(bundle: &Bundle, component: &str, key: &KeyPair) -> (RolloutStat
         note: String::new(),
         needs_agent: bundle.newest_policy().needs_agent,
         left_out: Default::default(),
+        definition: None,
+        rolls_back: false,
     };
     let fact = Fact::sign(bundle.fleet(), Statement::Manifest(Arc::new(manifest)), &[key]);
     (RolloutStatus { rollout: RolloutId(fact.id), ..rollout(component, 1) }, fact.signed)

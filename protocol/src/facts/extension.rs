@@ -10,6 +10,9 @@
 //! | 1 | manifest | [`LEFT_OUT`]: members that take no part, their agents being too old | 0.2.0 |
 //! | 2 | policy | [`ENDED`]: how rollouts ended; voids all else that removed keys signed | 0.2.0 |
 //! | 3 | policy | [`LIMITS`]: limits on all releases | 0.2.0 |
+//! | 4 | manifest | [`DEFINITION`]: how the component runs | 0.2.0 |
+//! | 5 | manifest | [`TRAFFIC`]: the plan's shares of traffic | 0.2.0 |
+//! | 6 | manifest | [`ROLLS_BACK`]: the release brings an earlier version back | 0.2.0 |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `Statement::extensions` and `Statement::extend`. An
@@ -24,6 +27,9 @@ pub const LEAST_AGENT: u16 = 0;
 pub const LEFT_OUT: u16 = 1;
 pub const ENDED: u16 = 2;
 pub const LIMITS: u16 = 3;
+pub const DEFINITION: u16 = 4;
+pub const TRAFFIC: u16 = 5;
+pub const ROLLS_BACK: u16 = 6;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

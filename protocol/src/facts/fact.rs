@@ -15,7 +15,8 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::body::{Body, Signatures};
 use super::extension::{
-    ENDED, Extended, Extension, LEAST_AGENT, LEFT_OUT, LIMITS, min_agent_extension, min_agent_of,
+    DEFINITION, ENDED, Extended, Extension, LEAST_AGENT, LEFT_OUT, LIMITS, ROLLS_BACK, TRAFFIC,
+    min_agent_extension, min_agent_of,
 };
 use super::key::Key;
 use super::statements::{Ballot, Beacon, Propose, RolloutId, Vote};
@@ -148,20 +149,24 @@ impl Statement {
             Self::Vote(_) | Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => AgentVersion::FIRST,
         };
         extensions.extend(min_agent_extension(needs));
-        if let Self::Manifest(manifest) = self
-            && !manifest.left_out.is_empty()
-        {
-            let value = codec::encode(&manifest.left_out);
-            extensions.push(Extension { number: LEFT_OUT, needs: Some(AgentVersion::EXTENSIBLE), value });
-        }
-        if let Self::Policy(policy) = self {
-            let ended = policy.ended.as_ref().map(|ended| (ENDED, codec::encode(ended)));
-            let limits = policy.limits.as_ref().map(|limits| (LIMITS, codec::encode(limits)));
-            extensions.extend(ended.into_iter().chain(limits).map(|(number, value)| Extension {
+        let mut add = |number, value: Option<Vec<u8>>| {
+            extensions.extend(value.map(|value| Extension {
                 number,
                 needs: Some(AgentVersion::EXTENSIBLE),
                 value,
             }));
+        };
+        if let Self::Manifest(manifest) = self {
+            let plan = &manifest.plan;
+            let traffic = || codec::encode(&(plan.traffic.clone(), plan.traffic_by, plan.keep_old_s));
+            add(LEFT_OUT, (!manifest.left_out.is_empty()).then(|| codec::encode(&manifest.left_out)));
+            add(DEFINITION, manifest.definition.as_ref().map(codec::encode));
+            add(TRAFFIC, (!plan.traffic.is_empty()).then(traffic));
+            add(ROLLS_BACK, manifest.rolls_back.then(Vec::new));
+        }
+        if let Self::Policy(policy) = self {
+            add(ENDED, policy.ended.as_ref().map(codec::encode));
+            add(LIMITS, policy.limits.as_ref().map(codec::encode));
         }
         extensions
     }
@@ -181,6 +186,18 @@ impl Statement {
                 (&LEFT_OUT, Self::Manifest(manifest), Some(_)) => {
                     let left_out = codec::decode(value).map_err(|_| BadFact::Malformed)?;
                     Arc::make_mut(manifest).left_out = left_out;
+                }
+                (&DEFINITION, Self::Manifest(manifest), Some(_)) => {
+                    let text = codec::decode(value).map_err(|_| BadFact::Malformed)?;
+                    Arc::make_mut(manifest).definition = Some(text);
+                }
+                (&TRAFFIC, Self::Manifest(manifest), Some(_)) => {
+                    let plan = &mut Arc::make_mut(manifest).plan;
+                    (plan.traffic, plan.traffic_by, plan.keep_old_s) =
+                        codec::decode(value).map_err(|_| BadFact::Malformed)?;
+                }
+                (&ROLLS_BACK, Self::Manifest(manifest), Some(_)) if value.is_empty() => {
+                    Arc::make_mut(manifest).rolls_back = true;
                 }
                 (&ENDED, Self::Policy(policy), Some(_)) => {
                     let ended = codec::decode(value).map_err(|_| BadFact::Malformed)?;

@@ -19,7 +19,7 @@ pub use crate::trust::manifest::RolloutId;
 pub enum SkipReason {
     /// The component is not configured on this node.
     NoComponent,
-    /// Out of disk space, or fetching or building kept failing; the note says which.
+    /// Out of disk space, refused by the machine, or fetching or building kept failing; the note says which.
     NoSpace,
     /// What runs here is newer.
     Newer,

@@ -277,4 +277,29 @@ pub enum Event {
     StopTakenBack {
         rollout: RolloutId,
     },
+    /// Something was done to a service on this machine. The driver reports these, not the core.
+    Service {
+        component: ComponentName,
+        step: ServiceStep,
+        what: String,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceStep {
+    Switch,
+    Rollback,
+    Hook,
+    Snapshot,
+    Restore,
+    Traffic,
+    /// An operator started, stopped, restarted or scaled it.
+    Command,
+    /// A switch or one of its steps failed.
+    Failure,
+    HealRestart,
+    HealRepair,
+    HealPrevious,
+    HealStop,
 }

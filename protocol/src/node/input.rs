@@ -30,6 +30,8 @@ pub enum DriverError {
     NoSpace(String),
     /// The disk, the process or the machine failed.
     Local(String),
+    /// This machine does not allow what the release asks for, or lacks what it needs. Nothing was fetched.
+    Refused(String),
 }
 
 /// The name in 0.1.0.
@@ -39,7 +41,11 @@ pub use DriverError as Trouble;
 impl DriverError {
     pub fn words(&self) -> &str {
         match self {
-            Self::Unreachable(w) | Self::BadBytes(w) | Self::NoSpace(w) | Self::Local(w) => w,
+            Self::Unreachable(w)
+            | Self::BadBytes(w)
+            | Self::NoSpace(w)
+            | Self::Local(w)
+            | Self::Refused(w) => w,
         }
     }
 }
@@ -95,4 +101,6 @@ pub enum Input<'a> {
     Receiving(RolloutId),
     /// How many components may be on trial on this machine at once. The default is one.
     TrialsAtOnce(u16),
+    /// An `activate` or `revert` is in a long step with a time limit of its own, such as a migration.
+    Switching(ComponentName),
 }

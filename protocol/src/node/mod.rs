@@ -203,6 +203,7 @@ impl Node {
                 self.writes.failed(id, now);
                 out.report(Event::PersistFailed);
             }
+            Input::Switching(component) => self.extend_switch(&component, now, out),
             Input::Receiving(rollout) => {
                 if let Some(tracked) = self.rollouts.get_mut(rollout) {
                     tracked.timers.received_at = Some(now);

@@ -19,6 +19,7 @@ use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::{Manifest, Requirement};
+use crate::trust::names::ComponentName;
 
 impl Node {
     pub fn status(&self, now: Time) -> Status {
@@ -93,6 +94,21 @@ impl Node {
         ];
         let facts = keys.iter().flatten().filter_map(|key| self.registers.get(key));
         facts.map(|fact| fact.signed.clone()).collect()
+    }
+
+    /// The manifests of a component's tracked rollouts.
+    pub fn manifests_of<'a>(
+        &'a self,
+        component: &'a ComponentName,
+    ) -> impl Iterator<Item = (RolloutId, &'a Manifest)> {
+        self.rollouts.of_component(component).map(|rollout| (rollout.id, &*rollout.manifest))
+    }
+
+    /// The rollout whose release runs here, or is being switched to.
+    pub fn current_rollout(&self, component: &ComponentName) -> Option<RolloutId> {
+        let installed = &self.components.get(component)?.installed;
+        let trial = installed.trial.as_ref().filter(|_| installed.trial_boots > 0);
+        trial.or(installed.active.as_ref()).map(|slot| slot.rollout)
     }
 
     pub fn release_limits(&self) -> Option<&ReleaseLimits> {

@@ -153,6 +153,14 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "LeftOut::is_empty")]
     pub left_out: LeftOut,
+    /// The text of `component.toml`, so that a machine can refuse it before it fetches. The core does not read it.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<String>,
+    /// The release brings an earlier version back: machines run the hooks for going back, and may restore its state.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolls_back: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

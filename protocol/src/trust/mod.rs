@@ -14,3 +14,4 @@ pub mod plan;
 pub mod policy;
 pub mod probe;
 pub mod store;
+pub mod traffic;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::probe::{Probe, ProbeFault, check_probes};
+use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares, read_shares};
 use crate::bounds::LADDER_MAX;
 use crate::time::Span;
 
@@ -43,6 +44,17 @@ pub struct Plan {
     pub order: u8,
     /// The vote-counting algorithm; must be 1.
     pub judge: u8,
+    /// The new version's percentage of new connections on a machine, in equal steps over its trial. Empty: all at once.
+    #[wincode(skip)]
+    #[serde(deserialize_with = "read_shares", skip_serializing_if = "Vec::is_empty")]
+    pub traffic: Vec<u8>,
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "TrafficBy::is_random")]
+    pub traffic_by: TrafficBy,
+    /// See [`Plan::keep_old_time`].
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_old_s: Option<u32>,
 }
 
 impl Default for Plan {
@@ -68,6 +80,9 @@ impl Default for Plan {
             probes: Vec::new(),
             order: 1,
             judge: 1,
+            traffic: Vec::new(),
+            traffic_by: TrafficBy::Random,
+            keep_old_s: None,
         }
     }
 }
@@ -90,6 +105,10 @@ pub enum BadPlan {
     Probes(#[from] ProbeFault),
     #[error("order and judge must be 1: this version knows no other rule")]
     Rule,
+    #[error("traffic must be 1 to 16 rising percentages that end with 100, like [5, 25, 100]")]
+    Traffic,
+    #[error("traffic_by and keep_old_s need traffic, and keep_old_s must be below 30 days")]
+    TrafficOptions,
 }
 
 const DAYS_30: u32 = 30 * 24 * 3600;
@@ -130,7 +149,21 @@ impl Plan {
         if self.order != 1 || self.judge != 1 {
             return Err(BadPlan::Rule);
         }
-        Ok(())
+        self.check_traffic()
+    }
+
+    fn check_traffic(&self) -> Result<(), BadPlan> {
+        let has_options = self.keep_old_s.is_some() || !self.traffic_by.is_random();
+        if self.traffic.is_empty() && has_options || self.keep_old_s > Some(DAYS_30) {
+            return Err(BadPlan::TrafficOptions);
+        }
+        (self.traffic.is_empty() || are_valid_shares(&self.traffic)).then_some(()).ok_or(BadPlan::Traffic)
+    }
+
+    /// How long after the trial the old version keeps running without traffic.
+    pub fn keep_old_time(&self) -> Span {
+        let default = if self.traffic == BLUE_GREEN { BLUE_GREEN_KEEP_OLD_S } else { 0 };
+        Span::seconds(u64::from(self.keep_old_s.unwrap_or(default)))
     }
 
     /// Cumulative wave sizes: strictly increasing, and ending with `members`.

@@ -163,6 +163,7 @@ fn describe_event(event: &Event) -> Option<String> {
         Event::Proposed { rollout, open, .. } => format!("{}: proposes to open {open}", rollout.0.short()),
         Event::StopBallot { rollout, reason } => format!("{}: says stop: {reason:?}", rollout.0.short()),
         Event::Stopped { rollout, why } => format!("{}: stopped: {why}", rollout.0.short()),
+        Event::Service { component, what, .. } => format!("{component}: {what}"),
         Event::StopTakenBack { rollout } => format!("{}: its stop no longer counts", rollout.0.short()),
         Event::Done { rollout } => format!("{}: done", rollout.0.short()),
         Event::Commanded { rollout, instruction, note } => {

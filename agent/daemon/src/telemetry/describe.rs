@@ -178,6 +178,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Switched { .. }
         | Event::Health { .. }
         | Event::PersistFailed
+        | Event::Service { .. }
         | Event::FreezeSuspected { .. }
         | Event::Synced { .. } => None,
         Event::NeedsAgent { name, .. } => match name {
@@ -222,6 +223,7 @@ pub fn describe_event(event: &Event) -> String {
             format!("This juror votes to stop: {}.", describe_stop_reason(*reason))
         }
         Event::Stopped { why, .. } => format!("Stopped: {why}."),
+        Event::Service { component, what, .. } => format!("{component}: {what}."),
         Event::StopTakenBack { .. } => {
             "Its stop no longer applies: the fleet's policy removed the keys that had caused it.".to_owned()
         }

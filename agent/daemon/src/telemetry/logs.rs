@@ -6,6 +6,7 @@
 use std::io::IsTerminal;
 
 use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Event, SignedBy};
 use serde::Deserialize;
@@ -152,10 +153,19 @@ fn level_of(event: &Event) -> Level {
         | Event::FreezeSuspected { .. }
         | Event::Trouble { .. }
         | Event::Stopped { .. }
+        | Event::Service {
+            step:
+                ServiceStep::Failure
+                | ServiceStep::HealRestart
+                | ServiceStep::HealRepair
+                | ServiceStep::HealPrevious
+                | ServiceStep::HealStop,
+            ..
+        }
         | Event::StopTakenBack { .. }
         | Event::NeedsAgent { .. }
         | Event::Stage { to: Stage::Stuck, .. } => Level::WARN,
-        Event::Vote { state: VoteState::Failed(_), .. } => Level::INFO,
+        Event::Vote { state: VoteState::Failed(_), .. } | Event::Service { .. } => Level::INFO,
         // Each node of a large fleet votes several times on each release.
         Event::Vote { .. } => Level::DEBUG,
         // A peer can cause as many of these as it likes; the metrics count them.

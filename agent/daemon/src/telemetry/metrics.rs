@@ -308,6 +308,7 @@ impl EventMetrics {
             Event::Recovered { .. }
             | Event::Holding { .. }
             | Event::Stage { .. }
+            | Event::Service { .. }
             | Event::StopTakenBack { .. } => {}
         }
     }

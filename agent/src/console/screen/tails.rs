@@ -175,6 +175,7 @@ fn summarise_event(event: &Event, model: &Model) -> String {
         Event::Proposed { open, .. } => format!("{name}: this node proposes {open}"),
         Event::Done { .. } => format!("{name} is complete"),
         Event::Stopped { why, .. } => format!("{name} stopped: {why}"),
+        Event::Service { component, what, .. } => format!("{component}: {what}"),
         Event::StopTakenBack { .. } => format!("{name}: its stop no longer counts"),
         Event::StopBallot { .. } => format!("{name}: this node votes to stop"),
         Event::Commanded { instruction, note, .. } => {

@@ -105,6 +105,8 @@ mod tests {
             note: String::new(),
             needs_agent: AgentVersion::FIRST,
             left_out: LeftOut::default(),
+            definition: None,
+            rolls_back: false,
         }
     }
 

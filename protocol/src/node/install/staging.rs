@@ -2,7 +2,7 @@
 
 use super::recipes::recipes;
 use super::{Installer, Node, Participation};
-use crate::bounds::{HOLDERS_MAX, NO_HOLDER_TIMEOUT, STAGE_RETRY, STAGE_RETRY_MAX};
+use crate::bounds::{HOLDERS_MAX, NO_HOLDER_TIMEOUT, REFUSED_RETRY_MAX, STAGE_RETRY, STAGE_RETRY_MAX};
 use crate::digest::Digest;
 use crate::facts::{SkipReason, Statement, VoteState};
 use crate::identity::NodeId;
@@ -119,8 +119,8 @@ impl<O: Outbox> Installer<'_, O> {
         self.enter(Stage::Staged, None, "");
     }
 
-    /// Tries the next recipe after a backoff. A node that is out of space, or has kept failing for the plan's
-    /// `stage_s`, votes to skip, so that others are opened instead.
+    /// Tries the next recipe after a backoff. A node that refuses the release, is out of space, or has kept failing for the
+    /// plan's `stage_s`, votes to skip, so that others are opened instead.
     fn retry_staging_later(&mut self, error: &DriverError) {
         let (now, message) = (self.now, error.words());
         self.out.report(Event::Trouble { rollout: self.rollout().id, what: message.to_owned() });
@@ -128,18 +128,20 @@ impl<O: Outbox> Installer<'_, O> {
         let state = self.state_mut();
         message.clone_into(&mut state.note);
         state.last_error = Some(message.into());
-        let retry_at = now + STAGE_RETRY.times(1 << state.retries.min(8)).min(STAGE_RETRY_MAX);
+        let pause_max =
+            if matches!(error, DriverError::Refused(_)) { REFUSED_RETRY_MAX } else { STAGE_RETRY_MAX };
+        let retry_at = now + STAGE_RETRY.times(1 << state.retries.min(8)).min(pause_max);
         state.retries = state.retries.saturating_add(1);
         let timed_out = now >= *state.failing_since.get_or_insert(now) + timeout;
-        let no_space = matches!(error, DriverError::NoSpace(_));
-        if !no_space {
+        let is_blocked = matches!(error, DriverError::NoSpace(_) | DriverError::Refused(_));
+        if !is_blocked {
             mark!(DeltaFallsBack);
             state.recipe_index = state.recipe_index.wrapping_add(1);
         }
-        if no_space || timed_out {
+        if is_blocked || timed_out {
             self.ensure_vote(VoteState::Skip(SkipReason::NoSpace));
         }
-        self.enter(if no_space { Stage::Skipped } else { Stage::Known }, Some(retry_at), message);
+        self.enter(if is_blocked { Stage::Skipped } else { Stage::Known }, Some(retry_at), message);
     }
 }
 

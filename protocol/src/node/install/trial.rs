@@ -193,6 +193,12 @@ impl Node {
         }
     }
 
+    pub(in crate::node) fn extend_switch(&mut self, name: &ComponentName, now: Time, out: &mut impl Outbox) {
+        if let Some(position) = self.rollouts.switching(name) {
+            self.installer(position, now, out).state_mut().deadline = Some(now + SWITCH_TIMEOUT);
+        }
+    }
+
     fn record_running(
         &mut self,
         name: &ComponentName,

@@ -154,6 +154,8 @@ impl Fixtures {
             note: String::new(),
             needs_agent: AgentVersion::FIRST,
             left_out: LeftOut::default(),
+            definition: None,
+            rolls_back: false,
         }
     }
 

@@ -98,6 +98,7 @@ impl Names {
                 format!("{}: decides to say stop, {}", self.version(*rollout), describe_stop(*reason))
             }
             Event::Stopped { rollout, why } => format!("{}: knows it stopped: {why}", self.version(*rollout)),
+            Event::Service { component, what, .. } => format!("{component}: {what}"),
             Event::StopTakenBack { rollout } => {
                 format!("{}: takes its stop back", self.version(*rollout))
             }

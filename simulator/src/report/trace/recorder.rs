@@ -322,6 +322,7 @@ impl Recording {
             Input::Probed { .. } => "its probes report".to_owned(),
             Input::Submitted(_) => "a signed document is submitted".to_owned(),
             Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
+            Input::Switching(component) => format!("{component} is still switching"),
             Input::Receiving(_) => "release data arrives".to_owned(),
             Input::PeerRuns { peer, version } => {
                 format!("{} says that it runs {version}", self.trace.names.machine(*peer))
