@@ -21,6 +21,7 @@
 // It panics where standard error is closed or full, and a service would end with that.
 #![warn(clippy::print_stderr)]
 
+pub mod component;
 pub mod config;
 pub mod control;
 pub mod courtesy;

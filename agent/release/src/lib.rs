@@ -11,6 +11,7 @@
 pub mod build;
 pub mod bundle;
 pub mod census;
+pub mod definition;
 pub(crate) mod delta;
 pub mod directory;
 pub mod disk;

@@ -17,6 +17,7 @@ use nix::unistd::{Group, User, getgrouplist};
 use rustix::fs::{FileType, fchown, fstat, getxattr};
 use rustix::process::{Gid, Uid, getegid, geteuid};
 use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+use serde::{Deserialize, Serialize};
 
 use super::error::ServiceError;
 
@@ -39,7 +40,7 @@ pub struct RunAs {
 }
 
 /// A user of this machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     name: String,
     home: PathBuf,
@@ -48,7 +49,7 @@ pub struct Account {
 }
 
 /// The process credentials of an account.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Rights {
     user: u32,
     group: u32,

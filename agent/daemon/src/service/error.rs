@@ -17,6 +17,9 @@ pub enum ServiceError {
     /// The configured user or group cannot be used.
     #[error("{what}")]
     Account { what: String },
+    /// systemd, a container engine or the kernel refused something.
+    #[error("{what}")]
+    Machine { what: String },
     /// Another agent supervises this component.
     #[error("another agent holds {}: stop it first, or give this one its own state directory", path.display())]
     Supervised {
@@ -71,6 +74,7 @@ impl ServiceError {
         match self {
             Self::StateDirectory { .. }
             | Self::Account { .. }
+            | Self::Machine { .. }
             | Self::Supervised { .. }
             | Self::AddressInUse { .. }
             | Self::Bind { .. }

@@ -37,6 +37,7 @@ mod process;
 mod readiness;
 mod record;
 mod retiring;
+pub mod runner;
 mod serving;
 mod settings;
 mod shim;

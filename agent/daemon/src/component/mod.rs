@@ -1,0 +1,4 @@
+//! One component on this machine.
+
+pub mod api;
+pub mod record;
