@@ -12,6 +12,7 @@
 //! | [`courtesy`] | limits uploads to the bandwidth that other programs leave |
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`service`], [`health`] | a component's process and its probes |
+//! | [`snapshots`] | copies of a component's state folders |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
 //! | [`telemetry`] | logs and metrics, derived from the core's events |
@@ -31,6 +32,7 @@ pub mod history;
 pub mod link;
 pub mod service;
 pub mod slots;
+pub mod snapshots;
 pub mod store;
 pub mod telemetry;
 pub mod transfer;

@@ -1,0 +1,78 @@
+//! An entry's owner, mode, mtime and extended attributes, which include ACLs. Links are never followed.
+
+use std::fs::{self, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::path::Path;
+
+use rustix::fs::{
+    AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr,
+    utimensat,
+};
+use rustix::io::Errno;
+use wincode::{SchemaRead, SchemaWrite};
+
+/// The kernel's limit for a value, and for the list of names.
+const XATTR_MAX: usize = 64 * 1024;
+
+#[derive(SchemaRead, SchemaWrite)]
+pub(super) struct Attributes {
+    user: u32,
+    group: u32,
+    mode: u32,
+    mtime: [i64; 2],
+    extended: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Attributes {
+    pub(super) fn read(path: &Path, found: &Metadata) -> io::Result<Self> {
+        let mut extended = Vec::new();
+        for name in extended_names(path)? {
+            let mut value = vec![0; XATTR_MAX];
+            match lgetxattr(path, &name[..], &mut value[..]) {
+                Err(Errno::NODATA | Errno::NOENT) => {}
+                length => extended.push((name, value[..length?].to_vec())),
+            }
+        }
+        let mtime = [found.mtime(), found.mtime_nsec()];
+        Ok(Self { user: found.uid(), group: found.gid(), mode: found.mode(), mtime, extended })
+    }
+
+    /// Nobody else may be able to replace what is at `path`.
+    pub(super) fn apply(&self, path: &Path) -> io::Result<()> {
+        // First, because it clears set-id bits and file capabilities.
+        lchown(path, Some(self.user), Some(self.group))?;
+        for (name, value) in &self.extended {
+            match lsetxattr(path, &name[..], value, XattrFlags::empty()) {
+                // A security module may insist on its own label.
+                Err(Errno::PERM | Errno::ACCESS | Errno::NOTSUP) if name.starts_with(b"security.") => {}
+                outcome => outcome?,
+            }
+        }
+        if FileType::from_raw_mode(self.mode) != FileType::Symlink {
+            fs::set_permissions(path, Permissions::from_mode(self.mode))?;
+        }
+        let time = Timespec { tv_sec: self.mtime[0], tv_nsec: self.mtime[1] };
+        let times = Timestamps { last_access: time, last_modification: time };
+        Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}
+
+/// Removes ACLs and users' extended attributes.
+pub(super) fn clear_extended(path: &Path) -> io::Result<()> {
+    for name in extended_names(path)? {
+        if name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_") {
+            lremovexattr(path, &name[..])?;
+        }
+    }
+    Ok(())
+}
+
+fn extended_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    if let Ok(0) | Err(Errno::NOTSUP | Errno::NOENT) = llistxattr(path, &mut [0_u8; 0][..]) {
+        return Ok(Vec::new());
+    }
+    let mut list = vec![0_u8; XATTR_MAX];
+    let length = llistxattr(path, &mut list[..])?;
+    Ok(list[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
+}

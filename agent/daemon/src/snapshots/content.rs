@@ -1,0 +1,194 @@
+//! The contents of a snapshot's files: chunks that snapshots share, and reflinks.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use groundswell_protocol::digest::Digest;
+use groundswell_release::disk::sync_directory;
+use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
+use rustix::io::Errno;
+
+use super::error::{At, SnapshotError, optional};
+use super::flush::Flush;
+use super::index::Part;
+use super::{Snapshots, write_durably};
+
+/// Reflinks are hashed in blocks of this size, without those of zeros, so that holes need not be read.
+const BLOCK: usize = 64 * 1024;
+static ZEROS: [u8; BLOCK] = [0; BLOCK];
+
+pub(super) struct Content {
+    id: u64,
+    folder: PathBuf,
+    chunks: PathBuf,
+}
+
+impl Content {
+    pub(super) fn of(snapshots: &Snapshots, id: u64) -> Self {
+        Self { id, folder: snapshots.folder(id), chunks: snapshots.chunks() }
+    }
+
+    fn path(&self, part: &Part) -> PathBuf {
+        match part {
+            Part::Chunk { digest, .. } => self.chunks.join(digest.to_string()),
+            Part::Reflink { number, .. } => self.folder.join(number.to_string()),
+        }
+    }
+
+    fn digest_path(&self, reflink: &Part) -> PathBuf {
+        self.path(reflink).with_extension("sum")
+    }
+
+    pub(super) fn has(&self, part: &Part) -> bool {
+        let (Part::Chunk { length, .. } | Part::Reflink { length, .. }) = part;
+        self.path(part).metadata().is_ok_and(|found| found.len() == *length)
+    }
+
+    pub(super) fn lacks_digest(&self, part: &Part) -> bool {
+        matches!(part, Part::Reflink { .. }) && !self.digest_path(part).exists()
+    }
+
+    pub(super) fn add_chunk(
+        &self,
+        part: &Part,
+        bytes: &[u8],
+        flush: &mut Flush,
+    ) -> Result<(), SnapshotError> {
+        let file = File::create(self.path(part)).at(&self.chunks)?;
+        file.write_all_at(bytes, 0).at(&self.chunks)?;
+        flush.add(file);
+        Ok(())
+    }
+
+    /// `None` if the file system cannot do it.
+    pub(super) fn add_reflink(
+        &self,
+        source: &File,
+        number: u64,
+        flush: &mut Flush,
+    ) -> io::Result<Option<Part>> {
+        let path = self.path(&Part::Reflink { number, length: 0 });
+        let file = File::create_new(&path)?;
+        if ioctl_ficlone(&file, source).is_err() {
+            return fs::remove_file(path).map(|()| None);
+        }
+        let length = file.metadata()?.len();
+        flush.add(file);
+        Ok(Some(Part::Reflink { number, length }))
+    }
+
+    /// Shares a part of an earlier snapshot, if it is still there.
+    pub(super) fn adopt(&self, earlier: &Self, part: Part, number: u64) -> Option<Part> {
+        earlier.has(&part).then_some(())?;
+        let Part::Reflink { length, .. } = part else { return Some(part) };
+        let own = Part::Reflink { number, length };
+        fs::hard_link(earlier.path(&part), self.path(&own)).ok()?;
+        // Without it, the file is hashed again.
+        let _ = fs::hard_link(earlier.digest_path(&part), self.digest_path(&own));
+        Some(own)
+    }
+
+    pub(super) fn check(&self, part: &Part) -> Result<(), SnapshotError> {
+        match part {
+            Part::Chunk { digest, .. } => self.read_chunk(part, digest).map(drop),
+            Part::Reflink { .. } => self.open_reflink(part).map(drop),
+        }
+    }
+
+    /// Verifies a part and writes it into `target`, which errors call `shown`.
+    pub(super) fn unpack(&self, part: &Part, target: &File, shown: &Path) -> Result<(), SnapshotError> {
+        match part {
+            Part::Chunk { offset, digest, .. } => {
+                target.write_all_at(&self.read_chunk(part, digest)?, *offset)
+            }
+            Part::Reflink { length, .. } => {
+                let source = self.open_reflink(part)?;
+                target.set_len(*length).at(shown)?;
+                ioctl_ficlone(target, &source)
+                    .or_else(|_| for_each_block(&source, |offset, block| target.write_all_at(block, offset)))
+            }
+        }
+        .at(shown)
+    }
+
+    fn open(&self, part: &Part) -> Result<File, SnapshotError> {
+        let path = self.path(part);
+        let file = optional(File::open(&path)).at(&path)?;
+        file.filter(|_| self.has(part)).ok_or(SnapshotError::Damaged { id: self.id, path })
+    }
+
+    fn read_chunk(&self, part: &Part, digest: &Digest) -> Result<Vec<u8>, SnapshotError> {
+        let mut bytes = Vec::new();
+        self.open(part)?.read_to_end(&mut bytes).at(&self.chunks)?;
+        if Digest::of(&bytes) == *digest { Ok(bytes) } else { Err(self.set_aside(part)) }
+    }
+
+    /// The first reader records the digest.
+    fn open_reflink(&self, part: &Part) -> Result<File, SnapshotError> {
+        let (file, path) = (self.open(part)?, self.digest_path(part));
+        let mut hasher = blake3::Hasher::new();
+        let hashed = for_each_block(&file, |offset, block| {
+            hasher.update(&offset.to_le_bytes()).update(block);
+            Ok(())
+        });
+        hashed.at(&self.path(part))?;
+        match optional(fs::read(&path)).at(&path)? {
+            Some(stored) if hasher.finalize() != stored[..] => return Err(self.set_aside(part)),
+            Some(_) => {}
+            // On a full disk, the next reader does it.
+            None => drop(write_durably(&path, hasher.finalize().as_bytes())),
+        }
+        Ok(file)
+    }
+
+    /// Keeps later snapshots from sharing a damaged part.
+    fn set_aside(&self, part: &Part) -> SnapshotError {
+        let path = self.path(part);
+        let _ = fs::rename(&path, path.with_extension("damaged"));
+        SnapshotError::Damaged { id: self.id, path }
+    }
+}
+
+pub(super) fn retain_chunks(chunks: &Path, used: &HashSet<Digest>) -> io::Result<()> {
+    for entry in fs::read_dir(chunks)? {
+        let path = entry?.path();
+        let digest = path.file_stem().and_then(|stem| stem.to_str()?.parse::<Digest>().ok());
+        if digest.is_some_and(|digest| !used.contains(&digest)) {
+            optional(fs::remove_file(path))?;
+        }
+    }
+    sync_directory(chunks)
+}
+
+/// The first range within `rest` that is not a hole.
+pub(super) fn next_data(file: &File, rest: Range<u64>) -> io::Result<Option<Range<u64>>> {
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    let up_to_hole = |start| Ok(start..seek(file, SeekFrom::Hole(start))?.max(start + 1).min(rest.end));
+    match seek(file, SeekFrom::Data(rest.start)).and_then(up_to_hole) {
+        Err(Errno::NXIO) => Ok(None),
+        Err(Errno::INVAL | Errno::NOTSUP) => Ok(Some(rest)),
+        data => Ok(Some(data?).filter(|data| !data.is_empty())),
+    }
+}
+
+fn for_each_block(file: &File, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<()> {
+    let (length, mut offset, mut buffer) = (file.metadata()?.len(), 0, vec![0; BLOCK]);
+    while let Some(data) = next_data(file, offset..length)? {
+        offset = data.start - data.start % BLOCK as u64;
+        while offset < data.end {
+            let block = &mut buffer[..usize::try_from(length - offset).unwrap_or(BLOCK).min(BLOCK)];
+            file.read_exact_at(block, offset)?;
+            if *block != ZEROS[..block.len()] {
+                visit(offset, block)?;
+            }
+            offset += BLOCK as u64;
+        }
+    }
+    Ok(())
+}

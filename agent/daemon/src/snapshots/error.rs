@@ -1,0 +1,43 @@
+//! Why a snapshot could not be made, read or restored.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// Paths are quoted, because a service chooses the names of its files.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    #[error("there is no snapshot {id}; `swell snapshot list` shows those that exist")]
+    NotFound { id: u64 },
+    #[error(
+        "snapshot {id} is damaged: {path:?} is missing or altered; check the disk and use another snapshot"
+    )]
+    Damaged { id: u64, path: PathBuf },
+    #[error("the disk is full at {path:?}; free some space, for example with `swell snapshot remove`")]
+    Full { path: PathBuf },
+    #[error("cannot use {path:?}: {error}")]
+    Io { path: PathBuf, error: io::Error },
+}
+
+/// Adds the path to an error.
+pub(super) trait At<T> {
+    fn at(self, path: &Path) -> Result<T, SnapshotError>;
+}
+
+impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
+    fn at(self, path: &Path) -> Result<T, SnapshotError> {
+        self.map_err(Into::into).map_err(|error| match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                SnapshotError::Full { path: path.to_owned() }
+            }
+            _ => SnapshotError::Io { path: path.to_owned(), error },
+        })
+    }
+}
+
+/// `None` if the file does not exist.
+pub(super) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,177 @@
+//! Folders held by descriptor, so that the service that owns them cannot redirect the agent with a link.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags, openat, readlinkat};
+use rustix::process::geteuid;
+
+use super::error::optional;
+use super::index::{to_bytes, to_path};
+
+/// Where a restore is unpacked. It is inside the state folder, which may be a mount point.
+pub(super) const STAGE: &str = ".groundswell-restore";
+const LINKS_MAX: u32 = 16;
+const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+
+/// An entry as it was when it was opened, whatever happens to its name.
+pub(super) struct Handle(File);
+
+impl Handle {
+    /// Opens a state folder, following only an administrator's links. `None` if it is missing and not to be created.
+    pub(super) fn resolve(path: &Path, create: bool) -> io::Result<Option<Self>> {
+        Self(rustix::fs::open("/", HANDLE, Mode::empty())?.into()).walk(path, create, LINKS_MAX)
+    }
+
+    fn walk(mut self, path: &Path, create: bool, links: u32) -> io::Result<Option<Self>> {
+        for name in path {
+            let next = match optional(self.child(name))? {
+                Some(next) => next,
+                None if create => self.create_for_owner(name)?,
+                None => return Ok(None),
+            };
+            self = match next.metadata()? {
+                found if found.is_dir() => next,
+                found if found.is_symlink() => self.follow(&next, links)?,
+                _ => {
+                    return Err(io::Error::other(format!("{name:?} is not a folder; [state] names folders")));
+                }
+            };
+        }
+        Ok(Some(self))
+    }
+
+    fn follow(self, link: &Self, links: u32) -> io::Result<Self> {
+        let is_trusted = |user| user == 0 || user == geteuid().as_raw();
+        let (found, target) = (link.metadata()?, link.target()?);
+        // A folder's owner can move root's link in it, which changes the meaning of a relative one.
+        let is_fixed = is_trusted(self.metadata()?.uid()) || target.is_absolute() && found.nlink() == 1;
+        if !is_trusted(found.uid()) || !is_fixed {
+            return Err(io::Error::other(format!(
+                "{:?} is a symbolic link that the service may have put there; if it is yours, make it again as root, \
+                 with an absolute target",
+                link.real_path()?
+            )));
+        }
+        let links = links.checked_sub(1).ok_or(rustix::io::Errno::LOOP)?;
+        // Not an empty folder: restoring that would delete the data once the disk is back.
+        let dangling =
+            || io::Error::other(format!("it links to {target:?}, which is missing; is its disk mounted?"));
+        self.walk(&target, false, links)?.ok_or_else(dangling)
+    }
+
+    fn create_for_owner(&self, name: &OsStr) -> io::Result<Self> {
+        fs::create_dir(self.at(name))?;
+        let (child, above) = (self.child(name)?, self.metadata()?);
+        if geteuid().is_root() && child.metadata()?.is_dir() && names(&child.path())?.is_empty() {
+            lchown(child.at("."), Some(above.uid()), Some(above.gid()))?;
+        }
+        self.open()?.sync_all()?;
+        Ok(child)
+    }
+
+    pub(super) fn child(&self, name: &OsStr) -> io::Result<Self> {
+        Ok(Self(openat(&self.0, name, HANDLE, Mode::empty())?.into()))
+    }
+
+    pub(super) fn metadata(&self) -> io::Result<fs::Metadata> {
+        self.0.metadata()
+    }
+
+    pub(super) fn target(&self) -> io::Result<PathBuf> {
+        Ok(to_path(readlinkat(&self.0, "", Vec::new())?.as_bytes()).to_owned())
+    }
+
+    pub(super) fn open(&self) -> io::Result<File> {
+        File::open(self.path())
+    }
+
+    /// Leads to this very entry while the handle lives.
+    pub(super) fn path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
+    }
+
+    pub(super) fn at(&self, below: impl AsRef<Path>) -> PathBuf {
+        self.path().join(below)
+    }
+
+    pub(super) fn real_path(&self) -> io::Result<PathBuf> {
+        fs::read_link(self.path())
+    }
+
+    /// The entries of a state folder that are the service's.
+    pub(super) fn state_names(&self) -> io::Result<Vec<OsString>> {
+        Ok(names(&self.path())?.into_iter().filter(|name| name != STAGE && name != "lost+found").collect())
+    }
+
+    /// Refuses a state folder whose contents a restore could not replace.
+    pub(super) fn check_replaceable(&self, store: &Path) -> io::Result<()> {
+        let (real, store) = (self.real_path()?, store.canonicalize()?);
+        if store.starts_with(&real) || real.starts_with(&store) {
+            return Err(io::Error::other("it holds the snapshots themselves; name other folders in [state]"));
+        }
+        match mount_below(&fs::read("/proc/self/mountinfo")?, &real) {
+            Some(mount) => Err(io::Error::other(format!(
+                "{mount:?} in it is a mount point; name that and the folders beside it in [state] instead"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+pub(super) fn mount_below<'a>(mountinfo: &'a [u8], folder: &Path) -> Option<&'a Path> {
+    let escape = |byte| match byte {
+        b' ' | b'\t' | b'\n' | b'\\' => format!("\\{byte:03o}").into_bytes(),
+        _ => vec![byte],
+    };
+    let prefix: Vec<u8> = to_bytes(folder).into_iter().flat_map(escape).chain(*b"/").collect();
+    let lines = mountinfo.split(|byte| *byte == b'\n');
+    let mut mounts = lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
+    mounts.find(|mount| mount.starts_with(&prefix)).map(to_path)
+}
+
+/// Sorted, and each once even if the folder is changing.
+pub(super) fn names(folder: &Path) -> io::Result<Vec<OsString>> {
+    let mut names =
+        fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
+}
+
+/// Read-only folders are in the way of an agent that is not root. Its services run as its own user.
+fn is_denied_to_owner(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::PermissionDenied && !geteuid().is_root()
+}
+
+/// Removes whatever is at `path`.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    let Some(found) = optional(path.symlink_metadata())? else { return Ok(()) };
+    if !found.is_dir() {
+        return fs::remove_file(path);
+    }
+    match fs::remove_dir_all(path) {
+        Err(error) if is_denied_to_owner(&error) => {
+            fs::set_permissions(path, Permissions::from_mode(0o700))?;
+            names(path)?.iter().try_for_each(|name| remove(&path.join(name)))?;
+            fs::remove_dir(path)
+        }
+        outcome => outcome,
+    }
+}
+
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if is_denied_to_owner(&error) && from.symlink_metadata()?.is_dir() => {
+            let before = from.metadata()?.permissions();
+            fs::set_permissions(from, Permissions::from_mode(0o700))?;
+            let outcome = fs::rename(from, to);
+            fs::set_permissions(if outcome.is_ok() { to } else { from }, before).and(outcome)
+        }
+        outcome => outcome,
+    }
+}

@@ -1,0 +1,183 @@
+//! Unpacks a snapshot into a private stage in each state folder, then swaps the entries by renaming.
+//!
+//! Nothing depends on what an earlier attempt left, so a restore can always begin again.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::process::geteuid;
+
+use super::Snapshots;
+use super::attributes::{Attributes, clear_extended};
+use super::content::Content;
+use super::error::{At, SnapshotError};
+use super::flush::Flush;
+use super::folder::{self, Handle, STAGE};
+use super::index::{self, Kind, Record, to_path};
+
+const NEW: &str = "new";
+const OLD: &str = "old";
+
+pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotError> {
+    let (mut stages, mut moves) = (Vec::new(), Vec::new());
+    let swapped = unpack(snapshots, id, &mut stages)
+        .and_then(|()| stages.iter().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
+    if swapped.is_ok() {
+        return stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown));
+    }
+    // A stage that still holds some of the present state must stay.
+    if moves.iter().rev().all(|(from, to)| folder::rename(to, from).is_ok()) {
+        stages.iter().for_each(|stage| drop(stage.remove()));
+    }
+    swapped
+}
+
+fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(), SnapshotError> {
+    let content = Content::of(snapshots, id);
+    for record in index::read(snapshots, id)? {
+        match (record?, stages.last_mut()) {
+            (Record::Root { path, attributes }, _) => {
+                let path = snapshots.data.join(to_path(&path));
+                if let Some(folder) = Handle::resolve(&path, attributes.is_some()).at(&path)? {
+                    folder
+                        .check_replaceable(&snapshots.root)
+                        .and_then(|()| check_apart(&folder, stages))
+                        .at(&path)?;
+                    stages.push(Stage::begin(folder, &path, attributes).at(&path)?);
+                }
+            }
+            (Record::Entry { path, attributes, kind }, Some(stage)) => {
+                stage.add(to_path(&path), attributes, &kind)?;
+            }
+            (Record::Part(part), Some(Stage { file: Some(file), shown, .. })) => {
+                content.unpack(&part, file, shown)?;
+            }
+            _ => return Err(SnapshotError::Damaged { id, path: snapshots.folder(id) }),
+        }
+    }
+    stages.iter_mut().try_for_each(Stage::seal)
+}
+
+/// Links may have changed since the snapshot.
+fn check_apart(folder: &Handle, stages: &[Stage]) -> io::Result<()> {
+    for stage in stages {
+        let (one, other) = (folder.real_path()?, stage.folder.real_path()?);
+        if one.starts_with(&other) || other.starts_with(&one) {
+            return Err(io::Error::other(format!(
+                "it now overlaps with {:?}; separate them again",
+                stage.shown
+            )));
+        }
+    }
+    Ok(())
+}
+
+struct Stage {
+    shown: PathBuf,
+    folder: Handle,
+    attributes: Option<Attributes>,
+    /// Only the agent can enter it, so paths below it are safe.
+    private: Handle,
+    /// The latest entry and the folders above it. They get their attributes when they are complete.
+    unfinished: Vec<(PathBuf, Attributes)>,
+    /// The latest entry, if it is a file.
+    file: Option<File>,
+    flush: Flush,
+}
+
+impl Stage {
+    fn begin(folder: Handle, shown: &Path, attributes: Option<Attributes>) -> io::Result<Self> {
+        folder::remove(&folder.at(STAGE))?;
+        let private = create_private(&folder).inspect_err(|_| drop(folder::remove(&folder.at(STAGE))))?;
+        let (shown, flush) = (shown.to_owned(), Flush::default());
+        Ok(Self { shown, folder, attributes, private, unfinished: Vec::new(), file: None, flush })
+    }
+
+    fn staged(&self, path: &Path) -> PathBuf {
+        self.private.at(NEW).join(path)
+    }
+
+    fn add(&mut self, path: &Path, attributes: Attributes, kind: &Kind) -> Result<(), SnapshotError> {
+        self.complete_all_but_above(path)?;
+        self.create(&self.staged(path), kind).at(&self.shown.join(path))?;
+        if !matches!(kind, Kind::HardLink { .. }) {
+            self.unfinished.push((path.to_owned(), attributes));
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, path: &Path, kind: &Kind) -> io::Result<()> {
+        match kind {
+            Kind::Folder => {
+                fs::create_dir(path).and_then(|()| File::open(path)).map(|new| self.flush.add(new))
+            }
+            Kind::File { length, .. } => self.file.insert(File::create_new(path)?).set_len(*length),
+            Kind::Symlink { target } => symlink(to_path(target), path),
+            Kind::HardLink { first } => fs::hard_link(self.staged(to_path(first)), path),
+            Kind::Pipe => Ok(mknodat(CWD, path, FileType::Fifo, Mode::RUSR, 0)?),
+        }
+    }
+
+    fn complete_all_but_above(&mut self, next: &Path) -> Result<(), SnapshotError> {
+        if let Some(file) = self.file.take() {
+            self.flush.add(file);
+        }
+        while let Some((path, attributes)) = self.unfinished.pop_if(|(path, _)| !next.starts_with(path)) {
+            attributes.apply(&self.staged(&path)).at(&self.shown.join(path))?;
+        }
+        Ok(())
+    }
+
+    fn seal(&mut self) -> Result<(), SnapshotError> {
+        self.complete_all_but_above(Path::new(""))?;
+        std::mem::take(&mut self.flush).finish().at(&self.shown)
+    }
+
+    /// Notes every rename, so that it can be undone.
+    fn swap(&self, moves: &mut Vec<(PathBuf, PathBuf)>) -> io::Result<()> {
+        let (present, old, new) = (self.folder.path(), self.private.at(OLD), self.private.at(NEW));
+        for (names, from, to) in
+            [(self.folder.state_names()?, &present, &old), (folder::names(&new)?, &new, &present)]
+        {
+            for (from, to) in names.iter().map(|name| (from.join(name), to.join(name))) {
+                folder::rename(&from, &to)?;
+                moves.push((from, to));
+            }
+        }
+        Ok(())
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        folder::remove(&self.folder.at(STAGE))
+    }
+
+    fn finish(&self) -> io::Result<()> {
+        self.remove()?;
+        // An agent that is not root may have been given a folder that is not its own.
+        let may_change = geteuid().is_root() || self.folder.metadata()?.uid() == geteuid().as_raw();
+        if let Some(attributes) = self.attributes.as_ref().filter(|_| may_change) {
+            clear_extended(&self.folder.at("."))?;
+            attributes.apply(&self.folder.at("."))?;
+        }
+        self.folder.open()?.sync_all()
+    }
+}
+
+fn create_private(folder: &Handle) -> io::Result<Handle> {
+    DirBuilder::new().mode(0o700).create(folder.at(STAGE))?;
+    let private = folder.child(STAGE.as_ref())?;
+    let found = private.metadata()?;
+    if !found.is_dir() || found.uid() != geteuid().as_raw() || found.mode() & 0o077 != 0 {
+        return Err(io::Error::other(
+            "the agent cannot keep a folder in it to itself; stop what else uses it",
+        ));
+    }
+    // Restored files would inherit a default ACL.
+    clear_extended(&private.at("."))?;
+    fs::create_dir(private.at(NEW))?;
+    fs::create_dir(private.at(OLD))?;
+    Ok(private)
+}
