@@ -131,6 +131,14 @@ impl Account {
         self.rights.group
     }
 
+    pub(super) fn groups(&self) -> &[u32] {
+        &self.rights.groups
+    }
+
+    pub(super) fn no_new_privileges(&self) -> bool {
+        self.rights.no_new_privileges
+    }
+
     /// The environment variables that a login would set.
     pub(crate) fn variables(&self) -> [(&'static str, OsString); 4] {
         [
@@ -169,8 +177,18 @@ impl Rights {
         found.mode() & bit != 0 || getxattr(folder, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok()
     }
 
-    /// Parses the variable set by [`Account::apply`].
-    pub(super) fn parse(text: &OsStr) -> Option<Self> {
+    /// From the variable set by [`Account::apply`].
+    pub(super) fn inherited() -> io::Result<Option<Self>> {
+        let invalid =
+            || io::Error::new(io::ErrorKind::InvalidData, format!("{ACCOUNT_VARIABLE} names no account"));
+        std::env::var_os(ACCOUNT_VARIABLE).map(|text| Self::parse(&text).ok_or_else(invalid)).transpose()
+    }
+
+    pub(super) fn user(&self) -> u32 {
+        self.user
+    }
+
+    fn parse(text: &OsStr) -> Option<Self> {
         let mut parts = text.to_str()?.split(' ');
         let mut number = || parts.next()?.parse::<u32>().ok();
         let (user, group, no_new_privileges) = (number()?, number()?, number()? == 1);

@@ -3,19 +3,25 @@
 //! It is a subreaper, so even a process that daemonises (`setsid`, fork and exit) stays its descendant. It exits only
 //! when no descendant is left, so its exit means that ports and locks are free.
 //!
-//! It also receives the service's sd_notify(3) messages and holds its sockets, so both survive agent restarts.
+//! It also receives the service's sd_notify(3) messages, holds its sockets and secrets, and watches its limits, so all
+//! of that survives agent restarts.
 
+use super::account::Rights;
 use super::output::rotate_own_output;
-use super::proc;
 use super::readiness::{NotifySocket, is_ready_message};
 use super::record::record_self;
-use super::shim::{NOTIFY_VARIABLE, RECORDS_VARIABLE, SHIM_COMMAND, print_error};
+use super::sandbox::Confinement;
+use super::sandbox::limits::Limits;
+use super::sandbox::secrets::{self, PrivateFolder, Reader};
+use super::shim::{NOTIFY_VARIABLE, RECORDS_VARIABLE, SHIM_COMMAND, block_on, print_error};
+use super::{proc, tool};
 use rustix::process::{
-    PTracer, Pid, PidfdFlags, Signal, WaitOptions, getpid, pidfd_open, pidfd_send_signal,
+    PTracer, Pid, PidfdFlags, Signal, WaitOptions, getpid, kill_process, pidfd_open, pidfd_send_signal,
     set_child_subreaper, set_ptracer, wait,
 };
 use rustix::thread::set_name;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -32,8 +38,25 @@ const LEFTOVERS_GRACE: Duration = Duration::from_secs(1);
 const OUTPUT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between rounds of SIGKILL, which repeat to catch processes forked meanwhile.
 const KILL_PAUSE: Duration = Duration::from_millis(20);
+const CLEANUP_WAIT: Duration = Duration::from_secs(15);
 /// Asks a keeper to kill everything at once.
 pub const KILL_NOW: Signal = Signal::QUIT;
+
+/// The limit for which a keeper killed its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KillReason {
+    Watchdog,
+    Memory,
+}
+
+impl fmt::Display for KillReason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Watchdog => "it did not send WATCHDOG=1 within its watchdog time",
+            Self::Memory => "it used more memory than its limit",
+        })
+    }
+}
 
 /// A one-line message from a keeper to the agent that started it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +64,8 @@ pub(super) enum KeeperReport {
     /// Carries the service's pid.
     Started(u32),
     Ready,
+    /// Comes before `Ended`.
+    Killed(KillReason),
     /// The service exited with this wait status, leaving `left` processes behind.
     Ended {
         status: i32,
@@ -53,6 +78,8 @@ impl KeeperReport {
         match self {
             Self::Started(pid) => format!("started {pid}\n"),
             Self::Ready => "ready\n".to_owned(),
+            Self::Killed(KillReason::Watchdog) => "killed watchdog\n".to_owned(),
+            Self::Killed(KillReason::Memory) => "killed memory\n".to_owned(),
             Self::Ended { status, left } => format!("ended {status} {left}\n"),
         }
     }
@@ -62,6 +89,11 @@ impl KeeperReport {
         match words.next()? {
             "started" => Some(Self::Started(words.next()?.parse().ok()?)),
             "ready" => Some(Self::Ready),
+            "killed" => match words.next()? {
+                "watchdog" => Some(Self::Killed(KillReason::Watchdog)),
+                "memory" => Some(Self::Killed(KillReason::Memory)),
+                _ => None,
+            },
             "ended" => {
                 Some(Self::Ended { status: words.next()?.parse().ok()?, left: words.next()?.parse().ok()? })
             }
@@ -79,8 +111,21 @@ pub(super) fn run_keeper(program: &[OsString]) -> io::Result<u8> {
     // Lets the next agent duplicate our sockets. Without Yama this fails, and is not needed.
     let _ = set_ptracer(PTracer::Any);
     let reports = ReportPipe(File::from(io::stdin().as_fd().try_clone_to_owned()?));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(supervise(program, reports))
+    let confinement = Confinement::inherited()?;
+    block_on(async {
+        let code = supervise(program, &confinement, reports).await?;
+        if let Some(cleanup) = confinement.cleanup.as_deref().filter(|_| code != 0) {
+            clean_up(cleanup).await;
+        }
+        Ok(code)
+    })
+}
+
+/// Confined like the service itself, since a release can imitate the command line of a container.
+async fn clean_up(words: &[String]) {
+    if let Err(why) = tool::output(&mut shim_command(words).into(), CLEANUP_WAIT).await {
+        print_error(&format_args!("a container may be left until the next start: {why}"));
+    }
 }
 
 /// The pipe to the agent. Write errors are ignored, since the agent may have exited.
@@ -92,7 +137,11 @@ impl ReportPipe {
     }
 }
 
-async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<u8> {
+async fn supervise(
+    program: &[OsString],
+    confinement: &Confinement,
+    mut reports: ReportPipe,
+) -> io::Result<u8> {
     // Install the handlers first, or an early signal would kill the keeper and orphan the service.
     let mut children = signal(SignalKind::child())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -100,7 +149,11 @@ async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<
     write_process_record();
     let notify = std::env::var_os(NOTIFY_VARIABLE).map(PathBuf::from);
     let notify = notify.map(|directory| NotifySocket::open(&directory)).transpose()?;
-    let (main, exec_pipe) = start(program, notify.as_ref().map(NotifySocket::path))?;
+    let mut command = shim_command(program);
+    command.envs(notify.as_ref().map(|socket| ("NOTIFY_SOCKET", socket.path())));
+    let _secrets = provide_secrets(confinement, &mut command)?;
+    let (main, exec_pipe) = start(command)?;
+    let mut limits = Limits::new(confinement);
     let mut begun = false;
 
     let mut ended: Option<i32> = None;
@@ -134,7 +187,19 @@ async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<
             }
             _ = terminate.recv() => {
                 is_terminating = true;
-                signal_descendants(Signal::TERM);
+                limits.stop_watchdog();
+                if confinement.cleanup.is_some() && ended.is_none() {
+                    // Each process of the engine would pass it on, and many programs take a second one as "abort".
+                    let _ = kill_process(main, Signal::TERM);
+                } else {
+                    signal_descendants(Signal::TERM);
+                }
+            }
+            reason = limits.exceeded(), if begun && ended.is_none() && kill_at.is_none() => {
+                reports.send(KeeperReport::Killed(reason));
+                print_error(&format_args!("the service is killed: {reason}"));
+                is_terminating = true;
+                kill_at = Some(Instant::now());
             }
             _ = kill.recv() => kill_at = Some(Instant::now()),
             () = sleep_until(kill_at.unwrap_or_else(Instant::now)), if kill_at.is_some() => {
@@ -146,10 +211,13 @@ async fn supervise(program: &[OsString], mut reports: ReportPipe) -> io::Result<
                     Some(socket) => socket.receive().await,
                     None => std::future::pending().await,
                 }
-            } => if !reported_ready && is_ready_message(&said) {
-                reported_ready = true;
-                reports.send(KeeperReport::Ready);
-            },
+            } => {
+                limits.notified(&said);
+                if !reported_ready && is_ready_message(&said) {
+                    reported_ready = true;
+                    reports.send(KeeperReport::Ready);
+                }
+            }
         }
     }
 }
@@ -164,16 +232,28 @@ fn write_process_record() {
     }
 }
 
-/// Starts the service through the shim, in its own process group. The returned pipe closes when the shim execs.
-fn start(program: &[OsString], notify: Option<&Path>) -> io::Result<(Pid, Receiver)> {
-    let (reader, writer) = io::pipe()?;
+fn shim_command(program: &[impl AsRef<OsStr>]) -> Command {
     // Works even if the binary was replaced on disk.
     let mut command = Command::new("/proc/self/exe");
     command.arg0("swell").arg(SHIM_COMMAND).arg("--").args(program);
-    command.env_remove(RECORDS_VARIABLE).env_remove(NOTIFY_VARIABLE).stdin(writer).process_group(0);
-    if let Some(path) = notify {
-        command.env("NOTIFY_SOCKET", path);
+    command.env_remove(RECORDS_VARIABLE).env_remove(NOTIFY_VARIABLE);
+    command
+}
+
+fn provide_secrets(confinement: &Confinement, command: &mut Command) -> io::Result<Option<PrivateFolder>> {
+    if confinement.secrets.is_empty() {
+        return Ok(None);
     }
+    let reader = Rights::inherited()?.map_or(Reader::Nobody, |rights| Reader::User(rights.user()));
+    let folder = PrivateFolder::create()?;
+    command.env(secrets::VARIABLE, folder.copy_secrets(&confinement.secrets, reader)?);
+    Ok(Some(folder))
+}
+
+/// Starts the shim in its own process group. The returned pipe closes when it execs the service.
+fn start(mut command: Command) -> io::Result<(Pid, Receiver)> {
+    let (reader, writer) = io::pipe()?;
+    command.stdin(writer).process_group(0);
     // Reaped below with all others.
     let main = Pid::from_child(&command.spawn()?);
     Ok((main, Receiver::from_owned_fd(OwnedFd::from(reader))?))
@@ -209,7 +289,7 @@ fn signal_descendants(signal: Signal) {
 }
 
 /// Follows the shell's convention: 128 plus the signal number for a killed process.
-fn exit_code(status: Option<i32>) -> u8 {
+pub(super) fn exit_code(status: Option<i32>) -> u8 {
     let Some(status) = status else { return 1 };
     let code = match status & 0x7f {
         0 => status >> 8 & 0xff,
@@ -224,9 +304,13 @@ mod tests {
 
     #[test]
     fn reports_round_trip_through_text() {
-        for report in
-            [KeeperReport::Started(77), KeeperReport::Ready, KeeperReport::Ended { status: 256, left: 3 }]
-        {
+        for report in [
+            KeeperReport::Started(77),
+            KeeperReport::Ready,
+            KeeperReport::Killed(KillReason::Watchdog),
+            KeeperReport::Killed(KillReason::Memory),
+            KeeperReport::Ended { status: 256, left: 3 },
+        ] {
             assert_eq!(KeeperReport::parse(report.line().trim_end()), Some(report));
         }
         for other in ["", "started", "started x", "ended 1", "late"] {

@@ -175,6 +175,7 @@ async fn forward_reports(reports: Receiver, sender: watch::Sender<ReportedState>
         sender.send_modify(|state| match report {
             KeeperReport::Started(pid) => state.started = Some((pid, Instant::now())),
             KeeperReport::Ready => state.ready = true,
+            KeeperReport::Killed(_) => {}
             KeeperReport::Ended { status, left } => state.ended = Some((status, left)),
         });
     }

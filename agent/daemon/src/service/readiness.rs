@@ -63,11 +63,16 @@ impl NotifySocket {
 }
 
 pub(super) fn is_ready_message(notification: &[u8]) -> bool {
-    notification.split(|byte| *byte == b'\n').any(|line| line == b"READY=1")
+    has_line(notification, "READY=1")
 }
 
-/// Removes the sockets of killed keepers. `living` are the pids of running ones.
+pub(super) fn has_line(notification: &[u8], wanted: &str) -> bool {
+    notification.split(|byte| *byte == b'\n').any(|line| line == wanted.as_bytes())
+}
+
+/// Removes the sockets and secrets of killed keepers. `living` are the pids of running ones.
 pub(super) fn remove_leftovers(directory: &Path, living: &[u32]) -> io::Result<()> {
+    super::sandbox::secrets::remove_abandoned();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name();

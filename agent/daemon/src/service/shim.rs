@@ -1,17 +1,22 @@
 //! `swell exec-service`: does the set-up between fork and exec, without unsafe code.
 //!
 //! `LISTEN_PID` must hold the service's pid, which is unknown before the fork. So the keeper runs this shim, which sets
-//! the variable, switches user and execs the service under the same pid.
+//! the variable, confines itself and execs the service under the same pid.
+//!
+//! With a flag, the subcommand is one of the other processes that a runner starts instead.
 
 use super::account::{ACCOUNT_VARIABLE, Rights};
 use super::keeper::run_keeper;
 use super::record::record_self;
+use super::sandbox::Confinement;
+use super::{image, package};
 use rustix::process::{Signal, set_parent_process_death_signal};
+use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -19,6 +24,9 @@ use std::time::Duration;
 pub const SHIM_COMMAND: &str = "exec-service";
 /// Makes the subcommand run as a keeper.
 pub(super) const KEEP_FLAG: &str = "--keep";
+pub(super) const INSTALL_FLAG: &str = "--install";
+pub(super) const CONTAINER_FLAG: &str = "--container";
+pub(super) const CLEANUP_FLAG: &str = "--remove-containers";
 /// Passes the records directory to the keeper; hidden from the service.
 pub(super) const RECORDS_VARIABLE: &str = "SWELL_PROCESS_RECORDS";
 /// Passes the directory for the sd_notify(3) socket to the keeper; hidden from the service.
@@ -34,30 +42,51 @@ pub(super) fn keeper_command(shim: &Path, program: &OsStr, arguments: &[String])
     command
 }
 
-/// Execs the service or, with `--keep`, runs as its keeper. `args` follow `exec-service` on the command line: that
-/// flag, an optional `--`, the program and its arguments. Returns only on failure; the caller prints the error and
-/// exits with 127.
+/// A command line for the subcommand. It names the binary by its path, so that systemd can run it too.
+pub(super) fn own_command(flag: &str, words: impl IntoIterator<Item = String>) -> Vec<String> {
+    let binary = std::env::current_exe().unwrap_or_else(|_| "swell".into());
+    let binary = binary.to_string_lossy();
+    // The kernel adds this once an upgrade has replaced the file.
+    let binary = binary.trim_end_matches(" (deleted)");
+    [binary, SHIM_COMMAND, flag].map(str::to_owned).into_iter().chain(words).collect()
+}
+
+/// Execs the service, or does what a flag says. `args` follow `exec-service` on the command line: the flag, an optional
+/// `--`, the program and its arguments. Returns only on failure; the caller prints the error and exits with 127.
 pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let mut words = args.into_iter().peekable();
-    let is_keeper = words.next_if(|word| word == KEEP_FLAG).is_some();
+    let flags = [KEEP_FLAG, INSTALL_FLAG, CONTAINER_FLAG, CLEANUP_FLAG];
+    let flag = flags.into_iter().find(|flag| words.next_if(|word| word == flag).is_some());
     let argv: Vec<OsString> = words.skip_while(|word| word == "--").collect();
     let Some((program, arguments)) = argv.split_first() else {
         return io::Error::new(io::ErrorKind::InvalidInput, "exec-service: no program was named");
     };
-    if is_keeper {
-        match run_keeper(&argv) {
-            Ok(code) => std::process::exit(code.into()),
-            Err(error) => return error,
-        }
+    let ended = match flag {
+        Some(KEEP_FLAG) => run_keeper(&argv),
+        Some(INSTALL_FLAG) => Ok(install(&argv)),
+        Some(CONTAINER_FLAG) => block_on(image::run_container(&argv)),
+        Some(CLEANUP_FLAG) => block_on(image::clean_up(&argv)).map(|()| 0),
+        _ => become_service(program, arguments).map(|never| match never {}),
+    };
+    match ended {
+        Ok(code) => std::process::exit(code.into()),
+        Err(error) => error,
     }
-    if let Some(rights) = std::env::var_os(ACCOUNT_VARIABLE)
-        && let Err(error) = Rights::parse(&rights)
-            .ok_or(io::ErrorKind::InvalidData.into())
-            .and_then(|it| it.drop_privileges())
-    {
-        let user = std::env::var("USER").unwrap_or_default();
-        return io::Error::new(error.kind(), format!("cannot run anything as {user}: {error}"));
-    }
+}
+
+pub(super) fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+}
+
+/// Fails with exit code 1, since 127 would suggest a missing program.
+fn install(files: &[OsString]) -> u8 {
+    let files: Vec<PathBuf> = files.iter().map(PathBuf::from).collect();
+    block_on(package::install(&files)).inspect_err(|error| print_error(error)).is_err().into()
+}
+
+fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<Infallible> {
+    let confinement = Confinement::inherited()?;
+    confinement.enter(Rights::inherited()?.as_ref())?;
     match std::env::var_os(RECORDS_VARIABLE) {
         // Started without a keeper by a 0.1 agent whose binary has been replaced.
         Some(directory) => {
@@ -72,11 +101,12 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let mut command = Command::new(program);
     // Replacing stdin closes the keeper's pipe, which signals that the program is starting.
     command.args(arguments).env_remove(RECORDS_VARIABLE).env_remove(ACCOUNT_VARIABLE).stdin(Stdio::null());
+    confinement.set_environment(&mut command);
     if std::env::var_os("LISTEN_FDS").is_some() {
         command.env("LISTEN_PID", std::process::id().to_string());
     }
     let error = exec_with_retries(&mut command);
-    io::Error::new(error.kind(), format!("cannot run {}: {error}", Path::new(program).display()))
+    Err(io::Error::new(error.kind(), format!("cannot run {}: {error}", Path::new(program).display())))
 }
 
 /// Writes to the service's standard error. Unlike `eprintln!`, does not panic if that is closed or full.

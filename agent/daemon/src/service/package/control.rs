@@ -1,0 +1,126 @@
+//! The control fields of packages, as dpkg reports them, and their relations as in deb-control(5).
+
+use std::path::{Path, PathBuf};
+
+use tokio::process::Command;
+
+use crate::service::tool::{self, QUICK};
+
+const FORMAT: &str = "--showformat=${Package}\t${Version}\t${Architecture}\t${Status}\t${Pre-Depends}\t${Depends}\t${Provides}\n";
+
+#[derive(Debug)]
+pub(super) struct Package {
+    pub(super) name: String,
+    version: String,
+    pub(super) architecture: String,
+    /// Such as "install ok installed".
+    status: String,
+    pub(super) pre_depends: String,
+    depends: String,
+    provides: String,
+}
+
+/// One alternative of a dependency, such as `libc6:any (>= 2.36)`. The architecture is left for dpkg to judge.
+struct Relation<'a> {
+    name: &'a str,
+    /// Operator and version.
+    constraint: Option<(&'a str, &'a str)>,
+}
+
+pub(super) async fn read_files(files: &[PathBuf]) -> Result<Vec<Package>, String> {
+    let mut packages = Vec::new();
+    for file in files {
+        let line =
+            tool::output(Command::new("dpkg-deb").args(["--show", FORMAT, "--"]).arg(file), QUICK).await;
+        let line = line.map_err(|why| invalid(file, &why))?;
+        packages.push(Package::parse(&line).ok_or_else(|| invalid(file, "control fields are missing"))?);
+    }
+    Ok(packages)
+}
+
+pub(super) async fn read_database() -> Result<Vec<Package>, String> {
+    let lines = tool::output(Command::new("dpkg-query").args(["--show", FORMAT]), QUICK).await?;
+    Ok(lines.lines().filter_map(Package::parse).collect())
+}
+
+pub(super) fn invalid(file: &Path, why: &str) -> String {
+    format!("{} is no valid Debian package: {why}", file.file_name().unwrap_or_default().display())
+}
+
+impl Package {
+    fn parse(line: &str) -> Option<Self> {
+        let fields: Vec<String> = line.split('\t').map(|field| field.trim().to_owned()).collect();
+        let [name, version, architecture, status, pre_depends, depends, provides] = fields.try_into().ok()?;
+        Some(Self { name, version, architecture, status, pre_depends, depends, provides })
+    }
+
+    /// Whether one of `others` is this package, in any version.
+    pub(super) fn is_among(&self, others: &[Self]) -> bool {
+        others.iter().filter(|other| other.name == self.name).any(|other| {
+            other.architecture == self.architecture
+                || other.architecture == "all"
+                || self.architecture == "all"
+        })
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.status.starts_with("hold ")
+    }
+
+    /// All its files are there.
+    pub(super) fn is_unpacked(&self) -> bool {
+        self.status.ends_with(" installed") || self.status.contains(" triggers-") || self.is_unconfigured()
+    }
+
+    pub(super) fn is_unconfigured(&self) -> bool {
+        self.status.ends_with(" unpacked") || self.status.ends_with(" half-configured")
+    }
+
+    pub(super) fn dependencies(&self) -> Vec<&str> {
+        let all = self.pre_depends.split(',').chain(self.depends.split(','));
+        all.map(str::trim).filter(|dependency| !dependency.is_empty()).collect()
+    }
+
+    /// The versions in which it is or provides `name`.
+    fn offers(&self, name: &str) -> Vec<Option<&str>> {
+        let provided = relations(&self.provides).into_iter().filter(|provided| provided.name == name);
+        let own = (self.name == name).then_some(Some(self.version.as_str()));
+        provided.map(|provided| provided.constraint.map(|(_, version)| version)).chain(own).collect()
+    }
+}
+
+impl<'a> Relation<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let name = text.trim().split([' ', ':']).next().filter(|name| !name.is_empty())?;
+        let constraint = text.split(['(', ')']).nth(1).and_then(|inner| inner.split_once(' '));
+        Some(Self { name, constraint })
+    }
+
+    async fn accepts(&self, version: Option<&str>) -> bool {
+        let Some((operator, wanted)) = self.constraint else { return true };
+        let Some(version) = version else { return false };
+        let arguments = ["--compare-versions", "--", version, operator, wanted];
+        tool::output(Command::new("dpkg").args(arguments), QUICK).await.is_ok()
+    }
+}
+
+/// dpkg has normalised the blanks.
+fn relations(text: &str) -> Vec<Relation<'_>> {
+    text.split([',', '|']).filter_map(Relation::parse).collect()
+}
+
+pub(super) fn mentions(dependencies: &str, package: &Package) -> bool {
+    relations(dependencies).iter().any(|relation| !package.offers(relation.name).is_empty())
+}
+
+pub(super) async fn is_satisfied(dependency: &str, packages: &[&Package]) -> bool {
+    for relation in relations(dependency) {
+        let offered: Vec<_> = packages.iter().flat_map(|package| package.offers(relation.name)).collect();
+        for version in offered {
+            if relation.accepts(version).await {
+                return true;
+            }
+        }
+    }
+    false
+}

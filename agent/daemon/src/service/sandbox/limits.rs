@@ -1,0 +1,116 @@
+//! The limits that a keeper enforces by watching: the watchdog, and the memory of all its descendants.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::{Pid, getpid};
+use tokio::time::{Instant, sleep_until};
+
+use super::Confinement;
+use crate::service::keeper::KillReason;
+use crate::service::proc;
+use crate::service::readiness::{has_line, is_ready_message};
+
+const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Limits {
+    watchdog: Option<Duration>,
+    /// As in systemd, the watchdog of a service that notifies begins when it is ready.
+    awaits_ready: bool,
+    last_ping: Instant,
+    memory_max: Option<u64>,
+    next_measurement: Instant,
+    /// For each process of the machine, whether it descends from this one. Below a subreaper that never changes, so
+    /// only new processes are looked at.
+    descends: BTreeMap<i32, bool>,
+}
+
+impl Limits {
+    pub(crate) fn new(confinement: &Confinement) -> Self {
+        Self {
+            watchdog: confinement.watchdog,
+            awaits_ready: confinement.notifies,
+            last_ping: Instant::now(),
+            memory_max: confinement.memory_max,
+            next_measurement: Instant::now() + MEMORY_INTERVAL,
+            descends: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn notified(&mut self, message: &[u8]) {
+        let became_ready = is_ready_message(message) && std::mem::take(&mut self.awaits_ready);
+        if became_ready || has_line(message, "WATCHDOG=1") {
+            self.last_ping = Instant::now();
+        }
+    }
+
+    /// A service that shuts down need not send pings.
+    pub(crate) fn stop_watchdog(&mut self) {
+        self.watchdog = None;
+    }
+
+    /// Waits until a limit is exceeded. Cancel-safe.
+    pub(crate) async fn exceeded(&mut self) -> KillReason {
+        let watchdog = self.watchdog.filter(|_| !self.awaits_ready);
+        let deadline = watchdog.and_then(|interval| self.last_ping.checked_add(interval));
+        tokio::select! {
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => KillReason::Watchdog,
+            () = self.memory_exceeded() => KillReason::Memory,
+        }
+    }
+
+    async fn memory_exceeded(&mut self) {
+        let Some(limit) = self.memory_max else { return std::future::pending().await };
+        loop {
+            sleep_until(self.next_measurement).await;
+            self.next_measurement = Instant::now() + MEMORY_INTERVAL;
+            let tree = self.descendants();
+            let total =
+                |measure: fn(i32) -> Option<u64>| tree.iter().copied().filter_map(measure).sum::<u64>();
+            if total(resident) > limit && total(proportional) > limit {
+                return;
+            }
+        }
+    }
+
+    fn descendants(&mut self) -> Vec<i32> {
+        let known = |pid: Pid| {
+            let raw = pid.as_raw_nonzero().get();
+            Some((raw, self.descends.get(&raw).copied().or_else(|| is_descendant(pid))?))
+        };
+        self.descends = proc::all_processes().filter_map(known).collect();
+        self.descends.iter().filter(|(_, descends)| **descends).map(|(pid, _)| *pid).collect()
+    }
+}
+
+/// `None` if an ancestor ended meanwhile.
+fn is_descendant(mut pid: Pid) -> Option<bool> {
+    while let Some(parent) = Pid::from_raw(proc::stat(pid)?.parent) {
+        if parent == getpid() {
+            return Some(true);
+        }
+        pid = parent;
+    }
+    Some(false)
+}
+
+/// Cheap, but counts shared pages for each process. Pages of files are left out, since the kernel can drop them.
+fn resident(pid: i32) -> Option<u64> {
+    sum_of_fields(pid, "status", ["RssAnon:", "RssShmem:"])
+}
+
+/// Counts shared pages once, but walks the page tables.
+fn proportional(pid: i32) -> Option<u64> {
+    sum_of_fields(pid, "smaps_rollup", ["Pss_Anon:", "Pss_Shmem:"]).or_else(|| resident(pid))
+}
+
+fn sum_of_fields(pid: i32, file: &str, fields: [&str; 2]) -> Option<u64> {
+    let text = proc::read_bounded(Path::new(&format!("/proc/{pid}/{file}"))).ok()?;
+    let bytes = |field| {
+        let value = text.lines().find_map(|line| line.strip_prefix(field))?;
+        value.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+    };
+    fields.into_iter().map(bytes).sum()
+}

@@ -1,0 +1,158 @@
+//! A read-only view of the file system in a mount namespace, like systemd's `ProtectSystem=strict` with `PrivateTmp`.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use nix::errno::Errno;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use rustix::fs::{Mode, OFlags};
+use rustix::process::umask;
+use rustix::thread::{CapabilitySet, capabilities};
+
+/// These stay as they are.
+const KERNEL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
+const TEMPORARY_FOLDERS: [&str; 2] = ["/tmp", "/var/tmp"];
+/// Options that a remount clears unless it repeats them.
+const KEPT_OPTIONS: [(&[u8], MsFlags); 4] = [
+    (b"nosuid", MsFlags::MS_NOSUID),
+    (b"nodev", MsFlags::MS_NODEV),
+    (b"noexec", MsFlags::MS_NOEXEC),
+    (b"nosymfollow", MsFlags::from_bits_retain(256)),
+];
+const NONE: Option<&str> = None;
+
+pub(super) fn check(writable: &[PathBuf]) -> io::Result<()> {
+    if !capabilities(None)?.effective.contains(CapabilitySet::SYS_ADMIN) {
+        return Err(no_namespace(Errno::EPERM));
+    }
+    resolve(writable).map(drop)
+}
+
+/// `readable` and the working directory stay visible even if they lie in a temporary folder.
+pub(super) fn make_root_read_only(writable: &[PathBuf], mut readable: Vec<PathBuf>) -> io::Result<()> {
+    let directory = std::env::current_dir()?;
+    let resolved = resolve(writable)?;
+    unshare(CloneFlags::CLONE_NEWNS).map_err(no_namespace)?;
+    // Private in both directions: what the machine mounts later would arrive writable.
+    mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE).map_err(no_namespace)?;
+    resolved.iter().try_for_each(|path| bind(path, path))?;
+    remount_all_except(&resolved)?;
+
+    readable.extend(writable.iter().chain(&resolved).chain([&directory]).cloned());
+    // Parents first.
+    readable.sort();
+    readable.dedup();
+    // The program's user must be able to pass through the folders that are made.
+    let mask = umask(Mode::WGRP | Mode::WOTH);
+    for folder in TEMPORARY_FOLDERS.map(Path::new) {
+        if folder.is_dir() && !folder.is_symlink() && !is_below(folder, &resolved) {
+            replace_with_empty(folder, &readable)?;
+        }
+    }
+    umask(mask);
+    std::env::set_current_dir(directory)
+}
+
+fn resolve(writable: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+    let resolve_one = |path: &PathBuf| {
+        path.canonicalize().map_err(|error| {
+            let path = path.display();
+            io::Error::other(format!(
+                "{path} cannot be kept writable: {error}; create it, or change `writable`"
+            ))
+        })
+    };
+    writable.iter().map(resolve_one).collect()
+}
+
+fn is_below(path: &Path, folders: &[impl AsRef<Path>]) -> bool {
+    folders.iter().any(|folder| path.starts_with(folder))
+}
+
+fn remount_all_except(writable: &[PathBuf]) -> io::Result<()> {
+    let table = fs::read("/proc/self/mountinfo")?;
+    for (path, options) in table.split(|byte| *byte == b'\n').filter_map(parse_mount) {
+        if is_below(&path, &KERNEL_FOLDERS) || is_below(&path, writable) {
+            continue;
+        }
+        let flags = options | MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+        match mount(NONE, &path, NONE, flags, NONE) {
+            // A mount that another one hides cannot be reached by the program either.
+            Ok(()) | Err(Errno::ENOENT | Errno::EINVAL) => {}
+            Err(error) => return Err(not_mounted(&path, error)),
+        }
+    }
+    Ok(())
+}
+
+/// The mount point in a line of proc_pid_mountinfo(5), and its [`KEPT_OPTIONS`].
+fn parse_mount(line: &[u8]) -> Option<(PathBuf, MsFlags)> {
+    let mut fields = line.split(|byte| *byte == b' ').skip(4);
+    let mut parts = fields.next()?.split(|byte| *byte == b'\\');
+    let mut path = parts.next()?.to_vec();
+    for part in parts {
+        let (octal, rest) = part.split_at_checked(3)?;
+        path.push(u8::from_str_radix(str::from_utf8(octal).ok()?, 8).ok()?);
+        path.extend(rest);
+    }
+    let options: Vec<&[u8]> = fields.next()?.split(|byte| *byte == b',').collect();
+    let kept = KEPT_OPTIONS.iter().filter(|(name, _)| options.contains(name)).map(|(_, flag)| *flag);
+    Some((OsString::from_vec(path).into(), kept.collect()))
+}
+
+/// Mounts a tmpfs on `folder`, and brings back what it hides of `visible`.
+fn replace_with_empty(folder: &Path, visible: &[PathBuf]) -> io::Result<()> {
+    let open = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map(File::from);
+    let hidden = visible.iter().filter(|path| path.starts_with(folder));
+    let hidden: Vec<_> = hidden.filter_map(|path| Some((path, open(path).ok()?))).collect();
+    mount(Some("tmpfs"), folder, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some("mode=1777"))
+        .map_err(|error| not_mounted(folder, error))?;
+    for (path, source) in hidden.iter().filter(|(path, _)| !path.exists()) {
+        if source.metadata()?.is_dir() {
+            fs::create_dir_all(path)?;
+        } else {
+            fs::create_dir_all(path.parent().unwrap_or(folder))?;
+            File::create_new(path)?;
+        }
+        bind(Path::new(&format!("/proc/self/fd/{}", source.as_raw_fd())), path)?;
+    }
+    Ok(())
+}
+
+fn bind(source: &Path, target: &Path) -> io::Result<()> {
+    mount(Some(source), target, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)
+        .map_err(|error| not_mounted(target, error))
+}
+
+fn no_namespace(error: Errno) -> io::Error {
+    io::Error::other(format!(
+        "`read_only_root` needs a mount namespace, which this machine refuses ({}): run the agent as root with \
+         CAP_SYS_ADMIN, or turn `read_only_root` off",
+        error.desc()
+    ))
+}
+
+fn not_mounted(path: &Path, error: Errno) -> io::Error {
+    io::Error::other(format!(
+        "`read_only_root` cannot be set up: mounting {}: {}",
+        path.display(),
+        error.desc()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mount_points_are_unescaped_and_keep_their_restrictions() {
+        let line = br"33 32 0:29 / /mnt/a\040b\134c rw,nosuid,noexec,relatime - tmpfs nodev rw";
+        assert_eq!(parse_mount(line), Some((r"/mnt/a b\c".into(), MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC)));
+        assert_eq!(parse_mount(b""), None);
+    }
+}
