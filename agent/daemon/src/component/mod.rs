@@ -1,4 +1,5 @@
 //! One component on this machine.
 
 pub mod api;
+pub mod keep;
 pub mod record;
