@@ -31,6 +31,7 @@ struct Container {
     name: String,
     program: Program,
     notify: NotifySocket,
+    private: PrivateFolder,
 }
 
 /// `words` are engine, scope and image. Returns the container's exit code.
@@ -45,8 +46,8 @@ pub(crate) async fn run_container(words: &[OsString]) -> io::Result<u8> {
 
     let private = PrivateFolder::create()?;
     let notify = NotifySocket::open(private.path())?;
-    let container = Container { name: engine.own_container()?, engine, program, notify };
-    container.create(&image, &private).await?;
+    let container = Container { name: engine.own_container()?, engine, program, notify, private };
+    container.create(&image).await?;
     let code = container.run(&mut terminate).await;
     warn(container.engine.remove(&container.name).await);
     code
@@ -82,10 +83,10 @@ fn warn(removed: Result<(), String>) {
 }
 
 impl Container {
-    async fn create(&self, image: &str, private: &PrivateFolder) -> io::Result<()> {
+    async fn create(&self, image: &str) -> io::Result<()> {
         let mut command = self.engine.command();
         command.arg("create").arg(format!("--name={}", self.name));
-        command.args(options::prepare(&self.program, private, self.notify.path())?);
+        command.args(options::prepare(&self.program, &self.private, self.notify.path())?);
         command.args(["--", image]).args(&self.program.command);
         tool::output(&mut command, tool::SLOW).await.map(drop).map_err(io::Error::other)
     }
@@ -94,13 +95,16 @@ impl Container {
         if terminate.recv().now_or_never().is_some() {
             return Ok(0);
         }
-        let mut client = self.engine.command().args(["start", "--attach", &self.name]).spawn()?;
+        // When memory runs out, podman leaves a file `oom` in its working directory.
+        let folder = self.private.path();
+        let mut client =
+            self.engine.command().current_dir(folder).args(["start", "--attach", &self.name]).spawn()?;
         let status = tokio::select! {
             status = client.wait() => status?,
             never = self.relay_notifications() => match never {},
             never = self.stop_on(terminate) => match never {},
         };
-        if !status.success() && self.is("OOMKilled").await {
+        if !status.success() && (folder.join("oom").exists() || self.is("OOMKilled").await) {
             print_error(&"the container was killed: it ran out of memory");
         }
         Ok(exit_code(Some(status.into_raw())))
