@@ -104,6 +104,7 @@ impl Backend for Preview {
             node: self.with_scenario(|scenario| scenario.status.clone()),
             services: Vec::new(),
             written: Vec::new(),
+            components: Vec::new(),
             transfers: Vec::new(),
             swarm: SwarmView::default(),
             counters,

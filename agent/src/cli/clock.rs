@@ -13,3 +13,11 @@ pub(super) fn now() -> u64 {
 pub(super) fn in_days(days: u32) -> u64 {
     now() + u64::from(days) * SECONDS_PER_DAY
 }
+
+/// Date and time in this machine's zone.
+pub(super) fn local_time(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    time.map_or("-".to_owned(), |time| {
+        time.to_zoned(jiff::tz::TimeZone::system()).strftime("%F %T").to_string()
+    })
+}

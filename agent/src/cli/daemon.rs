@@ -66,6 +66,14 @@ impl Daemon {
         Ok(self.runtime.block_on(self.client.status())?)
     }
 
+    /// Makes any request of the client.
+    pub(super) fn request<T, E: Into<CliError>>(
+        &self,
+        request: impl AsyncFnOnce(&Client) -> Result<T, E>,
+    ) -> Result<T, CliError> {
+        self.runtime.block_on(request(&self.client)).map_err(Into::into)
+    }
+
     /// The policy chain and the newest census as the agent knows them, verified.
     pub(super) fn bundle(&self) -> Result<Bundle, CliError> {
         let facts = self.runtime.block_on(self.client.trust())?;

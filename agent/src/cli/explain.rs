@@ -49,7 +49,7 @@ pub(super) fn describe_error(error: &LocalError) -> String {
         Some(0) => "being retried now".to_owned(),
         Some(ms) => format!("retried in {}", span(ms)),
     };
-    format!("could not be fetched or built here: {}. It is {next}.", error.what.trim_end_matches('.'))
+    format!("could not be installed here: {}. It is {next}.", error.what.trim_end_matches('.'))
 }
 
 /// Lists the pieces that no reachable peer has, one line per blob.

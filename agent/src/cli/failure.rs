@@ -99,6 +99,7 @@ impl From<ClientError> for CliError {
             ClientErrorKind::Refused => Code::Refused,
             ClientErrorKind::BadInput => Code::BadInput,
             ClientErrorKind::NotFound => Code::NotFound,
+            ClientErrorKind::ActionFailed => Code::Bad,
             ClientErrorKind::Disk => Code::Local,
         };
         Self { what: error.what, why: error.why, todo: error.todo, code }

@@ -7,6 +7,7 @@ mod agents;
 mod bench;
 mod check;
 mod clock;
+mod component;
 mod daemon;
 mod delta;
 #[cfg(test)]
@@ -79,6 +80,8 @@ enum Verb {
     #[command(subcommand)]
     Release(release::ReleaseVerb),
     Status(status::StatusArgs),
+    #[command(subcommand)]
+    Component(component::ComponentVerb),
     Reload(reload::ReloadArgs),
     #[command(subcommand)]
     Rollout(rollout::RolloutVerb),
@@ -124,6 +127,7 @@ fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Status(args) => status::run(&args, screen)?,
         Verb::Rollout(verb) => rollout::run(verb, screen)?,
         Verb::Delta(verb) => delta::run(verb, screen)?,
+        Verb::Component(verb) => return component::run(verb, screen),
         Verb::Bench(verb) => return bench::run(verb, screen),
         Verb::Agent(args) => return run::agent(&args, screen),
         Verb::Console(args) => return run::console(&args),

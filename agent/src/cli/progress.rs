@@ -4,7 +4,9 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
+use indicatif::{
+    HumanDuration, ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressState, ProgressStyle,
+};
 
 use super::screen::Screen;
 
@@ -88,6 +90,16 @@ impl Drop for ProgressDisplay {
     fn drop(&mut self) {
         self.state.borrow().bar.finish_and_clear();
     }
+}
+
+/// Shows that the agent is at work, until this is dropped.
+pub(super) fn spinner(label: &str, screen: Screen) -> Option<ProgressBar> {
+    screen.shows_progress().then(|| {
+        let bar = ProgressBar::new_spinner().with_style(style("{msg} {spinner} {elapsed}", None));
+        let bar = bar.with_message(label.to_owned()).with_finish(ProgressFinish::AndClear);
+        bar.enable_steady_tick(Duration::from_millis(100));
+        bar
+    })
 }
 
 fn style(template: &str, deadline: Option<Instant>) -> ProgressStyle {

@@ -119,6 +119,11 @@ pub(super) fn sanitise(text: &str) -> String {
     clean
 }
 
+/// Like [`sanitise`], for text that must neither change colours nor begin a new line. Tabs become four spaces.
+pub(super) fn literal(text: &str) -> String {
+    sanitise(&text.replace(['\u{1b}', '\n'], "\u{fffd}").replace('\t', "    "))
+}
+
 fn display_width(text: &str) -> usize {
     Span::raw(text).width()
 }

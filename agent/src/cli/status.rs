@@ -11,11 +11,13 @@ use groundswell_protocol::node::status::{ComponentStatus, MemberStatus, RolloutS
 use groundswell_protocol::rollout::quorum::Quorum;
 
 use super::clock;
+use super::component::list::notes;
 use super::daemon::SocketArgs;
 use super::explain::{describe_error, missing_lines};
 use super::failure::CliError;
 use super::formatting::{bar, bytes, count, span, thousandths, when};
 use super::screen::{CommandOutput, Screen, table};
+use groundswell_agent::component::api::{ComponentState, ComponentView};
 use groundswell_agent::control::api::{AgentStatus, FetchMethod, SwarmView, WrittenView};
 use groundswell_agent::telemetry::describe::describe_hold;
 use groundswell_agent::telemetry::member_health::MemberHealth;
@@ -52,7 +54,7 @@ fn render(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) ->
     let mut text = header(agent, screen, now);
     if !status.components.is_empty() {
         text.push('\n');
-        text.push_str(&components(&status.components, screen));
+        text.push_str(&components(&status.components, &agent.components, screen));
         text.push_str(&errors(status, screen));
         text.push_str(&service_warnings(agent, screen));
     }
@@ -230,7 +232,7 @@ fn guarantee(quorum: &Quorum) -> String {
     }
 }
 
-fn components(components: &[ComponentStatus], screen: Screen) -> String {
+fn components(components: &[ComponentStatus], views: &[ComponentView], screen: Screen) -> String {
     let version =
         |slot: &Option<SlotRecord>| slot.as_ref().map_or_else(|| "-".to_owned(), |slot| slot.version.clone());
     let rows: Vec<[String; 6]> = components
@@ -243,7 +245,7 @@ fn components(components: &[ComponentStatus], screen: Screen) -> String {
                 version(&installed.trial),
                 version(&installed.previous),
                 version(&installed.anchor),
-                health(component),
+                health(component, views),
             ]
         })
         .collect();
@@ -262,10 +264,11 @@ fn errors(status: &Status, screen: Screen) -> String {
     text
 }
 
-/// Warns of blocked services, and of programs that write into their version's folder.
+/// Tells of components that do not run or that share traffic, and of programs that write into their version's folder.
 fn service_warnings(agent: &AgentStatus, screen: Screen) -> String {
-    let mut text = String::new();
-    for service in &agent.services {
+    let mut text = agent.components.iter().map(|view| notes(view, screen)).collect::<String>();
+    // Older agents send only these.
+    for service in agent.services.iter().filter(|_| agent.components.is_empty()) {
         if let Some(why) = &service.waits {
             let _ = writeln!(text, "waits   {}", screen.warn(&format!("{}: {why}", service.component)));
         }
@@ -294,7 +297,12 @@ pub(super) fn describe_written_files(written: &WrittenView, node: &Status) -> St
     )
 }
 
-fn health(component: &ComponentStatus) -> String {
+fn health(component: &ComponentStatus, views: &[ComponentView]) -> String {
+    match views.iter().find(|view| view.component == component.component).map(|view| view.state) {
+        Some(ComponentState::Stopped) => return "stopped".to_owned(),
+        Some(ComponentState::Failed) => return "FAILED".to_owned(),
+        _ => {}
+    }
     let Some(report) = &component.health else { return "-".to_owned() };
     let word = match report.health {
         Health::Unknown => "not known yet",
@@ -472,7 +480,7 @@ mod tests {
         rollout.local_error = Some(LocalError { what: "disk full".to_owned(), retry_in_ms: Some(20_000) });
         assert_eq!(
             errors(&sample::status(vec![rollout]), Screen::new(true)),
-            "error   py 1.1.0 could not be fetched or built here: disk full. It is retried in 20 s.\n"
+            "error   py 1.1.0 could not be installed here: disk full. It is retried in 20 s.\n"
         );
     }
 

@@ -90,6 +90,7 @@ fn agent_status(node: &Status, now_unix_ms: u64) -> AgentStatus {
             restarts: 0,
             waits: None,
         }],
+        components: Vec::new(),
         transfers: vec![],
         swarm: SwarmView::default(),
         counters: Counters {

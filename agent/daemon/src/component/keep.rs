@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Keep;
 use serde::{Deserialize, Serialize};
 
 use super::record::ComponentRecord;
@@ -62,4 +64,96 @@ pub fn judge(record: &ComponentRecord, installed: &[Digest], now_unix_ms: u64) -
         judged.push((version.tree, reason));
     }
     judged
+}
+
+/// What to clean up. A limit that is given replaces that of the rule, this once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CleanRequest {
+    /// `None` for all.
+    pub component: Option<ComponentName>,
+    pub dry_run: bool,
+    pub versions: Option<u16>,
+    pub age_ms: Option<u64>,
+    pub bytes: Option<u64>,
+}
+
+impl CleanRequest {
+    #[must_use]
+    pub fn apply_to(&self, rule: Keep) -> Keep {
+        Keep {
+            versions: self.versions.unwrap_or(rule.versions),
+            age: self.age_ms.map(Duration::from_millis).or(rule.age),
+            bytes: self.bytes.or(rule.bytes),
+        }
+    }
+}
+
+/// What a clean-up did, or would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CleanReport {
+    pub dry_run: bool,
+    /// All that were on disk before.
+    pub versions: Vec<CleanedVersion>,
+    pub freed_bytes: u64,
+    /// One for each component that was not cleaned up.
+    pub errors: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CleanedVersion {
+    pub component: ComponentName,
+    pub version: Option<String>,
+    pub tree: Digest,
+    pub bytes: u64,
+    pub removed: bool,
+    pub reason: Reason,
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::{collection, option};
+
+    use super::*;
+    use crate::component::record::VersionRecord;
+
+    const NOW: u64 = 80;
+
+    fn version((id, bytes, ran_unix_ms, confirmed): (u8, u64, u64, bool)) -> VersionRecord {
+        let (tree, version) = (Digest([id; 32]), id.to_string());
+        VersionRecord { tree, version, bytes, definition: None, confirmed, ran_unix_ms, snapshot: None }
+    }
+
+    proptest! {
+        #[test]
+        fn retained_versions_fit_the_rule_and_none_goes_without_cause(
+            all in collection::vec((0..50_u64, 0..100_u64, any::<bool>()), 0..12),
+            installed in collection::vec((0..12_u8).prop_map(|id| Digest([id; 32])), 0..3),
+            (count, age, bytes) in (0..6_u16, option::of(0..100_u64), option::of(0..150_u64)),
+        ) {
+            let versions = (0..).zip(all).map(|(id, (bytes, ran, done))| version((id, bytes, ran, done)));
+            let keep = Keep { versions: count, age: age.map(Duration::from_millis), bytes };
+            let record = ComponentRecord { versions: versions.collect(), keep, ..ComponentRecord::default() };
+            let fits = |set: &[&VersionRecord]| {
+                set.len() <= count.into()
+                    && set.iter().map(|one| one.bytes).sum::<u64>() <= bytes.unwrap_or(u64::MAX)
+                    && set.iter().all(|one| one.confirmed && !installed.contains(&one.tree))
+                    && set.iter().all(|one| one.ran_unix_ms + age.unwrap_or(NOW) >= NOW)
+            };
+            let kept = retained(&record, &installed, NOW);
+            for (index, one) in record.versions.iter().enumerate() {
+                let newer = record.versions[index + 1..].iter().filter(|newer| kept.contains(&newer.tree));
+                prop_assert_eq!(kept.contains(&one.tree), fits(&newer.chain([one]).collect::<Vec<_>>()));
+            }
+        }
+    }
+
+    #[test]
+    fn a_tree_that_ran_twice_counts_once() {
+        let versions = [1, 2, 3, 3].map(|id| version((id, u64::MAX, NOW, true))).to_vec();
+        let keep = Keep { versions: 2, ..Keep::default() };
+        let record = ComponentRecord { versions, keep, ..ComponentRecord::default() };
+        assert_eq!(retained(&record, &[], NOW), [Digest([3; 32]), Digest([2; 32])]);
+    }
 }

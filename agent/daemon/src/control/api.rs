@@ -7,6 +7,12 @@
 //! | `GET /v1/rollouts/{64 hex digits}` | its signed manifest and the census that it pins, in the codec's form, or 404 |
 //! | `GET /v1/events?after=N` | one [`StreamLine`] a line: what is still kept after `N`, then live |
 //! | `POST /v1/facts` with a signed fact in the codec's form | [`Submission`], or 409 with an [`ErrorAnswer`] |
+//! | `GET /v1/components` | [`ComponentList`] |
+//! | `POST /v1/components/{name}/actions` with an [`Action`](crate::component::api::Action) | its outcome; 409 if refused, 502 if it failed |
+//! | `GET /v1/components/{name}/history` | [`History`](crate::component::versions::History) |
+//! | `GET /v1/components/{name}/diff?from=&to=&path=&stat=` | [`VersionDiff`](crate::component::diff::VersionDiff) |
+//! | `GET /v1/components/{name}/logs?lines=&follow=` | one [`LogItem`](crate::component::logs::LogItem) a line |
+//! | `POST /v1/clean` with a [`CleanRequest`](crate::component::keep::CleanRequest) | [`CleanReport`](crate::component::keep::CleanReport) |
 //! | `GET /v1/trust` | a fleet bundle |
 //! | `POST /v1/blobs/missing` with a [`DigestList`] | [`MissingAnswer`] |
 //! | `PUT /v1/blobs/{64 hex digits}` with `Content-Length` | 204; 422 if the digest differs, 507 if the disk is full |
@@ -29,6 +35,7 @@ use groundswell_protocol::transfer::shortage::Shortage;
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
+use crate::component::api::ComponentView;
 use crate::link::Notice;
 use crate::transfer::Caps;
 
@@ -67,6 +74,9 @@ pub struct AgentStatus {
     pub node: Status,
     /// The processes that the agent supervises.
     pub services: Vec<ServiceView>,
+    /// All configured components. Older agents send none.
+    #[serde(default)]
+    pub components: Vec<ComponentView>,
     /// Files that programs wrote into their active slots, as of the last scan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written: Vec<WrittenView>,
@@ -75,6 +85,11 @@ pub struct AgentStatus {
     #[serde(default)]
     pub swarm: SwarmView,
     pub counters: Counters,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComponentList {
+    pub components: Vec<ComponentView>,
 }
 
 /// A supervised process.

@@ -6,15 +6,23 @@ use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::InputVerdict;
+use groundswell_protocol::trust::names::ComponentName;
 use tokio::io::AsyncRead;
 
 use super::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use super::events::EventStream;
+use crate::component::api::{Action, ActionError, ActionOutcome};
+use crate::component::keep::{CleanReport, CleanRequest};
+use crate::component::logs::LogSources;
 use crate::history::RolloutRecord;
 
 /// An agent, as the control API's server sees it.
 pub trait Backend: Clone + Send + Sync + 'static {
     fn status(&self) -> impl Future<Output = AgentStatus> + Send;
+    /// `None` if it has no disk.
+    fn storage(&self) -> Option<super::stored::Storage> {
+        None
+    }
     /// Passes a fact to the node as `Input::Submitted`.
     fn submit(&self, fact: SignedFact) -> impl Future<Output = InputVerdict> + Send;
     /// The policy chain and the newest census.
@@ -46,6 +54,21 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn rollouts(&self) -> impl Future<Output = Vec<RolloutRecord>> + Send;
     /// The metrics as OpenMetrics text.
     fn metrics(&self) -> String;
+    /// Steers a component, even if the caller does not wait. Like the next two, `None` if nothing runs components.
+    fn act(
+        &self,
+        _: ComponentName,
+        _: Action,
+    ) -> impl Future<Output = Option<Result<ActionOutcome, ActionError>>> + Send {
+        async { None }
+    }
+    /// Removes old versions.
+    fn clean(&self, _: CleanRequest) -> impl Future<Output = Option<CleanReport>> + Send {
+        async { None }
+    }
+    fn log_sources(&self, _: ComponentName) -> impl Future<Output = Option<LogSources>> + Send {
+        async { None }
+    }
 }
 
 /// Why a blob was not stored.

@@ -1,5 +1,7 @@
 //! The control API client. It uses one connection per request, with size limits and timeouts.
 
+mod components;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -28,6 +30,8 @@ use super::api::{
 use super::batch;
 use crate::history::{RolloutRecord, RolloutsAnswer};
 use groundswell_release::bundle::{BUNDLE_MAX, decode_facts};
+
+pub use components::LogReader;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Until the response headers arrive.
@@ -59,6 +63,8 @@ pub enum ClientErrorKind {
     NotFound,
     /// The agent's disk is full, or failed.
     Disk,
+    /// A component could not do what was asked.
+    ActionFailed,
     /// The agent timed out, failed, or sent an invalid response.
     AgentFailure,
 }
@@ -408,6 +414,7 @@ async fn read_body(body: Incoming, max: usize) -> Result<Bytes, ClientError> {
 fn error_from_response(status: StatusCode, body: &[u8]) -> ClientError {
     let kind = match status {
         StatusCode::CONFLICT => ClientErrorKind::Refused,
+        StatusCode::BAD_GATEWAY => ClientErrorKind::ActionFailed,
         StatusCode::NOT_FOUND => ClientErrorKind::NotFound,
         StatusCode::INSUFFICIENT_STORAGE => ClientErrorKind::Disk,
         status if status.is_client_error() => ClientErrorKind::BadInput,

@@ -17,6 +17,7 @@ mod exposition;
 mod routes;
 pub mod server;
 mod socket;
+pub mod stored;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! The control API's routes and request handlers.
 
+mod components;
+
 use std::time::Duration;
 
 use axum::Router;
@@ -54,6 +56,7 @@ pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router
         .route("/v1/blobs/{digest}", put(import::<B>))
         .route("/v1/egress", put(egress::<B>))
         .route("/v1/reload", post(reload::<B>))
+        .merge(components::routes())
         .route("/metrics", get(metrics_text::<B>))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)

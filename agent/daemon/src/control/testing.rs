@@ -138,6 +138,7 @@ impl Backend for FakeBackend {
             node: status(),
             services: vec![],
             written: Vec::new(),
+            components: Vec::new(),
             transfers: vec![],
             swarm: SwarmView::default(),
             counters: Counters::default(),

@@ -8,14 +8,18 @@ use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::{InputVerdict, Refusal};
+use groundswell_protocol::trust::names::ComponentName;
 use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::io::SyncIoBridge;
 
 use super::choice::was_built;
-use super::retention::Arrivals;
+use super::retention::{Arrivals, to_make_room};
+use crate::component::keep::{CleanReport, CleanRequest};
+use crate::component::logs::LogSources;
 use crate::config::{ComponentConfig, Config};
 use crate::control::api::{AgentStatus, EgressRequest, ReloadOutcome};
+use crate::control::stored::Storage;
 use crate::control::{Backend, EventLog, EventStream, ImportError};
 use crate::history::{self, RolloutRecord};
 use crate::slots::Slots;
@@ -34,8 +38,8 @@ pub(super) enum Request {
     Release(RolloutId, oneshot::Sender<Vec<SignedFact>>),
     /// Blobs were uploaded to the store.
     Arrived(Vec<Digest>),
-    /// An upload ran out of space, so its blobs may be deleted. Answered after the clean-up.
-    FreeSpace(oneshot::Sender<()>),
+    /// Answered after the clean-up.
+    Clean(CleanRequest, oneshot::Sender<CleanReport>),
     /// The configuration was read again.
     Reload(Box<Config>, oneshot::Sender<ReloadOutcome>),
 }
@@ -70,10 +74,10 @@ impl AgentBackend {
         match (&imported, blobs.first()) {
             // The loop has ended if this fails; then nobody waits for the blobs.
             (Ok(()), Some(_)) => drop(self.requests.send(Request::Arrived(blobs)).await),
-            (Err(ImportError::NoSpace(_)), Some(blob)) => {
+            (Err(ImportError::NoSpace(why)), Some(blob)) => {
                 // No manifest will refer to the earlier blobs, and they would block the next release for an hour.
                 self.store.forget_queries(&self.arrivals.abandon(blob));
-                self.ask(Request::FreeSpace).await;
+                self.clean(to_make_room(why)).await;
             }
             _ => {}
         }
@@ -108,6 +112,10 @@ impl Backend for AgentBackend {
             }
             None => self.fallback_status.as_ref().clone(),
         }
+    }
+
+    fn storage(&self) -> Option<Storage> {
+        Some(Storage { data: self.history_path.parent()?.to_owned(), slots: self.slots.clone() })
     }
 
     async fn submit(&self, fact: SignedFact) -> InputVerdict {
@@ -197,6 +205,15 @@ impl Backend for AgentBackend {
             tracing::warn!("The history of rollouts cannot be read: {error}.");
             Vec::new()
         })
+    }
+
+    async fn clean(&self, request: CleanRequest) -> Option<CleanReport> {
+        self.ask(|answer| Request::Clean(request, answer)).await
+    }
+
+    async fn log_sources(&self, component: ComponentName) -> Option<LogSources> {
+        let folder = self.storage()?.data.join("services").join(component.as_str()).join("output");
+        Some(LogSources { folder: Some(folder), journal: None })
     }
 
     fn metrics(&self) -> String {

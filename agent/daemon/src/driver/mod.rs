@@ -168,6 +168,7 @@ impl Agent {
     fn handle(&mut self, input: Input<'_>) -> Effects {
         let now = self.clock.now();
         let mut effects = Effects::default();
+        self.fetcher.clean_up.observe(&input);
         if let Some(recorder) = &mut self.recorder {
             recorder.record_input(now, &input);
         }
@@ -284,7 +285,7 @@ impl Agent {
             Request::Reload(config, answer) => {
                 let _ = answer.send(self.reload(&config));
             }
-            Request::FreeSpace(answer) => self.free_space(answer),
+            Request::Clean(request, answer) => self.clean_now(request, answer),
             Request::Arrived(blobs) => {
                 let ended = blobs.iter().flat_map(|blob| self.fetcher.arrived(*blob)).collect();
                 if self.transfer.announce(blobs).is_err() {
@@ -394,6 +395,7 @@ impl Agent {
             node: self.node.status(self.clock.now()),
             services: self.components.views(),
             written: self.fetcher.watch.views(),
+            components: Vec::new(),
             transfers: self.fetcher.views(),
             swarm: self.swarm(),
             counters: self.counters(),

@@ -5,8 +5,10 @@
 
 mod publications;
 mod releases;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -15,6 +17,7 @@ use groundswell_protocol::digest::Digest;
 
 use self::publications::Publications;
 pub(super) use self::releases::{Releases, RetentionPlan};
+use crate::component::keep::{CleanReport, CleanRequest};
 use crate::slots::{Component, Slots};
 use crate::store::blobs::{BlobStore, StoreError};
 
@@ -108,11 +111,19 @@ fn retained_blobs(
     kept
 }
 
+/// The clean-up for a release that lacks space for this reason. Old versions give way to it, unless the store's own
+/// limit is the cause: slots do not count towards that.
+pub(super) fn to_make_room(why: &str) -> CleanRequest {
+    CleanRequest { versions: (!why.contains("store_bytes_max")).then_some(0), ..CleanRequest::default() }
+}
+
 #[derive(Clone)]
 pub(super) struct GarbageCollector {
     pub(super) slots: Arc<Slots>,
     pub(super) store: BlobStore,
     pub(super) arrivals: Arrivals,
+    pub(super) data: PathBuf,
+    pub(super) request: CleanRequest,
 }
 
 impl GarbageCollector {
@@ -126,7 +137,7 @@ impl GarbageCollector {
         mut referenced: BTreeSet<Digest>,
         mut scarce: BTreeSet<Digest>,
         listed_at: Instant,
-    ) {
+    ) -> CleanReport {
         for (tree, learnt) in &needs.obsolete_trees {
             self.arrivals.forget(&self.chunks(tree), *learnt);
         }
@@ -137,18 +148,9 @@ impl GarbageCollector {
         let mut needed: BTreeSet<Digest> = scarce.iter().flat_map(|tree| self.chunks(tree)).collect();
         needed.extend(&counted_on);
         needed.retain(|chunk| !self.store.is_complete(chunk));
-        for (component, keep) in &needs.slots {
-            let collected = self.slots.component(component.as_str()).and_then(|slots| {
-                let keep = self.with_sources(&slots, keep, needed.clone());
-                slots.remove_unused(&keep, listed_at)
-            });
-            match collected {
-                Ok(0) => {}
-                Ok(bytes) => {
-                    tracing::info!(%component, bytes, "Removed versions that are no longer needed.");
-                }
-                Err(error) => tracing::warn!(%component, "Old versions were not cleaned up: {error}."),
-            }
+        let report = self.clean_slots(needs, &needed, listed_at);
+        if report.dry_run {
+            return report;
         }
         referenced.retain(|blob| !needs.obsolete_blobs.contains_key(blob));
         let in_slot = |chunk: &_| self.slots.locate_chunk(chunk).is_some();
@@ -157,6 +159,7 @@ impl GarbageCollector {
         if let Err(error) = self.store.retain_as_of(&referenced, listed_at) {
             tracing::warn!("Old blobs were not cleaned up: {error}.");
         }
+        report
     }
 
     /// The chunks of a tree; empty if its index is in neither the store nor a slot.
@@ -247,8 +250,13 @@ mod tests {
         let store = BlobStore::open(&folder.path().join("blobs"), StoreLimits { total_bytes: 1 << 30 });
         let store = store.expect("a store");
         let slots = Arc::new(Slots::open(&folder.path().join("components")).expect("slots"));
-        let stock =
-            GarbageCollector { slots, store: store.clone(), arrivals: Arrivals::new(std::iter::empty()) };
+        let stock = GarbageCollector {
+            slots,
+            store: store.clone(),
+            arrivals: Arrivals::new(std::iter::empty()),
+            data: folder.path().to_owned(),
+            request: CleanRequest::default(),
+        };
         let index = store.insert(&tree_of(OBSOLETE).encode()).expect("stored");
         stock.arrivals.record(index);
         for content in [OBSOLETE, NEXT] {

@@ -79,6 +79,12 @@ impl Component {
         self.inventory(tree).is_some()
     }
 
+    /// The size of a tree's files, if a complete slot holds it.
+    #[must_use]
+    pub fn bytes(&self, tree: &Digest) -> Option<u64> {
+        self.inventory(tree).map(|inventory| inventory.bytes)
+    }
+
     /// All complete slots, in no particular order.
     #[must_use]
     pub fn slots(&self) -> Vec<Slot> {

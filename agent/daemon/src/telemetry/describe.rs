@@ -3,7 +3,7 @@
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
 use groundswell_protocol::node::SignedBy;
-use groundswell_protocol::node::event::{Blame, Hold, Stage};
+use groundswell_protocol::node::event::{Blame, Hold, ServiceStep, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{DocumentName, Event};
@@ -14,7 +14,7 @@ pub fn describe_vote(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",
         VoteState::Skip(SkipReason::NoComponent) => "skips: does not have the component",
-        VoteState::Skip(SkipReason::NoSpace) => "skips: cannot fetch or build it",
+        VoteState::Skip(SkipReason::NoSpace) => "skips: cannot install it now",
         VoteState::Skip(SkipReason::Newer) => "skips: runs a newer release",
         VoteState::Trying => "trying",
         VoteState::Healthy => "healthy",
@@ -88,6 +88,24 @@ pub fn describe_stage(stage: Stage) -> &'static str {
         Stage::Confirmed => "confirmed",
         Stage::Skipped => "takes no part",
         Stage::Stuck => "stuck: unhealthy, with nothing to go back to",
+    }
+}
+
+/// As in JSON and metrics.
+pub fn step_name(step: ServiceStep) -> &'static str {
+    match step {
+        ServiceStep::Switch => "switch",
+        ServiceStep::Rollback => "rollback",
+        ServiceStep::Hook => "hook",
+        ServiceStep::Snapshot => "snapshot",
+        ServiceStep::Restore => "restore",
+        ServiceStep::Traffic => "traffic",
+        ServiceStep::Command => "command",
+        ServiceStep::Failure => "failure",
+        ServiceStep::HealRestart => "heal_restart",
+        ServiceStep::HealRepair => "heal_repair",
+        ServiceStep::HealPrevious => "heal_previous",
+        ServiceStep::HealStop => "heal_stop",
     }
 }
 

@@ -19,6 +19,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use super::describe::step_name;
 use crate::control::api::Counters;
 use crate::transfer::{Offence, Offences};
 
@@ -80,6 +81,7 @@ struct EventMetrics {
     ended: CaseCounters,
     commands: CaseCounters,
     switches: CaseCounters,
+    service_steps: CaseCounters,
     health: CaseCounters,
     driver_errors: Counter,
     refused: CaseCounters,
@@ -206,7 +208,7 @@ impl ComponentMetrics {
 impl EventMetrics {
     /// A counter that first appears at 1 would hide that event from `increase()` queries.
     fn initialise_to_zero(&self) {
-        let cases: [(&CaseCounters, &[&'static str]); 7] = [
+        let cases: [(&CaseCounters, &[&'static str]); 8] = [
             (
                 &self.votes,
                 &[
@@ -222,6 +224,23 @@ impl EventMetrics {
             (&self.ended, &["stopped", "done"]),
             (&self.commands, &["pause", "resume", "promote", "stop"]),
             (&self.switches, &["activate", "revert"]),
+            (
+                &self.service_steps,
+                &[
+                    "switch",
+                    "rollback",
+                    "hook",
+                    "snapshot",
+                    "restore",
+                    "traffic",
+                    "command",
+                    "failure",
+                    "heal_restart",
+                    "heal_repair",
+                    "heal_previous",
+                    "heal_stop",
+                ],
+            ),
             (&self.health, &["unknown", "healthy", "unhealthy"]),
             (&self.refused, &["peer", "signer", "nobody", "disk"]),
             (&self.alarms, &["conflict", "cloned", "freeze_suspected", "needs_agent"]),
@@ -244,6 +263,11 @@ impl EventMetrics {
         registry.register("rollouts_ended", "Rollouts that ended, by how", self.ended.clone());
         registry.register("commands", "Operators' commands that took effect", self.commands.clone());
         registry.register("switches", "Switches of active slots on this node", self.switches.clone());
+        registry.register(
+            "service_steps",
+            "What was done to components, by step",
+            self.service_steps.clone(),
+        );
         registry.register(
             "health_changes",
             "Changes of the probes' verdicts, by the new one",
@@ -285,6 +309,7 @@ impl EventMetrics {
             Event::Switched { revert, .. } => {
                 count_case(&self.switches, if *revert { "revert" } else { "activate" });
             }
+            Event::Service { step, .. } => count_case(&self.service_steps, step_name(*step)),
             Event::Trouble { .. } => count(&self.driver_errors),
             Event::Refused { why, .. } => count_case(&self.refused, blame_case(why.blame())),
             Event::PersistFailed => count(&self.persist_failures),
@@ -308,7 +333,6 @@ impl EventMetrics {
             Event::Recovered { .. }
             | Event::Holding { .. }
             | Event::Stage { .. }
-            | Event::Service { .. }
             | Event::StopTakenBack { .. } => {}
         }
     }

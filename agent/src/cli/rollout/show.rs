@@ -8,6 +8,7 @@ use groundswell_protocol::node::status::RolloutStatus;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::{past, votes};
+use crate::cli::explain::describe_error;
 use crate::cli::failure::CliError;
 use crate::cli::formatting::{bytes, seconds};
 use crate::cli::screen::{CommandOutput, Screen, table};
@@ -69,6 +70,9 @@ fn render(rollout: &RolloutStatus, screen: Screen) -> String {
     );
     let rank = rollout.my_rank.map_or_else(|| "no rank".to_owned(), |rank| format!("rank {rank}"));
     let _ = writeln!(text, "here     {rank}: {}", describe_stage(rollout.my_stage));
+    if let Some(error) = &rollout.local_error {
+        let _ = writeln!(text, "error    {}", screen.bad(&describe_error(error)));
+    }
     let proposed = rollout.proposed.map_or_else(|| "nothing yet".to_owned(), |open| open.to_string());
     let _ = writeln!(
         text,

@@ -1,35 +1,53 @@
-//! Schedules garbage collection after a release ends, whatever its outcome.
+//! Schedules garbage collection: after a release ends, when one does not fit on the disk, and now and then.
 
 use std::time::{Duration, Instant};
 
-use groundswell_protocol::node::Event;
 use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::{DriverError, Event, Input};
 use groundswell_protocol::recording::{Effect, Effects};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 
 use super::super::Agent;
-use super::super::retention::GarbageCollector;
+use super::super::retention::{GarbageCollector, to_make_room};
+use crate::component::keep::{CleanReport, CleanRequest};
 
 /// Lets one clean-up cover related events, such as the votes and the revert after a failure.
 const CLEAN_UP_DELAY: Duration = Duration::from_secs(1);
 
-/// When to clean up next.
+/// Versions grow too old without any event.
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(600);
+
+/// When to clean up next, and how much.
 #[derive(Debug)]
-pub(in crate::driver) struct CleanUp(Option<Instant>);
+pub(in crate::driver) struct CleanUp {
+    due: Instant,
+    request: CleanRequest,
+}
 
 impl CleanUp {
     /// Starts out scheduled: a release may have ended while no agent ran.
     pub(in crate::driver) fn at_start() -> Self {
-        Self(Some(Instant::now() + CLEAN_UP_DELAY))
+        Self { due: Instant::now() + CLEAN_UP_DELAY, request: CleanRequest::default() }
     }
 
     pub(in crate::driver) fn schedule(&mut self) {
-        self.0.get_or_insert_with(|| Instant::now() + CLEAN_UP_DELAY);
+        self.due = self.due.min(Instant::now() + CLEAN_UP_DELAY);
     }
 
-    fn take_due(&mut self) -> bool {
-        self.0.take_if(|at| *at <= Instant::now()).is_some()
+    /// Makes room before the core retries a release that did not fit.
+    pub(in crate::driver) fn observe(&mut self, input: &Input<'_>) {
+        if let Input::Stored { outcome, .. } | Input::Staged { outcome, .. } = input
+            && let Err(DriverError::NoSpace(why)) = outcome
+        {
+            *self = Self { due: Instant::now(), request: to_make_room(why) };
+        }
+    }
+
+    fn take_due(&mut self, now: Instant) -> Option<CleanRequest> {
+        (self.due <= now).then(|| {
+            self.due = now + CLEAN_UP_INTERVAL;
+            std::mem::take(&mut self.request)
+        })
     }
 }
 
@@ -60,22 +78,17 @@ impl Agent {
     }
 
     fn clean_if_due(&mut self) {
-        if self.fetcher.clean_up.take_due() {
-            drop(self.clean_up());
+        if let Some(request) = self.fetcher.clean_up.take_due(Instant::now()) {
+            self.clean_now(request, oneshot::channel().0);
         }
     }
 
-    /// Cleans up now, and answers when done.
-    pub(in crate::driver) fn free_space(&mut self, answer: oneshot::Sender<()>) {
-        let work = self.clean_up();
-        tokio::spawn(async move {
-            // The client may have gone, and a panic has been logged already.
-            let _ = work.await;
-            let _ = answer.send(());
-        });
-    }
-
-    fn clean_up(&mut self) -> JoinHandle<()> {
+    /// Answers when done.
+    pub(in crate::driver) fn clean_now(
+        &mut self,
+        request: CleanRequest,
+        answer: oneshot::Sender<CleanReport>,
+    ) {
         let needs = self.fetcher.releases.retention_plan(&self.node.status(self.clock.now()));
         let mut named = self.node.named_blobs();
         named.extend(self.fetcher.needed());
@@ -84,8 +97,37 @@ impl Agent {
             slots: self.slots.clone(),
             store: self.store.clone(),
             arrivals: self.arrivals.clone(),
+            data: self.config.data.clone(),
+            request,
         };
         let listed_at = Instant::now();
-        tokio::task::spawn_blocking(move || collector.clean(&needs, named, scarce, listed_at))
+        tokio::task::spawn_blocking(move || {
+            drop(answer.send(collector.clean(&needs, named, scarce, listed_at)))
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::digest::Digest;
+    use groundswell_protocol::facts::RolloutId;
+
+    use super::*;
+    use crate::store::blobs::StoreError;
+
+    #[test]
+    fn only_a_full_disk_costs_old_versions_and_the_rule_applies_again_later() {
+        for (error, versions) in [
+            (DriverError::NoSpace("the disk is full".to_owned()), Some(0)),
+            (DriverError::NoSpace(StoreError::Quota { needed: 1, total: 1, limit: 1 }.to_string()), None),
+            (DriverError::Refused("it is stopped".to_owned()), None),
+        ] {
+            let mut clean_up = CleanUp::at_start();
+            clean_up.observe(&Input::Stored { rollout: RolloutId(Digest([1; 32])), outcome: Err(error) });
+            let soon = Instant::now() + CLEAN_UP_DELAY;
+            assert_eq!(clean_up.take_due(soon).expect("due").versions, versions);
+            assert_eq!(clean_up.take_due(soon), None);
+            assert_eq!(clean_up.take_due(soon + CLEAN_UP_INTERVAL), Some(CleanRequest::default()));
+        }
     }
 }

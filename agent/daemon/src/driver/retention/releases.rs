@@ -11,7 +11,7 @@ use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::node::Record;
 use groundswell_protocol::node::event::Stage;
-use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::record::{Ending, Installed};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::names::ComponentName;
 
@@ -32,6 +32,8 @@ pub(in crate::driver) struct Releases(BTreeMap<RolloutId, ReleaseBlobs>);
 pub(in crate::driver) struct RetentionPlan {
     /// Trees to keep in slots. A component is absent if the manifest of one of its releases is unknown.
     pub(in crate::driver) slots: BTreeMap<ComponentName, Vec<Digest>>,
+    /// For every configured component.
+    pub(in crate::driver) installed: BTreeMap<ComponentName, Installed>,
     /// Blobs used only by obsolete releases, with the arrival time of the latest such manifest.
     pub(in crate::driver) obsolete_blobs: BTreeMap<Digest, Instant>,
     /// With the arrival times of their manifests.
@@ -68,6 +70,7 @@ impl Releases {
             let slots = [&slots.active, &slots.previous, &slots.anchor, &slots.trial];
             let trees = slots.into_iter().flatten().map(|slot| slot.tree).collect();
             needs.slots.insert(component.component.clone(), trees);
+            needs.installed.insert(component.component.clone(), component.installed.clone());
         }
         let mut live = BTreeSet::new();
         for (id, rollout) in &tracked {

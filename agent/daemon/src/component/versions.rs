@@ -1,0 +1,134 @@
+//! Lists the versions of a component that this machine has or had, and finds one by name.
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::record::Installed;
+use groundswell_release::nearest::nearest;
+use serde::{Deserialize, Serialize};
+
+use super::api::HistoryEntry;
+use super::record::ComponentRecord;
+use crate::slots::Component;
+
+/// Shorter prefixes of a tree would be mistaken for versions.
+const PREFIX_MIN: usize = 4;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// The latest last.
+    pub versions: Vec<VersionView>,
+    /// The latest last.
+    pub entries: Vec<HistoryEntry>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionView {
+    /// `None` for a tree that was built but never switched to.
+    pub version: Option<String>,
+    pub tree: Digest,
+    pub place: Place,
+    pub bytes: u64,
+    /// Its rollout is known to have completed on the fleet.
+    pub confirmed: bool,
+    /// When it was last switched to or from.
+    pub ran_unix_ms: Option<u64>,
+    pub snapshot: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Place {
+    Active,
+    /// A version to go back to.
+    Fallback,
+    OnDisk,
+    Gone,
+}
+
+impl VersionView {
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.version.clone().unwrap_or_else(|| self.tree.short())
+    }
+}
+
+/// Each tree once, the latest last.
+#[must_use]
+pub fn list(slots: &Component, record: &ComponentRecord, installed: &Installed) -> Vec<VersionView> {
+    let [active, previous, anchor] =
+        [slots.active(), slots.previous(), slots.anchor()].map(|slot| slot.map(|slot| slot.tree));
+    let fallbacks = [&installed.anchor, &installed.previous, &installed.active].into_iter().flatten();
+    let is_fallback =
+        |tree| [previous, anchor].contains(&Some(tree)) || fallbacks.clone().any(|slot| slot.tree == tree);
+    // The record lacks versions that an older agent installed.
+    let named = fallbacks.clone().chain(&installed.trial);
+    let mut trees = Vec::new();
+    for tree in named.clone().map(|slot| slot.tree).chain(record.versions.iter().map(|one| one.tree)) {
+        trees.retain(|earlier| *earlier != tree);
+        trees.push(tree);
+    }
+    let mut unnamed: Vec<Digest> = slots.slots().iter().map(|slot| slot.tree).collect();
+    unnamed.retain(|tree| !trees.contains(tree));
+    let view = |tree| {
+        let recorded = record.versions.iter().rfind(|one| one.tree == tree);
+        let name = named.clone().rfind(|slot| slot.tree == tree).map(|slot| &slot.version);
+        let bytes = slots.bytes(&tree);
+        VersionView {
+            version: name.or(recorded.map(|one| &one.version)).cloned(),
+            tree,
+            place: match bytes {
+                None => Place::Gone,
+                Some(_) if active == Some(tree) => Place::Active,
+                Some(_) if is_fallback(tree) => Place::Fallback,
+                Some(_) => Place::OnDisk,
+            },
+            bytes: bytes.or(recorded.map(|one| one.bytes)).unwrap_or(0),
+            confirmed: anchor == Some(tree) || recorded.is_some_and(|one| one.confirmed),
+            ran_unix_ms: recorded.map(|one| one.ran_unix_ms),
+            snapshot: recorded.and_then(|one| one.snapshot),
+        }
+    };
+    trees.into_iter().chain(unnamed).map(view).collect()
+}
+
+/// The version on disk that has this name, or else whose tree begins with it.
+pub fn find<'a>(versions: &'a [VersionView], wanted: &str) -> Result<&'a VersionView, String> {
+    let mut found: Vec<_> = versions.iter().filter(|one| one.version.as_deref() == Some(wanted)).collect();
+    if found.is_empty() && wanted.len() >= PREFIX_MIN {
+        found.extend(versions.iter().filter(|one| one.tree.to_string().starts_with(wanted)));
+    }
+    match found[..] {
+        [one] if one.place == Place::Gone => Err(format!("version {wanted} is no longer on this disk")),
+        [one] => Ok(one),
+        [] => {
+            let names: Vec<&str> = versions.iter().rev().filter_map(|one| one.version.as_deref()).collect();
+            let hint = nearest(wanted, &names).map(|name| format!("; did you mean {name}?"));
+            Err(format!("there is no version {wanted} here{}", hint.unwrap_or_default()))
+        }
+        _ => {
+            let trees: Vec<String> = found.iter().map(|one| one.tree.short()).collect();
+            Err(format!("{wanted} fits several trees; name one of them: {}", trees.join(", ")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_wins_over_a_prefix_and_ambiguity_is_an_error() {
+        let versions = [("1111", 0xaa), ("2.0", 0x11), ("2.0", 0xbb)].map(|(name, id)| VersionView {
+            version: Some(name.to_owned()),
+            tree: Digest([id; 32]),
+            place: Place::OnDisk,
+            bytes: 0,
+            confirmed: true,
+            ran_unix_ms: None,
+            snapshot: None,
+        });
+        assert_eq!(find(&versions, "1111"), Ok(&versions[0]));
+        assert_eq!(find(&versions, "11111"), Ok(&versions[1]));
+        assert!(find(&versions, "2.0").unwrap_err().ends_with("11111111, bbbbbbbb"));
+        assert!(find(&versions, "1").unwrap_err().contains("no version 1 here"));
+    }
+}

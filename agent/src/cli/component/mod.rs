@@ -1,0 +1,81 @@
+//! `swell component`: define components, and steer those on this machine.
+
+mod clean;
+mod diff;
+mod history;
+pub(super) mod list;
+mod logs;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use groundswell_agent::component::api::Action;
+use groundswell_protocol::trust::names::ComponentName;
+
+use super::daemon::SocketArgs;
+use super::failure::CliError;
+use super::progress::spinner;
+use super::screen::{CommandOutput, Screen};
+
+/// Defines components, and steers those on this machine
+#[derive(Subcommand, Debug)]
+pub(super) enum ComponentVerb {
+    List(list::ListArgs),
+    /// Starts a component that was stopped or has failed
+    #[command(after_help = "EXAMPLES:\n  swell component start web")]
+    Start(Target),
+    /// Stops a component until it is started again
+    #[command(after_help = "EXAMPLES:
+  swell component stop web
+
+It stays stopped across restarts of the agent and the machine. Its releases wait meanwhile.")]
+    Stop(Target),
+    /// Replaces a component's processes with new ones of the same version
+    #[command(after_help = "EXAMPLES:\n  swell component restart web")]
+    Restart(Target),
+    /// Sets how many instances of a component run
+    #[command(after_help = "EXAMPLES:\n  swell component scale web 4")]
+    Scale {
+        #[command(flatten)]
+        target: Target,
+        /// How many, within `instances` of its definition
+        instances: u16,
+    },
+    Logs(logs::LogsArgs),
+    History(history::HistoryArgs),
+    Diff(diff::DiffArgs),
+    Clean(clean::CleanArgs),
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Target {
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+pub(super) fn run(verb: ComponentVerb, screen: Screen) -> Result<ExitCode, CliError> {
+    let output = match verb {
+        ComponentVerb::List(args) => list::run(&args, screen),
+        ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", screen),
+        ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", screen),
+        ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", screen),
+        ComponentVerb::Scale { target, instances } => {
+            act(&target, &Action::Scale { instances }, "scaling", screen)
+        }
+        ComponentVerb::Logs(args) => return logs::run(&args, screen),
+        ComponentVerb::History(args) => history::run(&args, screen),
+        ComponentVerb::Diff(args) => diff::run(args, screen),
+        ComponentVerb::Clean(args) => clean::run(args, screen),
+    };
+    screen.print(&output?)
+}
+
+fn act(target: &Target, action: &Action, label: &str, screen: Screen) -> Result<CommandOutput, CliError> {
+    let _spinner = spinner(label, screen);
+    let outcome =
+        target.socket.daemon()?.request(async |client| client.act(&target.component, action).await)?;
+    Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
+}
