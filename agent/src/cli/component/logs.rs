@@ -1,13 +1,14 @@
 //! `swell component logs`: what a component's programs and hooks print.
 
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 
 use clap::{Args, value_parser};
 use groundswell_agent::component::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogRequest};
 use groundswell_agent::control::Client;
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::unix::pipe;
 
 use super::Target;
 use crate::cli::clock::local_time;
@@ -69,7 +70,9 @@ async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<(), C
 
 /// Notices that `| head` has gone, even if no more lines come. Fails at once for a plain file.
 async fn output_closed() -> io::Result<()> {
-    AsyncFd::with_interest(io::stdout(), Interest::ERROR)?.ready(Interest::ERROR).await.map(drop)
+    // The checked call would make the output non-blocking.
+    let output = pipe::Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?)?;
+    output.ready(Interest::ERROR).await.map(drop)
 }
 
 fn render(line: &LogLine, screen: Screen) -> String {

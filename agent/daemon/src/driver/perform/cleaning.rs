@@ -102,7 +102,7 @@ impl Agent {
         };
         let listed_at = Instant::now();
         tokio::task::spawn_blocking(move || {
-            drop(answer.send(collector.clean(&needs, named, scarce, listed_at)))
+            drop(answer.send(collector.clean(&needs, named, scarce, listed_at)));
         });
     }
 }
