@@ -69,10 +69,10 @@ pub(super) fn clear_extended(path: &Path) -> io::Result<()> {
 }
 
 fn extended_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
-    if let Ok(0) | Err(Errno::NOTSUP | Errno::NOENT) = llistxattr(path, &mut [0_u8; 0][..]) {
-        return Ok(Vec::new());
-    }
-    let mut list = vec![0_u8; XATTR_MAX];
-    let length = llistxattr(path, &mut list[..])?;
+    let mut list: Vec<u8> = Vec::with_capacity(XATTR_MAX);
+    let length = match llistxattr(path, rustix::buffer::spare_capacity(&mut list)) {
+        Err(Errno::NOTSUP | Errno::NOENT) => 0,
+        length => length?,
+    };
     Ok(list[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
 }

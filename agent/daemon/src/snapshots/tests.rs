@@ -1,1 +1,247 @@
-//! Snapshots of real folders.
+//! Snapshots of real folders. With `TMPDIR` on XFS or btrfs they use reflinks.
+
+use std::collections::BTreeMap;
+use std::fs::Permissions;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
+
+use rustix::fs::{CWD, FileType, Mode, XattrFlags, mknodat, setxattr};
+use rustix::process::geteuid;
+
+use super::*;
+
+struct Machine {
+    data: tempfile::TempDir,
+    state: PathBuf,
+    snapshots: Snapshots,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let data = tempfile::tempdir().unwrap();
+        let state = data.path().join("state");
+        fs::create_dir(&state).unwrap();
+        Self { snapshots: Snapshots::new(data.path(), "web"), state, data }
+    }
+
+    fn write(&self, path: impl AsRef<Path>, bytes: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.state.join(path);
+        fs::create_dir_all(parent(&path)).unwrap();
+        fs::write(&path, bytes).unwrap();
+        path
+    }
+
+    fn create(&self, folders: &[&str]) -> Result<Snapshot, SnapshotError> {
+        let folders: Vec<_> = folders.iter().map(|folder| self.state.join(folder)).collect();
+        self.snapshots.create(&folders, "1.0", Reason::Switch)
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        self.create(&[""]).unwrap()
+    }
+
+    fn chunks(&self) -> usize {
+        fs::read_dir(self.snapshots.chunks()).unwrap().count()
+    }
+}
+
+fn noise(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    bytes
+}
+
+/// All that is kept of each entry below `folder`.
+fn picture(folder: &Path) -> BTreeMap<PathBuf, String> {
+    let mut all = BTreeMap::new();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        let found = path.symlink_metadata().unwrap();
+        let content = found.is_file().then(|| blake3::hash(&fs::read(&path).unwrap()));
+        let mut colour = [0_u8; 3];
+        let _ = rustix::fs::lgetxattr(&path, "user.colour", &mut colour[..]);
+        let numbers = (found.mode(), found.uid(), found.gid(), found.nlink(), found.modified(), colour);
+        all.insert(path.clone(), format!("{numbers:?} {content:?} {:?}", path.read_link().ok()));
+        if found.is_dir() {
+            all.extend(picture(&path));
+        }
+    }
+    all
+}
+
+#[test]
+fn every_kind_of_entry_comes_back_as_it_was() {
+    let machine = Machine::new();
+    let at = |name: &str| machine.state.join(name);
+    let file = machine.write("read-only/deep/file", noise(9_000_000));
+    let outside = machine.write("../outside/file", "before");
+    machine.write(index::to_path(b"\xff\n"), "");
+    // These two need root, and a file system with extended attributes.
+    let _ = lchown(&file, Some(1234), Some(5678));
+    let _ = setxattr(&file, "user.colour", b"red", XattrFlags::empty());
+    fs::set_permissions(&file, Permissions::from_mode(0o4750)).unwrap();
+    fs::set_permissions(at("read-only"), Permissions::from_mode(0o555)).unwrap();
+    fs::hard_link(&file, at("second")).unwrap();
+    fs::create_dir(at("empty")).unwrap();
+    symlink("../outside", at("link")).unwrap();
+    mknodat(CWD, at("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
+    let sparse = File::create(at("sparse")).unwrap();
+    sparse.set_len(32 << 20).and_then(|()| sparse.write_all_at(b"middle", 9_999_999)).unwrap();
+    let before = picture(&machine.state);
+    mknodat(CWD, at("socket"), FileType::Socket, Mode::RWXU, 0).unwrap();
+
+    let id = machine.snapshot().id;
+    for path in [&file, &outside, &at("empty/new")] {
+        fs::write(path, "after").unwrap();
+    }
+    machine.snapshots.verify(id).unwrap();
+    machine.snapshots.restore(id).unwrap();
+    assert_eq!(picture(&machine.state), before);
+    assert_eq!(fs::read(outside).unwrap(), b"after");
+    assert!(at("sparse").metadata().unwrap().blocks() < 8_192);
+    assert_eq!(machine.snapshots.root.metadata().unwrap().mode() & 0o077, 0);
+    folder::remove(&machine.state).unwrap();
+}
+
+#[test]
+fn shifted_content_is_stored_once() {
+    let machine = Machine::new();
+    machine.write("db", noise(10 << 20));
+    machine.snapshot();
+    machine.write("db", [&b"inserted"[..], &noise(10 << 20)].concat());
+    assert!(machine.snapshot().added_bytes <= 1 << 20);
+}
+
+#[test]
+fn skipped_files_outlive_the_earlier_snapshot_and_a_kept_mtime_hides_nothing() {
+    let mut machine = Machine::new();
+    machine.snapshots.settle_time = Duration::ZERO;
+    machine.write("same", noise(900_000));
+    let path = machine.write("changed", "one");
+    let (first, old) = (machine.snapshot(), path.metadata().unwrap());
+    while index::Stamp::of(&path.metadata().unwrap()) == index::Stamp::of(&old) {
+        File::open(machine.write("changed", "two")).unwrap().set_modified(old.modified().unwrap()).unwrap();
+    }
+    let (second, before) = (machine.snapshot(), picture(&machine.state));
+    machine.snapshots.remove(first.id).unwrap();
+    fs::remove_dir_all(&machine.state).unwrap();
+    machine.snapshots.restore(second.id).unwrap();
+    assert_eq!(picture(&machine.state), before);
+}
+
+#[test]
+fn damage_is_found_changes_no_state_and_is_not_inherited() {
+    for victim in ["index", "content"] {
+        let machine = Machine::new();
+        machine.write("db", noise(900_000));
+        let snapshot = machine.snapshot();
+        machine.snapshots.verify(1).unwrap();
+        let path = match victim {
+            "index" => machine.snapshots.folder(1).join("index"),
+            _ if snapshot.reflinked_bytes > 0 => machine.snapshots.folder(1).join("1"),
+            _ => picture(&machine.snapshots.chunks()).pop_first().unwrap().0,
+        };
+        File::options().write(true).open(path).unwrap().write_all_at(b"rot", 20).unwrap();
+        machine.write("newer", "data");
+        let before = picture(&machine.state);
+        assert!(matches!(machine.snapshots.restore(1), Err(SnapshotError::Damaged { .. })));
+        assert!(matches!(machine.snapshots.verify(1), Err(SnapshotError::Damaged { .. })));
+        assert_eq!(picture(&machine.state), before);
+        machine.snapshots.verify(machine.snapshot().id).unwrap();
+    }
+}
+
+#[test]
+fn pruning_spares_new_pinned_and_manual_ones_and_ids_do_not_repeat() {
+    let machine = Machine::new();
+    assert!(machine.snapshots.prune(0, &[]).unwrap().is_empty());
+    machine.snapshots.create(&[], "1.0", Reason::Manual).unwrap();
+    for number in 2..=5 {
+        machine.write("db", [number]);
+        machine.snapshot();
+    }
+    assert_eq!(machine.snapshots.prune(1, &[3]).unwrap(), [4, 2]);
+    assert_eq!(machine.chunks(), 2);
+    machine.snapshots.remove(5).unwrap();
+    assert!(matches!(machine.snapshots.verify(5), Err(SnapshotError::NotFound { id: 5 })));
+    assert_eq!(machine.snapshot().id, 6);
+}
+
+#[test]
+fn a_failed_or_interrupted_snapshot_leaves_nothing() {
+    let machine = Machine::new();
+    machine.write("a/file", "content");
+    machine.write("z/".repeat(130) + "file", "too deep");
+    assert!(machine.create(&[""]).is_err());
+    assert_eq!((machine.chunks(), machine.snapshots.ids().unwrap()), (0, vec![]));
+
+    // As after a power cut: no summary, and a chunk of the right length that never reached the disk.
+    fs::remove_file(machine.snapshots.folder(machine.create(&["a"]).unwrap().id).join(SUMMARY)).unwrap();
+    fs::write(picture(&machine.snapshots.chunks()).pop_first().unwrap().0, [0; 7]).unwrap();
+    machine.snapshots.verify(machine.create(&["a"]).unwrap().id).unwrap();
+}
+
+#[test]
+fn a_restore_that_died_half_way_can_be_repeated() {
+    let machine = Machine::new();
+    let moved = machine.write("a/file", "one");
+    let (id, before) = (machine.create(&["a", "", "missing"]).unwrap().id, picture(&machine.state));
+    fs::rename(moved, machine.write(Path::new(folder::STAGE).join("old/file"), "")).unwrap();
+    assert_eq!(machine.snapshot().files, 0, "the stage is not state");
+    machine.snapshots.restore(id).unwrap();
+    assert_eq!(picture(&machine.state), before);
+}
+
+#[test]
+fn a_missing_folder_counts_as_empty() {
+    let machine = Machine::new();
+    let id = machine.create(&["later"]).unwrap().id;
+    machine.snapshots.restore(id).unwrap();
+    let (inside, beside) = (machine.write("later/file", ""), machine.write("file", ""));
+    machine.snapshots.restore(id).unwrap();
+    assert!(!inside.exists() && beside.exists());
+}
+
+#[test]
+fn only_an_administrators_link_is_followed() {
+    let machine = Machine::new();
+    let link = machine.state.join("db");
+    symlink(machine.data.path().join("disk"), &link).unwrap();
+    assert!(machine.create(&["db"]).unwrap_err().to_string().contains("mounted"));
+    let file = machine.write("../disk/file", "one");
+    let id = machine.create(&["db"]).unwrap().id;
+    fs::remove_file(&file).unwrap();
+    machine.snapshots.restore(id).unwrap();
+    assert!(file.exists() && link.is_symlink());
+    if geteuid().is_root() {
+        lchown(&link, Some(1234), None).unwrap();
+        assert!(machine.create(&["db"]).unwrap_err().to_string().contains("symbolic link"));
+        assert!(machine.snapshots.restore(id).is_err());
+    }
+}
+
+#[test]
+fn folders_that_cannot_be_replaced_are_refused() {
+    assert!(Machine::new().create(&[".."]).unwrap_err().to_string().contains("snapshots themselves"));
+    let below = |folder| folder::mount_below(b"1 2 0:3 / /my\\040state/db rw\n", Path::new(folder)).is_some();
+    assert_eq!(["/my state", "/my state/db", "/my"].map(below), [true, false, false]);
+}
+
+#[test]
+fn files_may_vanish_and_others_may_verify_meanwhile() {
+    let machine = Machine::new();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for _ in 0..10 {
+                machine.snapshots.verify(machine.snapshot().id).unwrap();
+                machine.snapshots.prune(1, &[]).unwrap();
+            }
+        });
+        for round in (0_u64..).take_while(|_| !writer.is_finished()) {
+            let file = machine.write("spool/job", round.to_le_bytes());
+            for snapshot in machine.snapshots.list().unwrap() {
+                let outcome = machine.snapshots.verify(snapshot.id);
+                assert!(matches!(outcome, Ok(()) | Err(SnapshotError::NotFound { .. })), "{outcome:?}");
+            }
+            fs::remove_dir_all(parent(&file)).unwrap();
+        }
+    });
+}
