@@ -6,6 +6,7 @@
 //! | `census` | the signed census that the manifest pins |
 //! | `census-before` | the census that the previous release pinned, if known |
 //! | `blobs/` and 64 hexadecimal digits | the tree's index, the deltas, the chunks, each named by its BLAKE3 |
+//! | `original` | in a rollback, instead of blobs: the signed manifest that it repeats |
 //!
 //! Opening an untrusted directory is safe: the manifest is read within size limits, and is not trusted until its
 //! signatures are checked. Whoever reads a blob must verify its digest.
@@ -29,6 +30,7 @@ use crate::problem::Problem;
 const MANIFEST_FILE: &str = "manifest";
 const CENSUS_FILE: &str = "census";
 const CENSUS_BEFORE_FILE: &str = "census-before";
+const ORIGINAL_FILE: &str = "original";
 const BLOBS_DIRECTORY: &str = "blobs";
 /// Maximum overhead around a signed body: length prefixes, plus 96 bytes per signature.
 const SIGNATURES_BYTES: usize = 64 + SIGNATURES_MAX * 96;
@@ -64,6 +66,10 @@ impl ReleasePaths<'_> {
 
     pub(super) fn census_before(&self) -> PathBuf {
         self.0.join(CENSUS_BEFORE_FILE)
+    }
+
+    pub(super) fn original(&self) -> PathBuf {
+        self.0.join(ORIGINAL_FILE)
     }
 
     pub(super) fn blobs(&self) -> PathBuf {
@@ -117,6 +123,11 @@ impl ReleaseDirectory {
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// A rollback has no blobs: the fleet's machines have them.
+    pub fn is_rollback(&self) -> bool {
+        ReleasePaths(&self.path).original().exists()
     }
 
     pub fn fleet(&self) -> FleetId {
@@ -176,6 +187,9 @@ impl ReleaseDirectory {
 
     /// All blobs that nodes may ask for: the index, the deltas, each chunk once.
     pub fn blobs(&self) -> Result<Vec<NamedBlob>, Problem> {
+        if self.is_rollback() {
+            return Ok(Vec::new());
+        }
         let tree = self.read_tree()?;
         let index = NamedBlob { digest: self.manifest.tree, bytes: self.manifest.index_bytes };
         let deltas =

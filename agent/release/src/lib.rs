@@ -26,6 +26,7 @@ pub mod policy;
 pub mod problem;
 pub mod publish;
 pub mod review;
+pub mod rollback;
 pub mod sign;
 pub mod signers;
 mod size;

@@ -186,6 +186,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> 
     let targets = members.map(|members| manifest.plan.targets(members)).unwrap_or_default();
     let mut warnings = Vec::new();
     warn_of_policy(manifest, bundle, now, &mut warnings);
+    warnings.extend(crate::rollback::check_original(release, bundle)?);
     warn_of_census(pinned.as_deref(), bundle, &mut warnings);
     if let Some(census) = &pinned
         && let Err(problem) = limits::check(bundle.newest_policy(), manifest, census, "")

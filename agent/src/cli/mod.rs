@@ -23,10 +23,12 @@ mod progress;
 mod prompt;
 mod release;
 mod reload;
+mod rollback;
 mod rollout;
 mod run;
 mod screen;
 mod signers;
+mod snapshot;
 mod status;
 
 use std::process::ExitCode;
@@ -85,6 +87,9 @@ enum Verb {
     Reload(reload::ReloadArgs),
     #[command(subcommand)]
     Rollout(rollout::RolloutVerb),
+    Rollback(rollback::RollbackArgs),
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotVerb),
     #[command(subcommand)]
     Delta(delta::DeltaVerb),
     #[command(subcommand)]
@@ -126,6 +131,8 @@ fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Release(verb) => release::run(verb, screen)?,
         Verb::Status(args) => status::run(&args, screen)?,
         Verb::Rollout(verb) => rollout::run(verb, screen)?,
+        Verb::Rollback(args) => rollback::run(&args, screen)?,
+        Verb::Snapshot(verb) => snapshot::run(verb, screen)?,
         Verb::Delta(verb) => delta::run(verb, screen)?,
         Verb::Component(verb) => return component::run(verb, screen),
         Verb::Bench(verb) => return bench::run(verb, screen),

@@ -32,6 +32,18 @@ pub(super) fn line(question: &str) -> Result<Option<String>, Problem> {
     Ok((bytes > 0).then(|| answer.trim().to_owned()))
 }
 
+/// Fails with `otherwise` unless the answer is yes.
+pub(super) fn confirm(question: &str, otherwise: &str) -> Result<(), Problem> {
+    let refuse = |why| Err(Problem::usage(otherwise, why, "use --yes to skip the confirmation"));
+    if !is_interactive() {
+        return refuse("this must be confirmed, and there is no terminal to ask on");
+    }
+    match line(&format!("{question} [y/N] "))?.as_deref() {
+        Some("y" | "Y" | "yes") => Ok(()),
+        _ => refuse("it was not confirmed"),
+    }
+}
+
 /// Reads a line without echo.
 pub(super) fn secret(question: &str) -> Result<String, Problem> {
     show(question).and_then(|()| Term::stderr().read_secure_line()).map_err(|error| prompt_error(&error))

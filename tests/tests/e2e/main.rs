@@ -11,6 +11,7 @@ mod limits;
 mod operator_commands;
 mod partitions;
 mod releases;
+mod rollback;
 mod stolen_keys;
 mod trust;
 mod upgrade;

@@ -1,6 +1,7 @@
 //! The control API client. It uses one connection per request, with size limits and timeouts.
 
 mod components;
+mod stored;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! The control API's routes and request handlers.
 
 mod components;
+mod stored;
 
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ struct RouterState<B> {
 /// The whole API, for the Unix socket. Live streams end at `stop`.
 pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router {
     Router::new()
+        .merge(stored::routes())
         .route("/v1/status", get(status::<B>))
         .route("/v1/rollouts", get(rollouts::<B>))
         .route("/v1/rollouts/{rollout}", get(release::<B>))

@@ -8,6 +8,7 @@ use groundswell_protocol::trust::command::Instruction;
 
 use super::Agent;
 use crate::control::events::unix_ms;
+use crate::history::archive::Archive;
 use crate::history::tracker::HistoryTracker;
 use crate::history::writer::HistoryWriter;
 
@@ -18,12 +19,13 @@ const FILE: &str = "history.jsonl";
 pub(super) struct History {
     tracker: HistoryTracker,
     writer: HistoryWriter,
+    archive: Archive,
 }
 
 impl History {
     pub(super) fn open(data: &Path) -> std::io::Result<Self> {
         let (writer, recorded) = HistoryWriter::start(history_path(data))?;
-        Ok(Self { tracker: HistoryTracker::new(recorded), writer })
+        Ok(Self { tracker: HistoryTracker::new(recorded), writer, archive: Archive::start(data)? })
     }
 
     fn update(&mut self, status: &Status, starting: bool) {
@@ -33,7 +35,11 @@ impl History {
     /// Waits for pending writes.
     pub(super) async fn close(self) {
         // A panic has been logged already.
-        let _ = tokio::task::spawn_blocking(move || self.writer.finish()).await;
+        let _ = tokio::task::spawn_blocking(move || {
+            self.writer.finish();
+            self.archive.finish();
+        })
+        .await;
     }
 }
 
@@ -66,6 +72,7 @@ impl Agent {
         let status = self.node.status(self.clock.now());
         self.metrics.set_status(&status);
         self.history.update(&status, starting);
+        self.history.archive.update(&status, |rollout| self.node.release_facts(rollout).into_iter().next());
     }
 
     /// Records which keys signed a stop command, since the status does not include them.

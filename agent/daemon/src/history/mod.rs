@@ -6,6 +6,7 @@
 //!
 //! Records have rising numbers and are never changed once written, so that a later version can chain and sign them.
 
+pub mod archive;
 pub mod file;
 mod record;
 pub mod tracker;

@@ -278,7 +278,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
 
 /// Rejects a release that might never reach a quorum. Outdated jurors never receive it, and jurors of unknown version
 /// may be outdated.
-fn check_jury(
+pub(in crate::cli) fn check_jury(
     fleet: &Bundle,
     agents: &OutdatedAgents,
     leave_out: &[NodeId],

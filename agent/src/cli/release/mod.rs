@@ -1,10 +1,10 @@
 //! `swell release`: builds, reviews, signs and publishes releases.
 
-mod build;
+pub(super) mod build;
 mod component_checks;
 mod plan;
 mod publish;
-mod review;
+pub(super) mod review;
 mod show;
 mod sign;
 
@@ -43,7 +43,7 @@ pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, Cl
 }
 
 /// All releases of a component that the agent knows, including retired ones.
-fn known_releases(
+pub(super) fn known_releases(
     node: &Status,
     component: &ComponentName,
 ) -> impl Iterator<Item = (ReleaseOrder, RolloutId)> {
@@ -64,7 +64,7 @@ fn known_releases(
 
 /// Rejects an older agent that does not know every release its members run. Relying on it could reuse a sequence, and
 /// two releases with one sequence stop each other. Current agents also report releases that they are too old for.
-fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), CliError> {
+pub(super) fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), CliError> {
     if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::OWN) {
         return Ok(());
     }

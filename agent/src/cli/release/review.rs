@@ -11,7 +11,7 @@ use crate::cli::formatting::{bytes, count, when};
 use crate::cli::screen::Screen;
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview};
 
-pub(super) fn render_review(review: &Review, screen: Screen) -> String {
+pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
     let manifest = &review.manifest;
     let mut text = String::new();
     let name = format!("{} {}", manifest.component, manifest.version);

@@ -54,7 +54,7 @@ pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, CliE
     let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
     // Do not sign a release whose census or index is damaged.
     review(&release, &bundle, clock::now())?;
-    release.read_tree()?;
+    release.blobs()?;
     let keys = args.signers.read(&args.key, &[])?;
     let signing = sign(&mut release, &bundle, &keys)?;
     let review = review(&release, &bundle, clock::now())?;

@@ -1,0 +1,125 @@
+//! The routes for past releases and snapshots. Making and restoring a snapshot are actions of its component.
+
+use axum::extract::{Path, RawQuery, State};
+use axum::http::StatusCode;
+use axum::routing::{delete, get, post};
+use axum::{Json, Router};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::rollback::ArchivedRelease;
+
+use super::{ApiError, RouterState};
+use crate::component::record::ComponentRecord;
+use crate::control::Backend;
+use crate::control::stored::{SnapshotVerdict, SnapshotView, Storage};
+use crate::history::archive;
+use crate::snapshots::{SnapshotError, Snapshots};
+
+const SEE_LIST: &str = "see those that exist with `swell snapshot list`";
+
+pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
+    Router::new()
+        .route("/v1/releases/{component}", get(releases::<B>))
+        .route("/v1/snapshots/{component}", get(list::<B>))
+        .route("/v1/snapshots/{component}/{id}", delete(remove::<B>))
+        .route("/v1/snapshots/{component}/{id}/verify", post(verify::<B>))
+}
+
+async fn releases<B: Backend>(
+    State(shared): State<RouterState<B>>,
+    Path(component): Path<String>,
+) -> Result<Json<Vec<ArchivedRelease>>, ApiError> {
+    on_disk(&shared.backend, &component, |storage, component| {
+        archive::read(&storage.data, component, |tree| storage.slots.read_index(tree).is_some())
+            .map_err(|error| disk_error(&error))
+    })
+    .await
+}
+
+async fn list<B: Backend>(
+    State(shared): State<RouterState<B>>,
+    Path(component): Path<String>,
+) -> Result<Json<Vec<SnapshotView>>, ApiError> {
+    on_disk(&shared.backend, &component, |storage, component| {
+        // A damaged record must not hide the snapshots.
+        let pinned = pinned(storage, component).unwrap_or_default();
+        let all = Snapshots::new(&storage.data, component.as_str()).list()?.into_iter();
+        Ok(all.map(|snapshot| SnapshotView { pinned: pinned.contains(&snapshot.id), snapshot }).collect())
+    })
+    .await
+}
+
+async fn verify<B: Backend>(
+    State(shared): State<RouterState<B>>,
+    Path((component, id)): Path<(String, String)>,
+) -> Result<Json<SnapshotVerdict>, ApiError> {
+    let id = parse_id(&id)?;
+    on_disk(&shared.backend, &component, move |storage, component| {
+        match Snapshots::new(&storage.data, component.as_str()).verify(id) {
+            Err(error @ SnapshotError::NotFound { .. }) => Err(error.into()),
+            outcome => Ok(SnapshotVerdict { id, damage: outcome.err().map(|error| error.to_string()) }),
+        }
+    })
+    .await
+}
+
+async fn remove<B: Backend>(
+    State(shared): State<RouterState<B>>,
+    Path((component, id)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<()>, ApiError> {
+    let (id, force) = (parse_id(&id)?, query.as_deref() == Some("force=true"));
+    on_disk(&shared.backend, &component, move |storage, component| {
+        let snapshots = Snapshots::new(&storage.data, component.as_str());
+        let version = snapshots.get(id)?.version;
+        if !force && pinned(storage, component)?.contains(&id) {
+            let why =
+                format!("it holds the state that {component} {version} left, and a rollback may need it");
+            let what = format!("snapshot {id} was not removed");
+            return Err(ApiError::new(StatusCode::CONFLICT, &what, why, "use --force to remove it anyway"));
+        }
+        Ok(snapshots.remove(id)?)
+    })
+    .await
+}
+
+async fn on_disk<T: Send + 'static>(
+    backend: &impl Backend,
+    component: &str,
+    work: impl FnOnce(&Storage, &ComponentName) -> Result<T, ApiError> + Send + 'static,
+) -> Result<Json<T>, ApiError> {
+    let component = ComponentName::new(component).map_err(|why| {
+        ApiError::bad_request(
+            "cannot tell which component is meant",
+            why.to_string(),
+            "see `swell component list`",
+        )
+    })?;
+    let storage = backend.storage().ok_or_else(|| disk_error(&"it has no data directory"))?;
+    let done = tokio::task::spawn_blocking(move || work(&storage, &component)).await;
+    done.map_err(|panic| disk_error(&panic))?.map(Json)
+}
+
+fn pinned(storage: &Storage, component: &ComponentName) -> Result<Vec<u64>, ApiError> {
+    let record =
+        ComponentRecord::read(&storage.data, component.as_str()).map_err(|error| disk_error(&error))?;
+    Ok(record.versions.iter().filter_map(|version| version.snapshot).collect())
+}
+
+fn parse_id(text: &str) -> Result<u64, ApiError> {
+    text.parse().map_err(|_| {
+        ApiError::bad_request("cannot tell which snapshot is meant", "ids are numbers", SEE_LIST)
+    })
+}
+
+fn disk_error(why: &dyn std::fmt::Display) -> ApiError {
+    let (what, todo) = ("the agent cannot use its files", "check its log and its disk");
+    ApiError::new(StatusCode::INSUFFICIENT_STORAGE, what, why.to_string(), todo)
+}
+
+impl From<SnapshotError> for ApiError {
+    fn from(error: SnapshotError) -> Self {
+        let SnapshotError::NotFound { id } = error else { return disk_error(&error) };
+        let what = format!("there is no snapshot {id}");
+        Self::new(StatusCode::NOT_FOUND, &what, "it was never made here, or has been removed", SEE_LIST)
+    }
+}

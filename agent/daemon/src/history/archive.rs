@@ -1,0 +1,183 @@
+//! The signed manifests of past releases, which the core forgets and `swell rollback` needs.
+//!
+//! Each is a file in `releases/COMPONENT`, named so that they sort by order. An empty file beside it says that its
+//! rollout completed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+use std::{fs, io};
+
+use groundswell_protocol::bounds::MANIFEST_MAX;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::trust::manifest::ReleaseOrder;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::wire::codec;
+use groundswell_release::disk::{parent, read_bounded, sync_directory, write_atomic};
+use groundswell_release::rollback::ArchivedRelease;
+
+/// For each component, this many completed releases are kept and as many others, which so never displace them.
+const KEPT_MAX: usize = 64;
+const QUEUE_MAX: usize = 4_096;
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+const MANIFEST: &str = "manifest";
+const COMPLETED: &str = "completed";
+
+#[derive(Clone, Debug)]
+struct Entry {
+    path: PathBuf,
+    signed: SignedFact,
+    completed: bool,
+}
+
+/// Writes on its own thread. It compares states, so what a crash lost is written at the next start.
+#[derive(Debug)]
+pub struct Archive {
+    data: PathBuf,
+    /// The rollouts that the core keeps, as they were last queued.
+    queued: BTreeMap<RolloutId, Entry>,
+    queue: SyncSender<Entry>,
+    thread: JoinHandle<()>,
+}
+
+impl Archive {
+    pub fn start(data: &Path) -> io::Result<Self> {
+        let (queue, entries) = sync_channel(QUEUE_MAX);
+        let thread =
+            std::thread::Builder::new().name("archive".to_owned()).spawn(move || write_loop(&entries))?;
+        Ok(Self { data: data.to_owned(), queued: BTreeMap::new(), queue, thread })
+    }
+
+    /// Never blocks.
+    pub fn update(&mut self, status: &Status, manifest: impl Fn(RolloutId) -> Option<SignedFact>) {
+        let mut before = std::mem::take(&mut self.queued);
+        for rollout in &status.rollouts {
+            let (id, completed) = (rollout.rollout, rollout.ending == Some(Ending::Done));
+            let entry = before.remove(&id).filter(|entry| entry.completed == completed).or_else(|| {
+                let ReleaseOrder { epoch, sequence } = rollout.order;
+                let name = format!("{epoch:010}-{sequence:020}-{id}.{MANIFEST}");
+                let path = folder(&self.data, &rollout.component).join(name);
+                let entry = Entry { path, signed: manifest(id)?, completed };
+                self.queue.try_send(entry.clone()).ok().map(|()| entry)
+            });
+            self.queued.extend(entry.map(|entry| (id, entry)));
+        }
+        // A rollout can complete and be retired in one step.
+        let done = status.ended.iter().filter(|ended| ended.ending == Ending::Done);
+        for entry in done.filter_map(|ended| before.remove(&ended.rollout)).filter(|entry| !entry.completed) {
+            let _ = self.queue.try_send(Entry { completed: true, ..entry });
+        }
+    }
+
+    /// Blocks until all is written or a write has failed.
+    pub fn finish(self) {
+        drop(self.queue);
+        // A panic has been logged already.
+        let _ = self.thread.join();
+    }
+}
+
+/// A component's releases, the oldest first, without those whose files are damaged.
+pub fn read(
+    data: &Path,
+    component: &ComponentName,
+    has_tree: impl Fn(&Digest) -> bool,
+) -> io::Result<Vec<ArchivedRelease>> {
+    let release = |path: PathBuf| {
+        let signed = read_bounded(&path, 2 * MANIFEST_MAX).ok()?;
+        let fact: SignedFact = codec::decode(&signed).ok()?;
+        let (_, Statement::Manifest(manifest)) = Fact::read_body(&fact.body, None).ok()? else { return None };
+        Some(ArchivedRelease { signed, completed: is_completed(&path), has_files: has_tree(&manifest.tree) })
+    };
+    Ok(manifests(&folder(data, component))?.into_iter().filter_map(release).collect())
+}
+
+fn folder(data: &Path, component: &ComponentName) -> PathBuf {
+    data.join("releases").join(component.as_str())
+}
+
+fn is_completed(manifest: &Path) -> bool {
+    manifest.with_extension(COMPLETED).exists()
+}
+
+fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
+    };
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == MANIFEST));
+    paths.sort();
+    Ok(paths)
+}
+
+fn write_loop(entries: &Receiver<Entry>) {
+    let mut waiting = VecDeque::new();
+    loop {
+        let received = entries.recv_timeout(if waiting.is_empty() { Duration::MAX } else { RETRY_EVERY });
+        let has_ended = matches!(received, Err(RecvTimeoutError::Disconnected));
+        waiting.extend(received.ok().filter(|_| waiting.len() < QUEUE_MAX));
+        while let Some(entry) = waiting.front() {
+            if let Err(error) = write(entry) {
+                tracing::warn!("A release is not yet archived for `swell rollback`: {error}.");
+                break;
+            }
+            waiting.pop_front();
+        }
+        if has_ended {
+            return;
+        }
+    }
+}
+
+fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
+    let (folder, bytes) = (parent(path), codec::encode(signed));
+    if !folder.exists() {
+        fs::create_dir_all(folder)?;
+        sync_directory(parent(folder))?;
+    }
+    if !fs::read(path).is_ok_and(|stored| stored == bytes) {
+        write_atomic(path, &bytes, 0o600).map_err(io::Error::other)?;
+    }
+    if *completed && !is_completed(path) {
+        write_atomic(&path.with_extension(COMPLETED), &[], 0o600).map_err(io::Error::other)?;
+    }
+    let (done, others): (Vec<_>, Vec<_>) =
+        manifests(folder)?.into_iter().rev().partition(|path| is_completed(path));
+    for old in done.iter().skip(KEPT_MAX) {
+        fs::remove_file(old.with_extension(COMPLETED))?;
+        fs::remove_file(old)?;
+    }
+    others.iter().skip(KEPT_MAX).try_for_each(fs::remove_file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use groundswell_release::sample::{rollout, status};
+    use groundswell_release::testing::{released, small_fleet};
+
+    #[test]
+    fn the_archive_is_bounded_and_failures_do_not_displace_a_completed_release() {
+        let data = tempfile::tempdir().unwrap();
+        let (keys, bundle) = small_fleet();
+        let (web, signed) = released(&bundle, "web", &keys.release);
+        let mut archive = Archive::start(data.path()).unwrap();
+        for (sequence, ending) in
+            [(1, None), (1, Some(Ending::Done))].into_iter().chain((2..70).map(|n| (n, None)))
+        {
+            let mut one = rollout("web", sequence);
+            one.ending = ending;
+            archive.update(&status(vec![one]), |_| Some(signed.clone()));
+        }
+        archive.finish();
+        fs::write(data.path().join("releases/web/9.manifest"), "damaged").unwrap();
+        let kept = read(data.path(), &web.component, |_| false).unwrap();
+        assert_eq!(kept.len(), KEPT_MAX + 1);
+        assert!(kept[0].completed && !kept[1].completed);
+    }
+}

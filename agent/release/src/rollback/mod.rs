@@ -1,0 +1,178 @@
+//! Releases an earlier version again, from its signed manifest alone.
+//!
+//! The result is a release directory without blobs, which is reviewed, signed and published like any other. It holds
+//! the earlier manifest instead, so that every signer can check that the tree was released before.
+
+mod past;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use groundswell_protocol::bounds::MANIFEST_MAX;
+use groundswell_protocol::facts::{SignedFact, Statement};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::time::UnixSeconds;
+use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
+use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::probe::Probe;
+use groundswell_protocol::trust::traffic::TrafficBy;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_protocol::wire::codec;
+
+use crate::bundle::Bundle;
+use crate::directory::{ReleaseDirectory, ReleasePaths};
+use crate::disk::{read_bounded, write_new};
+use crate::limits;
+use crate::problem::Problem;
+use crate::review::members_of;
+pub use past::{ArchivedRelease, Past, PastRelease};
+
+/// Begins the note. It also marks the rollbacks that lack `rolls_back` for the sake of old agents.
+const NOTE: &str = "rollback to sequence ";
+const SHORT_TRIAL_S: u32 = 10;
+/// How far an agent's sequence may be ahead of the signed ones. Signing the highest would leave none for later.
+const SEQUENCE_GAP_MAX: u64 = 1_000_000;
+const WHAT: &str = "cannot make the rollback";
+
+pub struct Rollback<'a> {
+    pub bundle: &'a Bundle,
+    pub past: &'a Past,
+    pub target: &'a PastRelease,
+    /// The releases that machines may be running.
+    pub leaving: &'a [&'a PastRelease],
+    /// Of all the component's releases that the agent has heard of.
+    pub known_orders: &'a [ReleaseOrder],
+    /// Use the target's own plan even if it completed.
+    pub waves: bool,
+    pub expires: UnixSeconds,
+}
+
+impl Rollback<'_> {
+    pub fn needs_agent(&self) -> AgentVersion {
+        let old = Manifest { rolls_back: self.rolls_back(), ..self.target.manifest.as_ref().clone() };
+        let census = self.bundle.census().map(|census| census.needs_agent).unwrap_or_default();
+        Statement::Manifest(Arc::new(old)).needs().max(self.bundle.newest_policy().needs_agent).max(census)
+    }
+
+    /// Without a definition there are no hooks and no state, and the mark would only exclude old agents.
+    fn rolls_back(&self) -> bool {
+        self.leaving.iter().chain([&self.target]).any(|one| one.manifest.definition.is_some())
+    }
+
+    /// Writes the unsigned release into the empty folder `out`.
+    pub fn write(&self, left_out: &[NodeId], out: &Path) -> Result<ReleaseDirectory, Problem> {
+        let body = Statement::Manifest(Arc::new(self.manifest(left_out)?)).body(self.bundle.fleet());
+        let unsigned = SignedFact { body, signatures: Vec::new().into() };
+        let paths = ReleasePaths(out);
+        let census = self.bundle.census_fact().map(|census| (paths.census(), &census.signed));
+        let manifests = [(paths.original(), &self.target.signed), (paths.manifest(), &unsigned)];
+        for (path, fact) in census.into_iter().chain(manifests) {
+            write_new(&path, &codec::encode(fact), 0o644)?;
+        }
+        ReleaseDirectory::open(out)
+    }
+
+    fn manifest(&self, left_out: &[NodeId]) -> Result<Manifest, Problem> {
+        let (old, policy) = (self.target.manifest.as_ref(), self.bundle.newest_policy());
+        let nobody = || {
+            let why = "no member that it selects, or no elector, is enrolled and has a recent enough agent";
+            Problem::refused(WHAT, why, "see the members with `swell fleet show`")
+        };
+        let (census, pinned) = self.bundle.census().zip(self.bundle.census_fact()).ok_or_else(nobody)?;
+        let has_jury = census.electors().any(|node| !left_out.contains(&node));
+        let left_out: LeftOut = left_out.iter().filter_map(|node| census.index_of(node)).collect();
+        let members = members_of(census, &old.select, &left_out);
+        if members == 0 || !has_jury {
+            return Err(nobody());
+        }
+        let plan = if self.target.completed && !self.waves { at_once(&old.plan) } else { old.plan.clone() };
+        let manifest = Manifest {
+            order: self.next_order()?,
+            policy: policy.version,
+            census: pinned.id,
+            // They were cleaned up with the old rollout.
+            deltas: Vec::new(),
+            plan: within(&policy.limits.clone().unwrap_or_default(), old, plan, members),
+            expires: self.expires,
+            note: format!("{NOTE}{}", old.order.sequence),
+            needs_agent: self.needs_agent(),
+            left_out,
+            rolls_back: self.rolls_back(),
+            ..old.clone()
+        };
+        limits::check(policy, &manifest, census, WHAT)?;
+        manifest.check().map_err(|why| Problem::refused(WHAT, why.to_string(), "build the version again"))?;
+        Ok(manifest)
+    }
+
+    fn next_order(&self) -> Result<ReleaseOrder, Problem> {
+        let epoch = self.bundle.newest_policy().epoch;
+        let later = |last: u64, order: ReleaseOrder| {
+            if order.epoch == epoch { last.max(order.sequence) } else { last }
+        };
+        let orders = self.past.releases.iter().map(|one| one.manifest.order);
+        let signed = orders.fold(self.target.manifest.order.sequence, later);
+        let claimed = self.known_orders.iter().copied().fold(signed, later);
+        let next = claimed.checked_add(1).filter(|_| claimed - signed <= SEQUENCE_GAP_MAX);
+        next.map(|sequence| ReleaseOrder { epoch, sequence }).ok_or_else(|| {
+            let todo =
+                "ask another agent; if a stolen key drove it up, run `swell fleet rotate --raise-epoch`";
+            Problem::refused(
+                WHAT,
+                format!("the agent reports sequence {claimed}, which is implausible"),
+                todo,
+            )
+        })
+    }
+}
+
+/// One wave, with a trial that is just long enough for the probes to give their verdict.
+fn at_once(own: &Plan) -> Plan {
+    let verdict_s = |probe: &Probe| {
+        let tries = probe.success_threshold.max(probe.failure_threshold);
+        let time_ms = tries.saturating_mul(probe.period_ms.max(probe.timeout_ms));
+        time_ms.saturating_add(probe.initial_delay_ms).div_ceil(1_000)
+    };
+    Plan {
+        ladder: vec![Rung::Permille(1_000)],
+        trial_s: own.probes.iter().map(verdict_s).fold(SHORT_TRIAL_S, u32::max).min(own.trial_s),
+        bake_s: 0,
+        traffic: Vec::new(),
+        traffic_by: TrafficBy::Random,
+        keep_old_s: None,
+        ..own.clone()
+    }
+}
+
+/// Slows a plan down as far as the policy asks.
+fn within(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
+    plan.trial_s = plan.trial_s.max(limits.trial_s);
+    plan.bake_s = plan.bake_s.max(limits.bake_s);
+    // The time that the old plan left for fetching and switching stays.
+    let wave_s = |plan: &Plan| plan.trial_s.saturating_add(plan.bake_s);
+    plan.hold_s = plan.hold_s.saturating_add(wave_s(&plan).saturating_sub(wave_s(&old.plan)));
+    if limits.check(old.kind, &plan, members).is_err() {
+        plan.ladder.clone_from(&limits.ladder);
+    }
+    plan
+}
+
+/// Checks that a rollback repeats the signed release in its directory. Returns a warning for its signers.
+pub(crate) fn check_original(release: &ReleaseDirectory, bundle: &Bundle) -> Result<Option<String>, Problem> {
+    if !release.is_rollback() {
+        return Ok(None);
+    }
+    let signed = read_bounded(&ReleasePaths(release.path()).original(), 2 * MANIFEST_MAX)?;
+    let new = release.manifest();
+    let original = PastRelease::verify(&ArchivedRelease { signed, ..ArchivedRelease::default() }, bundle)
+        .filter(|old| old.is_same_as(new) && old.manifest.plan.probes == new.plan.probes)
+        .ok_or_else(|| {
+            let what = format!("cannot verify the rollback {}", release.path().display());
+            Problem::bad_input(what, "it does not repeat a signed release", "do not sign it; ask who made it")
+        })?;
+    Ok(original.withdrawn.then(|| "it repeats a release whose keys may no longer sign".to_owned()))
+}

@@ -1,0 +1,150 @@
+//! Which release is gone back to, and with what manifest.
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::Fact;
+use groundswell_protocol::identity::KeyPair;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::probe::ProbeAction;
+
+use super::*;
+use crate::testing::{Keys, next_policy, released, small_fleet};
+
+struct Fleet {
+    keys: Keys,
+    bundle: Bundle,
+    archive: Vec<ArchivedRelease>,
+}
+
+impl Fleet {
+    fn with(versions: &[&str]) -> Self {
+        let (keys, bundle) = small_fleet();
+        let mut fleet = Self { keys, bundle, archive: Vec::new() };
+        for version in versions {
+            fleet.add(fleet.draft(version));
+        }
+        fleet
+    }
+
+    fn draft(&self, version: &str) -> Manifest {
+        let body = released(&self.bundle, "web", &self.keys.release).1.body;
+        let Ok((_, Statement::Manifest(base))) = Fact::read_body(&body, None) else { panic!("a manifest") };
+        let order = ReleaseOrder { epoch: 0, sequence: self.archive.len() as u64 + 1 };
+        Manifest {
+            order,
+            version: version.to_owned(),
+            tree: Digest::of(version.as_bytes()),
+            ..(*base).clone()
+        }
+    }
+
+    fn add(&mut self, manifest: Manifest) {
+        let fact =
+            Fact::sign(self.bundle.fleet(), Statement::Manifest(Arc::new(manifest)), &[&self.keys.release]);
+        self.archive.push(ArchivedRelease {
+            signed: codec::encode(&fact.signed),
+            completed: true,
+            has_files: true,
+        });
+    }
+
+    fn past(&self) -> Past {
+        Past::verify(&ComponentName::new("web").unwrap(), &self.archive, &self.bundle)
+    }
+
+    fn rollback<T>(&self, version: &str, act: impl FnOnce(Rollback<'_>) -> T) -> T {
+        let past = &self.past();
+        let (target, leaving) = (&past.named(version).unwrap(), &[&past.releases[0]]);
+        act(Rollback {
+            bundle: &self.bundle,
+            past,
+            target,
+            leaving,
+            known_orders: &[],
+            waves: false,
+            expires: 1,
+        })
+    }
+
+    fn back_to(&self, version: &str, waves: bool) -> Manifest {
+        self.rollback(version, |rollback| Rollback { waves, ..rollback }.manifest(&[]).unwrap())
+    }
+}
+
+#[test]
+fn only_a_completed_release_goes_back_at_once() {
+    let mut fleet = Fleet::with(&["1", "2"]);
+    let quick = fleet.back_to("1", false);
+    assert_eq!((quick.tree, quick.order.sequence), (Digest::of(b"1"), 3));
+    assert_eq!((quick.plan.targets(3), quick.plan.trial_s, quick.plan.bake_s), (vec![3], 10, 0));
+    fleet.archive[0].completed = false;
+    assert_eq!(fleet.back_to("1", false).plan, Plan::default());
+    fleet.add(quick);
+    assert_eq!(fleet.back_to("1", true).plan, Plan::default(), "not the plan of the earlier rollback");
+}
+
+#[test]
+fn the_quick_plan_respects_slow_probes_and_the_policy() {
+    let probe = Probe { initial_delay_ms: 60_000, ..Probe::new(ProbeAction::Process) };
+    let quick = at_once(&Plan { probes: vec![probe], traffic: vec![5, 100], ..Plan::default() });
+    assert_eq!((quick.trial_s, quick.traffic.len()), (90, 0));
+    let limits = ReleaseLimits { ladder: vec![Rung::Nodes(2)], bake_s: 9_000, ..ReleaseLimits::default() };
+    let slowed = within(&limits, &Fleet::with(&[]).draft("1"), quick, 5);
+    assert_eq!((slowed.targets(5), slowed.bake_s, slowed.check()), (vec![2, 5], 9_000, Ok(())));
+}
+
+#[test]
+fn old_agents_can_read_it_unless_a_definition_is_involved() {
+    let mut fleet = Fleet::with(&["1", "2"]);
+    assert!(Statement::Manifest(Arc::new(fleet.back_to("1", false))).needs().is_first());
+    let definition = Some("[state]\nrestore_on_rollback = true".to_owned());
+    fleet.add(Manifest { definition, needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("3") });
+    let back = fleet.back_to("1", false);
+    assert!(fleet.past().releases[0].restores_state() && !fleet.past().releases[1].restores_state());
+    assert!(back.rolls_back && back.definition.is_none() && !back.needs_agent.is_first());
+}
+
+#[test]
+fn going_back_twice_does_not_return_to_the_bad_version() {
+    let mut fleet = Fleet::with(&["1", "2", "stopped", "bad"]);
+    fleet.archive[2].completed = false;
+    for expected in ["2", "1"] {
+        let past = fleet.past();
+        assert_eq!(past.before(&past.releases[0]).unwrap().manifest.version, expected);
+        fleet.add(fleet.back_to(expected, false));
+    }
+    assert!(fleet.past().before(&fleet.past().releases[0]).is_err());
+}
+
+#[test]
+fn a_version_used_twice_is_named_by_its_id() {
+    let mut fleet = Fleet::with(&["1"]);
+    fleet.add(Manifest { tree: Digest([9; 32]), ..fleet.draft("1") });
+    let past = fleet.past();
+    let id = past.releases[1].rollout.0.short();
+    assert!(past.named("1").unwrap_err().why.contains(&id));
+    assert_eq!(past.named(&id).unwrap().manifest.tree, Digest::of(b"1"));
+}
+
+#[test]
+fn the_agents_word_is_not_enough() {
+    let mut fleet = Fleet::with(&["1"]);
+    fleet.add(Manifest { component: ComponentName::new("other").unwrap(), ..fleet.draft("2") });
+    fleet.keys.release = KeyPair::from_seed(&[77; 32]);
+    fleet.add(fleet.draft("3"));
+    assert_eq!((fleet.past().releases.len(), fleet.past().rejected), (1, 2));
+    let known_orders = &[ReleaseOrder { epoch: 0, sequence: u64::MAX - 1 }];
+    assert!(fleet.rollback("1", |rollback| Rollback { known_orders, ..rollback }.manifest(&[])).is_err());
+
+    assert!(!fleet.past().releases[0].withdrawn);
+    fleet.bundle.add(next_policy(&fleet.bundle, &fleet.keys, &[&fleet.keys.root])).unwrap();
+    assert!(fleet.past().releases[0].withdrawn);
+}
+
+#[test]
+fn a_later_signer_notices_a_tree_that_the_original_does_not_name() {
+    let (fleet, out) = (Fleet::with(&["1", "2"]), tempfile::tempdir().unwrap());
+    let release = fleet.rollback("1", |rollback| rollback.write(&[], out.path())).unwrap();
+    assert!(crate::review::review(&release, &fleet.bundle, 0).is_ok());
+    std::fs::write(ReleasePaths(out.path()).original(), &fleet.archive[1].signed).unwrap();
+    assert!(crate::review::review(&release, &fleet.bundle, 0).is_err());
+}
