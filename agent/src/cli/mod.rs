@@ -39,6 +39,7 @@ use rustix::process::umask;
 
 pub use failure::{CliError, Code};
 use groundswell_agent::service::SHIM_COMMAND;
+use groundswell_agent::service::systemd::PASS_SOCKETS_COMMAND;
 use screen::Screen;
 
 const ABOUT: &str = "Server-less software updates for fleets.
@@ -106,8 +107,10 @@ enum Verb {
 pub fn main() -> ExitCode {
     // Bypass clap: the shim's arguments belong to another program.
     let mut args = std::env::args_os().skip(1);
-    if args.next().is_some_and(|verb| verb == SHIM_COMMAND) {
-        return run::exec_service(args);
+    match args.next() {
+        Some(verb) if verb == SHIM_COMMAND => return run::exec_service(args),
+        Some(verb) if verb == PASS_SOCKETS_COMMAND => return run::pass_sockets(args),
+        _ => {}
     }
     let cli = Cli::parse();
     // Never create world-writable files, whatever the inherited umask. Operators may share a group; agents do not.

@@ -214,6 +214,12 @@ pub(super) fn exec_service(program: impl IntoIterator<Item = OsString>) -> ExitC
     ExitCode::from(NOT_EXECUTED)
 }
 
+pub(super) fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let Err(error) = service::systemd::pass_sockets(arguments) else { return ExitCode::SUCCESS };
+    service::print_error(&error);
+    ExitCode::from(NOT_EXECUTED)
+}
+
 pub(super) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, CliError> {
     demo::service::run(&args.directory).map_err(|error| {
         CliError::new(

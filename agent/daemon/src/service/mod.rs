@@ -22,6 +22,7 @@
 mod account;
 mod actor;
 mod backoff;
+mod binding;
 mod environment;
 mod error;
 mod folders;
@@ -47,6 +48,7 @@ mod shim;
 mod sockets;
 mod status;
 mod supervisor;
+pub mod systemd;
 mod tool;
 
 pub use account::{Account, RunAs};

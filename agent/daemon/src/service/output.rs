@@ -29,7 +29,7 @@ const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How much of the file's end is searched for last lines.
 const TAIL_BYTES: u64 = 4 * 1024;
 /// How many last lines are reported, and how many characters of each.
-const TAIL_LINES: usize = 10;
+pub(super) const TAIL_LINES: usize = 10;
 const TAIL_LINE_CHARACTERS: usize = 200;
 
 /// The directory of one component's output files.
@@ -143,7 +143,7 @@ impl Drop for Output {
     }
 }
 
-fn tail_lines(text: &str) -> Vec<String> {
+pub(super) fn tail_lines(text: &str) -> Vec<String> {
     let filled: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     let clean = |line: &&str| {
         let characters = line.chars().take(TAIL_LINE_CHARACTERS);

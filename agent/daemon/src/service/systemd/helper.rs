@@ -1,0 +1,145 @@
+//! `swell pass-sockets`: runs inside a unit, and passes the sockets that it inherits to the agent or to a program.
+
+use std::ffi::OsString;
+use std::fs::{self, Permissions};
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::net::TcpListener;
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+
+use command_fds::{CommandFdExt, FdMapping};
+use listenfd::ListenFd;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+
+use super::syntax::path_text;
+use super::units::write_error;
+use crate::service::ServiceError;
+use crate::service::runner::Socket;
+
+/// The hidden subcommand of `swell` that must call [`pass_sockets`].
+pub const PASS_SOCKETS_COMMAND: &str = "pass-sockets";
+/// The agent's Unix socket, in the working directory.
+pub(super) const MAILBOX: &str = "mailbox";
+/// In the data folder.
+const COPY_NAME: &str = "swell-for-units";
+const FIRST_SOCKET: i32 = 3;
+
+/// Without arguments, sends the one socket to the agent. With `NAME=ADDRESS… -- PROGRAM…`, becomes the program, with
+/// the sockets in that order. Units of earlier agents rely on this form.
+pub fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> io::Result<()> {
+    let mut inherited = ListenFd::from_env();
+    let listeners = (0..inherited.len())
+        .filter_map(|index| inherited.take_tcp_listener(index).transpose())
+        .collect::<io::Result<Vec<_>>>()?;
+    let mut arguments = arguments.into_iter();
+    let order: Vec<OsString> = arguments.by_ref().take_while(|word| word != "--").collect();
+    let Some(program) = arguments.next() else {
+        return send(listeners.first().ok_or_else(|| io::Error::other("no socket was inherited"))?);
+    };
+    let error = arrange(Command::new(&program).args(arguments), listeners, &order)?.exec();
+    Err(io::Error::new(error.kind(), format!("cannot run {}: {error}", program.display())))
+}
+
+fn send(listener: &TcpListener) -> io::Result<()> {
+    let agent = UnixDatagram::unbound()?;
+    agent.connect(MAILBOX)?;
+    let descriptors = [listener.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(&agent, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+    Ok(())
+}
+
+fn arrange<'a>(
+    command: &'a mut Command,
+    mut listeners: Vec<TcpListener>,
+    order: &[OsString],
+) -> io::Result<&'a mut Command> {
+    let (mut names, mut mappings) = (Vec::new(), Vec::new());
+    for (child_fd, wanted) in (FIRST_SOCKET..).zip(order) {
+        let missing = || io::Error::other(format!("the socket {} was not inherited", wanted.display()));
+        let (name, address) = wanted.to_str().and_then(|text| text.rsplit_once('=')).ok_or_else(missing)?;
+        let is_wanted =
+            |listener: &TcpListener| listener.local_addr().is_ok_and(|own| own.to_string() == address);
+        let index = listeners.iter().position(is_wanted).ok_or_else(missing)?;
+        mappings.push(FdMapping { parent_fd: listeners.remove(index).into(), child_fd });
+        names.push(name);
+    }
+    command.env("LISTEN_FDS", names.len().to_string()).env("LISTEN_FDNAMES", names.join(":"));
+    command.env("LISTEN_PID", std::process::id().to_string()).fd_mappings(mappings).map_err(io::Error::other)
+}
+
+/// Makes the command lines for [`pass_sockets`].
+#[derive(Debug)]
+pub(super) struct Helper {
+    pub(super) shim: PathBuf,
+    pub(super) data: PathBuf,
+}
+
+impl Helper {
+    /// Works while the agent runs, even if its file was replaced.
+    pub(super) fn send_command(&self) -> Result<[String; 2], ServiceError> {
+        let program = match self.shim.strip_prefix("/proc/self") {
+            Ok(rest) => Path::new("/proc").join(std::process::id().to_string()).join(rest),
+            Err(_) => self.shim.clone(),
+        };
+        Ok([path_text(&program)?, PASS_SOCKETS_COMMAND].map(str::to_owned))
+    }
+
+    /// systemd passes the sockets of several units in any order. The command must work for any user and without the
+    /// agent, so it runs a copy of `swell`.
+    pub(super) async fn in_order(
+        &self,
+        sockets: &[Arc<Socket>],
+        command: Vec<String>,
+    ) -> Result<Vec<String>, ServiceError> {
+        if sockets.len() < 2 {
+            return Ok(command);
+        }
+        let copy = self.copy().await.map_err(|error| write_error(&self.data.join(COPY_NAME), &error))?;
+        let mut words = vec![path_text(&copy)?.to_owned(), PASS_SOCKETS_COMMAND.to_owned()];
+        for socket in sockets {
+            let address = socket.listener.local_addr().unwrap_or(socket.spec.address);
+            words.push(format!("{}={address}", socket.spec.name));
+        }
+        words.push("--".to_owned());
+        words.extend(command);
+        Ok(words)
+    }
+
+    async fn copy(&self) -> io::Result<PathBuf> {
+        static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _alone = ALONE.lock().await;
+        let (shim, copy) = (self.shim.clone(), std::path::absolute(self.data.join(COPY_NAME))?);
+        tokio::task::spawn_blocking(move || match refresh_copy(&shim, &copy) {
+            // On a full disk the copy of an earlier agent will do.
+            Err(error) if !copy.exists() => Err(error),
+            _ => Ok(copy),
+        })
+        .await?
+    }
+}
+
+fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
+    let stamp = |path: &Path| path.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
+    let (length, modified) = stamp(original)?;
+    if stamp(copy).ok() == Some((length, modified)) {
+        return Ok(());
+    }
+    let partial = copy.with_extension("partial");
+    let written = fs::copy(original, &partial).and_then(|_| {
+        let file = fs::File::open(&partial)?;
+        file.set_permissions(Permissions::from_mode(0o755))?;
+        file.set_modified(modified)?;
+        file.sync_all()?;
+        fs::rename(&partial, copy)
+    });
+    written.inspect_err(|_| drop(fs::remove_file(&partial)))
+}

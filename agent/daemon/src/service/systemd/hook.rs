@@ -1,0 +1,55 @@
+//! Runs a command to its end as a one-shot unit, whose time limit holds without the agent.
+
+use std::time::Duration;
+
+use super::names::Label;
+use super::units::{Units, write_unit};
+use super::{exit, journal, program};
+use crate::service::ServiceError;
+use crate::service::runner::{CommandFailure, Program};
+
+pub(super) async fn run(
+    units: &Units,
+    name: &str,
+    program: &Program,
+    timeout: Duration,
+) -> Result<(), CommandFailure> {
+    let not_run = |error: ServiceError| CommandFailure { exit: error.to_string(), last_lines: Vec::new() };
+    let unit = units.reserve(Label::Role("hook", name), "service").await.map_err(not_run)?;
+    let since = journal::now_unix_us();
+    let failure = run_unit(units, &unit, name, program, timeout).await;
+    units.remove(&unit).await;
+    let Some(exit) = failure.map_err(not_run)? else { return Ok(()) };
+    let last_lines = journal::last_lines(&units.names, &unit, since, journal::SYNC_AFTER_FAILURE).await;
+    Err(CommandFailure { exit, last_lines })
+}
+
+/// Returns how it failed, if it did.
+async fn run_unit(
+    units: &Units,
+    unit: &str,
+    name: &str,
+    program: &Program,
+    timeout: Duration,
+) -> Result<Option<String>, ServiceError> {
+    let description = format!("{name} of {} {}", units.names.component, program.version);
+    let mut text = program::prepare(&units.names, unit, &description, program)?;
+    // `mixed` kills what the command leaves behind at once, so that this cannot turn success into a timeout.
+    text.set("Type", "oneshot").set("KillMode", "mixed").time("TimeoutStartSec", timeout);
+    text.command("ExecStart", &program::command(program)?);
+    write_unit(unit, &text)?;
+    units.update_slice().await?;
+    let mut watch = units.start(unit).await?;
+    // systemd forgets a unit that succeeded, which then looks like one whose start was cancelled.
+    let mut has_run = false;
+    let end = watch.until(|state| {
+        has_run |= !state.invocation.is_empty();
+        state.is_at_rest()
+    });
+    let end = end.await?;
+    Ok(match end.result.as_str() {
+        "success" if has_run || watch.has_gap => None,
+        "timeout" => Some(format!("it did not end within {timeout:?}")),
+        _ => Some(exit::describe(&end, program)),
+    })
+}

@@ -1,0 +1,66 @@
+//! Growing pauses and a limit for restarts, both of which hold without the agent.
+//!
+//! `RestartSteps=` needs systemd 254. `StartLimitBurst=` counts per interval instead of in a row, and closes the
+//! service's sockets. Where either would be needed, each start waits for a one-shot unit that runs `pause.sh`.
+
+use std::time::Duration;
+
+use super::syntax::UnitText;
+use super::units::{Units, private_folder, write_file, write_unit};
+use crate::service::ServiceError;
+
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A run of this length ends a row of exits.
+pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(60);
+const STEPS_SINCE_VERSION: u32 = 254;
+/// Each about doubles the pause.
+const STEPS: u32 = 8;
+const SCRIPT: &str = "pause.sh";
+
+/// Adds the settings for restarts to the `[Service]` section of `unit`.
+pub(super) async fn configure(
+    units: &Units,
+    unit: &str,
+    text: &mut UnitText,
+    limit: Option<u32>,
+) -> Result<(), ServiceError> {
+    text.set("Restart", "always").time("RestartSec", PAUSE_MIN);
+    if limit.is_none() && units.manager().version().await? >= STEPS_SINCE_VERSION {
+        text.set("RestartSteps", STEPS).time("RestartMaxDelaySec", PAUSE_MAX);
+    } else if let Some(pause) = units.names.companion(unit) {
+        write_file(&private_folder(unit).join(SCRIPT), include_str!("pause.sh"))?;
+        write_unit(&pause, &pause_unit(unit, limit))?;
+        text.section("Unit").set("Wants", &pause).set("After", &pause);
+    }
+    Ok(())
+}
+
+fn pause_unit(unit: &str, limit: Option<u32>) -> UnitText {
+    let [first, longest] = [PAUSE_MIN, PAUSE_MAX].map(|pause: Duration| pause.as_millis().to_string());
+    let stable = STABLE_UPTIME.as_secs().to_string();
+    let limit = limit.map(|limit| limit.to_string()).unwrap_or_default();
+    let mut text = UnitText::new(&format!("Pause before {unit}"));
+    text.section("Service")
+        .set("Type", "oneshot")
+        .set("SuccessExitStatus", "SIGTERM")
+        .set("LogLevelMax", "notice");
+    text.set("WorkingDirectory", private_folder(unit).display()).time("TimeoutStartSec", 2 * PAUSE_MAX);
+    text.command("ExecStart", &["/bin/sh", SCRIPT, unit, &stable, &first, &longest, &limit]);
+    text
+}
+
+pub(super) fn pause_after(exits_in_a_row: u32) -> Duration {
+    PAUSE_MAX.min(PAUSE_MIN * 2_u32.saturating_pow(exits_in_a_row.saturating_sub(1)))
+}
+
+pub(super) fn gave_up(unit: &str) -> bool {
+    private_folder(unit).join("gave-up").exists()
+}
+
+/// Called after a good run, since `RestartSteps=` never returns to the first pause by itself.
+pub(super) async fn forget(units: &Units, unit: &str) {
+    if !private_folder(unit).join(SCRIPT).exists() {
+        units.manager().reset(unit).await;
+    }
+}

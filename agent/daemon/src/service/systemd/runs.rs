@@ -1,0 +1,82 @@
+//! Tells from a unit's successive states whether it runs, has exited, or was stopped on request.
+
+use super::watch::UnitState;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The agent has asked for a run that has not begun.
+    Requested,
+    Starting,
+    Running,
+    /// It is ending by itself, and its exit status is not known yet.
+    Failing,
+    Exited,
+    /// It is ending, or has ended, on request.
+    Stopped,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exit {
+    /// The state describes it.
+    Seen,
+    /// The next run began while there was no connection to systemd.
+    Missed,
+}
+
+#[derive(Debug)]
+pub(super) struct Runs {
+    pub(super) phase: Phase,
+    pub(super) last: UnitState,
+    invocation: Vec<u8>,
+}
+
+impl Runs {
+    /// Ignores the run that `before` shows.
+    pub(super) fn requested(before: UnitState) -> Self {
+        Self { phase: Phase::Requested, invocation: before.invocation.clone(), last: before }
+    }
+
+    pub(super) fn adopted(state: UnitState) -> Self {
+        let phase = match state.active.as_str() {
+            _ if state.is_up() => Phase::Running,
+            _ if state.awaits_restart() => Phase::Exited,
+            "activating" => Phase::Starting,
+            "deactivating" if state.has_job => Phase::Stopped,
+            "inactive" if !state.has_job => Phase::Stopped,
+            _ => Phase::Exited,
+        };
+        Self { phase, ..Self::requested(state) }
+    }
+
+    pub(super) fn observe(&mut self, state: UnitState) -> Option<Exit> {
+        let mut exit = None;
+        if !state.invocation.is_empty() && state.invocation != self.invocation {
+            let was_alive = matches!(self.phase, Phase::Starting | Phase::Running | Phase::Failing);
+            exit = (was_alive && state.restarts > self.last.restarts).then_some(Exit::Missed);
+            self.invocation.clone_from(&state.invocation);
+            self.phase = Phase::Starting;
+        }
+        let phase = self.next_phase(&state);
+        if phase == Phase::Exited && self.phase != Phase::Exited {
+            exit = Some(Exit::Seen);
+        }
+        (self.phase, self.last) = (phase, state);
+        exit
+    }
+
+    fn next_phase(&self, state: &UnitState) -> Phase {
+        // A job that ends a unit in one step shows only in the state before.
+        let has_job = state.has_job || (self.last.is_up() && self.last.has_job);
+        match self.phase {
+            Phase::Requested if state.is_confirmed && state.is_at_rest() => Phase::Exited,
+            Phase::Requested | Phase::Exited => self.phase,
+            _ if state.awaits_restart() => Phase::Exited,
+            Phase::Stopped => Phase::Stopped,
+            _ if state.is_up() => Phase::Running,
+            _ if state.active == "activating" => Phase::Starting,
+            Phase::Starting | Phase::Running if has_job && !state.has_failed() => Phase::Stopped,
+            _ if state.pid == 0 => Phase::Exited,
+            _ => Phase::Failing,
+        }
+    }
+}

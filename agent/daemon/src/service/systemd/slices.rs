@@ -1,0 +1,66 @@
+//! A component's slice, which exists while it has a unit.
+//!
+//! The kernel compares CPU weights only among siblings, and protects memory only as far as all parents are protected.
+//! So a slice carries the sums of its units. It is transient: its settings change without a reload and vanish with it.
+
+use zbus::Variant;
+
+use super::manager::{CallError, Manager};
+use super::names::Names;
+use super::units::{all_units, unit_file};
+use super::watch::UnitWatch;
+
+const PARENT: &str = "swell.slice";
+pub(super) const WEIGHT_MAX: u32 = 10_000;
+const WEIGHT_UNSET: u64 = u64::MAX;
+
+pub(super) fn contains(names: &Names, unit: &str) -> bool {
+    values(&read(unit), "Slice").any(|slice| slice == names.slice())
+}
+
+pub(super) async fn update(manager: &std::sync::Arc<Manager>, names: &Names) -> Result<(), CallError> {
+    let all: Vec<String> = all_units().filter(|unit| unit.ends_with(".service")).collect();
+    let own: Vec<String> =
+        all.iter().filter(|unit| names.owns(unit) && contains(names, unit)).cloned().collect();
+    configure(manager, PARENT, &[("MemoryLow", sum(&all, "MemoryLow").into())]).await?;
+    let slice = names.slice();
+    if own.is_empty() {
+        let mut watch = UnitWatch::open(manager, &slice).await?;
+        manager.queue("StopUnit", &slice).await?;
+        return watch.job_done().await.map(drop);
+    }
+    let weight = match sum(&own, "CPUWeight") {
+        0 => WEIGHT_UNSET,
+        weight => weight.min(WEIGHT_MAX.into()),
+    };
+    configure(manager, &slice, &[("CPUWeight", weight.into()), ("MemoryLow", sum(&own, "MemoryLow").into())])
+        .await
+}
+
+async fn configure(
+    manager: &Manager,
+    slice: &str,
+    settings: &[(&str, Variant<'_>)],
+) -> Result<(), CallError> {
+    let further_units: &[(&str, &[(&str, Variant<'_>)])] = &[];
+    if !manager.is_loaded(slice).await? {
+        match manager.call("StartTransientUnit", &(slice, "replace", settings, further_units)).await {
+            Err(error) if error.is("UnitExists") => {}
+            started => return started.map(drop),
+        }
+    }
+    let until_reboot = true;
+    manager.call("SetUnitProperties", &(slice, until_reboot, settings)).await.map(drop)
+}
+
+fn read(unit: &str) -> String {
+    std::fs::read_to_string(unit_file(unit)).unwrap_or_default()
+}
+
+fn values<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
+    text.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
+}
+
+fn sum(units: &[String], key: &str) -> u64 {
+    units.iter().filter_map(|unit| values(&read(unit), key).next()?.parse().ok()).fold(0, u64::saturating_add)
+}
