@@ -13,6 +13,7 @@
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`service`], [`health`] | a component's process and its probes |
 //! | [`snapshots`] | copies of a component's state folders |
+//! | [`component`] | switches, hooks, shares of traffic and healing, by its definition |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
 //! | [`telemetry`] | logs and metrics, derived from the core's events |
@@ -22,6 +23,8 @@
 // It panics where standard error is closed or full, and a service would end with that.
 #![warn(clippy::print_stderr)]
 
+mod access;
+mod clock;
 pub mod component;
 pub mod config;
 pub mod control;

@@ -27,6 +27,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use crate::bundle::Bundle;
+use crate::definition::DefinitionSource;
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
@@ -45,6 +46,8 @@ pub struct BuildRequest<'a> {
     pub version: String,
     /// The new files.
     pub tree: &'a Path,
+    /// Also becomes the tree's `component.toml`, so that another definition is another tree.
+    pub definition: Option<&'a DefinitionSource>,
     /// Earlier versions, each a release directory or a plain tree.
     pub from: &'a [PathBuf],
     /// Position in the component's release order. Defaults to the highest known sequence plus one.
@@ -161,9 +164,10 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     reject_release_as_tree(request.tree)?;
     let pending = NewDirectory::begin(request.out)?;
     let paths = ReleasePaths(pending.path());
-    let new_files = open_directory(request.tree)?;
+    let mut new_files = open_directory(request.tree)?;
     let total = Some(size::measure(&new_files)?);
     check_privileges(&new_files)?;
+    new_files.definition = request.definition.map(|source| source.path.clone());
     let new = scan_with_progress(&new_files, BuildStep::Scan, 0, &|progress| {
         report(BuildProgress { total, ..progress });
     })?;
@@ -201,9 +205,11 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         plan: request.plan.clone(),
         expires: request.expires,
         note: request.note.clone(),
-        needs_agent: request.needs_agent.max(min_agent_version(new.has_private())),
+        needs_agent: request.needs_agent.max(min_agent_version(
+            new.has_private() || request.definition.is_some() || !request.plan.traffic.is_empty(),
+        )),
         left_out,
-        definition: None,
+        definition: request.definition.map(|source| source.text.clone()),
         rolls_back: false,
     };
     write_documents(&paths, request, manifest, census, &earlier)?;
@@ -264,8 +270,8 @@ fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
 }
 
 /// The oldest agent version that can read the tree.
-fn min_agent_version(has_private: bool) -> AgentVersion {
-    if has_private { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST }
+fn min_agent_version(is_extended: bool) -> AgentVersion {
+    if is_extended { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST }
 }
 
 /// The oldest agent version that can read this tree. Fails only if `tree` is a release directory; read errors are left
@@ -461,6 +467,7 @@ fn write_deltas(
             old,
             new_tree: new.clone(),
             new: new_files.path().to_owned(),
+            new_definition: new_files.definition.clone(),
         };
         let DeltaOutcome { blob, mut why_not } = delta::make(pair, paths, &mut budget, &report)?;
         let Some((blob, bytes)) = blob else {

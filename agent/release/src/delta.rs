@@ -30,6 +30,7 @@ pub(super) struct VersionPair {
     pub(super) old: OldFiles,
     pub(super) new_tree: Tree,
     pub(super) new: PathBuf,
+    pub(super) new_definition: Option<PathBuf>,
 }
 
 /// The directory with an earlier version's contents.
@@ -77,7 +78,7 @@ pub(super) fn make(
     budget: &mut DeltaBudget,
     report: &dyn Fn(bool, u64, Duration),
 ) -> Result<DeltaOutcome, Problem> {
-    let files = Directory::open(&pair.new).map_err(|error| Problem::reading(&pair.new, &error))?;
+    let files = pair.open_new()?;
     let load = DiffWorkload::of_trees(&pair.old_tree, &pair.new_tree, &files);
     let best = Options { threads: memory::threads(), ..Options::default() };
     let quick = Options { effort: Effort::Fast, container_memory_bytes: QUICK_CONTAINER_BYTES, ..best };
@@ -139,6 +140,12 @@ fn diff_with_timeout(
 }
 
 impl VersionPair {
+    fn open_new(&self) -> Result<Directory, Problem> {
+        let mut files = Directory::open(&self.new).map_err(|error| Problem::reading(&self.new, &error))?;
+        files.definition.clone_from(&self.new_definition);
+        Ok(files)
+    }
+
     fn write(
         &self,
         options: &Options,
@@ -146,7 +153,7 @@ impl VersionPair {
         progress: &Weak<AtomicU64>,
     ) -> Result<(Digest, u64), Problem> {
         let open = |path: &PathBuf| Directory::open(path).map_err(|error| Problem::reading(path, &error));
-        let (old, new, files) = (&self.old_tree, &self.new_tree, open(&self.new)?);
+        let (old, new, files) = (&self.old_tree, &self.new_tree, self.open_new()?);
         let mut out = HashingOutput { file: BufWriter::new(file), hasher: blake3::Hasher::new(), progress };
         let report =
             &mut |bytes| progress.upgrade().iter().for_each(|done| done.store(bytes, Ordering::Relaxed));
@@ -219,6 +226,7 @@ mod tests {
                 old: OldFiles::Plain(old.path().into()),
                 new_tree: new_tree.clone(),
                 new: new.path().into(),
+                new_definition: None,
             };
             let (_running, ended) = channel::<()>();
             let mut budget = DeltaBudget::new(Duration::MAX, memory);

@@ -13,6 +13,7 @@ pub mod bundle;
 pub mod census;
 pub mod definition;
 pub(crate) mod delta;
+pub mod diagnostics;
 pub mod directory;
 pub mod disk;
 pub mod files;

@@ -12,7 +12,7 @@ use crate::text;
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
-const PLAN_FIELDS: [&str; 12] = [
+const PLAN_FIELDS: [&str; 15] = [
     "ladder",
     "bake_s",
     "stage_s",
@@ -25,6 +25,9 @@ const PLAN_FIELDS: [&str; 12] = [
     "probes",
     "order",
     "judge",
+    "traffic",
+    "traffic_by",
+    "keep_old_s",
 ];
 const RUNG_FIELDS: [&str; 2] = ["nodes", "permille"];
 const ACTION_FIELDS: [&str; 4] = ["http", "tcp", "exec", "process"];
@@ -68,6 +71,11 @@ beacon_ms = 2000       # beacon interval while the rollout is live; a node that 
 
 order = 1              # the rule that draws the rank order; there is no other yet
 judge = 1              # the rule that weighs their votes; there is no other yet
+
+# Shares of new connections for the new version on each machine, over its trial. Without them it gets all at once.
+# traffic = [5, 25, 100]   # or "blue-green"
+# traffic_by = "random"    # or "client": by address
+# keep_old_s = 0           # how long the old version runs on after the trial; 300 with blue-green
 
 # What healthy means. Without a probe a node is healthy as long as its process was not restarted.
 # One block per probe, with one of http, tcp, exec, process; port 0 or none is the component's own first

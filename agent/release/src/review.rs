@@ -346,6 +346,10 @@ fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> 
         format_seconds(plan.hold_s),
         format_seconds(plan.stage_s)
     ));
+    if !plan.traffic.is_empty() {
+        let (shares, kept) = (&plan.traffic, plan.keep_old_time().0 / 1_000);
+        lines.push(format!("over its trial it gets {shares:?} % of a node's new connections; the old version runs {kept} s longer"));
+    }
     if plan.probes.is_empty() {
         lines.push("no probe: a node is healthy as long as its process stays up".to_owned());
     }

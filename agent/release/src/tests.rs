@@ -67,6 +67,7 @@ impl Fixture {
             plan: Plan::default(),
             needs_agent: AgentVersion::FIRST,
             left_out: &[],
+            definition: None,
             expires: 4_000_000_000,
             note: String::new(),
             out,

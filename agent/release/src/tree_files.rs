@@ -19,6 +19,7 @@ const OPEN_DIRECTORY: OFlags =
 /// `NONBLOCK`, so that a file replaced by a named pipe cannot block the agent.
 const OPEN_FILE: OFlags =
     OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+pub const DEFINITION_FILE: &str = "component.toml";
 const OWNER_MAY_EXECUTE: u32 = 0o100;
 
 const SET_USER: u32 = 0o4000;
@@ -49,6 +50,8 @@ pub fn is_executable(mode: u32) -> bool {
 pub struct Directory {
     path: PathBuf,
     root: OwnedFd,
+    /// A file that is read in the place of `component.toml`.
+    pub(crate) definition: Option<PathBuf>,
 }
 
 impl Directory {
@@ -56,7 +59,7 @@ impl Directory {
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OPEN_DIRECTORY.difference(OFlags::NOFOLLOW);
         let root = openat(CWD, path, flags, Mode::empty()).map_err(|error| with_path(path, error.into()))?;
-        Ok(Self { path: path.to_owned(), root })
+        Ok(Self { path: path.to_owned(), root, definition: None })
     }
 
     #[must_use]
@@ -143,10 +146,21 @@ impl ReadTree for Directory {
             self.list_one(Some(&path), &mut found, &mut unread)
                 .map_err(|error| with_path(&self.path.join(&path), error))?;
         }
+        if self.definition.is_some() {
+            found.retain(|entry| entry.path.as_str() != DEFINITION_FILE);
+            found.push(Listed {
+                path: TreePath::new(DEFINITION_FILE.to_owned())?,
+                kind: ListedKind::File { executable: false },
+                private: None,
+            });
+        }
         Ok(found)
     }
 
     fn open(&self, path: &TreePath) -> io::Result<OpenFile> {
+        if let Some(file) = self.definition.as_ref().filter(|_| path.as_str() == DEFINITION_FILE) {
+            return OpenFile::new(File::open(file)?);
+        }
         let directory = self.directory(path.parent())?;
         let file = File::from(openat(directory, path.name(), OPEN_FILE, Mode::empty())?);
         if !file.metadata()?.is_file() {

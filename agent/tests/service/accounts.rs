@@ -1,9 +1,8 @@
 //! Tests services and probes that run as a different user than the agent. They need root.
 
-use super::fixture::{Fixture, SWELL, read_when_there};
+use super::fixture::{Fixture, read_when_there, switch};
 use super::probes::{RunningProbe, in_slot, shell};
-use groundswell_agent::health::ProbeTarget;
-use groundswell_agent::service::{Account, RunAs, ServiceError, ServiceSettings, Supervisor};
+use groundswell_agent::service::{Account, Folders, RunAs, ServiceError, check_access};
 use groundswell_protocol::facts::health::Health;
 use rustix::process::geteuid;
 use std::fs::{self, Permissions};
@@ -29,8 +28,8 @@ fn set_mode(path: &Path, mode: u32) {
 #[tokio::test]
 async fn a_service_runs_as_its_user_with_its_own_folders_and_private_files() {
     let Some(account) = nobody().await else { return };
-    let fixture = Fixture::new();
-    let slot = fixture.slot("1", "");
+    let fixture = Fixture::with_keepers();
+    let slot = fixture.version("1", "").program.slot;
     fs::create_dir(slot.join("secrets")).expect("a folder");
     fs::write(slot.join("secrets/password"), "xyz").expect("a private file");
     set_mode(&slot.join("secrets/password"), 0o600);
@@ -38,20 +37,24 @@ async fn a_service_runs_as_its_user_with_its_own_folders_and_private_files() {
     let script = "echo again >/dev/stdout && cp secrets/password $STATE_DIRECTORY/copy && \
                   (id -un; echo $USER; grep NoNewPrivs /proc/self/status) >$STATE_DIRECTORY/new && \
                   mv $STATE_DIRECTORY/new $STATE_DIRECTORY/said; touch here; exec sleep 60";
-    let settings = ServiceSettings { account: Some(account), ..fixture.script("sh", script) };
-    let state = settings.folders.state.clone();
+    let folders = Folders::of(fixture.directory.path(), "web");
+    let state = folders.state.clone();
+    let mut service = fixture.script("1", script);
+    service.program.account = Some(account.clone());
+    service.program.environment.insert("STATE_DIRECTORY".to_owned(), state.display().to_string());
     // State left by an earlier version that ran as the agent's user.
     fs::create_dir_all(state.join("old")).expect("state");
     fs::write(state.join("old/kept"), "").expect("state");
 
     set_mode(fixture.directory.path(), 0o700);
-    let supervisor = Supervisor::open(settings).await.expect("open");
-    let error = supervisor.switch_to(&slot).await.expect_err("a closed folder");
+    let mut supervisor = fixture.open().await;
+    let error = check_access(&account, &slot).expect_err("a closed folder");
     assert!(matches!(error, ServiceError::Account { .. }), "{error}");
     assert!(error.to_string().contains("nobody may not enter"), "{error}");
 
     set_mode(fixture.directory.path(), 0o711);
-    supervisor.switch_to(&slot).await.expect("start");
+    folders.prepare(Some(&account), &slot, &[]).expect("folders");
+    switch(&mut supervisor, &service).await.expect("start");
     let message = read_when_there(&state.join("said")).await;
     assert_eq!(message, "nobody\nnobody\nNoNewPrivs:\t1\n");
     assert_eq!(fs::read_to_string(state.join("copy")).expect("read by the service"), "xyz");
@@ -67,7 +70,8 @@ async fn an_exec_probe_runs_as_the_services_user() {
     let Some(account) = nobody().await else { return };
     let slot = tempfile::tempdir().expect("directory");
     set_mode(slot.path(), 0o755);
-    let subject = ProbeTarget { account: Some(account), shim: SWELL.into(), ..in_slot(slot.path()) };
+    let mut subject = in_slot(slot.path());
+    subject.program.account = Some(account);
     let mut watched =
         RunningProbe::start(shell("test $(id -un) = nobody && echo fine >/dev/stderr"), subject);
     watched.until(Health::Healthy).await;

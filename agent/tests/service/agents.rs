@@ -1,129 +1,80 @@
 //! Tests that services survive an agent restart and are adopted by the next agent.
 
 use crate::fixture::{
-    DEADLINE, Fixture, Load, SWELL, is_running, read_when_there, served_version, service_in, until,
-    until_gone,
+    Fixture, Load, SWELL, is_running, port, read_when_there, served_version, service_in, signal, switch,
+    until, until_gone,
 };
 use command_fds::{CommandFdExt, FdMapping};
-use groundswell_agent::service::{ServiceError, ServiceSettings, ServiceState, Supervisor};
-use rustix::process::Pid;
-use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use groundswell_agent::service::{Service, ServiceError, Sockets, Supervisor};
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Child;
-use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_service_is_adopted_without_a_restart() {
     let fixture = Fixture::new();
-    let mut supervisor = Supervisor::open(fixture.settings()).await.expect("open");
-    let address = supervisor.addresses()[0];
-    let slot = fixture.slot("1", "exit_after_ms = 600000");
-    let pid = supervisor.switch_to(&slot).await.expect("start").pid;
+    let mut supervisor = fixture.open().await;
+    let mut service = fixture.version("1", "");
+    let pid = switch(&mut supervisor, &service).await.expect("start");
+    let address = supervisor.ports()[0].address;
     let load = Load::start(address, 4);
     for _ in 0..3 {
-        supervisor.detach().await;
+        drop(supervisor);
         load.more(20).await;
-        supervisor = Supervisor::open(fixture.settings()).await.expect("the next agent");
-        assert_eq!(supervisor.addresses(), [address], "even with port 0 in the settings");
-        let status = supervisor.status().borrow().clone();
-        assert_eq!((status.pid, status.slot.as_deref()), (Some(pid), Some(slot.as_path())));
-        assert_eq!(supervisor.keep_running(&slot).await.expect("it runs").pid, pid);
-        load.more(20).await;
+        supervisor = fixture.open().await;
+        assert_eq!(supervisor.ports()[0].address, address, "even with port 0 in the settings");
+        assert_eq!(switch(&mut supervisor, &service).await.expect("it runs"), pid);
     }
-    assert_eq!(load.end().await.1, Vec::<String>::new());
-    // An adopted process is supervised like any other.
-    let process = Pid::from_raw(i32::try_from(pid).expect("small")).expect("not 0");
-    rustix::process::kill_process(process, rustix::process::Signal::KILL).expect("killed");
-    let again = until(&supervisor, "a new process", |status| status.pid.is_some_and(|new| new != pid)).await;
-    assert_eq!((again.restarts, again.slot), (1, Some(slot)));
-    assert_eq!(served_version(address).await, "1");
-
     // After a settings change it serves until its replacement is ready.
-    supervisor.detach().await;
-    let colour = BTreeMap::from([("COLOUR".to_owned(), "green".to_owned())]);
-    let settings = ServiceSettings { environment: colour, listen: vec![address], ..fixture.settings() };
-    let supervisor = Supervisor::open(settings).await.expect("the next agent");
-    let slot = fixture.directory.path().join("1");
-    assert_eq!(supervisor.status().borrow().pid, again.pid);
-    let other = supervisor.keep_running(&slot).await.expect("restarted").pid;
-    assert_ne!(Some(other), again.pid);
-    until_gone(again.pid.expect("pid")).await;
+    service.program.environment.insert("COLOUR".to_owned(), "green".to_owned());
+    let green = switch(&mut supervisor, &service).await.expect("restarted");
+    until_gone(pid).await;
+    assert_eq!(load.end().await.1, Vec::<String>::new());
+
+    // An adopted process is supervised like any other.
+    drop(supervisor);
+    let mut supervisor = fixture.open().await;
+    signal(green, rustix::process::Signal::KILL);
+    until(&supervisor, "a new process", |status| {
+        status.restarts == 1 && status.pid.is_some_and(|new| new != green)
+    })
+    .await;
+    assert_eq!(served_version(address).await, "1");
     supervisor.stop().await;
     assert_eq!(fixture.records(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_outlives_its_agent_and_the_next_one_takes_its_socket() {
-    let fixture = Fixture::new();
-    let supervisor = Supervisor::open(fixture.settings()).await.expect("open");
-    let address = supervisor.addresses()[0];
-    let orphan = supervisor.switch_to(&fixture.slot("1", "")).await.expect("start").pid;
-    let load = Load::start(address, 4);
-    supervisor.detach().await;
-    load.more(50).await;
-
-    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
-    let next = Supervisor::open(settings).await.expect("the next agent");
-    let status = next.status().borrow().clone();
-    assert_eq!((status.state, status.pid), (ServiceState::Running, Some(orphan)));
-    load.more(50).await;
-    next.switch_to(&fixture.slot("2", "")).await.expect("switch");
-    load.more(50).await;
-    let (served, failures) = load.end().await;
-    println!("{served} requests over the change of agents");
-    assert_eq!(failures, Vec::<String>::new());
-    until_gone(orphan).await;
-    assert_eq!(served_version(address).await, "2");
-    next.stop().await;
-    assert_eq!(fixture.records(), 0);
-}
-
-#[test]
-fn an_agent_killed_in_the_middle_of_a_switch_leaves_nothing_behind_for_long() {
-    let fixture = Fixture::new();
-    let runtime = || tokio::runtime::Runtime::new().expect("runtime");
-    let agent = runtime();
-    let (address, good, slow) = agent.block_on(async {
-        let supervisor = Supervisor::open(fixture.settings()).await.expect("open");
-        let address = supervisor.addresses()[0];
-        let good = supervisor.switch_to(&fixture.slot("good", "")).await.expect("start").pid;
-        let slot = fixture.slot("slow", "start_delay_ms = 600000");
-        let slow = slot.clone();
-        tokio::spawn(async move { supervisor.switch_to(&slow).await });
-        (address, good, service_in(&slot).await)
-    });
-    // Simulates a crash: no task shuts down cleanly.
-    agent.shutdown_background();
-    runtime().block_on(async {
-        assert_eq!(served_version(address).await, "good");
-        let deadline = Instant::now() + DEADLINE;
-        let next = loop {
-            let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
-            match Supervisor::open(settings).await {
-                // The tasks of the dead agent are dropped in the background.
-                Err(ServiceError::Supervised { .. }) if Instant::now() < deadline => {}
-                other => break other.expect("the next agent"),
-            }
-        };
-        assert!(is_running(good) && is_running(slow));
-        assert_eq!(next.status().borrow().state, ServiceState::Running);
-        next.switch_to(&fixture.slot("next", "")).await.expect("switch");
+async fn the_next_agent_removes_a_version_that_was_still_starting() {
+    for sockets in [Sockets::Shared, Sockets::Separate] {
+        let fixture = Fixture::new();
+        let mut supervisor = fixture.open().await;
+        let good = switch(&mut supervisor, &fixture.version("good", "")).await.expect("start");
+        let load = Load::start(supervisor.ports()[0].address, 2);
+        let slow = fixture.version("slow", "start_delay_ms = 600000");
+        supervisor.start(&slow, 1, sockets).await.expect("started");
+        let slow = service_in(&slow.program.slot).await;
+        drop(supervisor);
+        let mut next = fixture.open().await;
+        assert!(is_running(good) && !is_running(slow));
+        switch(&mut next, &fixture.version("next", "")).await.expect("switch");
         until_gone(good).await;
-        until_gone(slow).await;
-        assert_eq!(served_version(address).await, "next");
+        assert_eq!(load.end().await.1, Vec::<String>::new());
         next.stop().await;
         assert_eq!(fixture.records(), 0);
-        let state = std::fs::read_dir(fixture.directory.path().join("state")).expect("state");
-        let names: Vec<_> = state.map(|entry| entry.expect("entry").file_name()).collect();
+        let names: Vec<_> = std::fs::read_dir(fixture.state())
+            .expect("state")
+            .flatten()
+            .map(|entry| entry.file_name())
+            .collect();
         assert!(!names.iter().any(|name| name.to_string_lossy().starts_with("notify-")), "{names:?}");
-    });
+    }
 }
 
 /// A service as agents of version 0.1 started it: without a keeper, recorded by itself, with the socket as descriptor 3.
 fn spawn_legacy_service(fixture: &Fixture, slot: &Path, listener: &TcpListener, script: &str) -> Child {
-    let records = fixture.directory.path().join("state/processes");
+    let records = fixture.state().join("processes");
     std::fs::create_dir_all(&records).expect("records");
     let socket = FdMapping { parent_fd: listener.try_clone().expect("socket").into(), child_fd: 3 };
     let mut command = std::process::Command::new(SWELL);
@@ -134,8 +85,8 @@ fn spawn_legacy_service(fixture: &Fixture, slot: &Path, listener: &TcpListener, 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn legacy_service_serves_until_its_successor_is_ready() {
-    let fixture = Fixture::new();
-    let slot = fixture.slot("1", "");
+    let fixture = Fixture::with_keepers();
+    let slot = fixture.version("1", "").program.slot;
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     listener.set_nonblocking(true).expect("as for versions that overlap");
     let address = listener.local_addr().expect("address");
@@ -143,10 +94,10 @@ async fn legacy_service_serves_until_its_successor_is_ready() {
     drop(listener);
     assert_eq!(served_version(address).await, "1");
     let load = Load::start(address, 2);
-    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
-    let next = Supervisor::open(settings).await.expect("the next agent");
-    assert_eq!(next.status().borrow().pid, Some(early.id()));
-    next.switch_to(&fixture.slot("2", "")).await.expect("switch");
+    let mut next = fixture.open().await;
+    switch(&mut next, &Service { ports: vec![port("http", address)], ..fixture.version("2", "") })
+        .await
+        .expect("switch");
     load.more(20).await;
     assert_eq!(load.end().await.1, Vec::<String>::new());
     until_gone(early.id()).await;
@@ -157,8 +108,8 @@ async fn legacy_service_serves_until_its_successor_is_ready() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_orphan_whose_socket_cannot_be_taken_is_ended_first() {
-    let fixture = Fixture::new();
-    let slot = fixture.slot("1", "");
+    let fixture = Fixture::with_keepers();
+    let slot = fixture.version("1", "").program.slot;
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = listener.local_addr().expect("address");
     // Descriptor 40 is out of the range that the next agent looks at.
@@ -167,56 +118,39 @@ async fn an_orphan_whose_socket_cannot_be_taken_is_ended_first() {
     drop(listener);
     read_when_there(&slot.join("hidden")).await;
 
-    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
-    let next = Supervisor::open(settings).await.expect("the next agent");
+    let mut next = fixture.open().await;
+    switch(&mut next, &Service { ports: vec![port("http", address)], ..fixture.version("2", "") })
+        .await
+        .expect("switch");
     assert!(!is_running(orphan.id()));
     let _ = orphan.wait();
-    assert_eq!(next.status().borrow().state, ServiceState::Stopped);
-    next.switch_to(&fixture.slot("2", "")).await.expect("switch");
     assert_eq!(served_version(address).await, "2");
     next.stop().await;
 }
 
 #[tokio::test]
-async fn an_address_in_use_is_named_with_its_owner_and_harms_no_orphan() {
+async fn an_address_in_use_is_named_with_its_owner_and_harms_no_service() {
     let fixture = Fixture::new();
-    let first = Supervisor::open(fixture.settings()).await.expect("open");
-    let orphan = first.switch_to(&fixture.slot("1", "")).await.expect("start").pid;
-    let address = first.addresses()[0];
-    let twice = Supervisor::open(fixture.settings()).await.unwrap_err();
+    let mut supervisor = fixture.open().await;
+    let pid = switch(&mut supervisor, &fixture.version("1", "")).await.expect("start");
+    let twice = Supervisor::open("web", fixture.directory.path(), Path::new(SWELL)).await.unwrap_err();
     assert!(matches!(twice, ServiceError::Supervised { .. }), "{twice}");
-    first.detach().await;
 
     let stranger = TcpListener::bind("127.0.0.1:0").expect("bind");
     let taken = stranger.local_addr().expect("address");
-    let settings = ServiceSettings { listen: vec![address, taken], ..fixture.settings() };
-    let error = Supervisor::open(settings).await.unwrap_err();
-    let (address_text, owner) = (taken.to_string(), format!("process {}", std::process::id()));
-    assert!(error.to_string().contains(&address_text) && error.to_string().contains(&owner), "{error}");
-    assert!(is_running(orphan), "the service of the other address was left alone");
-
-    let settings = ServiceSettings { listen: vec![address], ..fixture.settings() };
-    let last = Supervisor::open(settings).await.expect("open");
-    last.stop().await;
-    until_gone(orphan).await;
-    last.detach().await;
+    let mut service = fixture.version("2", "");
+    service.ports.push(port("admin", taken));
+    for error in [
+        supervisor.check_ports(&service).await.unwrap_err(),
+        switch(&mut supervisor, &service).await.unwrap_err(),
+    ] {
+        let (text, owner) = (error.to_string(), format!("process {}", std::process::id()));
+        assert!(text.contains(&taken.to_string()) && text.contains(&owner), "{text}");
+    }
     // 192.0.2.0/24 is reserved for documentation: no machine has it.
-    let nowhere = SocketAddr::from(([192, 0, 2, 1], 1));
-    let settings = ServiceSettings { listen: vec![nowhere], ..fixture.settings() };
-    let error = Supervisor::open(settings).await.unwrap_err();
+    service.ports[1].address = ([192, 0, 2, 1], 1).into();
+    let error = switch(&mut supervisor, &service).await.unwrap_err();
     assert!(matches!(error, ServiceError::Bind { .. }), "{error}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn service_removed_from_the_configuration_is_stopped() {
-    let fixture = Fixture::new();
-    let settings = fixture.settings();
-    let (name, state) = (settings.name.clone(), settings.state_directory.clone());
-    let supervisor = Supervisor::open(settings).await.expect("open");
-    let slot = fixture.slot("1", "exit_after_ms = 600000");
-    let pid = supervisor.switch_to(&slot).await.expect("start").pid;
-    supervisor.detach().await;
-    assert_eq!(Supervisor::stop_orphans(&name, &state).await.expect("ended"), 1);
-    until_gone(pid).await;
-    assert_eq!(Supervisor::stop_orphans(&name, &state).await.expect("nothing is left"), 0);
+    assert!(is_running(pid));
+    supervisor.stop().await;
 }

@@ -1,10 +1,9 @@
 //! Test helpers: a component's slots and settings, an HTTP load generator, and polling functions.
 
-use groundswell_agent::service::{
-    Folders, Readiness, ServiceSettings, ServiceStatus, Supervisor, SwitchMode,
-};
+use groundswell_agent::service::runner::{Program, RunnerKind};
+use groundswell_agent::service::{Service, ServiceError, ServiceStatus, Sockets, Supervisor};
+use groundswell_release::definition::{OpenedBy, Port, SwitchMode};
 use rustix::process::{Pid, test_kill_process};
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,53 +19,107 @@ pub(crate) const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 /// Generous: on an idle machine every wait takes under a second.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
+/// `tests/systemd/run` repeats the tests under systemd.
+pub(crate) fn tested_runner() -> RunnerKind {
+    match std::env::var("SWELL_TEST_RUNNER").as_deref() {
+        Ok("systemd") => RunnerKind::Systemd,
+        _ => RunnerKind::Agent,
+    }
+}
+
 pub(crate) struct Fixture {
     pub(crate) directory: TempDir,
+    runner: RunnerKind,
 }
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        Self { directory: tempfile::tempdir().expect("directory") }
+        Self { directory: tempfile::tempdir().expect("directory"), runner: tested_runner() }
     }
 
-    /// A slot with a version of the demo's service.
-    pub(crate) fn slot(&self, version: &str, more: &str) -> PathBuf {
+    /// For what only the agent's own runner does.
+    pub(crate) fn with_keepers() -> Self {
+        Self { runner: RunnerKind::Agent, ..Self::new() }
+    }
+
+    pub(crate) async fn open(&self) -> Supervisor {
+        Supervisor::open("web", self.directory.path(), Path::new(SWELL)).await.expect("open")
+    }
+
+    /// A version of the demo's service.
+    pub(crate) fn version(&self, version: &str, more: &str) -> Service {
         let slot = self.directory.path().join(version);
-        std::fs::create_dir(&slot).expect("slot");
-        let text = format!("version = \"{version}\"\n{more}\n");
-        std::fs::write(slot.join("service.toml"), text).expect("settings");
-        slot
-    }
-
-    pub(crate) fn settings(&self) -> ServiceSettings {
-        ServiceSettings {
-            name: "web".to_owned(),
-            run: [SWELL, "demo-service", "."].map(str::to_owned).to_vec(),
-            listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
-            environment: BTreeMap::new(),
-            folders: Folders::of(self.directory.path(), "web"),
-            account: None,
+        std::fs::create_dir_all(&slot).expect("slot");
+        std::fs::write(slot.join("service.toml"), format!("version = \"{version}\"\n{more}\n"))
+            .expect("settings");
+        let program = Program {
+            version: version.to_owned(),
+            slot,
+            command: [SWELL, "demo-service", "."].map(str::to_owned).to_vec(),
+            notify_within: Some(DEADLINE),
             grace: Duration::from_secs(10),
-            ready: Readiness::Notify { within: DEADLINE },
+            nonblocking: true,
+            ..Program::default()
+        };
+        Service {
+            program,
+            runner: self.runner,
+            ports: vec![port("http", ([127, 0, 0, 1], 0).into())],
             switch_mode: SwitchMode::Overlap,
-            state_directory: self.directory.path().join("state"),
-            shim: PathBuf::from(SWELL),
+            settle: Duration::ZERO,
         }
     }
 
-    /// Settings that run a script instead of the demo's service.
-    pub(crate) fn script(&self, shell: &str, script: &str) -> ServiceSettings {
-        ServiceSettings {
-            run: [shell, "-c", script].map(str::to_owned).to_vec(),
-            ready: Readiness::Settle(Duration::from_millis(100)),
-            ..self.settings()
-        }
+    pub(crate) fn script(&self, version: &str, script: &str) -> Service {
+        let mut service = Service { settle: Duration::from_millis(100), ..self.version(version, "") };
+        service.program.command = ["sh", "-c", script].map(str::to_owned).to_vec();
+        service.program.notify_within = None;
+        service
+    }
+
+    pub(crate) fn state(&self) -> PathBuf {
+        self.directory.path().join("services/web")
     }
 
     pub(crate) fn records(&self) -> usize {
-        let records = std::fs::read_dir(self.directory.path().join("state/processes"));
-        records.expect("records").count()
+        std::fs::read_dir(self.state().join("processes")).expect("records").count()
     }
+}
+
+pub(crate) fn port(name: &str, address: SocketAddr) -> Port {
+    Port { name: name.to_owned(), address, opened_by: OpenedBy::Agent }
+}
+
+/// Starts a version beside the current one, and returns its pid once it is ready.
+pub(crate) async fn start(
+    supervisor: &mut Supervisor,
+    service: &Service,
+    sockets: Sockets,
+) -> Result<u32, ServiceError> {
+    supervisor.start(service, 1, sockets).await?;
+    supervisor.wait_until_running().await?;
+    supervisor.mark_ready();
+    Ok(until(supervisor, "a process", |status| status.pid.is_some()).await.pid.expect("pid"))
+}
+
+pub(crate) async fn switch(supervisor: &mut Supervisor, service: &Service) -> Result<u32, ServiceError> {
+    let pid = start(supervisor, service, Sockets::Shared).await?;
+    supervisor.retire_previous();
+    Ok(pid)
+}
+
+pub(crate) fn signal(pid: u32, signal: rustix::process::Signal) {
+    rustix::process::kill_process(Pid::from_raw(pid.cast_signed()).expect("not 0"), signal)
+        .expect("signalled");
+}
+
+/// How many of `count` requests this version answers.
+pub(crate) async fn answers_of(version: &str, address: SocketAddr, count: u32) -> u32 {
+    let mut answers = 0;
+    for _ in 0..count {
+        answers += u32::from(served_version(address).await == version);
+    }
+    answers
 }
 
 /// One request on a connection of its own: the body of a 200, or what went wrong.

@@ -3,7 +3,7 @@
 use crate::fixture::{DEADLINE, SWELL, is_running, until_gone};
 use crate::keeper::read_pid;
 use groundswell_agent::health::{Monitor, ProbeTarget};
-use groundswell_agent::service::Folders;
+use groundswell_agent::service::runner::Program;
 use groundswell_protocol::facts::health::{Health, HealthReport, NOTE_MAX};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use std::path::Path;
@@ -49,7 +49,17 @@ pub(crate) fn shell(script: &str) -> Probe {
 
 pub(crate) fn in_slot(slot: &Path) -> ProbeTarget {
     let (addresses, shim) = (Vec::new(), SWELL.into());
-    ProbeTarget { slot: slot.to_owned(), addresses, folders: None, account: None, service: None, shim }
+    ProbeTarget {
+        program: Program {
+            slot: slot.to_owned(),
+            environment: [("SWELL_SLOT".to_owned(), slot.display().to_string())].into(),
+            ..Program::default()
+        },
+        directory: slot.to_owned(),
+        addresses,
+        service: None,
+        shim,
+    }
 }
 
 fn slot() -> TempDir {
@@ -57,16 +67,12 @@ fn slot() -> TempDir {
 }
 
 #[tokio::test]
-async fn exec_probe_gets_the_service_address_and_state_folder() {
+async fn exec_probe_gets_the_service_address_and_environment() {
     let slot = slot();
-    let folders = Folders::of(slot.path(), "web");
-    let text = "$SWELL_PORT $SWELL_ADDRESS $STATE_DIRECTORY";
-    let expected = format!("81 [::1]:81 {}", folders.state.display());
-    let subject = ProbeTarget {
-        addresses: vec!["[::]:81".parse().expect("address")],
-        folders: Some(folders),
-        ..in_slot(slot.path())
-    };
+    let text = "$SWELL_PORT $SWELL_ADDRESS $SWELL_SLOT";
+    let expected = format!("81 [::1]:81 {}", slot.path().display());
+    let subject =
+        ProbeTarget { addresses: vec!["[::]:81".parse().expect("address")], ..in_slot(slot.path()) };
     let probe = shell(&format!("test \"{text}\" = \"{expected}\""));
     RunningProbe::start(probe, subject).until(Health::Healthy).await;
 }

@@ -1,8 +1,33 @@
-//! One component on this machine.
+//! One component on this machine. The core decides which version runs; a worker task for each component makes it so.
+//!
+//! | module | job |
+//! |---|---|
+//! | `admission`, `needs` | what this machine refuses before it fetches; what starts first |
+//! | `worker` | the task, its jobs and timers |
+//! | `version` | turns a definition into programs |
+//! | `switching`, `state` | the steps from one version to another: snapshot, hooks, restore |
+//! | `running` | starts a version and waits until it is ready |
+//! | `shares` | raises a new version's share of traffic |
+//! | `probing`, `healing` | watches the running version, and puts it right |
+//! | `actions`, `status`, [`api`] | an operator's commands and views |
+//! | [`record`] | what lasts across restarts |
 
+mod actions;
+pub(crate) mod admission;
 pub mod api;
 pub mod diff;
+mod error;
+mod healing;
 pub mod keep;
 pub mod logs;
+mod needs;
+mod probing;
 pub mod record;
+mod running;
+mod shares;
+mod state;
+pub(crate) mod status;
+mod switching;
+mod version;
 pub mod versions;
+pub(crate) mod worker;

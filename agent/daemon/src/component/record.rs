@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_release::definition::Keep;
+use groundswell_release::disk::write_atomic;
 use serde::{Deserialize, Serialize};
 
 use super::api::HistoryEntry;
@@ -18,6 +19,59 @@ pub struct ComponentRecord {
     pub keep: Keep,
     /// The latest last.
     pub history: Vec<HistoryEntry>,
+    /// The latest switch, finished or not. The state belongs to its target.
+    pub switch: Option<SwitchRecord>,
+    /// A restore that has begun. It is repeated after a crash, before anything starts.
+    pub restoring: Option<u64>,
+    pub stopped: Option<StoppedBy>,
+    /// Set by `swell component scale`.
+    pub instances: Option<u16>,
+    pub healed: Option<Replacement>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchRecord {
+    pub from: Option<Digest>,
+    pub to: Digest,
+    /// Selects the hooks; `None` for none.
+    pub direction: Option<Direction>,
+    /// The snapshot to bring back.
+    pub restore: Option<u64>,
+    /// It undoes another switch, so a step that fails does not stop it.
+    pub is_revert: bool,
+    pub next: SwitchStep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Direction {
+    Forward,
+    Back,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SwitchStep {
+    BeforeRollback,
+    Restore,
+    Install,
+    BeforeSwitch,
+    Start,
+    Done,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoppedBy {
+    Operator,
+    Healing { why: String },
+}
+
+/// Healing runs another version than the one that the core has installed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    pub failed: Digest,
+    pub instead: Digest,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +92,24 @@ pub struct VersionRecord {
 impl ComponentRecord {
     fn path(data: &Path, component: &str) -> PathBuf {
         data.join("services").join(component).join("component.json")
+    }
+
+    pub(super) fn write(&self, data: &Path, component: &str) -> Result<(), String> {
+        let bytes = serde_json::to_vec(self).map_err(|error| error.to_string())?;
+        write_atomic(&Self::path(data, component), &bytes, 0o600)
+            .map_err(|problem| format!("{}: {}", problem.what, problem.why))
+    }
+
+    pub(super) fn version(&self, tree: Digest) -> Option<&VersionRecord> {
+        self.versions.iter().find(|version| version.tree == tree)
+    }
+
+    pub(super) fn version_mut(&mut self, tree: Digest) -> Option<&mut VersionRecord> {
+        self.versions.iter_mut().find(|version| version.tree == tree)
+    }
+
+    pub(super) fn version_name(&self, tree: Digest) -> String {
+        self.version(tree).map_or_else(|| tree.short(), |found| found.version.clone())
     }
 
     /// Empty if there is no file.

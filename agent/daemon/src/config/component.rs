@@ -4,12 +4,21 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use std::path::PathBuf;
+
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::probe::ProbeAction;
+use groundswell_release::definition::values::{
+    Address, Capability, Count, ResourcesFile, Size, Time, command_line, name_or_number,
+};
+use groundswell_release::definition::{Definition, Keep, OpenedBy, Port, Ready, SwitchMode};
 use serde::{Deserialize, Deserializer};
 
+use super::allow::Allow;
 use crate::service::RunAs;
+use crate::service::runner::RunnerKind;
 
-/// How one component runs on this node.
+/// One component on this machine. What is written here overrides a release's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ComponentConfig {
@@ -34,23 +43,30 @@ pub struct ComponentConfig {
     #[serde(default)]
     pub no_new_privileges: Option<bool>,
     /// Time between asking the process to end and killing it.
-    #[serde(default = "default_grace_ms")]
-    pub grace_ms: u64,
+    pub grace_ms: Option<u64>,
     /// How a new process signals readiness.
     #[serde(default)]
-    pub ready: ReadyConfig,
+    pub ready: Option<ReadyConfig>,
     /// Default: `overlap` if the agent owns the listening sockets, otherwise `in_turn`.
     #[serde(default)]
-    pub switch: Option<SwitchConfig>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SwitchConfig {
-    /// The new one is ready before the old one ends.
-    Overlap,
-    /// The old one is gone before the new one starts.
-    InTurn,
+    pub switch: Option<SwitchMode>,
+    /// Other addresses for the definition's ports, by name.
+    #[serde(default)]
+    pub ports: BTreeMap<String, Address>,
+    pub instances: Option<Count>,
+    #[serde(default)]
+    pub resources: ResourcesFile,
+    pub capabilities: Option<Vec<Capability>>,
+    pub read_only_root: Option<bool>,
+    pub writable: Option<Vec<PathBuf>>,
+    pub runner: Option<RunnerKind>,
+    #[serde(default, deserialize_with = "keep_rule")]
+    pub keep: Option<Keep>,
+    /// The files that hold the definition's secrets, by name.
+    #[serde(default)]
+    pub secrets: BTreeMap<String, PathBuf>,
+    #[serde(default)]
+    pub(super) allow: Allow,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -62,137 +78,96 @@ pub enum ReadyConfig {
     SettleMs(u64),
 }
 
-impl Default for ReadyConfig {
-    fn default() -> Self {
-        Self::SettleMs(200)
-    }
-}
-
-fn default_grace_ms() -> u64 {
-    5_000
-}
-
-/// Accepts a list of strings, or one string without whitespace.
-fn command_line<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+fn keep_rule<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Keep>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "`run` must be a list of strings, as in run = [\"./server\", \"--quiet\"]")]
-    enum RunSetting {
-        Word(String),
-        Words(Vec<String>),
+    #[serde(deny_unknown_fields)]
+    struct KeepFile {
+        versions: Option<u16>,
+        age: Option<Time>,
+        bytes: Option<Size>,
     }
-    match RunSetting::deserialize(from)? {
-        RunSetting::Words(words) => Ok(words),
-        RunSetting::Word(line) if line.trim().contains(char::is_whitespace) => {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            Err(serde::de::Error::custom(format!(
-                "a string in `run` is a program without arguments, not a shell command; with arguments write a list: \
-                 run = {words:?}"
-            )))
-        }
-        RunSetting::Word(word) => Ok(vec![word]),
-    }
-}
-
-/// The name or number of a user or group.
-fn name_or_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "a name or a number is needed, as in \"www-data\" or 33")]
-    enum NameOrNumber {
-        Name(String),
-        Number(u32),
-    }
-    match NameOrNumber::deserialize(from)? {
-        NameOrNumber::Name(name) if name.trim().is_empty() => {
-            Err(serde::de::Error::custom("the name is empty"))
-        }
-        NameOrNumber::Name(name) => Ok(Some(name.trim().to_owned())),
-        NameOrNumber::Number(number) => Ok(Some(number.to_string())),
-    }
-}
-
-/// Suggests the equivalent of a setting from another tool, such as systemd or Docker.
-pub(super) fn hint_for_foreign_field(field: &str) -> Option<&'static str> {
-    let normalised: String =
-        field.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
-    Some(match normalised.as_str() {
-        "uid" | "runas" | "username" => "set the user in `user`, as in user = \"www-data\"",
-        "gid" | "groupname" => "set the group in `group`, as in group = \"www-data\"",
-        "supplementarygroups" | "groups" => "leave it out: a program is in all groups of its `user`",
-        "nonewprivileges" | "nonewprivs" | "allowprivilegeescalation" => "use `no_new_privileges`",
-        "command" | "cmd" | "exec" | "execstart" | "entrypoint" | "program" | "start" | "script" | "args"
-        | "arguments" => {
-            "put the program and its arguments in `run`, as in run = [\"./server\", \"--quiet\"]"
-        }
-        "env" | "environmentvariables" | "envfile" | "environmentfile" => {
-            "set variables in `environment`, as in environment = { COLOUR = \"green\" }"
-        }
-        "port" | "ports" | "bind" | "address" | "addresses" | "expose" | "listenstream" => {
-            "list addresses in `listen`, as in listen = [\"0.0.0.0:8080\"]: the agent opens them and hands them to the \
-             process; leave it out for a program that opens its own port"
-        }
-        "cwd" | "dir" | "directory" | "workdir" | "workingdir" | "workingdirectory" | "chdir" => {
-            "a component is started inside its version's own directory; data that must survive upgrades belongs in \
-             $STATE_DIRECTORY"
-        }
-        "restart" | "restartsec" | "autorestart" | "respawn" => {
-            "leave it out: a process that exits is always restarted, with backoff"
-        }
-        "health" | "healthcheck" | "probe" | "probes" | "livenessprobe" | "readinessprobe" | "check" => {
-            "probes come with each release: define them in its plan.toml (`swell release plan` prints one)"
-        }
-        "timeoutstopsec"
-        | "stoptimeout"
-        | "stopgraceperiod"
-        | "killtimeout"
-        | "terminationgraceperiodseconds" => "set it in milliseconds in `grace_ms`",
-        "type" | "notify" => {
-            "set how it signals readiness in `ready`, as in ready = { notify_within_ms = 5000 }"
-        }
-        "volumes" | "volume" | "statedirectory" | "state" | "data" => {
-            "each component has a persistent directory, named in $STATE_DIRECTORY"
-        }
-        "image" | "version" | "source" | "url" => "what runs comes with the releases of the component",
-        "memory" | "memorymax" | "memlimit" | "cpu" | "cpuquota" | "limits" | "resources" | "limitnofile" => {
-            "set limits on the agent's own unit, or start the program through one that does, such as `prlimit`"
-        }
-        _ => return None,
-    })
+    let KeepFile { versions, age, bytes } = KeepFile::deserialize(from)?;
+    Ok(Some(Keep {
+        versions: versions.unwrap_or(u16::MAX),
+        age: age.map(|age| age.0),
+        bytes: bytes.map(|size| size.0),
+    }))
 }
 
 impl ComponentConfig {
     /// `None` if its programs run with the agent's user and privileges.
     pub fn run_as(&self) -> Option<RunAs> {
-        let Self { user, group, no_new_privileges, .. } = self;
-        let is_configured = user.is_some() || group.is_some() || *no_new_privileges == Some(true);
-        is_configured.then(|| RunAs {
-            user: user.clone(),
-            group: group.clone(),
-            no_new_privileges: no_new_privileges.unwrap_or(user.is_some()),
-        })
+        RunAs::of(&self.resolve(None))
     }
 
     pub fn has_process(&self) -> bool {
         !self.run.is_empty()
     }
 
-    pub fn grace(&self) -> Duration {
-        Duration::from_millis(self.grace_ms)
+    /// The definition that applies on this machine.
+    pub fn resolve(&self, released: Option<&Definition>) -> Definition {
+        let mut all = released.cloned().unwrap_or_default();
+        if self.has_process() {
+            (all.run, all.unit) = (self.run.clone(), None);
+        }
+        all.environment.extend(self.environment.clone());
+        self.override_ports(&mut all);
+        if self.user.is_some() {
+            // The release's group and privileges were meant for its own user.
+            (all.user, all.group, all.no_new_privileges) = (self.user.clone(), None, None);
+        }
+        all.group = self.group.clone().or(all.group);
+        all.no_new_privileges = self.no_new_privileges.or(all.no_new_privileges);
+        all.grace = self.grace_ms.map(Duration::from_millis).or(all.grace);
+        all.switch = self.switch.or(all.switch);
+        all.ready = match self.ready {
+            Some(ReadyConfig::NotifyWithinMs(within)) => {
+                Ready::Notify { within: Duration::from_millis(within) }
+            }
+            Some(ReadyConfig::SettleMs(time)) => Ready::Settle(Duration::from_millis(time)),
+            None => all.ready,
+        };
+        all.instances = self.instances.map_or(all.instances, |count| count.0);
+        all.resources = self.resources.over(all.resources);
+        all.sandbox.capabilities =
+            self.capabilities.clone().map(Capability::names).or(all.sandbox.capabilities);
+        all.sandbox.read_only_root = self.read_only_root.unwrap_or(all.sandbox.read_only_root);
+        all.sandbox.writable = self.writable.clone().unwrap_or(all.sandbox.writable);
+        all
     }
 
-    /// The configured switch mode, or its default.
-    pub fn switch(&self) -> SwitchConfig {
-        let sockets_are_handed_on = !self.listen.is_empty();
-        let default = if sockets_are_handed_on { SwitchConfig::Overlap } else { SwitchConfig::InTurn };
-        self.switch.unwrap_or(default)
+    /// `listen` replaces the ports that the agent opens, in their order. Probes follow their ports.
+    fn override_ports(&self, all: &mut Definition) {
+        let released = all.ports.clone();
+        let mut listen = self.listen.iter().enumerate();
+        all.ports.retain_mut(|port| {
+            self.listen.is_empty()
+                || port.opened_by == OpenedBy::Program
+                || listen.next().map(|(_, address)| port.address = *address).is_some()
+        });
+        all.ports.extend(listen.map(|(index, address)| Port {
+            name: format!("{}-{index}", self.name),
+            address: *address,
+            opened_by: OpenedBy::Agent,
+        }));
+        for port in &mut all.ports {
+            port.address = self.ports.get(&port.name).map_or(port.address, |address| address.0);
+        }
+        let ready = if let Ready::Probe { probe, .. } = &mut all.ready { Some(probe) } else { None };
+        for probe in ready.into_iter().chain(&mut all.live) {
+            if let ProbeAction::Http { port, .. } | ProbeAction::Tcp { port } = &mut probe.action
+                && let Some(before) = released.iter().find(|before| before.address.port() == *port)
+                && let Some(now) = all.ports.iter().find(|now| now.name == before.name)
+            {
+                *port = now.address.port();
+            }
+        }
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.run.is_empty() && !(self.listen.is_empty() && self.environment.is_empty()) {
-            return Err(format!(
-                "the component {} has `listen` or `environment` but no `run`: name a program, or leave them out",
-                self.name
-            ));
+        match self.writable.iter().flatten().chain(&self.allow.paths).find(|path| !path.is_absolute()) {
+            Some(path) => Err(format!("{} in the component {} must begin with /", path.display(), self.name)),
+            None => Ok(()),
         }
-        Ok(())
     }
 }

@@ -3,8 +3,9 @@
 //! The entry point is [`Config::read`]. Paths are relative to the file. Unknown fields are rejected with a suggestion,
 //! and all errors are reported together. Nothing here opens a socket or creates a directory.
 
+mod allow;
 mod component;
-mod diagnostics;
+mod hints;
 mod transfer;
 mod warnings;
 
@@ -18,9 +19,9 @@ use groundswell_protocol::trust::policy::FleetId;
 use serde::Deserialize;
 use toml::Spanned;
 
-pub use component::{ComponentConfig, ReadyConfig, SwitchConfig};
-pub use diagnostics::Diagnostic;
-use diagnostics::Diagnostics;
+pub use component::{ComponentConfig, ReadyConfig};
+pub use groundswell_release::diagnostics::Diagnostic;
+use groundswell_release::diagnostics::Diagnostics;
 pub use transfer::TransferConfig;
 
 use crate::link::{Multiaddr, parse_address, parse_bootstrap};
@@ -155,7 +156,7 @@ impl Config {
     }
 
     fn parse(text: &str, base: &Path) -> Result<Self, Vec<Diagnostic>> {
-        let mut diagnostics = Diagnostics::new(text);
+        let mut diagnostics = Diagnostics::new(text, hints::misplaced_key_hint);
         let config = diagnostics
             .read::<ConfigFile>(&REQUIRED_KEYS)
             .map(|file| Self::check(file, base, &mut diagnostics));
@@ -202,6 +203,11 @@ impl Config {
             base.join(path.into_inner())
         };
         let (data, fleet, socket) = (path(file.data), path(file.fleet), file.socket.map(path));
+        let mut components: Vec<ComponentConfig> =
+            file.component.into_iter().map(Spanned::into_inner).collect();
+        for secret in components.iter_mut().flat_map(|component| component.secrets.values_mut()) {
+            *secret = base.join(&secret);
+        }
         Self {
             socket: socket.unwrap_or_else(|| data.join("agent.sock")),
             data,
@@ -226,7 +232,7 @@ impl Config {
             store_bytes_max: file.store_bytes_max,
             trials_at_once: file.trials_at_once,
             log: check_log(file.log, diagnostics),
-            components: file.component.into_iter().map(Spanned::into_inner).collect(),
+            components,
             raw: written,
             warnings: diagnostics.take_warnings(),
         }
@@ -313,6 +319,7 @@ fn check_caps(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use groundswell_release::definition::SwitchMode;
 
     /// Returns errors formatted as the operator sees them.
     fn parse(text: &str) -> Result<Config, String> {
@@ -375,9 +382,12 @@ mod tests {
     #[test]
     fn services_that_open_their_own_ports_are_switched_in_turn() {
         let text = "data='d'\nfleet='f'\n[[component]]\nname='web'\nrun=['./s']\n";
-        assert_eq!(parse(text).expect("valid").components[0].switch(), SwitchConfig::InTurn);
+        assert_eq!(parse(text).expect("valid").components[0].resolve(None).switch_mode(), SwitchMode::InTurn);
         let text = format!("{text}listen=['127.0.0.1:80']\n");
-        assert_eq!(parse(&text).expect("valid").components[0].switch(), SwitchConfig::Overlap);
+        assert_eq!(
+            parse(&text).expect("valid").components[0].resolve(None).switch_mode(),
+            SwitchMode::Overlap
+        );
     }
 
     #[test]

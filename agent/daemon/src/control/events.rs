@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use groundswell_protocol::node::{Event, SignedBy};
 use tokio::sync::watch;
@@ -122,11 +121,7 @@ impl EventStream {
     }
 }
 
-/// The current Unix time in milliseconds; 0 if the clock is before 1970.
-pub fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
+pub use crate::clock::unix_ms;
 
 #[cfg(test)]
 mod tests {

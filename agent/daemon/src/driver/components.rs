@@ -6,17 +6,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::node::{DriverError, Node, Work};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::feedback::Feedback;
-use super::worker::{Job, Worker, WorkerStatus};
+use crate::component::admission::admit;
+use crate::component::api::{Action, ActionError, ActionOutcome, ComponentView};
+use crate::component::status::{Statuses, WorkerStatus};
+use crate::component::worker::{self, Context, Job, Release, Report};
 use crate::config::ComponentConfig;
 use crate::control::api::ServiceView;
-use crate::service::{ServiceState, Supervisor};
+use crate::service::{OWN_BINARY, ServiceState, Supervisor};
 use crate::slots::Slots;
 
 /// Capacity of a worker's queue. The core has only a few jobs in flight.
@@ -24,21 +26,24 @@ const JOBS_MAX: usize = 32;
 
 struct WorkerHandle {
     jobs: mpsc::Sender<Job>,
-    status: watch::Receiver<WorkerStatus>,
     config: ComponentConfig,
     shutdown: CancellationToken,
 }
 
 /// Stops services that an earlier agent left running and that are no longer configured.
-async fn stop_unconfigured(configured: Vec<ComponentConfig>, services: PathBuf) {
-    let is_configured =
-        |name: &str| configured.iter().any(|one| one.name.as_str() == name && one.has_process());
-    let folders = std::fs::read_dir(&services).into_iter().flatten().flatten();
+async fn stop_unconfigured(configured: Arc<Statuses>, data: PathBuf) {
+    let folders = std::fs::read_dir(data.join("services")).into_iter().flatten().flatten();
     let names = folders.filter_map(|folder| folder.file_name().into_string().ok());
-    for name in names.filter(|name| !is_configured(name)) {
-        match Supervisor::stop_orphans(&name, &services.join(&name)).await {
-            Ok(0) => {}
-            Ok(_) => tracing::warn!(component = name, "Stopped a service that is no longer configured."),
+    for name in
+        names.filter(|name| ComponentName::new(name).is_ok_and(|name| !configured.contains_key(&name)))
+    {
+        match Supervisor::open(&name, &data, Path::new(OWN_BINARY)).await {
+            Ok(mut supervisor) => {
+                if supervisor.current().is_some() {
+                    tracing::warn!(component = name, "Stopping a service that is no longer configured.");
+                }
+                supervisor.stop().await;
+            }
             Err(error) => {
                 tracing::warn!(
                     component = name,
@@ -52,6 +57,7 @@ async fn stop_unconfigured(configured: Vec<ComponentConfig>, services: PathBuf) 
 /// All configured components.
 pub(super) struct Components {
     handles: BTreeMap<ComponentName, WorkerHandle>,
+    statuses: Arc<Statuses>,
 }
 
 impl Components {
@@ -61,37 +67,80 @@ impl Components {
         configured: &[ComponentConfig],
         data: &Path,
         slots: &Arc<Slots>,
-        feedback: &mpsc::Sender<Feedback>,
+        reports: &mpsc::Sender<(ComponentName, Report)>,
     ) -> Self {
-        let open = |config: &ComponentConfig| {
-            let (jobs, queue) = mpsc::channel(JOBS_MAX);
-            let (status_sender, current) = watch::channel(WorkerStatus::default());
-            let ending = CancellationToken::new();
-            let worker = Worker::new(
-                config.clone(),
-                data.to_owned(),
-                Arc::clone(slots),
-                feedback.clone(),
-                status_sender,
-                ending.clone(),
-            );
-            tokio::spawn(worker.run(queue));
-            (
-                config.name.clone(),
-                WorkerHandle { jobs, status: current, config: config.clone(), shutdown: ending },
-            )
+        let senders: Vec<watch::Sender<WorkerStatus>> =
+            configured.iter().map(|_| watch::Sender::default()).collect();
+        let statuses =
+            configured.iter().zip(&senders).map(|(config, status)| (config.name.clone(), status.subscribe()));
+        let statuses: Arc<Statuses> = Arc::new(statuses.collect());
+        let mut handles = BTreeMap::new();
+        for (config, status) in configured.iter().zip(senders) {
+            let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
+            let context = Context {
+                config: config.clone(),
+                data: data.to_owned(),
+                all_slots: Arc::clone(slots),
+                statuses: Arc::clone(&statuses),
+                status,
+                reports: reports.clone(),
+                shutdown: shutdown.clone(),
+            };
+            tokio::spawn(worker::run(context, queue));
+            handles.insert(config.name.clone(), WorkerHandle { jobs, config: config.clone(), shutdown });
+        }
+        tokio::spawn(stop_unconfigured(Arc::clone(&statuses), data.to_owned()));
+        Self { handles, statuses }
+    }
+
+    /// Whether this machine takes the release that `work` would fetch or build.
+    pub(super) fn admit(&self, node: &Node, work: &Work) -> Result<(), DriverError> {
+        let manifest = node.manifests_of(&work.component).find(|(id, _)| *id == work.rollout);
+        let (Some((_, manifest)), Some(handle)) = (manifest, self.handles.get(&work.component)) else {
+            return Ok(());
         };
-        let handles: BTreeMap<_, _> = configured.iter().map(open).collect();
-        tokio::spawn(stop_unconfigured(configured.to_vec(), data.join("services")));
-        Self { handles }
+        admit(manifest, &handle.config, node, &self.statuses).map_err(DriverError::Refused)
     }
 
-    pub(super) fn activate(&self, component: &ComponentName, tree: Digest, limits: ReleaseLimits) {
-        self.enqueue(component, Job::Activate { tree, limits });
+    pub(super) fn activate(&self, node: &Node, component: &ComponentName, tree: Digest) {
+        let limits = node.release_limits().cloned().unwrap_or_default();
+        self.enqueue(component, Job::Activate { release: release(node, component, tree, true), limits });
     }
 
-    pub(super) fn revert(&self, component: &ComponentName, tree: Option<Digest>) {
-        self.enqueue(component, Job::Revert(tree));
+    pub(super) fn revert(&self, node: &Node, component: &ComponentName, tree: Option<Digest>) {
+        self.enqueue(component, Job::Revert(tree.map(|tree| release(node, component, tree, false))));
+    }
+
+    pub(super) fn act(
+        &self,
+        component: &ComponentName,
+        action: Action,
+        answer: oneshot::Sender<Result<ActionOutcome, ActionError>>,
+    ) {
+        let error = match self.handles.get(component) {
+            // Half of the queue is kept for the core.
+            Some(handle) if handle.jobs.capacity() > JOBS_MAX / 2 => {
+                return self.enqueue(component, Job::Act(action, answer));
+            }
+            Some(_) => {
+                ActionError::Refused(format!("{component} is busy with earlier commands: try again later"))
+            }
+            None => ActionError::NotFound(format!("{component} is not in this machine's agent.toml")),
+        };
+        // The client may have gone.
+        let _ = answer.send(Err(error));
+    }
+
+    pub(super) fn list(&self) -> Vec<ComponentView> {
+        self.statuses.iter().map(|(name, status)| status.borrow().view(name)).collect()
+    }
+
+    pub(super) fn switching(&self) -> Vec<ComponentName> {
+        self.statuses
+            .iter()
+            .filter(|(_, status)| status.borrow().is_switching)
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     pub(super) fn confirm(&self, component: &ComponentName, tree: Digest, keep: Vec<Digest>) {
@@ -128,7 +177,7 @@ impl Components {
 
     /// The supervised processes and blocked components, for status output.
     pub(super) fn views(&self) -> Vec<ServiceView> {
-        self.handles.iter().filter_map(|(name, handle)| view(name, handle)).collect()
+        self.statuses.iter().filter_map(|(name, status)| view(name, &status.borrow())).collect()
     }
 
     /// Stops all workers. With `keep_running` their processes are left for the next agent.
@@ -148,23 +197,28 @@ impl Components {
     }
 }
 
-fn view(name: &ComponentName, handle: &WorkerHandle) -> Option<ServiceView> {
-    let current = handle.status.borrow().clone();
-    if !handle.config.has_process() && current.blocked_by.is_none() {
-        return None;
-    }
-    let status = current.service.map(|service| service.borrow().clone()).unwrap_or_default();
-    let running = status.state == ServiceState::Running;
-    let ended = status.last_exit.filter(|_| !running);
-    let ended = ended.map(|exit| match status.last_lines.last() {
-        Some(line) => format!("it ended ({exit}) and is started again; its last output: {line}"),
-        None => format!("it ended ({exit}) and is started again"),
-    });
-    Some(ServiceView {
+/// The installed release with this tree, or with `may_be_trial` the one on trial.
+fn release(node: &Node, component: &ComponentName, tree: Digest, may_be_trial: bool) -> Release {
+    let installed = node.installed(component).cloned().unwrap_or_default();
+    let trial = installed.trial.filter(|slot| may_be_trial && installed.trial_boots > 0 && slot.tree == tree);
+    let is_trial = trial.is_some();
+    let slot = [trial, installed.active, installed.previous, installed.anchor]
+        .into_iter()
+        .flatten()
+        .find(|slot| slot.tree == tree);
+    let manifest =
+        node.manifests_of(component).find(|(id, _)| slot.as_ref().is_some_and(|slot| slot.rollout == *id));
+    let version = slot.map_or_else(|| tree.short(), |slot| slot.version);
+    Release { tree, version, manifest: manifest.map(|(_, manifest)| Box::new(manifest.clone())), is_trial }
+}
+
+fn view(name: &ComponentName, worker: &WorkerStatus) -> Option<ServiceView> {
+    let status = worker.service();
+    (worker.has_process || worker.blocked_by.is_some()).then(|| ServiceView {
         component: name.clone(),
         pid: status.pid,
-        running,
+        running: status.state == ServiceState::Running,
         restarts: status.restarts,
-        waits: current.blocked_by.or(ended),
+        waits: worker.problem(name),
     })
 }

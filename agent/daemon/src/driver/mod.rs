@@ -16,13 +16,11 @@
 //! | `ledger` | persists egress budgets |
 //! | `snapshot` | updates rollout history and status metrics |
 //! | `components` | the configured components, and a task for each |
-//! | `worker` | that task: slots, process, probes |
 //! | `reload` | applies a changed configuration |
 //! | `systemd` | notifies the service manager |
 //! | `backend` | serves the control API's requests |
 //! | `clock` | monotonic time and wall clock |
 
-mod access;
 mod backend;
 mod choice;
 mod clock;
@@ -39,7 +37,6 @@ mod start;
 pub mod streams;
 mod systemd;
 mod wanted;
-mod worker;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -47,9 +44,9 @@ use std::time::Duration;
 
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Input, InputVerdict, Node, Refusal, Via, WriteId};
 use groundswell_protocol::recording::Effects;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, interval, sleep_until};
@@ -58,12 +55,13 @@ use self::backend::Request;
 use self::choice::Choices;
 use self::clock::{Clock, wall_clock};
 use self::components::Components;
-use self::feedback::Feedback;
+use self::feedback::Staged;
 use self::fetch::{FetchResult, Fetcher};
 use self::ledger::Ledger;
 use self::recorder::Recorder;
 use self::retention::Arrivals;
 use self::snapshot::History;
+use crate::component::worker::Report;
 use crate::config::{Config, TransferConfig};
 use crate::control::EventLog;
 use crate::control::api::{AgentStatus, BackgroundLimitView, Counters, SiteView, SwarmView};
@@ -119,7 +117,7 @@ struct Agent {
     arrivals: Arrivals,
     events: EventLog,
     metrics: Metrics,
-    feedback: mpsc::Sender<Feedback>,
+    feedback: mpsc::Sender<Staged>,
     /// Own addresses, as last reported to the core.
     addresses: Vec<String>,
     /// Submissions that wait for the disk; no more than the control API has connections.
@@ -131,7 +129,8 @@ struct Inboxes {
     link: mpsc::Receiver<LinkEvent>,
     journal: Outcomes,
     transfer: mpsc::Receiver<TransferEvent>,
-    feedback: mpsc::Receiver<Feedback>,
+    feedback: mpsc::Receiver<Staged>,
+    reports: mpsc::Receiver<(ComponentName, Report)>,
     requests: mpsc::Receiver<Request>,
 }
 
@@ -147,7 +146,8 @@ impl Agent {
             tokio::select! {
                 Some(keep_running) = stop.recv() => return keep_running,
                 outcome = inboxes.journal.next() => self.handle_journal_outcome(outcome),
-                Some(feedback) = inboxes.feedback.recv() => self.handle_feedback(feedback),
+                Some(staged) = inboxes.feedback.recv() => self.handle_staged(staged),
+                Some((component, report)) = inboxes.reports.recv() => self.handle_report(component, report),
                 Some(event) = inboxes.link.recv() => self.handle_link_event(event),
                 Some(event) = inboxes.transfer.recv() => self.handle_transfer_event(event),
                 Some(request) = inboxes.requests.recv() => self.handle_request(request),
@@ -199,24 +199,6 @@ impl Agent {
                 self.feed(Input::PersistFailed(first));
             }
             None => {}
-        }
-    }
-
-    fn handle_feedback(&mut self, feedback: Feedback) {
-        match feedback {
-            Feedback::Staged { rollout, outcome } => {
-                if self.node.standing(rollout).is_none_or(|current| current.stage != Stage::Staging) {
-                    // The rollout ended during the build, so its clean-up missed this slot.
-                    self.fetcher.clean_up.schedule();
-                }
-                self.feed(Input::Staged { rollout, outcome });
-            }
-            Feedback::Activated { component, tree, outcome } => {
-                self.feed(Input::Activated { component, tree, outcome });
-            }
-            Feedback::Probed { component, tree, report } => {
-                self.feed(Input::Probed { component, tree, report });
-            }
         }
     }
 
@@ -335,6 +317,9 @@ impl Agent {
         self.update_site();
         let stalled = self.fetcher.fail_stalled(std::time::Instant::now());
         self.report_fetches(stalled);
+        for component in self.components.switching() {
+            self.feed(Input::Switching(component));
+        }
         for rollout in self.fetcher.receiving() {
             self.feed(Input::Receiving(rollout));
         }

@@ -50,17 +50,22 @@ impl Agent {
                     batch.flush(&self.journal);
                     self.journal.forget(key);
                 }
-                Effect::Fetch { work, holders } => ended.extend(self.fetcher.fetch(&work, &holders)),
+                Effect::Fetch { work, holders } => match self.components.admit(&self.node, &work) {
+                    Ok(()) => ended.extend(self.fetcher.fetch(&work, &holders)),
+                    refused => {
+                        self.fetcher.cancel(work.rollout);
+                        ended.push((work.rollout, refused));
+                    }
+                },
                 Effect::Stage(work) => self.stage(work),
                 Effect::Cancel(rollout) => {
                     self.fetcher.cancel(rollout);
                     self.fetcher.clean_up.schedule();
                 }
                 Effect::Activate { component, tree } => {
-                    let limits = self.node.release_limits().cloned().unwrap_or_default();
-                    self.components.activate(&component, tree, limits);
+                    self.components.activate(&self.node, &component, tree);
                 }
-                Effect::Revert { component, tree } => self.components.revert(&component, tree),
+                Effect::Revert { component, tree } => self.components.revert(&self.node, &component, tree),
                 Effect::Confirm { component, tree, keep } => {
                     self.components.confirm(&component, tree, keep);
                     self.fetcher.clean_up.schedule();
@@ -81,7 +86,7 @@ impl Agent {
         ended
     }
 
-    fn report(&mut self, event: Event) {
+    pub(super) fn report(&mut self, event: Event) {
         if cleaning::may_leave_garbage(&event) {
             self.fetcher.clean_up.schedule();
         }

@@ -17,7 +17,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::access;
 use super::backend::{AgentBackend, REQUESTS_MAX, Request};
 use super::clock::Clock;
 use super::components::Components;
@@ -29,6 +28,7 @@ use super::retention::Arrivals;
 use super::snapshot::{History, history_path};
 use super::streams::{LinkStreams, opened_by_peers};
 use super::{Agent, Inboxes, ProcessInfo, systemd};
+use crate::access;
 use crate::config::{Config, ConfigError, runs_as_root_warning};
 use crate::control::events::unix_ms;
 use crate::control::server::{BindError, Server};
@@ -160,7 +160,8 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
     if !with_all_rights.is_empty() && rustix::process::geteuid().is_root() {
         tracing::warn!("{}.", runs_as_root_warning(&with_all_rights));
     }
-    let components = Components::open(&config.components, &config.data, &slots, &feedback);
+    let (reporter, reports) = mpsc::channel(FEEDBACK_MAX);
+    let components = Components::open(&config.components, &config.data, &slots, &reporter);
     let (link, link_events, incoming) = Link::start(link_settings(config, &key, fleet)).await?;
     let (transfer, transfer_events) = start_transfer(config, &key, &store, &slots, &link, incoming);
     let yields = config.transfer.yields();
@@ -218,6 +219,7 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         journal: outcomes,
         transfer: transfer_events,
         feedback: fed_back,
+        reports,
         requests: requested,
     };
     Ok((agent, inboxes, served, stop))

@@ -1,9 +1,9 @@
 //! Resolves a probe's port to the local addresses to connect to.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 
-use crate::service::listening_addresses;
+use crate::service::{connect_address, listening_addresses};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProbeEndpoint {
@@ -23,18 +23,6 @@ pub(super) fn resolve_endpoint(port: u16, addresses: &[SocketAddr]) -> Result<Pr
         }
         None => Ok(ProbeEndpoint::Port(port)),
     }
-}
-
-/// Maps a wildcard listen address to loopback.
-pub(super) fn connect_address(address: SocketAddr) -> SocketAddr {
-    let ip = match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
-    let mut reached = address;
-    reached.set_ip(ip);
-    reached
 }
 
 impl ProbeEndpoint {

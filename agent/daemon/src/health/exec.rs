@@ -1,10 +1,9 @@
 //! The exec probe: runs a command in the release's tree, then kills everything it started.
 
-use super::endpoint::connect_address;
 use super::monitor::ProbeTarget;
 use super::note::{ProbeFailure, last_line, shorten};
-use crate::service::{Account, Folders, OneShotCommand, base_environment};
-use std::ffi::OsString;
+use crate::service::runner::Program;
+use crate::service::{OneShotCommand, connect_address, sandbox};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -60,26 +59,21 @@ pub(super) async fn run(
 }
 
 fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, Receiver)> {
-    let (name, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let slot = std::path::absolute(&subject.slot)?;
-    let mut program = OsString::from(name);
-    if name.contains('/') {
-        program = slot.join(name).into_os_string();
+    let mut program = Program { command: argv.to_vec(), ..subject.program.clone() };
+    if let Some(name) = program.command.first_mut().filter(|name| name.contains('/')) {
+        *name = program.slot.join(&name).display().to_string();
         // Report a missing program here: the shim's message is longer.
-        std::fs::metadata(&program)?;
+        std::fs::metadata(name)?;
+    }
+    if let Some(address) = subject.addresses.first().copied().map(connect_address) {
+        program.environment.insert("SWELL_PORT".to_owned(), address.port().to_string());
+        program.environment.insert("SWELL_ADDRESS".to_owned(), address.to_string());
     }
     let (reader, writer) = io::pipe()?;
-    let errors = writer.try_clone()?;
-    let errand = OneShotCommand::start(&subject.shim, &program, arguments, |command| {
-        command.current_dir(&slot).env_clear().envs(base_environment()).env("SWELL_SLOT", &slot);
-        if let Some(address) = subject.addresses.first().copied().map(connect_address) {
-            command.env("SWELL_PORT", address.port().to_string()).env("SWELL_ADDRESS", address.to_string());
-        }
-        command.envs(subject.account.iter().flat_map(Account::variables));
-        command.envs(subject.folders.iter().flat_map(Folders::variables));
-        Account::apply(subject.account.as_ref(), command);
-        command.stdout(writer).stderr(errors);
-    })?;
+    let mut command =
+        sandbox::keeper_command(&subject.shim, &program, &subject.directory).map_err(io::Error::other)?;
+    command.stderr(writer.try_clone()?).stdout(writer);
+    let errand = OneShotCommand::start(command)?;
     Ok((errand, Receiver::from_owned_fd(OwnedFd::from(reader))?))
 }
 

@@ -5,7 +5,8 @@ use super::note::{ProbeFailure, note};
 use super::process::ProcessWatch;
 use super::tally::{Tally, explanation, overall_health};
 use super::{exec, http};
-use crate::service::{Account, Folders, ServiceStatus};
+use crate::service::ServiceStatus;
+use crate::service::runner::Program;
 use groundswell_protocol::facts::health::{HealthNumbers, HealthReport};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction, ProbeFault, check_probes};
 use std::net::SocketAddr;
@@ -28,18 +29,15 @@ const IMPLICIT_FAILURES: u32 = 1;
 /// The component version to probe.
 #[derive(Clone, Debug)]
 pub struct ProbeTarget {
-    /// The tree of the version that runs; exec probes run inside it.
-    pub slot: PathBuf,
+    /// Folder, user and environment of exec probes.
+    pub program: Program,
+    /// The component's folder for runtime files.
+    pub directory: PathBuf,
     /// Addresses the agent listens on for the component. Port 0 in a probe means the first.
     pub addresses: Vec<SocketAddr>,
-    /// The component's persistent directories, for exec probes.
-    pub folders: Option<Folders>,
-    /// The account for exec probes; `None` for the agent's own.
-    pub account: Option<Account>,
     /// The component's process, `None` for a component that has none.
     pub service: Option<watch::Receiver<ServiceStatus>>,
-    /// The `swell` binary, by way of which exec probes are started; see
-    /// [`ServiceSettings::own_binary`](crate::service::ServiceSettings::own_binary).
+    /// The `swell` binary, by way of which exec probes are started.
     pub shim: PathBuf,
 }
 

@@ -1,6 +1,7 @@
 //! Probes against real sockets. Those that run commands need the `swell` binary: `tests/service/probes.rs`.
 
 use super::{Monitor, ProbeTarget};
+use crate::service::runner::Program;
 use crate::service::{ServiceState, ServiceStatus};
 use groundswell_protocol::facts::health::{Health, HealthReport, NOTE_MAX};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction, ProbeFault};
@@ -55,11 +56,10 @@ fn get(port: u16) -> Probe {
 
 fn bare_target(slot: &Path) -> ProbeTarget {
     ProbeTarget {
-        slot: slot.to_owned(),
+        program: Program { slot: slot.to_owned(), ..Program::default() },
+        directory: slot.to_owned(),
         addresses: Vec::new(),
-        folders: None,
         service: None,
-        account: None,
         shim: PathBuf::new(),
     }
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use groundswell_release::definition::Definition;
 use nix::unistd::{Group, User, getgrouplist};
 use rustix::fs::{FileType, fchown, fstat, getxattr};
 use rustix::process::{Gid, Uid, getegid, geteuid};
@@ -59,6 +60,16 @@ pub(super) struct Rights {
 
 impl RunAs {
     pub const AGENT: Self = Self { user: None, group: None, no_new_privileges: false };
+
+    /// `None` for the agent's own user and privileges.
+    pub fn of(definition: &Definition) -> Option<Self> {
+        let Definition { user, group, no_new_privileges, .. } = definition;
+        (user.is_some() || group.is_some() || *no_new_privileges == Some(true)).then(|| Self {
+            user: user.clone(),
+            group: group.clone(),
+            no_new_privileges: no_new_privileges.unwrap_or(user.is_some()),
+        })
+    }
 
     /// Fails if the account does not exist, or the agent may not start programs as it.
     pub async fn look_up(&self) -> Result<Account, ServiceError> {

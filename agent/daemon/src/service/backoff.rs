@@ -12,17 +12,19 @@ const STABLE_UPTIME: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backoff {
     next: Duration,
+    pub(super) exits_in_a_row: u32,
 }
 
 impl Backoff {
     pub(super) fn new() -> Self {
-        Self { next: PAUSE_MIN }
+        Self { next: PAUSE_MIN, exits_in_a_row: 0 }
     }
 
     pub(super) fn next_pause(&mut self, uptime: Duration) -> Duration {
         if uptime >= STABLE_UPTIME {
-            self.next = PAUSE_MIN;
+            *self = Self::new();
         }
+        self.exits_in_a_row = self.exits_in_a_row.saturating_add(1);
         let pause = self.next;
         self.next = (self.next * 2).min(PAUSE_MAX);
         pause

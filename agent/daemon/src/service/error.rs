@@ -6,8 +6,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Why a service could not be opened, started or switched.
-///
-/// A version that was serving keeps running after any of these.
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
     #[error("the service's settings are refused: {what}")]
@@ -41,29 +39,18 @@ pub enum ServiceError {
     #[error("no process could be started for {name}: {source}")]
     Spawn { name: String, source: io::Error },
     /// The new process ended before it was ready: the release's fault.
-    #[error("{name} from {} ended before it was ready ({exit}); {}{}", slot.display(), describe_serving(*still_serving), describe_output(last_lines))]
+    #[error("{name} ended before it was ready ({exit}){}", describe_output(last_lines))]
     EndedEarly {
         name: String,
-        slot: PathBuf,
         /// How it ended, such as "exit status: 1".
         exit: String,
         last_lines: Vec<String>,
-        /// Whether the previous version is still serving.
-        still_serving: bool,
     },
-    /// The new process did not report readiness in time and was stopped: the release's fault.
-    #[error("{name} from {} was not ready within {within:?} and was ended; {}{}", slot.display(), describe_serving(*still_serving), describe_output(last_lines))]
-    NotReady {
-        name: String,
-        slot: PathBuf,
-        within: Duration,
-        last_lines: Vec<String>,
-        /// Whether the previous version is still serving.
-        still_serving: bool,
-    },
-    /// Another switch or a stop arrived before this switch finished.
-    #[error("the switch of {name} to {} was overtaken by a later command", slot.display())]
-    Superseded { name: String, slot: PathBuf },
+    #[error("{name} was not ready within {within:?}: {why}")]
+    NotReady { name: String, within: Duration, why: String },
+    /// A hook, or the installation of a package.
+    #[error("{name} failed ({exit}){}", describe_output(last_lines))]
+    Command { name: String, exit: String, last_lines: Vec<String> },
     #[error("the supervisor has ended, the agent is shutting down")]
     Closed,
 }
@@ -83,7 +70,7 @@ impl ServiceError {
             | Self::Program { .. }
             | Self::EndedEarly { .. }
             | Self::NotReady { .. }
-            | Self::Superseded { .. }
+            | Self::Command { .. }
             | Self::Closed => false,
         }
     }
@@ -94,16 +81,12 @@ impl ServiceError {
             Self::EndedEarly { name, exit, .. } => {
                 format!("{name} ended before it was ready ({exit}); see its output on this machine")
             }
-            Self::NotReady { name, within, .. } => {
-                format!("{name} was not ready within {within:?}; see its output on this machine")
+            Self::Command { name, exit, .. } => {
+                format!("{name} failed ({exit}); see its output on this machine")
             }
             _ => self.to_string(),
         }
     }
-}
-
-fn describe_serving(still_serving: bool) -> &'static str {
-    if still_serving { "the previous version is still serving" } else { "no version is serving" }
 }
 
 fn describe_output(last_lines: &[String]) -> String {

@@ -2,13 +2,13 @@
 //! across versions.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use super::account::Account;
-use super::ownership::chown_folder;
+use super::error::ServiceError;
+use super::ownership::{chown_folder, chown_private_files};
 
-/// The agent never removes anything from these.
+/// Only restoring a snapshot removes anything from these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folders {
     /// Data that must not be lost, such as uploads and databases.
@@ -28,18 +28,35 @@ impl Folders {
         Self { state: folder("state"), cache: folder("cache"), logs: folder("logs") }
     }
 
-    /// Creates missing folders and makes the account their owner.
-    pub(super) fn create(&self, account: Option<&Account>) -> Result<(), (PathBuf, io::Error)> {
-        for (_, folder) in self.variables() {
+    /// Creates missing folders, makes the account their owner, and lets it read the version in `slot`. Of the `extra`
+    /// paths, those that exist keep their owner.
+    pub fn prepare(
+        &self,
+        account: Option<&Account>,
+        slot: &Path,
+        extra: &[PathBuf],
+    ) -> Result<(), ServiceError> {
+        let missing = extra.iter().filter(|path| !path.exists());
+        for folder in [&self.state, &self.cache, &self.logs].into_iter().chain(missing) {
             fs::create_dir_all(folder)
                 .and_then(|()| account.map_or(Ok(()), |account| chown_folder(folder, account)))
-                .map_err(|error| (folder.to_owned(), error))?;
+                .map_err(|source| ServiceError::StateDirectory { path: folder.clone(), source })?;
         }
-        Ok(())
+        let Some(account) = account else { return Ok(()) };
+        chown_private_files(slot, account)
+            .map_err(|source| ServiceError::StateDirectory { path: slot.to_owned(), source })
     }
 
     /// The environment variables of systemd.exec(5).
     pub(crate) fn variables(&self) -> [(&'static str, &Path); 3] {
         [("STATE_DIRECTORY", &self.state), ("CACHE_DIRECTORY", &self.cache), ("LOGS_DIRECTORY", &self.logs)]
     }
+}
+
+/// Checks that the account can reach the version in `slot`.
+pub fn check_access(account: &Account, slot: &Path) -> Result<(), ServiceError> {
+    let Some(folder) = account.inaccessible_ancestor(slot) else { return Ok(()) };
+    let (name, folder) = (account.name(), folder.display());
+    let what = format!("{name} may not enter {folder}, which contains its version: run `chmod o+x {folder}`");
+    Err(ServiceError::Account { what })
 }

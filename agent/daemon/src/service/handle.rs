@@ -2,21 +2,21 @@
 //!
 //! The process need not be this agent's child, so orphans of an earlier agent are handled like any other.
 
+use super::LISTEN_MAX;
 use super::group::{ExitWatch, KILL_WAIT, wait_for_exit, watch_exit, watch_members};
 use super::keeper::KILL_NOW;
 use super::proc;
 use super::record::Records;
-use super::serving::ServingRecord;
-use super::settings::LISTEN_MAX;
 use super::shim::{KEEP_FLAG, SHIM_COMMAND};
-use super::sockets::FIRST_SOCKET;
 use rustix::process::{Pid, PidfdGetfdFlags, Signal, WaitOptions, pidfd_getfd, pidfd_send_signal, waitpid};
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::os::fd::AsFd;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_util::sync::CancellationToken;
+
+/// The first descriptor of an inherited socket: sd_listen_fds(3).
+pub(super) const FIRST_SOCKET: i32 = 3;
 
 /// Dropping the handle leaves the process running.
 #[derive(Debug)]
@@ -45,10 +45,6 @@ impl ProcessHandle {
     /// The pid in the process record: the keeper's, if there is one.
     pub(super) fn pid(&self) -> u32 {
         self.pid.as_raw_nonzero().get().unsigned_abs()
-    }
-
-    pub(super) fn is_keeper_of(&self, serving: &ServingRecord) -> bool {
-        self.is_keeper && self.pid() == serving.keeper && self.started_ticks() == serving.started_ticks
     }
 
     /// When it was started, in clock ticks since the boot.
@@ -81,36 +77,24 @@ impl ProcessHandle {
         wait_for_exit(&self.exit).await;
     }
 
-    /// Duplicates the process's listening socket for `address`, if the kernel allows, so that no connection is refused.
-    /// For port 0 the socket is identified by `index`, the address's position in the settings.
-    pub(super) fn listening_socket(&self, address: SocketAddr, index: usize) -> Option<TcpListener> {
-        let descriptors = (FIRST_SOCKET..).take(LISTEN_MAX).enumerate();
-        descriptors.filter(|(position, _)| address.port() != 0 || *position == index).find_map(
-            |(_, descriptor)| {
-                let flags = PidfdGetfdFlags::empty();
-                let socket = pidfd_getfd(self.exit.get_ref().as_fd(), descriptor, flags).ok()?;
-                let listens = rustix::net::sockopt::socket_acceptconn(&socket).ok()?;
-                let listener = listens.then(|| TcpListener::from(socket))?;
-                let own = listener.local_addr().ok()?;
-                let same = own == address || address.port() == 0 && own.ip() == address.ip();
-                same.then_some(listener)
-            },
-        )
+    /// Duplicates the sockets that the process inherited, if the kernel allows.
+    pub(super) fn listening_sockets(&self) -> impl Iterator<Item = TcpListener> {
+        (FIRST_SOCKET..).take(LISTEN_MAX).filter_map(|descriptor| {
+            let socket =
+                pidfd_getfd(self.exit.get_ref().as_fd(), descriptor, PidfdGetfdFlags::empty()).ok()?;
+            rustix::net::sockopt::socket_acceptconn(&socket).ok()?.then(|| TcpListener::from(socket))
+        })
     }
 
-    /// Sends SIGTERM to the process tree, and kills the rest after `grace` or when `kill_now` is cancelled. Returns the
+    /// Sends SIGTERM to the process tree, and kills the rest after `grace`. Returns the
     /// wait status if the process was this agent's child.
-    pub(super) async fn terminate(&self, grace: Duration, kill_now: &CancellationToken) -> Option<i32> {
+    pub(super) async fn terminate(&self, grace: Duration) -> Option<i32> {
         if !self.is_keeper {
-            self.terminate_group(grace, kill_now).await;
+            self.terminate_group(grace).await;
             return self.reap().await;
         }
         self.signal(Signal::TERM);
-        tokio::select! {
-            _ = timeout(grace, self.exited()) => {}
-            () = kill_now.cancelled() => {}
-        }
-        if timeout(Duration::ZERO, self.exited()).await.is_err() {
+        if timeout(grace, self.exited()).await.is_err() {
             self.signal(KILL_NOW);
             if timeout(KILL_WAIT, self.exited()).await.is_err() {
                 self.signal(Signal::KILL);
@@ -135,7 +119,7 @@ impl ProcessHandle {
 
     /// Terminates a service without a keeper, and its process group. The group id may be reused once the service exits,
     /// so the members' pidfds are opened first. Processes forked after that may be missed.
-    async fn terminate_group(&self, grace: Duration, kill_now: &CancellationToken) {
+    async fn terminate_group(&self, grace: Duration) {
         let deadline = Instant::now() + grace;
         let mut members = watch_members(self.pid);
         signal_all(&members, Signal::TERM);
@@ -145,10 +129,7 @@ impl ProcessHandle {
                 wait_for_exit(member).await;
             }
         };
-        tokio::select! {
-            _ = timeout_at(deadline, everybody) => {}
-            () = kill_now.cancelled() => {}
-        }
+        let _ = timeout_at(deadline, everybody).await;
         if timeout(Duration::ZERO, self.exited()).await.is_err() {
             members.extend(watch_members(self.pid));
         }

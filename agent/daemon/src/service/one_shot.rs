@@ -2,12 +2,9 @@
 
 use super::group::{ExitWatch, KILL_WAIT, start_keeper, wait_for_exit};
 use super::keeper::{KILL_NOW, KeeperReport};
-use super::shim::keeper_command;
 use rustix::process::{Signal, pidfd_send_signal};
-use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe::Receiver;
@@ -23,16 +20,8 @@ pub(crate) struct OneShotCommand {
 }
 
 impl OneShotCommand {
-    /// Starts the program through `shim`, the `swell` binary. `prepare` sets its directory, environment and output.
-    /// Needs a tokio runtime. On error nothing is left running.
-    pub(crate) fn start(
-        shim: &Path,
-        program: &OsStr,
-        arguments: &[String],
-        prepare: impl FnOnce(&mut Command),
-    ) -> io::Result<Self> {
-        let mut command = keeper_command(shim, program, arguments);
-        prepare(&mut command);
+    /// Takes a keeper's command. Needs a tokio runtime. On error nothing is left running.
+    pub(crate) fn start(command: Command) -> io::Result<Self> {
         let (keeper, exit, reports) = start_keeper(command)?;
         Ok(Self { keeper, exit, reports: BufReader::new(reports).lines(), status: None })
     }

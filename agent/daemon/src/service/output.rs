@@ -9,7 +9,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -36,6 +36,7 @@ const TAIL_LINE_CHARACTERS: usize = 200;
 #[derive(Debug)]
 pub(super) struct OutputDirectory {
     path: PathBuf,
+    in_use: Mutex<Vec<(PathBuf, Weak<File>)>>,
 }
 
 impl OutputDirectory {
@@ -43,17 +44,19 @@ impl OutputDirectory {
     pub(super) fn open(state_directory: &Path) -> io::Result<Self> {
         let path = state_directory.join("output");
         fs::create_dir_all(&path)?;
-        Ok(Self { path })
+        Ok(Self { path, in_use: Mutex::default() })
     }
 
-    /// Creates the file for a new process, and deletes the oldest beyond the limit, except `in_use`. Needs a tokio
+    /// Creates the file for a new process, and deletes the oldest beyond the limit, unless in use. Needs a tokio
     /// runtime.
-    pub(super) fn create_next(&self, in_use: Option<&Path>, is_restart: bool) -> io::Result<Output> {
+    pub(super) fn create_next(&self, is_restart: bool) -> io::Result<Output> {
         // The folder may have been deleted to free space.
         fs::create_dir_all(&self.path)?;
+        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        in_use.retain(|(_, file)| file.strong_count() > 0);
         let mut files = self.files()?;
         let number = files.last().map_or(1, |last| last.number + 1);
-        files.retain(|file| in_use != Some(self.path_of(*file).as_path()));
+        files.retain(|file| !in_use.iter().any(|(path, _)| *path == self.path_of(*file)));
         while files.len() + 1 > FILES_MAX {
             let firsts = files.iter().filter(|file| !file.is_restart).count();
             let of_firsts = firsts > FIRST_RUNS_MAX || firsts == files.len();
@@ -62,7 +65,18 @@ impl OutputDirectory {
             fs::remove_file(&old)?;
             let _ = fs::remove_file(rotated_path(&old));
         }
-        Output::create(self.path_of(LogFile { number, is_restart }))
+        let output = Output::create(self.path_of(LogFile { number, is_restart }))?;
+        in_use.push((output.path.clone(), Arc::downgrade(&output.file)));
+        Ok(output)
+    }
+
+    /// The file of a process that an earlier agent started. Needs a tokio runtime.
+    pub(super) fn reopen(&self, path: &Path) -> io::Result<Output> {
+        let output =
+            Output::from_file(path.to_owned(), OpenOptions::new().read(true).append(true).open(path)?);
+        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        in_use.push((output.path.clone(), Arc::downgrade(&output.file)));
+        Ok(output)
     }
 
     fn path_of(&self, file: LogFile) -> PathBuf {
@@ -106,15 +120,9 @@ impl Output {
         Ok(Self::from_file(path, file))
     }
 
-    /// The file of a process that an earlier agent started. Must be called inside a tokio runtime.
-    pub(super) fn reopen(path: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().read(true).append(true).open(path)?;
-        Ok(Self::from_file(path.to_owned(), file))
-    }
-
     fn from_file(path: PathBuf, file: File) -> Self {
         let file = Arc::new(file);
-        let rotation_task = tokio::spawn(rotate_periodically(path.clone(), Arc::clone(&file)));
+        let rotation_task = tokio::spawn(rotate_periodically(path.clone(), Arc::downgrade(&file)));
         Self { path, file, rotation_task }
     }
 
@@ -152,11 +160,12 @@ pub(super) fn tail_lines(text: &str) -> Vec<String> {
     filled[filled.len().saturating_sub(TAIL_LINES)..].iter().map(clean).collect()
 }
 
-async fn rotate_periodically(path: PathBuf, file: Arc<File>) {
+async fn rotate_periodically(path: PathBuf, file: Weak<File>) {
     let mut checks = tokio::time::interval(SIZE_CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         checks.tick().await;
+        let Some(file) = file.upgrade() else { return };
         if file.metadata().is_ok_and(|metadata| metadata.len() > FILE_MAX) {
             let (path, file) = (path.clone(), Arc::clone(&file));
             let cut = tokio::task::spawn_blocking(move || rotate(&path, &file)).await;
@@ -218,7 +227,7 @@ mod tests {
     async fn a_chatty_process_fills_neither_a_file_nor_the_directory() {
         let state = tempfile::tempdir().expect("temporary directory");
         let directory = OutputDirectory::open(state.path()).expect("directory");
-        let first = directory.create_next(None, false).expect("file");
+        let first = directory.create_next(false).expect("file");
         let mut writer = first.descriptor().expect("descriptor");
         writer.write_all(&vec![b'a'; 700_000]).expect("write");
         writer.write_all(b"\nlast\n").expect("write");
@@ -227,26 +236,24 @@ mod tests {
         writer.write_all(b"after\n").expect("write");
         assert_eq!(first.last_lines(), ["after"], "the writer goes on at the new end");
 
-        let others: Vec<Output> =
-            (0..20).map(|_| directory.create_next(Some(first.path()), false).expect("file")).collect();
+        let others: Vec<PathBuf> =
+            (0..20).map(|_| directory.create_next(false).expect("file").path.clone()).collect();
         assert!(directory.files().expect("files").len() <= FILES_MAX + 1);
         assert!(first.path().exists(), "the file in use stays");
-        assert!(others.last().expect("files").path().exists());
+        assert!(others.last().expect("files").exists());
     }
 
     #[tokio::test]
     async fn a_crash_loop_keeps_the_first_output_and_the_latest() {
         let state = tempfile::tempdir().expect("temporary directory");
         let directory = OutputDirectory::open(state.path()).expect("directory");
-        let before: Vec<Output> =
-            (0..10).map(|_| directory.create_next(None, false).expect("file")).collect();
-        let first = directory.create_next(None, false).expect("file");
-        let restarts: Vec<Output> =
-            (0..50).map(|_| directory.create_next(None, true).expect("file")).collect();
-        assert!(first.path().exists() && before[9].path().exists() && !before[0].path().exists());
-        assert!(
-            restarts[45..].iter().all(|instance| instance.path().exists()) && !restarts[44].path().exists()
-        );
+        let before: Vec<PathBuf> =
+            (0..10).map(|_| directory.create_next(false).expect("file").path.clone()).collect();
+        let first = directory.create_next(false).expect("file").path.clone();
+        let restarts: Vec<PathBuf> =
+            (0..50).map(|_| directory.create_next(true).expect("file").path.clone()).collect();
+        assert!(first.exists() && before[9].exists() && !before[0].exists());
+        assert!(restarts[45..].iter().all(|instance| instance.exists()) && !restarts[44].exists());
         assert_eq!(directory.files().expect("files").len(), FILES_MAX);
     }
 }

@@ -10,8 +10,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Read limit. A component has one process, two during a switch, and a few that are retiring.
-const RECORDS_MAX: usize = 64;
+/// Read limit. Enough for the most instances of several versions.
+const RECORDS_MAX: usize = 1_024;
 
 /// The directory of one component's records.
 #[derive(Clone, Debug)]
@@ -38,17 +38,14 @@ impl Records {
         let _ = fs::remove_file(self.directory.join(temporary_name(pid)));
     }
 
-    /// The recorded processes that still run, except `known` ones. Removes stale records.
-    pub(super) fn living(&self, known: &[u32]) -> io::Result<Vec<ProcessHandle>> {
+    /// The recorded processes that still run. Removes stale records.
+    pub(super) fn living(&self) -> io::Result<Vec<ProcessHandle>> {
         let boot = proc::boot_id()?;
         let mut living = Vec::new();
         for entry in fs::read_dir(&self.directory)?.take(RECORDS_MAX) {
             let entry = entry?;
             let pid = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
             let pid = pid.filter(|pid| *pid > 0);
-            if pid.is_some_and(|pid| known.contains(&pid.unsigned_abs())) {
-                continue;
-            }
             let orphan =
                 pid.and_then(Pid::from_raw).and_then(|pid| self.recognise(pid, &entry.path(), &boot));
             match orphan {
@@ -96,8 +93,7 @@ mod tests {
         let records = Records::open(state.path()).expect("records");
         let own = std::process::id();
         record_self(records.directory()).expect("record");
-        assert_eq!(records.living(&[own]).expect("living").len(), 0);
-        let living = records.living(&[]).expect("living");
+        let living = records.living().expect("living");
         assert_eq!(living.iter().map(ProcessHandle::pid).collect::<Vec<_>>(), [own]);
 
         let path = records.directory().join(own.to_string());
@@ -108,11 +104,11 @@ mod tests {
             [format!("{boot} {later}"), format!("other-boot {start}"), String::new(), "x".repeat(99)]
         {
             fs::write(&path, strange).expect("write");
-            assert!(records.living(&[]).expect("living").is_empty());
+            assert!(records.living().expect("living").is_empty());
             assert!(!path.exists(), "a record of a stranger is removed");
         }
         fs::write(records.directory().join("-1"), &text).expect("write");
         fs::write(records.directory().join("0"), &text).expect("write");
-        assert!(records.living(&[]).expect("living").is_empty());
+        assert!(records.living().expect("living").is_empty());
     }
 }

@@ -1,73 +1,62 @@
-//! Stops old processes in the background while their successor serves.
+//! Stops a version that has been replaced, without losing the connections that wait on its own sockets.
 
-use super::handle::ProcessHandle;
-use super::process::Process;
-use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
-/// Limit on processes in their grace period. Beyond it the oldest is killed, so that rapid switches do not pile up
-/// versions.
-const RETIRING_MAX: usize = 3;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tokio::time::{Instant, sleep};
 
-/// Processes that are shutting down. Dropping this neither kills them nor removes their records.
-#[derive(Debug, Default)]
-pub(super) struct Retiring {
-    tasks: JoinSet<()>,
-    kill_tokens: VecDeque<CancellationToken>,
+use super::deployment::{OpenPort, sockets_of, stop_instances};
+use super::runner::{Instance, Program, Runner};
+
+/// Handshakes that began before the traffic was moved still end on the old socket. Covers one retransmission.
+pub(super) const HANDSHAKE_TIME: Duration = Duration::from_millis(1_500);
+/// A version that leaves connections waiting this long has crashed or hangs.
+const STALL_TIME: Duration = Duration::from_millis(200);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct Retirement {
+    pub(super) runner: Arc<dyn Runner>,
+    pub(super) instances: Vec<Instance>,
+    /// The sockets that close with it.
+    pub(super) own_ports: Vec<OpenPort>,
+    /// If its traffic was moved to other sockets: when the last connection can arrive.
+    pub(super) drain_until: Option<Instant>,
+    /// The version that stays, on this one's sockets. It answers what this one leaves waiting.
+    pub(super) substitute: Option<(Program, Vec<OpenPort>)>,
 }
 
-impl Retiring {
-    /// Stops a process gracefully in the background.
-    pub(super) fn retire(&mut self, process: Process, grace: Duration) {
-        let kill_now = self.admit();
-        self.tasks.spawn(async move {
-            let pid = process.pid();
-            let ending = process.terminate(grace, &kill_now).await;
-            tracing::info!(pid, exit = ending.exit, "a retired service process has ended");
-            kill_now.cancel();
-        });
-    }
-
-    /// Stops an earlier agent's process gracefully in the background.
-    pub(super) fn retire_orphan(&mut self, orphan: ProcessHandle, grace: Duration) {
-        let kill_now = self.admit();
-        self.tasks.spawn(async move {
-            let pid = orphan.service_pid();
-            orphan.terminate(grace, &kill_now).await;
-            tracing::info!(pid, "a service process of an earlier agent has ended");
-            kill_now.cancel();
-        });
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty()
-    }
-
-    /// Waits for one process to exit. Cancel-safe. Must not be called when empty.
-    pub(super) async fn one_ended(&mut self) {
-        let _ = self.tasks.join_next().await;
-        self.kill_tokens.retain(|hurry| !hurry.is_cancelled());
-    }
-
-    /// Takes at most the grace period plus a few seconds.
-    pub(super) async fn all_ended(&mut self) {
-        while !self.is_empty() {
-            self.one_ended().await;
+impl Retirement {
+    pub(super) async fn run(mut self) {
+        if let Some(until) = self.drain_until {
+            self.drain(until).await;
+        }
+        stop_instances(self.instances).await;
+        for port in self.own_ports {
+            self.runner.close_socket(port.socket).await;
         }
     }
 
-    fn admit(&mut self) -> CancellationToken {
-        // A finished task cancels its own token, so only running ones count.
-        self.kill_tokens.retain(|hurry| !hurry.is_cancelled());
-        while self.kill_tokens.len() >= RETIRING_MAX {
-            if let Some(oldest) = self.kill_tokens.pop_front() {
-                oldest.cancel();
+    async fn drain(&mut self, until: Instant) {
+        let mut empty_at = Instant::now();
+        while empty_at.elapsed() < DRAIN_TIMEOUT {
+            if !self.own_ports.iter().any(has_waiting_connections) {
+                empty_at = Instant::now();
+                if empty_at >= until {
+                    return;
+                }
+            } else if let Some((program, ports)) =
+                self.substitute.take_if(|_| empty_at.elapsed() >= STALL_TIME)
+            {
+                self.instances.extend(self.runner.start(program, sockets_of(&ports)).await);
             }
+            sleep(POLL_INTERVAL).await;
         }
-        let kill_now = CancellationToken::new();
-        self.kill_tokens.push_back(kill_now.clone());
-        kill_now
     }
+}
+
+fn has_waiting_connections(port: &OpenPort) -> bool {
+    let mut polled = [PollFd::new(&port.socket.listener, PollFlags::IN)];
+    poll(&mut polled, Some(&Timespec::default())).is_ok() && polled[0].revents().contains(PollFlags::IN)
 }

@@ -78,6 +78,7 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
         plan: draft.plan.clone(),
         needs_agent: draft.needs_agent,
         left_out: &[],
+        definition: None,
         expires: valid_until(),
         note: String::new(),
         delta_time: Duration::MAX,

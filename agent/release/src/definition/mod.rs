@@ -1,5 +1,87 @@
 //! `component.toml`: how a component runs. It is signed with each release.
 
+mod file;
 mod model;
+mod needs;
+mod rules;
+pub mod template;
+#[cfg(test)]
+mod tests;
+pub mod values;
+
+use std::path::{Path, PathBuf};
 
 pub use model::*;
+pub use needs::find_cycle;
+pub use rules::{Mistake, variable_name};
+
+use crate::diagnostics::{Diagnostic, Diagnostics};
+use crate::disk::read_bounded;
+use crate::problem::Problem;
+use crate::text;
+
+/// Half of what a manifest may hold.
+const BYTES_MAX: usize = 32 << 10;
+
+impl Definition {
+    pub fn parse(text: &str) -> Result<Self, Vec<Diagnostic>> {
+        Self::parse_for(text, None)
+    }
+
+    /// Also checks that the files that it names are in `tree`.
+    pub fn parse_for(text: &str, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
+        let mut diagnostics = Diagnostics::new(text, file::key_hint);
+        let Some(file) = diagnostics.read::<file::DefinitionFile>(&[]) else {
+            return Err(diagnostics.into_errors());
+        };
+        let mut mistakes = Vec::new();
+        let definition = file.into_definition(&mut mistakes);
+        mistakes.extend(definition.contradictions());
+        if diagnostics.has_errors() {
+            // These may only follow from the entries that were left out.
+            mistakes.clear();
+        }
+        mistakes.extend(definition.bad_values());
+        mistakes.extend(tree.into_iter().flat_map(|tree| definition.missing_files(tree)));
+        for (key, why) in mistakes {
+            diagnostics.add_error(diagnostics.span_of(&key), why);
+        }
+        if diagnostics.has_errors() { Err(diagnostics.into_errors()) } else { Ok(definition) }
+    }
+}
+
+/// A checked definition, for a release.
+#[derive(Clone, Debug)]
+pub struct DefinitionSource {
+    pub path: PathBuf,
+    pub text: String,
+    pub definition: Definition,
+}
+
+impl DefinitionSource {
+    pub fn read(path: &Path, tree: &Path) -> Result<Self, Problem> {
+        let text = read_text(path)?;
+        let definition = Definition::parse_for(&text, Some(tree)).map_err(|mistakes| {
+            unusable(path, mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+        })?;
+        Ok(Self { path: path.to_owned(), text, definition })
+    }
+}
+
+pub fn read_text(path: &Path) -> Result<String, Problem> {
+    text::decode(read_bounded(path, BYTES_MAX)?).map_err(|error| unusable(path, error.to_string()))
+}
+
+/// Whether the file is TOML with none of a definition's keys, as another tool's may be.
+pub fn is_foreign(path: &Path) -> bool {
+    let table = read_text(path).ok().and_then(|text| text.parse::<toml::Table>().ok());
+    table.is_some_and(|table| !table.keys().any(|key| file::is_top_level_key(key)))
+}
+
+fn unusable(path: &Path, why: String) -> Problem {
+    Problem::bad_input(
+        format!("cannot use the definition {}", path.display()),
+        why,
+        "correct it with the help of `swell component check`; if it is another tool's file, build with --no-definition",
+    )
+}

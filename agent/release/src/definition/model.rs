@@ -62,6 +62,21 @@ impl Definition {
         self.grace.unwrap_or(Duration::from_secs(5))
     }
 
+    /// Includes the components whose files it reads.
+    pub fn all_needs(&self) -> Vec<Need> {
+        let config = self.config.iter().map(|name| Need {
+            component: name.clone(),
+            min_version: None,
+            optional: false,
+        });
+        self.needs.iter().cloned().chain(config).collect()
+    }
+
+    pub fn can_split_traffic(&self) -> bool {
+        self.switch_mode() == SwitchMode::Overlap
+            && self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent)
+    }
+
     /// By default versions overlap if the agent opens all ports, and the state can be saved while one runs.
     pub fn switch_mode(&self) -> SwitchMode {
         let can_overlap = !self.ports.is_empty()

@@ -1,10 +1,12 @@
 //! `swell component`: define components, and steer those on this machine.
 
+mod check;
 mod clean;
 mod diff;
 mod history;
 pub(super) mod list;
 mod logs;
+mod new;
 
 use std::process::ExitCode;
 
@@ -20,6 +22,8 @@ use super::screen::{CommandOutput, Screen};
 /// Defines components, and steers those on this machine
 #[derive(Subcommand, Debug)]
 pub(super) enum ComponentVerb {
+    New(new::NewArgs),
+    Check(check::CheckArgs),
     List(list::ListArgs),
     /// Starts a component that was stopped or has failed
     #[command(after_help = "EXAMPLES:\n  swell component start web")]
@@ -58,6 +62,8 @@ pub(super) struct Target {
 
 pub(super) fn run(verb: ComponentVerb, screen: Screen) -> Result<ExitCode, CliError> {
     let output = match verb {
+        ComponentVerb::New(args) => new::run(&args, screen),
+        ComponentVerb::Check(args) => return check::run(&args, screen),
         ComponentVerb::List(args) => list::run(&args, screen),
         ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", screen),
         ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", screen),

@@ -29,9 +29,11 @@ use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree,
 };
 use groundswell_release::bundle::Bundle;
+use groundswell_release::definition::{DefinitionSource, is_foreign};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::nearest::nearest;
 use groundswell_release::plan_file;
+use groundswell_release::tree_files::DEFINITION_FILE;
 
 /// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
 #[derive(Args, Debug)]
@@ -54,6 +56,12 @@ pub(in crate::cli) struct BuildArgs {
     /// The directory with the new version's files
     #[arg(long, value_name = "DIR")]
     tree: PathBuf,
+    /// How the component runs [default: component.toml in the tree, if it is there]
+    #[arg(long, value_name = "FILE")]
+    definition: Option<PathBuf>,
+    /// Treat the tree's component.toml as a file like any other
+    #[arg(long, conflicts_with = "definition")]
+    no_definition: bool,
     /// The fleet directory; its bundle is enough
     #[arg(long, value_name = "DIR", default_value = "fleet")]
     dir: PathBuf,
@@ -63,9 +71,9 @@ pub(in crate::cli) struct BuildArgs {
     /// The rollout plan [default: the one that `swell release plan` prints]
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// service, application, ai-model, config, kernel or security-patch
-    #[arg(long, default_value = "service", value_parser = parse_kind)]
-    kind: ComponentKind,
+    /// service, application, ai-model, config, kernel or security-patch [default: the definition's, else service]
+    #[arg(long, value_parser = parse_kind)]
+    kind: Option<ComponentKind>,
     /// The release's sequence number [default: one more than the highest known from --from and --socket]
     #[arg(long, value_name = "N")]
     sequence: Option<u64>,
@@ -190,6 +198,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let plan = args.plan.as_deref().map_or_else(|| Ok(Plan::default()), plan_file::read)?;
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
+    let definition = read_definition(args, &plan, &mut warnings)?;
     if let Some(socket) = named_socket(args.socket.as_deref()) {
         let daemon = Daemon::at(&socket)?;
         fleet = fleet.newer_of(&daemon.bundle()?).map_err(|why| {
@@ -220,7 +229,9 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let known_sequence = releases.map(|(order, _)| order.sequence).max();
     let required =
         node.as_ref().map(|node| min_agent_for_requirements(node, &args.requires)).unwrap_or_default();
-    let needs_agent = min_agent(args.needs_agent, &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
+    let extended = (definition.is_some() || !plan.traffic.is_empty()).then_some(AgentVersion::EXTENSIBLE);
+    let needs_agent =
+        min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
     let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
     if let Some(stranger) = args.leave_out.iter().find(|node| !is_member(node)) {
         return Err(CliError::new(
@@ -250,7 +261,8 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let request = BuildRequest {
         fleet: &fleet,
         component: args.component.clone(),
-        kind: args.kind,
+        kind: args.kind.or_else(|| definition.as_ref()?.definition.kind).unwrap_or(ComponentKind::Service),
+        definition: definition.as_ref(),
         version: args.release_version.clone(),
         tree: &args.tree,
         from: &args.from,
@@ -274,6 +286,36 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
         Some(format!("the smallest delta from {from} was not made, so a quicker one was tried: {why}"))
     }));
     Ok(build_output(&out, &built, agents.as_ref(), &warnings, screen))
+}
+
+fn read_definition(
+    args: &BuildArgs,
+    plan: &Plan,
+    warnings: &mut Vec<String>,
+) -> Result<Option<DefinitionSource>, CliError> {
+    let in_tree = args.tree.join(DEFINITION_FILE);
+    let source = match &args.definition {
+        Some(file) => DefinitionSource::read(file, &args.tree)?,
+        None if args.no_definition || !in_tree.is_file() => return Ok(None),
+        None if is_foreign(&in_tree) => {
+            warnings
+                .push(format!("{} has no key of a definition, so the release has none", in_tree.display()));
+            return Ok(None);
+        }
+        None => DefinitionSource::read(&in_tree, &args.tree)?,
+    };
+    let refuse =
+        |why: &str, todo: &str| Err(CliError::new(Code::Refused, "cannot build the release", why, todo));
+    if source.definition.all_needs().iter().any(|need| need.component == args.component) {
+        return refuse("its definition needs the component itself", "take that need out");
+    }
+    if !plan.traffic.is_empty() && !source.definition.can_split_traffic() {
+        return refuse(
+            "its plan has `traffic`, and its versions cannot run side by side",
+            "let the agent open all ports and add a `backup` hook to any [state], or take `traffic` out",
+        );
+    }
+    Ok(Some(source))
 }
 
 /// Rejects a release that might never reach a quorum. Outdated jurors never receive it, and jurors of unknown version

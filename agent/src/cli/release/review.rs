@@ -30,6 +30,17 @@ pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
     for (line, label) in review.plan_words.iter().zip(["plan", ""].into_iter().chain(std::iter::repeat(""))) {
         let _ = writeln!(text, "{label:9} {line}");
     }
+    if manifest.rolls_back {
+        let _ = writeln!(text, "rollback  machines run the hooks for going back, and may restore state");
+    }
+    // In a string of several lines, one that begins with # is no comment.
+    let definition = manifest.definition.as_deref().unwrap_or_default();
+    let has_long_strings = definition.contains("\"\"\"") || definition.contains("'''");
+    let lines =
+        definition.lines().filter(|line| has_long_strings || !line.is_empty() && !line.starts_with('#'));
+    for (line, label) in lines.zip(["defined"].into_iter().chain(std::iter::repeat(""))) {
+        let _ = writeln!(text, "{label:9} {line}");
+    }
     let _ = writeln!(text, "for       {}", selection(manifest));
     if !manifest.needs_agent.is_first() || !review.left_out.is_empty() {
         let left_out = match review.left_out.as_slice() {

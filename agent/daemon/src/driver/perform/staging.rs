@@ -8,14 +8,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
-use tokio::sync::Semaphore;
+use groundswell_protocol::trust::names::ComponentName;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
 use super::super::Agent;
 use super::super::choice::{Choices, Estimate};
-use super::super::feedback::Feedback;
+use super::super::feedback::Staged;
 use super::super::fetch::missing_chunks;
 use super::super::wanted::WantedBlobs;
 use super::{build, offer_index};
@@ -32,18 +34,43 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 static BUILDS: Semaphore = Semaphore::const_new(8);
 
 impl Agent {
-    /// Builds the tree, and reports back.
-    pub(super) fn stage(&self, work: Work) {
-        let stager = Stager {
+    fn stager(&self) -> Stager {
+        Stager {
             slots: self.slots.clone(),
             store: self.store.clone(),
             transfer: self.transfer.clone(),
             holders: self.link.connected(),
+        }
+    }
+
+    /// Rebuilds a slot's altered files from other slots, the store and peers.
+    pub(in crate::driver) fn repair(
+        &self,
+        component: ComponentName,
+        tree: Digest,
+        done: oneshot::Sender<Result<(), DriverError>>,
+    ) {
+        let stager = self.stager();
+        // The slot has its index, so neither a rollout nor sizes are needed.
+        let work = Work {
+            rollout: RolloutId(tree),
+            component,
+            tree,
+            index_bytes: 0,
+            bytes: 0,
+            recipe: Recipe::Present,
         };
+        tokio::spawn(async move { done.send(stager.restore(work).await) });
+    }
+
+    /// Builds the tree, and reports back.
+    pub(super) fn stage(&self, work: Work) {
+        let (stager, admitted) = (self.stager(), self.components.admit(&self.node, &work));
         let bandwidth = self.fetcher.bandwidth.speed(self.caps, &self.schedule);
         let (feedback, choices) = (self.feedback.clone(), self.choices.clone());
         tokio::spawn(async move {
             let outcome = match work.recipe {
+                _ if admitted.is_err() => admitted,
                 Recipe::Present => stager.restore(work.clone()).await,
                 Recipe::Deltas { .. } => stager.apply_or_fetch(&work, bandwidth, &choices).await,
                 Recipe::Chunks => {
@@ -59,7 +86,7 @@ impl Agent {
                 );
             }
             // The loop has ended if this fails.
-            let _ = feedback.send(Feedback::Staged { rollout: work.rollout, outcome }).await;
+            let _ = feedback.send(Staged { rollout: work.rollout, outcome }).await;
         });
     }
 }

@@ -17,7 +17,7 @@ const OTHERS_ALL: u32 = 0o077;
 const OTHERS_ENTER: u32 = 0o001;
 
 /// Creates the data folder, or removes others' write permissions from an existing one.
-pub(super) fn ensure_data_folder(data: &Path) -> io::Result<()> {
+pub(crate) fn ensure_data_folder(data: &Path) -> io::Result<()> {
     if let Some(parent) = data.parent() {
         fs::create_dir_all(parent)?;
     }
@@ -46,7 +46,7 @@ pub(super) fn ensure_data_folder(data: &Path) -> io::Result<()> {
 }
 
 /// Lets other users traverse to a component's folders, and denies them everything else.
-pub(super) fn let_others_enter(data: &Path, component: &str) {
+pub(crate) fn let_others_enter(data: &Path, component: &str) {
     // Created later, the umask might lock others out. A failure is reported when the folder is needed.
     for folder in COMPONENT_FOLDERS
         .map(|name| data.join(name))

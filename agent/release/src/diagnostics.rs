@@ -9,30 +9,17 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue, Error};
 
-use super::component::hint_for_foreign_field;
-use groundswell_release::nearest::nearest;
+use crate::nearest::nearest;
 
 const ERRORS_MAX: usize = 50;
 
 /// Prefix of serde's error for an enum table that does not have exactly one entry.
 const ONE_ENTRY: &str = "wanted exactly 1 element";
-/// Settings that belong above the first heading.
-const TOP_LEVEL_KEYS: [&str; 10] = [
-    "data",
-    "fleet",
-    "fleet_id",
-    "listen",
-    "announce",
-    "bootstrap",
-    "socket",
-    "metrics",
-    "store_bytes_max",
-    "trials_at_once",
-];
-/// Settings that are valid only in a component.
-const COMPONENT_KEYS: [&str; 6] = ["name", "run", "environment", "grace_ms", "ready", "switch"];
 
-/// An error or warning about the configuration file.
+/// Says what to write instead of an unknown key, given the keys known in its place and the required ones that are absent.
+pub type KeyHint = fn(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String>;
+
+/// An error or warning about a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Diagnostic {
     /// 1-based; `None` if it concerns the whole file.
@@ -50,36 +37,52 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-pub(super) struct Diagnostics<'t> {
+pub struct Diagnostics<'t> {
     text: &'t str,
+    hint: KeyHint,
     errors: Vec<Diagnostic>,
     warnings: Vec<Diagnostic>,
 }
 
 impl<'t> Diagnostics<'t> {
-    pub(super) fn new(text: &'t str) -> Self {
-        Self { text, errors: Vec::new(), warnings: Vec::new() }
+    pub fn new(text: &'t str, hint: KeyHint) -> Self {
+        Self { text, hint, errors: Vec::new(), warnings: Vec::new() }
     }
 
     /// The text as a table; empty if it is not valid TOML.
-    pub(super) fn table(&self) -> toml::Table {
+    pub fn table(&self) -> toml::Table {
         toml::from_str(self.text).unwrap_or_default()
     }
 
+    /// Where a key such as `ready.port` is written, or else as much of it as is.
+    pub fn span_of(&self, dotted: &str) -> Option<Range<usize>> {
+        let root = DeTable::parse(self.text).ok()?;
+        let (mut table, mut span) = (Some(root.get_ref()), None);
+        for name in dotted.split('.') {
+            let Some((key, value)) = table.and_then(|table| table.get_key_value(name)) else { break };
+            (table, span) = (value.get_ref().as_table(), Some(key.span()));
+        }
+        span
+    }
+
+    pub fn has_errors(&self) -> bool {
+        !self.errors.is_empty()
+    }
+
     /// Records an error.
-    pub(super) fn add_error(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
+    pub fn add_error(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
         let line = self.line(span);
         self.errors.push(Diagnostic { line, what: what.into() });
     }
 
     /// Records a warning; the file remains usable.
-    pub(super) fn add_warning(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
+    pub fn add_warning(&mut self, span: Option<Range<usize>>, what: impl Into<String>) {
         let line = self.line(span);
         self.warnings.push(Diagnostic { line, what: what.into() });
     }
 
     /// Returns the warnings, sorted by line.
-    pub(super) fn take_warnings(&mut self) -> Vec<Diagnostic> {
+    pub fn take_warnings(&mut self) -> Vec<Diagnostic> {
         let mut warnings = std::mem::take(&mut self.warnings);
         warnings.sort();
         warnings
@@ -105,7 +108,7 @@ impl<'t> Diagnostics<'t> {
     }
 
     /// Returns the errors sorted by line, whole-file errors first.
-    pub(super) fn into_errors(mut self) -> Vec<Diagnostic> {
+    pub fn into_errors(mut self) -> Vec<Diagnostic> {
         self.errors.sort();
         self.errors.dedup();
         self.errors
@@ -113,7 +116,7 @@ impl<'t> Diagnostics<'t> {
 
     /// Deserialises the valid part of the text. `needed` lists the required keys, each with a placeholder to use if it
     /// is missing.
-    pub(super) fn read<T: for<'de> Deserialize<'de>>(
+    pub fn read<T: for<'de> Deserialize<'de>>(
         &mut self,
         needed: &[(&'static str, &'static str)],
     ) -> Option<T> {
@@ -141,7 +144,7 @@ impl<'t> Diagnostics<'t> {
                 Ok(read) => return Some(read),
                 Err(error) => {
                     let Some(span) = error.span() else {
-                        self.add_error(None, describe_error(&error, "", &absent));
+                        self.add_error(None, describe_error(&error, "", &absent, self.hint));
                         return None;
                     };
                     // Do not report a removed entry as missing too.
@@ -157,7 +160,10 @@ impl<'t> Diagnostics<'t> {
                     let written = self.text.get(span.clone()).unwrap_or_default();
                     match gone {
                         Some(gone) => drop(taken_out.remove(gone)),
-                        None => self.add_error(Some(span.clone()), describe_error(&error, written, &absent)),
+                        None => self.add_error(
+                            Some(span.clone()),
+                            describe_error(&error, written, &absent, self.hint),
+                        ),
                     }
                     taken_out.push((remove_entry(root.get_mut(), &span)?, span.start));
                 }
@@ -212,11 +218,11 @@ fn span_contains(span: &Range<usize>, target: &Range<usize>) -> bool {
 }
 
 /// Rewords a serde error for operators. `written` is the offending text; `absent` lists the missing required keys.
-fn describe_error(error: &Error, written: &str, absent: &[&str]) -> String {
+fn describe_error(error: &Error, written: &str, absent: &[&str], hint: KeyHint) -> String {
     let message = error.message();
     let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
     if let (true, Some((unknown, known))) = (message.starts_with("unknown "), quoted.split_first()) {
-        if let Some(todo) = misplaced_key_hint(unknown, known, absent) {
+        if let Some(todo) = hint(unknown, known, absent) {
             return format!("`{unknown}` is not known here: {todo}");
         }
         let hint = match nearest(unknown, known) {
@@ -230,7 +236,9 @@ fn describe_error(error: &Error, written: &str, absent: &[&str]) -> String {
         return format!("`{}` is missing", quoted.first().copied().unwrap_or_default());
     }
     match message {
-        "invalid type: map, expected a sequence" => {
+        "invalid type: map, expected a sequence"
+            if written.contains("component") || written.contains("transfer") =>
+        {
             "this is a list of tables: write its heading with two brackets, like [[component]]".to_owned()
         }
         _ if message.starts_with(ONE_ENTRY) => {
@@ -239,24 +247,6 @@ fn describe_error(error: &Error, written: &str, absent: &[&str]) -> String {
         _ if message.contains("socket address") => describe_bad_socket_address(written),
         _ => describe_type_mismatch(message).unwrap_or_else(|| message.to_owned()),
     }
-}
-
-/// Suggests where a misplaced setting belongs.
-fn misplaced_key_hint(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String> {
-    let (in_file, in_component) = (known.contains(&"fleet_id"), known.contains(&"run"));
-    // Only a component has a `run` field.
-    if let Some(todo) = hint_for_foreign_field(unknown).filter(|_| in_component && !absent.contains(&unknown))
-    {
-        return Some(todo.to_owned());
-    }
-    if in_file {
-        let of_component = COMPONENT_KEYS.contains(&unknown);
-        return of_component.then(|| "it belongs below a heading [[component]]".to_owned());
-    }
-    TOP_LEVEL_KEYS.contains(&unknown).then(|| {
-        "it belongs above the first heading in brackets, since whatever follows a heading is part of it"
-            .to_owned()
-    })
 }
 
 fn describe_bad_socket_address(written: &str) -> String {

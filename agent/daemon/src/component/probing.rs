@@ -1,0 +1,149 @@
+//! Runs the plan's probes for the core, and the definition's liveness probe for healing.
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_release::definition::Ready;
+use tokio::sync::mpsc;
+
+use super::record::StoppedBy;
+use super::version::{Version, expand, port_variables};
+use super::worker::{Report, Worker};
+use crate::health::{Monitor, ProbeTarget};
+use crate::service::OWN_BINARY;
+use crate::service::runner::Program;
+
+/// Capacity of the queue of probe reports.
+const REPORTS_MAX: usize = 8;
+
+pub(super) type Probes = Option<(Monitor, mpsc::Receiver<HealthReport>)>;
+
+#[derive(Default)]
+pub(super) struct Probing {
+    /// What the core last asked for.
+    pub(super) plan: Option<(Digest, Vec<Probe>)>,
+    pub(super) health: Probes,
+    pub(super) liveness: Probes,
+    /// The liveness probe waits for the readiness probe, which runs in its place.
+    awaits_readiness: bool,
+    pub(super) is_healthy: bool,
+}
+
+/// Never returns without probes. Cancel-safe.
+pub(super) async fn next_report(probes: &mut Probes) -> HealthReport {
+    if let Some((_, reports)) = probes
+        && let Some(report) = reports.recv().await
+    {
+        return report;
+    }
+    std::future::pending().await
+}
+
+impl Worker {
+    pub(super) fn stop_probes(&mut self) {
+        self.probing = Probing { plan: self.probing.plan.take(), ..Probing::default() };
+    }
+
+    pub(super) async fn start_probes(&mut self) {
+        self.stop_probes();
+        self.follow_liveness(false);
+        let Some((tree, probes)) = self.probing.plan.clone() else { return };
+        let (health, note) = match (&self.record.stopped, self.describe_replacement()) {
+            (Some(StoppedBy::Operator), _) => (Health::Unknown, "an operator stopped it".to_owned()),
+            (Some(StoppedBy::Healing { why }), _) => (Health::Unhealthy, why.clone()),
+            (None, Some(why)) => (Health::Unhealthy, why),
+            (None, None) => {
+                let version = self.running.as_ref().filter(|version| version.tree == tree);
+                self.probing.health = version.and_then(|version| self.monitor(version, probes));
+                return;
+            }
+        };
+        let report = HealthReport { health, numbers: HealthNumbers::default(), note };
+        self.context.report(Report::Probed { tree, report }).await;
+    }
+
+    /// A trial does not pass before the version has had all traffic.
+    pub(super) async fn handle_health(&mut self, mut report: HealthReport) {
+        self.probing.is_healthy = report.health == Health::Healthy;
+        if let Some(share) = self.supervisor.share().filter(|share| *share < 100 && self.probing.is_healthy) {
+            (report.health, report.note) =
+                (Health::Unknown, format!("healthy with {share} % of the traffic"));
+        }
+        if let Some((tree, _)) = self.probing.plan {
+            self.context.report(Report::Probed { tree, report }).await;
+        }
+    }
+
+    /// Probes liveness while the service runs. A restarted process first gets its time to become ready.
+    pub(super) fn follow_liveness(&mut self, was_restarted: bool) {
+        self.probing.awaits_readiness |= was_restarted;
+        let version = self.running.as_ref().filter(|_| self.is_running());
+        let Some((version, live)) =
+            version.and_then(|version| Some((version, version.definition.live.as_ref()?)))
+        else {
+            self.probing.liveness = None;
+            return;
+        };
+        if self.probing.liveness.is_none() || was_restarted {
+            let probe = match &version.definition.ready {
+                Ready::Probe { probe, .. } if self.probing.awaits_readiness => probe,
+                _ => {
+                    self.probing.awaits_readiness = false;
+                    live
+                }
+            };
+            self.probing.liveness = self.monitor(version, vec![probe.clone()]);
+        }
+    }
+
+    pub(super) fn handle_liveness(&mut self, report: &HealthReport) {
+        if let Some(Ready::Probe { within, .. }) =
+            self.running.as_ref().map(|version| &version.definition.ready)
+            && self.probing.awaits_readiness
+        {
+            if report.health == Health::Healthy || u128::from(report.numbers.after_ms) >= within.as_millis() {
+                (self.probing.awaits_readiness, self.probing.liveness) = (false, None);
+                self.follow_liveness(false);
+            }
+        } else if report.health == Health::Unhealthy {
+            self.probing.liveness = None;
+            self.supervisor.fail(&format!("its liveness probe failed: {}", report.note));
+        }
+    }
+
+    /// The probes reach this version alone, even while another one has most of the traffic.
+    pub(super) fn monitor(&self, version: &Version, mut probes: Vec<Probe>) -> Probes {
+        let (public, own) = (self.supervisor.ports(), self.supervisor.own_ports());
+        let Program { slot, account, secrets, mut environment, .. } = version.base.clone();
+        if version.is_released {
+            environment.extend(own.iter().flat_map(|port| port_variables(&port.name, port.address)));
+        } else {
+            environment.retain(|name, _| {
+                !version.definition.environment.contains_key(name) || name.ends_with("_DIRECTORY")
+            });
+        }
+        for probe in &mut probes {
+            match &mut probe.action {
+                ProbeAction::Http { port, .. } | ProbeAction::Tcp { port } => {
+                    let named = public.iter().zip(&own).find(|(public, _)| public.address.port() == *port);
+                    *port = named.map_or(*port, |(_, own)| own.address.port());
+                }
+                ProbeAction::Exec { command } if version.is_released => {
+                    command.iter_mut().for_each(|word| *word = expand(word, &environment));
+                }
+                ProbeAction::Exec { .. } | ProbeAction::Process => {}
+            }
+        }
+        let target = ProbeTarget {
+            program: Program { slot, account, secrets, environment, ..Program::default() },
+            directory: self.context.data.join("services").join(self.name()),
+            addresses: own.iter().map(|port| port.address).collect(),
+            service: version.definition.has_process().then(|| self.supervisor.status()),
+            shim: OWN_BINARY.into(),
+        };
+        let (reports, received) = mpsc::channel(REPORTS_MAX);
+        let monitor = Monitor::start(probes, target, reports)
+            .inspect_err(|fault| tracing::error!(component = self.name(), "The probes cannot run: {fault}."));
+        Some((monitor.ok()?, received))
+    }
+}

@@ -1,0 +1,137 @@
+//! Starts a version's processes and waits until they are ready.
+
+use std::time::Duration;
+
+use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::trust::probe::Probe;
+use groundswell_release::definition::{Hook, Instances, Ready};
+use tokio::time::sleep;
+
+use super::error::WorkError;
+use super::needs::wait_until_up;
+use super::probing::next_report;
+use super::record::SwitchStep;
+use super::version::Version;
+use super::worker::Worker;
+use crate::service::{RunAs, Service, ServiceError, ServiceState, Sockets};
+
+/// How long shutdown waits for a version to become ready.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Worker {
+    /// A version that it replaces keeps running, if they overlap. With `anew`, running processes are replaced too.
+    pub(super) async fn run_version(&mut self, version: &Version, anew: bool) -> Result<(), WorkError> {
+        if let Some(id) = self.record.restoring {
+            return Err(WorkError::Blocked(format!("snapshot {id} is only half restored")));
+        }
+        self.running = Some(version.clone());
+        let service = match self.record.stopped {
+            None => version.service(self.name(), &self.context.data).await?,
+            Some(_) => None,
+        };
+        let Some(service) = service.map(|service| self.keep_label(service)) else {
+            self.supervisor.stop().await;
+            return Ok(());
+        };
+        let (count, sockets) = (self.instance_count(version), self.sockets_for(version));
+        let anew = anew || self.supervisor.has_ended_instance();
+        if anew || self.supervisor.current() != Some(&service) {
+            version.check_program()?;
+            self.supervisor.check_ports(&service).await?;
+            version.prepare_folders().await?;
+        }
+        match anew {
+            true => self.supervisor.replace(&service, count, sockets).await?,
+            false => self.supervisor.start(&service, count, sockets).await?,
+        }
+        if !self.supervisor.is_ready() {
+            self.until_shutdown(self.wait_until_ready(version)).await??;
+            self.supervisor.mark_ready();
+            self.healing.forget_restarts();
+        }
+        Ok(())
+    }
+
+    /// Starts the current version and its probes, outside a job of the core.
+    pub(super) async fn start_again(&mut self) -> Result<(), WorkError> {
+        let outcome = self.start_current().await;
+        if outcome.is_ok() || self.probing.health.is_none() {
+            self.start_probes().await;
+        }
+        outcome
+    }
+
+    /// The same files and settings under another version's name need no restart.
+    fn keep_label(&self, service: Service) -> Service {
+        let Some(current) = self.supervisor.current() else { return service };
+        let mut relabelled = service.clone();
+        relabelled.program.version.clone_from(&current.program.version);
+        if relabelled == *current { relabelled } else { service }
+    }
+
+    pub(super) fn instance_count(&self, version: &Version) -> u16 {
+        let Instances { min, max } = version.definition.instances;
+        self.record.instances.unwrap_or(min).min(max).max(min)
+    }
+
+    /// On a shared socket the old version would answer the new one's probe or hook. A revert does not wait for sockets.
+    fn sockets_for(&self, version: &Version) -> Sockets {
+        let is_tested =
+            matches!(version.definition.ready, Ready::Probe { .. }) || version.has_hook(Hook::AfterSwitch);
+        let is_revert =
+            self.record.switch.is_some_and(|switch| switch.is_revert && switch.next != SwitchStep::Done);
+        if self.shares.is_some() || is_tested && !is_revert { Sockets::Separate } else { Sockets::Shared }
+    }
+
+    async fn wait_until_ready(&self, version: &Version) -> Result<(), ServiceError> {
+        self.supervisor.wait_until_running().await?;
+        let Ready::Probe { probe, within } = &version.definition.ready else { return Ok(()) };
+        let mut probes = self.monitor(version, vec![Probe { failure_threshold: 1, ..probe.clone() }]);
+        let mut why = "its probe gave no answer".to_owned();
+        let mut alive = std::pin::pin!(self.supervisor.watch_current(*within));
+        loop {
+            tokio::select! {
+                report = next_report(&mut probes) => match report.health {
+                    Health::Healthy => return Ok(()),
+                    Health::Unhealthy => why = report.note,
+                    Health::Unknown => {}
+                },
+                outcome = &mut alive => break outcome?,
+            }
+        }
+        Err(ServiceError::NotReady {
+            name: format!("{} {}", self.name(), version.name),
+            within: *within,
+            why,
+        })
+    }
+
+    pub(super) async fn wait_for_needs(&self, version: &Version) -> Result<(), WorkError> {
+        let needs = version.definition.all_needs();
+        self.until_shutdown(wait_until_up(&needs, &self.context.statuses)).await?.map_err(WorkError::Blocked)
+    }
+
+    /// Shows what `agent.toml` asks for and the machine lacks, before the first release meets it.
+    pub(super) async fn hold_configured_ports(&mut self) -> Result<(), ServiceError> {
+        let definition = self.context.config.resolve(None);
+        if let Some(wanted) = RunAs::of(&definition) {
+            wanted.look_up().await?;
+        }
+        self.supervisor.reserve(&definition.ports)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.supervisor.status().borrow().state == ServiceState::Running
+    }
+
+    async fn until_shutdown<T>(&self, work: impl Future<Output = T>) -> Result<T, ServiceError> {
+        let ended = async {
+            self.context.shutdown.cancelled().await;
+            sleep(SHUTDOWN_TIMEOUT).await;
+        };
+        tokio::select! {
+            done = work => Ok(done),
+            () = ended => Err(ServiceError::Closed),
+        }
+    }
+}

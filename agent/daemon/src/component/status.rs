@@ -1,0 +1,100 @@
+//! What a worker shows of its component, to operators and to the other workers.
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Need;
+use tokio::sync::watch;
+
+use super::api::{ComponentState, ComponentView, InstanceView};
+use super::record::StoppedBy;
+use crate::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
+
+/// Of all configured components.
+pub(crate) type Statuses = BTreeMap<ComponentName, watch::Receiver<WorkerStatus>>;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WorkerStatus {
+    /// Why the component cannot run or switch.
+    pub(crate) blocked_by: Option<String>,
+    pub(crate) has_process: bool,
+    /// It is in a job, each of whose steps has a time limit.
+    pub(crate) is_switching: bool,
+    pub(super) is_open: bool,
+    pub(super) version: Option<(Digest, String)>,
+    pub(super) needs: Vec<Need>,
+    pub(super) stopped: Option<StoppedBy>,
+    pub(super) remark: Option<String>,
+    pub(super) overview: Option<watch::Receiver<Overview>>,
+}
+
+impl WorkerStatus {
+    pub(crate) fn service(&self) -> ServiceStatus {
+        self.overview.as_ref().map(|overview| overview.borrow().status()).unwrap_or_default()
+    }
+
+    /// Whether others can use it.
+    pub(super) fn is_up(&self) -> bool {
+        self.version.is_some() && (!self.has_process || self.service().state == ServiceState::Running)
+    }
+
+    /// Why it does not run or switch.
+    pub(crate) fn problem(&self, name: &ComponentName) -> Option<String> {
+        let again = format!("`swell component start {name}` starts it");
+        match &self.stopped {
+            Some(StoppedBy::Operator) => return Some(format!("an operator stopped it; {again}")),
+            Some(StoppedBy::Healing { why }) => return Some(format!("{why}; {again}")),
+            None => {}
+        }
+        let service = self.service();
+        if service.state == ServiceState::Stopped
+            && self.overview.as_ref().is_some_and(|overview| !overview.borrow().instances.is_empty())
+        {
+            return Some(format!("its unit was stopped; {again}"));
+        }
+        let exit = service.last_exit.filter(|_| service.state != ServiceState::Running);
+        let output =
+            service.last_lines.last().map(|line| format!("; its last output: {line}")).unwrap_or_default();
+        self.blocked_by.clone().or(exit.map(|exit| format!("it ended ({exit}) and is started again{output}")))
+    }
+
+    pub(crate) fn view(&self, name: &ComponentName) -> ComponentView {
+        let overview = self.overview.as_ref().map(|overview| overview.borrow().clone()).unwrap_or_default();
+        let state = match (&self.stopped, overview.status().state) {
+            _ if self.is_switching => ComponentState::Switching,
+            (Some(StoppedBy::Operator), _) => ComponentState::Stopped,
+            (Some(StoppedBy::Healing { .. }), _) => ComponentState::Failed,
+            (_, ServiceState::Running) => ComponentState::Running,
+            (_, ServiceState::Stopped) if !overview.instances.is_empty() => ComponentState::Stopped,
+            _ if self.blocked_by.is_some() || !self.is_open => ComponentState::Waiting,
+            _ if self.version.is_none() => ComponentState::Empty,
+            _ if self.has_process => ComponentState::Waiting,
+            _ => ComponentState::Installed,
+        };
+        let (tree, version) = self.version.clone().unzip();
+        ComponentView {
+            component: name.clone(),
+            state,
+            note: self.problem(name).or_else(|| self.remark.clone()),
+            version,
+            tree,
+            runner: overview.runner,
+            instances: overview.instances.iter().map(instance_view).collect(),
+            ports: overview.ports,
+            preview_ports: overview.preview_ports,
+            share: overview.share,
+        }
+    }
+}
+
+fn instance_view(instance: &WatchedInstance) -> InstanceView {
+    let status = instance.status.borrow();
+    InstanceView {
+        id: instance.id.clone(),
+        version: instance.version.clone(),
+        state: status.state,
+        pid: status.pid,
+        restarts: status.exits,
+    }
+}

@@ -1,0 +1,456 @@
+//! The task that owns one component's slots, processes and probes. It runs jobs in order, so that a revert never
+//! overtakes the switch that it undoes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::health::HealthReport;
+use groundswell_protocol::node::DriverError;
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::probe::Probe;
+use groundswell_release::definition::{Definition, Keep};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::api::{Action, ActionError, ActionOutcome, HistoryEntry};
+use super::error::{WorkError, blocking};
+use super::healing::Healing;
+use super::keep::retained;
+use super::probing::{Probing, next_report};
+use super::record::{ComponentRecord, VersionRecord};
+use super::shares::Shares;
+use super::status::{Statuses, WorkerStatus};
+use super::version::{Version, parse};
+use crate::clock::unix_ms;
+use crate::config::ComponentConfig;
+use crate::service::runner::RunnerKind;
+use crate::service::{OWN_BINARY, Supervisor, image, sandbox};
+use crate::slots::{Component, SlotError, Slots};
+
+/// Pause between attempts at whatever is blocked, and between looks at the program's file.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How long an activation may be blocked by a local problem, such as a port in use.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
+const HISTORY_MAX: usize = 200;
+/// Remembered versions whose slots are gone.
+const GONE_VERSIONS_MAX: usize = 20;
+/// For releases with a definition. Others keep no old versions unless `agent.toml` says so.
+const DEFAULT_KEEP: Keep =
+    Keep { versions: 3, age: Some(Duration::from_secs(30 * 86_400)), bytes: Some(2_000_000_000) };
+
+/// A version that the core asks for.
+#[derive(Clone, Debug)]
+pub(crate) struct Release {
+    pub(crate) tree: Digest,
+    pub(crate) version: String,
+    /// `None` once the core has forgotten the rollout.
+    pub(crate) manifest: Option<Box<Manifest>>,
+    /// Otherwise it is installed already.
+    pub(crate) is_trial: bool,
+}
+
+pub(crate) enum Job {
+    Activate { release: Release, limits: ReleaseLimits },
+    Revert(Option<Release>),
+    Confirm { tree: Digest, keep: Vec<Digest>, listed_at: std::time::Instant },
+    Probe { tree: Digest, probes: Vec<Probe> },
+    Configure(Box<ComponentConfig>),
+    Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
+    ShutDown { keep_running: bool, done: oneshot::Sender<()> },
+}
+
+/// From a worker to the event loop.
+#[derive(Debug)]
+pub(crate) enum Report {
+    Activated {
+        tree: Option<Digest>,
+        outcome: Result<(), DriverError>,
+    },
+    Probed {
+        tree: Digest,
+        report: HealthReport,
+    },
+    Event {
+        step: ServiceStep,
+        what: String,
+    },
+    /// Asks for a slot's altered files to be rebuilt, for its next activation.
+    Repair {
+        tree: Digest,
+        done: oneshot::Sender<Result<(), DriverError>>,
+    },
+}
+
+/// What a worker gets from the agent.
+pub(crate) struct Context {
+    pub(crate) config: ComponentConfig,
+    pub(crate) data: PathBuf,
+    pub(crate) all_slots: Arc<Slots>,
+    pub(crate) statuses: Arc<Statuses>,
+    pub(crate) status: watch::Sender<WorkerStatus>,
+    pub(crate) reports: mpsc::Sender<(ComponentName, Report)>,
+    pub(crate) shutdown: CancellationToken,
+}
+
+impl Context {
+    pub(super) async fn report(&self, report: Report) {
+        // This fails only when the agent is shutting down.
+        let _ = self.reports.send((self.config.name.clone(), report)).await;
+    }
+
+    /// Logs the reason unless it is unchanged.
+    pub(super) fn set_blocked(&self, why: Option<String>) {
+        if let Some(why) = why.as_ref().filter(|_| self.status.borrow().blocked_by != why) {
+            tracing::warn!(component = %self.config.name, "The component waits: {why}. It is tried again.");
+        }
+        self.status.send_modify(|status| status.blocked_by = why);
+    }
+
+    async fn open(&self) -> Result<(Component, Supervisor, ComponentRecord), WorkError> {
+        let (slots, name) = (Arc::clone(&self.all_slots), self.config.name.clone());
+        let slots = blocking(move || slots.component(name.as_str())).await??;
+        let name = self.config.name.as_str();
+        let record = ComponentRecord::read(&self.data, name).map_err(|error| {
+            WorkError::Blocked(format!(
+                "services/{name}/component.json cannot be read ({error}): restore or remove it"
+            ))
+        })?;
+        Ok((slots, Supervisor::open(name, &self.data, Path::new(OWN_BINARY)).await?, record))
+    }
+}
+
+pub(super) struct Worker {
+    pub(super) context: Context,
+    pub(super) slots: Component,
+    pub(super) supervisor: Supervisor,
+    pub(super) record: ComponentRecord,
+    /// As it is on the disk.
+    saved: ComponentRecord,
+    /// The version that was last started, or found running.
+    pub(super) running: Option<Version>,
+    /// A start failed, and is repeated.
+    pub(super) must_start: bool,
+    pub(super) shares: Option<Shares>,
+    pub(super) probing: Probing,
+    pub(super) healing: Healing,
+}
+
+/// Opens the component, answering jobs with the reason for as long as that fails, and then works on them.
+pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
+    let (slots, supervisor, record) = loop {
+        let error = match context.open().await {
+            Ok(opened) => break opened,
+            Err(error) => error,
+        };
+        context.set_blocked(Some(error.to_string()));
+        let failed = |release: Option<Release>| Report::Activated {
+            tree: release.map(|release| release.tree),
+            outcome: Err(error.to_driver_error()),
+        };
+        match timeout(RETRY_INTERVAL, queue.recv()).await {
+            Ok(Some(Job::Activate { release, .. })) => context.report(failed(Some(release))).await,
+            Ok(Some(Job::Revert(release))) => context.report(failed(release)).await,
+            Ok(Some(Job::Configure(config))) => context.config = *config,
+            Ok(Some(Job::Act(_, answer))) => drop(answer.send(Err(ActionError::Failed(error.to_string())))),
+            Ok(Some(Job::ShutDown { .. }) | None) => return,
+            Ok(Some(Job::Confirm { .. } | Job::Probe { .. })) | Err(_) => {}
+        }
+    };
+    context.set_blocked(None);
+    let worker = Worker {
+        context,
+        slots,
+        supervisor,
+        saved: record.clone(),
+        record,
+        running: None,
+        must_start: false,
+        shares: None,
+        probing: Probing::default(),
+        healing: Healing::default(),
+    };
+    worker.run(queue).await;
+}
+
+impl Worker {
+    async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
+        let mut service = self.supervisor.status();
+        let mut look_at = Instant::now();
+        self.publish();
+        loop {
+            let share_at = self.next_share_at();
+            tokio::select! {
+                biased;
+                job = queue.recv() => match job {
+                    Some(Job::ShutDown { keep_running, done }) => {
+                        self.shut_down(keep_running).await;
+                        let _ = done.send(());
+                        return;
+                    }
+                    Some(job) => self.work(job, &queue).await,
+                    None => return,
+                },
+                Ok(()) = service.changed() => self.heal().await,
+                report = next_report(&mut self.probing.health) => self.handle_health(report).await,
+                report = next_report(&mut self.probing.liveness) => self.handle_liveness(&report),
+                (tree, outcome) = self.healing.repaired() => self.handle_repaired(tree, outcome).await,
+                () = sleep_until(share_at.unwrap_or(look_at)), if share_at.is_some() => self.raise_share().await,
+                () = sleep_until(look_at) => {
+                    self.look().await;
+                    look_at = Instant::now() + RETRY_INTERVAL;
+                }
+            }
+            self.save_or_warn().await;
+        }
+    }
+
+    async fn work(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
+        let is_switching = matches!(job, Job::Activate { .. } | Job::Revert(_) | Job::Act(..));
+        self.context.status.send_modify(|status| status.is_switching = is_switching);
+        match job {
+            Job::Activate { release, limits } => {
+                self.learn(&release);
+                let outcome = match release.is_trial {
+                    true => self.try_release(&release, &limits, queue).await,
+                    false => self.resume(&release).await,
+                };
+                self.report_activation(Some(release.tree), outcome).await;
+            }
+            Job::Revert(release) => {
+                release.iter().for_each(|release| self.learn(release));
+                let tree = release.map(|release| release.tree);
+                let outcome = self.revert(tree).await;
+                self.report_activation(tree, outcome).await;
+            }
+            Job::Act(action, answer) => {
+                let outcome = self.act(action).await;
+                self.save_or_warn().await;
+                self.end_job();
+                // The client may have gone.
+                let _ = answer.send(outcome);
+            }
+            Job::Confirm { tree, keep, listed_at } => {
+                if let Err(error) = self.confirm(tree, keep, listed_at).await {
+                    tracing::warn!(component = self.name(), "Old versions were not cleaned up: {error}.");
+                }
+            }
+            Job::Probe { tree, probes } => {
+                self.probing.plan = Some((tree, probes));
+                self.start_probes().await;
+            }
+            Job::Configure(config) => {
+                self.context.config = *config;
+                self.must_start |= self.running.is_some();
+                self.look().await;
+                self.publish();
+            }
+            Job::ShutDown { .. } => {}
+        }
+    }
+
+    /// Waits for what the machine lacks before anything is touched. A new job ends the wait: it may be a revert.
+    async fn try_release(
+        &mut self,
+        release: &Release,
+        limits: &ReleaseLimits,
+        queue: &mpsc::Receiver<Job>,
+    ) -> Result<(), WorkError> {
+        let deadline = Instant::now() + BLOCKED_TIMEOUT;
+        let checked = loop {
+            match self.check_release(release, limits).await {
+                Err(error) if error.is_blocked() && Instant::now() < deadline && queue.is_empty() => {
+                    self.context.set_blocked(Some(error.to_string()));
+                    tokio::time::sleep(RETRY_INTERVAL / 4).await;
+                }
+                checked => break checked,
+            }
+        };
+        self.context.set_blocked(None);
+        match checked {
+            Ok(version) => self.switch_to_release(version, release).await,
+            Err(error) => {
+                self.note(ServiceStep::Failure, format!("{} was not started: {error}", release.version))
+                    .await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn report_activation(&mut self, tree: Option<Digest>, outcome: Result<(), WorkError>) {
+        self.end_job();
+        let outcome = outcome.map_err(|error| error.to_driver_error());
+        self.context.report(Report::Activated { tree, outcome }).await;
+    }
+
+    fn end_job(&mut self) {
+        self.context.status.send_modify(|status| status.is_switching = false);
+        self.publish();
+    }
+
+    /// Retries what is blocked, and checks on what runs.
+    async fn look(&mut self) {
+        if self.current().is_none() {
+            let held = self.hold_configured_ports().await;
+            return self.context.set_blocked(held.err().map(|error| error.to_string()));
+        }
+        self.heal().await;
+        // What follows the last restart is up to healing.
+        if self.must_start && !self.supervisor.has_ended_instance() {
+            // The reason shows in the status.
+            let _ = self.start_again().await;
+        }
+    }
+
+    fn learn(&mut self, release: &Release) {
+        let versions = &mut self.record.versions;
+        let known = versions
+            .iter()
+            .position(|version| version.tree == release.tree)
+            .map(|index| versions.remove(index));
+        let mut version = known.unwrap_or_else(|| VersionRecord {
+            tree: release.tree,
+            version: String::new(),
+            bytes: 0,
+            definition: None,
+            confirmed: false,
+            ran_unix_ms: unix_ms(),
+            snapshot: None,
+        });
+        version.version.clone_from(&release.version);
+        if let Some(manifest) = &release.manifest {
+            (version.bytes, version.definition) = (manifest.bytes, manifest.definition.clone());
+        }
+        let is_gone = |version: &VersionRecord| !self.slots.has(&version.tree);
+        let surplus =
+            versions.iter().filter(|version| is_gone(version)).count().saturating_sub(GONE_VERSIONS_MAX);
+        versions.extract_if(.., |version| is_gone(version)).take(surplus).for_each(drop);
+        versions.push(version);
+    }
+
+    async fn confirm(
+        &mut self,
+        tree: Digest,
+        mut keep: Vec<Digest>,
+        listed_at: std::time::Instant,
+    ) -> Result<(), WorkError> {
+        if let Some(version) = self.record.version_mut(tree) {
+            version.confirmed = true;
+        }
+        self.record.healed.take_if(|healed| healed.failed != tree);
+        self.on_slots(move |slots| slots.set_anchor(&tree)).await?;
+        keep.extend(retained(&self.record, &self.linked_trees(), unix_ms()));
+        self.on_slots(move |slots| slots.remove_unused(&keep, listed_at)).await?;
+        let archives: Vec<PathBuf> = self
+            .slots
+            .slots()
+            .iter()
+            .filter_map(|slot| Some(slot.path.join(self.released(slot.tree)?.image?)))
+            .collect();
+        image::prune(self.name(), &self.context.data, &archives).await;
+        Ok(())
+    }
+
+    /// Units of systemd are always left running.
+    async fn shut_down(mut self, keep_running: bool) {
+        self.stop_probes();
+        let is_under_systemd =
+            self.supervisor.current().is_some_and(|service| service.runner == RunnerKind::Systemd);
+        if keep_running || is_under_systemd {
+            self.supervisor.wait_for_retired().await;
+        } else {
+            self.supervisor.stop().await;
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.context.config.name.as_str()
+    }
+
+    /// The version that runs or should run.
+    pub(super) fn current(&self) -> Option<Digest> {
+        self.record.switch.map(|switch| switch.to).or_else(|| self.slots.active().map(|slot| slot.tree))
+    }
+
+    pub(super) fn linked_trees(&self) -> Vec<Digest> {
+        [self.slots.active(), self.slots.previous(), self.slots.anchor()]
+            .into_iter()
+            .flatten()
+            .map(|slot| slot.tree)
+            .collect()
+    }
+
+    /// The definition that came with a version.
+    pub(super) fn released(&self, tree: Digest) -> Option<Definition> {
+        parse(self.record.version(tree)?.definition.as_deref()).ok()?
+    }
+
+    pub(super) async fn load(&self, tree: Digest) -> Result<Version, WorkError> {
+        let slot = self.slots.slots().into_iter().find(|slot| slot.tree == tree);
+        let slot = slot.ok_or_else(|| SlotError::NotHere { component: self.name().to_owned(), tree })?;
+        Version::load(slot, &self.record, &self.context.config, &self.context.data).await
+    }
+
+    pub(super) async fn on_slots<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Component) -> Result<T, SlotError> + Send + 'static,
+    ) -> Result<T, WorkError> {
+        let slots = self.slots.clone();
+        Ok(blocking(move || work(&slots)).await??)
+    }
+
+    /// Adds to the component's history, and to the agent's events.
+    pub(super) async fn note(&mut self, step: ServiceStep, what: String) {
+        let history = &mut self.record.history;
+        history.push(HistoryEntry { unix_ms: unix_ms(), step, what: what.clone() });
+        if history.len() > HISTORY_MAX {
+            // A crash loop must not push everything else out.
+            let restart =
+                history[..HISTORY_MAX - 20].iter().position(|entry| entry.step == ServiceStep::HealRestart);
+            history.remove(restart.unwrap_or(0));
+        }
+        self.context.report(Report::Event { step, what }).await;
+    }
+
+    pub(super) async fn save(&mut self) -> Result<(), WorkError> {
+        if self.saved != self.record {
+            self.publish();
+            let (record, data, name) =
+                (self.record.clone(), self.context.data.clone(), self.name().to_owned());
+            self.saved = blocking(move || record.write(&data, &name).map(|()| record))
+                .await?
+                .map_err(WorkError::Failed)?;
+        }
+        Ok(())
+    }
+
+    /// A full disk must not keep a service from running. The write is repeated.
+    pub(super) async fn save_or_warn(&mut self) {
+        if let Err(error) = self.save().await {
+            self.context.status.send_modify(|status| status.remark = Some(error.to_string()));
+        }
+    }
+
+    fn publish(&mut self) {
+        let (current, config) = (self.current(), &self.context.config);
+        let released = current.and_then(|tree| self.released(tree));
+        let definition = config.resolve(released.as_ref());
+        self.record.keep = config.keep.or(released.map(|_| DEFAULT_KEEP)).unwrap_or_default();
+        let own = self.supervisor.current().filter(|service| service.runner == RunnerKind::Agent);
+        let remark = self.describe_replacement().or_else(|| sandbox::unenforced(&own?.program));
+        self.context.status.send_modify(|status| {
+            status.is_open = true;
+            status.has_process = definition.has_process();
+            status.version = current.map(|tree| (tree, self.record.version_name(tree)));
+            status.needs = definition.all_needs();
+            status.stopped.clone_from(&self.record.stopped);
+            status.remark = remark;
+            status.overview = Some(self.supervisor.overview());
+        });
+    }
+}

@@ -1,0 +1,131 @@
+//! The task behind an [`Instance`]: watches its process, and restarts it with growing pauses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
+
+use super::child::{Launcher, Process, ProcessExit};
+use super::record::InstanceRecord;
+use crate::service::backoff::Backoff;
+use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program, Socket};
+
+struct InstanceTask {
+    id: String,
+    launcher: Arc<Launcher>,
+    program: Program,
+    sockets: Vec<Arc<Socket>>,
+    status: watch::Sender<InstanceStatus>,
+    commands: mpsc::UnboundedReceiver<InstanceCommand>,
+}
+
+pub(super) fn spawn(
+    id: String,
+    launcher: Arc<Launcher>,
+    program: Program,
+    sockets: Vec<Arc<Socket>>,
+    process: Process,
+    state: InstanceState,
+) -> Instance {
+    let (status, watched) =
+        watch::channel(InstanceStatus { state, pid: process.pid(), ..InstanceStatus::default() });
+    let (sender, commands) = mpsc::unbounded_channel();
+    let task = InstanceTask { id: id.clone(), launcher, program, sockets, status, commands };
+    task.record(&process);
+    tokio::spawn(task.run(process));
+    Instance { id, status: watched, commands: sender }
+}
+
+impl InstanceTask {
+    /// Here and below, `None` means that the instance was stopped or dropped.
+    async fn run(mut self, first: Process) -> Option<()> {
+        let mut backoff = Backoff::new();
+        let mut exit = self.watch(first).await?;
+        loop {
+            let pause = backoff.next_pause(exit.uptime);
+            let gives_up = self.program.restarts_max.is_some_and(|most| backoff.exits_in_a_row > most);
+            self.status.send_modify(|status| {
+                *status = InstanceStatus {
+                    state: if gives_up { InstanceState::GaveUp } else { InstanceState::Waiting },
+                    pid: None,
+                    exits: status.exits.saturating_add(1),
+                    last_exit: Some(exit.exit),
+                    last_lines: exit.last_lines,
+                }
+            });
+            self.pause(if gives_up { Duration::MAX } else { pause }).await?;
+            exit = match self.launcher.start(&self.program, &self.sockets, true) {
+                Ok(process) => {
+                    self.record(&process);
+                    self.status.send_modify(|status| status.state = InstanceState::Starting);
+                    self.watch(process).await?
+                }
+                Err(error) => ProcessExit {
+                    exit: error.to_string(),
+                    succeeded: false,
+                    last_lines: Vec::new(),
+                    uptime: Duration::ZERO,
+                },
+            };
+        }
+    }
+
+    async fn watch(&mut self, process: Process) -> Option<ProcessExit> {
+        let Program { notify_within, grace, .. } = self.program;
+        let within = notify_within.unwrap_or(Duration::MAX);
+        let mut is_starting = true;
+        let why = loop {
+            tokio::select! {
+                biased;
+                command = self.commands.recv() => match command? {
+                    InstanceCommand::Stop(done) => return self.finish(done, process.terminate(grace).await.last_lines),
+                    InstanceCommand::Fail(why) => break why,
+                },
+                () = process.exited() => {
+                    self.leave_running();
+                    return Some(process.reap().await);
+                }
+                () = process.running(notify_within.is_some()), if is_starting => {
+                    is_starting = false;
+                    self.status.send_modify(|status| (status.state, status.pid) = (InstanceState::Running, process.pid()));
+                }
+                () = sleep(within), if is_starting => break format!("it was not ready within {within:?}"),
+            }
+        };
+        self.leave_running();
+        Some(ProcessExit { exit: why, ..process.terminate(grace).await })
+    }
+
+    /// The exit is published later, once all its processes are gone.
+    fn leave_running(&self) {
+        self.status.send_modify(|status| status.state = InstanceState::Starting);
+    }
+
+    async fn pause(&mut self, time: Duration) -> Option<()> {
+        let mut over = std::pin::pin!(sleep(time));
+        loop {
+            tokio::select! {
+                () = &mut over => return Some(()),
+                command = self.commands.recv() => if let InstanceCommand::Stop(done) = command? {
+                    let last_lines = self.status.borrow().last_lines.clone();
+                    return self.finish(done, last_lines);
+                },
+            }
+        }
+    }
+
+    fn finish<T>(&mut self, done: oneshot::Sender<Vec<String>>, last_lines: Vec<String>) -> Option<T> {
+        InstanceRecord::remove(&self.launcher.directory, &self.id);
+        self.sockets.clear();
+        // The caller may have gone.
+        let _ = done.send(last_lines);
+        None
+    }
+
+    fn record(&self, process: &Process) {
+        if let Err(error) = process.record().write(&self.launcher.directory, &self.id) {
+            tracing::warn!(%error, "an agent that starts now would replace the service instead of taking it over");
+        }
+    }
+}

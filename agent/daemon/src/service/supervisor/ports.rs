@@ -1,0 +1,205 @@
+//! The supervisor's sockets: one for each port, and a second while two versions get shares of its traffic.
+
+use std::io;
+use std::sync::Arc;
+
+use groundswell_protocol::trust::traffic::TrafficBy;
+use groundswell_release::definition::{OpenedBy, Port, SwitchMode};
+use tokio::time::Instant;
+
+use super::{Sockets, Supervisor};
+use crate::service::deployment::{OpenPort, Service, socket_spec};
+use crate::service::runner::RunnerKind;
+use crate::service::traffic::{self, PreviewPort};
+use crate::service::{ServiceError, binding};
+
+impl Supervisor {
+    /// Holds the ports of a component that has no version yet. They refuse connections.
+    pub fn reserve(&mut self, ports: &[Port]) -> Result<(), ServiceError> {
+        let inherited = ports.iter().filter(|port| port.opened_by == OpenedBy::Agent);
+        self.reserved =
+            inherited.map(|port| binding::reserve(&socket_spec(port, ports))).collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    /// Fails if another program listens on one of the ports, so that the old version is not stopped in vain.
+    pub async fn check_ports(&mut self, service: &Service) -> Result<(), ServiceError> {
+        let running = self.current.iter().chain(&self.previous);
+        // A program may listen on ports that its definition does not name.
+        if service.program.unit.is_some() || running.clone().any(|running| running.service.ports.is_empty()) {
+            return Ok(());
+        }
+        let named = running.flat_map(|running| &running.service.ports).map(|port| port.address);
+        let own: Vec<u16> =
+            named.chain(self.ports.iter().map(OpenPort::address)).map(|address| address.port()).collect();
+        for port in service.ports.iter().filter(|port| !own.contains(&port.address.port())) {
+            self.wait_for_retired().await;
+            match binding::reserve(&socket_spec(port, &service.ports)) {
+                Err(error @ ServiceError::AddressInUse { .. })
+                    if !self.processes.orphan_may_hold(port.address.port()) =>
+                {
+                    return Err(error);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `service` can start while the current version still runs.
+    pub fn can_overlap(&self, service: &Service) -> bool {
+        let moves = |port: &Port| {
+            let mut same_number =
+                self.ports.iter().filter(|open| open.address().port() == port.address.port()).peekable();
+            same_number.peek().is_some() && !same_number.any(|open| open.has_address_of(port))
+        };
+        let old_overlaps = match &self.current {
+            Some(current) => current.service.switch_mode == SwitchMode::Overlap,
+            // Only the agent's own runner can take over an orphan's sockets.
+            None => service.runner == RunnerKind::Agent,
+        };
+        service.switch_mode == SwitchMode::Overlap && old_overlaps && !service.ports.iter().any(moves)
+    }
+
+    /// The current version's ports, with real numbers.
+    pub fn ports(&self) -> Vec<Port> {
+        let Some(current) = &self.current else { return Vec::new() };
+        let mut open = current.ports.iter();
+        let resolve = |port: &Port| match port.opened_by {
+            OpenedBy::Agent => {
+                Port { address: open.next().map_or(port.address, OpenPort::address), ..port.clone() }
+            }
+            OpenedBy::Program => port.clone(),
+        };
+        current.service.ports.iter().map(resolve).collect()
+    }
+
+    /// Like [`Self::ports`], but while two versions have shares, these reach only the current one.
+    pub fn own_ports(&self) -> Vec<Port> {
+        let mut ports = self.ports();
+        if self.share.is_some() {
+            ports
+                .iter_mut()
+                .zip(&self.preview_ports)
+                .for_each(|(port, preview)| port.address = preview.address);
+        }
+        ports
+    }
+
+    /// The current version's percentage of new connections, while the previous one has sockets of its own.
+    pub fn share(&self) -> Option<u8> {
+        self.share
+    }
+
+    /// Takes one system call for each port.
+    pub fn set_share(&mut self, percent: u8, by: TrafficBy) -> Result<(), ServiceError> {
+        if self.share.is_some() {
+            self.steer(percent, by).map_err(|error| cannot_split(&error))?;
+            (self.share, self.steered_at) = (Some(percent), Instant::now());
+            self.publish();
+        }
+        Ok(())
+    }
+
+    /// Gives all traffic to the current version, for good.
+    pub(super) fn end_shares(&mut self) {
+        if let Err(error) = self.steer(100, TrafficBy::Random) {
+            tracing::warn!(
+                component = self.component,
+                "Traffic moves only when the other version has ended: {error}."
+            );
+        }
+        if self.share.take() != Some(100) {
+            self.steered_at = Instant::now();
+        }
+    }
+
+    fn steer(&self, percent: u8, by: TrafficBy) -> io::Result<()> {
+        for own in self.current.iter().flat_map(|current| &current.ports) {
+            let group: Vec<&OpenPort> =
+                self.ports.iter().filter(|open| open.address() == own.address()).collect();
+            if let [_, second] = group[..] {
+                traffic::steer(&own.socket.listener, u32::from(second == own), percent, by)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Also returns whether any of them shares its address with the current version's socket.
+    pub(super) async fn open_ports(
+        &mut self,
+        service: &Service,
+        sockets: Sockets,
+    ) -> Result<(Vec<OpenPort>, bool), ServiceError> {
+        self.reserved.clear();
+        if self.current.is_none() {
+            self.close_ports(|open| !service.inherited_ports().any(|port| open.fits(port, service.runner)))
+                .await;
+        }
+        let may_reuse = sockets == Sockets::Shared || self.current.is_none();
+        let (mut opened, mut joined) = (Vec::new(), false);
+        for port in service.inherited_ports() {
+            let existing = self.ports.iter().find(|open| open.has_address_of(port)).cloned();
+            opened.push(match existing {
+                Some(open) if may_reuse && open.fits(port, service.runner) => open,
+                first => {
+                    joined |= first.is_some();
+                    self.open_port(service, port, first).await?
+                }
+            });
+        }
+        Ok((opened, joined))
+    }
+
+    async fn open_port(
+        &mut self,
+        service: &Service,
+        port: &Port,
+        first: Option<OpenPort>,
+    ) -> Result<OpenPort, ServiceError> {
+        // A retiring version may still hold the address, or a place in its group.
+        self.wait_for_retired().await;
+        let mut spec = socket_spec(port, &service.ports);
+        if let Some(first) = first {
+            traffic::allow_joining(&first.socket.listener).map_err(|error| cannot_split(&error))?;
+            (spec.address, spec.v6_only, spec.joins) = (first.address(), first.socket.spec.v6_only, true);
+        }
+        let socket = Arc::new(self.runner(service.runner).open_socket(spec).await?);
+        let open = OpenPort { port: port.clone(), runner: service.runner, socket };
+        self.ports.push(open.clone());
+        Ok(open)
+    }
+
+    pub(super) async fn open_preview_ports(&self) -> Result<Vec<PreviewPort>, ServiceError> {
+        let mut previews = Vec::new();
+        for port in self.share.map(|_| self.ports()).unwrap_or_default() {
+            previews.push(PreviewPort::open(port.address).await.map_err(|error| cannot_split(&error))?);
+        }
+        Ok(previews)
+    }
+
+    pub(super) async fn close_unused_ports(&mut self) {
+        let used: Vec<OpenPort> =
+            self.current.iter().chain(&self.previous).flat_map(|running| running.ports.clone()).collect();
+        self.close_ports(|open| !used.contains(open)).await;
+    }
+
+    pub(super) async fn close_second_sockets(&mut self) {
+        let all = self.ports.clone();
+        self.close_ports(|open| all.iter().find(|first| first.address() == open.address()) != Some(open))
+            .await;
+    }
+
+    async fn close_ports(&mut self, is_unused: impl Fn(&OpenPort) -> bool) {
+        let unused: Vec<OpenPort> = self.ports.extract_if(.., |open| is_unused(open)).collect();
+        for open in unused {
+            self.runner(open.runner).close_socket(open.socket).await;
+        }
+    }
+}
+
+fn cannot_split(error: &io::Error) -> ServiceError {
+    ServiceError::Machine {
+        what: format!("the port's traffic cannot be split between two versions: {error}"),
+    }
+}

@@ -1,0 +1,337 @@
+//! The syntax of `component.toml`, and its defaults.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use groundswell_protocol::trust::manifest::ComponentKind;
+use groundswell_protocol::trust::names::{ComponentName, is_label};
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use serde::Deserialize;
+use toml::{Spanned, Value};
+
+use super::model::*;
+use super::rules::Mistake;
+use super::values::{
+    Capability, Count, ResourcesFile, Time, address, command_line, name_or_number, unit_name,
+};
+use crate::nearest::nearest;
+use crate::plan_file::check_fields;
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct DefinitionFile {
+    kind: Option<ComponentKind>,
+    #[serde(deserialize_with = "command_line")]
+    run: Vec<String>,
+    unit: Option<String>,
+    packages: Vec<PathBuf>,
+    image: Option<PathBuf>,
+    environment: BTreeMap<String, String>,
+    ports: BTreeMap<String, Spanned<PortFile>>,
+    instances: Option<Count>,
+    resources: ResourcesFile,
+    #[serde(deserialize_with = "name_or_number")]
+    user: Option<String>,
+    #[serde(deserialize_with = "name_or_number")]
+    group: Option<String>,
+    no_new_privileges: Option<bool>,
+    capabilities: Option<Vec<Capability>>,
+    read_only_root: bool,
+    writable: Vec<PathBuf>,
+    ready: Option<ReadyFile>,
+    live: Option<ProbeFile>,
+    watchdog: Option<Time>,
+    grace: Option<Time>,
+    switch: Option<SwitchMode>,
+    needs: BTreeMap<ComponentName, NeedFile>,
+    config: Vec<ComponentName>,
+    secrets: Vec<String>,
+    state: Option<StateFile>,
+    hooks: HooksFile,
+    heal: HealFile,
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "Value")]
+struct PortFile(SocketAddr, Option<OpenedBy>);
+
+impl TryFrom<Value> for PortFile {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let Value::Table(table) = &value else { return Ok(Self(address(&value)?, None)) };
+        check_fields(table, "a port", &["address", "opened_by"])?;
+        let opened_by = table.get("opened_by").cloned().map(Value::try_into).transpose();
+        let opened_by = opened_by.map_err(|_| "`opened_by` is \"agent\" or \"program\"")?;
+        Ok(Self(address(table.get("address").ok_or("the port's `address` is missing")?)?, opened_by))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "Value")]
+struct NeedFile {
+    min_version: Option<String>,
+    optional: bool,
+}
+
+impl TryFrom<Value> for NeedFile {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        value
+            .as_table()
+            .map_or(Ok(()), |table| check_fields(table, "a need", &["min_version", "optional"]))?;
+        let optional = value
+            .get("optional")
+            .map_or(Some(false), Value::as_bool)
+            .ok_or("`optional` is true or false, without quotes")?;
+        let written = if value.is_table() { value.get("min_version") } else { Some(&value) };
+        match written.map_or(Some("*"), Value::as_str).map(|text| text.trim().trim_start_matches(">=").trim())
+        {
+            Some("*" | "") => Ok(Self { min_version: None, optional }),
+            Some(least)
+                if is_label(least)
+                    && least.starts_with(char::is_alphanumeric)
+                    && !least.contains(['*', ',']) =>
+            {
+                Ok(Self { min_version: Some(least.to_owned()), optional })
+            }
+            _ => Err("a need is the least version in quotes, like \"1.4\", or \"*\" for any".to_owned()),
+        }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ProbeFile {
+    http: Option<String>,
+    tcp: bool,
+    exec: Option<Vec<String>>,
+    port: Option<String>,
+    delay: Option<Time>,
+    period: Option<Time>,
+    timeout: Option<Time>,
+    failures: Option<u32>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ReadyFile {
+    settle: Option<Time>,
+    notify: bool,
+    http: Option<String>,
+    tcp: bool,
+    exec: Option<Vec<String>>,
+    port: Option<String>,
+    within: Option<Time>,
+    period: Option<Time>,
+    timeout: Option<Time>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct StateFile {
+    folders: Vec<PathBuf>,
+    restore_on_rollback: bool,
+    snapshots: Option<u16>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HooksFile {
+    backup: Option<Vec<String>>,
+    before_switch: Option<Vec<String>>,
+    after_switch: Option<Vec<String>>,
+    before_rollback: Option<Vec<String>>,
+    after_rollback: Option<Vec<String>>,
+    timeout: Option<Time>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HealFile {
+    restarts: Option<u16>,
+    then: Option<Vec<HealStep>>,
+}
+
+impl DefinitionFile {
+    pub(super) fn into_definition(self, mistakes: &mut Vec<Mistake>) -> Definition {
+        let opener = if self.unit.is_some()
+            || self.image.is_some()
+            || self.run.is_empty() && !self.packages.is_empty()
+        {
+            OpenedBy::Program
+        } else {
+            OpenedBy::Agent
+        };
+        let mut ports: Vec<_> = self.ports.into_iter().collect();
+        ports.sort_by_key(|(_, port)| port.span().start);
+        let ports: Vec<Port> = ports
+            .into_iter()
+            .map(|(name, port)| Port {
+                name,
+                address: port.get_ref().0,
+                opened_by: port.get_ref().1.unwrap_or(opener),
+            })
+            .collect();
+        let mut note = |key: &str, why| mistakes.push((key.to_owned(), why));
+        let hooks = self.hooks.into_hooks();
+        // Going back by itself, weeks later, must not surprise anybody whose data has moved on.
+        let may_go_back = self.state.is_none() && hooks.commands.is_empty();
+        let steps = [Some(HealStep::Repair), may_go_back.then_some(HealStep::Previous), Some(HealStep::Stop)];
+        Definition {
+            kind: self.kind,
+            run: self.run,
+            unit: self.unit.as_deref().map(unit_name),
+            packages: self.packages,
+            image: self.image,
+            environment: self.environment,
+            instances: self.instances.map(|count| count.0).unwrap_or_default(),
+            resources: self.resources.over(Resources::default()),
+            user: self.user,
+            group: self.group,
+            no_new_privileges: self.no_new_privileges,
+            sandbox: Sandbox {
+                capabilities: self.capabilities.map(Capability::names),
+                read_only_root: self.read_only_root,
+                writable: self.writable,
+            },
+            ready: self
+                .ready
+                .and_then(|ready| ready.into_ready(&ports).map_err(|why| note("ready", why)).ok())
+                .unwrap_or_default(),
+            live: self
+                .live
+                .and_then(|live| live.into_probe(&ports, 10_000).map_err(|why| note("live", why)).ok()),
+            ports,
+            watchdog: self.watchdog.map(|time| time.0),
+            grace: self.grace.map(|time| time.0),
+            switch: self.switch,
+            needs: self
+                .needs
+                .into_iter()
+                .map(|(component, NeedFile { min_version, optional })| Need {
+                    component,
+                    min_version,
+                    optional,
+                })
+                .collect(),
+            config: self.config,
+            secrets: self.secrets,
+            state: self.state.map(|StateFile { folders, restore_on_rollback, snapshots }| State {
+                folders,
+                restore_on_rollback,
+                snapshots: snapshots.unwrap_or(3),
+            }),
+            hooks,
+            heal: Some(Heal {
+                restarts: self.heal.restarts.unwrap_or(10).into(),
+                then: self.heal.then.unwrap_or_else(|| steps.into_iter().flatten().collect()),
+            }),
+        }
+    }
+}
+
+impl HooksFile {
+    fn into_hooks(self) -> Hooks {
+        let all = [
+            (Hook::Backup, self.backup),
+            (Hook::BeforeSwitch, self.before_switch),
+            (Hook::AfterSwitch, self.after_switch),
+            (Hook::BeforeRollback, self.before_rollback),
+            (Hook::AfterRollback, self.after_rollback),
+        ];
+        let commands = all.into_iter().filter_map(|(hook, command)| Some((hook, command?))).collect();
+        Hooks { commands, timeout: self.timeout.map_or(Hooks::default().timeout, |time| time.0) }
+    }
+}
+
+impl ReadyFile {
+    fn into_ready(self, ports: &[Port]) -> Result<Ready, String> {
+        let Self { settle, notify, http, tcp, exec, port, within, period, timeout } = self;
+        let within = within.map_or(Duration::from_secs(30), |time| time.0);
+        match (settle, notify, http.is_some() || tcp || exec.is_some()) {
+            (Some(time), false, false) => Ok(Ready::Settle(time.0)),
+            (None, true, false) => Ok(Ready::Notify { within }),
+            (None, false, true) => {
+                let probe = ProbeFile { http, tcp, exec, port, period, timeout, delay: None, failures: None };
+                Ok(Ready::Probe { probe: probe.into_probe(ports, 100)?, within })
+            }
+            _ => Err("`ready` needs exactly one of settle, notify, http, tcp and exec".to_owned()),
+        }
+    }
+}
+
+impl ProbeFile {
+    fn into_probe(self, ports: &[Port], period_ms: u32) -> Result<Probe, String> {
+        let port = || find_port(self.port.as_deref(), ports);
+        let action = match (self.http, self.tcp, self.exec) {
+            (Some(path), false, None) => ProbeAction::Http { port: port()?.address.port(), path },
+            (None, true, None) if port()?.opened_by == OpenedBy::Agent => {
+                return Err("`tcp` always passes on a port that the agent opens: use `http` or `exec`, or opened_by = \"program\"".to_owned());
+            }
+            (None, true, None) => ProbeAction::Tcp { port: port()?.address.port() },
+            (None, false, Some(command)) => ProbeAction::Exec { command },
+            _ => return Err("a probe needs exactly one of http, tcp and exec".to_owned()),
+        };
+        let milliseconds = |time: Time| u32::try_from(time.0.as_millis()).unwrap_or(u32::MAX);
+        let defaults = Probe::new(action);
+        let probe = Probe {
+            initial_delay_ms: self.delay.map_or(0, milliseconds),
+            period_ms: self.period.map_or(period_ms, milliseconds),
+            timeout_ms: self.timeout.map_or(defaults.timeout_ms, milliseconds),
+            failure_threshold: self.failures.unwrap_or(defaults.failure_threshold),
+            ..defaults
+        };
+        probe.check().map(|()| probe).map_err(|fault| fault.to_string())
+    }
+}
+
+fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, String> {
+    let Some(name) = name else {
+        return ports.first().ok_or_else(|| "the probe needs a port: add one to [ports]".to_owned());
+    };
+    ports.iter().find(|port| port.name == name || port.address.port().to_string() == name).ok_or_else(|| {
+        let names: Vec<&str> = ports.iter().map(|port| port.name.as_str()).collect();
+        let hint = nearest(name, &names).map(|near| format!(": did you mean `{near}`?")).unwrap_or_default();
+        format!("[ports] has no `{name}`{hint}")
+    })
+}
+
+/// For keys that are below the wrong heading, or come from systemd, Compose or Kubernetes.
+pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Option<String> {
+    if !known.contains(&"run") {
+        return is_top_level_key(unknown)
+            .then(|| "it belongs above the first heading in brackets".to_owned());
+    }
+    let hint = match unknown.to_lowercase().replace(['_', '-'], "").as_str() {
+        "name" | "version" | "component" => "name and version are given to `swell release build`",
+        "command" | "cmd" | "exec" | "execstart" | "entrypoint" | "program" | "args" | "arguments" => {
+            "write run = [\"./server\", \"--quiet\"]"
+        }
+        "env" => "use [environment]",
+        "port" | "listen" | "expose" | "listenstream" => "use [ports], as in http = 8080",
+        "replicas" | "count" | "scale" => "use `instances`",
+        "memory" | "memorymax" | "memlimit" | "cpu" | "cpus" | "cpumax" | "cpuquota" | "limits" => {
+            "use [resources], with cpu, cpu_max, memory and memory_max"
+        }
+        "health" | "healthcheck" | "probes" | "readiness" | "readinessprobe" | "liveness"
+        | "livenessprobe" => "use [ready] and [live]",
+        "dependson" | "requires" | "after" | "wants" | "dependencies" => "use [needs], as in db = \"1.4\"",
+        "volumes" | "statedirectory" | "data" => "use $STATE_DIRECTORY, and [state] for snapshots",
+        "restart" | "restartpolicy" => "use [heal]",
+        "execstartpre" | "migrate" | "migrations" => "use `before_switch` in [hooks]",
+        "traffic" => "it belongs in the plan",
+        "allow" | "keep" | "runner" => "it belongs in a machine's agent.toml",
+        _ => return None,
+    };
+    Some(hint.to_owned())
+}
+
+/// An empty string is no valid value for most keys, so only the error's kind counts.
+pub(super) fn is_top_level_key(key: &str) -> bool {
+    let read = toml::Table::from_iter([(key.to_owned(), Value::from(""))]).try_into::<DefinitionFile>();
+    !read.is_err_and(|error| error.message().starts_with("unknown field"))
+}

@@ -1,0 +1,107 @@
+//! Writes a first definition from what a tree holds.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use groundswell_delta::{ListedKind, ReadTree};
+use toml::Value;
+
+use crate::tree_files::Directory;
+
+const OPTIONS: &str = r#"
+# user = "www-data"              # without it, the agent's user: usually root
+# read_only_root = true          # it can write only to $STATE_DIRECTORY, $CACHE_DIRECTORY, $LOGS_DIRECTORY and /tmp
+# instances = { min = 1, max = 4 }
+
+# [environment]
+# DATA = "${STATE_DIRECTORY}/db"
+
+# [ports]
+# http = { address = 8080, opened_by = "program" }
+# http = 8080                    # for a program that takes its socket from LISTEN_FDS: no request is lost at a switch
+
+# [resources]
+# memory = "256 MiB"
+# memory_max = "1 GiB"
+# cpu_max = 2
+
+# [ready]                        # when a new version may take over; without this, after 200 ms
+# http = "/health"
+
+# [live]                         # it is restarted when this fails
+# http = "/health"
+
+# [needs]                        # components on the same machine, with their least versions
+# db = "1.4"
+
+# [state]                        # $STATE_DIRECTORY is snapshotted at each switch
+# restore_on_rollback = false
+
+# [hooks]
+"#;
+const MAIN_NAMES: [&str; 6] = ["server", "start", "run", "main", "app", "index"];
+const INTERPRETERS: [(&str, &str); 4] = [("py", "python3"), ("js", "node"), ("mjs", "node"), ("rb", "ruby")];
+
+/// The text of a commented `component.toml`.
+pub fn for_tree(tree: &Path) -> io::Result<String> {
+    let (mut files, mut programs) = (Vec::new(), Vec::new());
+    let mut listed = Directory::open(tree)?.list()?;
+    listed.sort_by_key(|entry| {
+        (!is_main(entry.path.as_str()), entry.path.as_str().matches('/').count(), entry.path.clone())
+    });
+    for entry in &listed {
+        let path = entry.path.as_str();
+        let is_foreign = path
+            .split('/')
+            .any(|part| part.starts_with('.') || ["node_modules", "site-packages", "vendor"].contains(&part));
+        if let (ListedKind::File { executable }, false) = (&entry.kind, is_foreign) {
+            files.push(path);
+            programs.extend(
+                (*executable && !path.contains(".so") && is_program(&tree.join(path)))
+                    .then(|| format!("./{path}")),
+            );
+        }
+    }
+    let migration = programs.extract_if(.., |program| program.contains("migrat")).next();
+    let mut text = format!(
+        "# How this component runs. It is signed with each release; `swell component check` checks it.\n\n{}\n",
+        what_to_run(&files, &programs)
+    );
+    text.extend(programs.iter().skip(1).take(5).map(|other| format!("# or: run = [{other:?}]\n")));
+    Ok(format!("{text}{OPTIONS}# before_switch = [{:?}]\n", migration.as_deref().unwrap_or("./migrate")))
+}
+
+fn what_to_run(files: &[&str], programs: &[String]) -> String {
+    let ending =
+        |suffix: &str| files.iter().copied().filter(|file| file.ends_with(suffix)).collect::<Vec<_>>();
+    let run = |words: &[&str]| format!("run = {}", Value::from(words.to_vec()));
+    let script = |(extension, interpreter): &(&str, &str)| {
+        Some(run(&[interpreter, ending(&format!(".{extension}")).into_iter().find(|file| is_main(file))?]))
+    };
+    let packages = ending(".deb");
+    if !packages.is_empty() {
+        return format!(
+            "packages = {}\n# unit = \"NAME.service\"        # the package's service, to restart and watch",
+            Value::from(packages)
+        );
+    }
+    let found = programs
+        .first()
+        .map(|program| run(&[program]))
+        .or_else(|| ending(".tar").first().map(|image| format!("image = {}", Value::from(*image))))
+        .or_else(|| ending(".jar").first().map(|jar| run(&["java", "-jar", jar])))
+        .or_else(|| INTERPRETERS.iter().find_map(script).filter(|_| !files.contains(&"index.html")))
+        .or_else(|| files.contains(&"package.json").then(|| run(&["npm", "start"])));
+    found.unwrap_or_else(|| "kind = \"application\"           # no program was found, so these are only files\n# run = [\"./server\"]".to_owned())
+}
+
+fn is_main(file: &str) -> bool {
+    Path::new(file).file_stem().is_some_and(|stem| MAIN_NAMES.iter().any(|name| stem == *name))
+}
+
+/// Some file systems mark every file as executable.
+fn is_program(file: &Path) -> bool {
+    let mut head = [0; 4];
+    std::fs::File::open(file).and_then(|mut file| file.read_exact(&mut head)).is_ok()
+        && (head == *b"\x7fELF" || head.starts_with(b"#!"))
+}

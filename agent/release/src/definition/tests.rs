@@ -1,0 +1,84 @@
+//! Tests the reading and checking of definitions.
+
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use super::*;
+
+#[test]
+fn the_manuals_example_is_valid_and_ports_keep_their_order() {
+    let page = include_str!("../../../../docs/components.md");
+    let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let definition = Definition::parse(example).unwrap();
+    assert_eq!(definition.ports.iter().map(|port| &port.name).collect::<Vec<_>>(), ["http", "admin"]);
+    assert_eq!((definition.resources.cpu, definition.resources.memory), (Some(500), Some(256 << 20)));
+}
+
+#[test]
+fn each_mistake_has_its_line_and_a_way_out() {
+    for (line, expected) in [
+        ("usre = 'a'", "did you mean `user`"),
+        ("replicas = 2", "`instances`"),
+        ("grace = 5", "like \"200ms\""),
+        ("ports.http = 70000", "1 to 65535"),
+        ("ports.http = { adress = 80 }", "did you mean `address`"),
+        ("resources.memory = 256", "add a unit"),
+        ("resources = { cpu = 2, cpu_max = '500m' }", "above `cpu_max`"),
+        ("resources.user = 'a'", "above the first heading"),
+        ("capabilities = ['NET_RWA']", "CAP_NET_RAW"),
+        ("needs.db = 1.10", "in quotes"),
+        ("ready.http = '/'", "needs a port"),
+        ("state.folders = ['../other']", "inside $STATE_DIRECTORY"),
+        ("environment.SWELL_CONFIG_X = '/'", "set by the agent"),
+        ("hooks.backup = ['a', '${SWELL_VERSON}']", "did you mean SWELL_VERSION"),
+        ("hooks.backup = ['a', '>', 'b']", "no shell"),
+        ("heal.then = ['stop', 'repair']", "the order"),
+    ] {
+        let found = Definition::parse(&format!("run = 's'\n{line}")).unwrap_err();
+        assert!(
+            matches!(&found[..], [Diagnostic { line: Some(2), what }] if what.contains(expected)),
+            "{line}: {found:?}"
+        );
+    }
+    assert_eq!(Definition::parse("rnu = 's'\ngrace = 'x'\n[ports]\na = 0\nb = 'x'").unwrap_err().len(), 4);
+}
+
+#[test]
+fn versions_are_ordered_as_people_expect() {
+    let rising =
+        ["1.9", "v1.10", "1.10.1", "2.0-beta2", "2.0-rc1", "2", "5:7.0.15", "7.0.15-1", "2026-01-02"];
+    for (low, least) in rising.iter().enumerate() {
+        let need = &Definition::parse(&format!("needs.db = '{least}'")).unwrap().needs[0];
+        assert!(
+            rising.iter().enumerate().all(|(index, version)| need.accepts(version) == (index >= low)),
+            "{least}"
+        );
+    }
+}
+
+#[test]
+fn a_new_definition_fits_its_tree_and_wrong_files_are_named() {
+    let tree = tempfile::tempdir().unwrap();
+    let tree = tree.path();
+    let new = || Definition::parse_for(&template::for_tree(tree).unwrap(), Some(tree)).unwrap();
+    assert!(!new().has_process());
+    for (file, text, mode, run) in [
+        ("app.py", "", 0o644, "python3"),
+        ("my \"tool\"", "#!/bin/sh\n", 0o755, "./my \"tool\""),
+        ("windows", "#!/bin/sh\r\n", 0o755, "./my \"tool\""),
+    ] {
+        std::fs::write(tree.join(file), text).unwrap();
+        std::fs::set_permissions(tree.join(file), std::fs::Permissions::from_mode(mode)).unwrap();
+        assert_eq!(new().run[0], run);
+    }
+    symlink("/bin/sh", tree.join("link")).unwrap();
+    for (program, why) in [
+        ("./link", "out of the tree"),
+        ("./ap.py", "did you mean app.py"),
+        ("./app.py", "chmod"),
+        ("app.py", "./app.py"),
+        ("./windows", "line ends"),
+    ] {
+        let found = Definition::parse_for(&format!("run = '{program}'"), Some(tree)).unwrap_err();
+        assert!(found[0].what.contains(why), "{found:?}");
+    }
+}

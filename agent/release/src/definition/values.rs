@@ -1,0 +1,200 @@
+//! Values as people write them, in `component.toml` and in the overrides of `agent.toml`.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rustix::thread::CapabilitySet;
+use serde::{Deserialize, Deserializer};
+use toml::Value;
+
+use super::{Instances, Resources};
+use crate::nearest::nearest;
+use crate::plan_file::check_fields;
+
+const INSTANCES_MAX: u16 = 64;
+
+/// Defines a type that is read from any TOML value by `$read`.
+macro_rules! value {
+    ($(#[$more:meta])* $name:ident($inner:ty), $read:ident) => {
+        $(#[$more])*
+        #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+        #[serde(try_from = "Value")]
+        pub struct $name(pub $inner);
+
+        impl TryFrom<Value> for $name {
+            type Error = String;
+
+            fn try_from(value: Value) -> Result<Self, String> {
+                $read(&value).map(Self)
+            }
+        }
+    };
+}
+
+value! { #[derive(Copy)] Time(Duration), time }
+value! { #[derive(Copy)] Size(u64), size }
+value! { #[derive(Copy)] Cpu(u32), cpu }
+value! { #[derive(Copy)] Address(SocketAddr), address }
+value! { #[derive(Copy)] Count(Instances), instances }
+value! { Capability(String), capability }
+
+impl Capability {
+    pub fn names(all: Vec<Self>) -> Vec<String> {
+        all.into_iter().map(|one| one.0).collect()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ResourcesFile {
+    cpu: Option<Cpu>,
+    cpu_max: Option<Cpu>,
+    memory: Option<Size>,
+    memory_max: Option<Size>,
+}
+
+impl ResourcesFile {
+    pub fn over(self, base: Resources) -> Resources {
+        Resources {
+            cpu: self.cpu.map(|cpu| cpu.0).or(base.cpu),
+            cpu_max: self.cpu_max.map(|cpu| cpu.0).or(base.cpu_max),
+            memory: self.memory.map(|size| size.0).or(base.memory),
+            memory_max: self.memory_max.map(|size| size.0).or(base.memory_max),
+        }
+    }
+}
+
+fn text_of(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned())
+}
+
+/// A decimal number times the factor of its unit, which is looked up in lower case.
+fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> Option<u64> {
+    let text = text_of(value).to_lowercase();
+    let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+    let number = &text[..text.len() - unit.len()];
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
+    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    u64::try_from(u128::from(digits) * u128::from(factor(unit.trim())?) / divisor).ok()
+}
+
+fn time(value: &Value) -> Result<Duration, String> {
+    let milliseconds = quantity(value, |unit| match unit {
+        "ms" => Some(1),
+        "s" | "sec" | "second" | "seconds" => Some(1_000),
+        "m" | "min" | "minute" | "minutes" => Some(60_000),
+        "h" | "hour" | "hours" => Some(3_600_000),
+        "d" | "day" | "days" => Some(86_400_000),
+        "w" | "week" | "weeks" => Some(604_800_000),
+        _ => None,
+    });
+    milliseconds.map(Duration::from_millis).ok_or_else(|| format!("{value} is not a time: write a number and one unit in quotes, like \"200ms\", \"30s\" or \"5 min\""))
+}
+
+/// `M` is a power of two, as for systemd and Docker; `MB` is a power of ten.
+fn size(value: &Value) -> Result<u64, String> {
+    let bytes = quantity(value, |unit| {
+        let Some((_, power)) = "kmgt".chars().zip(1..).find(|(prefix, _)| unit.starts_with(*prefix)) else {
+            return matches!(unit, "" | "b").then_some(1);
+        };
+        match &unit[1..] {
+            "" | "i" | "ib" => Some(1_024_u64.pow(power)),
+            "b" => Some(1_000_u64.pow(power)),
+            _ => None,
+        }
+    });
+    bytes.ok_or_else(|| format!("{value} is not a size: write it like \"256 MiB\" or \"1.5 GB\""))
+}
+
+fn cpu(value: &Value) -> Result<u32, String> {
+    let thousandths = quantity(value, |unit| match unit {
+        "" | "core" | "cores" => Some(1_000),
+        "%" => Some(10),
+        "m" => Some(1),
+        _ => None,
+    });
+    let fitting =
+        thousandths.and_then(|cpu| u32::try_from(cpu).ok()).filter(|cpu| (10..=4_096_000).contains(cpu));
+    fitting.ok_or_else(|| {
+        format!("{value} is not a number of cores from 0.01 to 4096: write it like 0.5 or \"500m\"")
+    })
+}
+
+pub(super) fn address(value: &Value) -> Result<SocketAddr, String> {
+    let text = text_of(value).to_lowercase().replace("localhost", "127.0.0.1");
+    let address =
+        text.parse().or_else(|_| format!("0.0.0.0:{}", text.trim_start_matches(':')).parse::<SocketAddr>());
+    address.ok().filter(|address| address.port() > 0).ok_or_else(|| format!("{value} is not a TCP port from 1 to 65535, or an address: write it like 8080, \"127.0.0.1:8080\" or \"[::]:8080\""))
+}
+
+fn instances(value: &Value) -> Result<Instances, String> {
+    let number = |value: &Value| text_of(value).parse::<u16>().unwrap_or(0);
+    let (min, max) = match value {
+        Value::Table(table) => {
+            check_fields(table, "`instances`", &["min", "max"])?;
+            let min = table.get("min").map_or(1, number);
+            (min, table.get("max").map_or(min, number))
+        }
+        _ => (number(value), number(value)),
+    };
+    (1 <= min && min <= max && max <= INSTANCES_MAX).then_some(Instances { min, max }).ok_or_else(|| {
+        format!(
+            "`instances` is a number from 1 to {INSTANCES_MAX}, or a rising range like {{ min = 1, max = 4 }}"
+        )
+    })
+}
+
+fn capability(value: &Value) -> Result<String, String> {
+    let written = text_of(value).to_uppercase();
+    let name = written.trim_start_matches("CAP_");
+    let known: Vec<&str> = CapabilitySet::all().iter_names().map(|(name, _)| name).collect();
+    match nearest(name, &known) {
+        Some(near) if near == name => Ok(format!("CAP_{name}")),
+        Some(near) => Err(format!("{value} is not a capability: did you mean CAP_{near}?")),
+        None => Err(format!("{value} is not a capability: see capabilities(7)")),
+    }
+}
+
+/// Adds `.service`, as systemctl does.
+pub fn unit_name(written: &str) -> String {
+    format!("{}.service", written.trim().trim_end_matches(".service"))
+}
+
+/// Accepts a list of strings, or one string without whitespace.
+pub fn command_line<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "`run` must be a list of strings, as in run = [\"./server\", \"--quiet\"]")]
+    enum RunSetting {
+        Word(String),
+        Words(Vec<String>),
+    }
+    match RunSetting::deserialize(from)? {
+        RunSetting::Words(words) => Ok(words),
+        RunSetting::Word(line) if line.trim().contains(char::is_whitespace) => {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            Err(serde::de::Error::custom(format!(
+                "a string in `run` is a program without arguments, not a shell command; with arguments write a list: \
+                 run = {words:?}"
+            )))
+        }
+        RunSetting::Word(word) => Ok(vec![word]),
+    }
+}
+
+/// The name or number of a user or group.
+pub fn name_or_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "a name or a number is needed, as in \"www-data\" or 33")]
+    enum NameOrNumber {
+        Name(String),
+        Number(u32),
+    }
+    match NameOrNumber::deserialize(from)? {
+        NameOrNumber::Name(name) if name.trim().is_empty() => {
+            Err(serde::de::Error::custom("the name is empty"))
+        }
+        NameOrNumber::Name(name) => Ok(Some(name.trim().to_owned())),
+        NameOrNumber::Number(number) => Ok(Some(number.to_string())),
+    }
+}
