@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Node;
 use super::event::Hold;
+use super::record::Installed;
 use super::rollout::Rollout;
 use super::status::{
     BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutProgress,
@@ -104,11 +105,8 @@ impl Node {
         self.rollouts.of_component(component).map(|rollout| (rollout.id, &*rollout.manifest))
     }
 
-    /// The rollout whose release runs here, or is being switched to.
-    pub fn current_rollout(&self, component: &ComponentName) -> Option<RolloutId> {
-        let installed = &self.components.get(component)?.installed;
-        let trial = installed.trial.as_ref().filter(|_| installed.trial_boots > 0);
-        trial.or(installed.active.as_ref()).map(|slot| slot.rollout)
+    pub fn installed(&self, component: &ComponentName) -> Option<&Installed> {
+        self.components.get(component).map(|component| &component.installed)
     }
 
     pub fn release_limits(&self) -> Option<&ReleaseLimits> {
