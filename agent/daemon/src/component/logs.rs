@@ -4,11 +4,19 @@ mod files;
 mod journal;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use groundswell_release::definition::Definition;
 use serde::{Deserialize, Serialize};
+
+use super::api::ComponentView;
+use super::record::ComponentRecord;
+use super::version::choose_runner;
+use crate::config::ComponentConfig;
+use crate::service::runner::RunnerKind;
+use crate::service::systemd;
 
 pub const LINES_DEFAULT: u32 = 100;
 pub const LINES_MAX: u32 = 100_000;
@@ -46,12 +54,38 @@ pub enum LogItem {
     Error { error: String },
 }
 
-/// Where a component's output goes. Both are set while its runner is not known.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Where a component's output goes.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSources {
-    pub folder: Option<PathBuf>,
-    /// Matches for `journalctl`.
-    pub journal: Option<Vec<String>>,
+    /// Has the past lines. The other is followed too, since a switch may change the runner.
+    runner: RunnerKind,
+    folder: PathBuf,
+    /// Matches for `journalctl`; `None` without systemd.
+    journal: Option<Vec<String>>,
+}
+
+impl LogSources {
+    /// Goes by the definition, so that it also works while nothing runs. Reads files.
+    pub(crate) fn find(data: &Path, config: &ComponentConfig, view: &ComponentView) -> Self {
+        let name = config.name.as_str();
+        // A damaged record must not hide the output.
+        let versions = ComponentRecord::read(data, name).unwrap_or_default().versions;
+        let current = versions.iter().rfind(|one| view.tree.is_none_or(|tree| one.tree == tree));
+        let released = current.and_then(|one| Definition::parse(one.definition.as_ref()?).ok());
+        let runner = view.runner.or_else(|| choose_runner(config, released.as_ref()).ok());
+        let mut matches = systemd::journal_arguments(name, data);
+        if let Some(unit) = config.resolve(released.as_ref()).unit {
+            // What the unit prints, and what systemd says of it.
+            for field in ["_SYSTEMD_UNIT", "UNIT"] {
+                matches.extend(["+".to_owned(), format!("{field}={unit}")]);
+            }
+        }
+        Self {
+            runner: runner.unwrap_or(RunnerKind::Agent),
+            folder: data.join("services").join(name).join("output"),
+            journal: systemd::is_available().is_ok().then_some(matches),
+        }
+    }
 }
 
 /// Batches of lines. Dropping it ends all reading.
@@ -59,9 +93,13 @@ pub type LogStream = BoxStream<'static, io::Result<Vec<LogLine>>>;
 
 #[must_use]
 pub fn read(sources: LogSources, request: LogRequest) -> LogStream {
-    let request = LogRequest { lines: request.lines.min(LINES_MAX), ..request };
-    let files = sources.folder.map(|folder| files::read(folder, request));
-    let journal = sources.journal.map(|matches| journal::read(&matches, request));
+    let request_of = |runner| {
+        let lines = if runner == sources.runner { request.lines.min(LINES_MAX) } else { 0 };
+        (lines > 0 || request.follow).then_some(LogRequest { lines, ..request })
+    };
+    let files = request_of(RunnerKind::Agent).map(|request| files::read(sources.folder, request));
+    let journal =
+        request_of(RunnerKind::Systemd).and_then(|request| Some(journal::read(&sources.journal?, request)));
     stream::select_all(files.into_iter().chain(journal)).boxed()
 }
 

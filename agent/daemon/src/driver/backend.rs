@@ -15,6 +15,7 @@ use tokio_util::io::SyncIoBridge;
 
 use super::choice::was_built;
 use super::retention::{Arrivals, to_make_room};
+use crate::component::api::{Action, ActionError, ActionOutcome, ComponentView};
 use crate::component::keep::{CleanReport, CleanRequest};
 use crate::component::logs::LogSources;
 use crate::config::{ComponentConfig, Config};
@@ -38,6 +39,8 @@ pub(super) enum Request {
     Release(RolloutId, oneshot::Sender<Vec<SignedFact>>),
     /// Blobs were uploaded to the store.
     Arrived(Vec<Digest>),
+    Component(ComponentName, oneshot::Sender<Option<(ComponentConfig, ComponentView)>>),
+    Act(ComponentName, Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
     /// Answered after the clean-up.
     Clean(CleanRequest, oneshot::Sender<CleanReport>),
     /// The configuration was read again.
@@ -212,8 +215,17 @@ impl Backend for AgentBackend {
     }
 
     async fn log_sources(&self, component: ComponentName) -> Option<LogSources> {
-        let folder = self.storage()?.data.join("services").join(component.as_str()).join("output");
-        Some(LogSources { folder: Some(folder), journal: None })
+        let (config, view) = self.ask(|answer| Request::Component(component, answer)).await??;
+        let data = self.storage()?.data;
+        tokio::task::spawn_blocking(move || LogSources::find(&data, &config, &view)).await.ok()
+    }
+
+    async fn act(
+        &self,
+        component: ComponentName,
+        action: Action,
+    ) -> Option<Result<ActionOutcome, ActionError>> {
+        self.ask(|answer| Request::Act(component, action, answer)).await
     }
 
     fn metrics(&self) -> String {

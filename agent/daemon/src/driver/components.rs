@@ -131,6 +131,10 @@ impl Components {
         let _ = answer.send(Err(error));
     }
 
+    pub(super) fn config(&self, component: &ComponentName) -> Option<&ComponentConfig> {
+        self.handles.get(component).map(|handle| &handle.config)
+    }
+
     pub(super) fn list(&self) -> Vec<ComponentView> {
         self.statuses.iter().map(|(name, status)| status.borrow().view(name)).collect()
     }

@@ -267,6 +267,12 @@ impl Agent {
             Request::Reload(config, answer) => {
                 let _ = answer.send(self.reload(&config));
             }
+            Request::Component(name, answer) => {
+                let config = self.components.config(&name).cloned();
+                let view = self.components.list().into_iter().find(|one| one.component == name);
+                let _ = answer.send(config.zip(view));
+            }
+            Request::Act(component, action, answer) => self.components.act(&component, action, answer),
             Request::Clean(request, answer) => self.clean_now(request, answer),
             Request::Arrived(blobs) => {
                 let ended = blobs.iter().flat_map(|blob| self.fetcher.arrived(*blob)).collect();
@@ -380,7 +386,7 @@ impl Agent {
             node: self.node.status(self.clock.now()),
             services: self.components.views(),
             written: self.fetcher.watch.views(),
-            components: Vec::new(),
+            components: self.components.list(),
             transfers: self.fetcher.views(),
             swarm: self.swarm(),
             counters: self.counters(),

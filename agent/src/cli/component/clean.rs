@@ -1,11 +1,11 @@
 //! `swell component clean`: removes old versions, and says why the others stay.
 
 use std::fmt::Write;
-use std::time::Duration;
 
 use clap::Args;
 use groundswell_agent::component::keep::{CleanReport, CleanRequest, CleanedVersion, Reason};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::values::{Size, Time};
 
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::CliError;
@@ -18,7 +18,7 @@ use crate::cli::screen::{CommandOutput, Screen, literal, table};
 #[command(after_help = "EXAMPLES:
   swell component clean --dry-run                  # what stays, and why
   swell component clean web --versions 0           # all that may go
-  swell component clean --age 86400
+  swell component clean --age 30d --bytes 2GB
 
 The agent applies each component's [keep] rule by itself. A limit given here replaces that of the rule, this once. The \
 active version, the one to go back to and those that a rollout needs always stay.")]
@@ -33,22 +33,27 @@ pub(in crate::cli) struct CleanArgs {
     #[arg(long, value_name = "N")]
     versions: Option<u16>,
     /// Keep only old versions that ran within this time
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| text.parse().map(Duration::from_secs))]
-    age: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = from_text::<Time>)]
+    age: Option<Time>,
     /// Keep at most this much of a component's old versions
-    #[arg(long, value_name = "SIZE")]
-    bytes: Option<u64>,
+    #[arg(long, value_name = "SIZE", value_parser = from_text::<Size>)]
+    bytes: Option<Size>,
     #[command(flatten)]
     socket: SocketArgs,
 }
 
 pub(super) fn run(args: CleanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let CleanArgs { component, dry_run, versions, age, bytes, socket } = args;
-    let age_ms = age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX));
-    let what = CleanRequest { component, dry_run, versions, age_ms, bytes };
+    let age_ms = age.map(|age| age.0.as_millis().try_into().unwrap_or(u64::MAX));
+    let what = CleanRequest { component, dry_run, versions, age_ms, bytes: bytes.map(|size| size.0) };
     let _spinner = spinner("cleaning", screen);
     let report = socket.daemon()?.request(async |client| client.clean(&what).await)?;
     Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.errors.is_empty()))
+}
+
+/// Reads a value as `component.toml` does.
+fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_value(text.into())
 }
 
 fn render(report: &CleanReport, screen: Screen) -> String {

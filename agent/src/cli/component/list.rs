@@ -70,12 +70,9 @@ fn ports(ports: &[Port]) -> String {
 pub(in crate::cli) fn notes(view: &ComponentView, screen: Screen) -> String {
     let name = &view.component;
     let note = view.note.as_ref().map(|note| format!("{name}: {}", literal(note)));
-    let or_advice = |note: Option<String>| {
-        note.unwrap_or_else(|| format!("{name}: `swell component start {name}` starts it"))
-    };
     let mut text = match (view.state, note) {
-        (ComponentState::Stopped, note) => format!("stopped {}\n", screen.warn(&or_advice(note))),
-        (ComponentState::Failed, note) => format!("failed  {}\n", screen.bad(&or_advice(note))),
+        (ComponentState::Stopped, Some(note)) => format!("stopped {}\n", screen.warn(&note)),
+        (ComponentState::Failed, Some(note)) => format!("failed  {}\n", screen.bad(&note)),
         (ComponentState::Waiting, Some(note)) => format!("waits   {}\n", screen.warn(&note)),
         (_, Some(note)) => format!("note    {}\n", screen.warn(&note)),
         (_, None) => String::new(),
