@@ -24,7 +24,7 @@ pub(super) fn listen(spec: &SocketSpec) -> Result<TcpListener, ServiceError> {
     Ok(listener)
 }
 
-fn bind(spec: &SocketSpec) -> io::Result<TcpListener> {
+pub(super) fn bind(spec: &SocketSpec) -> io::Result<TcpListener> {
     let family = if spec.address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     // Connections that linger in TIME_WAIT must not block the address.

@@ -15,6 +15,9 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::binding;
+use super::runner::SocketSpec;
+
 /// Marks connections that must reach the new version. It counts only on the loopback interface, and unlike a socket mark
 /// needs no privilege.
 const PREVIEW_HOP_LIMIT: u8 = 83;
@@ -23,9 +26,19 @@ const PREVIEW_CONNECTIONS_MAX: usize = 64;
 const HASH_FACTOR: u32 = 0x9E37_79B1;
 
 /// Lets a second socket join the port. It gets no connection until [`steer`] says so.
-pub(super) fn allow_joining(first: &TcpListener) -> io::Result<()> {
+pub(super) fn allow_joining(first: &TcpListener, second: &SocketSpec) -> io::Result<()> {
     set_socket_reuseport(first, true)?;
-    steer(first, 1, 0, TrafficBy::Random)
+    if steer(first, 1, 0, TrafficBy::Random).is_ok() {
+        return Ok(());
+    }
+    // The kernel takes a program only for a group, and makes the group only when a socket joins. That one drops all it
+    // gets, so a client that hits this instant repeats its handshake and loses nothing.
+    let temporary = socket2::Socket::from(binding::bind(second)?);
+    temporary.attach_filter(&[socket2::SockFilter::new(statement(libc::BPF_RET, 0).code, 0, 0, 0)])?;
+    temporary.listen(1)?;
+    let steered = steer(first, 1, 0, TrafficBy::Random);
+    // A child that is being started may hold a copy, which would keep its place in the group.
+    temporary.shutdown(std::net::Shutdown::Both).and(steered)
 }
 
 /// Gives `percent` of new connections to the socket at `index`, 0 or 1. `member` is either socket.
@@ -151,7 +164,6 @@ pub(crate) fn connect_address(mut address: SocketAddr) -> SocketAddr {
 mod tests {
     use super::*;
     use crate::service::binding::listen;
-    use crate::service::runner::SocketSpec;
 
     struct Pair([tokio::net::TcpListener; 2], TcpListener);
 
@@ -165,9 +177,9 @@ mod tests {
                 joins: false,
             };
             let first = listen(&spec).ok()?;
-            allow_joining(&first).unwrap();
-            let second =
-                listen(&SocketSpec { address: first.local_addr().unwrap(), joins: true, ..spec }).unwrap();
+            let spec = SocketSpec { address: first.local_addr().unwrap(), joins: true, ..spec };
+            allow_joining(&first, &spec).unwrap();
+            let second = listen(&spec).unwrap();
             let both = [first.try_clone().unwrap(), second].map(|socket| {
                 socket.set_nonblocking(true).unwrap();
                 tokio::net::TcpListener::from_std(socket).unwrap()

@@ -63,7 +63,7 @@ async fn blue_green_shows_clients_no_bad_version_and_goes_back_to_the_same_proce
     story.until_history("went back from 2 to 1").await;
     story.release("web", "3", &server, &definition).await;
     assert_eq!(answers_of("3", address, 20).await, 20);
-    story.swell("rollback web 1 --key KEY --dir FLEET --socket SOCKET --yes");
+    story.swell("rollback web 1 --key KEY --socket SOCKET --yes");
     assert_eq!(story.until_web_runs("1").await, blue);
     assert_eq!(load.end().await.1, Vec::<String>::new());
 }

@@ -46,7 +46,7 @@ async fn a_rollback_runs_the_hooks_for_going_back_and_keeps_what_it_replaces() {
     for version in ["1", "2"] {
         story.release("web", version, SLEEPS, &migrating(true, "")).await;
     }
-    story.swell("rollback web 1 --key KEY --dir FLEET --socket SOCKET --yes");
+    story.swell("rollback web 1 --key KEY --socket SOCKET --yes");
     story.until_confirmed("web", "1").await;
     assert_eq!(rows(&story), "1 ");
     let hooks = read(&story.data("logs/web/hooks"));

@@ -161,8 +161,8 @@ impl Supervisor {
         self.wait_for_retired().await;
         let mut spec = socket_spec(port, &service.ports);
         if let Some(first) = first {
-            traffic::allow_joining(&first.socket.listener).map_err(|error| cannot_split(&error))?;
             (spec.address, spec.v6_only, spec.joins) = (first.address(), first.socket.spec.v6_only, true);
+            traffic::allow_joining(&first.socket.listener, &spec).map_err(|error| cannot_split(&error))?;
         }
         let socket = Arc::new(self.runner(service.runner).open_socket(spec).await?);
         let open = OpenPort { port: port.clone(), runner: service.runner, socket };
