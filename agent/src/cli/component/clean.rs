@@ -20,8 +20,8 @@ use crate::cli::screen::{CommandOutput, Screen, literal, table};
   swell component clean web --versions 0           # all that may go
   swell component clean --age 30d --bytes 2GB
 
-The agent applies each component's [keep] rule by itself. A limit given here replaces that of the rule, this once. The \
-active version, the one to go back to and those that a rollout needs always stay.")]
+The agent applies each component's `keep` of agent.toml by itself. A limit given here replaces that one, this once. \
+The active version, the one to go back to and those that a rollout needs always stay.")]
 pub(in crate::cli) struct CleanArgs {
     /// The component [default: all]
     #[arg(value_parser = ComponentName::new)]
