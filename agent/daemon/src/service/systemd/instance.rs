@@ -104,7 +104,7 @@ impl Task {
         let runs = &mut self.followed.runs;
         let (phase, changed) = (runs.phase, runs.last.changed_unix_us);
         self.is_at_rest = state.is_at_rest() && (state.is_confirmed || self.is_at_rest);
-        if state.is_at_rest() && !self.is_at_rest {
+        if state.is_at_rest() && !self.is_at_rest && !self.followed.watch.awaits_answer() {
             self.followed.watch.ask()?;
         }
         let exit = runs.observe(state);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use groundswell_release::definition::Resources;
@@ -10,7 +10,7 @@ use groundswell_release::definition::Resources;
 use super::names::Names;
 use super::slices::WEIGHT_MAX;
 use super::syntax::{UnitText, environment_file, path_text, quote};
-use super::units::{private_folder, write_file};
+use super::units::{private_folder, write_error, write_file};
 use crate::service::runner::Program;
 use crate::service::{Account, ServiceError, base_environment};
 
@@ -37,8 +37,11 @@ pub(super) fn prepare(
             .set("Group", account.gid())
             .set("NoNewPrivileges", account.no_new_privileges());
     }
-    for (name, file) in &program.secrets {
-        text.set("LoadCredential", format_args!("{name}:{}", existing_path(file, "secrets")?));
+    for (index, (name, file)) in program.secrets.iter().enumerate() {
+        // systemd 257 fails on a path with a space.
+        let link = private_folder(unit).join(format!("secret-{index}"));
+        symlink(existing_path(file, "secrets")?, &link).map_err(|error| write_error(&link, &error))?;
+        text.set("LoadCredential", format_args!("{name}:{}", link.display()));
     }
     limit(&mut text, program.resources);
     confine(&mut text, program)?;

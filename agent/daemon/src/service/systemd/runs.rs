@@ -50,7 +50,9 @@ impl Runs {
 
     pub(super) fn observe(&mut self, state: UnitState) -> Option<Exit> {
         let mut exit = None;
-        if !state.invocation.is_empty() && state.invocation != self.invocation {
+        // systemd announces the id of a run before the state that goes with it.
+        let is_queued = state.has_job && (state.is_down() || state.awaits_restart());
+        if !is_queued && !state.invocation.is_empty() && state.invocation != self.invocation {
             let was_alive = matches!(self.phase, Phase::Starting | Phase::Running | Phase::Failing);
             exit = (was_alive && state.restarts > self.last.restarts).then_some(Exit::Missed);
             self.invocation.clone_from(&state.invocation);

@@ -127,6 +127,10 @@ impl UnitWatch {
         Ok(())
     }
 
+    pub(super) fn awaits_answer(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.question.is_some())
+    }
+
     /// Cancel safe.
     pub(super) async fn next(&mut self) -> Result<UnitState, CallError> {
         loop {
@@ -141,7 +145,7 @@ impl UnitWatch {
             };
             let answers = message.header().reply_serial();
             let body = check_reply(message)?.body();
-            self.state.is_confirmed = answers.is_some() && answers == link.question;
+            self.state.is_confirmed = link.question.take_if(|serial| Some(*serial) == answers).is_some();
             if answers.is_some() {
                 self.state.update(body.deserialize()?);
                 return Ok(self.state.clone());
