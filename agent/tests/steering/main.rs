@@ -160,7 +160,7 @@ async fn old_versions_go_by_the_rule_and_never_the_two_that_are_needed() {
     let record = fs::read(&path).expect("the record");
     fs::write(&path, "{").expect("damaged");
     machine.says("component clean", 1, &["cannot be read, so all stay"]);
-    machine.says("component clean --versions 0", 0, &["removed 1 version "]);
+    machine.says("component clean --versions 0", 0, &["web 3.0 ", "removed 1 version "]);
     fs::write(&path, record).expect("restored");
     assert_eq!(places(), ["gone", "gone", "gone", "fallback", "active"]);
     assert_eq!(fs::read_dir(machine.data("components/web/slots")).expect("slots").count(), 4, "with indexes");

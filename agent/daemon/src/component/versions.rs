@@ -1,12 +1,19 @@
 //! Lists the versions of a component that this machine has or had, and finds one by name.
 
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::{Fact, SignedFact, Statement};
 use groundswell_protocol::node::record::Installed;
+use groundswell_protocol::wire::codec;
 use groundswell_release::nearest::nearest;
 use serde::{Deserialize, Serialize};
 
 use super::api::HistoryEntry;
 use super::record::ComponentRecord;
+use crate::history::archive;
 use crate::slots::Component;
 
 /// Shorter prefixes of a tree would be mistaken for versions.
@@ -22,7 +29,7 @@ pub struct History {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionView {
-    /// `None` for a tree that was built but never switched to.
+    /// `None` if no release of this tree is known.
     pub version: Option<String>,
     pub tree: Digest,
     pub place: Place,
@@ -53,7 +60,12 @@ impl VersionView {
 
 /// Each tree once, the latest last.
 #[must_use]
-pub fn list(slots: &Component, record: &ComponentRecord, installed: &Installed) -> Vec<VersionView> {
+pub fn list(
+    data: &Path,
+    slots: &Component,
+    record: &ComponentRecord,
+    installed: &Installed,
+) -> Vec<VersionView> {
     let [active, previous, anchor] =
         [slots.active(), slots.previous(), slots.anchor()].map(|slot| slot.map(|slot| slot.tree));
     let fallbacks = [&installed.anchor, &installed.previous, &installed.active].into_iter().flatten();
@@ -68,12 +80,13 @@ pub fn list(slots: &Component, record: &ComponentRecord, installed: &Installed) 
     }
     let mut unnamed: Vec<Digest> = slots.slots().iter().map(|slot| slot.tree).collect();
     unnamed.retain(|tree| !trees.contains(tree));
+    let released = LazyCell::new(|| released_names(data, slots));
     let view = |tree| {
         let recorded = record.versions.iter().rfind(|one| one.tree == tree);
         let name = named.clone().rfind(|slot| slot.tree == tree).map(|slot| &slot.version);
         let bytes = slots.bytes(&tree);
         VersionView {
-            version: name.or(recorded.map(|one| &one.version)).cloned(),
+            version: name.or(recorded.map(|one| &one.version)).or_else(|| released.get(&tree)).cloned(),
             tree,
             place: match bytes {
                 None => Place::Gone,
@@ -88,6 +101,17 @@ pub fn list(slots: &Component, record: &ComponentRecord, installed: &Installed) 
         }
     };
     trees.into_iter().chain(unnamed).map(view).collect()
+}
+
+/// Only its manifest names a version that is built but not yet switched to.
+fn released_names(data: &Path, slots: &Component) -> BTreeMap<Digest, String> {
+    let releases = archive::read(data, slots.name(), |_| false).unwrap_or_default();
+    let names = releases.iter().filter_map(|release| {
+        let fact: SignedFact = codec::decode(&release.signed).ok()?;
+        let (_, Statement::Manifest(manifest)) = Fact::read_body(&fact.body, None).ok()? else { return None };
+        Some((manifest.tree, manifest.version.clone()))
+    });
+    names.collect()
 }
 
 /// The version on disk that has this name, or else whose tree begins with it.

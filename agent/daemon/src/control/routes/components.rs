@@ -181,7 +181,7 @@ async fn with_history<T: Send + 'static>(
         let slots = storage.slots.component(component.as_str()).map_err(disk_error)?;
         let record = ComponentRecord::read(&storage.data, component.as_str())
             .map_err(|error| disk_error(format!("services/{component}/component.json: {error}")))?;
-        let versions = versions::list(&slots, &record, &installed);
+        let versions = versions::list(&storage.data, &slots, &record, &installed);
         work(&slots, History { versions, entries: record.history })
     });
     done.await.map_err(disk_error)?.map(Json)

@@ -1,6 +1,7 @@
 //! Removes the slots that neither the core, a rollout nor the component's rule keeps, and says why.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
@@ -50,7 +51,7 @@ impl GarbageCollector {
             Err(_) if self.request.versions == Some(0) => ComponentRecord::default(),
             Err(error) => return Err(format!("its component.json cannot be read, so all stay: {error}")),
         };
-        let mut versions = by_rule(&slots, record, &needs.installed[component], &self.request);
+        let mut versions = by_rule(&self.data, &slots, record, &needs.installed[component], &self.request);
         let planned = needs.slots.get(component);
         let staying = versions.iter().filter(|one| one.reason.stays() || planned.is_none());
         let keep: Vec<Digest> =
@@ -75,13 +76,14 @@ impl GarbageCollector {
 
 /// The versions on disk, with what the rule says of each.
 fn by_rule(
+    data: &Path,
     slots: &Component,
     mut record: ComponentRecord,
     installed: &Installed,
     request: &CleanRequest,
 ) -> Vec<CleanedVersion> {
     record.keep = request.apply_to(record.keep);
-    let all = versions::list(slots, &record, installed);
+    let all = versions::list(data, slots, &record, installed);
     let exempt: Vec<Digest> =
         all.iter().filter(|one| one.place != Place::OnDisk).map(|one| one.tree).collect();
     let judged: BTreeMap<Digest, Reason> = keep::judge(&record, &exempt, unix_ms()).into_iter().collect();
