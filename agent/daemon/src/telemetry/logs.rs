@@ -170,6 +170,9 @@ fn level_of(event: &Event) -> Level {
         Event::Vote { .. } => Level::DEBUG,
         // A peer can cause as many of these as it likes; the metrics count them.
         Event::Refused { .. } | Event::Synced { .. } | Event::Proposed { .. } => Level::DEBUG,
+        // A machine that refuses a release looks at it again and again.
+        Event::Stage { from: Stage::Skipped, to: Stage::Fetching, .. }
+        | Event::Stage { from: Stage::Fetching, to: Stage::Skipped, .. } => Level::DEBUG,
         _ => Level::INFO,
     }
 }

@@ -123,13 +123,15 @@ impl<O: Outbox> Installer<'_, O> {
     /// plan's `stage_s`, votes to skip, so that others are opened instead.
     fn retry_staging_later(&mut self, error: &DriverError) {
         let (now, message) = (self.now, error.words());
-        self.out.report(Event::Trouble { rollout: self.rollout().id, what: message.to_owned() });
+        let is_refused = matches!(error, DriverError::Refused(_));
+        if !is_refused || self.state().last_error.as_deref() != Some(message) {
+            self.out.report(Event::Trouble { rollout: self.rollout().id, what: message.to_owned() });
+        }
         let timeout = Span::seconds(u64::from(self.rollout().manifest.plan.stage_s));
         let state = self.state_mut();
         message.clone_into(&mut state.note);
         state.last_error = Some(message.into());
-        let pause_max =
-            if matches!(error, DriverError::Refused(_)) { REFUSED_RETRY_MAX } else { STAGE_RETRY_MAX };
+        let pause_max = if is_refused { REFUSED_RETRY_MAX } else { STAGE_RETRY_MAX };
         let retry_at = now + STAGE_RETRY.times(1 << state.retries.min(8)).min(pause_max);
         state.retries = state.retries.saturating_add(1);
         let timed_out = now >= *state.failing_since.get_or_insert(now) + timeout;

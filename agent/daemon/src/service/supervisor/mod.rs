@@ -21,13 +21,16 @@ use super::ServiceError;
 use super::deployment::{Deployment, OpenPort, Service, sockets_of, stop_instances, wait_until_running};
 use super::process::ProcessRunner;
 use super::retiring::{HANDSHAKE_TIME, Retirement};
-use super::runner::{InstanceCommand, InstanceState, InstanceStatus, Runner, RunnerKind};
+use super::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Runner, RunnerKind};
 use super::status::{Overview, ServiceStatus, WatchedInstance, follow_instances};
 use super::systemd::SystemdRunner;
 use super::traffic::PreviewPort;
 
 /// Versions in their grace period. Beyond this a start waits, so that rapid switches do not pile them up.
 const RETIRING_MAX: usize = 8;
+
+/// Added to a start's own limits. An existing unit may have none, and systemd may not answer.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Where a version that starts beside another gets its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,8 +190,13 @@ impl Supervisor {
             outcome = started.map(|instance| current.instances.push(instance));
         }
         if current.was_ready && outcome.is_ok() {
-            let running = wait_until_running(&current.instances[before..], current.service.settle).await;
-            outcome = running.map_err(|status| ended_early(&self.component, &current.service, status));
+            outcome = watch_start(
+                &self.component,
+                &current.service,
+                &current.instances[before..],
+                current.service.settle,
+            )
+            .await;
         }
         let surplus = current.instances.split_off(if outcome.is_ok() { count } else { before });
         self.publish();
@@ -206,9 +214,7 @@ impl Supervisor {
     /// Fails as soon as an instance of the current version exits within `time`. Cancel-safe.
     pub async fn watch_current(&self, time: Duration) -> Result<(), ServiceError> {
         let Some(current) = &self.current else { return Ok(()) };
-        wait_until_running(&current.instances, time)
-            .await
-            .map_err(|status| ended_early(&self.component, &current.service, status))
+        watch_start(&self.component, &current.service, &current.instances, time).await
     }
 
     pub fn mark_ready(&mut self) {
@@ -328,10 +334,25 @@ impl Supervisor {
     }
 }
 
-fn ended_early(component: &str, service: &Service, status: InstanceStatus) -> ServiceError {
-    ServiceError::EndedEarly {
-        name: format!("{component} {}", service.program.version),
-        exit: status.last_exit.unwrap_or_else(|| "it was stopped".to_owned()),
-        last_lines: status.last_lines,
-    }
+async fn watch_start(
+    component: &str,
+    service: &Service,
+    instances: &[Instance],
+    time: Duration,
+) -> Result<(), ServiceError> {
+    let name = format!("{component} {}", service.program.version);
+    let within = START_TIMEOUT + time + service.program.notify_within.unwrap_or_default();
+    let Ok(running) = tokio::time::timeout(within, wait_until_running(instances, time)).await else {
+        return Err(ServiceError::NotReady { name, within, why: "it is still starting".to_owned() });
+    };
+    running.map_err(|InstanceStatus { last_exit, last_lines, .. }| {
+        let mut exit = last_exit.unwrap_or_else(|| "it was stopped".to_owned());
+        let finds_port_taken = last_lines
+            .iter()
+            .any(|line| line.contains("ddress already in use") || line.contains("EADDRINUSE"));
+        if finds_port_taken && service.inherited_ports().next().is_some() {
+            exit.push_str("; if it opens its own port, write opened_by = \"program\", and no `listen`");
+        }
+        ServiceError::EndedEarly { name, exit, last_lines }
+    })
 }
