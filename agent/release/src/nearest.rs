@@ -9,10 +9,10 @@ pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
     let most = EDITS_MAX.min(written.chars().count().div_ceil(2));
     names
         .iter()
-        .map(|name| (edit_distance(written, &name.to_lowercase()), *name))
+        .map(|name| (edit_distance(written, &name.to_lowercase()), name.len().abs_diff(written.len()), *name))
         .min()
-        .filter(|(distance, _)| *distance <= most)
-        .map(|(_, name)| name)
+        .filter(|(distance, ..)| *distance <= most)
+        .map(|(.., name)| name)
 }
 
 /// Levenshtein distance.

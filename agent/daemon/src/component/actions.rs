@@ -60,7 +60,7 @@ impl Worker {
     async fn restart(&mut self, version: &Version) -> Result<(), ActionError> {
         self.wait_for_needs(version).await?;
         self.stop_probes();
-        (self.record.stopped, self.healing) = (None, Healing::default());
+        (self.record.stopped, self.record.warning, self.healing) = (None, None, Healing::default());
         if let Some(healed) = self.record.healed.filter(|healed| healed.instead == version.tree) {
             self.switch_or_undo(&self.load(healed.failed).await?, Direction::Forward).await?;
             self.record.healed = None;
@@ -141,6 +141,7 @@ impl Worker {
         self.supervisor.pause().await;
         let made = self.snapshot(folders, version.tree, Reason::BeforeRestore).await?;
         self.restore(restore).await?;
+        self.record.warning = None;
         Ok(made)
     }
 }

@@ -1,27 +1,35 @@
 //! Decides from a release's manifest alone whether this machine takes it. A refused release is offered again.
 
+use std::path::Path;
+
 use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Need, find_cycle};
 
-use super::record::StoppedBy;
+use super::record::{ComponentRecord, StoppedBy};
 use super::status::Statuses;
 use super::version::{choose_runner, parse};
 use crate::config::ComponentConfig;
+use crate::service::package;
+use crate::snapshots::Snapshots;
 
 pub(crate) fn admit(
     manifest: &Manifest,
     config: &ComponentConfig,
     node: &Node,
     statuses: &Statuses,
+    data: &Path,
 ) -> Result<(), String> {
     let definition = check_allowed(manifest, config)?;
     let name = &manifest.component;
     if statuses.get(name).is_some_and(|status| status.borrow().stopped == Some(StoppedBy::Operator)) {
         return Err(format!("an operator stopped it here: run `swell component start {name}`"));
     }
-    check_memory(&definition)?;
+    check_memory_for(&definition, definition.instances.min)?;
+    if manifest.rolls_back {
+        check_snapshot(manifest, data)?;
+    }
     check_dependents(manifest, statuses)?;
     let needs = definition.all_needs();
     let installed_needs = |other: &ComponentName| {
@@ -47,11 +55,40 @@ pub(super) fn check_allowed(manifest: &Manifest, config: &ComponentConfig) -> Re
                 .to_owned(),
         );
     }
+    if !definition.packages.is_empty() && package::is_busy() {
+        return Err("another package manager is at work".to_owned());
+    }
     Ok(definition)
 }
 
-fn check_memory(definition: &Definition) -> Result<(), String> {
-    check_memory_for(definition, definition.instances.min)
+/// The component's record, and the definition of its current version.
+fn installed(component: &ComponentName, data: &Path) -> Option<(ComponentRecord, Definition)> {
+    let record = ComponentRecord::read(data, component.as_str()).ok()?;
+    let definition = parse(record.version(record.switch?.to)?.definition.as_deref()).ok()??;
+    Some((record, definition))
+}
+
+/// Checks new settings against the current version, so that a typo cannot move or stop a working service.
+pub(crate) fn check_reload(config: &ComponentConfig, data: &Path) -> Result<(), String> {
+    let released = installed(&config.name, data).map(|(_, released)| released);
+    let checked = choose_runner(config, released.as_ref())
+        .and_then(|_| released.iter().try_for_each(|released| config.check_overrides(released)));
+    checked.map_err(|why| format!("component {}: {why}; nothing was changed", config.name))
+}
+
+/// A failure at the switch would send the other machines forward again, with another restore.
+fn check_snapshot(manifest: &Manifest, data: &Path) -> Result<(), String> {
+    let Some((record, leaving)) = installed(&manifest.component, data) else { return Ok(()) };
+    let id = record.version(manifest.tree).and_then(|version| version.snapshot);
+    let is_there = id.is_some_and(|id| Snapshots::new(data, manifest.component.as_str()).get(id).is_ok());
+    if is_there || !leaving.restores_state() || record.switch.is_some_and(|switch| switch.to == manifest.tree)
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "it would restore the state of {}, and this machine has no snapshot of that",
+        manifest.version
+    ))
 }
 
 pub(super) fn check_memory_for(definition: &Definition, instances: u16) -> Result<(), String> {

@@ -27,6 +27,10 @@ pub struct ComponentRecord {
     /// Set by `swell component scale`.
     pub instances: Option<u16>,
     pub healed: Option<Replacement>,
+    /// An existing unit that ran before the first release. It runs again if that fails.
+    pub unit_taken_over: Option<String>,
+    /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
+    pub warning: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,13 @@
 //! Decides when a component's state is snapshotted, and which snapshot comes back.
 
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
+use rustix::fs::{StatVfs, statvfs};
 
 use super::error::{WorkError, blocking};
 use super::record::Direction;
@@ -23,8 +26,8 @@ impl Worker {
         let restores = match direction {
             Direction::Back => self
                 .current()
-                .and_then(|tree| self.released(tree)?.state)
-                .is_some_and(|state| state.restore_on_rollback),
+                .and_then(|tree| self.released(tree))
+                .is_some_and(|leaving| leaving.restores_state()),
             // Undoes a rollback that had replaced the state.
             Direction::Forward => is_revert && self.record.switch.is_some_and(|last| last.restore.is_some()),
         };
@@ -66,7 +69,7 @@ impl Worker {
             None => self.supervisor.pause().await,
         }
         let reason = if restore.is_some() { Reason::BeforeRestore } else { Reason::Switch };
-        let id = self.snapshot(folders, from, reason).await?;
+        let id = self.snapshot(folders.clone(), from, reason).await?;
         let of_linked =
             self.linked_trees().into_iter().filter_map(|tree| self.record.version(tree)?.snapshot);
         let pinned: Vec<u64> = of_linked.chain(restore).chain([id]).collect();
@@ -77,6 +80,12 @@ impl Worker {
                 tracing::warn!("Old snapshots were not removed: {error}.");
             }
         });
+        if restore.is_none()
+            && to.definition.restores_state()
+            && let Ok(made) = self.snapshots().get(id)
+        {
+            check_room_to_restore(&folders, made.bytes.saturating_sub(made.reflinked_bytes))?;
+        }
         Ok(Some(id))
     }
 
@@ -134,4 +143,26 @@ impl Worker {
     fn snapshots(&self) -> Snapshots {
         Snapshots::new(&self.context.data, self.name())
     }
+}
+
+/// A restore unpacks beside the present state. Without room for that, a migration could not be undone.
+fn check_room_to_restore(folders: &[PathBuf], bytes: u64) -> Result<(), WorkError> {
+    let disks: BTreeMap<u64, StatVfs> = folders
+        .iter()
+        .filter_map(|folder| Some((folder.metadata().ok()?.dev(), statvfs(folder).ok()?)))
+        .collect();
+    let sum = |blocks: fn(&StatVfs) -> u64| {
+        disks.values().map(|disk| blocks(disk).saturating_mul(disk.f_frsize)).fold(0, u64::saturating_add)
+    };
+    // Sparse files take less than their length.
+    let (needed, free) =
+        (bytes.min(sum(|disk| disk.f_blocks.saturating_sub(disk.f_bfree))), sum(|disk| disk.f_bavail));
+    if needed <= free {
+        return Ok(());
+    }
+    Err(WorkError::Failed(format!(
+        "restoring its state would need {} kB, and its disk has {} kB free: free some space",
+        needed / 1_000,
+        free / 1_000
+    )))
 }

@@ -10,6 +10,7 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::traffic::TrafficBy;
 use groundswell_release::definition::Hook;
+use tokio_util::sync::CancellationToken;
 
 use super::admission::check_allowed;
 use super::error::WorkError;
@@ -69,7 +70,16 @@ impl Worker {
         self.record.healed.take_if(|healed| healed.failed == release.tree);
         let rolls_back = release.manifest.as_ref().is_some_and(|manifest| manifest.rolls_back);
         self.shares = release.manifest.as_ref().and_then(|manifest| Shares::of(&manifest.plan));
-        self.switch_or_undo(&version, if rolls_back { Direction::Back } else { Direction::Forward }).await
+        (self.record.warning, self.rollout_stopped) = (None, Some(release.stopped.clone()));
+        if let (None, Some(unit)) = (self.current(), &version.definition.unit) {
+            self.record.unit_taken_over =
+                self.supervisor.systemd().is_unit_up(unit).await.then(|| unit.clone());
+        }
+        let outcome = self
+            .switch_or_undo(&version, if rolls_back { Direction::Back } else { Direction::Forward })
+            .await;
+        self.rollout_stopped = None;
+        outcome
     }
 
     pub(super) async fn switch_or_undo(
@@ -86,7 +96,7 @@ impl Worker {
             outcome = self.continue_switch(version).await;
         }
         if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_shutdown()) {
-            self.note(ServiceStep::Failure, format!("the switch to {} failed: {error}", version.name)).await;
+            self.warn(format!("the switch to {} failed: {error}", version.name)).await;
             if before != Some(version.tree) {
                 // If this fails too, it shows in the status and is repeated.
                 let _ = self.go_back(before).await;
@@ -115,12 +125,8 @@ impl Worker {
     /// The older version is retried until it runs, as there is no alternative.
     pub(super) async fn go_back(&mut self, tree: Option<Digest>) -> Result<(), WorkError> {
         self.stop_probes();
-        self.shares = None;
-        let Some(tree) = tree else {
-            self.supervisor.stop().await;
-            (self.record.switch, self.running, self.must_start) = (None, None, false);
-            return self.on_slots(Component::deactivate).await;
-        };
+        (self.shares, self.rollout_stopped) = (None, None);
+        let Some(tree) = tree else { return self.undo_first_release().await };
         if self.current() != Some(tree) {
             let version = self.load(tree).await?;
             if self.supervisor.previous().is_some_and(|previous| previous.program.slot == version.base.slot) {
@@ -139,6 +145,32 @@ impl Worker {
             .await?;
         }
         self.start_current().await
+    }
+
+    async fn undo_first_release(&mut self) -> Result<(), WorkError> {
+        if let Some(tree) = self.current().filter(|_| self.record.warning.is_none()) {
+            self.warn(format!(
+                "{} failed here, and there is no version to go back to",
+                self.record.version_name(tree)
+            ))
+            .await;
+        }
+        self.supervisor.stop().await;
+        (self.record.switch, self.running, self.must_start) = (None, None, false);
+        self.on_slots(Component::deactivate).await?;
+        if let Some(unit) = self.record.unit_taken_over.take() {
+            self.supervisor.systemd().hand_back(&unit).await?;
+        }
+        Ok(())
+    }
+
+    async fn stop_old_version(&mut self) {
+        let (old, began) =
+            (self.supervisor.current().map(|old| old.program.clone()), std::time::Instant::now());
+        self.supervisor.pause().await;
+        if let Some(Program { version, grace, .. }) = old.filter(|old| began.elapsed() >= old.grace) {
+            self.warn(format!("{version} did not end within its grace of {grace:?}, and was killed")).await;
+        }
     }
 
     /// Makes the current version run, finishing its switch if need be. A failure shows in the status, and is retried.
@@ -181,7 +213,7 @@ impl Worker {
         let restore = self.snapshot_to_restore(version, direction, is_revert).await;
         let restore = self.tolerate(is_revert, restore).await?;
         if restore.is_some() || !self.can_overlap(version).await {
-            self.supervisor.pause().await;
+            self.stop_old_version().await;
         }
         let snapshot = match from.filter(|_| !is_revert || restore.is_some()) {
             Some(from) => self.snapshot_for_switch(from, version, restore).await,
@@ -259,6 +291,11 @@ impl Worker {
             self.supervisor.pause().await;
         }
         loop {
+            // A step that has begun is finished: half a migration is worse than a whole one.
+            if !switch.is_revert && self.rollout_stopped.as_ref().is_some_and(CancellationToken::is_cancelled)
+            {
+                return Err(WorkError::Failed("the rollout was stopped".to_owned()));
+            }
             let (outcome, next) = match (switch.next, switch.restore) {
                 (SwitchStep::BeforeRollback, _) => {
                     (self.run_rollback_hook(Hook::BeforeRollback, switch).await, SwitchStep::Restore)
@@ -368,6 +405,9 @@ impl Worker {
     ) -> Result<(), WorkError> {
         self.save_or_warn().await;
         let (name, began) = (format!("`{step}` of {}", version.name), std::time::Instant::now());
+        self.context
+            .status
+            .send_modify(|status| status.remark = Some(format!("{name} runs, for at most {limit:?}")));
         if let Err(CommandFailure { exit, last_lines }) =
             self.supervisor.runner(version.runner).run_once(step, program, limit).await
         {
@@ -385,7 +425,7 @@ impl Worker {
     ) -> Result<T, WorkError> {
         match outcome {
             Err(error) if is_revert => {
-                self.note(ServiceStep::Failure, format!("going back, although {error}")).await;
+                self.warn(format!("it went back, although {error}")).await;
                 Ok(T::default())
             }
             outcome => outcome,

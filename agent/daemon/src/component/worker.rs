@@ -53,6 +53,8 @@ pub(crate) struct Release {
     pub(crate) manifest: Option<Box<Manifest>>,
     /// Otherwise it is installed already.
     pub(crate) is_trial: bool,
+    /// The fleet has stopped the rollout meanwhile.
+    pub(crate) stopped: CancellationToken,
 }
 
 pub(crate) enum Job {
@@ -136,6 +138,8 @@ pub(super) struct Worker {
     pub(super) running: Option<Version>,
     /// A start failed, and is repeated.
     pub(super) must_start: bool,
+    /// Of the release that is being switched to.
+    pub(super) rollout_stopped: Option<CancellationToken>,
     pub(super) shares: Option<Shares>,
     pub(super) probing: Probing,
     pub(super) healing: Healing,
@@ -171,6 +175,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
         record,
         running: None,
         must_start: false,
+        rollout_stopped: None,
         shares: None,
         probing: Probing::default(),
         healing: Healing::default(),
@@ -264,7 +269,12 @@ impl Worker {
         let deadline = Instant::now() + BLOCKED_TIMEOUT;
         let checked = loop {
             match self.check_release(release, limits).await {
-                Err(error) if error.is_blocked() && Instant::now() < deadline && queue.is_empty() => {
+                Err(error)
+                    if error.is_blocked()
+                        && Instant::now() < deadline
+                        && queue.is_empty()
+                        && !release.stopped.is_cancelled() =>
+                {
                     self.context.set_blocked(Some(error.to_string()));
                     tokio::time::sleep(RETRY_INTERVAL / 4).await;
                 }
@@ -275,8 +285,7 @@ impl Worker {
         match checked {
             Ok(version) => self.switch_to_release(version, release).await,
             Err(error) => {
-                self.note(ServiceStep::Failure, format!("{} was not started: {error}", release.version))
-                    .await;
+                self.warn(format!("{} was not started: {error}", release.version)).await;
                 Err(error)
             }
         }
@@ -417,6 +426,12 @@ impl Worker {
         self.context.report(Report::Event { step, what }).await;
     }
 
+    /// Notes a failure, and keeps it in the status.
+    pub(super) async fn warn(&mut self, what: String) {
+        self.record.warning = Some(what.clone());
+        self.note(ServiceStep::Failure, what).await;
+    }
+
     pub(super) async fn save(&mut self) -> Result<(), WorkError> {
         if self.saved != self.record {
             self.publish();
@@ -440,9 +455,15 @@ impl Worker {
         let (current, config) = (self.current(), &self.context.config);
         let released = current.and_then(|tree| self.released(tree));
         let definition = config.resolve(released.as_ref());
+        let forbidden = released.as_ref().and_then(|released| config.check_allowed(released).err());
+        let forbidden = forbidden.map(|why| format!("this version would be refused now: {why}"));
         self.record.keep = config.keep.or(released.map(|_| DEFAULT_KEEP)).unwrap_or_default();
         let own = self.supervisor.current().filter(|service| service.runner == RunnerKind::Agent);
-        let remark = self.describe_replacement().or_else(|| sandbox::unenforced(&own?.program));
+        let remark = self
+            .describe_replacement()
+            .or(forbidden)
+            .or_else(|| self.record.warning.clone())
+            .or_else(|| sandbox::unenforced(&own?.program));
         self.context.status.send_modify(|status| {
             status.is_open = true;
             status.has_process = definition.has_process();

@@ -49,8 +49,19 @@ impl ComponentConfig {
         if let Some(name) = all.secrets.iter().find(|name| !self.secrets.contains_key(*name)) {
             return Err(format!("it uses the secret {name}: name its file in `secrets` in agent.toml"));
         }
-        if let Some(name) = self.ports.keys().find(|name| all.ports.iter().all(|port| port.name != **name)) {
-            return Err(format!("it has no port `{name}`, for which `ports` in agent.toml sets an address"));
+        self.check_overrides(released)
+    }
+
+    /// An address for an unknown port may be meant for another version, unless a port is then left without one.
+    pub fn check_overrides(&self, released: &Definition) -> Result<(), String> {
+        let all = self.resolve(Some(released));
+        if let Some(name) = self.ports.keys().find(|name| all.ports.iter().all(|port| port.name != **name))
+            && let Some(left) = all.ports.iter().find(|port| !self.ports.contains_key(&port.name))
+        {
+            return Err(format!(
+                "it has no port `{name}`, for which `ports` in agent.toml sets an address: set one for `{}`",
+                left.name
+            ));
         }
         all.contradictions()
             .first()

@@ -15,6 +15,7 @@ use tokio_util::io::SyncIoBridge;
 
 use super::choice::was_built;
 use super::retention::{Arrivals, to_make_room};
+use crate::component::admission::check_reload;
 use crate::component::api::{Action, ActionError, ActionOutcome, ComponentView};
 use crate::component::keep::{CleanReport, CleanRequest};
 use crate::component::logs::LogSources;
@@ -185,10 +186,10 @@ impl Backend for AgentBackend {
         let path = self.config_path.clone();
         let read = tokio::task::spawn_blocking(move || {
             let config = Config::read(&path).map_err(|error| error.to_string())?;
-            config
-                .components
-                .iter()
-                .try_for_each(|component| check_program_exists(component, &config.data))?;
+            config.components.iter().try_for_each(|component| {
+                check_program_exists(component, &config.data)
+                    .and_then(|()| check_reload(component, &config.data))
+            })?;
             Ok::<_, String>(Box::new(config))
         });
         let config = read.await.map_err(|panic| format!("BUG: reading it ended early: {panic}"))??;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::{DriverError, Node, Work};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
@@ -58,6 +59,9 @@ async fn stop_unconfigured(configured: Arc<Statuses>, data: PathBuf) {
 pub(super) struct Components {
     handles: BTreeMap<ComponentName, WorkerHandle>,
     statuses: Arc<Statuses>,
+    data: PathBuf,
+    /// Each component's latest trial, with the means to end its switch early.
+    trials: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
 }
 
 impl Components {
@@ -90,7 +94,7 @@ impl Components {
             handles.insert(config.name.clone(), WorkerHandle { jobs, config: config.clone(), shutdown });
         }
         tokio::spawn(stop_unconfigured(Arc::clone(&statuses), data.to_owned()));
-        Self { handles, statuses }
+        Self { handles, statuses, data: data.to_owned(), trials: BTreeMap::new() }
     }
 
     /// Whether this machine takes the release that `work` would fetch or build.
@@ -99,12 +103,20 @@ impl Components {
         let (Some((_, manifest)), Some(handle)) = (manifest, self.handles.get(&work.component)) else {
             return Ok(());
         };
-        admit(manifest, &handle.config, node, &self.statuses).map_err(DriverError::Refused)
+        admit(manifest, &handle.config, node, &self.statuses, &self.data).map_err(DriverError::Refused)
     }
 
-    pub(super) fn activate(&self, node: &Node, component: &ComponentName, tree: Digest) {
+    pub(super) fn activate(&mut self, node: &Node, component: &ComponentName, tree: Digest) {
         let limits = node.release_limits().cloned().unwrap_or_default();
-        self.enqueue(component, Job::Activate { release: release(node, component, tree, true), limits });
+        let release = release(node, component, tree, true);
+        if let Some(trial) = node.installed(component).and_then(|installed| installed.trial.as_ref()) {
+            self.trials.insert(component.clone(), (trial.rollout, release.stopped.clone()));
+        }
+        self.enqueue(component, Job::Activate { release, limits });
+    }
+
+    pub(super) fn rollout_stopped(&self, rollout: RolloutId) {
+        self.trials.values().filter(|(of, _)| *of == rollout).for_each(|(_, stopped)| stopped.cancel());
     }
 
     pub(super) fn revert(&self, node: &Node, component: &ComponentName, tree: Option<Digest>) {
@@ -213,7 +225,13 @@ fn release(node: &Node, component: &ComponentName, tree: Digest, may_be_trial: b
     let manifest =
         node.manifests_of(component).find(|(id, _)| slot.as_ref().is_some_and(|slot| slot.rollout == *id));
     let version = slot.map_or_else(|| tree.short(), |slot| slot.version);
-    Release { tree, version, manifest: manifest.map(|(_, manifest)| Box::new(manifest.clone())), is_trial }
+    Release {
+        tree,
+        version,
+        manifest: manifest.map(|(_, manifest)| Box::new(manifest.clone())),
+        is_trial,
+        stopped: CancellationToken::new(),
+    }
 }
 
 fn view(name: &ComponentName, worker: &WorkerStatus) -> Option<ServiceView> {

@@ -90,6 +90,9 @@ impl Agent {
         if cleaning::may_leave_garbage(&event) {
             self.fetcher.clean_up.schedule();
         }
+        if let Event::Stopped { rollout, .. } = event {
+            self.components.rollout_stopped(rollout);
+        }
         let signed_by = self.node.signers_of(&event);
         self.record_stop_signers(&event, &signed_by);
         log_event(&event, &signed_by);

@@ -19,7 +19,8 @@ pub(super) fn describe_owner(address: SocketAddr) -> String {
         || "another process".to_owned(),
         |pid| {
             let name = proc::command_name(pid).unwrap_or_else(|| "a process".to_owned());
-            format!("{name:?} (process {})", pid.as_raw_nonzero())
+            let holds_for = if name.starts_with("swell") { ", for another component" } else { "" };
+            format!("{name:?} (process {}{holds_for})", pid.as_raw_nonzero())
         },
     )
 }

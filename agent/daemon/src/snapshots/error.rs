@@ -12,7 +12,7 @@ pub enum SnapshotError {
         "snapshot {id} is damaged: {path:?} is missing or altered; check the disk and use another snapshot"
     )]
     Damaged { id: u64, path: PathBuf },
-    #[error("the disk is full at {path:?}; free some space, for example with `swell snapshot remove`")]
+    #[error("the disk is full at {path:?}; free some space there")]
     Full { path: PathBuf },
     #[error("cannot use {path:?}: {error}")]
     Io { path: PathBuf, error: io::Error },

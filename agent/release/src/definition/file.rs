@@ -93,6 +93,7 @@ impl TryFrom<Value> for NeedFile {
             Some("*" | "") => Ok(Self { min_version: None, optional }),
             Some(least)
                 if is_label(least)
+                    && least.contains(char::is_numeric)
                     && least.starts_with(char::is_alphanumeric)
                     && !least.contains(['*', ',']) =>
             {

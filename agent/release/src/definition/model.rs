@@ -57,9 +57,14 @@ impl Definition {
         !self.run.is_empty() || self.unit.is_some() || self.image.is_some()
     }
 
-    /// Time between SIGTERM and SIGKILL.
+    /// Time between SIGTERM and SIGKILL. By default there is time to save state, and for a unit's own limit.
     pub fn grace(&self) -> Duration {
-        self.grace.unwrap_or(Duration::from_secs(5))
+        let seconds = match (&self.unit, &self.state) {
+            (Some(_), _) => 900,
+            (None, Some(_)) => 90,
+            (None, None) => 5,
+        };
+        self.grace.unwrap_or(Duration::from_secs(seconds))
     }
 
     /// Includes the components whose files it reads.
@@ -72,16 +77,22 @@ impl Definition {
         self.needs.iter().cloned().chain(config).collect()
     }
 
+    pub fn restores_state(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.restore_on_rollback)
+    }
+
     pub fn can_split_traffic(&self) -> bool {
         self.switch_mode() == SwitchMode::Overlap
             && self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent)
     }
 
-    /// By default versions overlap if the agent opens all ports, and the state can be saved while one runs.
+    /// By default versions overlap if the agent opens all ports, and the state can be saved while one runs. A restore
+    /// would drop what the old version wrote after the snapshot.
     pub fn switch_mode(&self) -> SwitchMode {
         let can_overlap = !self.ports.is_empty()
             && self.ports.iter().all(|port| port.opened_by == OpenedBy::Agent)
             && (self.state.is_none() || self.hooks.commands.contains_key(&Hook::Backup))
+            && !self.restores_state()
             && self.packages.is_empty();
         self.switch.unwrap_or(if can_overlap { SwitchMode::Overlap } else { SwitchMode::InTurn })
     }

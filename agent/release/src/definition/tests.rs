@@ -26,6 +26,7 @@ fn each_mistake_has_its_line_and_a_way_out() {
         ("resources.user = 'a'", "above the first heading"),
         ("capabilities = ['NET_RWA']", "CAP_NET_RAW"),
         ("needs.db = 1.10", "in quotes"),
+        ("needs.db = 'latest'", "for any"),
         ("ready.http = '/'", "needs a port"),
         ("state.folders = ['../other']", "inside $STATE_DIRECTORY"),
         ("environment.SWELL_CONFIG_X = '/'", "set by the agent"),
@@ -81,4 +82,17 @@ fn a_new_definition_fits_its_tree_and_wrong_files_are_named() {
         let found = Definition::parse_for(&format!("run = '{program}'"), Some(tree)).unwrap_err();
         assert!(found[0].what.contains(why), "{found:?}");
     }
+}
+
+#[test]
+fn defaults_protect_data() {
+    let with =
+        |more| Definition::parse(&format!("run = 's'\nports.a = 1\nhooks.backup = ['b']\n{more}")).unwrap();
+    assert_eq!(with("[state]").switch_mode(), SwitchMode::Overlap);
+    assert_eq!(with("state.restore_on_rollback = true").switch_mode(), SwitchMode::InTurn);
+    assert!(
+        with("").grace() < with("[state]").grace()
+            && with("[state]").grace() < Definition::parse("unit = 'a'").unwrap().grace()
+    );
+    assert!(!with("[state]").heal.unwrap().then.contains(&HealStep::Previous));
 }

@@ -28,7 +28,7 @@ pub(in crate::cli) struct CheckArgs {
     /// Trees with a component.toml, or definitions by themselves, whose programs are then not looked for
     #[arg(default_value = ".")]
     paths: Vec<PathBuf>,
-    /// Also say what the machine with this agent.toml would refuse
+    /// Also say what this agent.toml would refuse. Users and memory are checked only by the machine itself
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The component of each path, in their order [default: the name of the folder or file]
@@ -114,7 +114,17 @@ fn cycle(one: &Checked, all: &[Checked]) -> Option<String> {
 fn refusal(one: &Checked, config: &Config) -> Option<String> {
     let named = config.components.iter().find(|component| one.name.as_ref() == Some(&component.name));
     match named.or(config.components.first().filter(|_| config.components.len() == 1)) {
-        Some(component) => component.check_allowed(one.definition.as_ref()?).err(),
+        Some(component) => {
+            let definition = one.definition.as_ref()?;
+            let absent = definition
+                .all_needs()
+                .into_iter()
+                .find(|need| !need.optional && !config.component_names().contains(&need.component));
+            component
+                .check_allowed(definition)
+                .err()
+                .or(absent.map(|need| format!("it needs {}, which is not in agent.toml", need.component)))
+        }
         None => Some("agent.toml has no component of its name: name it with --component".to_owned()),
     }
 }

@@ -312,7 +312,7 @@ fn read_definition(
     if !plan.traffic.is_empty() && !source.definition.can_split_traffic() {
         return refuse(
             "its plan has `traffic`, and its versions cannot run side by side",
-            "let the agent open all ports and add a `backup` hook to any [state], or take `traffic` out",
+            "let the agent open all ports and write switch = \"overlap\", or take `traffic` out",
         );
     }
     Ok(Some(source))

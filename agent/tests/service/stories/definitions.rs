@@ -18,6 +18,8 @@ async fn what_the_machine_forbids_or_lacks_is_refused_until_that_changes() {
     std::fs::write(&config, read(&config).replace("ports = [1]", "ports = ['1024-65535']")).expect("written");
     story.swell("reload --socket SOCKET");
     story.until_confirmed("web", "1").await;
+    std::fs::write(&config, read(&config) + "\nports.htp = 1").expect("written");
+    assert!(story.fleet.client(0).reload().await.unwrap_err().to_string().contains("no port `htp`"));
     assert_eq!(served_version(address).await, "1");
 }
 

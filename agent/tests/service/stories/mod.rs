@@ -94,6 +94,7 @@ impl Story {
         let words = line.split(' ').map(|word| match word {
             "FLEET" => fleet.to_owned(),
             "KEY" => fleet.join("keys/release.key"),
+            "OPERATOR" => fleet.join("keys/operator.key"),
             "SOCKET" => self.fleet.machines()[0].socket(),
             word => word.into(),
         });

@@ -80,3 +80,30 @@ async fn a_snapshot_that_cannot_be_made_stops_the_switch_and_not_the_service() {
     story.until_web_runs("1").await;
     assert_eq!(rows(&story), "1 ");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_that_is_aborted_in_its_migration_never_starts() {
+    let story = Story::begin(1, "").await;
+    story.release("web", "1", SLEEPS, &migrating(true, "")).await;
+    let waits = migrating(true, "until test -e $CACHE_DIRECTORY/go; do sleep 0.1; done").replace("8s", "90s");
+    story.publish("web", "2", "touch $CACHE_DIRECTORY/started; exec sleep 600", &waits);
+    story.until_status("`before_switch` of 2 runs").await;
+    story.swell("rollout abort web --key OPERATOR --socket SOCKET --yes");
+    std::fs::write(story.data("cache/web/go"), "").expect("written");
+    story.until_history("went back from 2 to 1").await;
+    assert!(!story.data("cache/web/started").exists());
+    assert_eq!(rows(&story), "1 ");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_machine_without_the_snapshot_refuses_the_rollback() {
+    let story = Story::begin(1, "").await;
+    for version in ["1", "2"] {
+        story.release("web", version, SLEEPS, &migrating(true, "")).await;
+    }
+    let pid = story.until_web_runs("2").await;
+    story.swell("snapshot remove web 1 --force --socket SOCKET");
+    story.swell("rollback web 1 --key KEY --socket SOCKET --yes");
+    story.until_status("it would restore the state of 1").await;
+    assert_eq!(story.until_web_runs("2").await, pid);
+}

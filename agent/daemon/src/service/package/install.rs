@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::process::{FlockType, fcntl_getlk};
 
 use super::control::{self, Package, mentions};
 use crate::service::print_error;
@@ -31,6 +32,13 @@ pub(crate) async fn install(files: &[PathBuf]) -> io::Result<()> {
     let installed = install_in_order(files, &arriving, &path);
     let _ = fs::remove_dir_all(starters);
     installed
+}
+
+/// Whether another package manager is at work. Takes no lock, which would disturb one that is starting.
+pub fn is_busy() -> bool {
+    let is_locked =
+        |file: File| fcntl_getlk(file, &FlockType::WriteLock.into()).is_ok_and(|held| held.is_some());
+    File::open(database_folder().join("lock-frontend")).is_ok_and(is_locked)
 }
 
 /// By the rules of dpkg(1).

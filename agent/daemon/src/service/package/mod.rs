@@ -12,6 +12,7 @@ use super::shim::{INSTALL_FLAG, own_command};
 use super::tool::{self, QUICK, SLOW};
 use control::{Package, is_satisfied, mentions};
 pub(super) use install::install;
+pub use install::is_busy;
 
 /// Whether this machine can install these files together. Changes nothing.
 pub async fn check(files: &[PathBuf]) -> Result<(), String> {

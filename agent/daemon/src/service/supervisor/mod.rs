@@ -99,6 +99,10 @@ impl Supervisor {
         }
     }
 
+    pub fn systemd(&self) -> &SystemdRunner {
+        &self.systemd
+    }
+
     pub fn status(&self) -> watch::Receiver<ServiceStatus> {
         self.status.subscribe()
     }

@@ -42,6 +42,18 @@ pub(super) async fn stop(manager: &Arc<Manager>, unit: &str, grace: Duration) ->
     Ok(())
 }
 
+impl super::SystemdRunner {
+    pub async fn is_unit_up(&self, unit: &str) -> bool {
+        let state = async { UnitWatch::open(self.units.manager(), unit).await?.current().await };
+        state.await.is_ok_and(|state| state.is_up())
+    }
+
+    /// Starts a unit that is no longer followed.
+    pub async fn hand_back(&self, unit: &str) -> Result<(), ServiceError> {
+        Ok(restart(self.units.manager(), unit).await?)
+    }
+}
+
 fn check_loaded(unit: &str, state: &UnitState) -> Result<(), ServiceError> {
     let what = match state.load.as_str() {
         "loaded" => return Ok(()),
