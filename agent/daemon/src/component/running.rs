@@ -38,6 +38,13 @@ impl Worker {
         if anew || self.supervisor.current() != Some(&service) {
             version.check_program()?;
             self.supervisor.check_ports(&service).await?;
+            if self.has_lost_state(version) {
+                self.warn(
+                    "its state folder was gone, so it starts with an empty one: see `swell snapshot list`"
+                        .to_owned(),
+                )
+                .await;
+            }
             version.prepare_folders().await?;
         }
         match anew {

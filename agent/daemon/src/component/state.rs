@@ -10,9 +10,10 @@ use groundswell_release::definition::Hook;
 use rustix::fs::{StatVfs, statvfs};
 
 use super::error::{WorkError, blocking};
-use super::record::Direction;
+use super::record::{Direction, SwitchStep};
 use super::version::Version;
 use super::worker::Worker;
+use crate::service::Folders;
 use crate::snapshots::{Reason, SnapshotError, Snapshots};
 
 impl Worker {
@@ -138,6 +139,13 @@ impl Worker {
         restored.map_err(|error| WorkError::Failed(format!("snapshot {id} was not restored: {error}")))?;
         self.note(ServiceStep::Restore, format!("restored the state of snapshot {id}")).await;
         Ok(())
+    }
+
+    pub(super) fn has_lost_state(&self, version: &Version) -> bool {
+        let ran_before = self.record.switch.is_some_and(|switch| switch.next == SwitchStep::Done);
+        ran_before
+            && version.definition.state.is_some()
+            && !Folders::of(&self.context.data, self.name()).state.exists()
     }
 
     fn snapshots(&self) -> Snapshots {

@@ -79,10 +79,12 @@ impl ServiceError {
     pub(crate) fn redacted_message(&self) -> String {
         match self {
             Self::EndedEarly { name, exit, .. } => {
-                format!("{name} ended before it was ready ({exit}); see its output on this machine")
+                format!(
+                    "{name} ended before it was ready ({exit}); its output is on the machine where it ran"
+                )
             }
             Self::Command { name, exit, .. } => {
-                format!("{name} failed ({exit}); see its output on this machine")
+                format!("{name} failed ({exit}); its output is on the machine where it ran")
             }
             _ => self.to_string(),
         }
