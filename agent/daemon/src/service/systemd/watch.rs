@@ -69,7 +69,7 @@ impl UnitState {
                 ("SubState", Variant::Str(text)) => self.sub = text.to_string(),
                 ("Result", Variant::Str(text)) => self.result = text.to_string(),
                 ("Job", Variant::Structure(job)) => {
-                    self.has_job = job.fields().first() != Some(&Variant::U32(0))
+                    self.has_job = job.fields().first() != Some(&Variant::U32(0));
                 }
                 ("NeedDaemonReload", Variant::Bool(needs)) => self.needs_reload = needs,
                 ("InvocationID", id) => self.invocation = id.try_into().unwrap_or_default(),
