@@ -9,6 +9,7 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::Bundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::NewDirectory;
@@ -234,7 +235,9 @@ impl<'a> Fleet<'a> {
 
     fn draft(&self, target: &PastRelease, out: &Path) -> Result<ReleaseDirectory, CliError> {
         let known = known_releases(&self.node, &self.args.component).map(|(order, _)| order);
+        let old = OutdatedAgents::of(&self.node, AgentVersion::EXTENSIBLE);
         let rollback = Rollback {
+            has_old_agents: !old.older.is_empty() || !old.unknown.is_empty(),
             bundle: &self.bundle,
             past: &self.past,
             target,

@@ -323,8 +323,14 @@ pub(super) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
         Some(Ending::Superseded) => screen.faint("superseded"),
         None => describe_hold(rollout.hold).to_owned(),
     };
+    let others = [(rollout.tally.doubt, "doubtful"), (rollout.tally.blocked, "unable to install")];
+    let others: String = others
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!(", {count} {what}"))
+        .collect();
     format!(
-        "{}  {}  {} {open}/{} open, {} good, {} bad  {state}",
+        "{}  {}  {} {open}/{} open, {} good, {} bad{others}  {state}",
         rollout.rollout.0.short(),
         screen.strong(&name),
         bar(open, rollout.members, BAR_WIDTH),

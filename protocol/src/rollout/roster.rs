@@ -25,6 +25,8 @@ pub struct Roster {
     pub targets: Vec<u32>,
     /// Every elector is a juror, so waves must leave a quorum off trial.
     pub everybody_judges: bool,
+    /// A rollback in one wave without a bake. Its version has run before, so all may try it together.
+    pub(crate) goes_back_at_once: bool,
     /// By rank, as indexes into the census' zones.
     zones: Vec<u16>,
     ranks: NodeIndex,
@@ -64,6 +66,9 @@ impl Roster {
             jury,
             seats,
             everybody_judges,
+            goes_back_at_once: manifest.rolls_back
+                && manifest.plan.bake_s == 0
+                && manifest.plan.targets(count).len() == 1,
         }
     }
 
@@ -78,6 +83,7 @@ impl Roster {
             seats: NodeIndex::of(&jury),
             jury,
             everybody_judges: false,
+            goes_back_at_once: false,
             zones: Vec::new(),
         }
     }

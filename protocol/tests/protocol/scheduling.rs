@@ -10,6 +10,7 @@ use groundswell_protocol::node::status::WaitReason;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::manifest::Requirement;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::plan::Rung;
 
 use super::fleet::{FIRST, Fleet};
 
@@ -266,4 +267,39 @@ fn a_machine_that_was_suspended_through_its_trial_waits_for_its_probes() {
     fleet.now = fleet.now + Span::seconds(2 * u64::from(fleet.fixtures.manifest(1, "1.0").plan.trial_s) + 1);
     fleet.input(0, Input::Wake);
     assert!(fleet.all_at(rollout, Stage::Trial));
+}
+
+#[test]
+fn a_switch_may_take_long_only_while_the_driver_says_that_it_goes_on() {
+    for (reports, ending) in [(true, Ending::Done), (false, Ending::Stopped)] {
+        let mut fleet = with_components(1, &[]);
+        fleet.start_ms = 600_000;
+        let mut manifest = fleet.fixtures.manifest(1, "1.0");
+        manifest.plan.hold_s = 900;
+        let (rollout, signed) = fleet.sign(manifest);
+        fleet.submit(0, signed);
+        for _ in 0..100 {
+            fleet.advance(Span::seconds(10));
+            if reports && fleet.all_at(rollout, Stage::Activating) {
+                fleet.input(0, Input::Switching(named("web")));
+            }
+        }
+        assert_eq!(fleet.rollout(0, rollout).unwrap().ending, Some(ending));
+    }
+}
+
+#[test]
+fn only_a_rollback_is_tried_by_all_jurors_together() {
+    for rolls_back in [false, true] {
+        let mut fleet = Fleet::bare(6);
+        fleet.network.exchanges_versions = true;
+        fleet.start_all();
+        let mut manifest = fleet.fixtures.manifest(1, "1.0");
+        (manifest.rolls_back, manifest.plan.bake_s, manifest.plan.ladder) =
+            (rolls_back, 0, vec![Rung::Permille(1_000)]);
+        let (rollout, signed) = fleet.sign(manifest);
+        fleet.submit(0, signed);
+        assert_eq!(fleet.run_until(MINUTE, |f| f.all_at(rollout, Stage::Trial)), rolls_back);
+        assert!(fleet.run_until(MINUTE, |f| f.all_at(rollout, Stage::Confirmed)));
+    }
 }

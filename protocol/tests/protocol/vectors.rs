@@ -38,6 +38,9 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         left_out: [0, 2].into_iter().collect(),
         ..manifest.clone()
     };
+    let mut defined =
+        Manifest { definition: Some("run = './server'".into()), rolls_back: true, ..with_extensions.clone() };
+    (defined.plan.traffic, defined.plan.keep_old_s) = (vec![5, 100], Some(60));
     let (_, later) = fixtures.sign(with_extensions);
     let (rollout, manifest) = fixtures.sign(manifest);
     let node = fixtures.nodes[0].public();
@@ -83,6 +86,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         ("census", fixtures.census.clone()),
         ("manifest", manifest),
         ("manifest-extended", later),
+        ("manifest-defined", fixtures.sign(defined).1),
         ("vote", fixtures.sign_as_node(0, Statement::Vote(vote))),
         ("vote-skip", fixtures.sign_as_node(0, Statement::Vote(skip))),
         (

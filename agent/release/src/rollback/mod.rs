@@ -48,6 +48,8 @@ pub struct Rollback<'a> {
     pub known_orders: &'a [ReleaseOrder],
     /// Use the target's own plan even if it completed.
     pub waves: bool,
+    /// A member may run an agent that cannot read the mark of a rollback.
+    pub has_old_agents: bool,
     pub expires: UnixSeconds,
 }
 
@@ -58,9 +60,10 @@ impl Rollback<'_> {
         Statement::Manifest(Arc::new(old)).needs().max(self.bundle.newest_policy().needs_agent).max(census)
     }
 
-    /// Without a definition there are no hooks and no state, and the mark would only exclude old agents.
+    /// Without a definition there are no hooks and no state, so the mark is not worth excluding old agents.
     fn rolls_back(&self) -> bool {
-        self.leaving.iter().chain([&self.target]).any(|one| one.manifest.definition.is_some())
+        !self.has_old_agents
+            || self.leaving.iter().chain([&self.target]).any(|one| one.manifest.definition.is_some())
     }
 
     /// Writes the unsigned release into the empty folder `out`.

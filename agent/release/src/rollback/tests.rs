@@ -61,6 +61,7 @@ impl Fleet {
             leaving,
             known_orders: &[],
             waves: false,
+            has_old_agents: true,
             expires: 1,
         })
     }

@@ -106,6 +106,10 @@ impl SystemdRunner {
         let mut text =
             program::prepare(names, unit, &format!("{} {}", names.component, program.version), program)?;
         text.command("ExecStart", &self.helper.in_order(sockets, program::command(program)?).await?);
+        if let Some(cleanup) = super::image::cleanup_command(program) {
+            // A container may live outside the unit's control group, and gets its signal from the main process.
+            text.set("KillMode", "mixed").command("ExecStopPost", &cleanup);
+        }
         match program.notify_within {
             Some(within) => text.set("Type", "notify").time("TimeoutStartSec", within),
             None => text.set("Type", "exec"),
