@@ -181,6 +181,7 @@ mod tests {
     use super::*;
     use groundswell_protocol::trust::plan::Rung;
     use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+    use groundswell_protocol::trust::traffic::TrafficBy;
     use proptest::prelude::*;
 
     #[test]
@@ -191,7 +192,13 @@ mod tests {
 
     #[test]
     fn field_lists_match_the_plan_struct() {
-        let value = Table::try_from(Plan::default()).expect("a table");
+        let value = Table::try_from(Plan {
+            traffic: vec![100],
+            traffic_by: TrafficBy::Client,
+            keep_old_s: Some(1),
+            ..Plan::default()
+        })
+        .expect("a table");
         let mut names: Vec<&str> = value.keys().map(String::as_str).collect();
         let mut known = PLAN_FIELDS.to_vec();
         names.sort_unstable();

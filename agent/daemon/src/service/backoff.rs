@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 /// The default of systemd's `RestartSec=`.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Reached at the tenth exit in a row.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A process that ran this long resets the backoff.
-const STABLE_UPTIME: Duration = Duration::from_secs(60);
+pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backoff {

@@ -10,11 +10,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::manager::CallError;
-use super::restarts::STABLE_UPTIME;
 use super::runs::{Exit, Phase, Runs};
 use super::units::Units;
 use super::watch::{UnitState, UnitWatch};
 use super::{existing, exit, journal, restarts};
+use crate::service::backoff::STABLE_UPTIME;
 use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -8,11 +8,8 @@ use std::time::Duration;
 use super::syntax::UnitText;
 use super::units::{Units, private_folder, write_file, write_unit};
 use crate::service::ServiceError;
+use crate::service::backoff::{PAUSE_MAX, PAUSE_MIN, STABLE_UPTIME};
 
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A run of this length ends a row of exits.
-pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(60);
 const STEPS_SINCE_VERSION: u32 = 254;
 /// Each about doubles the pause.
 const STEPS: u32 = 8;
