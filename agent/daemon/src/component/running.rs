@@ -52,7 +52,11 @@ impl Worker {
             false => self.supervisor.start(&service, count, sockets).await?,
         }
         if !self.supervisor.is_ready() {
-            self.until_shutdown(self.wait_until_ready(version)).await??;
+            let ready = self.until_shutdown(self.wait_until_ready(version)).await?;
+            if let Some(error) = ready.as_ref().err().filter(|_| !self.must_start) {
+                tracing::warn!(component = self.name(), %error, "a service process did not come up");
+            }
+            ready?;
             self.supervisor.mark_ready();
             self.healing.forget_restarts();
         }
