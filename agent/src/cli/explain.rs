@@ -142,6 +142,7 @@ fn describe_this_node(status: &Status, rollout: &RolloutStatus) -> String {
         WaitReason::SameComponent => "it is of the same component",
         WaitReason::Dependency => "one of the two requires the other",
         WaitReason::Kernel => "a kernel is tried alone",
+        WaitReason::Agent => "an agent is tried alone",
         WaitReason::Limit => "`trials_at_once` in agent.toml allows no more",
     };
     format!("{rank} It waits here for the trial of {}: {why}.", others.join(" or "))

@@ -7,6 +7,7 @@ use crate::facts::health::HealthReport;
 use crate::facts::{RolloutId, SignedFact};
 use crate::identity::NodeId;
 use crate::time::UnixSeconds;
+use crate::trust::census::Labels;
 use crate::trust::names::ComponentName;
 use crate::version::AgentVersion;
 
@@ -103,4 +104,9 @@ pub enum Input<'a> {
     TrialsAtOnce(u16),
     /// An `activate` or `revert` is in a long step with a time limit of its own, such as a migration.
     Switching(ComponentName),
+    /// This component is the agent itself: it is tried alone, and its first release can be reverted to the installed
+    /// program. Must be the first input.
+    AgentComponent(ComponentName),
+    /// While no census lists this node, it takes the done releases for these labels and signs nothing.
+    Guest(Labels),
 }

@@ -77,7 +77,7 @@ use crate::marks::mark;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::{SmallMap, SmallSet};
 use crate::time::{Time, UnixSeconds};
-use crate::trust::census::Members;
+use crate::trust::census::{Labels, Members};
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
@@ -140,6 +140,7 @@ pub struct Node {
     members: Arc<Members>,
     /// Whether the newest census lists this node.
     enrolled: bool,
+    guest: Option<Box<Labels>>,
     versions: Versions,
     trials_at_once: u16,
     installed_elsewhere: InstalledElsewhere,
@@ -175,6 +176,12 @@ impl Node {
 
     /// Processes one input. No input makes it panic, block or fail.
     pub fn handle(&mut self, now: Time, input: Input<'_>, out: &mut impl Outbox) {
+        if let Input::AgentComponent(name) = &input
+            && let Some(component) = self.components.get_mut(name)
+        {
+            // Before the start, which may revert it.
+            component.is_agent = true;
+        }
         if !self.started {
             self.started = true;
             self.start(now, out);
@@ -184,7 +191,8 @@ impl Node {
             self.schedule.mark_changed();
         }
         match input {
-            Input::Wake => {}
+            Input::Wake | Input::AgentComponent(_) => {}
+            Input::Guest(labels) => self.guest = Some(Box::new(labels)),
             Input::WallClock(seconds) => self.wall_clock = Some((seconds, now)),
             Input::Received { from, via, frame } => self.receive(now, from, via, frame, out),
             Input::LinkUp(node) => {

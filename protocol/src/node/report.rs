@@ -97,6 +97,23 @@ impl Node {
         facts.map(|fact| fact.signed.clone()).collect()
     }
 
+    /// The facts that prove to another node how a rollout ended, in the order in which it can accept them.
+    pub fn outcome_facts(&self, rollout: RolloutId) -> Vec<SignedFact> {
+        let decides = |key: &Key| matches!(key, Key::Command(id, _) | Key::Ballot(id, ..) if *id == rollout);
+        let decisions =
+            self.registers.iter().filter(|(key, _)| decides(key)).map(|(_, fact)| fact.signed.clone());
+        self.release_facts(rollout).into_iter().rev().chain(decisions).collect()
+    }
+
+    pub fn is_done(&self, rollout: RolloutId) -> bool {
+        self.rollouts.get(rollout).is_some_and(Rollout::is_done)
+    }
+
+    /// Whether its key is enrolled and in use here alone, and enough electors have answered since the start.
+    pub fn can_vote(&self) -> bool {
+        self.may_sign()
+    }
+
     /// The manifests of a component's tracked rollouts.
     pub fn manifests_of<'a>(
         &'a self,

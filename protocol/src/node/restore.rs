@@ -67,6 +67,7 @@ pub(super) fn node(
         reader,
         members: Arc::default(),
         enrolled: false,
+        guest: None,
         versions: Versions::default(),
     };
     let facts = node.restore_records(restored);

@@ -77,7 +77,9 @@ impl Node {
         for id in &over {
             self.retire(*id, out);
         }
-        if !over.is_empty() || self.trust.census_count() > CENSUSES_MAX {
+        // A sync brings an old census before the manifest that pins it, and a large one in a frame of its own.
+        let awaited = if self.syncs.len() > 0 { self.rollouts.len() + 1 } else { 0 };
+        if !over.is_empty() || self.trust.census_count() > CENSUSES_MAX + awaited {
             self.collect_censuses(out);
         }
     }

@@ -20,6 +20,7 @@ use crate::mutations::swappable;
 use crate::rollout::quorum::Quorum;
 use crate::small_map::{SmallMap, SmallSet};
 use crate::time::Time;
+use crate::trust::census::Labels;
 use crate::version::AgentVersion;
 
 /// Recovery state, which decides whether the node may sign.
@@ -88,7 +89,12 @@ impl Node {
     }
 
     pub(super) fn is_recovering(&self) -> bool {
-        self.signer.boot.is_none()
+        self.signer.boot.is_none() && self.guest_labels().is_none()
+    }
+
+    /// `None` unless this node is a guest.
+    pub(super) fn guest_labels(&self) -> Option<&Labels> {
+        self.guest.as_deref().filter(|_| !self.enrolled)
     }
 
     pub(super) fn signing(&self) -> Signing {

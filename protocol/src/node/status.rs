@@ -244,4 +244,6 @@ pub enum WaitReason {
     Kernel,
     /// The machine runs as many as it may.
     Limit,
+    /// One is the agent, whose switch would interrupt the other.
+    Agent,
 }

@@ -42,6 +42,8 @@ pub fn describe_input(input: &Input<'_>) -> String {
         Input::Submitted(signed) => format!("is handed {}", describe_fact(signed)),
         Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
         Input::Switching(component) => format!("{component} is still switching"),
+        Input::AgentComponent(component) => format!("{component} is the agent"),
+        Input::Guest(labels) => format!("a guest in ring {}", labels.ring),
         Input::Receiving(rollout) => format!("receives bytes of {}", rollout.0.short()),
         Input::PeerRuns { peer, version } => format!("is told that {} runs {version}", peer.short()),
     }

@@ -62,6 +62,21 @@ pub struct Enrolment {
     pub elector: bool,
 }
 
+/// The labels of a node that is not enrolled.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+pub struct Labels {
+    pub zone: String,
+    pub ring: String,
+    pub class: String,
+}
+
+impl Default for Labels {
+    fn default() -> Self {
+        let [zone, ring, class] = ["default"; 3].map(str::to_owned);
+        Self { zone, ring, class }
+    }
+}
+
 impl Census {
     /// A census of `nodes`; a node that is named twice keeps its last enrolment.
     pub fn new(version: u32, policy: u32, previous: Digest, nodes: &[Enrolment]) -> Self {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::census::{Census, Member};
+use super::census::{Census, Labels, Member};
 use super::left_out::LeftOut;
 use super::names::{ComponentName, is_label, is_note};
 use super::plan::{BadPlan, Plan};
@@ -74,6 +74,12 @@ pub struct Select {
 }
 
 impl Select {
+    pub fn matches(&self, labels: &Labels) -> bool {
+        [(&self.zones, &labels.zone), (&self.rings, &labels.ring), (&self.classes, &labels.class)]
+            .iter()
+            .all(|(wanted, label)| wanted.is_empty() || wanted.contains(label))
+    }
+
     pub fn includes(&self, census: &Census, member: &Member) -> bool {
         let passes = |wanted: &[String], labels: &[String], index: u16| {
             wanted.is_empty() || labels.get(usize::from(index)).is_some_and(|label| wanted.contains(label))

@@ -14,6 +14,7 @@ use crate::node::outbox::Outbox;
 use crate::node::record::{Installed, SlotRecord};
 use crate::node::rollout::Rollout;
 use crate::node::syncing::send_facts;
+use crate::rollout::quorum::Quorum;
 use crate::sorted::SortedMultimap;
 use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
@@ -40,7 +41,9 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn may_still_switch(&self) -> bool {
-        self.node.may_sign() && !self.rollout().stop_blocks_switch() && !self.rollout().pause_blocks_switch()
+        (self.node.may_sign() || self.node.guest_labels().is_some())
+            && !self.rollout().stop_blocks_switch()
+            && !self.rollout().pause_blocks_switch()
     }
 
     pub(super) fn consider_activation(&mut self) {
@@ -78,7 +81,7 @@ impl<O: Outbox> Installer<'_, O> {
                 _ => missing.push(*juror),
             }
         }
-        if rollout.has_fresh_news(fresh) {
+        if rollout.has_fresh_news(fresh + self.node.excused_jurors(rollout)) {
             return self.begin_announcing();
         }
         if rollout.install.is_waiting(now) {
@@ -138,7 +141,7 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         let (me, rollout) = (self.node.me, self.node.rollouts.at(self.position));
-        if rollout.is_acknowledged() {
+        if rollout.is_acknowledged(self.node.excused_jurors(rollout)) {
             // Another node may have announced a trial at the same moment.
             return if rollout.wave_admits_me() { self.switch() } else { self.abandon_trial() };
         }
@@ -211,9 +214,10 @@ impl Rollout {
     }
 
     /// A late joiner casts no vote, so it needs no acknowledgement.
-    fn is_acknowledged(&self) -> bool {
+    fn is_acknowledged(&self, excused: u32) -> bool {
         swappable!(is_acknowledged());
-        self.my_rank.is_none() || self.install.acknowledged.len() >= self.roster.quorum.confirmers() as usize
+        self.my_rank.is_none()
+            || self.install.acknowledged.len() + excused as usize >= self.roster.quorum.confirmers() as usize
     }
 
     /// True on a node that counts no votes: the jurors decide for it.
@@ -245,6 +249,22 @@ impl Node {
                 .is_some_and(|slot| slot.order.sequence >= requirement.min_sequence),
             None => true,
         })
+    }
+
+    /// How many fewer jurors must answer because some are electors no more. A done release must outlive its jury, or no new
+    /// machine could ever take it.
+    fn excused_jurors(&self, rollout: &Rollout) -> u32 {
+        if !rollout.is_done() {
+            return 0;
+        }
+        let others = rollout
+            .roster
+            .jury
+            .iter()
+            .filter(|juror| **juror != self.me && self.members.electors.binary_search(juror).is_ok())
+            .count();
+        let left = Quorum::of(u32::try_from(others + 1).unwrap_or(u32::MAX));
+        rollout.roster.quorum.confirmers().saturating_sub(left.confirmers())
     }
 
     fn last_beacon_rank(&self, juror: &NodeId) -> Option<u64> {

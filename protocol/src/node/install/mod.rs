@@ -47,6 +47,8 @@ pub(super) struct Component {
     /// The write queue was full when `installed` last changed.
     unsaved: bool,
     pub(super) restart_at: Option<Time>,
+    /// It is the agent itself. Without any release, the installed program runs.
+    pub(super) is_agent: bool,
 }
 
 impl Component {
@@ -199,7 +201,7 @@ impl Install {
 enum Participation {
     /// With its rank.
     Member(u32),
-    /// Enrolled after the manifest's census: takes the release when it is done.
+    /// A guest, or enrolled after the manifest's census: takes the release when it is done.
     Late,
     None,
 }
@@ -292,6 +294,10 @@ impl<O: Outbox> Installer<'_, O> {
         self.node.components.get_mut(name).map(|component| &mut **component)
     }
 
+    fn is_agent(&self) -> bool {
+        self.node.is_agent(&self.rollout().manifest.component)
+    }
+
     fn active_slot(&self) -> Option<&SlotRecord> {
         self.component()?.installed.active.as_ref()
     }
@@ -369,7 +375,15 @@ impl Node {
         }
     }
 
+    fn is_agent(&self, name: &ComponentName) -> bool {
+        self.components.get(name).is_some_and(|component| component.is_agent)
+    }
+
     fn participation(&self, rollout: &Rollout) -> Participation {
+        if let Some(labels) = self.guest_labels() {
+            let is_selected = rollout.my_rank.is_none() && rollout.manifest.select.matches(labels);
+            return if is_selected { Participation::Late } else { Participation::None };
+        }
         if let Some(rank) = rollout.my_rank {
             return Participation::Member(rank);
         }

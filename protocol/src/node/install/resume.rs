@@ -104,6 +104,10 @@ impl<O: Outbox> Installer<'_, O> {
             mark!(StopFoundInResume);
             return self.revert_after_stop();
         }
+        if let Some(vote) = self.my_vote().filter(|_| self.is_agent() && self.voted_failed()) {
+            // Reverting the agent restarts it, which must not replace the reason.
+            return self.fail(None, &vote.note.clone());
+        }
         if self.voted_failed() || too_many_boots(boots) {
             mark!(TrialGivenUp if !self.voted_failed());
             return self.fail(None, "the agent ended too often inside the trial");

@@ -49,10 +49,10 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn revert(&mut self, failed_here: bool, note: &str) {
-        let target = self.revert_target();
+        let (target, is_agent) = (self.revert_target(), self.is_agent());
         let state = self.state_mut();
         let had_passed = matches!(state.stage, Stage::Healthy | Stage::Confirmed);
-        if target.is_none() && (had_passed || !failed_here) {
+        if target.is_none() && !is_agent && (had_passed || !failed_here) {
             mark!(NothingOlder);
             // Keeping this release running is better than stopping the service.
             return self.enter(Stage::Stuck, None, "nothing older is left to go back to");
@@ -101,6 +101,9 @@ impl<O: Outbox> Installer<'_, O> {
         self.record_revert();
         match (self.state().failed_here, tree.is_some()) {
             (true, true) => self.begin_reprobe(REPROBE),
+            (true, false) if self.is_agent() => {
+                self.conclude(Failure::Recovered, "the installed agent runs again");
+            }
             // Nothing shows whether the release or the machine is at fault.
             (true, false) => self.doubt("there was nothing to go back to"),
             (false, _) => self.enter(Stage::Reverted, None, ""),

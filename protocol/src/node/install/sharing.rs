@@ -39,6 +39,8 @@ impl Node {
             Some(WaitReason::SameComponent)
         } else if one.kind == ComponentKind::Kernel || other.kind == ComponentKind::Kernel {
             Some(WaitReason::Kernel)
+        } else if self.is_agent(&one.component) || self.is_agent(&other.component) {
+            Some(WaitReason::Agent)
         } else {
             (self.depends_on(one, other) || self.depends_on(other, one)).then_some(WaitReason::Dependency)
         }

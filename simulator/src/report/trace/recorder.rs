@@ -323,6 +323,8 @@ impl Recording {
             Input::Submitted(_) => "a signed document is submitted".to_owned(),
             Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
             Input::Switching(component) => format!("{component} is still switching"),
+            Input::AgentComponent(component) => format!("{component} is the agent"),
+            Input::Guest(labels) => format!("a guest in ring {}", labels.ring),
             Input::Receiving(_) => "release data arrives".to_owned(),
             Input::PeerRuns { peer, version } => {
                 format!("{} says that it runs {version}", self.trace.names.machine(*peer))
