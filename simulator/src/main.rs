@@ -2,9 +2,10 @@
 
 mod cli;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use cli::CliError;
 use mimalloc::MiMalloc;
 
@@ -44,6 +45,10 @@ enum Verb {
     Bench(cli::bench::Bench),
     /// Predicts a plan's duration, exposure and traffic on a fleet.
     WhatIf(cli::whatif::WhatIf),
+    /// Prints the completions for a shell.
+    Completions { shell: clap_complete::Shell },
+    /// Writes a man page for every command into a folder.
+    Manual { dir: PathBuf },
 }
 
 fn main() -> ExitCode {
@@ -57,6 +62,8 @@ fn main() -> ExitCode {
         Verb::Spread(spread) => spread.play(),
         Verb::Bench(fixture) => fixture.measure(),
         Verb::WhatIf(question) => question.answer(),
+        Verb::Completions { shell } => Ok(cli::print_completions(shell, Cli::command())),
+        Verb::Manual { dir } => cli::write_manual(&dir, Cli::command()),
     };
     ExitCode::from(result.unwrap_or_else(|failure: CliError| failure.print()))
 }

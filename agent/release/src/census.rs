@@ -107,6 +107,20 @@ pub fn retire<S: Signer>(
     replace_census(bundle, &staying, needs, signers)
 }
 
+/// Enrols and retires in one census, for the same minimum agent version.
+pub fn exchange<S: Signer>(
+    bundle: &mut Bundle,
+    coming: &[Enrolment],
+    leaving: &BTreeSet<NodeId>,
+    signers: &[S],
+) -> Result<CensusChange, Problem> {
+    let (mut nodes, needs) =
+        bundle.census().map(|census| (census.enrolments(), census.needs_agent)).unwrap_or_default();
+    nodes.retain(|node| !leaving.contains(&node.node));
+    nodes.extend_from_slice(coming);
+    replace_census(bundle, &nodes, needs, signers)
+}
+
 /// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
 pub fn renew<S: Signer>(bundle: &mut Bundle, signers: &[S]) -> Result<bool, Problem> {
     let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {

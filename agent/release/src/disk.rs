@@ -8,6 +8,8 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::problem::Problem;
@@ -84,6 +86,25 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem>
     write().map_err(|error| Problem::writing(path, &error))
 }
 
+/// Reads a file that [`write_json`] wrote. `None` if there is none.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Problem> {
+    if !path.try_exists().map_err(|error| Problem::reading(path, &error))? {
+        return Ok(None);
+    }
+    serde_json::from_reader(io::BufReader::new(open_regular(path)?)).map(Some).map_err(|error| {
+        Problem::bad_input(
+            format!("cannot read {}", path.display()),
+            format!("it is damaged ({error})"),
+            "put a good copy back, or remove it",
+        )
+    })
+}
+
+pub fn write_json(path: &Path, value: &impl Serialize, mode: u32) -> Result<(), Problem> {
+    let text = serde_json::to_vec_pretty(value).map_err(|error| Problem::writing(path, &error.into()))?;
+    write_atomic(path, &text, mode)
+}
+
 /// Creates a file atomically. Fails if it exists.
 pub fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
     let write = || {
@@ -91,6 +112,26 @@ pub fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Problem> {
         sync_directory(parent(path))
     };
     write().map_err(|error| Problem::writing(path, &error))
+}
+
+/// Adds files to a folder. None gets its name before its content is durable.
+pub fn write_many(folder: &Path, files: &[(String, impl AsRef<[u8]>)]) -> io::Result<()> {
+    /// Beyond this, one sync of the file system is quicker.
+    const SYNCED_SINGLY_MAX: usize = 32;
+    // Beside the folder, so that the search for abandoned ones need not list it.
+    let (pending, lock) = super::unfinished::folder(parent(folder))?;
+    for (name, bytes) in files {
+        let mut file = File::create(pending.path().join(name))?;
+        file.write_all(bytes.as_ref())?;
+        if files.len() <= SYNCED_SINGLY_MAX {
+            file.sync_all()?;
+        }
+    }
+    if files.len() > SYNCED_SINGLY_MAX {
+        rustix::fs::syncfs(&lock)?;
+    }
+    files.iter().try_for_each(|(name, _)| fs::rename(pending.path().join(name), folder.join(name)))?;
+    sync_directory(folder)
 }
 
 /// A directory being filled under a temporary name. Removed on drop unless finished.

@@ -93,6 +93,11 @@ impl FleetDirectory {
         self.path.join(KEYS_DIRECTORY)
     }
 
+    /// The key that decrypts copies of state. It has no role in the policy.
+    pub fn recovery_key_path(&self) -> PathBuf {
+        self.keys_path().join("recovery.key")
+    }
+
     /// The path of a role's key; `number` starts at 1.
     pub fn key_path(&self, role: RoleName, number: usize) -> PathBuf {
         self.keys_path().join(key_file_name(role, number))
@@ -141,6 +146,7 @@ impl FleetDirectory {
             }
             plans.push(RolePlan { role: new.role, keys: public, threshold: new.threshold });
         }
+        keys::write_locked(&inside.recovery_key_path(), &keys::generate()?, storage.passphrase.as_deref())?;
         let signers: Vec<&KeyPair> = root_keys.iter().collect();
         let bundle = create_fleet(name, &plans, expires, &signers)?;
         bundle.write(&inside.bundle_path())?;

@@ -15,7 +15,7 @@ use crate::problem::Problem;
 use crate::review::{SignatureReview, policy_of};
 
 /// Blobs up to this size are batched. A batch is sent once it reaches `BATCH_BYTES` or `BATCH_BLOBS`.
-const BATCHED_BYTES_MAX: usize = 1 << 20;
+pub const BATCHED_BYTES_MAX: usize = 1 << 20;
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_BLOBS: usize = 4_096;
 

@@ -86,3 +86,17 @@ fn sizes(text: &str) -> Result<RangeInclusive<u32>, String> {
     }
     Ok(low..=high)
 }
+
+pub(crate) fn print_completions(shell: clap_complete::Shell, mut command: clap::Command) -> u8 {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, "swell-sim", &mut script);
+    print_line(String::from_utf8_lossy(&script).trim_end());
+    0
+}
+
+pub(crate) fn write_manual(folder: &std::path::Path, command: clap::Command) -> Result<u8, CliError> {
+    let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command, folder));
+    written.map(|()| 0).map_err(|error| {
+        CliError::new(format!("cannot write in {}: {error}", folder.display()), "name another folder")
+    })
+}

@@ -137,6 +137,8 @@ struct StateFile {
     folders: Vec<PathBuf>,
     restore_on_rollback: bool,
     snapshots: Option<u16>,
+    every: Option<Time>,
+    copies: Option<u8>,
 }
 
 #[derive(Default, Deserialize)]
@@ -221,10 +223,14 @@ impl DefinitionFile {
                 .collect(),
             config: self.config,
             secrets: self.secrets,
-            state: self.state.map(|StateFile { folders, restore_on_rollback, snapshots }| State {
-                folders,
-                restore_on_rollback,
-                snapshots: snapshots.unwrap_or(3),
+            state: self.state.map(|StateFile { folders, restore_on_rollback, snapshots, every, copies }| {
+                State {
+                    folders,
+                    restore_on_rollback,
+                    snapshots: snapshots.unwrap_or(3),
+                    every: every.map(|time| time.0),
+                    copies: copies.unwrap_or(2),
+                }
             }),
             hooks,
             heal: Some(Heal {

@@ -193,6 +193,10 @@ pub struct State {
     pub restore_on_rollback: bool,
     /// How many automatic snapshots are kept.
     pub snapshots: u16,
+    /// The time between scheduled snapshots, if not the default. Zero: none.
+    pub every: Option<Duration>,
+    /// How many other members keep an encrypted copy of the newest snapshot.
+    pub copies: u8,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

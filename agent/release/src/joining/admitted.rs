@@ -1,0 +1,60 @@
+//! `machines.json` in the fleet directory: the name of each admitted machine, and the token that it used.
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::identity::{NodeId, PublicKey};
+use serde::{Deserialize, Serialize};
+
+use super::{BadToken, Request};
+use crate::disk::{read_json, write_json};
+use crate::fleet::FleetDirectory;
+use crate::problem::Problem;
+
+const FILE: &str = "machines.json";
+
+/// Retired machines stay in it, since they have used their tokens.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Admitted(BTreeMap<NodeId, Entry>);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Entry {
+    name: String,
+    token: PublicKey,
+}
+
+impl Admitted {
+    pub fn read(directory: &FleetDirectory) -> Result<Self, Problem> {
+        Ok(read_json(&directory.path().join(FILE))?.unwrap_or_default())
+    }
+
+    pub fn write(&self, directory: &FleetDirectory) -> Result<(), Problem> {
+        write_json(&directory.path().join(FILE), self, 0o644)
+    }
+
+    pub fn name(&self, node: &NodeId) -> Option<&str> {
+        self.0.get(node).map(|entry| entry.name.as_str())
+    }
+
+    /// Whether the token is still good for this machine, which is not a member.
+    pub fn check(&self, Request { machine, invitation, .. }: &Request) -> Result<(), BadToken> {
+        let uses_it = |entry: &&Entry| entry.token == invitation.key;
+        if self.0.get(&machine.node).filter(uses_it).is_some() {
+            Err(BadToken::Retired)
+        } else if self.0.values().filter(uses_it).count() >= invitation.machines as usize {
+            Err(BadToken::UsedUp)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub fn add(&mut self, Request { machine, invitation, .. }: &Request) {
+        self.0.insert(machine.node, Entry { name: machine.name.clone(), token: invitation.key });
+    }
+
+    /// Adds the machines that only `other` knows.
+    pub fn merge(&mut self, other: &Self) {
+        for (node, entry) in &other.0 {
+            self.0.entry(*node).or_insert_with(|| entry.clone());
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Join tokens, and the requests that machines make with them.
+//!
+//! A token is an [`Invitation`] that the enrol role signed, and the secret key that it names. A machine signs its
+//! [`Request`] with that key and its own, so whoever hears a request cannot make another.
+
+pub mod admitted;
+pub mod peer;
+#[cfg(test)]
+mod tests;
+mod token;
+
+use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::time::UnixSeconds;
+use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::names::is_label;
+use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
+use serde::{Deserialize, Serialize};
+use wincode::{SchemaRead, SchemaWrite};
+
+use crate::signed::{Message, Signed, Signers};
+pub use token::Token;
+
+/// Keeps a token short enough to paste.
+pub const PEERS_MAX: usize = 8;
+
+/// The public part of a token.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub struct Invitation {
+    pub fleet: FleetId,
+    /// Identifies the token.
+    pub key: PublicKey,
+    pub expires: UnixSeconds,
+    pub machines: u32,
+    /// Its machines take part at once, without being enrolled.
+    pub guest: bool,
+    /// Where to ask, as `HOST:PORT`.
+    pub peers: Vec<String>,
+    /// What copies of state are encrypted for.
+    pub recovery_key: Option<PublicKey>,
+}
+
+impl Message for Invitation {
+    const KIND: &str = "invitation 1";
+}
+
+/// What a machine says of itself.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+pub struct Machine {
+    pub node: NodeId,
+    pub name: String,
+    #[serde(flatten)]
+    pub labels: Labels,
+    pub elector: bool,
+}
+
+impl Machine {
+    pub fn enrolment(&self) -> Enrolment {
+        let Labels { zone, ring, class } = self.labels.clone();
+        Enrolment { node: self.node, zone, ring, class, elector: self.elector }
+    }
+}
+
+#[derive(SchemaRead, SchemaWrite)]
+struct RequestBody {
+    invitation: Signed,
+    machine: Machine,
+    sender: PublicKey,
+}
+
+impl Message for RequestBody {
+    const KIND: &str = "join request 1";
+}
+
+/// A request that its machine made with the token's secret. [`Request::check`] says whether the fleet made the token.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub machine: Machine,
+    pub invitation: Invitation,
+    /// The key of the connection that it must arrive on, so that it cannot be replayed.
+    pub sender: PublicKey,
+    inviters: Signers,
+}
+
+impl Request {
+    pub fn open(signed: &Signed) -> Option<Self> {
+        let (RequestBody { invitation, machine, sender }, signers) = signed.open()?;
+        let (invitation, inviters) = invitation.open::<Invitation>()?;
+        let Labels { zone, ring, class } = &machine.labels;
+        let is_valid = signers.include(&machine.node)
+            && signers.include(&invitation.key)
+            && [&machine.name, zone, ring, class].iter().all(|label| is_label(label));
+        is_valid.then_some(Self { machine, invitation, sender, inviters })
+    }
+
+    pub fn check(&self, fleet: FleetId, policy: &Policy, now: UnixSeconds) -> Result<(), BadToken> {
+        self.check_with(fleet, self.inviters.satisfy(policy.role(RoleName::Enrol)), now)
+    }
+
+    /// For a machine that has no policy yet: it trusts the keys that signed its own token.
+    pub fn check_against(&self, own: &Token, now: UnixSeconds) -> Result<(), BadToken> {
+        self.check_with(own.invitation.fleet, self.inviters == own.inviters, now)
+    }
+
+    fn check_with(&self, fleet: FleetId, is_signed: bool, now: UnixSeconds) -> Result<(), BadToken> {
+        if self.invitation.fleet != fleet {
+            Err(BadToken::OtherFleet)
+        } else if !is_signed {
+            Err(BadToken::Unsigned)
+        } else if now >= self.invitation.expires {
+            Err(BadToken::Expired)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadToken {
+    #[error("the token is for another fleet")]
+    OtherFleet,
+    #[error("the token was not signed by the fleet's present enrol keys")]
+    Unsigned,
+    #[error("the token has expired")]
+    Expired,
+    #[error("the token is used up")]
+    UsedUp,
+    #[error("the machine was retired after it had used this token")]
+    Retired,
+}

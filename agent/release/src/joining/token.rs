@@ -1,0 +1,93 @@
+//! A token as people paste it: a prefix, then its secret and the signed invitation in base32.
+
+use std::fmt;
+use std::str::FromStr;
+
+use data_encoding::BASE32_NOPAD;
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::wire::codec;
+use serde::{Deserialize, Serialize};
+
+use super::{Invitation, Machine, RequestBody};
+use crate::keys::Signer;
+use crate::problem::Problem;
+use crate::signed::{Signed, Signers};
+
+const PREFIX: &str = "swell1_";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Token {
+    pub invitation: Invitation,
+    pub(super) inviters: Signers,
+    signed: Signed,
+    secret: KeyPair,
+}
+
+impl Token {
+    /// `invitation` must name the public half of `secret`.
+    pub fn new(invitation: &Invitation, secret: KeyPair, signers: &[&impl Signer]) -> Result<Self, Problem> {
+        Self::from_parts(Signed::new(invitation, signers)?, secret).ok_or_else(|| {
+            Problem::bad_input("cannot make a token", "a signature is wrong", "check the signing program")
+        })
+    }
+
+    fn from_parts(signed: Signed, secret: KeyPair) -> Option<Self> {
+        let (invitation, inviters) = signed.open::<Invitation>()?;
+        (invitation.key == secret.public()).then_some(Self { invitation, inviters, signed, secret })
+    }
+
+    /// A request to send over a connection with the key `sender`.
+    pub fn request(&self, machine: Machine, identity: &KeyPair, sender: PublicKey) -> Signed {
+        Signed::by(
+            &RequestBody { invitation: self.signed.clone(), machine, sender },
+            &[identity, &self.secret],
+        )
+    }
+}
+
+impl PartialEq for Token {
+    fn eq(&self, other: &Self) -> bool {
+        self.signed == other.signed
+    }
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bytes = codec::encode(&(self.secret.seed(), self.signed.clone()));
+        write!(f, "{PREFIX}{}", BASE32_NOPAD.encode(&bytes).to_lowercase())
+    }
+}
+
+impl FromStr for Token {
+    type Err = &'static str;
+
+    /// Ignores letter case, line breaks, quotes, and any text around the token.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.to_lowercase();
+        let (_, rest) = text.split_once(PREFIX).ok_or("a token begins with swell1_")?;
+        let decode = |text: &str| {
+            let digits: String = text.chars().filter(char::is_ascii_alphanumeric).collect();
+            let (seed, signed) = codec::decode::<([u8; 32], Signed)>(
+                &BASE32_NOPAD.decode(digits.to_uppercase().as_bytes()).ok()?,
+            )
+            .ok()?;
+            Self::from_parts(signed, KeyPair::from_seed(&seed))
+        };
+        decode(rest).or_else(|| decode(rest.split_whitespace().next()?)).ok_or("it is cut short or mistyped")
+    }
+}
+
+impl From<Token> for String {
+    fn from(token: Token) -> Self {
+        token.to_string()
+    }
+}
+
+impl TryFrom<String> for Token {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}

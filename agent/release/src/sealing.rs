@@ -1,0 +1,62 @@
+//! Encrypts a secret for the holder of an ed25519 key: HPKE (RFC 9180) on the key's X25519 form.
+
+use ed25519_dalek::{SigningKey, VerifyingKey};
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+use hpke::aead::ChaCha20Poly1305;
+use hpke::kdf::HkdfSha256;
+use hpke::kem::X25519HkdfSha256 as X25519;
+use hpke::{Deserializable, OpModeR, OpModeS, Serializable};
+
+const INFO: &[u8] = b"groundswell sealed secret 1";
+
+/// `None` if `to` is not a usable key.
+pub fn seal(secret: &[u8; 32], to: &PublicKey) -> Option<Vec<u8>> {
+    let to =
+        Deserializable::from_bytes(VerifyingKey::from_bytes(&to.0).ok()?.to_montgomery().as_bytes()).ok()?;
+    let (share, sealed) = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519>(
+        &OpModeS::Base,
+        &to,
+        INFO,
+        secret,
+        &[],
+    )
+    .ok()?;
+    Some([&share.to_bytes()[..], &sealed].concat())
+}
+
+/// `None` if it was sealed for another key, or altered.
+pub fn unseal(sealed: &[u8], key: &KeyPair) -> Option<[u8; 32]> {
+    let (share, sealed) = sealed.split_at_checked(32)?;
+    let key = Deserializable::from_bytes(&SigningKey::from_bytes(&key.seed()).to_scalar_bytes()).ok()?;
+    let share = Deserializable::from_bytes(share).ok()?;
+    hpke::single_shot_open::<ChaCha20Poly1305, HkdfSha256, X25519>(
+        &OpModeR::Base,
+        &key,
+        &share,
+        INFO,
+        sealed,
+        &[],
+    )
+    .ok()?
+    .try_into()
+    .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_key_opens_an_unaltered_secret() {
+        let [key, other] = [1, 2].map(|seed| KeyPair::from_seed(&[seed; 32]));
+        let sealed = seal(&[7; 32], &key.public()).unwrap();
+        assert_eq!(unseal(&sealed, &key), Some([7; 32]));
+        assert_eq!(unseal(&sealed, &other), None);
+        for index in 0..sealed.len() {
+            let mut altered = sealed.clone();
+            altered[index] ^= 1;
+            assert_eq!(unseal(&altered, &key), None);
+            assert_eq!(unseal(&sealed[..index], &key), None);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Signed messages that are not facts: they travel between two parties, and the core never sees them.
+
+use groundswell_protocol::bounds::SIGNATURES_MAX;
+use groundswell_protocol::facts::KeySignature;
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::trust::policy::Role;
+use groundswell_protocol::wire::codec;
+use serde::{Deserialize, Serialize};
+use wincode::config::DefaultConfig;
+use wincode::{SchemaRead, SchemaWrite};
+
+use crate::keys::{Signer, signatures};
+use crate::problem::Problem;
+
+pub trait Message:
+    SchemaWrite<DefaultConfig, Src = Self> + for<'a> SchemaRead<'a, DefaultConfig, Dst = Self> + Sized
+{
+    /// Signed along with it, so that no signature fits another kind of message.
+    const KIND: &str;
+}
+
+/// A message with signatures that are not yet verified. In JSON it is one string.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Signed {
+    body: Vec<u8>,
+    signatures: Vec<KeySignature>,
+}
+
+/// The keys whose signatures are valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Signers(Vec<PublicKey>);
+
+impl Signed {
+    pub fn new<M: Message>(message: &M, signers: &[&impl Signer]) -> Result<Self, Problem> {
+        let body = codec::encode(message);
+        Ok(Self { signatures: signatures(&to_sign::<M>(&body), signers)?, body })
+    }
+
+    pub fn by<M: Message>(message: &M, keys: &[&KeyPair]) -> Self {
+        Self::new(message, keys).expect("BUG: a key in memory can always sign")
+    }
+
+    /// `None` if it is another kind of message, or any signature is wrong.
+    pub fn open<M: Message>(&self) -> Option<(M, Signers)> {
+        let (message, signed) = (codec::decode(&self.body).ok()?, to_sign::<M>(&self.body));
+        let is_valid = (1..=SIGNATURES_MAX).contains(&self.signatures.len())
+            && self.signatures.iter().all(|one| one.key.verify(&signed, &one.signature));
+        is_valid.then(|| (message, Signers(self.signatures.iter().map(|one| one.key).collect())))
+    }
+}
+
+impl Signers {
+    pub fn include(&self, key: &PublicKey) -> bool {
+        self.0.contains(key)
+    }
+
+    pub fn satisfy(&self, role: &Role) -> bool {
+        role.keys.iter().filter(|key| self.include(key)).count() >= usize::from(role.threshold.max(1))
+    }
+}
+
+fn to_sign<M: Message>(body: &[u8]) -> Vec<u8> {
+    [b"groundswell message\0", M::KIND.as_bytes(), b"\0", body].concat()
+}
+
+impl From<Signed> for String {
+    fn from(signed: Signed) -> Self {
+        data_encoding::BASE64.encode(&codec::encode(&signed))
+    }
+}
+
+impl TryFrom<String> for Signed {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let bytes = data_encoding::BASE64.decode(text.as_bytes()).ok();
+        bytes.and_then(|bytes| codec::decode(&bytes).ok()).ok_or("not a signed message")
+    }
+}
