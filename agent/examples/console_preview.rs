@@ -97,6 +97,7 @@ impl Backend for Preview {
         let counters = Counters { resident_bytes: usage.resident_bytes, ..Counters::default() };
         self.metrics.set_counters(&counters);
         AgentStatus {
+            membership: Default::default(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),
             started_unix_ms: self.started_unix_ms,
@@ -230,7 +231,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         (Some("serve"), Some(socket)) => serve(socket).await,
         (Some("show"), Some(socket)) => {
             let no_color = std::env::var_os("NO_COLOR").is_some();
-            let options = ConsoleOptions { socket, operator: Box::new(SampleOperator), no_color, explain };
+            let options = ConsoleOptions {
+                client: groundswell_agent::control::Client::new(socket),
+                operator: Box::new(SampleOperator),
+                no_color,
+                explain,
+            };
             Ok(console::run(options).await?)
         }
         _ => Err("usage: `serve SOCKET` or `show SOCKET`".into()),

@@ -12,7 +12,11 @@
 //! | [`courtesy`] | limits uploads to the bandwidth that other programs leave |
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`service`], [`health`] | a component's process and its probes |
-//! | [`snapshots`] | copies of a component's state folders |
+//! | [`snapshots`] | a component's state folders, as they were |
+//! | [`copies`] | snapshots, encrypted, on other members |
+//! | [`joining`] | asks to be admitted, and hears who else does |
+//! | [`calls`] | requests from one member to another |
+//! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`component`] | switches, hooks, shares of traffic and healing, by its definition |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
@@ -24,15 +28,20 @@
 #![warn(clippy::print_stderr)]
 
 mod access;
+pub mod calls;
 mod clock;
 pub mod component;
 pub mod config;
 pub mod control;
+pub mod copies;
 pub mod courtesy;
 pub mod driver;
 pub mod health;
 pub mod history;
+pub mod joining;
 pub mod link;
+mod notify;
+pub mod self_update;
 pub mod service;
 pub mod slots;
 pub mod snapshots;

@@ -9,9 +9,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use groundswell_agent::joining::record::JoinRecord;
+use groundswell_release::problem::Problem;
 use rustix::fs::{Access, FlockOperation, flock};
 use rustix::io::Errno;
-use rustix::process::geteuid;
+use rustix::process::{PidfdFlags, geteuid, getpid, pidfd_open};
 use serde::Serialize;
 
 use super::daemon::Daemon;
@@ -64,6 +66,9 @@ impl CheckReport {
 
     fn check(&mut self, config: &Config) {
         self.check_data(&config.data);
+        if let Err(problem) = check_kernel() {
+            self.add_unmet("kernel", problem.why, problem.todo);
+        }
         self.check_documents(config);
         for component in &config.components {
             self.check_program(component);
@@ -120,13 +125,20 @@ impl CheckReport {
     }
 
     fn check_documents(&mut self, config: &Config) {
+        match JoinRecord::read(&config.data) {
+            Ok(Some(_)) if !config.fleet.exists() => return,
+            Err(problem) => {
+                self.add_unmet("data", format!("{}: {}", problem.what, problem.why), problem.todo);
+            }
+            Ok(_) => {}
+        }
         let bundle = match Bundle::read_supported(&config.fleet) {
             Ok((bundle, _)) => bundle,
             Err(problem) => {
                 return self.add_unmet(
                     "fleet",
                     format!("{}: {}", problem.what, problem.why),
-                    "copy fleet/fleet.bundle here from where `swell fleet` is run",
+                    "run `swell join TOKEN`, or copy fleet/fleet.bundle here from where `swell fleet` is run",
                 );
             }
         };
@@ -284,6 +296,21 @@ fn bind_peer_port(address: &Multiaddr) -> io::Result<()> {
         "udp" => UdpSocket::bind(address).map(drop),
         _ => TcpListener::bind(address).map(drop),
     }
+}
+
+/// Tries the call rather than reading the version, since distributions port it back and containers filter it.
+pub(super) fn check_kernel() -> Result<(), Problem> {
+    pidfd_open(getpid(), PidfdFlags::empty()).map(drop).map_err(|error| {
+        let why = format!(
+            "Linux {} does not offer pidfd_open here ({error})",
+            rustix::system::uname().release().to_string_lossy()
+        );
+        Problem::local(
+            "this machine cannot run services",
+            why,
+            "boot Linux 5.6 or later; in a container, allow that system call",
+        )
+    })
 }
 
 #[cfg(test)]

@@ -1,14 +1,21 @@
-//! Blocking client for the local agent's control socket.
+//! Chooses the agent that a command talks to, and wraps its client in blocking calls.
 
+use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use clap::Args;
+use futures::StreamExt as _;
+use groundswell_agent::calls::{Call, Caller};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::RolloutStatus;
+use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
 use super::failure::{CliError, Code};
+use super::remote;
 use groundswell_agent::control::Client;
 use groundswell_agent::control::api::{AgentStatus, ReloadOutcome, SubmitOutcome};
 use groundswell_agent::control::command::CommandTarget;
@@ -20,6 +27,11 @@ use groundswell_release::publish::Recipient;
 const SOCKET_VARIABLE: &str = "SWELL_SOCKET";
 const LOCAL_SOCKET: &str = "data/agent.sock";
 const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
+const AGENT_VARIABLE: &str = "SWELL_AGENT";
+const CALLS_AT_ONCE: usize = 24;
+
+/// The value of `--agent`, which every command takes.
+pub(super) static AGENT_OPTION: OnceLock<String> = OnceLock::new();
 
 /// Selects the agent to talk to.
 #[derive(Args, Clone, Debug, Default)]
@@ -31,23 +43,62 @@ pub(super) struct SocketArgs {
 }
 
 impl SocketArgs {
-    pub(super) fn path(&self) -> PathBuf {
-        if let Some(path) = named_socket(self.socket.as_deref()) {
-            return path;
-        }
-        let local = Path::new(LOCAL_SOCKET);
-        if local.exists() { local.to_owned() } else { SYSTEM_SOCKET.into() }
+    pub(super) fn client(&self) -> Result<Client, CliError> {
+        Ok(named_agent(self.socket.as_deref())?.unwrap_or_else(|| Client::new(default_socket())))
     }
 
     pub(super) fn daemon(&self) -> Result<Daemon, CliError> {
-        Daemon::at(&self.path())
+        Daemon::new(self.client()?)
+    }
+
+    /// Whether one was named, or runs on this machine.
+    pub(super) fn has_agent(&self) -> Result<bool, CliError> {
+        Ok(named_agent(self.socket.as_deref())?.is_some() || default_socket().exists())
     }
 }
 
-/// The socket from `--socket`, else from `$SWELL_SOCKET`.
-pub(super) fn named_socket(option: Option<&Path>) -> Option<PathBuf> {
-    let variable = || std::env::var_os(SOCKET_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
-    option.map(Path::to_owned).or_else(variable)
+pub(super) fn default_socket() -> PathBuf {
+    variable(SOCKET_VARIABLE).map_or_else(
+        || if Path::new(LOCAL_SOCKET).exists() { LOCAL_SOCKET } else { SYSTEM_SOCKET }.into(),
+        PathBuf::from,
+    )
+}
+
+/// The agent of `--socket` or `--agent`.
+pub(super) fn agent_of_options(socket: Option<&Path>) -> Result<Option<Client>, CliError> {
+    match (socket, AGENT_OPTION.get()) {
+        (Some(_), Some(_)) => Err(CliError::new(
+            Code::Usage,
+            "two agents are named",
+            "by --agent and by --socket",
+            "for a socket on another machine write --agent ssh://HOST/PATH/agent.sock",
+        )),
+        (None, Some(agent)) => connect(agent).map(Some),
+        (socket, None) => Ok(socket.map(Client::new)),
+    }
+}
+
+/// The agent of the options, else of `$SWELL_SOCKET`, else of `$SWELL_AGENT`.
+pub(super) fn named_agent(socket: Option<&Path>) -> Result<Option<Client>, CliError> {
+    match agent_of_options(socket)?.or_else(|| variable(SOCKET_VARIABLE).map(Client::new)) {
+        None => agent_of_variable(),
+        client => Ok(client),
+    }
+}
+
+/// The agent of `$SWELL_AGENT`.
+pub(super) fn agent_of_variable() -> Result<Option<Client>, CliError> {
+    variable(AGENT_VARIABLE).map(|agent| connect(&agent.to_string_lossy())).transpose()
+}
+
+/// A command logs in once, however often it asks.
+fn connect(agent: &str) -> Result<Client, CliError> {
+    static CONNECTED: OnceLock<Result<Client, CliError>> = OnceLock::new();
+    CONNECTED.get_or_init(|| remote::connect(agent)).clone()
+}
+
+fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// A running agent.
@@ -59,7 +110,30 @@ pub(super) struct Daemon {
 impl Daemon {
     /// Does not connect until the first request.
     pub(super) fn at(socket: &Path) -> Result<Self, CliError> {
-        Ok(Self { client: Client::new(socket), runtime: runtime()? })
+        Self::new(Client::new(socket))
+    }
+
+    pub(super) fn new(client: Client) -> Result<Self, CliError> {
+        Ok(Self { client, runtime: runtime()? })
+    }
+
+    pub(super) fn run<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
+        self.runtime.block_on(work(&self.client))
+    }
+
+    /// Calls any member through this agent.
+    pub(super) fn call<T: DeserializeOwned>(&self, node: NodeId, call: Call) -> io::Result<T> {
+        self.runtime.block_on(self.client.call(node, call))
+    }
+
+    /// The answers are in the order of `nodes`.
+    pub(super) fn call_each<T: DeserializeOwned>(
+        &self,
+        nodes: &[NodeId],
+        call: &Call,
+    ) -> Vec<(NodeId, io::Result<T>)> {
+        let calls = nodes.iter().map(|node| async { (*node, self.client.call(*node, call.clone()).await) });
+        self.runtime.block_on(futures::stream::iter(calls).buffered(CALLS_AT_ONCE).collect())
     }
 
     pub(super) fn status(&self) -> Result<AgentStatus, CliError> {
@@ -77,6 +151,14 @@ impl Daemon {
     /// The policy chain and the newest census as the agent knows them, verified.
     pub(super) fn bundle(&self) -> Result<Bundle, CliError> {
         let facts = self.runtime.block_on(self.client.trust())?;
+        if facts.is_empty() {
+            return Err(CliError::new(
+                Code::Refused,
+                "the agent is in no fleet yet",
+                "it waits to be admitted",
+                "run `swell fleet admit`, or name a member's agent",
+            ));
+        }
         Bundle::from_facts(facts).map_err(|why| {
             CliError::new(
                 Code::BadInput,
@@ -108,7 +190,7 @@ impl Daemon {
 
     /// Submits the policies and census that the agent lacks.
     pub(super) fn submit_bundle(&self, bundle: &Bundle) -> Result<(), CliError> {
-        let known = self.bundle()?.facts();
+        let known = self.runtime.block_on(self.client.trust())?;
         for fact in bundle.facts() {
             if known.iter().all(|known| known.body != fact.body) {
                 self.submit_fact(&fact)?;
@@ -119,7 +201,7 @@ impl Daemon {
 }
 
 /// One thread is enough, because requests are sequential.
-fn runtime() -> Result<Runtime, CliError> {
+pub(super) fn runtime() -> Result<Runtime, CliError> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         CliError::new(
             Code::Local,

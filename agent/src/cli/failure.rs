@@ -56,6 +56,24 @@ impl CliError {
         Self { what: what.into(), why: why.into(), todo: todo.into(), code }
     }
 
+    /// A call to a member has failed.
+    pub fn of_call(what: impl Into<String>, error: &std::io::Error) -> Self {
+        use std::io::ErrorKind as Kind;
+        let (code, todo) = match error.kind() {
+            Kind::PermissionDenied => (
+                Code::Refused,
+                "use a key that may, or change that machine's agent.toml and run `swell reload` there",
+            ),
+            Kind::NotFound => (Code::NotFound, "check the name, and that machine's agent.toml"),
+            Kind::Unsupported => (Code::Unreachable, "update the agent"),
+            Kind::NotConnected | Kind::TimedOut | Kind::ConnectionAborted => {
+                (Code::Unreachable, "`swell status --links` shows who reaches whom")
+            }
+            _ => (Code::Local, "remove the cause, and run the command again"),
+        };
+        Self::new(code, what, error.to_string(), todo)
+    }
+
     /// Prints to standard error, as text or one line of JSON. Write errors are ignored.
     pub fn print(&self, json: bool) {
         let mut out = std::io::stderr().lock();

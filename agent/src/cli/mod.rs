@@ -8,6 +8,7 @@ mod bench;
 mod check;
 mod clock;
 mod component;
+mod copies;
 mod daemon;
 mod delta;
 #[cfg(test)]
@@ -17,12 +18,16 @@ pub mod failure;
 mod fleet;
 mod formatting;
 mod identity;
+mod join;
+mod manual;
+mod members;
 mod operator;
 mod own_bundle;
 mod progress;
 mod prompt;
 mod release;
 mod reload;
+mod remote;
 mod rollback;
 mod rollout;
 mod run;
@@ -33,7 +38,7 @@ mod status;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -59,7 +64,8 @@ const AFTER_HELP: &str = "EXIT CODES:
 
 EXAMPLES:
   swell demo                                       # a whole fleet right here
-  swell fleet init --name shop                     # keys and the first policy
+  swell fleet init --name shop                     # keys, and a line to join with
+  swell fleet admit --all --agent ssh://web-1      # sign the machines in
   swell release build --component web --release-version 1.2.0 --tree ./build
   swell rollout explain                            # why is it where it is?
   swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
@@ -70,6 +76,10 @@ struct Cli {
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
+    /// The agent to talk to: `ssh://[USER@]HOST[:PORT][/SOCKET]`, or a name from ~/.config/groundswell/agents.toml
+    /// [default: $SWELL_AGENT]
+    #[arg(long, global = true, value_name = "AGENT")]
+    agent: Option<String>,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -78,6 +88,7 @@ struct Cli {
 enum Verb {
     #[command(subcommand)]
     Fleet(fleet::FleetVerb),
+    Join(join::JoinArgs),
     Identity(identity::IdentityArgs),
     Agent(run::AgentArgs),
     #[command(subcommand)]
@@ -85,6 +96,7 @@ enum Verb {
     Status(status::StatusArgs),
     #[command(subcommand)]
     Component(component::ComponentVerb),
+    Logs(component::logs::LogsArgs),
     Reload(reload::ReloadArgs),
     #[command(subcommand)]
     Rollout(rollout::RolloutVerb),
@@ -97,6 +109,13 @@ enum Verb {
     Bench(bench::BenchVerb),
     Console(run::ConsoleArgs),
     Demo(run::DemoArgs),
+    Completions(manual::CompletionsArgs),
+    Manual(manual::ManualArgs),
+    /// Prints the agent.toml that the packages and `swell join` begin with
+    #[command(after_help = "EXAMPLES:\n  swell default-config > agent.toml")]
+    DefaultConfig,
+    #[command(hide = true)]
+    ControlBridge(remote::bridge::BridgeArgs),
     #[command(hide = true)]
     ExecService(run::ExecServiceArgs),
     #[command(hide = true)]
@@ -117,13 +136,28 @@ pub fn main() -> ExitCode {
     let denied = if matches!(cli.verb, Verb::Agent(_)) { Mode::WGRP | Mode::WOTH } else { Mode::WOTH };
     umask(umask(denied) | denied);
     let screen = Screen::new(cli.json);
-    match run(cli.verb, screen) {
+    match choose_agent(cli.agent, &cli.verb).and_then(|()| run(cli.verb, screen)) {
         Ok(code) => code,
         Err(failure) => {
             failure.print(cli.json);
             ExitCode::from(failure.code as u8)
         }
     }
+}
+
+fn choose_agent(agent: Option<String>, verb: &Verb) -> Result<(), CliError> {
+    let Some(agent) = agent else { return Ok(()) };
+    if matches!(verb, Verb::Join(_) | Verb::Agent(_) | Verb::Identity(_)) {
+        let why = "this command sets up the machine that it runs on";
+        return Err(CliError::new(
+            Code::Usage,
+            "cannot use --agent",
+            why,
+            "run it there: ssh HOST swell ...",
+        ));
+    }
+    daemon::AGENT_OPTION.get_or_init(|| agent);
+    Ok(())
 }
 
 fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
@@ -137,6 +171,12 @@ fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Rollback(args) => rollback::run(&args, screen)?,
         Verb::Snapshot(verb) => snapshot::run(verb, screen)?,
         Verb::Delta(verb) => delta::run(verb, screen)?,
+        Verb::Completions(args) => manual::completions(&args, &Cli::command()),
+        Verb::Manual(args) => manual::write_pages(&args, Cli::command())?,
+        Verb::DefaultConfig => join::default_config(),
+        Verb::Join(args) => return join::run(&args, screen),
+        Verb::Logs(args) => return component::logs::run(&args, screen),
+        Verb::ControlBridge(args) => return remote::bridge::run(&args),
         Verb::Component(verb) => return component::run(verb, screen),
         Verb::Bench(verb) => return bench::run(verb, screen),
         Verb::Agent(args) => return run::agent(&args, screen),

@@ -9,6 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
+use groundswell_agent::self_update::Description;
+use groundswell_agent::self_update::launcher::Launcher;
 use tokio::runtime::{Builder, Runtime};
 
 use super::check;
@@ -16,11 +18,11 @@ use super::daemon::SocketArgs;
 use super::explain::explain;
 use super::failure::{CliError, Code};
 use super::operator::{ConsoleOperator, OperatorArgs};
-use super::screen::Screen;
+use super::screen::{CommandOutput, Screen};
 use crate::console::{self, ConsoleOptions};
 use groundswell_agent::config::{Config, ConfigError};
 use groundswell_agent::control::server::BindError;
-use groundswell_agent::driver::{self, AgentError};
+use groundswell_agent::driver::{self, AgentError, AgentOptions};
 use groundswell_agent::service;
 use groundswell_agent::store::journal::JournalError;
 use groundswell_lab::demo::{self, DemoOptions, UserVersions};
@@ -52,6 +54,15 @@ pub(super) struct AgentArgs {
     /// Record the node's inputs and effects in this new file, or in a new file in this directory
     #[arg(long, value_name = "FILE|DIR")]
     record: Option<PathBuf>,
+    /// Started by a launcher
+    #[arg(long, hide = true)]
+    launched: bool,
+    /// Started by the agent that it is to replace
+    #[arg(long, hide = true)]
+    describe: bool,
+    /// Started by `swell fleet drill`
+    #[arg(long, hide = true)]
+    drill: bool,
 }
 
 /// Monitors and controls the fleet on one screen
@@ -117,12 +128,24 @@ pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
     if args.check {
         return screen.print(&check::run(&args.config, screen)?);
     }
+    if args.describe {
+        Config::read(&args.config).map_err(|error| agent_failure(&error.into(), &args.config))?;
+        return Screen::new(true).print(&CommandOutput::new(String::new(), &Description::OWN));
+    }
+    if !args.launched
+        && let Some(launcher) = Launcher::for_config(&args.config)
+    {
+        let code = super::daemon::runtime()?.block_on(launcher.run());
+        return code.map(ExitCode::from).map_err(|source| {
+            agent_failure(&AgentError::System { what: "cannot start its process", source }, &args.config)
+        });
+    }
+    let options = AgentOptions { record: args.record.as_deref(), launched: args.launched, drill: args.drill };
     let runtime = runtime("start the agent")?;
-    let ended = runtime.block_on(driver::run(&args.config, args.record.as_deref()));
+    let ended = runtime.block_on(driver::run(&args.config, options));
     // A thread stuck on disk I/O must not block the exit.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    ended.map_err(|error| agent_failure(&error, &args.config))?;
-    Ok(ExitCode::SUCCESS)
+    ended.map(ExitCode::from).map_err(|error| agent_failure(&error, &args.config))
 }
 
 /// A multi-threaded runtime. `what` completes the error message "cannot ...".
@@ -186,7 +209,7 @@ pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, CliError> {
     let has_trusted = Rc::new(Cell::new(false));
     let operator = ConsoleOperator::new(&args.operator, &has_trusted)?;
     let options = ConsoleOptions {
-        socket: args.socket.path(),
+        client: args.socket.client()?,
         operator: Box::new(operator),
         no_color: std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty()),
         explain,

@@ -14,7 +14,6 @@ mod terminal;
 mod tests;
 
 use std::io;
-use std::path::PathBuf;
 
 use groundswell_protocol::facts::RolloutId;
 use tokio::signal::unix::{SignalKind, signal};
@@ -26,7 +25,7 @@ use model::{Action, Explain, Model, OperatorCommand};
 use terminal::{TerminalGuard, TerminalInput};
 
 pub struct ConsoleOptions {
-    pub socket: PathBuf,
+    pub client: Client,
     /// Signs pause, resume and abort commands.
     pub operator: Box<dyn Operator>,
     /// Use only bold, dim and symbols.
@@ -45,7 +44,7 @@ pub enum ConsoleError {
 /// is restored on every exit.
 pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
     let mut signals = Signals::new()?;
-    let client = Client::new(options.socket.clone());
+    let client = options.client.clone();
     let mut screen = TerminalGuard::acquire()?;
     let mut updates = feed::follow(client.clone());
     let mut queue = CommandQueue::new(client, options.operator);

@@ -77,6 +77,7 @@ impl TestConsole {
 
 fn agent_status(node: &Status, now_unix_ms: u64) -> AgentStatus {
     AgentStatus {
+        membership: Default::default(),
         version: "0.1.0".into(),
         pid: 4_242,
         started_unix_ms: START_UNIX_MS,

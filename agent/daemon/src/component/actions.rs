@@ -5,7 +5,7 @@ use groundswell_release::definition::Instances;
 
 use super::admission::check_memory_for;
 use super::api::{Action, ActionError, ActionOutcome};
-use super::error::WorkError;
+use super::error::{WorkError, blocking};
 use super::healing::Healing;
 use super::record::{Direction, StoppedBy};
 use super::version::Version;
@@ -22,6 +22,9 @@ impl From<WorkError> for ActionError {
 impl Worker {
     pub(super) async fn act(&mut self, action: Action) -> Result<ActionOutcome, ActionError> {
         let name = self.name().to_owned();
+        if let (Action::Restore { snapshot }, None) = (&action, self.current()) {
+            return self.restore_before_first_version(*snapshot).await;
+        }
         let tree = self
             .current()
             .ok_or_else(|| ActionError::Refused(format!("{name} has no version here yet: release one")))?;
@@ -54,6 +57,19 @@ impl Worker {
         let done = done?;
         self.note(ServiceStep::Command, format!("{done} by an operator")).await;
         Ok(ActionOutcome { what: format!("{name} was {done}"), snapshot: None })
+    }
+
+    async fn restore_before_first_version(&mut self, id: u64) -> Result<ActionOutcome, ActionError> {
+        let snapshots = self.snapshots();
+        let made =
+            blocking(move || snapshots.create(&snapshots.folders_of(id)?, "none", Reason::BeforeRestore))
+                .await?;
+        let made = made.map_err(|error| ActionError::Failed(error.to_string()))?;
+        self.restore(id).await?;
+        Ok(ActionOutcome {
+            what: format!("{} will start with the state of snapshot {id}", self.name()),
+            snapshot: Some(made.id),
+        })
     }
 
     /// Also undoes what healing did.

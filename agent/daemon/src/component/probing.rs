@@ -27,6 +27,7 @@ pub(super) struct Probing {
     /// The liveness probe waits for the readiness probe, which runs in its place.
     awaits_readiness: bool,
     pub(super) is_healthy: bool,
+    pub(super) last_failure: Option<String>,
 }
 
 /// Never returns without probes. Cancel-safe.
@@ -48,22 +49,26 @@ impl Worker {
         self.stop_probes();
         self.follow_liveness(false);
         let Some((tree, probes)) = self.probing.plan.clone() else { return };
-        let (health, note) = match (&self.record.stopped, self.describe_replacement()) {
-            (Some(StoppedBy::Operator), _) => (Health::Unknown, "an operator stopped it".to_owned()),
-            (Some(StoppedBy::Healing { why }), _) => (Health::Unhealthy, why.clone()),
-            (None, Some(why)) => (Health::Unhealthy, why),
-            (None, None) => {
-                let version = self.running.as_ref().filter(|version| version.tree == tree);
-                self.probing.health = version.and_then(|version| self.monitor(version, probes));
-                return;
-            }
-        };
+        let failed_agent = self.context.launched.as_ref().and_then(|launched| launched.failure_of(tree));
+        let (health, note) =
+            match (&self.record.stopped, failed_agent.or_else(|| self.describe_replacement())) {
+                (Some(StoppedBy::Operator), _) => (Health::Unknown, "an operator stopped it".to_owned()),
+                (Some(StoppedBy::Healing { why }), _) => (Health::Unhealthy, why.clone()),
+                (None, Some(why)) => (Health::Unhealthy, why),
+                (None, None) => {
+                    let version = self.running.as_ref().filter(|version| version.tree == tree);
+                    self.probing.health = version.and_then(|version| self.monitor(version, probes));
+                    return;
+                }
+            };
         let report = HealthReport { health, numbers: HealthNumbers::default(), note };
         self.context.report(Report::Probed { tree, report }).await;
     }
 
     /// A trial does not pass before the version has had all traffic.
     pub(super) async fn handle_health(&mut self, mut report: HealthReport) {
+        self.judge_agent(&mut report);
+        self.probing.last_failure = (report.health == Health::Unhealthy).then(|| report.note.clone());
         self.probing.is_healthy = report.health == Health::Healthy;
         if let Some(share) = self.supervisor.share().filter(|share| *share < 100 && self.probing.is_healthy) {
             (report.health, report.note) =
@@ -122,6 +127,8 @@ impl Worker {
                 !version.definition.environment.contains_key(name) || name.ends_with("_DIRECTORY")
             });
         }
+        // The launcher watches the agent's process.
+        probes.retain(|probe| self.context.launched.is_none() || probe.action != ProbeAction::Process);
         for probe in &mut probes {
             match &mut probe.action {
                 ProbeAction::Http { port, .. } | ProbeAction::Tcp { port } => {

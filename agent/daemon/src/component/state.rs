@@ -148,7 +148,7 @@ impl Worker {
             && !Folders::of(&self.context.data, self.name()).state.exists()
     }
 
-    fn snapshots(&self) -> Snapshots {
+    pub(super) fn snapshots(&self) -> Snapshots {
         Snapshots::new(&self.context.data, self.name())
     }
 }

@@ -21,6 +21,10 @@ pub(crate) struct WorkerStatus {
     pub(crate) has_process: bool,
     /// It is in a job, each of whose steps has a time limit.
     pub(crate) is_switching: bool,
+    /// How many other members should have its state.
+    pub(crate) copies: u8,
+    pub(crate) has_schedule: bool,
+    pub(crate) snapshot_problem: Option<String>,
     pub(super) is_open: bool,
     pub(super) version: Option<(Digest, String)>,
     pub(super) needs: Vec<Need>,

@@ -148,7 +148,9 @@ impl Worker {
     }
 
     async fn undo_first_release(&mut self) -> Result<(), WorkError> {
-        if let Some(tree) = self.current().filter(|_| self.record.warning.is_none()) {
+        if let Some(tree) =
+            self.current().filter(|_| self.record.warning.is_none() && self.context.launched.is_none())
+        {
             self.warn(format!(
                 "{} failed here, and there is no version to go back to",
                 self.record.version_name(tree)

@@ -24,11 +24,13 @@ use super::healing::Healing;
 use super::keep::retained;
 use super::probing::{Probing, next_report};
 use super::record::{ComponentRecord, VersionRecord};
+use super::schedule;
 use super::shares::Shares;
 use super::status::{Statuses, WorkerStatus};
 use super::version::{Version, parse};
 use crate::clock::unix_ms;
 use crate::config::ComponentConfig;
+use crate::self_update::channel::Launched;
 use crate::service::runner::RunnerKind;
 use crate::service::{OWN_BINARY, Supervisor, image, sandbox};
 use crate::slots::{Component, SlotError, Slots};
@@ -82,6 +84,8 @@ pub(crate) enum Report {
         step: ServiceStep,
         what: String,
     },
+    /// The agent must end, so that its launcher starts another.
+    SwitchAgent,
     /// Asks for a slot's altered files to be rebuilt, for its next activation.
     Repair {
         tree: Digest,
@@ -98,6 +102,9 @@ pub(crate) struct Context {
     pub(crate) status: watch::Sender<WorkerStatus>,
     pub(crate) reports: mpsc::Sender<(ComponentName, Report)>,
     pub(crate) shutdown: CancellationToken,
+    /// Set if this component is the agent.
+    pub(crate) launched: Option<Arc<Launched>>,
+    pub(crate) has_recovery_key: bool,
 }
 
 impl Context {
@@ -143,6 +150,7 @@ pub(super) struct Worker {
     pub(super) shares: Option<Shares>,
     pub(super) probing: Probing,
     pub(super) healing: Healing,
+    pub(super) snapshot_at: Option<Instant>,
 }
 
 /// Opens the component, answering jobs with the reason for as long as that fails, and then works on them.
@@ -179,6 +187,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
         shares: None,
         probing: Probing::default(),
         healing: Healing::default(),
+        snapshot_at: None,
     };
     worker.run(queue).await;
 }
@@ -208,6 +217,7 @@ impl Worker {
                 () = sleep_until(share_at.unwrap_or(look_at)), if share_at.is_some() => self.raise_share().await,
                 () = sleep_until(look_at) => {
                     self.look().await;
+                    self.snapshot_if_due().await;
                     look_at = Instant::now() + RETRY_INTERVAL;
                 }
             }
@@ -218,6 +228,9 @@ impl Worker {
     async fn work(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
         let is_switching = matches!(job, Job::Activate { .. } | Job::Revert(_) | Job::Act(..));
         self.context.status.send_modify(|status| status.is_switching = is_switching);
+        if self.work_as_agent(&job).await {
+            return;
+        }
         match job {
             Job::Activate { release, limits } => {
                 self.learn(&release);
@@ -291,7 +304,7 @@ impl Worker {
         }
     }
 
-    async fn report_activation(&mut self, tree: Option<Digest>, outcome: Result<(), WorkError>) {
+    pub(super) async fn report_activation(&mut self, tree: Option<Digest>, outcome: Result<(), WorkError>) {
         self.end_job();
         let outcome = outcome.map_err(|error| error.to_driver_error());
         self.context.report(Report::Activated { tree, outcome }).await;
@@ -316,7 +329,7 @@ impl Worker {
         }
     }
 
-    fn learn(&mut self, release: &Release) {
+    pub(super) fn learn(&mut self, release: &Release) {
         let versions = &mut self.record.versions;
         let known = versions
             .iter()
@@ -469,6 +482,8 @@ impl Worker {
             status.has_process = definition.has_process();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
             status.needs = definition.all_needs();
+            status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
+            status.has_schedule = schedule::interval(&definition, true).is_some();
             status.stopped.clone_from(&self.record.stopped);
             status.remark = remark;
             status.overview = Some(self.supervisor.overview());

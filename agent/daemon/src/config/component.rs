@@ -24,6 +24,9 @@ use crate::service::runner::RunnerKind;
 pub struct ComponentConfig {
     /// The name used in manifests.
     pub name: ComponentName,
+    /// Its releases replace the agent itself.
+    #[serde(default)]
+    pub agent: bool,
     /// Program and arguments, run inside the active slot; empty for a files-only component. A single string is a
     /// program without arguments.
     #[serde(default, deserialize_with = "command_line")]
@@ -106,7 +109,7 @@ impl ComponentConfig {
 
     /// The definition that applies on this machine.
     pub fn resolve(&self, released: Option<&Definition>) -> Definition {
-        let mut all = released.cloned().unwrap_or_default();
+        let mut all = released.filter(|_| !self.agent).cloned().unwrap_or_default();
         if self.has_process() {
             (all.run, all.unit) = (self.run.clone(), None);
         }
@@ -164,7 +167,18 @@ impl ComponentConfig {
         }
     }
 
+    /// Folders outside the agent's data in which it may have state.
+    pub(crate) fn allowed_paths(&self) -> &[PathBuf] {
+        &self.allow.paths
+    }
+
     pub(super) fn check(&self) -> Result<(), String> {
+        if self.agent && (self.has_process() || !self.listen.is_empty() || self.run_as().is_some()) {
+            return Err(format!(
+                "the component {} is the agent, so it takes no `run`, `listen` or `user`",
+                self.name
+            ));
+        }
         match self.writable.iter().flatten().chain(&self.allow.paths).find(|path| !path.is_absolute()) {
             Some(path) => Err(format!("{} in the component {} must begin with /", path.display(), self.name)),
             None => Ok(()),

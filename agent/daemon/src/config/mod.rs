@@ -6,6 +6,9 @@
 mod allow;
 mod component;
 mod hints;
+mod keys;
+#[cfg(test)]
+mod tests;
 mod transfer;
 mod warnings;
 
@@ -14,14 +17,17 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
+use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
+use groundswell_release::definition::values::Size;
 use serde::Deserialize;
 use toml::Spanned;
 
 pub use component::{ComponentConfig, ReadyConfig};
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
+pub use keys::LogReader;
 pub use transfer::TransferConfig;
 
 use crate::link::{Multiaddr, parse_address, parse_bootstrap};
@@ -32,6 +38,7 @@ use groundswell_release::problem::Problem;
 use groundswell_release::text;
 
 const FILE_BYTES_MAX: usize = 1024 * 1024;
+const DEFAULT_LINKS_MAX: u32 = 72;
 /// Required keys, each with a placeholder that lets the rest be checked when it is missing.
 const REQUIRED_KEYS: [(&str, &str); 2] = [("data", "data"), ("fleet", "fleet.bundle")];
 
@@ -50,6 +57,16 @@ pub struct Config {
     pub announce: Vec<Multiaddr>,
     /// Peers to start from.
     pub bootstrap: Vec<Multiaddr>,
+    /// Find peers in the local network.
+    pub discover: bool,
+    /// Carry links between peers that cannot reach each other.
+    pub relay: bool,
+    pub links_max: u32,
+    pub log_readers: Vec<LogReader>,
+    /// What copies of state are encrypted for, in place of the key in the join token.
+    pub recovery_key: Option<PublicKey>,
+    /// Limit on the copies that this machine keeps for others.
+    pub copies_bytes_max: u64,
     /// The control API's socket.
     pub socket: PathBuf,
     /// A TCP address that serves metrics and nothing else.
@@ -97,6 +114,14 @@ struct ConfigFile {
     announce: Vec<Spanned<String>>,
     #[serde(default)]
     bootstrap: Vec<Spanned<String>>,
+    #[serde(default)]
+    discover: bool,
+    relay: Option<bool>,
+    links_max: Option<NonZeroU16>,
+    #[serde(default)]
+    log_readers: Vec<LogReader>,
+    recovery_key: Option<keys::Key>,
+    copies_bytes_max: Option<Size>,
     socket: Option<Spanned<PathBuf>>,
     metrics: Option<Spanned<SocketAddr>>,
     /// These two duplicate `upload` and `download` in `[transfer]`; still read so that older files keep working.
@@ -184,6 +209,9 @@ impl Config {
                     .add_error(Some(span), format!("the component {} is configured twice", component.name));
             }
         }
+        if let Some(second) = file.component.iter().filter(|component| component.get_ref().agent).nth(1) {
+            diagnostics.add_error(Some(second.span()), "only one component can be the agent");
+        }
         let listen = parse_addresses(&file.listen, diagnostics);
         let peers = listen.iter().filter_map(warnings::tcp_address);
         let mut listens: Vec<warnings::ListenSetting> =
@@ -223,7 +251,14 @@ impl Config {
             listen,
             announce: parse_addresses(&file.announce, diagnostics),
             bootstrap: parse_bootstrap_addresses(&file.bootstrap, diagnostics),
-            metrics: file.metrics.map(Spanned::into_inner),
+            discover: file.discover,
+// Relayed bytes would pass the caps by.
+relay: file.relay.unwrap_or(file.transfer.is_none() && file.upload_bytes_per_second.is_none() && file.download_bytes_per_second.is_none()),
+links_max: file.links_max.map_or(DEFAULT_LINKS_MAX, |most| most.get().into()),
+log_readers: file.log_readers,
+recovery_key: file.recovery_key.map(|key| key.0),
+copies_bytes_max: file.copies_bytes_max.map_or_else(default_store_bytes_max, |size| size.0),
+metrics: file.metrics.map(Spanned::into_inner),
             transfer: check_caps(
                 [file.upload_bytes_per_second, file.download_bytes_per_second],
                 file.transfer,
@@ -314,226 +349,4 @@ fn check_caps(
         diagnostics.add_error(Some(span), why);
         TransferConfig::default()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use groundswell_release::definition::SwitchMode;
-
-    /// Returns errors formatted as the operator sees them.
-    fn parse(text: &str) -> Result<Config, String> {
-        Config::parse(text, Path::new("/etc/swell")).map_err(|mistakes| format_errors(&mistakes))
-    }
-
-    #[test]
-    fn paths_are_relative_to_the_file() {
-        let config = parse("data = 'data'\nfleet = 'fleet.bundle'\n").expect("valid");
-        assert_eq!(config.socket, Path::new("/etc/swell/data/agent.sock"));
-        assert_eq!(config.fleet, Path::new("/etc/swell/fleet.bundle"));
-    }
-
-    #[test]
-    fn fleet_id_ignores_case_and_surrounding_whitespace() {
-        let id = "AB".repeat(32);
-        let config = parse(&format!("data = 'd'\nfleet = 'f'\nfleet_id = ' {id}'\n")).expect("valid");
-        assert_eq!(config.fleet_id.map(|id| id.0.to_string()), Some(id.to_lowercase()));
-        let error = parse("data = 'd'\nfleet = 'f'\nfleet_id = 'shop'\n").expect_err("a name");
-        assert!(error.contains("line 3") && error.contains("swell fleet show"), "{error}");
-    }
-
-    #[test]
-    fn an_unknown_field_is_refused_with_the_nearest_known_one() {
-        let error = parse("data = 'd'\nfleet = 'f'\nbotstrap = []\n").expect_err("unknown field");
-        assert!(error.contains("did you mean `bootstrap`?"), "{error}");
-    }
-
-    #[test]
-    fn duplicate_component_is_rejected() {
-        let text = "data='d'\nfleet='f'\n[[component]]\nname='web'\n[[component]]\nname='web'\n";
-        assert!(parse(text).expect_err("twice").contains("configured twice"));
-    }
-
-    #[test]
-    fn string_in_run_is_a_program_without_arguments() {
-        let parse =
-            |run: &str| parse(&format!("data='d'\nfleet='f'\n[[component]]\nname='web'\nrun={run}\n"));
-        assert_eq!(parse("'./server'").expect("valid").components[0].run, ["./server"]);
-        let error = parse("'./server --port 80'").expect_err("no shell reads it");
-        assert!(error.contains(r#"run = ["./server", "--port", "80"]"#), "{error}");
-        assert!(parse("7").expect_err("a number").contains("`run` must be a list of strings"));
-    }
-
-    #[test]
-    fn field_from_another_tool_suggests_the_equivalent() {
-        for (field, todo) in [
-            ("runAs='www-data'", "`user`"),
-            ("WorkingDirectory='/srv'", "$STATE_DIRECTORY"),
-            ("port=80", "`listen`"),
-            ("env={}", "`environment`"),
-            ("ExecStart='x'", "`run`"),
-        ] {
-            let text = format!("data='d'\nfleet='f'\n[[component]]\nname='web'\nrun=['./s']\n{field}\n");
-            let error = parse(&text).expect_err("unknown field");
-            assert!(error.contains(todo) && !error.contains("did you mean"), "{error}");
-        }
-    }
-
-    #[test]
-    fn services_that_open_their_own_ports_are_switched_in_turn() {
-        let text = "data='d'\nfleet='f'\n[[component]]\nname='web'\nrun=['./s']\n";
-        assert_eq!(parse(text).expect("valid").components[0].resolve(None).switch_mode(), SwitchMode::InTurn);
-        let text = format!("{text}listen=['127.0.0.1:80']\n");
-        assert_eq!(
-            parse(&text).expect("valid").components[0].resolve(None).switch_mode(),
-            SwitchMode::Overlap
-        );
-    }
-
-    #[test]
-    fn reading_a_file_resolves_paths_against_its_directory() {
-        let _ = Config::read(Path::new("no such agent.toml")).expect_err("not there");
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let path = directory.path().join("agent.toml");
-        std::fs::write(&path, "data='d'\nfleet='f'\n").expect("written");
-        assert_eq!(Config::read(&path).expect("valid").data, directory.path().join("d"));
-    }
-
-    #[test]
-    fn a_zero_cap_is_refused() {
-        let text = "data='d'\nfleet='f'\nupload_bytes_per_second=0\n";
-        assert!(parse(text).expect_err("zero").contains("must not be 0"));
-    }
-
-    #[test]
-    fn caps_are_set_in_one_place_and_an_unknown_field_has_its_hint() {
-        let text = "data='d'\nfleet='f'\nupload_bytes_per_second=5000\n[transfer]\ndownload='1 MB/s'\n";
-        assert!(parse(text).expect_err("twice").contains("set twice"));
-        let caps = parse(text.replacen("upload_bytes_per_second=5000", "", 1).as_str()).expect("valid");
-        assert_eq!(caps.transfer.caps_at(0).download_bytes_per_second, Some(1_000_000));
-        let error = parse("data='d'\nfleet='f'\n[transfer]\nuplaod='1 MB/s'\n").expect_err("unknown field");
-        assert!(error.contains("did you mean `upload`?"), "{error}");
-    }
-
-    #[test]
-    fn all_errors_are_reported_together_with_their_lines() {
-        let text = "\
-data = 'd'
-botstrap = []
-listen = ['localhost:1', '/ip4/0.0.0.0/tcp/7946', 'here']
-metrics = 9746
-
-[component]
-name = 'web'
-
-[transfer]
-uplaod = '1 MB/s'
-download = 'fast'
-";
-        let message = parse(text).expect_err("all wrong");
-        let lines: Vec<&str> = message.lines().skip(1).map(str::trim).collect();
-        let expected = [
-            "`fleet` is missing",
-            "line 2: `botstrap` is not known here: did you mean `bootstrap`?",
-            "line 3: ",
-            "line 3: ",
-            "line 4: this is not an address with a port",
-            "line 6: this is a list of tables",
-            "line 10: `uplaod` is not known here: did you mean `upload`?",
-            "line 11: ",
-        ];
-        assert_eq!(lines.len(), expected.len(), "{message}");
-        for (line, expected_text) in lines.iter().zip(expected) {
-            assert!(line.starts_with(expected_text), "{line:?} should begin with {expected_text:?}");
-        }
-    }
-
-    #[test]
-    fn a_mistake_in_one_component_hides_none_in_another() {
-        let text =
-            "data='d'\nfleet='f'\n[[component]]\nname='Web'\n[[component]]\nname='b'\nrun=7\n[[component]]\n";
-        let message = parse(text).expect_err("three mistakes");
-        for line in ["line 4: component names are", "line 7: ", "line 8: `name` is missing"] {
-            assert!(message.contains(line), "no {line:?} in {message}");
-        }
-        assert_eq!(message.lines().count(), 4, "{message}");
-    }
-
-    #[test]
-    fn type_mismatches_are_described_in_toml_terms() {
-        let component = "data='d'\nfleet='f'\n[[component]]\nname='web'\nrun='./s'\n";
-        for (line, message) in [
-            (
-                "ready={ settle_ms = '200' }",
-                "expected a whole number without quotes, like 200, and found \"200\"",
-            ),
-            ("ready={}", "exactly one setting belongs between these braces"),
-            ("ready={ settle_ms = 1, notify_within_ms = 2 }", "exactly one setting"),
-            ("grace_ms=-1", "expected a whole number without quotes, like 200, and found -1"),
-            ("listen='0.0.0.0:80'", "expected a list in brackets, like [\"0.0.0.0:80\"], and found"),
-            ("listen=['/ip4/0.0.0.0/tcp/7946']", "this is an address for peers"),
-            ("environment='A=1'", "expected a table, like { NAME = \"value\" }"),
-            ("bootstrap=[]", "`bootstrap` is not known here: it belongs above the first heading"),
-        ] {
-            let error = parse(&format!("{component}{line}\n")).expect_err(line);
-            assert!(error.starts_with(&format!(": line 6: {message}")), "{line}: {error}");
-        }
-        for (line, message) in [
-            (
-                "metrics='localhost:47119'",
-                "write an IP address and a port, like \"127.0.0.1:9746\" (localhost is",
-            ),
-            ("run='./s'", "it belongs below a heading [[component]]"),
-            ("store_bytes_max='8 GiB'", "expected a whole number"),
-        ] {
-            let error = parse(&format!("data='d'\nfleet='f'\n{line}\n")).expect_err(line);
-            assert!(error.starts_with(": line 3: ") && error.contains(message), "{line}: {error}");
-        }
-        let error = parse("fleet='f'\n[[component]]\nname='web'\ndata='d'\n").expect_err("below a heading");
-        assert!(error.contains("`data` is missing") && error.contains("belongs above"), "{error}");
-    }
-
-    #[test]
-    fn typographic_quotes_are_pointed_out() {
-        let message = parse("data='d'\nfleet=“f”\n").expect_err("no TOML");
-        assert!(
-            message.contains("line 2: this is not valid TOML") && message.contains("write \""),
-            "{message}"
-        );
-        assert!(parse("data\u{a0}='d'\n").expect_err("no TOML").contains("a non-ASCII space"));
-    }
-
-    #[test]
-    fn a_file_reads_the_same_in_every_encoding() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let path = directory.path().join("agent.toml");
-        let text = "data='dätä'\r\nfleet='f'\r\n";
-        let wide: Vec<u8> =
-            [0xFEFF].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();
-        for bytes in [text.as_bytes().to_vec(), wide] {
-            std::fs::write(&path, bytes).expect("written");
-            assert_eq!(Config::read(&path).expect("valid").data, directory.path().join("dätä"));
-        }
-    }
-
-    #[test]
-    fn invalid_log_level_is_rejected() {
-        let error = parse("data='d'\nfleet='f'\n[log]\nlevel='inof'\n").expect_err("no level");
-        assert!(error.contains("line 4") && error.contains("did you mean \"info\""), "{error}");
-        assert!(parse("data='d'\nfleet='f'\n[log]\nlevel=' '\n").is_err());
-        assert_eq!(parse("data='d'\nfleet='f'\n[log]\nformat='json'\n").expect("valid").log.level, "info");
-    }
-
-    #[test]
-    fn a_bootstrap_address_needs_a_peer_id() {
-        let error =
-            parse("data='d'\nfleet='f'\nbootstrap=['/ip4/127.0.0.1/tcp/1']\n").expect_err("no peer id");
-        assert!(error.contains("line 3") && error.contains("has no peer id"), "{error}");
-    }
-
-    #[test]
-    fn bad_addresses_are_named() {
-        let error = parse("data='d'\nfleet='f'\nlisten=['localhost:1']\n").expect_err("no multiaddr");
-        assert!(error.contains("localhost:1"), "{error}");
-    }
 }

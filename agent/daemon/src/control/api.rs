@@ -35,8 +35,10 @@ use groundswell_protocol::transfer::shortage::Shortage;
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
+use crate::calls::CopyView;
 use crate::component::api::ComponentView;
-use crate::link::Notice;
+use crate::joining::JoinView;
+use crate::link::{Notice, Route};
 use crate::transfer::Caps;
 
 /// Bytes of a submitted fact: the largest body, and its signatures.
@@ -84,6 +86,8 @@ pub struct AgentStatus {
     pub transfers: Vec<TransferView>,
     #[serde(default)]
     pub swarm: SwarmView,
+    #[serde(default, flatten)]
+    pub membership: MembershipView,
     pub counters: Counters,
 }
 
@@ -170,6 +174,17 @@ pub struct BackgroundLimitView {
     pub bytes_per_second: Option<u64>,
 }
 
+/// Joining, and what other members keep for this machine. Older agents send none of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MembershipView {
+    /// Set while this machine has a token and is not enrolled.
+    pub join: Option<JoinView>,
+    /// How many other machines have asked here to be admitted.
+    pub waiting: usize,
+    pub copies: Vec<CopyView>,
+}
+
 /// State of piece transfer on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -187,6 +202,8 @@ pub struct SwarmView {
     pub notices: Vec<Notice>,
     /// How each component's newest version was fetched since the agent started; newest last.
     pub choices: Vec<FetchChoiceView>,
+    /// How each linked node is reached. Those that are no members are guests.
+    pub routes: Vec<Route>,
 }
 
 /// How a version was fetched.

@@ -5,12 +5,14 @@ use std::future::Future;
 use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::io::AsyncRead;
 
 use super::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use super::events::EventStream;
+use crate::calls::Answers;
 use crate::component::api::{Action, ActionError, ActionOutcome};
 use crate::component::keep::{CleanReport, CleanRequest};
 use crate::component::logs::LogSources;
@@ -66,6 +68,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn clean(&self, _: CleanRequest) -> impl Future<Output = Option<CleanReport>> + Send {
         async { None }
     }
+    /// Delivers a call to a node, which may be this one.
+    fn forward(&self, _: NodeId, _: Vec<u8>) -> impl Future<Output = std::io::Result<Answers>> + Send {
+        async { Err(std::io::ErrorKind::Unsupported.into()) }
+    }
+
     fn log_sources(&self, _: ComponentName) -> impl Future<Output = Option<LogSources>> + Send {
         async { None }
     }

@@ -1,9 +1,10 @@
 //! The control API client. It uses one connection per request, with size limits and timeouts.
 
+mod calls;
 mod components;
 mod stored;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -19,9 +20,11 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, DuplexStream};
 use tokio::net::UnixStream;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_util::either::Either;
 use tokio_util::io::ReaderStream;
 
 use super::api::{
@@ -35,6 +38,7 @@ use groundswell_release::bundle::{BUNDLE_MAX, decode_facts};
 pub use components::LogReader;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Until the response headers arrive.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Until the response body is complete.
@@ -47,7 +51,14 @@ const UPLOAD_CHUNK: usize = 256 * 1024;
 /// A client of the agent behind one socket.
 #[derive(Clone, Debug)]
 pub struct Client {
-    socket: PathBuf,
+    endpoint: Endpoint,
+}
+
+#[derive(Clone, Debug)]
+enum Endpoint {
+    Socket(PathBuf),
+    /// Carries each stream that it is given to an agent elsewhere.
+    Tunnel(mpsc::Sender<DuplexStream>),
 }
 
 /// Determines a tool's exit code.
@@ -117,7 +128,12 @@ impl ClientError {
 impl Client {
     /// A client of the agent that listens on `socket`. Nothing is connected yet.
     pub fn new(socket: impl Into<PathBuf>) -> Self {
-        Self { socket: socket.into() }
+        Self { endpoint: Endpoint::Socket(socket.into()) }
+    }
+
+    /// A client that hands the far end of each connection to `tunnel`.
+    pub fn through(tunnel: mpsc::Sender<DuplexStream>) -> Self {
+        Self { endpoint: Endpoint::Tunnel(tunnel) }
     }
 
     pub async fn status(&self) -> Result<AgentStatus, ClientError> {
@@ -289,10 +305,17 @@ impl Client {
     }
 
     async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
-        let stream = timeout(CONNECT_TIMEOUT, UnixStream::connect(&self.socket))
-            .await
-            .map_err(|_| ClientError::timed_out(CONNECT_TIMEOUT))?
-            .map_err(|error| self.unreachable(&error))?;
+        let stream = match &self.endpoint {
+            Endpoint::Socket(socket) => Either::Left(Self::open(socket).await?),
+            Endpoint::Tunnel(tunnel) => {
+                let (near, far) = tokio::io::duplex(UPLOAD_CHUNK);
+                tunnel
+                    .send(far)
+                    .await
+                    .map_err(|_| ClientError::interrupted("the connection to its machine has ended"))?;
+                Either::Right(near)
+            }
+        };
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| ClientError::interrupted(error.to_string()))?;
@@ -303,15 +326,35 @@ impl Client {
         Ok(sender)
     }
 
-    fn unreachable(&self, error: &std::io::Error) -> ClientError {
+    /// Connects to a socket. While the agent is being updated, it waits for the next one.
+    pub async fn open(socket: &Path) -> Result<UnixStream, ClientError> {
+        let is_switching = || {
+            let since = super::switch_mark(socket).metadata().and_then(|mark| mark.modified());
+            since.is_ok_and(|since| since.elapsed().is_ok_and(|time| time < SWITCH_TIMEOUT))
+        };
+        loop {
+            let was_switching = is_switching();
+            match timeout(CONNECT_TIMEOUT, UnixStream::connect(socket))
+                .await
+                .map_err(|_| ClientError::timed_out(CONNECT_TIMEOUT))?
+            {
+                Err(_) if was_switching || is_switching() => {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+                connected => return connected.map_err(|error| Self::unreachable(socket, &error)),
+            }
+        }
+    }
+
+    fn unreachable(socket: &Path, error: &std::io::Error) -> ClientError {
         use std::io::ErrorKind;
-        let socket = self.socket.display();
+        let socket = socket.display();
         match error.kind() {
             ErrorKind::NotFound => ClientError::new(
                 ClientErrorKind::NotRunning,
                 "no agent is running here",
                 format!("there is no socket {socket}"),
-                "start it with `swell agent --config agent.toml`, or name its socket with --socket",
+                "start it with `swell agent --config agent.toml`, or name its socket with --socket, or another machine with --agent ssh://HOST",
             ),
             ErrorKind::ConnectionRefused => ClientError::new(
                 ClientErrorKind::NotRunning,

@@ -4,7 +4,7 @@
 //! [`Backend`], [`client::Client`] calls it, [`api`] defines the messages, and [`events::EventLog`] buffers the live
 //! stream.
 //!
-//! The server holds no keys: clients sign operator commands (see [`command`]). There is no remote access: the optional
+//! The server holds no keys: clients sign operator commands (see [`command`]). It has no port: the optional
 //! TCP listener serves only `GET /metrics`.
 
 pub mod api;
@@ -27,3 +27,8 @@ pub use backend::{Backend, ImportError};
 pub use client::Client;
 pub use events::{EventLog, EventStream};
 pub use socket::check_length as check_socket_path;
+
+/// While this file exists, one agent hands over to another, and clients wait for the socket.
+pub(crate) fn switch_mark(socket: &std::path::Path) -> std::path::PathBuf {
+    socket.with_added_extension("switching")
+}

@@ -18,7 +18,7 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::wire::codec;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio_util::io::StreamReader;
+use tokio_util::io::{ReaderStream, StreamReader};
 use tokio_util::sync::CancellationToken;
 
 use super::api::{
@@ -27,6 +27,7 @@ use super::api::{
 };
 use super::backend::{Backend, ImportError};
 use super::{batch, exposition};
+use crate::calls::message::PART_MAX;
 use crate::history::RolloutsAnswer;
 use groundswell_release::bundle::encode_facts;
 
@@ -58,6 +59,7 @@ pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router
         .route("/v1/blobs/{digest}", put(import::<B>))
         .route("/v1/egress", put(egress::<B>))
         .route("/v1/reload", post(reload::<B>))
+        .route("/v1/calls/{node}", post(call::<B>))
         .merge(components::routes())
         .route("/metrics", get(metrics_text::<B>))
         .fallback(unknown_path)
@@ -217,6 +219,28 @@ async fn reload<B: Backend>(State(shared): State<RouterState<B>>) -> Result<Json
         let todo = "correct it, and try again; the agent goes on as before";
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the configuration was not applied", why, todo)
     })
+}
+
+async fn call<B: Backend>(
+    State(shared): State<RouterState<B>>,
+    Path(node): Path<String>,
+    request: Request,
+) -> Result<Body, ApiError> {
+    let node = node.parse().map_err(|_| {
+        ApiError::bad_request("the node id is invalid", "it is not 64 hexadecimal digits", "use its full id")
+    })?;
+    let message = read_body(request, 2 * PART_MAX, "call").await?;
+    let answers = shared.backend.forward(node, message.into()).await.map_err(|error| {
+        ApiError::new(
+            StatusCode::BAD_GATEWAY,
+            "the node cannot be reached",
+            error.to_string(),
+            "see `swell status`",
+        )
+    })?;
+    Ok(Body::from_stream(
+        ReaderStream::with_capacity(answers, 64 * 1024).take_until(shared.stop.cancelled_owned()),
+    ))
 }
 
 async fn import<B: Backend>(

@@ -131,6 +131,7 @@ pub fn rollout() -> RolloutStatus {
 impl Backend for FakeBackend {
     async fn status(&self) -> AgentStatus {
         AgentStatus {
+            membership: Default::default(),
             version: (*self.version.lock().unwrap()).into(),
             pid: 1,
             started_unix_ms: self.started_unix_ms,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{InputVerdict, Refusal};
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::io::AsyncRead;
@@ -14,7 +15,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::io::SyncIoBridge;
 
 use super::choice::was_built;
+use super::membership::Membership;
 use super::retention::{Arrivals, to_make_room};
+use crate::calls::{Answers, Caller};
 use crate::component::admission::check_reload;
 use crate::component::api::{Action, ActionError, ActionOutcome, ComponentView};
 use crate::component::keep::{CleanReport, CleanRequest};
@@ -24,6 +27,7 @@ use crate::control::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use crate::control::stored::Storage;
 use crate::control::{Backend, EventLog, EventStream, ImportError};
 use crate::history::{self, RolloutRecord};
+use crate::link::Link;
 use crate::slots::Slots;
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::telemetry::metrics::Metrics;
@@ -38,6 +42,10 @@ pub(super) enum Request {
     Submit(SignedFact, oneshot::Sender<InputVerdict>),
     Trust(oneshot::Sender<Vec<SignedFact>>),
     Release(RolloutId, oneshot::Sender<Vec<SignedFact>>),
+    Outcome(RolloutId, oneshot::Sender<Vec<SignedFact>>),
+    Config(oneshot::Sender<Box<Config>>),
+    /// From a backup.
+    AddHistory(Vec<RolloutRecord>, oneshot::Sender<()>),
     /// Blobs were uploaded to the store.
     Arrived(Vec<Digest>),
     Component(ComponentName, oneshot::Sender<Option<(ComponentConfig, ComponentView)>>),
@@ -57,6 +65,9 @@ pub(super) struct AgentBackend {
     pub(super) slots: Arc<Slots>,
     pub(super) transfer: Transfer,
     pub(super) arrivals: Arrivals,
+    pub(super) link: Link,
+    pub(super) membership: Arc<Membership>,
+    pub(super) is_drill: bool,
     pub(super) config_path: PathBuf,
     pub(super) history_path: PathBuf,
     /// Returned if the loop exits before it can answer.
@@ -64,7 +75,7 @@ pub(super) struct AgentBackend {
 }
 
 impl AgentBackend {
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+    pub(super) async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.requests.send(question(answer)).await.ok()?;
         answered.await.ok()
@@ -227,6 +238,10 @@ impl Backend for AgentBackend {
         action: Action,
     ) -> Option<Result<ActionOutcome, ActionError>> {
         self.ask(|answer| Request::Act(component, action, answer)).await
+    }
+
+    async fn forward(&self, node: NodeId, message: Vec<u8>) -> std::io::Result<Answers> {
+        self.send(node, message).await
     }
 
     fn metrics(&self) -> String {

@@ -19,6 +19,7 @@ use crate::component::status::{Statuses, WorkerStatus};
 use crate::component::worker::{self, Context, Job, Release, Report};
 use crate::config::ComponentConfig;
 use crate::control::api::ServiceView;
+use crate::self_update::channel::Launched;
 use crate::service::{OWN_BINARY, ServiceState, Supervisor};
 use crate::slots::Slots;
 
@@ -72,6 +73,8 @@ impl Components {
         data: &Path,
         slots: &Arc<Slots>,
         reports: &mpsc::Sender<(ComponentName, Report)>,
+        launched: Option<&Arc<Launched>>,
+        has_recovery_key: bool,
     ) -> Self {
         let senders: Vec<watch::Sender<WorkerStatus>> =
             configured.iter().map(|_| watch::Sender::default()).collect();
@@ -89,6 +92,8 @@ impl Components {
                 status,
                 reports: reports.clone(),
                 shutdown: shutdown.clone(),
+                launched: launched.filter(|_| config.agent).cloned(),
+                has_recovery_key,
             };
             tokio::spawn(worker::run(context, queue));
             handles.insert(config.name.clone(), WorkerHandle { jobs, config: config.clone(), shutdown });
@@ -145,6 +150,10 @@ impl Components {
 
     pub(super) fn config(&self, component: &ComponentName) -> Option<&ComponentConfig> {
         self.handles.get(component).map(|handle| &handle.config)
+    }
+
+    pub(super) fn statuses(&self) -> &Statuses {
+        &self.statuses
     }
 
     pub(super) fn list(&self) -> Vec<ComponentView> {

@@ -1,15 +1,21 @@
 //! Turns the results of background work into inputs for the core.
 
+use std::fs;
+use std::time::Duration;
+
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{DriverError, Event, Input};
 use groundswell_protocol::trust::names::ComponentName;
+use tokio::time::Instant;
 
 use super::Agent;
 use crate::component::worker::Report;
+use crate::control::switch_mark;
 
 /// Capacity of each queue of results.
 pub(super) const FEEDBACK_MAX: usize = 256;
+const HANDOVER_DELAY: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 pub(super) struct Staged {
@@ -26,11 +32,20 @@ impl Agent {
         self.feed(Input::Staged { rollout, outcome });
     }
 
+    /// New clients wait for the next agent, while those that are connected get their answers.
+    fn begin_handover(&mut self) {
+        // If this fails, clients get an error instead.
+        let _ = fs::write(switch_mark(&self.config.socket), [])
+            .and_then(|()| fs::remove_file(&self.config.socket));
+        self.hand_over_at.get_or_insert(Instant::now() + HANDOVER_DELAY);
+    }
+
     pub(super) fn handle_report(&mut self, component: ComponentName, report: Report) {
         match report {
             Report::Activated { tree, outcome } => self.feed(Input::Activated { component, tree, outcome }),
             Report::Probed { tree, report } => self.feed(Input::Probed { component, tree, report }),
             Report::Event { step, what } => self.report(Event::Service { component, step, what }),
+            Report::SwitchAgent => self.begin_handover(),
             Report::Repair { tree, done } => self.repair(component, tree, done),
         }
     }

@@ -17,17 +17,21 @@
 //! | `snapshot` | updates rollout history and status metrics |
 //! | `components` | the configured components, and a task for each |
 //! | `reload` | applies a changed configuration |
-//! | `systemd` | notifies the service manager |
+//! | `membership` | joining, and the documents that background tasks need |
+//! | `calls`, `copying` | answers other members; sends them copies of state |
 //! | `backend` | serves the control API's requests |
 //! | `clock` | monotonic time and wall clock |
 
 mod backend;
+mod calls;
 mod choice;
 mod clock;
 mod components;
+mod copying;
 mod feedback;
 mod fetch;
 mod ledger;
+mod membership;
 mod perform;
 mod recorder;
 mod reload;
@@ -35,7 +39,6 @@ mod retention;
 mod snapshot;
 mod start;
 pub mod streams;
-mod systemd;
 mod wanted;
 
 use std::collections::VecDeque;
@@ -58,6 +61,7 @@ use self::components::Components;
 use self::feedback::Staged;
 use self::fetch::{FetchResult, Fetcher};
 use self::ledger::Ledger;
+use self::membership::Membership;
 use self::recorder::Recorder;
 use self::retention::Arrivals;
 use self::snapshot::History;
@@ -67,6 +71,7 @@ use crate::control::EventLog;
 use crate::control::api::{AgentStatus, BackgroundLimitView, Counters, SiteView, SwarmView};
 use crate::courtesy::BackgroundLimit;
 use crate::link::{self, Link, LinkEvent};
+use crate::self_update::channel::Launched;
 use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
 use crate::store::journal::{Outcomes, WriteOutcome, Writer};
@@ -75,9 +80,11 @@ use crate::telemetry::process;
 use crate::transfer::{Caps, Offence, Transfer, TransferEvent};
 
 pub use start::start_background_limit;
-pub use start::{AgentError, run};
+pub use start::{AgentError, AgentOptions, run};
 
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
+/// Of reports to the launcher.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the loop sleeps when the core has no deadline.
 const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
@@ -99,6 +106,13 @@ struct Agent {
     clock: Clock,
     recorder: Option<Recorder>,
     link: Link,
+    membership: Arc<Membership>,
+    launched: Option<Arc<Launched>>,
+    /// A sync has completed since the start.
+    has_synced: bool,
+    /// When this agent ends, for the launcher to start another.
+    hand_over_at: Option<Instant>,
+    is_drill: bool,
     journal: Writer,
     fetcher: Fetcher,
     choices: Choices,
@@ -138,6 +152,13 @@ impl Agent {
     /// Runs until a message on `stop`. Returns whether to leave the components' processes running.
     async fn run_loop(&mut self, mut inboxes: Inboxes, mut stop: mpsc::Receiver<bool>) -> bool {
         let mut housekeeping = interval(HOUSEKEEPING_INTERVAL);
+        let mut heartbeat = interval(HEARTBEAT_INTERVAL);
+        if let Some(component) = self.config.components.iter().find(|component| component.agent) {
+            self.feed(Input::AgentComponent(component.name.clone()));
+        }
+        if let Some(record) = self.membership.guest_record() {
+            self.feed(Input::Guest(record.labels.clone()));
+        }
         self.feed(Input::WallClock(wall_clock()));
         self.feed(Input::TrialsAtOnce(self.config.trials_at_once.get()));
         loop {
@@ -152,7 +173,11 @@ impl Agent {
                 Some(event) = inboxes.transfer.recv() => self.handle_transfer_event(event),
                 Some(request) = inboxes.requests.recv() => self.handle_request(request),
                 _ = housekeeping.tick() => self.run_housekeeping(),
+                _ = heartbeat.tick(), if self.launched.is_some() => {
+                    self.launched.iter().for_each(|launched| launched.report(self.is_connected()));
+                }
                 () = sleep_until(wake) => self.feed(Input::Wake),
+                () = sleep_until(self.hand_over_at.unwrap_or(wake)), if self.hand_over_at.is_some() => return true,
             }
         }
     }
@@ -264,6 +289,12 @@ impl Agent {
             Request::Release(rollout, answer) => {
                 let _ = answer.send(self.node.release_facts(rollout));
             }
+            Request::Outcome(rollout, answer) => drop(answer.send(self.node.outcome_facts(rollout))),
+            Request::Config(answer) => drop(answer.send(Box::new(self.config.clone()))),
+            Request::AddHistory(records, done) => {
+                self.history.add(records);
+                let _ = done.send(());
+            }
             Request::Reload(config, answer) => {
                 let _ = answer.send(self.reload(&config));
             }
@@ -357,6 +388,7 @@ impl Agent {
             egress,
             notices,
             choices: self.choices.views(),
+            routes: self.link.routes(),
         }
     }
 
@@ -389,6 +421,7 @@ impl Agent {
             components: self.components.list(),
             transfers: self.fetcher.views(),
             swarm: self.swarm(),
+            membership: self.membership.view(),
             counters: self.counters(),
         }
     }

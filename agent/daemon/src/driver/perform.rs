@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use groundswell_delta::OpenFile;
+use groundswell_protocol::bounds::HOLDERS_MAX;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Blame;
 use groundswell_protocol::node::{DeltaStep, DriverError, Event, InputVerdict, Recipe, Record, Work};
 use groundswell_protocol::recording::{Effect, Effects};
@@ -50,8 +52,8 @@ impl Agent {
                     batch.flush(&self.journal);
                     self.journal.forget(key);
                 }
-                Effect::Fetch { work, holders } => match self.components.admit(&self.node, &work) {
-                    Ok(()) => ended.extend(self.fetcher.fetch(&work, &holders)),
+                Effect::Fetch { work, holders } => match self.admit(&work) {
+                    Ok(()) => ended.extend(self.fetcher.fetch(&work, &self.sources_of(&work, holders))),
                     refused => {
                         self.fetcher.cancel(work.rollout);
                         ended.push((work.rollout, refused));
@@ -62,6 +64,7 @@ impl Agent {
                     self.fetcher.cancel(rollout);
                     self.fetcher.clean_up.schedule();
                 }
+                Effect::Activate { .. } | Effect::Revert { .. } if self.is_drill => {}
                 Effect::Activate { component, tree } => {
                     self.components.activate(&self.node, &component, tree);
                 }
@@ -86,7 +89,43 @@ impl Agent {
         ended
     }
 
+    /// Whether this machine takes the release now.
+    fn admit(&self, work: &Work) -> Result<(), DriverError> {
+        if self.is_drill {
+            return Ok(());
+        }
+        if self.membership.awaits_state() {
+            return Err(DriverError::Refused(
+                "this machine waits for the state of the one that it replaces".to_owned(),
+            ));
+        }
+        if let Some(fallback) = self.launched.as_ref().and_then(|launched| launched.fallback_version())
+            && self
+                .node
+                .manifests_of(&work.component)
+                .any(|(id, manifest)| id == work.rollout && manifest.needs_agent > fallback)
+        {
+            return Err(DriverError::Refused(format!(
+                "agent {fallback} could not run it, and the new agent is not confirmed yet"
+            )));
+        }
+        self.components.admit(&self.node, work)
+    }
+
+    /// Machines that joined after a rollout have no vote in it, and may be all that is left.
+    fn sources_of(&self, work: &Work, mut holders: Vec<NodeId>) -> Vec<NodeId> {
+        if self.node.is_done(work.rollout) {
+            holders.extend(
+                self.link.connected().into_iter().filter(|node| !holders.contains(node)).collect::<Vec<_>>(),
+            );
+            holders.retain(|node| self.membership.hearing.is_member(node));
+            holders.truncate(HOLDERS_MAX);
+        }
+        holders
+    }
+
     pub(super) fn report(&mut self, event: Event) {
+        self.follow_membership(&event);
         if cleaning::may_leave_garbage(&event) {
             self.fetcher.clean_up.schedule();
         }

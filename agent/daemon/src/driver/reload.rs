@@ -23,7 +23,8 @@ impl Agent {
         for field in fields {
             match field.as_str() {
                 "component" => {}
-                of_transfer if TRANSFER_FIELDS.contains(&of_transfer) => {
+                live if TRANSFER_FIELDS.contains(&live) || live == "log_readers" => {
+                    self.config.log_readers.clone_from(&config.log_readers);
                     self.config.transfer = config.transfer.clone();
                     match config.raw.get(&field) {
                         Some(value) => drop(self.config.raw.insert(field.clone(), value.clone())),
@@ -42,6 +43,10 @@ impl Agent {
         let (before, after) = (self.config.component_names(), config.component_names());
         restart.extend(after.difference(&before).map(|name| format!("{} (new)", named(name))));
         restart.extend(before.difference(&after).map(|name| format!("{} (gone)", named(name))));
+        let agent = |config: &Config| {
+            config.components.iter().find(|component| component.agent).map(|component| component.name.clone())
+        };
+        restart.extend((agent(&self.config) != agent(config)).then(|| "agent".to_owned()));
         tracing::info!(?changed, ?restart, "Reloaded the configuration.");
         ReloadOutcome { changed, restart }
     }

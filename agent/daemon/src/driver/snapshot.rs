@@ -8,6 +8,7 @@ use groundswell_protocol::trust::command::Instruction;
 
 use super::Agent;
 use crate::control::events::unix_ms;
+use crate::history::RolloutRecord;
 use crate::history::archive::Archive;
 use crate::history::tracker::HistoryTracker;
 use crate::history::writer::HistoryWriter;
@@ -30,6 +31,10 @@ impl History {
 
     fn update(&mut self, status: &Status, starting: bool) {
         self.writer.write(self.tracker.update(status, unix_ms(), starting));
+    }
+
+    pub(super) fn add(&mut self, records: Vec<RolloutRecord>) {
+        self.writer.write(self.tracker.adopt(records));
     }
 
     /// Waits for pending writes.

@@ -23,18 +23,24 @@ use super::components::Components;
 use super::feedback::FEEDBACK_MAX;
 use super::fetch::Fetcher;
 use super::ledger::Ledger;
+use super::membership::Membership;
 use super::recorder::Recorder;
 use super::retention::Arrivals;
 use super::snapshot::{History, history_path};
 use super::streams::{LinkStreams, opened_by_peers};
-use super::{Agent, Inboxes, ProcessInfo, systemd};
+use super::{Agent, Inboxes, ProcessInfo};
 use crate::access;
 use crate::config::{Config, ConfigError, runs_as_root_warning};
 use crate::control::events::unix_ms;
 use crate::control::server::{BindError, Server};
 use crate::control::{EventLog, api::AgentStatus};
 use crate::courtesy::{BackgroundLimit, OwnTraffic, Uplink};
+use crate::joining::identity::set_aside_if_cloned;
+use crate::joining::record::JoinRecord;
 use crate::link::{IncomingPieces, Link, LinkError, LinkSettings};
+use crate::notify;
+use crate::self_update::SWITCH_EXIT;
+use crate::self_update::channel::Launched;
 use crate::slots::{SlotError, Slots};
 use crate::store::blobs::{BlobStore, StoreError, StoreLimits};
 use crate::store::journal::{Journal, JournalError, Writer};
@@ -104,22 +110,38 @@ impl From<Problem> for AgentError {
     }
 }
 
-/// Runs an agent until it is signalled. `record` is a new file, or a directory, for a recording of the core.
+/// A guest needs few links, and members have only so many.
+const GUEST_LINKS: usize = 4;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AgentOptions<'a> {
+    /// A new file, or a directory, for a recording of the core.
+    pub record: Option<&'a Path>,
+    /// A launcher has started this agent.
+    pub launched: bool,
+    /// It fetches and builds releases and snapshots, but starts no program and replaces no state.
+    pub drill: bool,
+}
+
+/// Runs an agent until it is signalled or updated, and returns its exit code.
 ///
 /// SIGTERM and SIGINT also stop the components' processes gracefully. SIGHUP, like a crash, leaves them running for the
 /// next agent.
 ///
 /// # Errors
 /// If start-up fails. Nothing new is left running then.
-pub async fn run(file: &Path, record: Option<&Path>) -> Result<(), AgentError> {
+pub async fn run(file: &Path, options: AgentOptions<'_>) -> Result<u8, AgentError> {
     let config = Config::read(file)?;
     logs::init(config.log.format, &config.log.level)?;
     let stop = stop_signals()?;
-    let (mut agent, inboxes, served, server_stop) = assemble(file, &config, record).await?;
-    systemd::notify(systemd::READY);
+    let (mut agent, inboxes, served, server_stop) = assemble(file, &config, options).await?;
+    notify::notify(notify::READY);
     let leave = agent.run_loop(inboxes, stop).await;
     tracing::info!(leave, "The agent is shutting down.");
-    systemd::notify(systemd::STOPPING);
+    notify::notify(notify::STOPPING);
+    agent.launched.iter().for_each(|launched| launched.report_stopping());
+    let code = if agent.hand_over_at.is_some() { SWITCH_EXIT } else { 0 };
+    agent.link.close().await;
     server_stop.cancel();
     let Agent { components, journal, recorder, ledger, history, .. } = agent;
     if let Some(recorder) = recorder {
@@ -133,23 +155,25 @@ pub async fn run(file: &Path, record: Option<&Path>) -> Result<(), AgentError> {
     if let Err(panic) = served.await {
         tracing::error!("BUG: the control API ended early: {panic}.");
     }
-    Ok(())
+    Ok(code)
 }
 
 type Assembled = (Agent, Inboxes, tokio::task::JoinHandle<()>, CancellationToken);
 
-async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result<Assembled, AgentError> {
-    let (bundle, later) = Bundle::read_supported(&config.fleet)?;
-    let fleet = bundle.fleet();
+async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Result<Assembled, AgentError> {
+    let launched =
+        options.launched.then(|| Launched::from_stdin(file, &config.data).map(Arc::new)).transpose();
+    let launched =
+        launched.map_err(|source| AgentError::System { what: "cannot talk to the launcher", source })?;
+    let join = JoinRecord::read(&config.data)?;
+    let (fleet, documents) = first_documents(config, join.as_ref())?;
     prepare_data(config, fleet)?;
-    let (key, is_new) = keys::read_or_make(&config.data.join("identity.key"))?;
-    if is_new {
-        tracing::info!(node = %key.public(), "This node has a new identity: enrol it.");
-    }
+    let key = identity(config, join.is_some())?;
     // Bind first: this gives the clearest error to a second agent on the same data directory.
     let server = Server::bind(&config.socket, config.metrics).await?;
     let journal = Journal::open(&config.data.join("journal"))?;
-    let (node, head) = restore(config, &bundle, later, &key, &journal)?;
+    let (node, head) = restore(config, fleet, documents, &key, &journal)?;
+    let membership = Arc::new(Membership::new(config, key.clone(), join, &node));
     let (journal, outcomes) = Writer::start(journal)
         .map_err(|source| AgentError::System { what: "cannot start the journal's thread", source })?;
     let store =
@@ -161,8 +185,15 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         tracing::warn!("{}.", runs_as_root_warning(&with_all_rights));
     }
     let (reporter, reports) = mpsc::channel(FEEDBACK_MAX);
-    let components = Components::open(&config.components, &config.data, &slots, &reporter);
-    let (link, link_events, incoming) = Link::start(link_settings(config, &key, fleet)).await?;
+    let components = Components::open(
+        &config.components,
+        &config.data,
+        &slots,
+        &reporter,
+        launched.as_ref(),
+        membership.recovery_key.is_some(),
+    );
+    let (link, link_events, incoming) = Link::start(link_settings(config, &membership, fleet)).await?;
     let (transfer, transfer_events) = start_transfer(config, &key, &store, &slots, &link, incoming);
     let yields = config.transfer.yields();
     let background_limit =
@@ -176,7 +207,7 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         bytes.releases.learn(record);
     }
     let recorder =
-        record.map(|location| Recorder::begin(location, Head { origin_unix_ms, ..head })).transpose();
+        options.record.map(|location| Recorder::begin(location, Head { origin_unix_ms, ..head })).transpose();
     let recorder = recorder.map_err(|(path, source)| AgentError::Recording { path, source })?;
     let mut agent = Agent {
         config: config.clone(),
@@ -190,6 +221,11 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
         clock,
         recorder,
         link,
+        membership,
+        launched,
+        has_synced: false,
+        hand_over_at: None,
+        is_drill: options.drill,
         journal,
         fetcher: bytes,
         slots,
@@ -213,7 +249,12 @@ async fn assemble(file: &Path, config: &Config, record: Option<&Path>) -> Result
     };
     agent.take_snapshot(true);
     let stop = CancellationToken::new();
-    let served = tokio::spawn(server.serve(backend(&agent, file.to_owned(), requests), stop.clone()));
+    let backend = backend(&agent, file.to_owned(), requests);
+    let (tasks, serving) = (agent.start_member_tasks(&backend), server.serve(backend, stop.clone()));
+    let served = tokio::spawn(async {
+        serving.await;
+        drop(tasks);
+    });
     let inboxes = Inboxes {
         link: link_events,
         journal: outcomes,
@@ -235,10 +276,46 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
         slots: agent.slots.clone(),
         transfer: agent.transfer.clone(),
         arrivals: agent.arrivals.clone(),
+        link: agent.link.clone(),
+        membership: Arc::clone(&agent.membership),
+        is_drill: agent.is_drill,
         config_path: config,
         history_path: history_path(&agent.config.data),
         fallback_status: Arc::new(last),
     }
+}
+
+/// A machine that came with a token needs no bundle: its peers have the documents, and later its journal.
+fn first_documents(
+    config: &Config,
+    join: Option<&JoinRecord>,
+) -> Result<(FleetId, Vec<SignedFact>), Problem> {
+    if let Some(join) = join.filter(|_| !config.fleet.exists()) {
+        return Ok((join.token.invitation.fleet, Vec::new()));
+    }
+    let (bundle, later) =
+        Bundle::read_supported(&config.fleet).map_err(|problem| match config.fleet.exists() {
+            true => problem,
+            false => Problem {
+                todo: "run `swell join TOKEN`, or copy the fleet's bundle there".to_owned(),
+                ..problem
+            },
+        })?;
+    Ok((bundle.fleet(), bundle.facts().into_iter().chain(later).collect()))
+}
+
+fn identity(config: &Config, has_token: bool) -> Result<KeyPair, Problem> {
+    if has_token && let Some(aside) = set_aside_if_cloned(&config.data)? {
+        tracing::warn!(
+            "This machine is a clone, and gets a key of its own. If it was only moved, rename {} to identity.key.",
+            aside.display()
+        );
+    }
+    let (key, is_new) = keys::read_or_make(&config.data.join("identity.key"))?;
+    if is_new {
+        tracing::info!(node = %key.public(), "This node has a new identity: {} it.", if has_token { "admit" } else { "enrol" });
+    }
+    Ok(key)
 }
 
 /// Creates the data directory and checks that it belongs to this fleet.
@@ -269,8 +346,8 @@ fn prepare_data(config: &Config, fleet: FleetId) -> Result<(), AgentError> {
 /// Restores the node from the journal and the bundle. Also returns the header for a recording.
 fn restore(
     config: &Config,
-    bundle: &Bundle,
-    later: Vec<SignedFact>,
+    fleet: FleetId,
+    documents: Vec<SignedFact>,
     key: &KeyPair,
     journal: &Journal,
 ) -> Result<(Node, Head), AgentError> {
@@ -283,7 +360,7 @@ fn restore(
     }
     journal.record_writer(version_number(AgentVersion::OWN))?;
     // The core reports facts that need a newer agent.
-    records.extend(bundle.facts().into_iter().chain(later).map(Record::Fact));
+    records.extend(documents.into_iter().map(Record::Fact));
     let mut entropy = [0; 32];
     getrandom::fill(&mut entropy).map_err(|error| AgentError::System {
         what: "cannot get random bytes from the system",
@@ -291,7 +368,7 @@ fn restore(
     })?;
     let components = config.component_names();
     let head = Head {
-        fleet: bundle.fleet(),
+        fleet,
         node: key.public(),
         components: components.iter().cloned().collect(),
         program: env!("CARGO_PKG_VERSION").to_owned(),
@@ -299,7 +376,7 @@ fn restore(
         entropy,
         restored: records.clone(),
     };
-    let config = node::Config { fleet: bundle.fleet(), key: key.clone(), components };
+    let config = node::Config { fleet, key: key.clone(), components };
     Ok((Node::new(config, records, Entropy(entropy)), head))
 }
 
@@ -315,12 +392,18 @@ fn newer_agent_error(writer: u64) -> AgentError {
     AgentError::LaterAgent { writer: AgentVersion::new(part(2), part(1), part(0)) }
 }
 
-fn link_settings(config: &Config, key: &KeyPair, fleet: FleetId) -> LinkSettings {
-    let mut settings = LinkSettings::new(key.seed(), fleet.0.to_string());
+fn link_settings(config: &Config, membership: &Membership, fleet: FleetId) -> LinkSettings {
+    let mut settings = LinkSettings::new(membership.identity.seed(), fleet.0.to_string());
     settings.listen.clone_from(&config.listen);
     settings.announce.clone_from(&config.announce);
     settings.bootstrap.clone_from(&config.bootstrap);
     settings.peer_cache = Some(config.data.join("neighbours"));
+    (settings.discover, settings.relay, settings.links_max) =
+        (config.discover, config.relay, Some(config.links_max));
+    settings.join_handler = Some(membership.hearing.clone());
+    if membership.guest_record().is_some() && !membership.hearing.is_enrolled() {
+        (settings.connections_target, settings.relay) = (GUEST_LINKS, false);
+    }
     settings
 }
 

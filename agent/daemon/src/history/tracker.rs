@@ -36,6 +36,21 @@ impl HistoryTracker {
         }
     }
 
+    /// Takes another agent's records, the newest first. Returns those to write: ended ones that are new here.
+    pub fn adopt(&mut self, mut records: Vec<RolloutRecord>) -> Vec<RolloutRecord> {
+        records.retain(|record| {
+            record.ending.is_some()
+                && !self.live.contains_key(&record.rollout)
+                && self.ended.insert(record.rollout)
+        });
+        records.reverse();
+        for record in &mut records {
+            record.number = self.next_number;
+            self.next_number += 1;
+        }
+        records
+    }
+
     /// Notes whose keys signed the command that stops a rollout.
     pub fn stopped_by(&mut self, rollout: RolloutId, keys: Vec<PublicKey>) {
         self.operators.insert(rollout, keys);

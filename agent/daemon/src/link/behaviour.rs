@@ -18,11 +18,12 @@ use libp2p::connection_limits::ConnectionLimits;
 use libp2p::identity::Keypair;
 use libp2p::metrics::Registry;
 use libp2p::swarm::NetworkBehaviour;
-use libp2p::{connection_limits, gossipsub, identify, memory_connection_limits, ping};
+use libp2p::swarm::behaviour::toggle::Toggle;
+use libp2p::{PeerId, connection_limits, gossipsub, identify, mdns, memory_connection_limits, ping, relay};
 
 use super::gate::Gate;
 use super::handshake_limit::HandshakeLimit;
-use super::settings::{GOSSIP_FRAME_BYTES_MAX, LinkError};
+use super::settings::{GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings};
 use super::topics::{Audience, Topics};
 
 /// Pings and QUIC keep-alives are nearly all idle traffic: measured at 700 bytes/s with headers in a mesh of 12, with
@@ -56,6 +57,8 @@ pub(super) const PENDING_MAX: u32 = 64;
 const PER_NODE_MAX: u32 = 2;
 /// Connections beyond the links wanted: peers that chose this node, and links for one exchange.
 const SPARE_CONNECTIONS: u32 = 24;
+/// Each takes one of the connection's streams, and must leave some for the relay's own traffic.
+const CIRCUITS_PER_PEER_MAX: usize = 40;
 
 /// Gossip on the fleet's topics only.
 pub(super) type Gossip =
@@ -72,6 +75,9 @@ pub(super) struct Behaviour {
     pub(super) streams: libp2p_stream::Behaviour,
     identify: identify::Behaviour,
     ping: ping::Behaviour,
+    relay: Toggle<relay::Behaviour>,
+    relayed: relay::client::Behaviour,
+    mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
 impl Behaviour {
@@ -79,15 +85,19 @@ impl Behaviour {
         keypair: &Keypair,
         gate: Gate,
         topics: &Topics,
-        connections_target: usize,
-        memory_bytes_max: usize,
+        settings: &LinkSettings,
+        relayed: relay::client::Behaviour,
         registry: &mut Registry,
     ) -> Result<Self, LinkError> {
+        let own = keypair.public().to_peer_id();
         Ok(Self {
             gate,
+            relay: settings.relay.then(|| relay_server(own, links_max(settings) as usize)).into(),
+            relayed,
+            mdns: settings.discover.then(|| discovery(own)).flatten().into(),
             handshakes: HandshakeLimit::default(),
-            limits: connection_limits::Behaviour::new(limits(connections_target)),
-            memory: memory_connection_limits::Behaviour::with_max_bytes(memory_bytes_max),
+            limits: connection_limits::Behaviour::new(limits(links_max(settings))),
+            memory: memory_connection_limits::Behaviour::with_max_bytes(settings.memory_bytes_max),
             gossip: gossip(topics, registry)?,
             streams: libp2p_stream::Behaviour::new(),
             identify: identify::Behaviour::new(
@@ -123,13 +133,38 @@ pub(super) fn version_of(name: &str) -> AgentVersion {
     name.strip_prefix(PROGRAM).and_then(|version| version.parse().ok()).unwrap_or_default()
 }
 
-fn limits(connections_target: usize) -> ConnectionLimits {
-    let target = u32::try_from(connections_target).unwrap_or(u32::MAX);
+fn links_max(settings: &LinkSettings) -> u32 {
+    let target = u32::try_from(settings.connections_target).unwrap_or(u32::MAX);
+    settings.links_max.unwrap_or(target.saturating_mul(2).saturating_add(SPARE_CONNECTIONS))
+}
+
+/// The library's limits are meant for strangers and short circuits. Here only admitted peers get this far.
+fn relay_server(own: PeerId, links_max: usize) -> relay::Behaviour {
+    let config = relay::Config {
+        max_reservations: links_max.saturating_mul(2),
+        max_circuits: links_max.saturating_mul(CIRCUITS_PER_PEER_MAX / 2),
+        max_circuits_per_peer: CIRCUITS_PER_PEER_MAX,
+        max_circuit_duration: Duration::from_secs(365 * 86_400),
+        max_circuit_bytes: 0,
+        reservation_rate_limiters: Vec::new(),
+        circuit_src_rate_limiters: Vec::new(),
+        ..relay::Config::default()
+    };
+    relay::Behaviour::new(own, config)
+}
+
+fn discovery(own: PeerId) -> Option<mdns::tokio::Behaviour> {
+    mdns::tokio::Behaviour::new(mdns::Config::default(), own)
+        .inspect_err(|error| tracing::warn!("Peers in the local network cannot be discovered: {error}."))
+        .ok()
+}
+
+fn limits(links_max: u32) -> ConnectionLimits {
     ConnectionLimits::default()
         .with_max_pending_incoming(Some(PENDING_MAX))
         .with_max_pending_outgoing(Some(PENDING_MAX))
         .with_max_established_per_peer(Some(PER_NODE_MAX))
-        .with_max_established(Some(target.saturating_mul(2).saturating_add(SPARE_CONNECTIONS)))
+        .with_max_established(Some(links_max))
 }
 
 fn gossip(topics: &Topics, registry: &mut Registry) -> Result<Gossip, LinkError> {

@@ -1,6 +1,7 @@
 //! Tracks established connections and resolves duplicates. No IO: the caller supplies the time and acts on the result.
 //!
-//! A pair of nodes should have one connection. A second arises in two ways:
+//! A pair of nodes should have one connection. A second arises in three ways:
+//! - One is relayed and one is direct. The direct one stays.
 //! - Both dialled simultaneously. Both keep the one dialled by the smaller key, and close the other after in-flight
 //!   data has arrived.
 //! - The peer restarted before its old connection timed out. Its subscriptions and streams are stale, so all its
@@ -14,6 +15,7 @@ use groundswell_protocol::identity::NodeId;
 use libp2p::swarm::ConnectionId;
 
 use super::gate::Direction;
+use super::route::RouteKind;
 
 /// Two connections opened within this time count as simultaneous dials.
 const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(1);
@@ -22,6 +24,7 @@ const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(1);
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) direction: Direction,
+    pub(super) kind: RouteKind,
     pub(super) since: Instant,
     /// Time of the last ping reply; initially `since`.
     pub(super) last_pong: Instant,
@@ -63,8 +66,14 @@ impl Connections {
         let present = self.by_node.entry(node).or_default();
         let opened = match present.first() {
             None => OpenOutcome::NewLink,
+            Some(first) if first.kind.is_relayed() && !connection.kind.is_relayed() => {
+                OpenOutcome::Duplicate(first.id)
+            }
             Some(first) if connection.since.duration_since(first.since) > SIMULTANEOUS_WINDOW => {
                 OpenOutcome::Restarted
+            }
+            Some(first) if connection.kind.is_relayed() && !first.kind.is_relayed() => {
+                OpenOutcome::Duplicate(connection.id)
             }
             Some(first) => {
                 let keeps = if self.own < node { Direction::Outbound } else { Direction::Inbound };
@@ -91,6 +100,12 @@ impl Connections {
 
     pub(super) fn is_linked(&self, node: &NodeId) -> bool {
         self.by_node.contains_key(node)
+    }
+
+    pub(super) fn is_direct(&self, node: &NodeId) -> bool {
+        self.by_node
+            .get(node)
+            .is_some_and(|present| present.iter().any(|connection| !connection.kind.is_relayed()))
     }
 
     /// Whether `id` is one of several to its node.
@@ -149,6 +164,7 @@ mod tests {
             since,
             last_pong: since,
             inbound_ip: None,
+            kind: RouteKind::Tcp,
         }
     }
 

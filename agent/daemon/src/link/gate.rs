@@ -19,6 +19,7 @@ use libp2p::swarm::{
 use libp2p::{Multiaddr, PeerId};
 
 use super::identity::node_of;
+use super::strangers::JoinHandler;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
@@ -31,12 +32,13 @@ pub(super) struct Gate {
     own: NodeId,
     bootstrap: BTreeSet<NodeId>,
     members: Option<Arc<BTreeSet<NodeId>>>,
+    pub(super) join_handler: Option<Arc<dyn JoinHandler>>,
 }
 
 impl Gate {
     /// Until a census is known, only bootstrap peers pass.
     pub(super) fn new(own: NodeId, bootstrap: BTreeSet<NodeId>) -> Self {
-        Self { own, bootstrap, members: None }
+        Self { own, bootstrap, members: None, join_handler: None }
     }
 
     /// From now on, admits census members, and bootstrap peers on outbound connections.
@@ -52,8 +54,22 @@ impl Gate {
         let is_bootstrap = self.bootstrap.contains(node);
         match &self.members {
             None => is_bootstrap,
-            Some(members) => members.contains(node) || (is_bootstrap && direction == Direction::Outbound),
+            Some(members) => {
+                members.contains(node)
+                    || match direction {
+                        Direction::Outbound => is_bootstrap,
+                        Direction::Inbound => self.is_guest(node),
+                    }
+            }
         }
+    }
+
+    pub(super) fn is_guest(&self, node: &NodeId) -> bool {
+        !self.is_member(node) && self.join_handler.as_ref().is_some_and(|handler| handler.is_guest(node))
+    }
+
+    pub(super) fn members(&self) -> Option<&BTreeSet<NodeId>> {
+        self.members.as_deref()
     }
 
     pub(super) fn has_census(&self) -> bool {

@@ -40,7 +40,7 @@ impl HandshakeLimit {
     }
 }
 
-fn network_of(ip: IpAddr) -> IpAddr {
+pub(super) fn network_of(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => {
             let network = ip.to_bits() >> NETWORK_BITS << NETWORK_BITS;

@@ -6,11 +6,12 @@
 //! # Modules
 //! - Setup: `settings`, `start`, `transport`, `dns`, `behaviour`, `topics`, `identity`, `listeners`.
 //! - Admission: `gate` refuses unknown keys before reading from them; `handshake_limit` bounds handshakes.
+//!   `strangers` hears their join requests.
 //! - Discovery: `address_book`, `peer_cache` (on disk), `dial_limits`, `announcing` (our own addresses), `peers` and
 //!   `query_schedule` (peer exchange).
 //! - Data: `streams` opens substreams for `frames`, `pieces` and `peers`; `receive_budget` bounds memory.
 //! - Queues: `outgoing` to a peer, `unpublished` to a topic, `backlog` to the driver.
-//! - Reporting: `notices` for the operator, `traffic` for metrics.
+//! - Reporting: `notices` and `route` for the operator, `traffic` for metrics.
 //! - `swarm` is the event loop that ties these together, using `connections` and `starvation`.
 //!
 //! # Guarantees
@@ -40,9 +41,11 @@ mod peers;
 mod pieces;
 mod query_schedule;
 mod receive_budget;
+mod route;
 mod settings;
 mod start;
 mod starvation;
+mod strangers;
 mod streams;
 mod swarm;
 #[cfg(test)]
@@ -52,24 +55,28 @@ mod traffic;
 mod transport;
 mod unpublished;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
+use libp2p::StreamProtocol;
 use libp2p::metrics::Registry;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 pub use libp2p::Multiaddr;
 pub use notices::{Notice, NoticeKind};
 pub use pieces::{IncomingPieces, PieceStream};
+pub use route::{Route, RouteKind};
 pub use settings::{
     ADDRESSES_MAX, CONFIGURED_ADDRESSES_MAX, CONNECTIONS_TARGET, DIRECT_FRAME_BYTES_MAX,
-    GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings, MEMORY_BYTES_MAX, parse_address,
+    GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings, MEMORY_BYTES_MAX, parse_address, peer_addresses,
 };
 pub(crate) use start::parse_bootstrap;
+pub use strangers::{JoinHandler, send_join_request};
 pub use traffic::Traffic;
 
 use outgoing::QueuedFrame;
@@ -78,6 +85,7 @@ use traffic::TrafficCounters;
 
 /// How long [`Link::open_pieces`] waits for a link to a node that is known but not linked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const CALLS: StreamProtocol = StreamProtocol::new("/groundswell/calls/1");
 
 /// Identifies a gossiped frame when reporting its validation result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +159,7 @@ enum LinkCommand {
     },
     /// Dial this node now unless it is linked.
     Connect(NodeId),
+    Close,
 }
 
 /// The handle of a running link. Clones are cheap; when the last one is dropped the link closes.
@@ -163,7 +172,8 @@ struct SharedLink {
     own: NodeId,
     commands: mpsc::Sender<LinkCommand>,
     members: watch::Sender<Option<Arc<BTreeSet<NodeId>>>>,
-    linked: watch::Receiver<Arc<BTreeSet<NodeId>>>,
+    linked: watch::Receiver<Arc<BTreeMap<NodeId, Route>>>,
+    discovered: watch::Receiver<Vec<SocketAddr>>,
     addresses: watch::Receiver<Arc<Vec<String>>>,
     notices: watch::Receiver<Arc<Vec<Notice>>>,
     streams: libp2p_stream::Control,
@@ -252,23 +262,50 @@ impl Link {
     /// `NotConnected` if there is no link within 5 s, `ConnectionRefused` if the peer is at its stream limit,
     /// `TimedOut` or `ConnectionReset` if it went away.
     pub async fn open_pieces(&self, to: NodeId) -> io::Result<PieceStream> {
+        self.open(to, pieces::PROTOCOL).await
+    }
+
+    /// Like [`Self::open_pieces`], for a call. `Unsupported` if the peer's agent is too old.
+    pub async fn open_call(&self, to: NodeId) -> io::Result<PieceStream> {
+        self.open(to, CALLS).await
+    }
+
+    /// The streams that peers open for calls. `None` if they were taken already.
+    pub fn accept_calls(&self) -> Option<IncomingPieces> {
+        let (taken, incoming) = mpsc::channel(settings::INCOMING_PIECES_MAX);
+        tokio::spawn(pieces::accept(self.shared.streams.clone().accept(CALLS).ok()?, taken));
+        Some(incoming)
+    }
+
+    async fn open(&self, to: NodeId, protocol: StreamProtocol) -> io::Result<PieceStream> {
         let mut linked = self.shared.linked.clone();
-        if !linked.borrow_and_update().contains(&to) {
+        if !linked.borrow_and_update().contains_key(&to) {
             self.command(LinkCommand::Connect(to));
             let up =
-                tokio::time::timeout(CONNECT_TIMEOUT, linked.wait_for(|linked| linked.contains(&to))).await;
+                tokio::time::timeout(CONNECT_TIMEOUT, linked.wait_for(|linked| linked.contains_key(&to)))
+                    .await;
             if !matches!(up, Ok(Ok(_))) {
                 let why = format!("no link to node {} within {} s", to.short(), CONNECT_TIMEOUT.as_secs());
                 return Err(io::Error::new(io::ErrorKind::NotConnected, why));
             }
         }
         let mut streams = self.shared.streams.clone();
-        streams::open(&mut streams, to, pieces::PROTOCOL).await.map(PieceStream::new)
+        streams::open(&mut streams, to, protocol).await.map(PieceStream::new)
     }
 
     /// The linked nodes, in key order.
     pub fn connected(&self) -> Vec<NodeId> {
-        self.shared.linked.borrow().iter().copied().collect()
+        self.shared.linked.borrow().keys().copied().collect()
+    }
+
+    /// How each linked node is reached.
+    pub fn routes(&self) -> Vec<Route> {
+        self.shared.linked.borrow().values().copied().collect()
+    }
+
+    /// Where programs in the local network listen that may be agents, of any fleet.
+    pub fn discovered(&self) -> Vec<SocketAddr> {
+        self.shared.discovered.borrow().clone()
     }
 
     /// Where this node can be found, for its beacon: at most [`ADDRESSES_MAX`], loopback addresses only
@@ -285,6 +322,13 @@ impl Link {
     /// Counters since the link started.
     pub fn traffic(&self) -> Traffic {
         self.shared.counters.snapshot(&self.shared.registry)
+    }
+
+    /// Ends all links. Without this, peers over QUIC would notice the end of the process only by its silence.
+    pub async fn close(&self) {
+        self.command(LinkCommand::Close);
+        // The last packets are sent by tasks that cannot be awaited.
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 
     fn command(&self, command: LinkCommand) {

@@ -1,8 +1,9 @@
 //! The link's settings, limits and startup errors, and address parsing.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::identity::NodeId;
@@ -10,6 +11,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 
 use super::identity::{node_of, peer_of};
+use super::strangers::JoinHandler;
 
 /// Largest gossiped frame, bytes. The core's frames are at most this long.
 pub const GOSSIP_FRAME_BYTES_MAX: usize = 16 * 1024;
@@ -70,6 +72,14 @@ pub struct LinkSettings {
     pub connections_target: usize,
     /// Resident memory of the process above which new connections are refused, bytes.
     pub memory_bytes_max: usize,
+    /// Links beyond this are refused; `None` for a number that follows from the target.
+    pub links_max: Option<u32>,
+    /// Carry the links of peers that cannot reach each other.
+    pub relay: bool,
+    /// Find peers in the local network by mDNS, and be found.
+    pub discover: bool,
+    /// Without one, no stranger is heard.
+    pub join_handler: Option<Arc<dyn JoinHandler>>,
 }
 
 impl LinkSettings {
@@ -84,6 +94,10 @@ impl LinkSettings {
             peer_cache: None,
             connections_target: CONNECTIONS_TARGET,
             memory_bytes_max: MEMORY_BYTES_MAX,
+            links_max: None,
+            relay: false,
+            discover: false,
+            join_handler: None,
         }
     }
 }
@@ -145,6 +159,15 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, LinkError> {
         why: why.to_string(),
         todo: suggest_address(text),
     })
+}
+
+/// The QUIC and the TCP address of a host and port.
+pub fn peer_addresses(address: SocketAddr) -> [Multiaddr; 2] {
+    let host = Multiaddr::from(address.ip());
+    [
+        host.clone().with(Protocol::Udp(address.port())).with(Protocol::QuicV1),
+        host.with(Protocol::Tcp(address.port())),
+    ]
 }
 
 /// Suggests a correction for text that does not parse.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::identity::NodeId;
 use libp2p::metrics::Registry;
 use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, Swarm, swarm};
+use libp2p::{Multiaddr, Swarm, relay, swarm};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::address_book::AddressBook;
@@ -20,6 +20,7 @@ use super::settings::{
     COMMANDS_MAX, CONFIGURED_ADDRESSES_MAX, EVENTS_MAX, INCOMING_PIECES_MAX, LinkError, LinkSettings,
     OUTGOING_BYTES_MAX, split_bootstrap,
 };
+use super::strangers::Screening;
 use super::swarm::{Channels, Random, SwarmTask, SwarmTaskSetup};
 use super::topics::Topics;
 use super::traffic::TrafficCounters;
@@ -39,17 +40,14 @@ pub(super) async fn start(
 
     let mut registry = Registry::default();
     let topics = Topics::new(&settings.fleet);
-    let gate = Gate::new(own, bootstrap.iter().map(|(node, _)| *node).collect());
-    let behaviour = Behaviour::new(
-        &keypair,
-        gate,
-        &topics,
-        settings.connections_target,
-        settings.memory_bytes_max,
-        &mut registry,
-    )?;
+    let mut gate = Gate::new(own, bootstrap.iter().map(|(node, _)| *node).collect());
+    gate.join_handler.clone_from(&settings.join_handler);
+    let (members, admitted) = watch::channel(None);
+    let screening = Screening::new(settings.join_handler.clone(), admitted.clone());
+    let (circuits, relayed) = relay::client::new(keypair.public().to_peer_id());
+    let behaviour = Behaviour::new(&keypair, gate, &topics, &settings, relayed, &mut registry)?;
     let mut swarm = Swarm::new(
-        transport::build(&keypair, &mut registry)?,
+        transport::build(&keypair, circuits, screening, &mut registry)?,
         behaviour,
         keypair.public().to_peer_id(),
         swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT).with_smart_dial(),
@@ -68,10 +66,11 @@ pub(super) async fn start(
     let counters = Arc::new(TrafficCounters::default());
     let (commands, from_driver) = mpsc::channel(COMMANDS_MAX);
     let (events, to_driver) = mpsc::channel(EVENTS_MAX);
-    let (members, admitted) = watch::channel(None);
+
     let (linked_sender, linked) = watch::channel(Arc::default());
     let (addresses_sender, addresses) = watch::channel(Arc::default());
     let (notices_sender, notices) = watch::channel(Arc::default());
+    let (discovered_sender, discovered) = watch::channel(Vec::new());
     let (inbound, from_readers) = mpsc::channel(1);
     let (exchange_sender, exchange_events) = mpsc::channel(1);
     let (pieces_taken, incoming_pieces) = mpsc::channel(INCOMING_PIECES_MAX);
@@ -97,6 +96,7 @@ pub(super) async fn start(
             linked: linked_sender,
             addresses: addresses_sender,
             notices: notices_sender,
+            discovered: discovered_sender,
         },
     });
     task.set_announced(&settings.announce);
@@ -126,6 +126,7 @@ pub(super) async fn start(
         linked,
         addresses,
         notices,
+        discovered,
         streams,
         send_budget: Arc::new(Semaphore::new(OUTGOING_BYTES_MAX)),
         counters,

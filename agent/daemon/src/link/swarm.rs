@@ -4,23 +4,28 @@
 //! modules.
 
 mod diagnostics;
+mod discovery;
+mod gossip;
 mod peer_exchange;
+mod relaying;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use groundswell_protocol::identity::NodeId;
 use libp2p::core::ConnectedPoint;
-use libp2p::gossipsub::{self, MessageAcceptance, MessageId, PublishError};
+use libp2p::gossipsub;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{ConnectionId, Swarm, SwarmEvent};
-use libp2p::{Multiaddr, PeerId, identify, ping};
+use libp2p::{Multiaddr, PeerId, identify, ping, relay};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use self::relaying::{Relaying, is_circuit};
 use super::address_book::{AddressBook, AddressSource};
 use super::announcing::ObservedAddresses;
 use super::backlog::Backlog;
@@ -35,12 +40,13 @@ use super::outgoing::{QueuedFrame, SendQueues};
 use super::peer_cache::PeerCache;
 use super::peers::PeerExchangeEvent;
 use super::query_schedule::QuerySchedule;
-use super::settings::{ADDRESSES_MAX, GOSSIP_FRAME_BYTES_MAX, ip_of};
+use super::route::{Route, RouteKind};
+use super::settings::{ADDRESSES_MAX, ip_of};
 use super::starvation::Starvation;
-use super::topics::{Audience, Topics};
+use super::topics::Topics;
 use super::traffic::TrafficCounters;
 use super::unpublished::Unpublished;
-use super::{GossipToken, GossipValidation, LinkCommand, LinkEvent, Notice, Via, announcing, behaviour};
+use super::{LinkCommand, LinkEvent, Notice, Via, announcing, behaviour};
 
 /// A link that lasts this long counts as stable; a shorter one was probably refused by the peer.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -55,7 +61,8 @@ pub(super) struct Channels {
     /// For the tasks that query peers.
     pub(super) exchange_sender: mpsc::Sender<PeerExchangeEvent>,
     pub(super) events: mpsc::Sender<LinkEvent>,
-    pub(super) linked: watch::Sender<Arc<BTreeSet<NodeId>>>,
+    pub(super) linked: watch::Sender<Arc<BTreeMap<NodeId, Route>>>,
+    pub(super) discovered: watch::Sender<Vec<SocketAddr>>,
     pub(super) addresses: watch::Sender<Arc<Vec<String>>>,
     pub(super) notices: watch::Sender<Arc<Vec<Notice>>>,
 }
@@ -94,6 +101,9 @@ pub(super) struct SwarmTask {
     connections: Connections,
     queries: QuerySchedule,
     dialling: BTreeSet<NodeId>,
+    relaying: Relaying,
+    /// By mDNS, whether members or not.
+    discovered: BTreeSet<(NodeId, Multiaddr)>,
     /// Nodes that this node dialled for one exchange, not to be meshed with.
     on_demand: BTreeSet<NodeId>,
     duplicates: BTreeMap<ConnectionId, (NodeId, Instant)>,
@@ -102,7 +112,7 @@ pub(super) struct SwarmTask {
     notices: Notices,
     peer_cache: Option<PeerCache>,
     outgoing: SendQueues,
-    /// By audience, in the order of [`Audience::ALL`].
+    /// By audience, in the order of `Audience::ALL`.
     unpublished: [Unpublished; 2],
     backlog: Backlog,
     listeners: Listeners,
@@ -158,6 +168,8 @@ impl SwarmTask {
             connections: Connections::new(own),
             queries: QuerySchedule::new(now),
             dialling: BTreeSet::new(),
+            relaying: Relaying::default(),
+            discovered: BTreeSet::new(),
             on_demand: BTreeSet::new(),
             duplicates: BTreeMap::new(),
             rejections: BTreeMap::new(),
@@ -198,8 +210,8 @@ impl SwarmTask {
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
                 command = self.channels.commands.recv() => match command {
+                    Some(LinkCommand::Close) | None => return,
                     Some(command) => self.on_command(command),
-                    None => return,
                 },
                 Some(inbound) = self.channels.inbound.recv(), if self.backlog.accepts_direct() => self.on_inbound(inbound),
                 Some(introduction) = self.channels.exchange_events.recv() => self.on_peer_exchange(introduction),
@@ -233,6 +245,7 @@ impl SwarmTask {
                 self.book.learn(node, addresses.into_iter(), AddressSource::Beacon, Instant::now());
                 self.upkeep_soon();
             }
+            LinkCommand::Close => {}
             LinkCommand::Connect(node) => {
                 self.dial_on_demand(node);
             }
@@ -258,55 +271,6 @@ impl SwarmTask {
         }
     }
 
-    /// Hands a frame to gossipsub. Returns false if it must be retried.
-    fn publish(&mut self, audience: Audience, frame: &[u8], is_retry: bool) -> bool {
-        let topic = self.topics.of(audience).hash();
-        match self.swarm.behaviour_mut().gossip.publish(topic, frame) {
-            Ok(_) => {
-                self.counters.gossip_published.add_one();
-                true
-            }
-            Err(PublishError::NoPeersSubscribedToTopic | PublishError::AllQueuesFull(_)) => false,
-            Err(PublishError::Duplicate) => {
-                if is_retry {
-                    // All queues were full, but gossipsub cached the message. Accepting it makes gossipsub forward it.
-                    let token = GossipToken { message: *blake3::hash(frame).as_bytes(), from: self.own };
-                    self.report_validation(token, GossipValidation::Accept);
-                    self.counters.gossip_published.add_one();
-                }
-                true
-            }
-            Err(error) => {
-                self.counters.gossip_dropped.add_one();
-                tracing::warn!(%error, "BUG: gossipsub refused a frame of allowed size");
-                true
-            }
-        }
-    }
-
-    fn publish_waiting(&mut self) {
-        for audience in Audience::ALL {
-            let mut waiting = std::mem::take(&mut self.unpublished[audience as usize]);
-            let expired = waiting.retry(Instant::now(), |frame| self.publish(audience, frame, true));
-            self.unpublished[audience as usize] = waiting;
-            self.count_gossip_dropped(expired);
-        }
-    }
-
-    fn report_validation(&mut self, token: GossipToken, verdict: GossipValidation) {
-        let acceptance = match verdict {
-            GossipValidation::Accept => MessageAcceptance::Accept,
-            GossipValidation::Ignore => MessageAcceptance::Ignore,
-            GossipValidation::Reject => MessageAcceptance::Reject,
-        };
-        let message = MessageId::from(token.message.as_slice());
-        self.swarm.behaviour_mut().gossip.report_message_validation_result(
-            &message,
-            &peer_of(token.from),
-            acceptance,
-        );
-    }
-
     fn on_inbound(&mut self, inbound: Inbound) {
         match inbound {
             Inbound::Frame { from, bytes } => {
@@ -330,6 +294,16 @@ impl SwarmTask {
         self.swarm.behaviour_mut().gate.admit(members);
         let gate = &self.swarm.behaviour().gate;
         self.book.retain_admitted(|node| gate.allows(node, Direction::Outbound));
+        self.close_disallowed();
+        self.learn_discovered();
+        self.book.retry_all(Instant::now());
+        self.queries.restart(Instant::now());
+        self.upkeep_soon();
+    }
+
+    /// A member may have been retired, and a guest's token may have expired.
+    fn close_disallowed(&mut self) {
+        let gate = &self.swarm.behaviour().gate;
         let disallowed: Vec<_> = self
             .connections
             .iter()
@@ -340,9 +314,6 @@ impl SwarmTask {
         for connection in disallowed {
             self.swarm.close_connection(connection);
         }
-        self.book.retry_all(Instant::now());
-        self.queries.restart(Instant::now());
-        self.upkeep_soon();
     }
 
     fn on_swarm_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
@@ -357,6 +328,20 @@ impl SwarmTask {
                 }
                 // No cause means that this node closed it.
                 self.on_closed(&peer_id, connection_id, endpoint.is_dialer() && cause.is_some());
+            }
+            SwarmEvent::OutgoingConnectionError { connection_id, error, .. }
+                if self.relaying.end_dial(connection_id) =>
+            {
+                tracing::debug!(%error, "no link through a relay");
+                self.upkeep_soon();
+            }
+            SwarmEvent::NewListenAddr { address, .. } | SwarmEvent::ExpiredListenAddr { address, .. }
+                if is_circuit(&address) => {}
+            SwarmEvent::ExternalAddrConfirmed { address } if is_circuit(&address) => {
+                self.swarm.remove_external_address(&address);
+            }
+            SwarmEvent::ListenerClosed { listener_id, addresses, .. } if addresses.iter().all(is_circuit) => {
+                self.relaying.on_listener_closed(listener_id, Instant::now());
             }
             SwarmEvent::OutgoingConnectionError { peer_id, error, .. } => {
                 self.on_dial_failed(peer_id, &error);
@@ -391,6 +376,7 @@ impl SwarmTask {
                     self.on_identified(node, connection_id, info);
                 }
             }
+            BehaviourEvent::Mdns(event) => self.on_discovery(&event),
             BehaviourEvent::Ping(ping::Event { connection, result: Ok(_), peer }) => {
                 if let Some(node) = node_of(&peer) {
                     self.connections.record_pong(&node, connection, Instant::now());
@@ -402,6 +388,13 @@ impl SwarmTask {
 
     /// Handles a peer's version, fleet and addresses, and the address it observes for this node.
     fn on_identified(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
+        if self.is_guest(&node) {
+            return;
+        }
+        if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) && self.connections.is_direct(&node) {
+            self.relaying.add_relay(node, Instant::now());
+            self.upkeep_soon();
+        }
         let version = behaviour::version_of(&info.agent_version);
         self.report(LinkEvent::PeerVersion { node, version });
         self.check_peer_fleet(node, behaviour::fleet_of(&info.protocol_version));
@@ -416,28 +409,15 @@ impl SwarmTask {
         }
     }
 
-    fn on_gossip(&mut self, source: &PeerId, message: &MessageId, bytes: Vec<u8>) {
-        let (Some(from), Ok(message)) = (node_of(source), <[u8; 32]>::try_from(message.0.as_slice())) else {
-            return;
-        };
-        let token = GossipToken { message, from };
-        if bytes.is_empty() || bytes.len() > GOSSIP_FRAME_BYTES_MAX || !self.may_link(&from) {
-            self.report_validation(token, GossipValidation::Reject);
-            return;
-        }
-        self.counters.gossip_received.add_one();
-        if !self.backlog.push(LinkEvent::Frame { from, via: Via::Gossip(token), bytes }) {
-            self.counters.gossip_dropped.add_one();
-            self.report_validation(token, GossipValidation::Ignore);
-        }
-    }
-
     fn on_connected(&mut self, peer: &PeerId, id: ConnectionId, endpoint: &ConnectedPoint) {
         let Some(node) = node_of(peer) else { return };
         let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
         let now = Instant::now();
         let mut inbound_ip = None;
-        if direction == Direction::Outbound {
+        let kind = RouteKind::of(endpoint);
+        if kind.is_relayed() {
+            self.relaying.end_dial(id);
+        } else if direction == Direction::Outbound {
             self.dialling.remove(&node);
             self.book.record_success(&node, endpoint.get_remote_address().clone());
         } else {
@@ -446,8 +426,10 @@ impl SwarmTask {
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
         match self
             .connections
-            .opened(node, Connection { id, direction, since: now, last_pong: now, inbound_ip })
+            .opened(node, Connection { id, kind, direction, since: now, last_pong: now, inbound_ip })
         {
+            // The core only answers a guest: it neither syncs with one nor fetches from it.
+            OpenOutcome::NewLink if self.is_guest(&node) => self.publish_linked(),
             OpenOutcome::NewLink => {
                 self.report(LinkEvent::Up { node });
                 self.notices.clear(NoticeKind::Silent, Some(node));
@@ -482,8 +464,8 @@ impl SwarmTask {
             self.on_demand.remove(&node);
             self.queries.unlinked(&node);
             self.report(LinkEvent::Down { node });
-            self.publish_linked();
         }
+        self.publish_linked();
         self.upkeep_soon();
     }
 
@@ -502,7 +484,19 @@ impl SwarmTask {
 
     fn may_link(&self, node: &NodeId) -> bool {
         let gate = &self.swarm.behaviour().gate;
-        gate.allows(node, Direction::Outbound)
+        gate.allows(node, Direction::Outbound) || gate.is_guest(node)
+    }
+
+    fn is_guest(&self, node: &NodeId) -> bool {
+        self.swarm.behaviour().gate.is_guest(node)
+    }
+
+    /// The links that count towards the target. Guests and relayed links must not keep a node from finding others.
+    fn direct_links(&self) -> usize {
+        self.connections
+            .iter()
+            .filter(|(node, _)| self.connections.is_direct(node) && !self.is_guest(node))
+            .count()
     }
 
     fn report_refused(&mut self, peer: Option<NodeId>, why: String) {
@@ -515,12 +509,18 @@ impl SwarmTask {
         let _ = self.backlog.push(event);
     }
 
-    fn count_gossip_dropped(&self, count: usize) {
-        (0..count).for_each(|_| self.counters.gossip_dropped.add_one());
-    }
-
     fn publish_linked(&self) {
-        let linked = self.connections.iter().map(|(node, _)| *node).collect();
+        let route = |(node, connections): (&NodeId, &[Connection])| {
+            let best = connections.iter().min_by_key(|connection| connection.kind.is_relayed())?;
+            Some((
+                *node,
+                Route { node: *node, kind: best.kind, outbound: best.direction == Direction::Outbound },
+            ))
+        };
+        let linked: BTreeMap<NodeId, Route> = self.connections.iter().filter_map(route).collect();
+        if let Some(handler) = &self.swarm.behaviour().gate.join_handler {
+            handler.set_linked_guests(&linked.keys().copied().filter(|node| self.is_guest(node)).collect());
+        }
         self.channels.linked.send_replace(Arc::new(linked));
     }
 

@@ -1,20 +1,23 @@
-//! Builds the transport: QUIC, and TCP with Noise and yamux, with DNS through the system resolver.
+//! Builds the transport: QUIC, and TCP or a relay with Noise and yamux, with DNS through the system resolver.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{AsyncRead, AsyncWrite};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::metrics::{BandwidthTransport, Registry};
-use libp2p::{PeerId, Transport as _, noise, quic, tcp, yamux};
+use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
 
 use super::dns::DnsTransport;
 use super::settings::LinkError;
+use super::strangers::Screening;
 
 /// From the first packet to a connection with a known key.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Substreams that a peer may hold open on one connection. Bounds what it can make this node buffer:
 /// 256 KiB each with yamux.
 const STREAMS_PER_CONNECTION_MAX: u32 = 64;
@@ -29,14 +32,26 @@ const QUIC_IDLE_MILLISECONDS: u32 = 18_000;
 /// Silence after which a small packet keeps the connection alive.
 const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(7);
 
-type Connected = (PeerId, StreamMuxerBox);
+pub(super) type Connected = (PeerId, StreamMuxerBox);
 
 /// Builds the transport; its bytes are counted in `registry`.
-pub(super) fn build(keypair: &Keypair, registry: &mut Registry) -> Result<Boxed<Connected>, LinkError> {
+pub(super) fn build(
+    keypair: &Keypair,
+    relayed: relay::client::Transport,
+    screening: Screening,
+    registry: &mut Registry,
+) -> Result<Boxed<Connected>, LinkError> {
     seed_randomness()?;
     let counted = BandwidthTransport::new(DnsTransport::new(quic_or_tcp(keypair)?).boxed(), registry)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    Ok(TransportTimeout::new(counted, HANDSHAKE_TIMEOUT).boxed())
+    // Relayed bytes are counted on the link to the relay.
+    let all =
+        OrTransport::new(secure(relayed, keypair)?, counted.boxed()).map(|either, _| either.into_inner());
+    let screening = Arc::new(screening);
+    Ok(TransportTimeout::new(all, HANDSHAKE_TIMEOUT)
+        .boxed()
+        .and_then(move |connected, point| screening.screen(connected, point))
+        .boxed())
 }
 
 /// The handshake RNG spends 25 ms of CPU on jitter entropy when first used. Pay that now rather than while a peer
@@ -45,18 +60,22 @@ fn seed_randomness() -> Result<(), LinkError> {
     aws_lc_rs::rand::fill(&mut [0; 32]).map_err(|_| LinkError::Setup("no randomness".to_owned()))
 }
 
-fn quic_or_tcp(keypair: &Keypair) -> Result<Boxed<Connected>, LinkError> {
-    let tcp = over_tcp(keypair)?;
+pub(super) fn quic_or_tcp(keypair: &Keypair) -> Result<Boxed<Connected>, LinkError> {
+    let tcp = secure(tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)), keypair)?;
     let quic = quic::tokio::Transport::new(quic_config(keypair))
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     Ok(OrTransport::new(quic, tcp).map(|either, _| either.into_inner()).boxed())
 }
 
-fn over_tcp(keypair: &Keypair) -> Result<Boxed<Connected>, LinkError> {
+fn secure<T>(transport: T, keypair: &Keypair) -> Result<Boxed<Connected>, LinkError>
+where
+    T: Transport<Dial: Send, ListenerUpgrade: Send, Error: Send + Sync> + Send + Unpin + 'static,
+    T::Output: AsyncRead + AsyncWrite + Send + Unpin,
+{
     let noise = noise::Config::new(keypair).map_err(|error| LinkError::Setup(error.to_string()))?;
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(STREAMS_PER_CONNECTION_MAX as usize);
-    Ok(tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+    Ok(transport
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(yamux)

@@ -115,20 +115,20 @@ impl Content {
         .at(shown)
     }
 
-    fn open(&self, part: &Part) -> Result<File, SnapshotError> {
+    pub(super) fn open(&self, part: &Part) -> Result<File, SnapshotError> {
         let path = self.path(part);
         let file = optional(File::open(&path)).at(&path)?;
         file.filter(|_| self.has(part)).ok_or(SnapshotError::Damaged { id: self.id, path })
     }
 
-    fn read_chunk(&self, part: &Part, digest: &Digest) -> Result<Vec<u8>, SnapshotError> {
+    pub(super) fn read_chunk(&self, part: &Part, digest: &Digest) -> Result<Vec<u8>, SnapshotError> {
         let mut bytes = Vec::new();
         self.open(part)?.read_to_end(&mut bytes).at(&self.chunks)?;
         if Digest::of(&bytes) == *digest { Ok(bytes) } else { Err(self.set_aside(part)) }
     }
 
     /// The first reader records the digest.
-    fn open_reflink(&self, part: &Part) -> Result<File, SnapshotError> {
+    pub(super) fn open_reflink(&self, part: &Part) -> Result<File, SnapshotError> {
         let (file, path) = (self.open(part)?, self.digest_path(part));
         let mut hasher = blake3::Hasher::new();
         let hashed = for_each_block(&file, |offset, block| {
@@ -177,7 +177,10 @@ pub(super) fn next_data(file: &File, rest: Range<u64>) -> io::Result<Option<Rang
     }
 }
 
-fn for_each_block(file: &File, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn for_each_block(
+    file: &File,
+    mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
     let (length, mut offset, mut buffer) = (file.metadata()?.len(), 0, vec![0; BLOCK]);
     while let Some(data) = next_data(file, offset..length)? {
         offset = data.start - data.start % BLOCK as u64;

@@ -96,14 +96,9 @@ impl Writer {
     }
 
     pub(super) fn push(&mut self, record: &Record) -> Result<(), SnapshotError> {
-        let bytes = wincode::serialize(record).map_err(io::Error::other).at(&self.path)?;
-        let length = u32::try_from(bytes.len()).ok().filter(|length| *length <= RECORD_MAX);
-        let too_long = || io::Error::other("a file has more than 4 MiB of extended attributes");
-        for bytes in [&length.ok_or_else(too_long).at(&self.path)?.to_le_bytes()[..], &bytes] {
-            self.hasher.update(bytes);
-            self.file.write_all(bytes).at(&self.path)?;
-        }
-        Ok(())
+        let bytes = encode(record).at(&self.path)?;
+        self.hasher.update(&bytes);
+        self.file.write_all(&bytes).at(&self.path)
     }
 
     /// Returns the file, not yet synced.
@@ -135,7 +130,16 @@ fn open_intact(path: &Path) -> io::Result<Option<io::Take<BufReader<File>>>> {
     Ok((digest == stored).then(|| BufReader::new(file).take(length)))
 }
 
-fn read_record(records: &mut impl Read) -> io::Result<Record> {
+/// With its length.
+pub(super) fn encode(record: &Record) -> io::Result<Vec<u8>> {
+    let bytes = wincode::serialize(record).map_err(io::Error::other)?;
+    let length = u32::try_from(bytes.len()).ok().filter(|length| *length <= RECORD_MAX);
+    let length =
+        length.ok_or_else(|| io::Error::other("a file has more than 4 MiB of extended attributes"))?;
+    Ok([&length.to_le_bytes()[..], &bytes].concat())
+}
+
+pub(super) fn read_record(records: &mut impl Read) -> io::Result<Record> {
     let mut length = [0; 4];
     records.read_exact(&mut length)?;
     let mut bytes = vec![0; u32::from_le_bytes(length).min(RECORD_MAX) as usize];

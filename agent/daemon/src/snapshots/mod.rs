@@ -1,4 +1,4 @@
-//! Snapshots of a component's state folders. They are private to the agent and never offered to peers.
+//! Snapshots of a component's state folders. They are private to the agent and leave it only encrypted.
 //!
 //! | in `snapshots/NAME` | |
 //! |---|---|
@@ -14,8 +14,10 @@ mod attributes;
 mod capture;
 mod content;
 mod error;
+mod export;
 mod flush;
 mod folder;
+mod import;
 mod index;
 mod restore;
 #[cfg(test)]
@@ -34,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use content::Content;
 pub use error::SnapshotError;
 use error::{At, optional};
+pub(crate) use export::Export;
 use index::{Part, Record};
 
 const SUMMARY: &str = "summary.json";
@@ -49,6 +52,9 @@ pub enum Reason {
     BeforeRestore,
     #[default]
     Manual,
+    Scheduled,
+    /// Fetched from a copy on another member.
+    Fetched,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,11 +94,21 @@ impl Snapshots {
         version: &str,
         reason: Reason,
     ) -> Result<Snapshot, SnapshotError> {
+        self.add(version, reason, |previous, snapshot| capture::capture(self, folders, previous, snapshot))
+    }
+
+    /// `fill` writes the index and the content. It gets the id of the snapshot before.
+    fn add(
+        &self,
+        version: &str,
+        reason: Reason,
+        fill: impl FnOnce(Option<u64>, &mut Snapshot) -> Result<(), SnapshotError>,
+    ) -> Result<Snapshot, SnapshotError> {
         self.create_root().at(&self.root)?;
         let _lock = self.lock()?;
         // Chunks of an interrupted snapshot may be torn, and must not be shared.
         self.collect_garbage()?;
-        let snapshot = self.write(folders, version, reason).inspect_err(|_| {
+        let snapshot = self.write(version, reason, fill).inspect_err(|_| {
             // If this fails too, the next writer tries again.
             let _ = self.collect_garbage();
         })?;
@@ -111,6 +127,18 @@ impl Snapshots {
         self.summary(id)?.ok_or(SnapshotError::NotFound { id })
     }
 
+    /// The folders that restoring it would replace.
+    pub(crate) fn folders_of(&self, id: u64) -> Result<Vec<PathBuf>, SnapshotError> {
+        self.get(id)?;
+        let mut folders = Vec::new();
+        for record in index::read(self, id)? {
+            if let Record::Root { path, .. } = record? {
+                folders.push(self.data.join(index::to_path(&path)));
+            }
+        }
+        Ok(folders)
+    }
+
     /// Reads all of a snapshot and compares it with its digests.
     pub fn verify(&self, id: u64) -> Result<(), SnapshotError> {
         let checked = self.check_parts(id, |_| true);
@@ -126,14 +154,26 @@ impl Snapshots {
         restore::restore(self, id)
     }
 
-    /// Keeps the newest `keep` automatic snapshots, pinned ones and manual ones. Returns the ids of those removed.
+    /// Of the snapshots made for switches, keeps the newest `keep` and pinned ones. Returns the ids of those removed.
     pub fn prune(&self, keep: usize, pinned: &[u64]) -> Result<Vec<u64>, SnapshotError> {
         let Some(_lock) = self.lock()? else { return Ok(Vec::new()) };
-        let automatic = self.list()?.into_iter().rev().filter(|snapshot| snapshot.reason != Reason::Manual);
+        let automatic = self
+            .list()?
+            .into_iter()
+            .rev()
+            .filter(|snapshot| matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore));
         let ids: Vec<u64> =
             automatic.skip(keep).map(|old| old.id).filter(|id| !pinned.contains(id)).collect();
         self.discard(&ids)?;
         Ok(ids)
+    }
+
+    /// Keeps the newest two, since the older one may still be on its way to other members.
+    pub(crate) fn prune_scheduled(&self) -> Result<(), SnapshotError> {
+        let _lock = self.lock()?;
+        let scheduled =
+            self.list()?.into_iter().rev().filter(|snapshot| snapshot.reason == Reason::Scheduled);
+        self.discard(&scheduled.skip(2).map(|old| old.id).collect::<Vec<_>>())
     }
 
     pub fn remove(&self, id: u64) -> Result<(), SnapshotError> {
@@ -179,14 +219,19 @@ impl Snapshots {
         Ok(bytes.map(|bytes| Snapshot { id, ..serde_json::from_slice(&bytes).unwrap_or_default() }))
     }
 
-    fn write(&self, folders: &[PathBuf], version: &str, reason: Reason) -> Result<Snapshot, SnapshotError> {
+    fn write(
+        &self,
+        version: &str,
+        reason: Reason,
+        fill: impl FnOnce(Option<u64>, &mut Snapshot) -> Result<(), SnapshotError>,
+    ) -> Result<Snapshot, SnapshotError> {
         let previous = self.ids()?.pop();
         let id = self.begin(previous).at(&self.root)?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let mut snapshot =
             Snapshot { id, version: version.to_owned(), reason, unix_ms, ..Snapshot::default() };
-        capture::capture(self, folders, previous, &mut snapshot)?;
+        fill(previous, &mut snapshot)?;
         let path = self.folder(id).join(SUMMARY);
         write_durably(&path, &serde_json::to_vec(&snapshot).at(&path)?).at(&path)?;
         Ok(snapshot)

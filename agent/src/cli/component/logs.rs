@@ -1,26 +1,36 @@
-//! `swell component logs`: what a component's programs and hooks print.
+//! `swell logs`, also `swell component logs`: what a component's programs and hooks print.
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, value_parser};
+use groundswell_agent::calls::permit::{Order, Permit};
+use groundswell_agent::calls::{Call, Caller, message};
 use groundswell_agent::component::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogRequest};
 use groundswell_agent::control::Client;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::signed::Signed;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
 use super::Target;
 use crate::cli::clock::local_time;
+use crate::cli::daemon::Daemon;
 use crate::cli::failure::{CliError, Code};
+use crate::cli::members::{Named, find, members_of};
 use crate::cli::screen::{Screen, literal};
+use crate::cli::signers::SignerArgs;
 
 /// Shows what a component's programs and hooks print
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
-  swell component logs web
-  swell component logs web -f -n 0                 # only what comes
-  swell component logs web --json                  # one object a line")]
+  swell logs web
+  swell logs web -f -n 0                           # only what comes
+  swell logs web --json                            # one object a line
+  swell logs web --on web-7 --agent ssh://web-1    # of another machine")]
 pub(in crate::cli) struct LogsArgs {
     #[command(flatten)]
     target: Target,
@@ -31,29 +41,108 @@ pub(in crate::cli) struct LogsArgs {
     #[arg(short = 'n', long, value_name = "N", default_value_t = LINES_DEFAULT)]
     #[arg(value_parser = value_parser!(u32).range(..=i64::from(LINES_MAX)))]
     lines: u32,
+    /// Another member, by name or id. Its `log_readers` must allow your key
+    #[arg(long, value_name = "NODE")]
+    on: Option<String>,
+    /// The fleet directory, for names and keys
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    /// The key to sign the request with [default: an operator key in the fleet directory]
+    #[arg(long, value_name = "FILE", requires = "on")]
+    key: Option<PathBuf>,
+    #[command(flatten)]
+    signers: SignerArgs,
 }
 
-pub(super) fn run(args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError> {
-    args.target.socket.daemon()?.request(async |client| {
+pub(in crate::cli) fn run(args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError> {
+    let daemon = args.target.socket.daemon()?;
+    let remote = args.on.as_ref().map(|on| args.permit(on, &daemon)).transpose()?;
+    daemon.request(async |client| {
+        let printing = async {
+            match remote {
+                Some((machine, call)) => print_remote(client, &machine, &call, screen).await,
+                None => print(client, args, screen).await,
+            }
+        };
         tokio::select! {
-            printed = print(client, args, screen) => printed,
+            printed = printing => printed,
             Ok(()) = output_closed() => Ok(()),
         }
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
+impl LogsArgs {
+    fn permit(&self, on: &str, daemon: &Daemon) -> Result<(Named, Call), CliError> {
+        let directory = FleetDirectory::at(&self.dir);
+        let admitted = Admitted::read(&directory)?;
+        let machine = find(
+            on,
+            members_of(&daemon.status()?.node).into_iter().map(|node| Named::of(node, &admitted)),
+            "member",
+        )?;
+        let (keys, bundle) = (self.signers.read_or_all(self.key.as_slice(), &directory)?, daemon.bundle()?);
+        let is_named = self.key.is_some() || self.signers.has_program();
+        let key = keys
+            .iter()
+            .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))
+            .ok_or_else(|| {
+                CliError::new(
+                    Code::NotFound,
+                    "cannot sign the request",
+                    format!("there is no operator key in {}", directory.keys_path().display()),
+                    "name your key with --key",
+                )
+            })?;
+        let challenge =
+            daemon.call(machine.node, Call::Challenge).map_err(|error| unreadable(&machine, &error))?;
+        let order =
+            Order::Logs { component: self.target.component.clone(), lines: self.lines, follow: self.follow };
+        let permit = Signed::new(&Permit { node: machine.node, challenge, order }, &[key])?;
+        Ok((machine, Call::Permitted { permit }))
+    }
+}
+
+fn unreadable(machine: &Named, error: &io::Error) -> CliError {
+    CliError::of_call(format!("cannot read the output on {machine}"), error)
+}
+
+async fn print_remote(client: &Client, machine: &Named, call: &Call, screen: Screen) -> Result<(), CliError> {
+    let failed = |error| unreadable(machine, &error);
+    let mut answers = Caller::send(client, machine.node, message::encode(call, &[]).map_err(failed)?)
+        .await
+        .map_err(failed)?;
+    while let (Some(lines), _) =
+        message::read_answer::<Option<Vec<LogLine>>>(&mut answers).await.map_err(failed)?
+    {
+        for line in lines {
+            if !print_line(&line, screen)? {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether anybody still reads.
+fn print_line(line: &LogLine, screen: Screen) -> Result<bool, CliError> {
+    match writeln!(io::stdout(), "{}", render(line, screen)) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::new(
+            Code::Local,
+            "cannot print the output",
+            error.to_string(),
+            "check where the output goes",
+        )),
+        written => Ok(written.is_ok()),
+    }
+}
+
 async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<(), CliError> {
     let which = LogRequest { lines: args.lines, follow: args.follow };
     let mut reader = client.logs(&args.target.component, which).await?;
     while let Some(line) = reader.next().await? {
-        match writeln!(io::stdout(), "{}", render(&line, screen)) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-            Err(error) => {
-                let todo = "check where the output goes";
-                return Err(CliError::new(Code::Local, "cannot print the output", error.to_string(), todo));
-            }
+        if !print_line(&line, screen)? {
+            return Ok(());
         }
     }
     if args.follow {

@@ -5,7 +5,7 @@ mod clean;
 mod diff;
 mod history;
 pub(super) mod list;
-mod logs;
+pub(super) mod logs;
 mod new;
 
 use std::process::ExitCode;

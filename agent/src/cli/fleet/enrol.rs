@@ -11,7 +11,7 @@ use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
 use crate::cli::failure::CliError;
 use crate::cli::formatting::count;
-use crate::cli::identity::parse_node;
+use crate::cli::members::find_nodes;
 use crate::cli::screen::CommandOutput;
 use crate::cli::signers::SignerArgs;
 use groundswell_release::bundle::Bundle;
@@ -29,9 +29,9 @@ const DEFAULT_LABEL: &str = "default";
 
 Without --socket an agent sees the change only after it restarts with the new bundle.")]
 pub(in crate::cli) struct EnrolArgs {
-    /// Nodes: 64 hexadecimal digits, or libp2p peer ids
-    #[arg(required = true, value_name = "NODE", value_parser = parse_node)]
-    nodes: Vec<NodeId>,
+    /// Nodes: 64 hexadecimal digits, or libp2p peer ids; members also by name
+    #[arg(required = true, value_name = "NODE")]
+    nodes: Vec<String>,
     /// The fleet directory
     #[arg(long, value_name = "DIR", default_value = "fleet")]
     dir: PathBuf,
@@ -81,7 +81,10 @@ pub(super) fn run(args: &EnrolArgs) -> Result<CommandOutput, CliError> {
     let keys = args.signers.read_or_all(&args.key, &directory)?;
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
     let needs = args.least_agent.resolve(before, &handover, &[])?;
-    let nodes: Vec<Enrolment> = args.nodes.iter().map(|node| args.enrolment(*node, &bundle)).collect();
+    let nodes: Vec<Enrolment> = find_nodes(&args.nodes, &bundle, &directory)?
+        .iter()
+        .map(|node| args.enrolment(*node, &bundle))
+        .collect();
     let change = enrol(&mut bundle, &nodes, needs, &keys)?;
     finish(&directory, &bundle, change, &handover)
 }

@@ -2,19 +2,27 @@
 
 use std::path::Path;
 
-use crate::cli::daemon::Daemon;
+use crate::cli::daemon::{Daemon, agent_of_options, agent_of_variable};
 use crate::cli::failure::{CliError, Code};
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::bundle::Bundle;
 
-/// The agent given with `--socket`, if any.
+/// The agent given with `--socket`, `--agent` or `$SWELL_AGENT`, if any.
 pub(super) struct Handover {
     daemon: Option<Daemon>,
 }
 
 impl Handover {
     pub(super) fn to(socket: Option<&Path>) -> Result<Self, CliError> {
-        Ok(Self { daemon: socket.map(Daemon::at).transpose()? })
+        let client = match agent_of_options(socket)? {
+            None => agent_of_variable()?,
+            client => client,
+        };
+        Ok(Self { daemon: client.map(Daemon::new).transpose()? })
+    }
+
+    pub(super) fn with(daemon: Daemon) -> Self {
+        Self { daemon: Some(daemon) }
     }
 
     pub(super) fn status(&self) -> Result<Option<AgentStatus>, CliError> {
@@ -23,8 +31,22 @@ impl Handover {
 
     /// Returns the newer of `bundle` and the agent's. A change based on an older one would fork the chain.
     pub(super) fn newest(&self, bundle: Bundle) -> Result<Bundle, CliError> {
-        let Some(daemon) = &self.daemon else { return Ok(bundle) };
-        bundle.newer_of(&daemon.bundle()?).map_err(|why| {
+        match &self.daemon {
+            Some(daemon) => newest(daemon, bundle),
+            None => Ok(bundle),
+        }
+    }
+
+    /// Returns false if no agent was given.
+    pub(super) fn submit(&self, bundle: &Bundle) -> Result<bool, CliError> {
+        let Some(daemon) = &self.daemon else { return Ok(false) };
+        submit(daemon, bundle)?;
+        Ok(true)
+    }
+}
+
+pub(super) fn newest(daemon: &Daemon, bundle: Bundle) -> Result<Bundle, CliError> {
+    bundle.newer_of(&daemon.bundle()?).map_err(|why| {
             CliError::new(
                 Code::Refused,
                 "the fleet directory and the agent disagree",
@@ -33,18 +55,14 @@ impl Handover {
                  of fleet.bundle back and run `swell fleet sync`",
             )
         })
-    }
+}
 
-    /// Returns false if no agent was given.
-    pub(super) fn submit(&self, bundle: &Bundle) -> Result<bool, CliError> {
-        let Some(daemon) = &self.daemon else { return Ok(false) };
-        daemon.submit_bundle(bundle).map_err(|mut failure| {
-            failure.todo = format!(
-                "{}; the fleet bundle on disk has the change: `swell fleet sync` hands it over",
-                failure.todo
-            );
-            failure
-        })?;
-        Ok(true)
-    }
+pub(super) fn submit(daemon: &Daemon, bundle: &Bundle) -> Result<(), CliError> {
+    daemon.submit_bundle(bundle).map_err(|mut failure| {
+        failure.todo = format!(
+            "{}; the fleet bundle on disk has the change: `swell fleet sync` hands it over",
+            failure.todo
+        );
+        failure
+    })
 }

@@ -2,14 +2,18 @@
 
 use std::fmt::Write;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
+use groundswell_release::joining::Token;
+use groundswell_release::keys::{Passphrases, open};
 use serde::Serialize;
 
 use super::arguments::{parse_role_key, parse_role_number};
 use super::questions::{NewKeyArgs, prompt_for_missing};
+use super::token::{Terms, describe};
 use crate::cli::clock;
 use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
@@ -24,6 +28,7 @@ abort, enrol signs who belongs to the fleet. Take root.key off this machine once
 
 EXAMPLES:
   swell fleet init --name shop
+  swell fleet init --name shop --peer web-1 --machines 50
   swell fleet init --name shop --threshold release=2
   swell fleet init --name shop --trust operator=3b1f... --threshold operator=1
   swell fleet init --name shop --root-keys /media/usb --passphrase-file secret
@@ -52,6 +57,8 @@ pub(in crate::cli) struct InitArgs {
     #[command(flatten)]
     places: NewKeyArgs,
     #[command(flatten)]
+    terms: Terms,
+    #[command(flatten)]
     passphrases: PassphraseArgs,
 }
 
@@ -62,6 +69,9 @@ struct InitReport {
     directory: PathBuf,
     bundle: PathBuf,
     keys: Vec<PathBuf>,
+    recovery_key: PathBuf,
+    /// `None` if too few enrol keys are here.
+    token: Option<Token>,
 }
 
 pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliError> {
@@ -72,20 +82,37 @@ pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliE
     let roles: Vec<NewRole> = RoleName::ALL.into_iter().map(role).collect();
     let expires = clock::in_days(args.expires_days);
     let (bundle, keys) = directory.create(&args.name, &roles, expires, &choices.storage)?;
+    let passphrases = Rc::new(Passphrases::new(choices.storage.passphrase.into_iter().collect(), None));
+    let signers: Result<Vec<_>, _> = keys.iter().map(|path| open(path, &passphrases)).collect();
+    let token =
+        signers.and_then(|signers| args.terms.sign(&directory, &bundle, &signers, clock::in_days(1), false));
     let report = InitReport {
         fleet: bundle.fleet(),
         name: args.name.clone(),
         directory: args.dir.clone(),
         bundle: directory.bundle_path(),
         keys,
+        recovery_key: directory.recovery_key_path(),
+        token: token.clone().ok(),
     };
     let mut text = String::new();
     let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
-    let _ = writeln!(text, "bundle  {} (public: give each node a copy)", report.bundle.display());
-    for key in &report.keys {
+    let _ = writeln!(text, "bundle  {} (public)", report.bundle.display());
+    for key in report.keys.iter().chain([&report.recovery_key]) {
         let _ = writeln!(text, "key     {}", key.display());
     }
-    let _ = writeln!(text, "{}", screen.faint("next: swell fleet enrol NODE...; keep root.key offline"));
+    text += &match token {
+        Ok(token) => format!(
+            "\n{}\n\nswell join {token}\n\n{}\n",
+            describe(&token),
+            screen.faint(
+                "next: swell fleet admit --agent ssh://HOST; back up the keys, and keep root.key offline"
+            )
+        ),
+        Err(problem) => {
+            format!("no token was made: {}\nnext: swell fleet token; keep root.key offline\n", problem.why)
+        }
+    };
     Ok(CommandOutput::new(text, &report))
 }
 

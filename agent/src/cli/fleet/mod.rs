@@ -1,6 +1,8 @@
 //! `swell fleet`: manages membership, keys and the signing policy.
 
-mod arguments;
+mod admit;
+pub(super) mod arguments;
+mod editor;
 mod ended_rollouts;
 mod enrol;
 mod handover;
@@ -10,22 +12,31 @@ mod min_agent;
 mod notes;
 mod passphrase;
 mod questions;
+mod recovery;
 mod retire;
 mod rotate;
 mod show;
 mod sync;
+mod token;
 
 use clap::Subcommand;
 
+use self::recovery::{backup, drill, replace, restore};
 use super::failure::CliError;
 use super::screen::{CommandOutput, Screen};
 
-/// Makes and changes the fleet's keys, policy and census
+/// Founds a fleet, admits and replaces machines, changes keys, backs up and restores
 #[derive(Subcommand, Debug)]
 pub(super) enum FleetVerb {
     Init(init::InitArgs),
+    Token(token::TokenArgs),
+    Admit(admit::AdmitArgs),
     Enrol(enrol::EnrolArgs),
     Retire(retire::RetireArgs),
+    Replace(replace::ReplaceArgs),
+    Backup(backup::BackupArgs),
+    Restore(restore::RestoreArgs),
+    Drill(drill::DrillArgs),
     Rotate(rotate::RotateArgs),
     Show(show::ShowArgs),
     Sync(sync::SyncArgs),
@@ -36,6 +47,12 @@ pub(super) enum FleetVerb {
 pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         FleetVerb::Init(args) => init::run(&args, screen),
+        FleetVerb::Token(args) => token::run(&args, screen),
+        FleetVerb::Admit(args) => admit::run(&args, screen),
+        FleetVerb::Replace(args) => replace::run(&args, screen),
+        FleetVerb::Backup(args) => backup::run(&args, screen),
+        FleetVerb::Restore(args) => restore::run(&args, screen),
+        FleetVerb::Drill(args) => drill::run(&args, screen),
         FleetVerb::Enrol(args) => enrol::run(&args),
         FleetVerb::Retire(args) => retire::run(&args),
         FleetVerb::Rotate(args) => rotate::run(&args, screen),

@@ -3,13 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_protocol::identity::NodeId;
 
 use super::enrol::finish;
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
 use crate::cli::failure::CliError;
-use crate::cli::identity::parse_node;
+use crate::cli::members::find_nodes;
 use crate::cli::screen::CommandOutput;
 use crate::cli::signers::SignerArgs;
 use groundswell_release::census::retire;
@@ -23,9 +22,9 @@ EXAMPLES:
   swell fleet retire 3b1f...
   swell fleet retire 3b1f... 9c04... --socket data/agent.sock")]
 pub(in crate::cli) struct RetireArgs {
-    /// Nodes: 64 hexadecimal digits, or libp2p peer ids
-    #[arg(required = true, value_name = "NODE", value_parser = parse_node)]
-    nodes: Vec<NodeId>,
+    /// Nodes: names, ids or their first digits, or libp2p peer ids
+    #[arg(required = true, value_name = "NODE")]
+    nodes: Vec<String>,
     /// The fleet directory
     #[arg(long, value_name = "DIR", default_value = "fleet")]
     dir: PathBuf,
@@ -46,9 +45,10 @@ pub(super) fn run(args: &RetireArgs) -> Result<CommandOutput, CliError> {
     let handover = Handover::to(args.socket.as_deref())?;
     let _lock = directory.lock()?;
     let mut bundle = handover.newest(directory.read_bundle()?)?;
+    let nodes = find_nodes(&args.nodes, &bundle, &directory)?;
     let keys = args.signers.read_or_all(&args.key, &directory)?;
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-    let needs = args.least_agent.resolve(before, &handover, &args.nodes)?;
-    let change = retire(&mut bundle, &args.nodes, needs, &keys)?;
+    let needs = args.least_agent.resolve(before, &handover, &nodes)?;
+    let change = retire(&mut bundle, &nodes, needs, &keys)?;
     finish(&directory, &bundle, change, &handover)
 }

@@ -37,7 +37,7 @@ struct SyncReport {
 
 pub(super) fn run(args: &SyncArgs) -> Result<CommandOutput, CliError> {
     let directory = FleetDirectory::at(&args.dir);
-    let handover = Handover::to(Some(&args.socket.path()))?;
+    let handover = Handover::with(args.socket.daemon()?);
     let _lock = directory.lock()?;
     let own = directory.read_bundle()?;
     let bundle = handover.newest(own.clone())?;

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::cli::agents::{OutdatedAgents, describe_members, parse_agent};
 use crate::cli::clock;
-use crate::cli::daemon::{Daemon, named_socket};
+use crate::cli::daemon::{Daemon, named_agent};
 use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{KINDS, bytes, count};
 use crate::cli::identity::parse_node;
@@ -199,8 +199,8 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
     let definition = read_definition(args, &plan, &mut warnings)?;
-    if let Some(socket) = named_socket(args.socket.as_deref()) {
-        let daemon = Daemon::at(&socket)?;
+    if let Some(client) = named_agent(args.socket.as_deref())? {
+        let daemon = Daemon::new(client)?;
         fleet = fleet.newer_of(&daemon.bundle()?).map_err(|why| {
             CliError::new(
                 Code::Refused,

@@ -10,15 +10,15 @@ use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::CliError;
 use crate::cli::formatting::{count, span, when};
-use crate::cli::run::runtime;
+
 use crate::cli::screen::Screen;
-use groundswell_agent::control::Client;
+
 use groundswell_agent::history::{RolloutRecord, Stopper};
 use groundswell_agent::telemetry::describe::{describe_ending, describe_signers};
 
 /// The agent's history, newest first.
 pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, CliError> {
-    Ok(runtime("talk to the agent")?.block_on(Client::new(socket.path()).rollouts())?)
+    socket.daemon()?.request(async |client| client.rollouts().await)
 }
 
 /// Uses the same JSON keys as a tracked rollout.

@@ -65,7 +65,7 @@ impl Agent {
 
     /// Builds the tree, and reports back.
     pub(super) fn stage(&self, work: Work) {
-        let (stager, admitted) = (self.stager(), self.components.admit(&self.node, &work));
+        let (stager, admitted) = (self.stager(), self.admit(&work));
         let bandwidth = self.fetcher.bandwidth.speed(self.caps, &self.schedule);
         let (feedback, choices) = (self.feedback.clone(), self.choices.clone());
         tokio::spawn(async move {

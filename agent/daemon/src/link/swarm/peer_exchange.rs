@@ -54,7 +54,7 @@ impl SwarmTask {
 
     fn is_missing_links(&self) -> bool {
         let linked = self.connections.iter().map(|(node, _)| node);
-        self.connections.count() < self.target && !self.swarm.behaviour().gate.is_complete(linked)
+        self.direct_links() < self.target && !self.swarm.behaviour().gate.is_complete(linked)
     }
 
     /// The answer for `asker`. Linked nodes come first, since they are known to be up.

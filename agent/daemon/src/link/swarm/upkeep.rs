@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 
@@ -38,16 +39,19 @@ impl SwarmTask {
         }
         self.close_unanswered(now);
         self.close_duplicates(now);
+        self.close_disallowed();
         self.close_idle_on_demand(now);
         self.relink_unsubscribed(now);
         self.save_peer_cache(now);
         self.run_diagnostics(now);
         let next_dial = self.dial_due(now);
+        let next_relay = self.maintain_relays(now);
         let next_ask = self.send_due_queries(now);
         let next_surplus = self.duplicates.values().map(|(_, due)| *due).min();
         let parked = self.outgoing.any_parked().then_some(now + Duration::from_secs(1));
         let next_write = self.peer_cache.as_ref().and_then(|neighbours| neighbours.next_due(now));
-        let next = [next_dial, next_ask, next_surplus, next_write, parked].into_iter().flatten().min();
+        let next =
+            [next_dial, next_relay, next_ask, next_surplus, next_write, parked].into_iter().flatten().min();
         self.upkeep_at =
             next.map_or(now + UPKEEP_EVERY, |next| next.clamp(now + UPKEEP_PAUSE, now + UPKEEP_EVERY));
     }
@@ -58,13 +62,13 @@ impl SwarmTask {
 
     /// Dials the nodes that are due, and returns when the next one is.
     fn dial_due(&mut self, now: Instant) -> Option<Instant> {
-        let links = self.connections.count() + self.dialling.len();
+        let links = self.direct_links() + self.dialling.len();
         let most = if self.starvation.is_starved() { STARVED_DIALS_MAX } else { DIALS_MAX };
         let free = self.target.saturating_sub(links).min(most.saturating_sub(self.dialling.len()));
         let random = self.random.next();
         let gate = &self.swarm.behaviour().gate;
         let wanted = |node: &NodeId| {
-            !self.connections.is_linked(node)
+            !self.connections.is_direct(node)
                 && !self.dialling.contains(node)
                 && gate.allows(node, Direction::Outbound)
         };
@@ -77,7 +81,16 @@ impl SwarmTask {
 
     /// Dials a node for one exchange, even beyond the link target. Returns false if it cannot be dialled.
     pub(super) fn dial_on_demand(&mut self, node: NodeId) -> bool {
-        if self.connections.is_linked(&node) || self.dialling.contains(&node) {
+        if self.connections.is_linked(&node) {
+            return true;
+        }
+        // A large fleet asks for random members all the time, most of which no neighbour is linked with.
+        let is_small = self.swarm.behaviour().gate.members().is_some_and(|members| members.len() <= JURY_MAX);
+        if is_small || !self.book.addresses(&node).is_empty() {
+            self.relaying.want(self.own, node, Instant::now());
+            self.upkeep_soon();
+        }
+        if self.dialling.contains(&node) {
             return true;
         }
         let allowed = self.swarm.behaviour().gate.allows(&node, Direction::Outbound);
@@ -103,13 +116,20 @@ impl SwarmTask {
         let is_isolated = self.connections.count() == 0;
         let random = self.random.next();
         self.book.record_dial(&node, now, is_isolated, random);
-        // Bridges have the same address on every host, so skip addresses that lead back to this node.
+
         let mut addresses = self.book.addresses_to_dial(&node, now);
+        if !self.discovered.is_empty() {
+            // The book prefers what a node once said of itself, but DHCP may have moved it since.
+            let nearby = self
+                .discovered
+                .iter()
+                .filter(|(found, address)| *found == node && !addresses.contains(address));
+            addresses.extend(nearby.map(|(_, address)| address.clone()).take(2).collect::<Vec<_>>());
+        }
+        // Bridges have the same address on every host, so skip addresses that lead back to this node.
         addresses.retain(|address| !self.listening.contains(address));
-        let opts = DialOpts::peer_id(peer_of(node))
-            .condition(PeerCondition::DisconnectedAndNotDialing)
-            .addresses(addresses)
-            .build();
+        let opts =
+            DialOpts::peer_id(peer_of(node)).condition(PeerCondition::Always).addresses(addresses).build();
         match self.swarm.dial(opts) {
             Ok(()) => {
                 self.dialling.insert(node);
@@ -136,7 +156,12 @@ impl SwarmTask {
         let Some(neighbours) = self.peer_cache.as_mut().filter(|neighbours| neighbours.is_due(now)) else {
             return;
         };
-        let linked: Vec<NodeId> = self.connections.iter().map(|(node, _)| *node).collect();
+        let linked: Vec<NodeId> = self
+            .connections
+            .iter()
+            .map(|(node, _)| *node)
+            .filter(|node| !self.swarm.behaviour().gate.is_guest(node))
+            .collect();
         if linked.is_empty() {
             return;
         }
@@ -170,7 +195,7 @@ impl SwarmTask {
             .connections
             .iter()
             .filter(|(node, connections)| {
-                self.on_demand.contains(node)
+                (self.on_demand.contains(node) || !self.connections.is_direct(node) && !self.is_guest(node))
                     && connections
                         .iter()
                         .all(|connection| now.duration_since(connection.since) >= ON_DEMAND_IDLE_TIMEOUT)

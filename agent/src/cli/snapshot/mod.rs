@@ -1,4 +1,6 @@
-//! `swell snapshot`: the copies of a component's state on this machine.
+//! `swell snapshot`: a component's state as it was.
+
+mod copies;
 
 use clap::{Args, Subcommand};
 use groundswell_agent::component::api::Action;
@@ -73,6 +75,10 @@ EXAMPLES:
         #[arg(long)]
         force: bool,
     },
+    /// Lists the encrypted copies that members keep for each other
+    #[command(after_help = "EXAMPLES:\n  swell snapshot copies")]
+    Copies(SocketArgs),
+    Fetch(copies::FetchArgs),
 }
 
 #[derive(Args, Debug)]
@@ -94,6 +100,8 @@ struct Listed {
 pub(super) fn run(verb: SnapshotVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         SnapshotVerb::List { component, socket } => list(component, &socket.daemon()?, screen),
+        SnapshotVerb::Copies(socket) => copies::list(&socket.daemon()?, screen),
+        SnapshotVerb::Fetch(args) => copies::fetch(&args, screen),
         SnapshotVerb::Create(target) => act(&target, &Action::Snapshot, "making a snapshot", screen),
         SnapshotVerb::Verify { target, id } => verify(&target, id, screen),
         SnapshotVerb::Restore { target, id, yes } => restore(&target, id, yes, screen),
@@ -127,6 +135,8 @@ fn row(Listed { component, view: SnapshotView { snapshot, pinned } }: &Listed) -
         Reason::Switch => "switch",
         Reason::BeforeRestore => "before a restore",
         Reason::Manual => "manual",
+        Reason::Scheduled => "scheduled",
+        Reason::Fetched => "fetched",
     };
     [
         component.to_string(),

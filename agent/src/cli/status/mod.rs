@@ -1,5 +1,8 @@
 //! `swell status`: one agent's view of itself and the fleet, on one screen.
 
+mod links;
+pub(super) mod membership;
+
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -34,6 +37,7 @@ const BAR_WIDTH: u32 = 20;
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell status
+  swell status --links --agent ssh://web-1
   swell status --socket data/agent.sock --json")]
 pub(super) struct StatusArgs {
     #[command(flatten)]
@@ -41,16 +45,25 @@ pub(super) struct StatusArgs {
     /// Show all members of a large fleet
     #[arg(long)]
     all: bool,
+    /// Ask each member whom it reaches, and how
+    #[arg(long)]
+    links: bool,
 }
 
 pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let status = args.socket.daemon()?.status()?;
     let most = if args.all { usize::MAX } else { MEMBERS_SHOWN };
+    if args.links {
+        return links::run(&args.socket.daemon()?, most, screen);
+    }
+    let status = args.socket.daemon()?.status()?;
     Ok(CommandOutput::new(render(&status, most, screen, clock::now()), &status))
 }
 
 fn render(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) -> String {
     let status = &agent.node;
+    if status.policy == 0 {
+        return membership::before_admission(agent, screen);
+    }
     let mut text = header(agent, screen, now);
     if !status.components.is_empty() {
         text.push('\n');
@@ -67,7 +80,7 @@ fn render(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) ->
         }
     }
     text.push('\n');
-    text.push_str(&members(status, most_members, screen));
+    text.push_str(&members(status, &agent.swarm, most_members, screen));
     text
 }
 
@@ -127,6 +140,7 @@ fn header(agent: &AgentStatus, screen: Screen, now: u64) -> String {
         }
     }
     text.push_str(&swarm_lines(&agent.swarm, screen));
+    text.push_str(&membership::lines(agent, screen));
     for newer in &status.needs_agent {
         let line = format!("update  {} needs agent ≥ {}: this one takes no part", newer.name, newer.needs);
         let _ = writeln!(text, "{}", screen.warn(&line));
@@ -211,7 +225,7 @@ fn signing(signing: Signing, screen: Screen) -> String {
             .warn(&format!("may not sign yet: heard from {heard} of {needed} electors since it started")),
         Signing::NotEnrolled => screen.warn("may not sign: it is in no census"),
         Signing::Cloned => {
-            screen.bad("may not sign: another machine uses its key; give one of them a new one")
+            screen.bad("may not sign: another machine uses its key; give one of them a new one (`swell join TOKEN --new-key`)")
         }
     }
 }
@@ -356,7 +370,7 @@ fn versions(status: &Status) -> BTreeMap<RolloutId, String> {
     slots.chain(rollouts).collect()
 }
 
-fn members(status: &Status, most: usize, screen: Screen) -> String {
+fn members(status: &Status, swarm: &SwarmView, most: usize, screen: Screen) -> String {
     let names = versions(status);
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
@@ -365,7 +379,10 @@ fn members(status: &Status, most: usize, screen: Screen) -> String {
             Some(ms) => format!("{} ago", span(ms)),
             None => "never".to_owned(),
         };
-        let link = if member.linked { "up" } else { "-" };
+        let link = match swarm.routes.iter().find(|route| route.node == member.enrolment.node) {
+            Some(route) => format!("up, {route}"),
+            None => if member.linked { "up" } else { "-" }.to_owned(),
+        };
         let runs: Vec<String> = member
             .installed
             .iter()
@@ -383,7 +400,7 @@ fn members(status: &Status, most: usize, screen: Screen) -> String {
             member.enrolment.zone.clone(),
             member.enrolment.ring.clone(),
             heard,
-            link.to_owned(),
+            link,
             member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string()),
             runs.join(", "),
         ]

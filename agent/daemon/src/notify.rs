@@ -6,12 +6,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The control API is up, and the components are being opened.
-pub(super) const READY: &str = "READY=1";
+pub(crate) const READY: &str = "READY=1";
 /// Shutdown has begun. It may take as long as the components' grace periods.
-pub(super) const STOPPING: &str = "STOPPING=1";
+pub(crate) const STOPPING: &str = "STOPPING=1";
 
 /// Does nothing unless `NOTIFY_SOCKET` is set.
-pub(super) fn notify(state: &str) {
+pub(crate) fn notify(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
     if let Err(error) = send(name.as_bytes(), state) {
         tracing::warn!("Could not send {state} to the service manager: {error}.");

@@ -1,0 +1,50 @@
+//! Names and encrypts the pieces of a copy.
+//!
+//! A name is a keyed hash of the piece's digest. Each name has an AES-256-GCM-SIV key of its own, so a key only ever
+//! encrypts one content, and needs no nonce.
+
+use std::io;
+
+use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, Nonce, UnboundKey};
+use groundswell_protocol::digest::Digest;
+
+#[derive(Clone)]
+pub struct Cipher {
+    for_names: [u8; 32],
+    for_keys: [u8; 32],
+}
+
+impl Cipher {
+    pub fn new(secret: &[u8; 32]) -> Self {
+        Self {
+            for_names: blake3::derive_key("groundswell 2026 copy names", secret),
+            for_keys: blake3::derive_key("groundswell 2026 copy keys", secret),
+        }
+    }
+
+    pub(super) fn name(&self, digest: &Digest) -> Digest {
+        Digest(blake3::keyed_hash(&self.for_names, &digest.0).into())
+    }
+
+    pub(super) fn encrypt(&self, name: &Digest, mut piece: Vec<u8>) -> io::Result<Vec<u8>> {
+        self.key(name)
+            .seal_in_place_append_tag(nonce(), Aad::empty(), &mut piece)
+            .map_err(io::Error::other)?;
+        Ok(piece)
+    }
+
+    pub(super) fn decrypt(&self, name: &Digest, mut object: Vec<u8>) -> Option<Vec<u8>> {
+        let length = self.key(name).open_in_place(nonce(), Aad::empty(), &mut object).ok()?.len();
+        object.truncate(length);
+        (self.name(&Digest::of(&object)) == *name).then_some(object)
+    }
+
+    fn key(&self, name: &Digest) -> LessSafeKey {
+        let key = UnboundKey::new(&AES_256_GCM_SIV, blake3::keyed_hash(&self.for_keys, &name.0).as_bytes());
+        LessSafeKey::new(key.expect("BUG: the key has 32 bytes"))
+    }
+}
+
+fn nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; 12])
+}

@@ -1,0 +1,157 @@
+//! This machine's place in the fleet: shares the newest documents with background tasks, and starts those tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::node::{Event, Node};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::bundle::Bundle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::backend::AgentBackend;
+use super::{Agent, copying};
+use crate::calls::permit::Challenges;
+use crate::calls::{Call, Caller, CopyView};
+use crate::config::Config;
+use crate::control::Backend;
+use crate::control::api::MembershipView;
+use crate::copies::{CopyStore, RESTORING_RING};
+use crate::joining::asking::Asking;
+use crate::joining::hearing::Hearing;
+use crate::joining::record::JoinRecord;
+use crate::joining::{JoinView, collectors};
+
+const PASS_ON_EVERY: Duration = Duration::from_secs(2);
+
+pub(super) struct Membership {
+    pub(super) identity: KeyPair,
+    pub(super) documents: watch::Sender<Option<Arc<Bundle>>>,
+    pub(super) hearing: Arc<Hearing>,
+    pub(super) recovery_key: Option<PublicKey>,
+    pub(super) challenges: Challenges,
+    /// What this machine keeps for others.
+    pub(super) store: CopyStore,
+    pub(super) fetching: tokio::sync::Mutex<()>,
+    pub(super) copies: watch::Sender<BTreeMap<ComponentName, CopyView>>,
+    join: watch::Sender<JoinView>,
+}
+
+impl Membership {
+    pub(super) fn new(config: &Config, identity: KeyPair, record: Option<JoinRecord>, node: &Node) -> Self {
+        let documents = watch::Sender::new(None);
+        let membership = Self {
+            recovery_key: config
+                .recovery_key
+                .or(record.as_ref().and_then(|record| record.token.invitation.recovery_key)),
+            // Guests must leave links for members.
+            hearing: Arc::new(Hearing::new(
+                identity.clone(),
+                documents.subscribe(),
+                record,
+                config.links_max as usize / 2,
+            )),
+            identity,
+            documents,
+            challenges: Challenges::default(),
+            store: CopyStore::new(config.data.join("copies"), Some(config.copies_bytes_max)),
+            fetching: tokio::sync::Mutex::default(),
+            copies: watch::Sender::default(),
+            join: watch::Sender::default(),
+        };
+        membership.update(node);
+        membership
+    }
+
+    /// Conflicting policies make no bundle. The core reports them.
+    fn update(&self, node: &Node) {
+        if let Ok(bundle) = Bundle::from_facts(node.trust_facts()) {
+            self.documents.send_replace(Some(Arc::new(bundle)));
+        }
+    }
+
+    pub(super) fn bundle(&self) -> Option<Arc<Bundle>> {
+        self.documents.borrow().clone()
+    }
+
+    pub(super) fn guest_record(&self) -> Option<&JoinRecord> {
+        self.hearing.record.as_ref().filter(|record| record.token.invitation.guest)
+    }
+
+    pub(super) fn awaits_state(&self) -> bool {
+        let ring = |bundle: Arc<Bundle>| {
+            Some(bundle.census()?.enrolment(bundle.census()?.member(&self.identity.public())?)?.ring)
+        };
+        self.bundle().and_then(ring).is_some_and(|ring| ring == RESTORING_RING)
+    }
+
+    pub(super) fn view(&self) -> MembershipView {
+        MembershipView {
+            join: (self.hearing.record.is_some() && !self.hearing.is_enrolled())
+                .then(|| self.join.borrow().clone()),
+            waiting: self.hearing.waiting_count(),
+            copies: self.copies.borrow().values().cloned().collect(),
+        }
+    }
+}
+
+impl Agent {
+    /// The tasks end when the set is dropped.
+    pub(super) fn start_member_tasks(&self, backend: &AgentBackend) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        if let Some(asking) =
+            Asking::new(Arc::clone(&self.membership.hearing), self.link.clone(), self.membership.join.clone())
+        {
+            let backend = backend.clone();
+            tasks.spawn(async move { asking.run(|fact| backend.submit(fact)).await });
+        }
+        tasks.spawn(backend.clone().accept_calls());
+        tasks.spawn(pass_on_requests(backend.clone()));
+        tasks.spawn(copying::remove_retired(Arc::clone(&self.membership)));
+        for (name, status) in self.components.statuses() {
+            tasks.spawn(copying::keep_copied(
+                backend.clone(),
+                self.config.data.clone(),
+                name.clone(),
+                status.clone(),
+            ));
+        }
+        tasks
+    }
+
+    pub(super) fn follow_membership(&mut self, event: &Event) {
+        match event {
+            Event::Policy { .. } | Event::Census { .. } => self.membership.update(&self.node),
+            Event::Synced { .. } => self.has_synced = true,
+            _ => {}
+        }
+    }
+
+    /// Whether this agent could learn of a stop, and as a member also vote.
+    pub(super) fn is_connected(&self) -> bool {
+        let (own, hearing) = (self.link.own_node(), &self.membership.hearing);
+        let is_alone = self
+            .membership
+            .bundle()
+            .is_some_and(|bundle| bundle.census().is_some_and(|census| census.electors().eq([own])));
+        let hears = self.has_synced && self.link.connected().iter().any(|node| hearing.is_member(node));
+        (is_alone || hears) && (self.node.can_vote() || !hearing.is_enrolled())
+    }
+}
+
+async fn pass_on_requests(backend: AgentBackend) {
+    loop {
+        tokio::time::sleep(PASS_ON_EVERY).await;
+        let requests = backend.membership.hearing.take_due();
+        let others = collectors(&backend.membership.documents.subscribe())
+            .into_iter()
+            .filter(|node| *node != backend.link.own_node() && !requests.is_empty());
+        // The next round repeats them.
+        futures::future::join_all(
+            others.map(|node| backend.call::<()>(node, Call::Heard { requests: requests.clone() })),
+        )
+        .await;
+    }
+}

@@ -1,0 +1,232 @@
+//! Answers join requests, and keeps the lists of waiting machines and of guests. Both are only in memory: machines
+//! repeat their requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::wire::codec;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::joining::{BadToken, Request};
+
+use super::answer::Answer;
+use super::record::JoinRecord;
+use super::{Documents, Waiting};
+use crate::clock::unix_ms;
+use crate::link::JoinHandler;
+
+const WAITING_MAX: usize = 4_096;
+/// Requests beyond a token's number are listed too, so that the operator can see them and choose.
+const SURPLUS_MAX: usize = 16;
+const FORGET_AFTER: Duration = Duration::from_secs(120);
+const PASS_ON_EVERY: Duration = Duration::from_secs(30);
+/// From a guest's request to its link.
+const LINK_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Hearing {
+    pub(super) identity: KeyPair,
+    pub(super) documents: Documents,
+    /// This machine's own, if it came with a token.
+    pub(crate) record: Option<JoinRecord>,
+    guests_max: usize,
+    lists: Mutex<Lists>,
+}
+
+#[derive(Default)]
+struct Lists {
+    waiting: BTreeMap<NodeId, Entry>,
+    guests: BTreeMap<NodeId, Guest>,
+}
+
+struct Entry {
+    request: Request,
+    waiting: Waiting,
+    heard_at: Instant,
+    /// `None` if another member passed it on.
+    pass_on_at: Option<Instant>,
+}
+
+struct Guest {
+    request: Request,
+    heard_at: Instant,
+    is_linked: bool,
+}
+
+impl Hearing {
+    pub(crate) fn new(
+        identity: KeyPair,
+        documents: Documents,
+        record: Option<JoinRecord>,
+        guests_max: usize,
+    ) -> Self {
+        Self { identity, documents, record, guests_max, lists: Mutex::default() }
+    }
+
+    /// With this machine's own request, if it waits too.
+    pub(crate) fn waiting(&self) -> Vec<Waiting> {
+        let own = self.own_record(false).map(|record| Waiting {
+            request: record.request(&self.identity, self.identity.public()),
+            from: None,
+        });
+        self.current_lists().waiting.values().map(|entry| entry.waiting.clone()).chain(own).collect()
+    }
+
+    pub(crate) fn waiting_count(&self) -> usize {
+        self.current_lists().waiting.len()
+    }
+
+    /// The requests that the collectors have not had lately.
+    pub(crate) fn take_due(&self) -> Vec<Waiting> {
+        let mut due = Vec::new();
+        for entry in self
+            .lists()
+            .waiting
+            .values_mut()
+            .filter(|entry| entry.pass_on_at.is_some_and(|at| at <= entry.heard_at))
+        {
+            entry.pass_on_at = Some(Instant::now() + PASS_ON_EVERY);
+            due.push(entry.waiting.clone());
+        }
+        due
+    }
+
+    /// Lists requests that another member has heard.
+    pub(crate) fn collect(&self, heard: Vec<Waiting>) {
+        for waiting in heard.into_iter().take(WAITING_MAX) {
+            if let Some(request) = Request::open(&waiting.request)
+                .filter(|request| self.check(request).is_ok() && !request.invitation.guest)
+            {
+                self.list(Entry { request, waiting, heard_at: Instant::now(), pass_on_at: None });
+            }
+        }
+    }
+
+    pub(crate) fn is_member(&self, node: &NodeId) -> bool {
+        self.bundle()
+            .is_some_and(|bundle| bundle.census().is_some_and(|census| census.member(node).is_some()))
+    }
+
+    pub(crate) fn is_enrolled(&self) -> bool {
+        self.is_member(&self.identity.public())
+    }
+
+    fn own_record(&self, guest: bool) -> Option<&JoinRecord> {
+        self.record.as_ref().filter(|record| record.token.invitation.guest == guest && !self.is_enrolled())
+    }
+
+    fn bundle(&self) -> Option<Arc<Bundle>> {
+        self.documents.borrow().clone()
+    }
+
+    fn check(&self, request: &Request) -> Result<(), BadToken> {
+        match (self.bundle(), &self.record) {
+            (Some(bundle), _) => request.check(bundle.fleet(), bundle.newest_policy(), unix_ms() / 1_000),
+            (None, Some(record)) => request.check_against(&record.token, unix_ms() / 1_000),
+            (None, None) => Err(BadToken::OtherFleet),
+        }
+    }
+
+    fn decide(&self, request: Request, waiting: Waiting) -> Answer {
+        let (is_member, now) = (self.is_enrolled(), Instant::now());
+        let admitted = || Answer::Admitted(self.bundle().map(|bundle| bundle.encode()).unwrap_or_default());
+        match self.check(&request) {
+            Err(BadToken::OtherFleet) => Answer::OtherFleet,
+            // Its token may have expired since it was admitted.
+            _ if self.is_member(&request.machine.node) => admitted(),
+            Err(why) if is_member => Answer::Refused(why.to_string()),
+            Ok(()) if !request.invitation.guest => {
+                self.list(Entry { request, waiting, heard_at: now, pass_on_at: Some(now) })
+            }
+            Ok(()) if is_member => self.take_guest(request).unwrap_or_else(admitted),
+            _ => Answer::Busy,
+        }
+    }
+
+    fn list(&self, mut entry: Entry) -> Answer {
+        let (mut lists, Request { machine, invitation, .. }) = (self.lists(), &entry.request);
+        if let Some(before) = lists.waiting.get(&machine.node) {
+            if before.request.machine == *machine && before.request.invitation == *invitation {
+                entry.pass_on_at = before.pass_on_at.or(entry.pass_on_at);
+            }
+        } else {
+            self.forget_old(&mut lists);
+            let of_token =
+                lists.waiting.values().filter(|other| other.request.invitation.key == invitation.key).count();
+            if of_token >= SURPLUS_MAX.saturating_add(invitation.machines as usize) {
+                return Answer::Refused(BadToken::UsedUp.to_string());
+            }
+            if lists.waiting.len() >= WAITING_MAX {
+                return Answer::Busy;
+            }
+            tracing::info!(
+                node = machine.node.short(),
+                name = machine.name,
+                "A machine waits for `swell fleet admit`."
+            );
+        }
+        lists.waiting.insert(machine.node, entry);
+        Answer::Waiting { is_member: self.is_enrolled() }
+    }
+
+    /// `None` if there is room and the guest only asks for the documents.
+    fn take_guest(&self, request: Request) -> Option<Answer> {
+        let (mut lists, node) = (self.current_lists(), request.machine.node);
+        let others = || lists.guests.values().filter(|guest| guest.request.machine.node != node);
+        if others().filter(|guest| guest.request.invitation.key == request.invitation.key).count()
+            >= request.invitation.machines as usize
+        {
+            return Some(Answer::Refused("the token has as many guests as it allows".to_owned()));
+        }
+        if others().count() >= self.guests_max {
+            return Some(Answer::Refused(
+                "the member has as many guests as its `links_max` allows".to_owned(),
+            ));
+        }
+        (request.sender == node).then(|| {
+            lists.guests.insert(node, Guest { request, heard_at: Instant::now(), is_linked: false });
+            Answer::Admitted(Vec::new())
+        })
+    }
+
+    fn lists(&self) -> MutexGuard<'_, Lists> {
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn current_lists(&self) -> MutexGuard<'_, Lists> {
+        let mut lists = self.lists();
+        self.forget_old(&mut lists);
+        lists
+    }
+
+    fn forget_old(&self, lists: &mut Lists) {
+        lists.waiting.retain(|node, entry| entry.heard_at.elapsed() < FORGET_AFTER && !self.is_member(node));
+        lists.guests.retain(|_, guest| guest.is_linked || guest.heard_at.elapsed() < LINK_TIMEOUT);
+    }
+}
+
+impl JoinHandler for Hearing {
+    fn answer(&self, sender: NodeId, from: Option<IpAddr>, request: &[u8]) -> Option<Vec<u8>> {
+        let signed = codec::decode(request).ok()?;
+        let request = Request::open(&signed).filter(|request| request.sender == sender)?;
+        // A machine may be its own peer.
+        let is_own = request.machine.node == self.identity.public();
+        Some(
+            if is_own { Answer::Busy } else { self.decide(request, Waiting { request: signed, from }) }
+                .encode(),
+        )
+    }
+
+    fn is_guest(&self, node: &NodeId) -> bool {
+        self.lists().guests.get(node).is_some_and(|guest| self.check(&guest.request).is_ok())
+    }
+
+    fn set_linked_guests(&self, linked: &BTreeSet<NodeId>) {
+        self.lists().guests.iter_mut().for_each(|(node, guest)| guest.is_linked = linked.contains(node));
+    }
+
+    fn guest_request(&self) -> Option<Vec<u8>> {
+        Some(codec::encode(&self.own_record(true)?.request(&self.identity, self.identity.public())))
+    }
+}

@@ -1,0 +1,39 @@
+//! `--agent`: an agent on another machine, reached with the user's own `ssh`.
+//!
+//! One ssh session runs `swell control-bridge` there. Its input and output carry any number of connections to the
+//! agent's socket, so it needs no forwarding, and works through sudo.
+
+pub(super) mod bridge;
+mod names;
+mod ssh;
+
+use std::path::PathBuf;
+
+use groundswell_agent::control::Client;
+
+use super::failure::CliError;
+use ssh::Destination;
+
+/// What the bridge prints before it begins. A login script may print anything before it.
+const READY: &str = "groundswell control bridge 1";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Address {
+    Socket(PathBuf),
+    Ssh(Destination),
+}
+
+/// `agent` is a URL, the path of a socket, or a name. Of a name's addresses, the first that works is used.
+pub(super) fn connect(agent: &str) -> Result<Client, CliError> {
+    let mut addresses = names::resolve(agent)?.into_iter().peekable();
+    loop {
+        let connected = match addresses.next().expect("BUG: there is at least one address") {
+            Address::Socket(path) if !path.exists() && addresses.peek().is_some() => continue,
+            Address::Socket(path) => Ok(Client::new(path)),
+            Address::Ssh(destination) => destination.connect(),
+        };
+        if connected.is_ok() || addresses.peek().is_none() {
+            return connected;
+        }
+    }
+}

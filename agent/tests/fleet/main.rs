@@ -1,0 +1,8 @@
+//! A fleet from its founding to its loss, on real agents and only through the command line.
+
+mod fixture;
+mod joining;
+mod recovery;
+mod relays;
+mod remote;
+mod self_update;

@@ -1,0 +1,35 @@
+//! Machines that nobody can dial.
+
+use groundswell_agent::link::RouteKind;
+use rustix::process::Signal;
+
+use crate::fixture::Fleet;
+
+#[test]
+fn machines_that_only_dial_out_link_through_a_member() {
+    let mut fleet = Fleet::new();
+    fleet.join("a", "");
+    for name in ["b", "c", "d"] {
+        fleet.prepare(name, "");
+        fleet.edit(name, "listen =", "#listen =");
+        fleet.start(name);
+    }
+    // Each must hear from two of the four before it signs.
+    fleet.admit(&["a", "b", "c", "d"]);
+    let via = fleet.status("a").node.node;
+    fleet.signal("a", Signal::KILL);
+    fleet.start("a");
+    fleet.release_web("1", "echo behind NAT", "");
+    fleet.until_prints("logs web --on c @b", "behind NAT");
+    fleet.until_status("b", "two relayed links", |status| {
+        status.swarm.routes.iter().filter(|route| route.kind == RouteKind::Relay { via }).count() == 2
+    });
+    fleet.until_prints("status --links @a", &format!("via {}", via.short()));
+
+    fleet.signal("c", Signal::HUP);
+    fleet.edit("c", "#listen =", "listen =");
+    fleet.start("c");
+    fleet.until_status("c", "direct links", |status| {
+        status.swarm.routes.iter().filter(|route| !route.kind.is_relayed()).count() == 3
+    });
+}

@@ -1,0 +1,36 @@
+//! `--agent ssh://`, with a script in place of ssh, and the output of other machines.
+
+use crate::fixture::{Fleet, SWELL};
+
+/// Runs the command in the host's folder, after a login script that prints.
+const SSH: &str = "#!/bin/sh\nshift $(($# - 2)); echo \"$1\" >>logins; cd \"$1\" || exit 255; printf 'Welcome\\n\\377'; exec sh -c \"$2\"";
+
+#[test]
+fn commands_work_over_one_login() {
+    let fleet = Fleet::of(&["a"]);
+    fleet.write("bin/ssh", SSH);
+    std::os::unix::fs::symlink(SWELL, fleet.path("bin/swell")).unwrap();
+    fleet.write("tree/data", &(0..500_000).map(|number| number.to_string()).collect::<String>());
+    fleet.ok("release build --component web --release-version 1 --tree tree --out r --agent ssh://a");
+    fleet.ok("release sign r --key fleet/keys/release.key --agent ssh://a");
+    fleet.ok("release publish r --agent ssh://a");
+    fleet.write("groundswell/agents.toml", "\u{feff}shop = ['ssh://gone', 'ssh://a']\r\n");
+    assert_eq!(fleet.json("rollout show web --agent shop")["version"], "1");
+    assert_eq!(fleet.read("logins"), "a\na\ngone\na\n");
+    fleet.fails("status --agent shpo", 4, "shop");
+    fleet.fails("status --agent ssh://gone", 5, "could not log in");
+    fleet.fails("status --agent ssh://a/no/such.sock", 5, "no agent answers");
+}
+
+#[test]
+fn output_is_for_the_keys_that_its_machine_names() {
+    let fleet = Fleet::of(&["a", "b"]);
+    fleet.release_web("1", "echo $STATE_DIRECTORY", "");
+    fleet.until_prints("logs web --on B @a", "/b/data/state/web");
+    fleet.fails("logs db --on b @a", 4, "db is not in");
+    fleet.fails("logs web --on b --key fleet/keys/release.key @a", 6, "log_readers");
+    fleet.edit("b", "operator", fleet.read("fleet/keys/release.key").split_whitespace().last().unwrap());
+    fleet.ok("reload @b");
+    fleet.ok("logs web --on b --key fleet/keys/release.key @a");
+    fleet.fails("logs web --on b @a", 6, "log_readers");
+}
