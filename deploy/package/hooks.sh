@@ -1,0 +1,85 @@
+# What the deb and the rpm do around installation and removal.
+# deploy/build-packages copies this into each script, after setting `architecture` and `installed_kib`.
+# shellcheck shell=sh disable=SC2154
+
+unit=groundswell.service
+config=/etc/groundswell/agent.toml
+data=/var/lib/groundswell
+# Room for the journal and for two versions of the agent.
+data_kib_min=262144
+
+refuse() {
+    printf 'error: %s\n  hint: %s, or set SWELL_SKIP_CHECKS=1 to install anyway\n' "$1" "$2" >&2
+    exit 1
+}
+
+# need_space FOLDER KIB
+need_space() {
+    folder=$1
+    while [ ! -d "$folder" ]; do folder=$(dirname "$folder"); done
+    # In a chroot df may not know.
+    free_kib=$(df -k --output=avail "$folder" 2>/dev/null | tr -dc 0-9)
+    [ "${free_kib:-$2}" -ge "$2" ] ||
+        refuse "groundswell needs $((($2 + 1023) / 1024)) MiB in $1, and $((free_kib / 1024)) MiB are free" "make room"
+}
+
+# check_machine install|upgrade
+check_machine() {
+    [ "${SWELL_SKIP_CHECKS:-}" != 1 ] || return 0
+    [ "$(uname -m)" = "$architecture" ] ||
+        refuse "this package is for $architecture, and this machine is $(uname -m)" "use a package for this machine"
+    printf '5.6\n%s\n' "$(uname -r)" | sort --version-sort --check=quiet ||
+        refuse "groundswell needs Linux 5.6 or later, and this is $(uname -r)" "boot a newer kernel"
+    need_space /usr/bin "$installed_kib"
+    [ "$1" = upgrade ] || need_space $data $data_kib_min
+}
+
+has_systemd() { [ -d /run/systemd/system ]; }
+
+reload_units() {
+    if has_systemd; then systemctl daemon-reload || true; fi
+}
+
+may_restart() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d $unit restart || [ $? = 104 ]; }
+
+after_install() {
+    # `swell join` edits this file. If the package owned it, upgrades would ask about the changes.
+    if [ ! -e $config ] && [ ! -L $config ]; then
+        (umask 022 && swell default-config >$config.new)
+        mv $config.new $config
+    fi
+    reload_units
+    if has_systemd && [ "$(systemctl show --value --property MainPID $unit)" != 0 ]; then
+        # `systemctl restart` would stop services. After SIGHUP they run on, and Restart=always starts the next agent.
+        if may_restart && systemctl kill --signal=HUP --kill-who=main $unit; then
+            echo "groundswell: the agent restarts; its services keep running"
+        else
+            echo "groundswell: the old agent still runs; to restart it: systemctl kill -s HUP --kill-who=main $unit"
+        fi
+    elif [ -e $data/identity.key ] || [ -e $data/join.json ]; then
+        echo "groundswell: the agent is not running; to start it: systemctl enable --now $unit"
+    else
+        echo "groundswell: to start, run the \`swell join\` line that \`swell fleet init\` or \`swell fleet token\` prints"
+    fi
+}
+
+before_remove() {
+    if has_systemd; then systemctl stop $unit || true; fi
+    if command -v systemctl >/dev/null; then systemctl --quiet disable $unit || true; fi
+}
+
+remove_config() {
+    rm -f $config $config.new
+    rmdir /etc/groundswell 2>/dev/null || true
+}
+
+after_remove() {
+    reload_units
+    [ ! -d $data ] || echo "groundswell: $data stays, with this machine's key and its services' data"
+    for file in /etc/groundswell/* "/etc/systemd/system/$unit.d"; do
+        [ ! -e "$file" ] || echo "groundswell: $file stays"
+    done
+    if has_systemd && [ -n "$(systemctl list-units --no-legend --state=running 'swell-*.service')" ]; then
+        echo "groundswell: services with their own units run until the next boot; to stop them: systemctl stop 'swell-*'"
+    fi
+}
