@@ -1,0 +1,91 @@
+# Run by tests/packages/run inside its container, beside two revisions of the package. The argument is deb or rpm.
+# shellcheck shell=bash source-path=SCRIPTDIR
+set -euo pipefail
+source ./common.sh
+trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+
+format=$1 config=/etc/groundswell/agent.toml data=/var/lib/groundswell
+if [ "$format" = deb ]; then
+    install=(apt-get install --yes --reinstall) remove=(apt-get remove --yes groundswell)
+else
+    # On Debian, rpm knows of no installed package.
+    install=(rpm --upgrade --replacepkgs --nodeps) remove=(rpm --erase groundswell)
+fi
+agent() { systemctl show --value --property "$1" groundswell; }
+services() { pgrep --full '^[^ ]*swell demo-service'; }
+two_services() { [ "$(services | wc -l)" = 2 ]; }
+runs_installed_program() { [ "/proc/$(agent MainPID)/exe" -ef /usr/bin/swell ] && swell status; }
+
+step "an unfit machine is refused"
+refuses "needs Linux 5.6" setarch --uname-2.6 "${install[@]}" "./1.$format"
+refuses "this package is for" linux32 "${install[@]}" "./1.$format"
+mount --mkdir -t tmpfs -o size=8m tmpfs $data
+refuses "8 MiB are free" "${install[@]}" "./1.$format"
+umount $data
+[ ! -e /usr/bin/swell ]
+
+step "installing starts nothing"
+says "swell join" "${install[@]}" "./1.$format"
+[ "$(agent ActiveState) $(agent UnitFileState)" = "inactive disabled" ]
+[ -z "$(ls -A $data)" ]
+swell default-config | cmp - $config
+for program in swell swell-sim; do
+    says "$program" zcat "/usr/share/man/man1/$program.1.gz"
+    quietly bash -ec "source /usr/share/bash-completion/completions/$program; complete -p $program"
+done
+
+step "join, admit, and release a service for each runner"
+token=$(found_fleet)
+printf '\n[[component]]\nname = "inner"\nrunner = "agent"\n' >>$config
+quietly swell join "$token" --component web
+[ "$(agent ActiveState) $(agent UnitFileState)" = "active enabled" ]
+eventually admitted 1
+write_plan 1
+release web 1.0.0 8080 "user = 'www-data'"
+release inner 1.0.0 8081 "user = 'www-data'"
+eventually confirmed web 1.0.0
+eventually confirmed inner 1.0.0
+sha256sum $config $data/identity.key >kept
+
+step "an upgrade during a rollout"
+(while [ ! -e enough ]; do serves 127.0.0.1:8080 1.; serves 127.0.0.1:8081 1.; echo; sleep 0.02; done >rounds) &
+client=$!
+# The trial outlasts the upgrade.
+write_plan 15
+release web 1.1.0 8080 "user = 'www-data'"
+eventually serves 127.0.0.1:8080 1.1.0
+eventually two_services
+before=$(services)
+refuses "" confirmed web 1.1.0
+says "services keep running" "${install[@]}" "./2.$format"
+eventually runs_installed_program
+eventually confirmed web 1.1.0
+[ "$(services)" = "$before" ]
+touch enough
+wait $client || fail "a request failed"
+echo "$((2 * $(wc -l <rounds))) requests, 0 failed"
+
+step "an upgrade leaves a stopped agent stopped"
+systemctl stop groundswell
+says "not running" "${install[@]}" "./2.$format"
+[ "$(agent ActiveState) $(agent UnitFileState)" = "inactive enabled" ]
+systemctl start groundswell
+eventually serves 127.0.0.1:8081 1.0.0
+
+step "removing keeps data and configuration"
+says "$data stays" "${remove[@]}"
+[[ $said == *"systemctl stop 'swell-*'"* && ! -e /usr/bin/swell && $(agent ActiveState) = inactive ]]
+[ -z "$(find /etc/systemd -name 'groundswell*')" ]
+serves 127.0.0.1:8080 1.1.0
+refuses "" serves 127.0.0.1:8081 1.0.0
+says "systemctl enable --now" "${install[@]}" "./2.$format"
+quietly systemctl enable --now groundswell
+eventually serves 127.0.0.1:8081 1.0.0
+quietly sha256sum --check kept
+
+[ "$format" = deb ] || exit 0
+step "purging keeps data"
+says "$data stays" apt-get purge --yes groundswell
+[[ ! -e /etc/groundswell && -e $data/identity.key ]]
+quietly systemctl stop 'swell-*'
+refuses "" services

@@ -1,0 +1,89 @@
+# Run by `tests/packages/run --recipes` inside its container, beside the recipes and two revisions of the deb.
+# shellcheck shell=bash source-path=SCRIPTDIR
+set -euo pipefail
+source ./common.sh
+trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
+
+# yaml FILE EXPRESSION
+yaml() { python3 -c "import shlex, sys, yaml; it = yaml.safe_load(sys.stdin); print($2)" <"$1"; }
+checksum() { sha256sum "$1" | cut -d' ' -f1; }
+
+dpkg-deb --extract 1.deb unpacked
+token=$(PATH=$PWD/unpacked/usr/bin:$PATH found_fleet)
+url=http://127.0.0.1:8000
+quietly systemd-run python3 -m http.server --bind 127.0.0.1 --directory "$PWD" 8000
+eventually curl --fail $url
+
+step "the commands of cloud-init's recipe"
+first_boot() {
+    sed "s|@TOKEN@|$token|; s|@PACKAGE_URL@|$url/1.deb|; s|@PACKAGE_SHA256@|$1|" cloud-init.yaml >user-data
+    yaml user-data 'it["write_files"][0]["content"]' >"$(yaml user-data 'it["write_files"][0]["path"]')"
+    sh -c "$(yaml user-data 'shlex.join(it["runcmd"][0])')"
+}
+refuses "did NOT match" first_boot "$(checksum 2.deb)"
+[ ! -e /usr/bin/swell ]
+quietly first_boot "$(checksum 1.deb)"
+eventually says production swell fleet admit
+quietly apt-get purge --yes groundswell
+rm -r /var/lib/groundswell
+
+step "an image for cloning has no key"
+quietly apt-get install --yes ./1.deb
+quietly swell join "$token" --no-start
+[ ! -e /var/lib/groundswell/identity.key ]
+says enabled systemctl is-enabled groundswell
+refuses inactive systemctl is-active groundswell
+quietly apt-get purge --yes groundswell
+rm -r /var/lib/groundswell
+
+step "Ansible"
+play() {
+    ansible-playbook --inventory localhost, --connection local ansible.yaml -e "swell_package=$PWD/$1" "${@:2}" \
+        -e '{"swell_labels": {"zone": "a", "ring": "b"}, "swell_components": ["web"], "swell_peers": ["127.0.0.2"]}'
+}
+refuses "Set SWELL_TOKEN" play 1.deb
+SWELL_TOKEN=$token quietly play 1.deb --check
+SWELL_TOKEN=$token says changed=3 play 1.deb -vvv
+[[ $said != *"$token"* ]]
+eventually admitted 1
+SWELL_TOKEN=$token says changed=0 play 1.deb
+SWELL_TOKEN=$token says changed=2 play 2.deb
+eventually swell status
+
+step "the publishing scripts of GitHub and GitLab, over ssh"
+useradd --create-home deploy
+useradd --create-home runner
+echo 'deploy ALL=(root) NOPASSWD: /usr/bin/swell' >/etc/sudoers.d/deploy
+ssh-keygen -q -t ed25519 -N '' -f ~runner/ssh.key
+install -D -m 644 ~runner/ssh.key.pub ~deploy/.ssh/authorized_keys
+echo "127.0.0.1 $(</etc/ssh/ssh_host_ed25519_key.pub)" >~runner/hosts
+install -D fleet/fleet.bundle ~runner/fleet/fleet.bundle
+cp fleet/keys/release.key ~runner/
+yaml github.yaml 'it["jobs"]["publish"]["steps"][-1]["run"]' >~runner/github
+yaml gitlab.yaml 'it["publish"]["script"][0]' >~runner/gitlab
+cd ~runner
+chown -R runner .
+job() {
+    runuser -u runner -- env COMPONENT=web SWELL_AGENT=ssh://deploy@127.0.0.1 \
+        SWELL_URL=$url/unpacked/usr/bin/swell SWELL_SHA256="$(checksum /usr/bin/swell)" "$@"
+}
+github() {
+    job GITHUB_REF_NAME="$1" KNOWN_HOSTS="$(<hosts)" SSH_KEY="$(<ssh.key)" RELEASE_KEY="$(<release.key)" bash -e github
+}
+gitlab() { job CI_COMMIT_TAG="$1" KNOWN_HOSTS=hosts SSH_KEY=ssh.key RELEASE_KEY=release.key sh gitlab; }
+write_plan 1
+write_service 1.0.0 8080
+mkdir artifact
+tar -cf artifact/build.tar -C build .
+quietly github v1.0.0
+eventually confirmed web 1.0.0
+write_service 1.1.0 8080
+quietly gitlab v1.1.0
+eventually confirmed web 1.1.0
+
+step "a tag stays text"
+for service in github gitlab; do
+    # shellcheck disable=SC2016
+    $service 'v2$(>ran)";>ran;"' &>/dev/null || true
+    [ ! -e ran ]
+done
