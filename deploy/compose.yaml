@@ -4,7 +4,7 @@ services:
   agent:
     image: ${SWELL_IMAGE:-localhost/groundswell}
     # Add --component=web,db and --labels=zone=a here.
-    command: [join, --run, --config=/var/lib/groundswell/agent.toml]
+    command: [join, --run, --config=/var/lib/groundswell/agent.toml, --data=/var/lib/groundswell]
     environment:
       SWELL_TOKEN: ${SWELL_TOKEN:?run swell fleet token for one}
     # Peers, mDNS and the services' clients reach it at the host's own addresses.

@@ -34,6 +34,7 @@ spec:
             - join
             - --run
             - --config=/var/lib/groundswell/agent.toml
+            - --data=/var/lib/groundswell
             - --token-file=/etc/groundswell/token
             - --name=$(NODE_NAME)
             - --listen=0.0.0.0:{{ .Values.port }}
