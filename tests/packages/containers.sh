@@ -13,7 +13,7 @@ compose() { podman-compose --in-pod false --project-name "$name" --file "$deploy
 clean_up() {
     local status=$? container
     for container in "$name"{_agent_1,-plain,-chart}; do
-        [ $status = 0 ] || podman logs --tail 15 "$container" || true
+        [ $status = 0 ] || { podman logs --tail 15 "$container" && podman exec "$container" swell status; } || true
         podman rm --force --time 0 --volumes "$container" &>/dev/null || true
     done
     podman rmi "$SWELL_IMAGE" &>/dev/null || true
