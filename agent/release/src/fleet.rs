@@ -249,7 +249,7 @@ mod tests {
         let created = fleet.create("shop", &roles(2, 2), 9, &KeyStorage::default()).expect("founded").0;
         let read = fleet.read_bundle().expect("read");
         assert_eq!(created.fleet(), read.fleet());
-        assert_eq!(fleet.read_keys().expect("keys").len(), 5);
+        assert_eq!(fleet.read_keys().expect("keys").len(), 6, "with the recovery key");
         assert!(fleet.key_path(RoleName::Release, 2).ends_with("keys/release-2.key"));
         let again = fleet.create("shop", &roles(1, 1), 9, &KeyStorage::default()).expect_err("it exists");
         assert_eq!(again.kind, ProblemKind::Usage);

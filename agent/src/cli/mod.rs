@@ -64,7 +64,7 @@ const AFTER_HELP: &str = "EXIT CODES:
 
 EXAMPLES:
   swell demo                                       # a whole fleet right here
-  swell fleet init --name shop                     # keys, and a line to join with
+  swell fleet init --name shop                     # keys, and a join token
   swell fleet admit --all --agent ssh://web-1      # sign the machines in
   swell release build --component web --release-version 1.2.0 --tree ./build
   swell rollout explain                            # why is it where it is?

@@ -19,6 +19,9 @@ fn machines_that_only_dial_out_link_through_a_member() {
     let via = fleet.status("a").node.node;
     fleet.signal("a", Signal::KILL);
     fleet.start("a");
+    fleet.until_status("a", "all members", |status| {
+        status.node.members.iter().all(|member| member.agent.is_some())
+    });
     fleet.release_web("1", "echo behind NAT", "");
     fleet.until_prints("logs web --on c @b", "behind NAT");
     fleet.until_status("b", "two relayed links", |status| {
