@@ -354,7 +354,7 @@ impl Client {
                 ClientErrorKind::NotRunning,
                 "no agent is running here",
                 format!("there is no socket {socket}"),
-                "start it with `swell agent --config agent.toml`, or name its socket with --socket, or another machine with --agent ssh://HOST",
+                "start it with `swell join` or `swell agent --config agent.toml`, or name its socket with --socket, or another machine with --agent ssh://HOST",
             ),
             ErrorKind::ConnectionRefused => ClientError::new(
                 ClientErrorKind::NotRunning,

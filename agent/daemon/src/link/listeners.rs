@@ -10,7 +10,7 @@ use libp2p::core::transport::{ListenerId, TransportError};
 use libp2p::swarm::{Swarm, SwarmEvent};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
-use super::behaviour::Behaviour;
+use super::behaviour::{Behaviour, BehaviourEvent};
 use super::settings::{LinkError, Transport, ip_of, other_transport, port_of, transport_of};
 
 /// Time for all listeners to report their first address.
@@ -36,11 +36,11 @@ pub(super) struct Listeners {
 
 impl Listeners {
     /// Opens every listener that it can, and waits for each to report an address. After an error, sockets already open
-    /// close with the swarm.
+    /// close with the swarm. Returns what happened meanwhile, for the swarm task to handle.
     pub(super) async fn open(
         swarm: &mut Swarm<Behaviour>,
         wanted: &[Multiaddr],
-    ) -> Result<(Self, Vec<Multiaddr>), LinkError> {
+    ) -> Result<(Self, Vec<SwarmEvent<BehaviourEvent>>), LinkError> {
         let mut listeners = Self { wanted: deduplicate(wanted), ..Self::default() };
         let mut waiting: Vec<(ListenerId, &Multiaddr)> = Vec::new();
         for address in &listeners.wanted {
@@ -50,16 +50,16 @@ impl Listeners {
                 Err(error) => return Err(error),
             }
         }
-        let mut open = Vec::new();
+        let mut events = Vec::new();
         let deadline = tokio::time::Instant::now() + OPEN_TIMEOUT;
         while let Some((_, first)) = waiting.first() {
             let Ok(event) = tokio::time::timeout_at(deadline, swarm.select_next_some()).await else {
                 return Err(listen_error(first, io::ErrorKind::TimedOut.into()));
             };
             match event {
-                SwarmEvent::NewListenAddr { listener_id, address } => {
+                SwarmEvent::NewListenAddr { listener_id, .. } => {
                     waiting.retain(|(id, _)| *id != listener_id);
-                    open.push(address);
+                    events.push(event);
                 }
                 SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
                     if let Some((_, address)) = waiting.iter().find(|(id, _)| *id == listener_id) {
@@ -67,10 +67,10 @@ impl Listeners {
                         return Err(listen_error(address, reason.err().unwrap_or(closed)));
                     }
                 }
-                _ => {}
+                _ => events.push(event),
             }
         }
-        Ok((listeners, open))
+        Ok((listeners, events))
     }
 
     pub(super) fn retry(&mut self, swarm: &mut Swarm<Behaviour>) {

@@ -52,7 +52,7 @@ pub(super) async fn start(
         keypair.public().to_peer_id(),
         swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT).with_smart_dial(),
     );
-    let (listeners, listening) = Listeners::open(&mut swarm, &settings.listen).await?;
+    let (listeners, early_events) = Listeners::open(&mut swarm, &settings.listen).await?;
 
     let now = Instant::now();
     let mut book = AddressBook::new(own);
@@ -100,8 +100,8 @@ pub(super) async fn start(
         },
     });
     task.set_announced(&settings.announce);
-    for address in &listening {
-        task.add_listen_address(address);
+    for event in early_events {
+        task.on_swarm_event(event);
     }
     let registered = "BUG: each protocol is accepted once";
     task.spawn_helper(frames::accept(

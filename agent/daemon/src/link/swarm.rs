@@ -122,8 +122,11 @@ pub(super) struct SwarmTask {
     helpers: JoinSet<()>,
     upkeep_at: Instant,
     last_upkeep: Instant,
+    started: Instant,
     starvation: Starvation,
     diagnostics_due: Instant,
+    /// When the newest census arrived, unless the agent started with it.
+    census_changed_at: Option<Instant>,
 }
 
 pub(super) struct SwarmTaskSetup {
@@ -187,6 +190,8 @@ impl SwarmTask {
             last_upkeep: now,
             starvation: Starvation::default(),
             diagnostics_due: now,
+            census_changed_at: None,
+            started: now,
             channels,
         }
     }
@@ -292,6 +297,7 @@ impl SwarmTask {
     fn on_admitted(&mut self) {
         let Some(members) = self.channels.admitted.borrow_and_update().clone() else { return };
         self.swarm.behaviour_mut().gate.admit(members);
+        self.census_changed_at = (self.started.elapsed() > Duration::from_secs(1)).then(Instant::now);
         let gate = &self.swarm.behaviour().gate;
         self.book.retain_admitted(|node| gate.allows(node, Direction::Outbound));
         self.close_disallowed();
@@ -316,7 +322,7 @@ impl SwarmTask {
         }
     }
 
-    fn on_swarm_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
+    pub(super) fn on_swarm_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour_event(event),
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
@@ -469,7 +475,7 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
-    pub(super) fn add_listen_address(&mut self, address: &Multiaddr) {
+    fn add_listen_address(&mut self, address: &Multiaddr) {
         let unqualified: Multiaddr =
             address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         self.report(LinkEvent::Listening { address: unqualified.to_string() });

@@ -67,15 +67,17 @@ fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
     }
     let directives = with_current_module_names(normalise_filter(level).map_err(bad)?);
     // The overlay warns of each fact that is gossiped a second time, which the core does on purpose.
-    EnvFilter::try_new(format!("libp2p_gossipsub=error,{directives}")).map_err(|error| bad(error.to_string()))
+    EnvFilter::try_new(format!("libp2p_gossipsub=error,libp2p_mdns=warn,{directives}"))
+        .map_err(|error| bad(error.to_string()))
 }
 
 /// Filters that name a module of an earlier version keep working.
 fn with_current_module_names(filter: String) -> String {
-    const RENAMED: [(&str, &str); 7] = [
+    const RENAMED: [(&str, &str); 8] = [
         ("::driver::keeping", "::driver::retention"),
         ("::driver::bytes", "::driver::fetch"),
         ("::driver::manager", "::driver::systemd"),
+        ("::driver::systemd", "::notify"),
         ("::link::neighbours", "::link::peer_cache"),
         ("::link::swarm::introductions", "::link::swarm::peer_exchange"),
         ("::link::swarm::trouble", "::link::swarm::diagnostics"),

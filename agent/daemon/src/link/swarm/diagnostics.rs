@@ -22,6 +22,7 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive immediate closes that mean a peer is rejecting this node.
 const REJECTIONS_MIN: u32 = 2;
+const CENSUS_SPREADS_WITHIN: Duration = Duration::from_secs(15);
 
 impl SwarmTask {
     /// Updates the notices and retries postponed listeners.
@@ -97,8 +98,10 @@ impl SwarmTask {
         let times = self.rejections.entry(node).or_default();
         *times = times.saturating_add(1);
         let is_member = self.swarm.behaviour().gate.is_member(&self.own);
+        // Machines that were admitted together learn of it one after the other.
+        let is_new_census = self.census_changed_at.is_some_and(|at| at.elapsed() < CENSUS_SPREADS_WITHIN);
         // A peer at its connection limit does this too; a member then finds other peers.
-        if *times < REJECTIONS_MIN || (is_member && self.connections.count() > 0) {
+        if *times < REJECTIONS_MIN || (is_member && (self.connections.count() > 0 || is_new_census)) {
             return;
         }
         let (own, fleet) = (self.own, &self.fleet);
