@@ -11,6 +11,8 @@
 
 // `eprintln!` panics if standard error is closed or full, which would kill a service.
 #![warn(clippy::print_stderr)]
+// The commands that run agents exist only on Linux.
+#![cfg_attr(not(target_os = "linux"), allow(unused))]
 
 pub mod cli;
 pub mod console;

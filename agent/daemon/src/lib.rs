@@ -26,6 +26,8 @@
 
 // It panics where standard error is closed or full, and a service would end with that.
 #![warn(clippy::print_stderr)]
+// Elsewhere only what the command line needs of it is used.
+#![cfg_attr(not(target_os = "linux"), allow(unused))]
 
 mod access;
 pub mod calls;
@@ -48,3 +50,4 @@ pub mod snapshots;
 pub mod store;
 pub mod telemetry;
 pub mod transfer;
+pub mod views;

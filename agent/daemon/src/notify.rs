@@ -1,5 +1,7 @@
 //! Reports the agent's state to a service manager such as systemd, by sd_notify(3).
 
+#![cfg(target_os = "linux")]
+
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;

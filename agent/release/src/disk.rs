@@ -4,6 +4,7 @@
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -67,6 +68,17 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
+/// Makes everything durable on the file system that holds `file`.
+pub fn sync_file_system(file: impl AsFd) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    return Ok(rustix::fs::syncfs(file)?);
+    #[cfg(not(target_os = "linux"))]
+    {
+        rustix::fs::sync();
+        File::from(file.as_fd().try_clone_to_owned()?).sync_all()
+    }
+}
+
 fn write_temporary(path: &Path, bytes: &[u8], mode: u32) -> io::Result<NamedTempFile> {
     let mut file = tempfile::Builder::new()
         .prefix(".groundswell-")
@@ -128,7 +140,7 @@ pub fn write_many(folder: &Path, files: &[(String, impl AsRef<[u8]>)]) -> io::Re
         }
     }
     if files.len() > SYNCED_SINGLY_MAX {
-        rustix::fs::syncfs(&lock)?;
+        sync_file_system(&lock)?;
     }
     files.iter().try_for_each(|(name, _)| fs::rename(pending.path().join(name), folder.join(name)))?;
     sync_directory(folder)
@@ -163,7 +175,7 @@ impl NewDirectory {
     pub fn finish(self) -> Result<(), Problem> {
         let finish = || {
             // One call for thousands of small files, where an fsync of each would take seconds.
-            rustix::fs::syncfs(&self.lock)?;
+            sync_file_system(&self.lock)?;
             fs::rename(self.pending.path(), &self.target)?;
             sync_directory(parent(&self.target))
         };

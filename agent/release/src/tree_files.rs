@@ -85,7 +85,7 @@ impl Directory {
                 continue;
             }
             let directory = self.directory(path.parent())?;
-            let mode = statat(directory, path.name(), AtFlags::SYMLINK_NOFOLLOW)?.st_mode;
+            let mode = mode_of(&statat(directory, path.name(), AtFlags::SYMLINK_NOFOLLOW)?);
             let by_group = mode & (SET_GROUP | GROUP_MAY_EXECUTE) == SET_GROUP | GROUP_MAY_EXECUTE;
             if mode & SET_USER != 0 || by_group {
                 found.push((path, Privilege::OtherUser));
@@ -188,10 +188,10 @@ fn kind_of(directory: &OwnedFd, name: &std::ffi::CStr) -> io::Result<(ListedKind
         Err(io::Error::new(io::ErrorKind::InvalidInput, reason))
     };
     match FileType::from_raw_mode(found.st_mode) {
-        FileType::Directory => Ok((ListedKind::Directory, Private::of_directory(found.st_mode))),
+        FileType::Directory => Ok((ListedKind::Directory, Private::of_directory(mode_of(&found)))),
         FileType::RegularFile => {
-            let kind = ListedKind::File { executable: is_executable(found.st_mode) };
-            Ok((kind, Private::of_file(found.st_mode)))
+            let kind = ListedKind::File { executable: is_executable(mode_of(&found)) };
+            Ok((kind, Private::of_file(mode_of(&found))))
         }
         FileType::Symlink => {
             let target = readlinkat(directory.as_fd(), name, Vec::new())?;
@@ -220,4 +220,9 @@ fn with_path(path: &Path, error: io::Error) -> io::Error {
 struct ErrorWithPath {
     path: PathBuf,
     error: io::Error,
+}
+
+#[allow(clippy::useless_conversion, reason = "it has 16 bits on macOS")]
+pub fn mode_of(found: &rustix::fs::Stat) -> u32 {
+    found.st_mode.into()
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::{NFS_SUPER_MAGIC, OFlags, statfs};
+use rustix::fs::{OFlags, StatFs, statfs};
 use tempfile::{Builder, NamedTempFile, TempDir};
 
 /// Longer than `.groundswell-`, so that a user's `.groundswell-backup` is never mistaken for ours.
@@ -55,7 +55,7 @@ fn claim(lock: &File, path: &Path) -> bool {
 /// Best effort: a failed clean-up must not block new work.
 fn remove_abandoned(parent: &Path) {
     // NFS does not show a folder's lock to other machines.
-    if statfs(parent).is_ok_and(|disk| disk.f_type == NFS_SUPER_MAGIC) {
+    if statfs(parent).is_ok_and(|disk| is_nfs(&disk)) {
         return;
     }
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
@@ -63,6 +63,16 @@ fn remove_abandoned(parent: &Path) {
             let _ = remove_unless_locked(&entry.path());
         }
     }
+}
+
+#[cfg(target_os = "linux")]
+fn is_nfs(disk: &StatFs) -> bool {
+    disk.f_type == rustix::fs::NFS_SUPER_MAGIC
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_nfs(disk: &StatFs) -> bool {
+    disk.f_fstypename.starts_with(&b"nfs\0".map(u8::cast_signed))
 }
 
 fn remove_unless_locked(path: &Path) -> io::Result<()> {

@@ -2,6 +2,8 @@
 //!
 //! Changes nothing and leaves no files. Ports are tested by binding them briefly.
 
+#![cfg(target_os = "linux")]
+
 use std::ffi::OsString;
 use std::fmt::Write;
 use std::fs;

@@ -8,6 +8,7 @@ mod bench;
 mod check;
 mod clock;
 mod component;
+mod console;
 mod copies;
 mod daemon;
 mod delta;
@@ -19,6 +20,7 @@ mod fleet;
 mod formatting;
 mod identity;
 mod join;
+mod machine;
 mod manual;
 mod members;
 mod operator;
@@ -31,6 +33,7 @@ mod remote;
 mod rollback;
 mod rollout;
 mod run;
+mod runtime;
 mod screen;
 mod signers;
 mod snapshot;
@@ -43,8 +46,6 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 
 pub use failure::{CliError, Code};
-use groundswell_agent::service::SHIM_COMMAND;
-use groundswell_agent::service::systemd::PASS_SOCKETS_COMMAND;
 use screen::Screen;
 
 const ABOUT: &str = "Server-less software updates for fleets.
@@ -88,9 +89,10 @@ struct Cli {
 enum Verb {
     #[command(subcommand)]
     Fleet(fleet::FleetVerb),
-    Join(join::JoinArgs),
+    #[cfg(target_os = "linux")]
+    #[command(flatten)]
+    Machine(machine::MachineVerb),
     Identity(identity::IdentityArgs),
-    Agent(run::AgentArgs),
     #[command(subcommand)]
     Release(release::ReleaseVerb),
     Status(status::StatusArgs),
@@ -105,38 +107,24 @@ enum Verb {
     Snapshot(snapshot::SnapshotVerb),
     #[command(subcommand)]
     Delta(delta::DeltaVerb),
-    #[command(subcommand)]
-    Bench(bench::BenchVerb),
-    Console(run::ConsoleArgs),
-    Demo(run::DemoArgs),
+    Console(console::ConsoleArgs),
     Completions(manual::CompletionsArgs),
     Manual(manual::ManualArgs),
-    /// Prints the agent.toml that the packages and `swell join` begin with
-    #[command(after_help = "EXAMPLES:\n  swell default-config > agent.toml")]
-    DefaultConfig,
     #[command(hide = true)]
     ControlBridge(remote::bridge::BridgeArgs),
-    #[command(hide = true)]
-    ExecService(run::ExecServiceArgs),
-    #[command(hide = true)]
-    DemoService(run::DemoServiceArgs),
 }
 
 /// Entry point of `swell`.
 pub fn main() -> ExitCode {
-    // Bypass clap: the shim's arguments belong to another program.
-    let mut args = std::env::args_os().skip(1);
-    match args.next() {
-        Some(verb) if verb == SHIM_COMMAND => return run::exec_service(args),
-        Some(verb) if verb == PASS_SOCKETS_COMMAND => return run::pass_sockets(args),
-        _ => {}
+    #[cfg(target_os = "linux")]
+    if let Some(code) = machine::run_shim() {
+        return code;
     }
     let cli = Cli::parse();
-    // Never create world-writable files, whatever the inherited umask. Operators may share a group; agents do not.
-    let denied = if matches!(cli.verb, Verb::Agent(_)) { Mode::WGRP | Mode::WOTH } else { Mode::WOTH };
-    umask(umask(denied) | denied);
+    // Never create world-writable files, whatever the inherited umask. Operators may share a group.
+    umask(umask(Mode::WOTH) | Mode::WOTH);
     let screen = Screen::new(cli.json);
-    match choose_agent(cli.agent, &cli.verb).and_then(|()| run(cli.verb, screen)) {
+    match choose_agent(cli.agent, &cli.verb).and_then(|()| dispatch(cli.verb, screen)) {
         Ok(code) => code,
         Err(failure) => {
             failure.print(cli.json);
@@ -147,7 +135,12 @@ pub fn main() -> ExitCode {
 
 fn choose_agent(agent: Option<String>, verb: &Verb) -> Result<(), CliError> {
     let Some(agent) = agent else { return Ok(()) };
-    if matches!(verb, Verb::Join(_) | Verb::Agent(_) | Verb::Identity(_)) {
+    let is_local = match verb {
+        #[cfg(target_os = "linux")]
+        Verb::Machine(verb) => verb.sets_up_this_machine(),
+        verb => matches!(verb, Verb::Identity(_)),
+    };
+    if is_local {
         let why = "this command sets up the machine that it runs on";
         return Err(CliError::new(
             Code::Usage,
@@ -160,7 +153,7 @@ fn choose_agent(agent: Option<String>, verb: &Verb) -> Result<(), CliError> {
     Ok(())
 }
 
-fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
+fn dispatch(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
     let answer = match verb {
         Verb::Fleet(verb) => fleet::run(verb, screen)?,
         Verb::Identity(args) => identity::run(&args, screen)?,
@@ -173,17 +166,12 @@ fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Delta(verb) => delta::run(verb, screen)?,
         Verb::Completions(args) => manual::completions(&args, &Cli::command()),
         Verb::Manual(args) => manual::write_pages(&args, Cli::command())?,
-        Verb::DefaultConfig => join::default_config(),
-        Verb::Join(args) => return join::run(&args, screen),
+        #[cfg(target_os = "linux")]
+        Verb::Machine(verb) => return machine::run(verb, screen),
         Verb::Logs(args) => return component::logs::run(&args, screen),
         Verb::ControlBridge(args) => return remote::bridge::run(&args),
         Verb::Component(verb) => return component::run(verb, screen),
-        Verb::Bench(verb) => return bench::run(verb, screen),
-        Verb::Agent(args) => return run::agent(&args, screen),
-        Verb::Console(args) => return run::console(&args),
-        Verb::Demo(args) => return run::demo(&args, screen.json),
-        Verb::ExecService(args) => return Ok(run::exec_service(args.program)),
-        Verb::DemoService(args) => return run::demo_service(&args),
+        Verb::Console(args) => return console::run(&args),
     };
     screen.print(&answer)
 }

@@ -1,25 +1,21 @@
-//! Entry points of the long-running subcommands: the agent, the console, the demo, and the hidden service shim and demo
+//! Entry points of the long-running subcommands: the agent, the demo, and the hidden service shim and demo
 //! service.
 
-use std::cell::Cell;
+#![cfg(target_os = "linux")]
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
 use groundswell_agent::self_update::Description;
 use groundswell_agent::self_update::launcher::Launcher;
-use tokio::runtime::{Builder, Runtime};
 
 use super::check;
-use super::daemon::SocketArgs;
-use super::explain::explain;
 use super::failure::{CliError, Code};
-use super::operator::{ConsoleOperator, OperatorArgs};
+use super::runtime::runtime;
 use super::screen::{CommandOutput, Screen};
-use crate::console::{self, ConsoleOptions};
 use groundswell_agent::config::{Config, ConfigError};
 use groundswell_agent::control::server::BindError;
 use groundswell_agent::driver::{self, AgentError, AgentOptions};
@@ -63,18 +59,6 @@ pub(super) struct AgentArgs {
     /// Started by `swell fleet drill`
     #[arg(long, hide = true)]
     drill: bool,
-}
-
-/// Monitors and controls the fleet on one screen
-#[derive(Args, Debug)]
-#[command(after_help = "EXAMPLES:
-  swell console
-  swell console --socket data/agent.sock")]
-pub(super) struct ConsoleArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
-    #[command(flatten)]
-    operator: OperatorArgs,
 }
 
 /// Shows a whole fleet on this machine: a good release, a bad one, a killed leader
@@ -148,18 +132,6 @@ pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
     ended.map(ExitCode::from).map_err(|error| agent_failure(&error, &args.config))
 }
 
-/// A multi-threaded runtime. `what` completes the error message "cannot ...".
-pub(super) fn runtime(what: &str) -> Result<Runtime, CliError> {
-    Builder::new_multi_thread().enable_all().build().map_err(|error| {
-        CliError::new(
-            Code::Local,
-            format!("cannot {what}"),
-            error.to_string(),
-            "check the limits on processes and open files",
-        )
-    })
-}
-
 fn agent_failure(error: &AgentError, config: &Path) -> CliError {
     let what = "cannot run the agent";
     if let Some(folder) = used_folder(error, config) {
@@ -203,25 +175,6 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
         AgentError::Journal(JournalError::InUse { path }) => path.parent().map(Path::to_owned),
         _ => None,
     }
-}
-
-pub(super) fn console(args: &ConsoleArgs) -> Result<ExitCode, CliError> {
-    let has_trusted = Rc::new(Cell::new(false));
-    let operator = ConsoleOperator::new(&args.operator, &has_trusted)?;
-    let options = ConsoleOptions {
-        client: args.socket.client()?,
-        operator: Box::new(operator),
-        no_color: std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty()),
-        explain,
-    };
-    let shown = runtime("show the console")?.block_on(console::run(options));
-    if has_trusted.get() {
-        args.operator.warn_unverified(false);
-    }
-    shown.map_err(|error| {
-        CliError::new(Code::Local, "cannot show the console", error.to_string(), "run it in a terminal")
-    })?;
-    Ok(ExitCode::SUCCESS)
 }
 
 /// The exit code reflects whether all of the demo's checks passed.

@@ -90,6 +90,12 @@ pub fn check_vacant(target: &Path, replaces: bool) -> Result<(), Problem> {
     Ok(())
 }
 
+#[cfg(not(target_os = "linux"))]
+fn open_tmpfile(_: &Path, _: u32) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(target_os = "linux")]
 fn open_tmpfile(directory: &Path, mode: u32) -> io::Result<File> {
     if !Path::new(OPEN_FILES).is_dir() {
         return Err(io::ErrorKind::Unsupported.into());

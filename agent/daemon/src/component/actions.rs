@@ -1,5 +1,7 @@
 //! Performs an operator's commands on this machine.
 
+#![cfg(target_os = "linux")]
+
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Instances;
 

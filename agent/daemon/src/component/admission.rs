@@ -1,5 +1,7 @@
 //! Decides from a release's manifest alone whether this machine takes it. A refused release is offered again.
 
+#![cfg(target_os = "linux")]
+
 use std::path::Path;
 
 use groundswell_protocol::node::Node;

@@ -6,7 +6,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Port;
 use serde::{Deserialize, Serialize};
 
-use crate::service::runner::{InstanceState, RunnerKind};
+use crate::views::{InstanceState, RunnerKind};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]

@@ -1,5 +1,7 @@
 //! Why a worker's job failed.
 
+#![cfg(target_os = "linux")]
+
 use groundswell_protocol::node::DriverError;
 
 use crate::service::ServiceError;

@@ -1,5 +1,7 @@
 //! What follows when restarts do not help: repair the files, run the version before, leave it stopped.
 
+#![cfg(target_os = "linux")]
+
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;

@@ -13,10 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::api::ComponentView;
 use super::record::ComponentRecord;
+#[cfg(target_os = "linux")]
 use super::version::choose_runner;
+#[cfg(target_os = "linux")]
 use crate::config::ComponentConfig;
-use crate::service::runner::RunnerKind;
+#[cfg(target_os = "linux")]
 use crate::service::systemd;
+use crate::views::RunnerKind;
 
 pub const LINES_DEFAULT: u32 = 100;
 pub const LINES_MAX: u32 = 100_000;
@@ -64,6 +67,7 @@ pub struct LogSources {
     journal: Option<Vec<String>>,
 }
 
+#[cfg(target_os = "linux")]
 impl LogSources {
     /// Goes by the definition, so that it also works while nothing runs. Reads files.
     pub(crate) fn find(data: &Path, config: &ComponentConfig, view: &ComponentView) -> Self {
@@ -91,6 +95,7 @@ impl LogSources {
 /// Batches of lines. Dropping it ends all reading.
 pub type LogStream = BoxStream<'static, io::Result<Vec<LogLine>>>;
 
+#[cfg(target_os = "linux")]
 #[must_use]
 pub fn read(sources: LogSources, request: LogRequest) -> LogStream {
     let request_of = |runner| {

@@ -1,5 +1,7 @@
 //! Starts a component after those that it needs.
 
+#![cfg(target_os = "linux")]
+
 use std::time::Duration;
 
 use groundswell_release::definition::Need;

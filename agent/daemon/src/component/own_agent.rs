@@ -1,5 +1,7 @@
 //! The component that is the agent itself. Once the wanted program runs, it is switched like any other set of files.
 
+#![cfg(target_os = "linux")]
+
 use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;

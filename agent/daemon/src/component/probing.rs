@@ -1,5 +1,7 @@
 //! Runs the plan's probes for the core, and the definition's liveness probe for healing.
 
+#![cfg(target_os = "linux")]
+
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};

@@ -1,5 +1,7 @@
 //! Starts a version's processes and waits until they are ready.
 
+#![cfg(target_os = "linux")]
+
 use std::time::Duration;
 
 use groundswell_protocol::facts::health::Health;

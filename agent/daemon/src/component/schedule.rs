@@ -1,5 +1,7 @@
 //! Snapshots a component's state at intervals, so that its copies on other members stay fresh.
 
+#![cfg(target_os = "linux")]
+
 use std::time::Duration;
 
 use groundswell_release::definition::{Definition, Hook};

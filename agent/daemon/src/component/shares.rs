@@ -1,5 +1,7 @@
 //! Raises a new version's share of traffic over its trial, and then lets the old version go.
 
+#![cfg(target_os = "linux")]
+
 use std::time::Duration;
 
 use groundswell_protocol::node::event::ServiceStep;

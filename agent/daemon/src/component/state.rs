@@ -1,5 +1,7 @@
 //! Decides when a component's state is snapshotted, and which snapshot comes back.
 
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;

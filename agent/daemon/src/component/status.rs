@@ -1,5 +1,7 @@
 //! What a worker shows of its component, to operators and to the other workers.
 
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeMap;
 
 use groundswell_protocol::digest::Digest;

@@ -3,6 +3,8 @@
 //! Each step is recorded before it begins. After a crash the switch goes on from there, so the snapshot is made once,
 //! and a hook that was interrupted runs again.
 
+#![cfg(target_os = "linux")]
+
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;

@@ -1,5 +1,7 @@
 //! A version's definition as this machine applies it, and the programs that follow from it.
 
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt;

@@ -1,6 +1,8 @@
 //! The task that owns one component's slots, processes and probes. It runs jobs in order, so that a revert never
 //! overtakes the switch that it undoes.
 
+#![cfg(target_os = "linux")]
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,8 +15,9 @@ use groundswell_release::definition::{Definition, Keep, OpenedBy, Port, Ready, S
 use serde::{Deserialize, Deserializer};
 
 use super::allow::Allow;
+#[cfg(target_os = "linux")]
 use crate::service::RunAs;
-use crate::service::runner::RunnerKind;
+use crate::views::RunnerKind;
 
 /// One component on this machine. What is written here overrides a release's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -99,6 +100,7 @@ fn keep_rule<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Keep>, D::Erro
 
 impl ComponentConfig {
     /// `None` if its programs run with the agent's user and privileges.
+    #[cfg(target_os = "linux")]
     pub fn run_as(&self) -> Option<RunAs> {
         RunAs::of(&self.resolve(None))
     }
@@ -173,7 +175,7 @@ impl ComponentConfig {
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.agent && (self.has_process() || !self.listen.is_empty() || self.run_as().is_some()) {
+        if self.agent && (self.has_process() || !self.listen.is_empty() || self.user.is_some()) {
             return Err(format!(
                 "the component {} is the agent, so it takes no `run`, `listen` or `user`",
                 self.name

@@ -274,6 +274,7 @@ metrics: file.metrics.map(Spanned::into_inner),
     }
 
     /// Components whose programs inherit all of the agent's privileges.
+    #[cfg(target_os = "linux")]
     pub fn privileged_components(&self) -> Vec<&ComponentName> {
         let have = self.components.iter().filter(|one| one.has_process() && one.run_as().is_none());
         have.map(|component| &component.name).collect()

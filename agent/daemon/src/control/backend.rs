@@ -1,5 +1,7 @@
 //! The interface that an agent implements to serve the control API.
 
+#![cfg(target_os = "linux")]
+
 use std::future::Future;
 
 use axum::body::Bytes;

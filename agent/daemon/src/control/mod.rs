@@ -23,9 +23,11 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+#[cfg(target_os = "linux")]
 pub use backend::{Backend, ImportError};
 pub use client::Client;
 pub use events::{EventLog, EventStream};
+#[cfg(target_os = "linux")]
 pub use socket::check_length as check_socket_path;
 
 /// While this file exists, one agent hands over to another, and clients wait for the socket.

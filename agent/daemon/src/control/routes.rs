@@ -1,5 +1,7 @@
 //! The control API's routes and request handlers.
 
+#![cfg(target_os = "linux")]
+
 mod components;
 mod stored;
 

@@ -1,5 +1,7 @@
 //! The control API server: accepts, limits and shuts down connections. The handlers are in `routes`.
 
+#![cfg(target_os = "linux")]
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::slots::Slots;
-use crate::snapshots::Snapshot;
+use crate::views::Snapshot;
 
 /// Where an agent keeps them.
 #[derive(Clone)]

@@ -1,5 +1,7 @@
 //! Makes a snapshot on this machine from a copy that members keep.
 
+#![cfg(target_os = "linux")]
+
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,7 @@
 //! Keeps a copy of a component's newest snapshot on other members.
 
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

@@ -22,6 +22,8 @@
 //! | `backend` | serves the control API's requests |
 //! | `clock` | monotonic time and wall clock |
 
+#![cfg(target_os = "linux")]
+
 mod backend;
 mod calls;
 mod choice;

@@ -13,6 +13,8 @@
 //!
 //! The core acts on the reports and `service` restarts processes. No long-term statistics are kept.
 
+#![cfg(target_os = "linux")]
+
 mod endpoint;
 mod exec;
 mod http;

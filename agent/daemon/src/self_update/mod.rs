@@ -7,6 +7,8 @@
 //! A launcher may be years older than its agent. The record, the `channel`, [`Description`], the two flags and the exit
 //! code are all that they share: these may gain fields, and must not change.
 
+#![cfg(target_os = "linux")]
+
 pub(crate) mod channel;
 pub mod launcher;
 pub(crate) mod preflight;

@@ -4,6 +4,8 @@
 //! and queued ones survive. Processes are started by a [`runner::Runner`]: [`systemd`], or the agent's own
 //! [`process`]. What to run, and when, is decided in `component`.
 
+#![cfg(target_os = "linux")]
+
 mod account;
 mod backoff;
 mod binding;

@@ -13,13 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Account, ServiceError};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum RunnerKind {
-    Agent,
-    Systemd,
-}
+pub use crate::views::{InstanceState, RunnerKind};
 
 /// Everything that is fixed when a process starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,21 +97,6 @@ pub struct InstanceStatus {
     pub last_exit: Option<String>,
     /// The last lines of output at that time.
     pub last_lines: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum InstanceState {
-    #[default]
-    Starting,
-    /// The program was executed and, if it notifies, has sent `READY=1`.
-    Running,
-    /// In the pause before a restart.
-    Waiting,
-    /// It used up its restarts.
-    GaveUp,
-    /// Stopped from outside, as by `systemctl stop`.
-    Stopped,
 }
 
 /// Why a command that runs once did not succeed.

@@ -15,6 +15,8 @@ use std::rc::Rc;
 use std::thread;
 
 use groundswell_delta::{Private, TreePath, WriteTree};
+use groundswell_release::disk::sync_file_system;
+use rustix::fs::RawMode;
 use rustix::fs::{Mode, OFlags, fchmod, mkdirat, openat, symlinkat};
 
 use super::disk::{DiskStep, step};
@@ -100,7 +102,7 @@ impl<'a> NewFiles<'a> {
     fn sync_files(&mut self) -> io::Result<()> {
         if self.uses_syncfs() {
             step(DiskStep::Sync, self.root.path())?;
-            rustix::fs::syncfs(self.root.directory(None)?)?;
+            sync_file_system(self.root.directory(None)?)?;
         } else {
             for (path, _) in &self.unsynced {
                 step(DiskStep::Sync, &self.root.path().join(path))?;
@@ -175,7 +177,7 @@ impl<'a> WriteTree for NewFiles<'a> {
 }
 
 fn mode_of(private: Private) -> Mode {
-    Mode::from_raw_mode(private.mode())
+    Mode::from_raw_mode(private.mode() as RawMode)
 }
 
 /// Syncs files from several threads, so that the file system can serve many with one commit of its journal.

@@ -13,6 +13,7 @@ use std::time::UNIX_EPOCH;
 
 use blake3::Hash;
 use groundswell_delta::{Entry, EntryKind, Private, ReadTree, Reading, Tree, TreePath};
+use groundswell_release::tree_files::mode_of;
 use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 
 use crate::store::is_out_of_resources;
@@ -196,7 +197,7 @@ impl SlotScanner<'_> {
         Ok(match &entry.kind {
             EntryKind::Directory => {
                 file_type == FileType::Directory
-                    && is_still_private(entry.private, Private::of_directory(found.st_mode))
+                    && is_still_private(entry.private, Private::of_directory(mode_of(found)))
             }
             EntryKind::Symlink { target } => {
                 file_type == FileType::Symlink
@@ -205,8 +206,8 @@ impl SlotScanner<'_> {
             }
             EntryKind::File { executable, bytes, digest, .. } => {
                 file_type == FileType::RegularFile
-                    && is_executable(found.st_mode) == *executable
-                    && is_still_private(entry.private, Private::of_file(found.st_mode))
+                    && is_executable(mode_of(found)) == *executable
+                    && is_still_private(entry.private, Private::of_file(mode_of(found)))
                     && u64::try_from(found.st_size) == Ok(*bytes)
                     && self.has_content(at, entry, *digest, found, checks)?
             }

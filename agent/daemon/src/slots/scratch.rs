@@ -41,6 +41,12 @@ impl Scratch for ScratchSpace {
     }
 }
 
+#[cfg(not(target_os = "linux"))]
+fn open_tmpfile(_: &Path) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(target_os = "linux")]
 fn open_tmpfile(directory: &Path) -> io::Result<File> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::EXCL | OFlags::CLOEXEC;
     Ok(openat(CWD, directory, flags, Mode::RUSR | Mode::WUSR)?.into())

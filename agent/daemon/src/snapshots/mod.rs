@@ -10,6 +10,8 @@
 //!
 //! Writers lock the folder. Readers do not, so that a long `verify` never keeps a stopped service waiting.
 
+#![cfg(target_os = "linux")]
+
 mod attributes;
 mod capture;
 mod content;
@@ -31,8 +33,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use groundswell_release::disk::{parent, sync_directory};
-use serde::{Deserialize, Serialize};
 
+pub use crate::views::{Reason, Snapshot};
 use content::Content;
 pub use error::SnapshotError;
 use error::{At, optional};
@@ -44,33 +46,6 @@ const LAST_ID: &str = "last-id";
 /// Writes to a mapped page leave a file's times alone until the kernel has written the page back, by default within
 /// 35 s. So only times that are much older show that a file is at rest.
 const SETTLE_TIME: Duration = Duration::from_secs(300);
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Reason {
-    Switch,
-    BeforeRestore,
-    #[default]
-    Manual,
-    Scheduled,
-    /// Fetched from a copy on another member.
-    Fetched,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Snapshot {
-    pub id: u64,
-    /// The version whose state it is. Empty if the summary is damaged.
-    pub version: String,
-    pub reason: Reason,
-    pub unix_ms: u64,
-    pub files: u64,
-    /// The sum of the files' lengths.
-    pub bytes: u64,
-    /// What no earlier snapshot held and no reflink could share.
-    pub added_bytes: u64,
-    pub reflinked_bytes: u64,
-}
 
 /// The snapshots of one component. All methods block.
 #[derive(Clone, Debug)]

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
@@ -148,7 +147,11 @@ fn instances(value: &Value) -> Result<Instances, String> {
 fn capability(value: &Value) -> Result<String, String> {
     let written = text_of(value).to_uppercase();
     let name = written.trim_start_matches("CAP_");
-    let known: Vec<&str> = CapabilitySet::all().iter_names().map(|(name, _)| name).collect();
+    #[cfg(target_os = "linux")]
+    let known: Vec<&str> = rustix::thread::CapabilitySet::all().iter_names().map(|(name, _)| name).collect();
+    // Only Linux has the list. Each machine checks the name again.
+    #[cfg(not(target_os = "linux"))]
+    let known = [name];
     match nearest(name, &known) {
         Some(near) if near == name => Ok(format!("CAP_{name}")),
         Some(near) => Err(format!("{value} is not a capability: did you mean CAP_{near}?")),

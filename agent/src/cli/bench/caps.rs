@@ -43,7 +43,7 @@ pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, CliE
         args.cap.clone()
     };
     let progress = ProgressDisplay::new(screen);
-    let runtime = crate::cli::run::runtime("measure caps")?;
+    let runtime = crate::cli::runtime::runtime("measure caps")?;
     let mut held = Vec::new();
     for (done, cap) in (0..).zip(&caps) {
         progress.step(&format!("{} a second", bytes(*cap)), done, caps.len() as u64);

@@ -1,5 +1,7 @@
 //! `swell bench`: transfer and scaling benchmarks.
 
+#![cfg(target_os = "linux")]
+
 mod caps;
 mod courtesy;
 mod scale;
@@ -43,7 +45,8 @@ pub(super) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, CliError>
 }
 
 fn node(args: &NodeArgs) -> Result<ExitCode, CliError> {
-    match super::run::runtime("run a node of a bench")?.block_on(groundswell_lab::bench::run_node(&args.task))
+    match super::runtime::runtime("run a node of a bench")?
+        .block_on(groundswell_lab::bench::run_node(&args.task))
     {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(why) => {

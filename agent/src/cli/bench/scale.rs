@@ -69,7 +69,7 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Cli
         check_free_space(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
     }
     let (swell, stop, progress) = (this_program()?, stop_on_signal()?, ProgressDisplay::new(screen));
-    let runtime = crate::cli::run::runtime("measure")?;
+    let runtime = crate::cli::runtime::runtime("measure")?;
     let mut rows = Vec::new();
     for &grows in all {
         for load in [1, 10].map(|times| grows.workload(args.percent, times)) {

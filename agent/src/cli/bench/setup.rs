@@ -45,7 +45,7 @@ pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, CliError> {
     use tokio::signal::unix::{SignalKind, signal};
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
-    let runtime = crate::cli::run::runtime("wait for signals")?;
+    let runtime = crate::cli::runtime::runtime("wait for signals")?;
     std::thread::spawn(move || {
         runtime.block_on(async {
             let (Ok(mut interrupt), Ok(mut end)) =

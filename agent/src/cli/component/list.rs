@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_agent::component::api::{ComponentState, ComponentView};
-use groundswell_agent::service::runner::InstanceState;
+use groundswell_agent::views::InstanceState;
 use groundswell_release::definition::Port;
 
 use crate::cli::daemon::SocketArgs;

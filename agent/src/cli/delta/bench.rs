@@ -1,5 +1,7 @@
 //! `swell delta bench`: compares our deltas with those of other tools.
 
+#![cfg(target_os = "linux")]
+
 use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -17,6 +17,7 @@ pub(super) enum DeltaVerb {
     Diff(diff::DiffArgs),
     Apply(apply::ApplyArgs),
     Inspect(inspect::InspectArgs),
+    #[cfg(target_os = "linux")]
     Bench(bench::BenchArgs),
 }
 
@@ -25,6 +26,7 @@ pub(super) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, CliE
         DeltaVerb::Diff(args) => diff::run(&args, screen),
         DeltaVerb::Apply(args) => apply::run(&args, screen),
         DeltaVerb::Inspect(args) => inspect::run(&args, screen),
+        #[cfg(target_os = "linux")]
         DeltaVerb::Bench(args) => bench::run(&args, screen),
     }
 }

@@ -21,7 +21,7 @@ mod token;
 
 use clap::Subcommand;
 
-use self::recovery::{backup, drill, replace, restore};
+use self::recovery::{backup, replace, restore};
 use super::failure::CliError;
 use super::screen::{CommandOutput, Screen};
 
@@ -36,7 +36,8 @@ pub(super) enum FleetVerb {
     Replace(replace::ReplaceArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
-    Drill(drill::DrillArgs),
+    #[cfg(target_os = "linux")]
+    Drill(recovery::drill::DrillArgs),
     Rotate(rotate::RotateArgs),
     Show(show::ShowArgs),
     Sync(sync::SyncArgs),
@@ -52,7 +53,8 @@ pub(super) fn run(verb: FleetVerb, screen: Screen) -> Result<CommandOutput, CliE
         FleetVerb::Replace(args) => replace::run(&args, screen),
         FleetVerb::Backup(args) => backup::run(&args, screen),
         FleetVerb::Restore(args) => restore::run(&args, screen),
-        FleetVerb::Drill(args) => drill::run(&args, screen),
+        #[cfg(target_os = "linux")]
+        FleetVerb::Drill(args) => recovery::drill::run(&args, screen),
         FleetVerb::Enrol(args) => enrol::run(&args),
         FleetVerb::Retire(args) => retire::run(&args),
         FleetVerb::Rotate(args) => rotate::run(&args, screen),

@@ -1,5 +1,7 @@
 //! `swell join`: sets this machine up from a token, and starts its agent.
 
+#![cfg(target_os = "linux")]
+
 mod config;
 mod start;
 

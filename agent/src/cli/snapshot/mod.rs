@@ -5,7 +5,7 @@ mod copies;
 use clap::{Args, Subcommand};
 use groundswell_agent::component::api::Action;
 use groundswell_agent::control::stored::SnapshotView;
-use groundswell_agent::snapshots::Reason;
+use groundswell_agent::views::Reason;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;

@@ -1,5 +1,7 @@
 //! Reads and follows the files of `service::output`: one for each process start, rotated by truncation.
 
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,5 +1,7 @@
 //! Reads and follows systemd's journal through `journalctl`.
 
+#![cfg(target_os = "linux")]
+
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::process::Stdio;

@@ -75,7 +75,8 @@ async fn start_scripted_peer(
         swarm::Config::with_tokio_executor().with_idle_connection_timeout(SOON),
     );
     let listen = ["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
-    let address = Listeners::open(&mut swarm, &listen).await.unwrap().1[0].to_string();
+    Listeners::open(&mut swarm, &listen).await.unwrap();
+    let address = swarm.listeners().next().unwrap().to_string();
     let mut asks = swarm.behaviour().streams.new_control().accept(peers::PROTOCOL).unwrap();
     let running = tokio::spawn(async move {
         loop {

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PieceHashes};
+use groundswell_release::disk::sync_file_system;
 use tempfile::{NamedTempFile, TempPath};
 
 use super::SMALL_BYTES_MAX;
@@ -131,7 +132,7 @@ impl Folder {
     /// Publishes many files, given with digest and size, using only two syncs.
     pub(super) fn publish_all(&self, files: Vec<(TempPath, Digest, u64)>) -> Result<(), StoreError> {
         let root = File::open(&self.root).during("open", &self.root)?;
-        let sync = || rustix::fs::syncfs(&root).map_err(io::Error::from).during("sync", &self.root);
+        let sync = || sync_file_system(&root).during("sync", &self.root);
         sync()?;
         for (file, digest, bytes) in files {
             let path = self.complete_path(&digest, bytes);

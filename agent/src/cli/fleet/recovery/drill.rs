@@ -1,5 +1,7 @@
 //! `swell fleet drill`: restores a backup onto agents on this machine, and times it.
 
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

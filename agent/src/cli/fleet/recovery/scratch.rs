@@ -1,5 +1,7 @@
 //! The agents of a drill, on loopback, and their folder.
 
+#![cfg(target_os = "linux")]
+
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};

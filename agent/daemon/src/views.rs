@@ -1,0 +1,52 @@
+//! Plain data that the control API shows of services and snapshots. Unlike their modules, it builds on any system.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RunnerKind {
+    Agent,
+    Systemd,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceState {
+    #[default]
+    Starting,
+    /// The program was executed and, if it notifies, has sent `READY=1`.
+    Running,
+    /// In the pause before a restart.
+    Waiting,
+    /// It used up its restarts.
+    GaveUp,
+    /// Stopped from outside, as by `systemctl stop`.
+    Stopped,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    Switch,
+    BeforeRestore,
+    #[default]
+    Manual,
+    Scheduled,
+    /// Fetched from a copy on another member.
+    Fetched,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub id: u64,
+    /// The version whose state it is. Empty if the summary is damaged.
+    pub version: String,
+    pub reason: Reason,
+    pub unix_ms: u64,
+    pub files: u64,
+    /// The sum of the files' lengths.
+    pub bytes: u64,
+    /// What no earlier snapshot held and no reflink could share.
+    pub added_bytes: u64,
+    pub reflinked_bytes: u64,
+}
