@@ -17,7 +17,7 @@ fn machines_that_only_dial_out_link_through_a_member() {
     // Each must hear from two of the four before it signs.
     fleet.admit(&["a", "b", "c", "d"]);
     let via = fleet.status("a").node.node;
-    fleet.signal("a", Signal::KILL);
+    fleet.signal("a", Signal::HUP);
     fleet.start("a");
     fleet.until_status("a", "all members", |status| {
         status.node.members.iter().all(|member| member.agent.is_some())

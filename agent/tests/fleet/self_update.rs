@@ -97,6 +97,21 @@ fn an_agent_that_cannot_talk_is_put_back_and_other_rollouts_go_on() {
 }
 
 #[test]
+fn the_trial_waits_for_the_first_contact() {
+    let mut fleet = Fleet::of(&["a", "b"]);
+    fleet.plan = "trial_s = 1\nbake_s = 0".to_owned();
+    // The first to switch finds the other one frozen, for longer than twice the trial.
+    let both = format!("{} {}", fleet.status("a").pid, fleet.status("b").pid);
+    publish_agent(
+        &fleet,
+        "1",
+        &format!("mkdir once && {{ kill -STOP {both}; (sleep 5; kill -CONT {both}) & }}"),
+    );
+    fleet.until_confirmed("swell", "1");
+    assert!(fleet.status("a").node.rollouts[0].votes.iter().all(|vote| vote.attempt == 1));
+}
+
+#[test]
 fn after_its_trial_an_abort_or_a_crash_still_brings_the_installed_agent_back() {
     let mut fleet = Fleet::of(&["a"]);
     fleet.plan = "trial_s = 2\nbake_s = 600".to_owned();

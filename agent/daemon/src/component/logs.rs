@@ -76,9 +76,15 @@ impl LogSources {
         let versions = ComponentRecord::read(data, name).unwrap_or_default().versions;
         let current = versions.iter().rfind(|one| view.tree.is_none_or(|tree| one.tree == tree));
         let released = current.and_then(|one| Definition::parse(one.definition.as_ref()?).ok());
-        let runner = view.runner.or_else(|| choose_runner(config, released.as_ref()).ok());
+        let runner = config
+            .agent
+            .then_some(RunnerKind::Systemd)
+            .or(view.runner)
+            .or_else(|| choose_runner(config, released.as_ref()).ok());
         let mut matches = systemd::journal_arguments(name, data);
-        if let Some(unit) = config.resolve(released.as_ref()).unit {
+        if let Some(unit) =
+            config.resolve(released.as_ref()).unit.or(config.agent.then(|| "groundswell.service".to_owned()))
+        {
             // What the unit prints, and what systemd says of it.
             for field in ["_SYSTEMD_UNIT", "UNIT"] {
                 matches.extend(["+".to_owned(), format!("{field}={unit}")]);

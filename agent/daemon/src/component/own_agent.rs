@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthReport};
@@ -75,6 +76,13 @@ impl Worker {
         limits: &ReleaseLimits,
     ) -> Result<Step, WorkError> {
         if launched.tree() == Some(release.tree) {
+            // The trial begins with the first contact, however short the plan makes it. The launcher limits the wait.
+            while !(launched.was_connected()
+                || release.stopped.is_cancelled()
+                || self.context.shutdown.is_cancelled())
+            {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
             return Ok(Step::Continue);
         }
         if let Some(why) = launched.failure_of(release.tree) {

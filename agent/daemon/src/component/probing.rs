@@ -70,7 +70,8 @@ impl Worker {
     /// A trial does not pass before the version has had all traffic.
     pub(super) async fn handle_health(&mut self, mut report: HealthReport) {
         self.judge_agent(&mut report);
-        self.probing.last_failure = (report.health == Health::Unhealthy).then(|| report.note.clone());
+        self.probing.last_failure =
+            (report.health != Health::Healthy && !report.note.is_empty()).then(|| report.note.clone());
         self.probing.is_healthy = report.health == Health::Healthy;
         if let Some(share) = self.supervisor.share().filter(|share| *share < 100 && self.probing.is_healthy) {
             (report.health, report.note) =

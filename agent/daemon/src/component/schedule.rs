@@ -71,9 +71,12 @@ impl Worker {
             .unwrap_or_default()
             .into_iter()
             .rfind(|snapshot| snapshot.reason != Reason::Fetched);
-        newest.map_or(FIRST_AFTER, |snapshot| {
-            every.saturating_sub(Duration::from_millis(unix_ms().saturating_sub(snapshot.unix_ms)))
-        })
+        let started = self
+            .current()
+            .and_then(|tree| self.record.version(tree))
+            .map_or(0, |version| version.ran_unix_ms);
+        let (since, pause) = newest.map_or((started, FIRST_AFTER), |snapshot| (snapshot.unix_ms, every));
+        pause.saturating_sub(Duration::from_millis(unix_ms().saturating_sub(since)))
     }
 
     /// Adds nothing to the history, which it would crowd.

@@ -327,8 +327,7 @@ impl Link {
     /// Ends all links. Without this, peers over QUIC would notice the end of the process only by its silence.
     pub async fn close(&self) {
         self.command(LinkCommand::Close);
-        // The last packets are sent by tasks that cannot be awaited.
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        let _ = tokio::time::timeout(Duration::from_secs(1), self.shared.commands.closed()).await;
     }
 
     fn command(&self, command: LinkCommand) {

@@ -25,7 +25,7 @@ use super::settings::ip_of;
 use super::transport::{self, Connected, HANDSHAKE_TIMEOUT};
 
 const MAGIC: [u8; 8] = *b"GSWJOIN1";
-const REQUEST_BYTES_MAX: usize = 8 * 1024;
+const REQUEST_BYTES_MAX: usize = 24 * 1024;
 const ANSWER_BYTES_MAX: usize = 9 << 20;
 /// For a request, and for a short answer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);

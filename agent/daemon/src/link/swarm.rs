@@ -52,6 +52,8 @@ use super::{LinkCommand, LinkEvent, Notice, Via, announcing, behaviour};
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// How long a duplicate connection stays open, so that in-flight data arrives.
 const LINGER: Duration = Duration::from_secs(2);
+/// For the last packets, which nothing acknowledges. Less than a peer waits before it dials again.
+const CLOSE_TIME: Duration = Duration::from_millis(120);
 /// The ends of the channels that the task holds.
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<LinkCommand>,
@@ -215,7 +217,8 @@ impl SwarmTask {
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
                 command = self.channels.commands.recv() => match command {
-                    Some(LinkCommand::Close) | None => return,
+                    Some(LinkCommand::Close) => return self.close().await,
+                    None => return,
                     Some(command) => self.on_command(command),
                 },
                 Some(inbound) = self.channels.inbound.recv(), if self.backlog.accepts_direct() => self.on_inbound(inbound),
@@ -229,6 +232,19 @@ impl SwarmTask {
                 () = upkeep => self.upkeep(),
             }
         }
+    }
+
+    /// Closes every connection in order, and those that peers open meanwhile.
+    async fn close(&mut self) {
+        let closing = async {
+            loop {
+                for peer in self.swarm.connected_peers().copied().collect::<Vec<_>>() {
+                    let _ = self.swarm.disconnect_peer_id(peer);
+                }
+                self.swarm.select_next_some().await;
+            }
+        };
+        let _ = tokio::time::timeout(CLOSE_TIME, closing).await;
     }
 
     fn on_command(&mut self, command: LinkCommand) {

@@ -220,7 +220,7 @@ pub fn describe_event(event: &Event) -> String {
         }
         Event::Policy { version } => format!("Policy {version} is active."),
         Event::Census { version, members } => {
-            format!("Census {version} is active: {members} members.")
+            format!("Census {version} is active: {members} member{}.", if *members == 1 { "" } else { "s" })
         }
         Event::Conflict { what } => format!("Conflict: {what}."),
         Event::Cloned => {
