@@ -10,6 +10,7 @@ mod inquiry;
 mod install;
 mod large;
 mod lifecycle;
+mod membership;
 mod merge_properties;
 mod mixed_versions;
 mod pool;
