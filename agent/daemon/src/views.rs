@@ -1,5 +1,6 @@
 //! Plain data that the control API shows of services and snapshots. Unlike their modules, it builds on any system.
 
+use groundswell_protocol::identity::NodeId;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,4 +50,7 @@ pub struct Snapshot {
     /// What no earlier snapshot held and no reflink could share.
     pub added_bytes: u64,
     pub reflinked_bytes: u64,
+    /// For a fetched one: whose state it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<NodeId>,
 }

@@ -33,6 +33,7 @@ use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
 use crate::files::ProgressTree;
 use crate::problem::Problem;
+use crate::restores::next_sequence;
 use crate::review::members_of;
 use crate::tree_files::{Directory, Privilege};
 use crate::{limits, size};
@@ -370,7 +371,7 @@ fn choose_order(request: &BuildRequest<'_>, earlier: &[EarlierVersion]) -> Resul
             ));
         }
         (Some(sequence), _) => sequence,
-        (None, highest) => highest.unwrap_or(0).checked_add(1).ok_or_else(|| {
+        (None, highest) => next_sequence(highest.unwrap_or(0), request.fleet).ok_or_else(|| {
             Problem::refused(
                 "cannot number the release",
                 "the component's sequence cannot rise any further",

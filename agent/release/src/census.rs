@@ -15,6 +15,7 @@ use groundswell_protocol::version::AgentVersion;
 use crate::bundle::Bundle;
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
+use crate::restores::version_after_restore;
 use crate::signers::choose_signers;
 
 /// Node counts by which two censuses differ.
@@ -70,7 +71,7 @@ pub fn enrol<S: Signer>(
     }
     let mut enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
     enrolments.extend_from_slice(nodes);
-    replace_census(bundle, &enrolments, needs, signers)
+    replace_census(bundle, &enrolments, needs, false, signers)
 }
 
 /// Removes `nodes` from the census, after which links to them are refused.
@@ -104,21 +105,23 @@ pub fn retire<S: Signer>(
     if staying.is_empty() {
         return Err(Problem::refused(what, "nobody would be left in the fleet", "enrol another node first"));
     }
-    replace_census(bundle, &staying, needs, signers)
+    replace_census(bundle, &staying, needs, false, signers)
 }
 
-/// Enrols and retires in one census, for the same minimum agent version.
+/// Enrols and retires in one census, for the same minimum agent version. `may_be_behind`: the bundle comes from
+/// a backup, and no member is left to ask for a newer one.
 pub fn exchange<S: Signer>(
     bundle: &mut Bundle,
     coming: &[Enrolment],
     leaving: &BTreeSet<NodeId>,
+    may_be_behind: bool,
     signers: &[S],
 ) -> Result<CensusChange, Problem> {
     let (mut nodes, needs) =
         bundle.census().map(|census| (census.enrolments(), census.needs_agent)).unwrap_or_default();
     nodes.retain(|node| !leaving.contains(&node.node));
     nodes.extend_from_slice(coming);
-    replace_census(bundle, &nodes, needs, signers)
+    replace_census(bundle, &nodes, needs, may_be_behind, signers)
 }
 
 /// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
@@ -126,7 +129,7 @@ pub fn renew<S: Signer>(bundle: &mut Bundle, signers: &[S]) -> Result<bool, Prob
     let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {
         return Ok(false);
     };
-    replace_census(bundle, &census.enrolments(), census.needs_agent, signers)?;
+    replace_census(bundle, &census.enrolments(), census.needs_agent, false, signers)?;
     Ok(true)
 }
 
@@ -139,6 +142,7 @@ fn replace_census<S: Signer>(
     bundle: &mut Bundle,
     nodes: &[Enrolment],
     needs_agent: AgentVersion,
+    may_be_behind: bool,
     signers: &[S],
 ) -> Result<CensusChange, Problem> {
     let what = "cannot sign the new census";
@@ -146,6 +150,7 @@ fn replace_census<S: Signer>(
     let (version, previous) = match (bundle.census(), bundle.census_fact()) {
         (Some(census), Some(fact)) => match next_version(census, policy.version, what)? {
             FIRST_VERSION => (FIRST_VERSION, Digest([0; 32])),
+            next if may_be_behind => (version_after_restore(next), fact.id),
             next => (next, fact.id),
         },
         _ => (FIRST_VERSION, Digest([0; 32])),

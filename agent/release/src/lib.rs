@@ -27,6 +27,7 @@ pub mod plan_file;
 pub mod policy;
 pub mod problem;
 pub mod publish;
+mod restores;
 pub mod review;
 pub mod rollback;
 pub mod sealing;

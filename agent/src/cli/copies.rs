@@ -36,9 +36,9 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn of(daemon: &Daemon, members: &[NodeId], owner: Option<NodeId>) -> Self {
+    pub(super) fn of(daemon: &Daemon, members: &[NodeId]) -> Self {
         let (mut found, mut silent) = (BTreeMap::new(), Vec::new());
-        for (member, answer) in daemon.call_each::<Vec<Signed>>(members, &Call::Copies { owner }) {
+        for (member, answer) in daemon.call_each::<Vec<Signed>>(members, &Call::Copies) {
             // An agent that is too old keeps none, but is there.
             silent.extend(
                 answer

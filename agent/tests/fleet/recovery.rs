@@ -41,11 +41,16 @@ fn a_replacement_starts_with_the_state_even_after_a_failed_attempt() {
     fleet.until_waiting(1);
     fleet.fails("fleet replace c --yes @a", 6, "still answers");
     fleet.destroy("c");
-    fleet.fails("fleet replace c --yes --recovery-key fleet/keys/root.key @a", 3, "not encrypted for");
+
     fleet.fails("fleet replace c --yes @a", 4, "--component web");
     fleet.signal("d", rustix::process::Signal::TERM);
     fleet.join("d", "");
+    fleet.until_prints("fleet admit --json @a", "\"web\"");
+    fleet.fails("fleet replace c --yes --recovery-key fleet/keys/root.key @a", 3, "not encrypted for");
+    fleet.write("d/data/incoming-copy", "in the way");
+    fleet.fails("fleet replace c --yes @a", 7, "starts nothing");
     fleet.until_prints("status @d", "waits for the state");
+    fs::remove_file(fleet.path("d/data/incoming-copy")).unwrap();
     fleet.ok("fleet replace c --yes @a");
     assert_started_with(&fleet, "d", "c");
     let status = fleet.status("d").node;
@@ -95,6 +100,8 @@ fn a_fleet_comes_back_from_a_backup_and_its_keys() {
     assert_eq!(fleet.json("fleet drill backup --scratch tmp")["passed"], true);
     assert_eq!(fs::read_dir(fleet.path("tmp")).unwrap().count(), 0);
     assert_eq!(fleet.json("fleet sync @a")["census"], 1);
+    fleet.release_web("unsaved", SERVER, STATE);
+    fleet.ok("fleet enrol c --zone unsaved @a");
 
     for name in ["a", "b", "c"] {
         fleet.destroy(name);
@@ -112,8 +119,41 @@ fn a_fleet_comes_back_from_a_backup_and_its_keys() {
         assert_started_with(&fleet, name, name);
     }
     let ended = |file| {
-        serde_json::from_str::<serde_json::Value>(fleet.read(file).lines().last().unwrap()).unwrap()["ended_unix_ms"].as_u64().unwrap()
+        serde_json::from_str::<serde_json::Value>(
+            fleet.read(file).lines().find(|line| line.contains("\"done\"")).unwrap(),
+        )
+        .unwrap()["ended_unix_ms"]
+            .as_u64()
+            .unwrap()
     };
     assert_eq!(ended("a/data/history.jsonl"), ended("b.lost/data/history.jsonl"));
     fleet.release_web("2", SERVER, STATE);
+
+    // A lost machine turns up, with a release and a census that the backup lacks.
+    fs::rename(fleet.path("c.lost"), fleet.path("old")).unwrap();
+    fleet.start("old");
+    fleet.ok(&format!("fleet enrol {} @a", fleet.status("old").node.node));
+    fleet.until_confirmed("web", "2");
+    assert!(!fleet.status("a").node.conflict);
+}
+
+#[test]
+fn a_machine_without_copies_is_restored_from_its_predecessor_or_refused() {
+    let mut fleet = fleet_with_state();
+    fs::rename(fleet.path("fleet/keys/recovery.key"), fleet.path("apart.key")).unwrap();
+    fleet.new_token("");
+    for (old, new) in [("c", "d"), ("d", "e")] {
+        fleet.destroy(old);
+        fleet.join(new, "");
+        fleet.until_waiting(1);
+        fleet.ok(&format!("fleet replace {old} --yes --recovery-key apart.key @a"));
+        assert_started_with(&fleet, new, "c");
+    }
+    fleet.until_prints("status @e", "recovery_key");
+    fleet.fails("fleet backup backup @a", 1, "copies of web on e");
+    for name in ["a", "b", "e"] {
+        fleet.destroy(name);
+    }
+    fleet.join("a", "");
+    fleet.fails("fleet restore backup --replace e=a --dry-run @a", 2, "lacks the state of web");
 }

@@ -49,9 +49,7 @@ pub enum Call {
         rollout: RolloutId,
     },
     /// Answered with the heads of the copies that the node keeps.
-    Copies {
-        owner: Option<NodeId>,
-    },
+    Copies,
     Copy {
         head: Signed,
         step: CopyStep,

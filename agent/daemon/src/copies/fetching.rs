@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use groundswell_protocol::identity::NodeId;
 
 use super::transfer::pull;
-use super::{Cipher, CopyStore, StateCopy, blocking};
+use super::{Cipher, CopyStore, Head, StateCopy, blocking};
 use crate::calls::Caller;
 use crate::snapshots::Snapshots;
 
@@ -30,6 +30,10 @@ pub(crate) async fn fetch(
     cipher: Cipher,
     mut allowed: Vec<PathBuf>,
 ) -> io::Result<u64> {
+    let (snapshots, head) = (Snapshots::new(data, copy.head.component.as_str()), copy.head.clone());
+    if let Some(id) = blocking(move || Ok(fetched_before(&snapshots, &head))).await? {
+        return Ok(id);
+    }
     let store = incoming(data);
     if !holders.is_empty() {
         pull_intact(caller, copy, holders, &store, &cipher).await?;
@@ -40,6 +44,7 @@ pub(crate) async fn fetch(
         let read = |name| store.decrypt(&head, &name, &cipher);
         let index = store.names(&head)?.into_iter().take(head.index_pieces as usize).map(read);
         let made = Snapshots::new(&data, head.component.as_str()).import(
+            head.owner,
             &head.version,
             head.unix_ms,
             &allowed,
@@ -51,6 +56,15 @@ pub(crate) async fn fetch(
         Ok(id)
     })
     .await
+}
+
+fn fetched_before(snapshots: &Snapshots, head: &Head) -> Option<u64> {
+    let found = snapshots
+        .list()
+        .ok()?
+        .into_iter()
+        .rfind(|one| one.copy_of == Some(head.owner) && one.unix_ms == head.unix_ms)?;
+    snapshots.verify(found.id).ok().map(|()| found.id)
 }
 
 /// Goes round twice, since each holder may lack another part.

@@ -42,11 +42,13 @@ impl CopyStore {
         Self { root, bytes_max, used: Arc::default() }
     }
 
-    /// The complete copies, of one owner or of all.
-    pub fn copies(&self, owner: Option<NodeId>) -> Vec<StateCopy> {
-        let owners =
-            owner.map_or_else(|| entries(&self.root), |owner| vec![self.root.join(owner.to_string())]);
-        owners.iter().flat_map(|owner| entries(owner)).flat_map(|folder| copies_in(&folder)).collect()
+    /// The complete copies.
+    pub fn copies(&self) -> Vec<StateCopy> {
+        entries(&self.root)
+            .iter()
+            .flat_map(|owner| entries(owner))
+            .flat_map(|folder| copies_in(&folder))
+            .collect()
     }
 
     /// Returns the names that are missing. Objects of an unfinished copy stay if this one has them too.

@@ -130,7 +130,7 @@ async fn the_newest_two_and_the_last_of_recent_days_stay() {
         fleet.copy(&[hour], u64::from(hour) * 3_600_000).await;
     }
     let mut kept = Vec::new();
-    for copy in fleet.stores[0].copies(None) {
+    for copy in fleet.stores[0].copies() {
         kept.extend(fleet.restore(&copy).await);
     }
     assert_eq!(kept, [75, 74, 50, 26]);
@@ -143,5 +143,5 @@ async fn a_full_holder_drops_older_copies_but_never_the_newest() {
         assert_eq!(fleet.copy(&noise(time, 100_000), time.into()).await.1.holders, HOLDERS);
     }
     assert!(fleet.copy(&noise(4, 200_000), 4).await.1.problem.unwrap().contains("copies_bytes_max"));
-    assert!(fleet.restore(&fleet.stores[0].copies(None)[0]).await == noise(3, 100_000));
+    assert!(fleet.restore(&fleet.stores[0].copies()[0]).await == noise(3, 100_000));
 }

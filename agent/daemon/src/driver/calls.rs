@@ -130,15 +130,10 @@ impl AgentBackend {
                     &self.ask(|answer| Request::Outcome(rollout, answer)).await.ok_or_else(shutting_down)?,
                 ),
             ),
-            Call::Copies { owner } => {
+            Call::Copies => {
                 blocking(move || {
                     answer(
-                        membership
-                            .store
-                            .copies(owner)
-                            .into_iter()
-                            .map(|copy| copy.signed)
-                            .collect::<Vec<_>>(),
+                        membership.store.copies().into_iter().map(|copy| copy.signed).collect::<Vec<_>>(),
                         &[],
                     )
                 })

@@ -52,6 +52,7 @@ impl Membership {
                 documents.subscribe(),
                 record,
                 config.links_max as usize / 2,
+                config.component_names().into_iter().collect(),
             )),
             identity,
             documents,

@@ -201,7 +201,7 @@ impl Asking {
 async fn ask(hearing: Arc<Hearing>, record: JoinRecord, address: SocketAddr) -> (SocketAddr, Outcome) {
     let asked = async {
         let sender = keys::generate().map_err(io::Error::other)?;
-        let request = codec::encode(&record.request(&hearing.identity, sender.public()));
+        let request = codec::encode(&hearing.request(&record, sender.public()));
         let [quic, tcp] =
             peer_addresses(address).map(|address| send_join_request(address, sender.seed(), &request));
         let quic = async {

@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::Bundle;
-use groundswell_release::joining::{BadToken, Request};
+use groundswell_release::joining::{BadToken, Machine, Request};
+use groundswell_release::signed::Signed;
 
 use super::answer::Answer;
 use super::record::JoinRecord;
@@ -22,15 +24,16 @@ const WAITING_MAX: usize = 4_096;
 const SURPLUS_MAX: usize = 16;
 const FORGET_AFTER: Duration = Duration::from_secs(120);
 const PASS_ON_EVERY: Duration = Duration::from_secs(30);
-/// From a guest's request to its link.
-const LINK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a guest keeps its place without a link, as while its agent restarts.
+const LINK_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Hearing {
-    pub(super) identity: KeyPair,
-    pub(super) documents: Documents,
+    identity: KeyPair,
+    documents: Documents,
     /// This machine's own, if it came with a token.
     pub(crate) record: Option<JoinRecord>,
     guests_max: usize,
+    components: Vec<ComponentName>,
     lists: Mutex<Lists>,
 }
 
@@ -60,16 +63,16 @@ impl Hearing {
         documents: Documents,
         record: Option<JoinRecord>,
         guests_max: usize,
+        components: Vec<ComponentName>,
     ) -> Self {
-        Self { identity, documents, record, guests_max, lists: Mutex::default() }
+        Self { identity, documents, record, guests_max, components, lists: Mutex::default() }
     }
 
     /// With this machine's own request, if it waits too.
     pub(crate) fn waiting(&self) -> Vec<Waiting> {
-        let own = self.own_record(false).map(|record| Waiting {
-            request: record.request(&self.identity, self.identity.public()),
-            from: None,
-        });
+        let own = self
+            .own_record(false)
+            .map(|record| Waiting { request: self.request(record, self.identity.public()), from: None });
         self.current_lists().waiting.values().map(|entry| entry.waiting.clone()).chain(own).collect()
     }
 
@@ -110,6 +113,18 @@ impl Hearing {
 
     pub(crate) fn is_enrolled(&self) -> bool {
         self.is_member(&self.identity.public())
+    }
+
+    /// This machine's request, for a connection with the key `sender`.
+    pub(super) fn request(&self, record: &JoinRecord, sender: NodeId) -> Signed {
+        let machine = Machine {
+            node: self.identity.public(),
+            name: record.name(),
+            labels: record.labels.clone(),
+            elector: record.elector,
+            components: self.components.clone(),
+        };
+        record.token.request(machine, &self.identity, sender)
     }
 
     fn own_record(&self, guest: bool) -> Option<&JoinRecord> {
@@ -223,10 +238,14 @@ impl JoinHandler for Hearing {
     }
 
     fn set_linked_guests(&self, linked: &BTreeSet<NodeId>) {
-        self.lists().guests.iter_mut().for_each(|(node, guest)| guest.is_linked = linked.contains(node));
+        for (node, guest) in &mut self.lists().guests {
+            if std::mem::replace(&mut guest.is_linked, linked.contains(node)) {
+                guest.heard_at = Instant::now();
+            }
+        }
     }
 
     fn guest_request(&self) -> Option<Vec<u8>> {
-        Some(codec::encode(&self.own_record(true)?.request(&self.identity, self.identity.public())))
+        Some(codec::encode(&self.request(self.own_record(true)?, self.identity.public())))
     }
 }

@@ -2,13 +2,11 @@
 
 use std::path::Path;
 
-use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::trust::census::Labels;
 use groundswell_protocol::trust::names::is_label;
 use groundswell_release::disk::{read_json, write_json};
-use groundswell_release::joining::{Machine, Token};
+use groundswell_release::joining::Token;
 use groundswell_release::problem::Problem;
-use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "join.json";
@@ -36,16 +34,6 @@ impl JoinRecord {
 
     pub fn name(&self) -> String {
         self.name.clone().unwrap_or_else(host_name)
-    }
-
-    pub(super) fn request(&self, identity: &KeyPair, sender: PublicKey) -> Signed {
-        let machine = Machine {
-            node: identity.public(),
-            name: self.name(),
-            labels: self.labels.clone(),
-            elector: self.elector,
-        };
-        self.token.request(machine, identity, sender)
     }
 }
 

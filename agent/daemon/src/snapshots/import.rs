@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
 
 use super::content::Content;
 use super::error::{At, SnapshotError};
@@ -19,6 +20,7 @@ impl Snapshots {
     /// `allowed` are absolute, or relative to the agent's data. `read` returns the piece with a digest.
     pub(crate) fn import(
         &self,
+        owner: NodeId,
         version: &str,
         unix_ms: u64,
         allowed: &[PathBuf],
@@ -26,7 +28,7 @@ impl Snapshots {
         read: impl Fn(&Digest) -> io::Result<Vec<u8>>,
     ) -> Result<Snapshot, SnapshotError> {
         self.add(version, Reason::Fetched, |_, snapshot| {
-            snapshot.unix_ms = unix_ms;
+            (snapshot.copy_of, snapshot.unix_ms) = (Some(owner), unix_ms);
             let (content, mut flush) = (Content::of(self, snapshot.id), Flush::default());
             let (mut writer, mut folders) = (index::Writer::create(self, snapshot.id)?, HashSet::new());
             for piece in index {

@@ -20,6 +20,8 @@ pub struct Admitted(BTreeMap<NodeId, Entry>);
 struct Entry {
     name: String,
     token: PublicKey,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replaces: Option<NodeId>,
 }
 
 impl Admitted {
@@ -48,7 +50,19 @@ impl Admitted {
     }
 
     pub fn add(&mut self, Request { machine, invitation, .. }: &Request) {
-        self.0.insert(machine.node, Entry { name: machine.name.clone(), token: invitation.key });
+        self.0.insert(
+            machine.node,
+            Entry { name: machine.name.clone(), token: invitation.key, replaces: None },
+        );
+    }
+
+    pub fn record_replacement(&mut self, old: NodeId, new: NodeId) {
+        self.0.entry(new).and_modify(|entry| entry.replaces = Some(old));
+    }
+
+    /// The machine, then the one whose state it took, and so on.
+    pub fn with_predecessors(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        std::iter::successors(Some(node), |node| self.0.get(node)?.replaces).take(self.0.len() + 1)
     }
 
     /// Adds the machines that only `other` knows.

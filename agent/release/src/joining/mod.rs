@@ -12,7 +12,7 @@ mod token;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
-use groundswell_protocol::trust::names::is_label;
+use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -51,6 +51,7 @@ pub struct Machine {
     #[serde(flatten)]
     pub labels: Labels,
     pub elector: bool,
+    pub components: Vec<ComponentName>,
 }
 
 impl Machine {
@@ -88,6 +89,7 @@ impl Request {
         let Labels { zone, ring, class } = &machine.labels;
         let is_valid = signers.include(&machine.node)
             && signers.include(&invitation.key)
+            && machine.components.iter().all(ComponentName::is_valid)
             && [&machine.name, zone, ring, class].iter().all(|label| is_label(label));
         is_valid.then_some(Self { machine, invitation, sender, inviters })
     }

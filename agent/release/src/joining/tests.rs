@@ -31,7 +31,13 @@ fn token(signer: u8) -> Token {
 }
 
 fn machine(seed: u8) -> Machine {
-    Machine { node: key(seed).public(), name: "web".to_owned(), labels: Labels::default(), elector: true }
+    Machine {
+        node: key(seed).public(),
+        name: "web".to_owned(),
+        labels: Labels::default(),
+        elector: true,
+        components: Vec::new(),
+    }
 }
 
 fn request(token: &Token, seed: u8) -> Request {

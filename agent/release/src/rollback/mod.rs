@@ -28,6 +28,7 @@ use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
 use crate::limits;
 use crate::problem::Problem;
+use crate::restores::next_sequence;
 use crate::review::members_of;
 pub use past::{ArchivedRelease, Past, PastRelease};
 
@@ -120,7 +121,7 @@ impl Rollback<'_> {
         let orders = self.past.releases.iter().map(|one| one.manifest.order);
         let signed = orders.fold(self.target.manifest.order.sequence, later);
         let claimed = self.known_orders.iter().copied().fold(signed, later);
-        let next = claimed.checked_add(1).filter(|_| claimed - signed <= SEQUENCE_GAP_MAX);
+        let next = next_sequence(claimed, self.bundle).filter(|_| claimed - signed <= SEQUENCE_GAP_MAX);
         next.map(|sequence| ReleaseOrder { epoch, sequence }).ok_or_else(|| {
             let todo =
                 "ask another agent; if a stolen key drove it up, run `swell fleet rotate --raise-epoch`";

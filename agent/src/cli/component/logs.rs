@@ -90,7 +90,10 @@ impl LogsArgs {
                 CliError::new(
                     Code::NotFound,
                     "cannot sign the request",
-                    format!("there is no operator key in {}", directory.keys_path().display()),
+                    format!(
+                        "there is no operator key of the agent's fleet in {}",
+                        directory.keys_path().display()
+                    ),
                     "name your key with --key",
                 )
             })?;

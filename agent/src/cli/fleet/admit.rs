@@ -69,7 +69,7 @@ pub(super) fn run(args: &AdmitArgs, screen: Screen) -> Result<CommandOutput, Cli
     if !chosen.is_empty() {
         let coming: Vec<_> = chosen.iter().map(|one| one.request.machine.enrolment()).collect();
         editor.change(&coming, &BTreeSet::new(), &args.fleet.keys()?)?;
-    } else if editor.is_member(&editor.status.node.node) {
+    } else if (args.all || !args.machines.is_empty()) && editor.is_member(&editor.status.node.node) {
         // An earlier run may have been cut off after it had signed.
         editor.hand_over()?;
     }

@@ -22,6 +22,7 @@ use super::handover;
 use crate::cli::clock;
 use crate::cli::daemon::{Daemon, SocketArgs};
 use crate::cli::failure::{CliError, Code};
+use crate::cli::formatting::count;
 use crate::cli::members::Named;
 use crate::cli::signers::SignerArgs;
 
@@ -59,8 +60,11 @@ pub(super) struct Editor {
     pub(super) status: AgentStatus,
     pub(super) bundle: Bundle,
     pub(super) admitted: Admitted,
+    /// Lost machines may know later censuses and releases.
+    pub(super) may_be_behind: bool,
     directory: FleetDirectory,
-    _lock: FleetLock,
+    /// Only a change needs it.
+    lock: Result<FleetLock, Problem>,
 }
 
 /// A machine that asks to be admitted.
@@ -79,7 +83,7 @@ impl Applicant {
 
 impl Editor {
     pub(super) fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, CliError> {
-        let lock = directory.read_bundle().and_then(|_| directory.lock())?;
+        let lock = directory.lock();
         let (mut bundle, status) = (directory.read_bundle()?, daemon.status()?);
         let refuse = |why, todo| Err(CliError::new(Code::Refused, "cannot use this agent", why, todo));
         if status.node.fleet != bundle.fleet() {
@@ -102,7 +106,15 @@ impl Editor {
         if status.node.policy > 0 {
             bundle = handover::newest(&daemon, bundle)?;
         }
-        Ok(Self { admitted: Admitted::read(&directory)?, daemon, status, bundle, directory, _lock: lock })
+        Ok(Self {
+            admitted: Admitted::read(&directory)?,
+            daemon,
+            status,
+            bundle,
+            directory,
+            may_be_behind: false,
+            lock,
+        })
     }
 
     pub(super) fn members(&self) -> Vec<Enrolment> {
@@ -142,7 +154,10 @@ impl Editor {
     /// Counts the machine against its token. Nothing is written before [`Self::change`].
     pub(super) fn use_token(&mut self, applicant: &Applicant) -> Result<(), Problem> {
         if let Some(why) = applicant.problem.or(self.admitted.check(&applicant.request).err()) {
-            let todo = "nobody was admitted; name only the others, or have it join with a new token from `swell fleet token`";
+            let todo = format!(
+                "nobody was admitted; its token is good for {} in all: admit fewer by name, or let the rest join with a new one from `swell fleet token`",
+                count(applicant.request.invitation.machines, "machine")
+            );
             return Err(Problem::refused(
                 format!("cannot admit {}", applicant.named()),
                 why.to_string(),
@@ -160,7 +175,8 @@ impl Editor {
         leaving: &BTreeSet<NodeId>,
         keys: &[AnySigner],
     ) -> Result<(), CliError> {
-        exchange(&mut self.bundle, coming, leaving, keys)?;
+        self.lock.as_ref().map_err(Problem::clone)?;
+        exchange(&mut self.bundle, coming, leaving, std::mem::take(&mut self.may_be_behind), keys)?;
         self.bundle.write(&self.directory.bundle_path())?;
         self.admitted.write(&self.directory)?;
         self.hand_over()

@@ -104,6 +104,9 @@ pub(super) fn run(args: &TokenArgs, screen: Screen) -> Result<CommandOutput, Cli
     if !screen.json {
         print_note(&describe(&token));
     }
+    if !screen.json && args.terms.peer.is_empty() {
+        print_note("note: without --peer, machines look for the fleet only in their local network");
+    }
     if !args.guest && token.invitation.recovery_key.is_none() {
         print_note(&format!(
             "note: without {}, these machines make no copies of their state",

@@ -8,14 +8,17 @@ mod names;
 mod ssh;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use groundswell_agent::control::Client;
 
+use super::daemon::runtime;
 use super::failure::CliError;
 use ssh::Destination;
 
 /// What the bridge prints before it begins. A login script may print anything before it.
 const READY: &str = "groundswell control bridge 1";
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Address {
@@ -28,12 +31,18 @@ pub(super) fn connect(agent: &str) -> Result<Client, CliError> {
     let mut addresses = names::resolve(agent)?.into_iter().peekable();
     loop {
         let connected = match addresses.next().expect("BUG: there is at least one address") {
-            Address::Socket(path) if !path.exists() && addresses.peek().is_some() => continue,
             Address::Socket(path) => Ok(Client::new(path)),
             Address::Ssh(destination) => destination.connect(),
         };
-        if connected.is_ok() || addresses.peek().is_none() {
+        if addresses.peek().is_none() || connected.as_ref().is_ok_and(answers) {
             return connected;
         }
     }
+}
+
+/// An agent may hang, or wait to be admitted.
+fn answers(client: &Client) -> bool {
+    let asked = async { tokio::time::timeout(ANSWER_TIMEOUT, client.trust()).await };
+    runtime()
+        .is_ok_and(|runtime| matches!(runtime.block_on(asked), Ok(Ok(documents)) if !documents.is_empty()))
 }

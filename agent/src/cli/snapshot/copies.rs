@@ -57,7 +57,7 @@ struct Listed<'a> {
 
 fn survey(daemon: &Daemon, screen: Screen) -> Result<Survey, CliError> {
     let _spinner = spinner("asking the members", screen);
-    Ok(Survey::of(daemon, &members_of(&daemon.status()?.node), None))
+    Ok(Survey::of(daemon, &members_of(&daemon.status()?.node)))
 }
 
 pub(super) fn list(daemon: &Daemon, screen: Screen) -> Result<CommandOutput, CliError> {

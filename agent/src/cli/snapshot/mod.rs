@@ -136,7 +136,9 @@ fn row(Listed { component, view: SnapshotView { snapshot, pinned } }: &Listed) -
         Reason::BeforeRestore => "before a restore",
         Reason::Manual => "manual",
         Reason::Scheduled => "scheduled",
-        Reason::Fetched => "fetched",
+        Reason::Fetched => {
+            &format!("copy of {}", snapshot.copy_of.map(|owner| owner.short()).unwrap_or_default())
+        }
     };
     [
         component.to_string(),

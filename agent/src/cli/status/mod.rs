@@ -5,13 +5,17 @@ pub(super) mod membership;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_agent::link::NoticeKind;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
 use groundswell_protocol::node::status::{ComponentStatus, MemberStatus, RolloutStatus, Signing, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
 
 use super::clock;
 use super::component::list::notes;
@@ -19,6 +23,7 @@ use super::daemon::SocketArgs;
 use super::explain::{describe_error, missing_lines};
 use super::failure::CliError;
 use super::formatting::{bar, bytes, count, span, thousandths, when};
+use super::members::Named;
 use super::screen::{CommandOutput, Screen, table};
 use groundswell_agent::component::api::{ComponentState, ComponentView};
 use groundswell_agent::control::api::{AgentStatus, FetchMethod, SwarmView, WrittenView};
@@ -48,6 +53,9 @@ pub(super) struct StatusArgs {
     /// Ask each member whom it reaches, and how
     #[arg(long)]
     links: bool,
+    /// The fleet directory, for the names of machines; it need not exist
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
 }
 
 pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, CliError> {
@@ -55,11 +63,16 @@ pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, Cl
     if args.links {
         return links::run(&args.socket.daemon()?, most, screen);
     }
-    let status = args.socket.daemon()?.status()?;
-    Ok(CommandOutput::new(render(&status, most, screen, clock::now()), &status))
+    let mut status = args.socket.daemon()?.status()?;
+    if status.membership.join.is_some() {
+        // The answer to its join request says it better.
+        status.swarm.notices.retain(|notice| notice.kind != NoticeKind::TurnedAway);
+    }
+    let names = Admitted::read(&FleetDirectory::at(&args.dir)).unwrap_or_default();
+    Ok(CommandOutput::new(render(&status, &names, most, screen, clock::now()), &status))
 }
 
-fn render(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) -> String {
+fn render(agent: &AgentStatus, admitted: &Admitted, most_members: usize, screen: Screen, now: u64) -> String {
     let status = &agent.node;
     if status.policy == 0 {
         return membership::before_admission(agent, screen);
@@ -80,7 +93,7 @@ fn render(agent: &AgentStatus, most_members: usize, screen: Screen, now: u64) ->
         }
     }
     text.push('\n');
-    text.push_str(&members(status, &agent.swarm, most_members, screen));
+    text.push_str(&members(status, &agent.swarm, admitted, most_members, screen));
     text
 }
 
@@ -370,7 +383,7 @@ fn versions(status: &Status) -> BTreeMap<RolloutId, String> {
     slots.chain(rollouts).collect()
 }
 
-fn members(status: &Status, swarm: &SwarmView, most: usize, screen: Screen) -> String {
+fn members(status: &Status, swarm: &SwarmView, admitted: &Admitted, most: usize, screen: Screen) -> String {
     let names = versions(status);
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
@@ -396,7 +409,7 @@ fn members(status: &Status, swarm: &SwarmView, most: usize, screen: Screen) -> S
             })
             .collect();
         [
-            member.enrolment.node.short(),
+            Named::of(member.enrolment.node, admitted).to_string(),
             member.enrolment.zone.clone(),
             member.enrolment.ring.clone(),
             heard,

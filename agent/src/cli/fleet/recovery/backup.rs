@@ -110,7 +110,7 @@ pub(super) fn make(
     let mut contents = run.begin(bundle, directory)?;
     let survey = {
         let _spinner = spinner("asking the members", screen);
-        Survey::of(daemon, &members_of(&run.status), None)
+        Survey::of(daemon, &members_of(&run.status))
     };
     run.save_releases(&mut contents, &survey.silent, &mut report)?;
     run.save_state(survey, &mut contents, &mut report);
@@ -137,7 +137,7 @@ impl Run<'_> {
         if let Some(before) = self.folder.contents()? {
             if let Ok(saved) = self.folder.bundle(&before) {
                 bundle = bundle.newer_of(&saved).map_err(|why| {
-                    Problem::refused("the backup and the agent disagree", why, "name a new folder")
+                    Problem::refused("the agent and the backup disagree", why, "name a new folder")
                 })?;
             }
             machines.merge(&before.machines);
@@ -153,6 +153,7 @@ impl Run<'_> {
             history,
             machines,
             gaps: Vec::new(),
+            uncopied: Vec::new(),
         })
     }
 
@@ -325,6 +326,7 @@ impl Run<'_> {
                     report.notes.extend(view.problem.as_deref().map(line));
                 } else {
                     contents.gaps.push(line(view.problem.as_deref().unwrap_or("none is made yet")));
+                    contents.uncopied.push((node, view.component));
                 }
             }
         }

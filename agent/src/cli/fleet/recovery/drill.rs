@@ -99,7 +99,7 @@ pub(in crate::cli) fn run(args: &DrillArgs, screen: Screen) -> Result<CommandOut
     if real.bundle_path().exists() {
         // The keys may have been rotated since.
         let newest = real.read_bundle()?.newer_of(&bundle).map_err(|why| {
-            Problem::refused("the backup and the fleet directory disagree", why, "name another --dir")
+            Problem::refused("the fleet directory and the backup disagree", why, "name another --dir")
         })?;
         restore_directory(&directory, &newest, &Admitted::default())?;
     }
@@ -303,6 +303,6 @@ fn render(report: &DrillReport, screen: Screen) -> String {
     if Duration::from_millis(report.lost_ms) > LOSS_MAX {
         text += "hint: back up every 15 minutes, and see `copies` in `swell status` on that machine\n";
     }
-    text.extend(report.gaps.iter().map(|gap| screen.bad(&format!("{gap}\n"))));
+    text.extend(report.gaps.iter().map(|gap| screen.bad(&format!("also lost   {gap}\n"))));
     text + &if report.passed { screen.good("passed\n") } else { screen.bad("FAILED\n") }
 }

@@ -17,6 +17,7 @@ use groundswell_agent::history::RolloutRecord;
 use groundswell_delta::{EntryKind, Tree};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
@@ -48,6 +49,8 @@ pub(super) struct Contents {
     pub(super) machines: Admitted,
     /// What could not be saved.
     pub(super) gaps: Vec<String>,
+    /// Components that had state, and no copy of it.
+    pub(super) uncopied: Vec<(NodeId, ComponentName)>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -92,6 +95,7 @@ impl BackupFolder {
         };
         let mark = File::open(path.join(MARK)).map_err(|error| match error.kind() {
             std::io::ErrorKind::PermissionDenied => Problem::reading(path, &error),
+            _ if !path.exists() => none("there is no such folder"),
             _ => none("it is no backup, or one of a newer program"),
         })?;
         let folder = Self::lock(path, mark, File::try_lock_shared)?;
@@ -191,7 +195,7 @@ impl BackupFolder {
     }
 
     pub(super) fn state(&self) -> Vec<FoundCopy> {
-        self.copies.copies(None).into_iter().map(|copy| FoundCopy { copy, holders: Vec::new() }).collect()
+        self.copies.copies().into_iter().map(|copy| FoundCopy { copy, holders: Vec::new() }).collect()
     }
 
     pub(super) fn damage(&self, why: String) -> Problem {

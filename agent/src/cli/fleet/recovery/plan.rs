@@ -9,18 +9,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_agent::calls::Call;
-use groundswell_agent::calls::permit::{Order, Permit};
+use groundswell_agent::calls::permit::Permit;
 use groundswell_agent::copies::transfer::{ReadObject, push};
 use groundswell_agent::copies::{CopyStore, RESTORING_RING, StateCopy};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::keys::AnySigner;
+use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
 use serde_json::{Value, json};
 
+use super::folder::Contents;
 use crate::cli::clock;
 use crate::cli::copies::{FoundCopy, RecoveryKey};
 use crate::cli::failure::CliError;
@@ -28,6 +31,7 @@ use crate::cli::fleet::editor::{Applicant, Editor};
 use crate::cli::formatting::{bytes, when};
 use crate::cli::members::{Named, fingerprint};
 use crate::cli::progress::spinner;
+use crate::cli::prompt::print_note;
 use crate::cli::screen::Screen;
 
 /// For an admitted machine to learn of it and link.
@@ -63,6 +67,18 @@ impl Newcomer {
         self.applicant.is_none()
     }
 
+    fn check_takes(&self, component: &ComponentName) -> Result<(), Problem> {
+        if self.applicant.as_ref().is_none_or(|one| one.request.machine.components.contains(component)) {
+            return Ok(());
+        }
+        let todo = format!("run `swell join --component {component}` there; nothing was changed");
+        Err(Problem::not_found(
+            format!("{} cannot take the state of {component}", self.named),
+            "that is not in its agent.toml",
+            todo,
+        ))
+    }
+
     fn describe(&self) -> String {
         format!(
             "{} (fingerprint {})",
@@ -82,12 +98,16 @@ pub(super) struct Lost {
 impl Lost {
     /// `copies` are sorted by owner.
     pub(super) fn new(enrolment: Enrolment, copies: &[FoundCopy], editor: &Editor) -> Self {
-        let from = copies.partition_point(|found| found.copy.head.owner < enrolment.node);
-        let state: Vec<_> = copies[from..]
-            .iter()
-            .take_while(|found| found.copy.head.owner == enrolment.node)
-            .cloned()
-            .collect();
+        let mut state: Vec<FoundCopy> = Vec::new();
+        // It may have been lost before it had copied the state that it took over.
+        for owner in editor.admitted.with_predecessors(enrolment.node) {
+            let from = copies.partition_point(|found| found.copy.head.owner < owner);
+            for found in copies[from..].iter().take_while(|found| found.copy.head.owner == owner) {
+                if state.iter().all(|newer| newer.copy.head.component != found.copy.head.component) {
+                    state.push(found.clone());
+                }
+            }
+        }
         let mut named = editor.named(enrolment.node);
         named.name = named.name.or_else(|| Some(state.first()?.copy.head.name.clone()));
         Self { named, enrolment, state }
@@ -150,36 +170,74 @@ impl Plan {
         json!({ "replaced": replaced, "admitted": admitted, "retired": names(&self.retired), "kept": names(&self.kept) })
     }
 
-    /// Nothing changes unless all state can be decrypted.
-    pub(super) fn carry_out(&self, editor: &mut Editor, means: &Means<'_>) -> Result<(), CliError> {
-        let mut orders = Vec::new();
-        for (lost, new) in &self.replaced {
-            for found in &lost.state {
-                orders.push((&new.named, found, means.recovery.order(found, &new.named.node)?));
+    /// Checks that all state can be decrypted, and has a place to go.
+    pub(super) fn check(&self, recovery: &RecoveryKey<'_>) -> Result<(), Problem> {
+        self.transfers().try_for_each(|(new, found)| {
+            new.check_takes(&found.copy.head.component)
+                .and_then(|()| recovery.secret(&found.copy.head))
+                .map(drop)
+        })
+    }
+
+    /// Refuses if a machine had state of which there is no copy.
+    pub(super) fn check_complete(&self, backup: &Contents) -> Result<(), Problem> {
+        for (lost, _) in &self.replaced {
+            let mut uncopied = backup.uncopied.iter().filter(|(node, _)| *node == lost.named.node);
+            if let Some((_, component)) = uncopied
+                .find(|(_, component)| lost.state.iter().all(|found| found.copy.head.component != *component))
+            {
+                let why = format!(
+                    "the backup lacks the state of {component} on {}, so that would start empty",
+                    lost.named
+                );
+                return Err(Problem::usage(
+                    "nothing was restored",
+                    why,
+                    "use another backup, or say --without-state",
+                ));
             }
         }
+        Ok(())
+    }
+
+    fn transfers(&self) -> impl Iterator<Item = (&Newcomer, &FoundCopy)> {
+        self.replaced.iter().flat_map(|(lost, new)| lost.state.iter().map(move |found| (new, found)))
+    }
+
+    pub(super) fn carry_out(&self, editor: &mut Editor, means: &Means<'_>) -> Result<(), CliError> {
+        self.check(means.recovery)?;
         let successors = || self.replaced.iter().map(|(_, new)| new);
         successors()
             .chain(&self.admitted)
             .flat_map(|new| &new.applicant)
             .try_for_each(|applicant| editor.use_token(applicant))?;
+        for (lost, new) in self.replaced.iter().filter(|(lost, _)| !lost.state.is_empty()) {
+            editor.admitted.record_replacement(lost.named.node, new.named.node);
+        }
         let admitted = || self.admitted.iter().map(|new| new.enrolment.clone());
-        if !orders.is_empty() {
+        let unseated = |lost: &Lost| Enrolment { elector: false, ..lost.enrolment.clone() };
+        let leaving = || self.replaced.iter().map(|(lost, _)| lost).chain(&self.retired);
+        if self.transfers().next().is_some() {
             let restoring = successors()
                 .map(|new| Enrolment { ring: RESTORING_RING.to_owned(), ..new.enrolment.clone() });
-            editor.change(&restoring.chain(admitted()).collect::<Vec<_>>(), &BTreeSet::new(), means.keys)?;
+            editor.change(
+                &restoring
+                    .chain(admitted())
+                    .chain(self.replaced.iter().map(|(lost, _)| unseated(lost)))
+                    .collect::<Vec<_>>(),
+                &BTreeSet::new(),
+                means.keys,
+            )?;
         }
-        for (machine, found, order) in orders {
-            send_state(editor, machine, found, order, means)?;
+        for (new, found) in self.transfers() {
+            send_state(editor, &new.named, found, means)?;
         }
         let heirs = self.replaced.iter().map(|(lost, new)| Enrolment {
             node: new.named.node,
             elector: new.enrolment.elector,
             ..lost.enrolment.clone()
         });
-        let kept = self.kept.iter().map(|lost| Enrolment { elector: false, ..lost.enrolment.clone() });
-        let leaving =
-            self.replaced.iter().map(|(lost, _)| lost).chain(&self.retired).map(|lost| lost.named.node);
+        let (kept, leaving) = (self.kept.iter().map(unseated), leaving().map(|lost| lost.named.node));
         editor.change(
             &heirs.chain(admitted()).chain(kept).collect::<Vec<_>>(),
             &leaving.collect(),
@@ -192,7 +250,7 @@ fn send_state(
     editor: &Editor,
     machine: &Named,
     found: &FoundCopy,
-    order: Order,
+
     means: &Means<'_>,
 ) -> Result<(), CliError> {
     let (component, node) = (&found.copy.head.component, machine.node);
@@ -208,13 +266,15 @@ fn send_state(
             ..CliError::of_call(&what, &error)
         }
     };
-    let _spinner = spinner(
-        &format!("bringing {} of {component} to {machine}", bytes(found.copy.head.bytes)),
-        means.screen,
-    );
+    let label = format!("bringing {} of {component} to {machine}", bytes(found.copy.head.bytes));
+    let shown = spinner(&label, means.screen);
+    if shown.is_none() && !means.screen.json {
+        print_note(&label);
+    }
     if let Some(store) = means.backup.filter(|_| found.holders.is_empty()) {
         challenge_of(editor, node).and_then(|_| upload(editor, node, &found.copy, store)).map_err(failed)?;
     }
+    let order = means.recovery.order(found, &node)?;
     let permit = Permit { node, challenge: challenge_of(editor, node).map_err(failed)?, order };
     let permit = Signed::new(
         &permit,

@@ -94,7 +94,7 @@ impl ReplaceArgs {
             .take(HOLDERS_ASKED)
             .collect();
         let Survey { copies, mut silent } =
-            Survey::of(&editor.daemon, &[&[dead.node], &holders[..]].concat(), Some(dead.node));
+            Survey::of(&editor.daemon, &[&[dead.node], &holders[..]].concat());
         if !silent.contains(&dead.node) {
             return refuse(
                 "it still answers".to_owned(),

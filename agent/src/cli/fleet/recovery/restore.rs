@@ -41,7 +41,7 @@ pub(in crate::cli) struct RestoreArgs {
     /// Which new machine replaces which lost one, if their names differ
     #[arg(long, value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_pair)]
     replace: Vec<(String, String)>,
-    /// Admit machines that replace none, even if the state of a lost one is left over
+    /// Go on even if some service would start empty
     #[arg(long)]
     without_state: bool,
     /// Only show what it would do to the fleet
@@ -88,6 +88,12 @@ pub(in crate::cli) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandO
         )
         .into());
     }
+    backup
+        .iter()
+        .filter(|_| !args.without_state)
+        .try_for_each(|(_, contents)| plan.check_complete(contents))?;
+    let recovery = args.recovery.key(&directory, args.fleet.signers.passphrases());
+    plan.check(&recovery)?;
     let mut text = plan.describe();
     if args.dry_run {
         return Ok(CommandOutput::new(text + "nothing was changed\n", &plan.to_json()));
@@ -96,7 +102,8 @@ pub(in crate::cli) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandO
         prompt::print_note(std::mem::take(&mut text).trim_end());
         prompt::confirm("Are these machines really lost, and not only cut off?", "nothing was restored")?;
     }
-    let recovery = args.recovery.key(&directory, args.fleet.signers.passphrases());
+    editor.may_be_behind = editor.status.node.policy == 0;
+
     plan.carry_out(
         &mut editor,
         &Means {
@@ -232,7 +239,7 @@ fn find_lost(editor: &Editor, backup: Option<&BackupFolder>) -> Vec<Lost> {
             silent: nodes.into_iter().filter(|node| *node != editor.status.node.node).collect(),
             ..Survey::default()
         },
-        _ => Survey::of(&editor.daemon, &nodes, None),
+        _ => Survey::of(&editor.daemon, &nodes),
     };
     let copies = newest(backup.into_iter().flat_map(BackupFolder::state).chain(copies).collect());
     members
