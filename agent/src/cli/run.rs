@@ -116,6 +116,8 @@ pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
         Config::read(&args.config).map_err(|error| agent_failure(&error.into(), &args.config))?;
         return Screen::new(true).print(&CommandOutput::new(String::new(), &Description::OWN));
     }
+    // Started through /proc/self/exe, it would be called "exe" in `top`.
+    let _ = rustix::thread::set_name(c"swell");
     if !args.launched
         && let Some(launcher) = Launcher::for_config(&args.config)
     {
