@@ -233,8 +233,10 @@ async fn call<B: Backend>(
     })?;
     let message = read_body(request, 2 * PART_MAX, "call").await?;
     let answers = shared.backend.forward(node, message.into()).await.map_err(|error| {
+        // An agent that is too old for calls must not be taken for a dead one.
+        let is_too_old = error.kind() == std::io::ErrorKind::Unsupported;
         ApiError::new(
-            StatusCode::BAD_GATEWAY,
+            if is_too_old { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY },
             "the node cannot be reached",
             error.to_string(),
             "see `swell status`",

@@ -20,6 +20,7 @@ use super::command;
 use super::events::RING_MAX;
 use super::server::{BindError, Server};
 use super::testing::{TEST_TIMEOUT, TestServer, fleet, key, rollout};
+use crate::calls::{Call, Caller};
 
 /// Sends raw bytes and returns the whole answer.
 async fn raw_request(server: &TestServer, request: &[u8]) -> String {
@@ -304,5 +305,14 @@ async fn large_budget_is_split_and_out_of_range_budget_is_rejected() {
     assert_eq!(parts, [DIGESTS_MAX, 3]);
     let refused = server.client.set_egress(release, 500, &digests[..1]).await.unwrap_err();
     assert_eq!((refused.kind, refused.why.as_str()), (ClientErrorKind::BadInput, "too little"));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_node_that_takes_no_calls_is_not_reported_as_unreachable() {
+    let server = TestServer::new().await;
+    let error =
+        server.client.call::<()>(server.fake.status().await.node.node, Call::Routes).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
     server.stop().await;
 }
