@@ -47,6 +47,26 @@ pub const NAME_MAX: usize = 64;
 pub const NOTE_MAX: usize = 256;
 pub const LADDER_MAX: usize = 32;
 pub const PROBES_MAX: usize = 16;
+/// Rules of a plan, the usual ones included.
+pub const RULES_MAX: usize = 24;
+/// Bytes of a metric's selector or query.
+pub const METRIC_TEXT_MAX: usize = 1_024;
+/// Metrics of one component that are kept: those of its running and live releases.
+pub const METRICS_MAX: usize = 4 * RULES_MAX;
+pub const BUCKETS_MAX: usize = 64;
+/// Samples of one metric that are kept.
+pub const SAMPLES_MAX: usize = 64;
+/// The sample of a rollout, whose votes carry numbers, is this many of its first ranks and `SAMPLE_LAST` of its last.
+pub const SAMPLE_FIRST: u32 = 64;
+pub const SAMPLE_LAST: u32 = 32;
+/// Requests before a rule with a limit says anything.
+pub const REQUESTS_ENOUGH: u64 = 20;
+/// Requests before a machine counts in a comparison.
+pub const COMPARED_REQUESTS_MIN: u64 = 50;
+/// Periods without a vote before a machine's numbers no longer count.
+pub const REPORTS_MISSED_MAX: u64 = 3;
+/// Points in a rule's history.
+pub const TRAIL_MAX: usize = 120;
 /// Deltas, requirements and label choices in a manifest, each.
 pub const MANIFEST_LIST_MAX: usize = 32;
 /// Trials that a node makes of one rollout.
@@ -139,6 +159,14 @@ pub const LEADER_TIMEOUT: Span = Span::seconds(30);
 pub const LEADER_TIMEOUT_MAX: Span = Span::seconds(480);
 /// How long the old version is probed after a revert before the failure counts as doubtful.
 pub const REPROBE: Span = Span::seconds(10);
+/// The same after a rule fired, since the old version must answer enough requests first.
+pub const REMEASURE: Span = Span::seconds(60);
+pub const MEASURE_EVERY_MIN: Span = Span::seconds(1);
+pub const MEASURE_EVERY_MAX: Span = Span::seconds(5);
+/// How long samples are kept, and so the longest window of a value.
+pub const SAMPLES_KEPT: Span = Span::seconds(60);
+/// Between votes with numbers, unless a plan's trial and bake are short.
+pub const REPORT_EVERY: Span = Span::seconds(30);
 /// Pause before the next trial after a doubtful failure.
 pub const DOUBT_BACKOFF: Span = Span::seconds(60);
 /// A `Trying` vote that too few jurors have acknowledged is sent again this often.

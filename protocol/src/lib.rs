@@ -31,6 +31,7 @@
 //! | [`trust`] | documents that people sign: policy, census, manifest with its plan, command |
 //! | [`facts`] | statements that nodes sign (vote, ballot, proposal, beacon), and the registers |
 //! | [`rollout`] | what facts imply: ranks, jury, leader, open ranks, stop; a juror's view and gate |
+//! | [`measure`] | health by numbers: rules, comparisons with waiting machines, the error budget |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
 //! | [`transfer`] | which piece to request from which peer |
 //! | [`recording`] | recording and replay of a node's inputs and effects |
@@ -59,6 +60,7 @@ pub mod digest;
 pub mod facts;
 pub mod identity;
 pub mod marks;
+pub mod measure;
 pub mod mutations;
 pub mod node;
 pub mod recording;

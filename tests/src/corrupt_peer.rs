@@ -75,6 +75,7 @@ impl CorruptPeer {
             attempt: 1,
             beat: 0,
             numbers: HealthNumbers::default(),
+            readings: None,
             note: String::new(),
         };
         let fact = Fact::sign(release.fleet(), Statement::Vote(vote), &[machine.key()]);

@@ -261,7 +261,7 @@ mod tests {
             ("trial_s = -1", "trial_s"),
             ("hold_permille = 500", "hold must not exceed stop"),
             ("ladder = []", "rungs"),
-            ("judge = 2", "judge"),
+            ("judge = 3", "judge"),
             ("trial_s = ", "TOML"),
             ("[probes]\nprocess = {}", "two brackets, like [[probes]]"),
             ("Trial_S = 3", "did you mean `trial_s`?"),

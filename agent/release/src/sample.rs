@@ -34,6 +34,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         attempt: 1,
         numbers: HealthNumbers::default(),
         note: String::new(),
+        readings: None,
     };
     let ballot = |number: u8| BallotStatus { juror: node(number), term: 0, open: 0, stop: None, fresh: true };
     RolloutStatus {
@@ -72,6 +73,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         plan: PlanStatus { trial_s: 300, bake_s: 600, stage_s: 600, hold_s: 3600 },
         needs_agent: AgentVersion::FIRST,
         left_out: Vec::new(),
+        measured: None,
     }
 }
 
@@ -102,6 +104,7 @@ pub fn component(name: &str, version: &str) -> ComponentStatus {
         component: ComponentName::new(name).expect("name"),
         installed: Installed { active: Some(slot), ..Installed::default() },
         health: Some(report),
+        condition: None,
     }
 }
 

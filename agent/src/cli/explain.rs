@@ -264,6 +264,7 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
         Hold::RequirementNotDone => {
             "It requires another component's release that is not done in this fleet yet.".to_owned()
         }
+        Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp => "It is held by its numbers.".to_owned(),
         Hold::WaitingForLeader => describe_leader_wait(status, rollout),
         Hold::Ended => "It has ended.".to_owned(),
     }
@@ -424,7 +425,7 @@ fn operator_advice(rollout: &RolloutStatus) -> String {
         Hold::TooFewJurors => {
             "bring silent nodes back; or retire those that are gone and release again; or promote it past the jury"
         }
-        Hold::Failures => {
+        Hold::Failures | Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp => {
             "promote it past the failures if they are not its fault, or abort it and release a fix"
         }
         Hold::Paused => "resume it, or abort it",

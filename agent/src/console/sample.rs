@@ -68,6 +68,7 @@ impl SampleFleet {
                 ..Installed::default()
             },
             health: Some(health),
+            condition: None,
         };
         let status = Status {
             fleet: FleetId(Digest::of(b"acme")),
@@ -112,6 +113,7 @@ impl SampleFleet {
             attempt: 1,
             numbers: HealthNumbers::default(),
             note: String::new(),
+            readings: None,
         };
         let votes: Vec<_> = (0..members).map(vote).collect();
         let my_rank = votes.iter().find(|vote| vote.node == self.status.node).map(|vote| vote.rank);
@@ -154,6 +156,7 @@ impl SampleFleet {
             plan: PlanStatus { trial_s: 2, bake_s: 1, stage_s: 60, hold_s: 3_600 },
             needs_agent: AgentVersion::FIRST,
             left_out: Vec::new(),
+            measured: None,
         });
         let component = web();
         let accepted = Event::Rollout { rollout, component, version: version.to_owned(), order, members };

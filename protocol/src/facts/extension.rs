@@ -13,6 +13,8 @@
 //! | 4 | manifest | [`DEFINITION`]: how the component runs | 0.2.0 |
 //! | 5 | manifest | [`TRAFFIC`]: the plan's shares of traffic | 0.2.0 |
 //! | 6 | manifest | [`ROLLS_BACK`]: the release brings an earlier version back | 0.2.0 |
+//! | 7 | manifest | [`RULES`]: the plan's rules and objective | 0.2.0 |
+//! | 8 | vote | [`READINGS`]: the machine's numbers | 0.2.0 |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `Statement::extensions` and `Statement::extend`. An
@@ -30,6 +32,8 @@ pub const LIMITS: u16 = 3;
 pub const DEFINITION: u16 = 4;
 pub const TRAFFIC: u16 = 5;
 pub const ROLLS_BACK: u16 = 6;
+pub const RULES: u16 = 7;
+pub const READINGS: u16 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

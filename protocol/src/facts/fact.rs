@@ -15,8 +15,8 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::body::{Body, Signatures};
 use super::extension::{
-    DEFINITION, ENDED, Extended, Extension, LEAST_AGENT, LEFT_OUT, LIMITS, ROLLS_BACK, TRAFFIC,
-    min_agent_extension, min_agent_of,
+    DEFINITION, ENDED, Extended, Extension, LEAST_AGENT, LEFT_OUT, LIMITS, READINGS, ROLLS_BACK, RULES,
+    TRAFFIC, min_agent_extension, min_agent_of,
 };
 use super::key::Key;
 use super::statements::{Ballot, Beacon, Propose, RolloutId, Vote};
@@ -163,6 +163,11 @@ impl Statement {
             add(DEFINITION, manifest.definition.as_ref().map(codec::encode));
             add(TRAFFIC, (!plan.traffic.is_empty()).then(traffic));
             add(ROLLS_BACK, manifest.rolls_back.then(Vec::new));
+            let rules = || codec::encode(&(plan.rules.clone(), plan.without.clone(), plan.objective));
+            add(RULES, plan.is_measured().then(rules));
+        }
+        if let Self::Vote(vote) = self {
+            add(READINGS, vote.readings.as_deref().map(codec::encode));
         }
         if let Self::Policy(policy) = self {
             add(ENDED, policy.ended.as_ref().map(codec::encode));
@@ -198,6 +203,14 @@ impl Statement {
                 }
                 (&ROLLS_BACK, Self::Manifest(manifest), Some(_)) if value.is_empty() => {
                     Arc::make_mut(manifest).rolls_back = true;
+                }
+                (&RULES, Self::Manifest(manifest), Some(_)) => {
+                    let plan = &mut Arc::make_mut(manifest).plan;
+                    (plan.rules, plan.without, plan.objective) =
+                        codec::decode(value).map_err(|_| BadFact::Malformed)?;
+                }
+                (&READINGS, Self::Vote(vote), Some(_)) => {
+                    vote.readings = Some(Box::new(codec::decode(value).map_err(|_| BadFact::Malformed)?));
                 }
                 (&ENDED, Self::Policy(policy), Some(_)) => {
                     let ended = codec::decode(value).map_err(|_| BadFact::Malformed)?;
@@ -413,7 +426,10 @@ impl Fact {
             PLAIN => (Statement::decode(tag, &body[HEADER_BYTES..])?, AgentVersion::FIRST),
             _ => Self::read_extended(tag, &body[HEADER_BYTES..])?,
         };
-        if !statement.is_valid() {
+        // The first agents refuse `judge = 2`, so it must not reach them.
+        let hides_its_needs =
+            matches!(&statement, Statement::Manifest(x) if x.plan.is_measured() && needs.is_first());
+        if !statement.is_valid() || hides_its_needs {
             return Err(BadFact::OutOfBounds);
         }
         Ok((named, statement, needs))

@@ -6,6 +6,7 @@ use wincode::{SchemaRead, SchemaWrite};
 use super::health::HealthNumbers;
 use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, ATTEMPTS_MAX, BEACON_ACTIVE_MAX};
 use crate::identity::NodeId;
+use crate::measure::Readings;
 use crate::trust::names::is_note;
 use crate::version::AgentVersion;
 
@@ -63,18 +64,28 @@ pub struct Vote {
     /// From 1 to `ATTEMPTS_MAX`.
     pub attempt: u8,
     /// Orders votes with the same state. `Healthy`: [`Vote::BAKED`] after the bake. `Trying`: even when announced, odd
-    /// when retracted before the switch.
+    /// when retracted before the switch. With `readings` it rises by 2 for new numbers, and the bake adds
+    /// [`Vote::BAKED_WITH_READINGS`].
     pub beat: u32,
     pub numbers: HealthNumbers,
     pub note: String,
+    /// Under `judge = 2`.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readings: Option<Box<Readings>>,
 }
 
 impl Vote {
     /// The beat of a node that has been healthy for the plan's bake on its own clock.
     pub const BAKED: u32 = 1;
+    pub const BAKED_WITH_READINGS: u32 = 1 << 31;
 
     pub fn is_baked(&self) -> bool {
-        self.state == VoteState::Healthy && self.beat >= Self::BAKED
+        self.state == VoteState::Healthy && self.beat >= Self::baked_beat(self.readings.is_some())
+    }
+
+    pub fn baked_beat(has_readings: bool) -> u32 {
+        if has_readings { Self::BAKED_WITH_READINGS } else { Self::BAKED }
     }
 
     /// A retracted `Trying` counts as `Staged`.
@@ -102,7 +113,9 @@ impl Vote {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        (1..=ATTEMPTS_MAX).contains(&self.attempt) && is_note(&self.note)
+        (1..=ATTEMPTS_MAX).contains(&self.attempt)
+            && is_note(&self.note)
+            && self.readings.as_deref().is_none_or(Readings::is_valid)
     }
 }
 
@@ -115,6 +128,8 @@ pub enum StopReason {
     /// Nothing could be opened for the plan's hold time.
     Expired,
     Evidence,
+    /// Machines with the release are worse than those without. Only under `judge = 2`.
+    Comparison,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -161,7 +176,7 @@ impl Ballot {
     pub fn rank(&self) -> u64 {
         match self.say {
             BallotValue::Term(number) | BallotValue::Open(number) => u64::from(number),
-            BallotValue::Stop(reason) => u64::from(reason == StopReason::Evidence),
+            BallotValue::Stop(reason) => reason as u64,
         }
     }
 }

@@ -10,7 +10,7 @@ use super::Node;
 use super::event::Refusal;
 use super::withdrawn::Ruling;
 use crate::bounds::{COMPONENTS_MAX, POLICIES_MAX};
-use crate::facts::{BadFact, BallotValue, Fact, Key, SignedFact, Statement};
+use crate::facts::{BadFact, BallotValue, Fact, Key, SignedFact, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::rollout::roster::Roster;
@@ -76,6 +76,15 @@ impl Node {
                     return Err(Refusal::NoSeat);
                 }
                 if matches!(ballot.say, BallotValue::Open(open) if open > roster.done()) {
+                    return Err(Refusal::OutOfRange);
+                }
+                // The first agents could not read it.
+                if ballot.say == BallotValue::Stop(StopReason::Comparison)
+                    && self
+                        .rollouts
+                        .get(ballot.rollout)
+                        .is_some_and(|rollout| !rollout.manifest.plan.is_measured())
+                {
                     return Err(Refusal::OutOfRange);
                 }
                 self.check_agent_version(fact)?;

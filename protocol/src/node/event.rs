@@ -7,6 +7,8 @@ use crate::digest::Digest;
 use crate::facts::health::{HealthNumbers, HealthReport};
 use crate::facts::{RolloutId, StopReason, VoteState};
 use crate::identity::NodeId;
+use crate::measure::compare::Verdict;
+use crate::measure::{Rule, Value};
 use crate::node::versions::DocumentName;
 pub use crate::rollout::gate::Hold;
 use crate::trust::command::Instruction;
@@ -281,6 +283,21 @@ pub enum Event {
     Service {
         component: ComponentName,
         step: ServiceStep,
+        what: String,
+    },
+    /// A rule with a limit began or ceased to fire on this machine.
+    Alert {
+        component: ComponentName,
+        rule: Rule,
+        firing: bool,
+        /// In millionths of the metric's unit.
+        value: Value,
+    },
+    /// This node's verdict on a comparison changed.
+    Compared {
+        rollout: RolloutId,
+        verdict: Verdict,
+        /// A sentence with the numbers.
         what: String,
     },
 }

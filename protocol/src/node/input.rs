@@ -6,6 +6,7 @@ use crate::digest::Digest;
 use crate::facts::health::HealthReport;
 use crate::facts::{RolloutId, SignedFact};
 use crate::identity::NodeId;
+use crate::measure::Measurement;
 use crate::time::UnixSeconds;
 use crate::trust::census::Labels;
 use crate::trust::names::ComponentName;
@@ -109,4 +110,6 @@ pub enum Input<'a> {
     AgentComponent(ComponentName),
     /// While no census lists this node, it takes the done releases for these labels and signs nothing.
     Guest(Labels),
+    /// One round of measuring the active slot. [`Node::wanted`](super::Node::wanted) says what and how often.
+    Measured { component: ComponentName, tree: Digest, measurement: Measurement },
 }

@@ -11,7 +11,9 @@ use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use super::syncing::send_facts;
-use crate::bounds::{INQUIRY_EVERY_MAX, INQUIRY_PAUSE_MAX, INQUIRY_RANKS_SCANNED, JURY_MAX, MISSED_PERIODS};
+use crate::bounds::{
+    INQUIRY_EVERY_MAX, INQUIRY_PAUSE_MAX, INQUIRY_RANKS_MAX, INQUIRY_RANKS_SCANNED, JURY_MAX, MISSED_PERIODS,
+};
 use crate::facts::{Key, RolloutId};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -57,7 +59,14 @@ impl Node {
         if now >= rollout.inquiry.next_at {
             let seats = self.jurors_missed(rollout, now);
             let context = rollout.view_context(self.me, now);
-            let (ranks, rank) = rollout.view.missed(&context, rollout.inquiry.rank, INQUIRY_RANKS_SCANNED);
+            let (mut ranks, rank) =
+                rollout.view.missed(&context, rollout.inquiry.rank, INQUIRY_RANKS_SCANNED);
+            if let Some(panel) = rollout.panel.as_ref().filter(|_| rollout.has_drawn_jury()) {
+                let space = INQUIRY_RANKS_MAX.saturating_sub(ranks.len());
+                ranks.extend(panel.overdue(&rollout.roster, now).take(space));
+                ranks.sort_unstable();
+                ranks.dedup();
+            }
             let missed = seats.count_ones() as usize + ranks.len();
             rollout.inquiry.schedule_next(now, rollout.manifest.plan.beacon_period(), missed, rank);
             if missed > 0

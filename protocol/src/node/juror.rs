@@ -11,12 +11,14 @@ use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_TIMEOUT, SEQUENCE_LE
 use crate::facts::{Ballot, BallotKind, BallotValue, Key, Propose, Registers, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::marks::mark;
+use crate::measure::compare::Verdict;
+use crate::measure::words;
 use crate::mutations::swappable;
 use crate::rollout::derived::ballot_of;
 use crate::rollout::gate::{GateBlockers, allowed, runs_somewhere};
 use crate::rollout::view::ViewContext;
 use crate::time::{Span, Time};
-use crate::trust::manifest::{Manifest, ReleaseOrder, Requirement};
+use crate::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Requirement};
 use crate::trust::names::ComponentName;
 use crate::version::AgentVersion;
 
@@ -65,6 +67,7 @@ impl Node {
             sequence_too_far: self.is_too_far_ahead(&manifest.component, manifest.order),
             requirement_not_done,
             requirements_in_progress: requirement_not_done && self.requirements_in_progress(manifest),
+            numbers: None,
         }
     }
 
@@ -156,6 +159,8 @@ impl Node {
         let hold = rollout.manifest.plan.hold_time();
         let reason = if rollout.tally.failures_stop() {
             StopReason::Evidence
+        } else if rollout.panel.as_ref().is_some_and(|panel| panel.says_stop()) {
+            StopReason::Comparison
         } else if rollout.timers.stalled_for >= hold {
             StopReason::Expired
         } else {
@@ -263,6 +268,7 @@ impl Rollout {
         let open = self.derived.open;
         let context = ViewContext { roster: &self.roster, plan: &self.manifest.plan, me, open, now };
         self.tally = self.view.tally(&context, open);
+        let blockers = &GateBlockers { numbers: self.weigh_numbers(now, out), ..*blockers };
         self.allowed = allowed(&self.roster, &self.derived, &self.tally, blockers);
         let clock = self.view.clock();
         let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
@@ -286,8 +292,11 @@ impl Rollout {
             && tally.good + tally.lost >= self.roster.count();
         let receives = self.timers.received_at.is_some_and(|at| now < at + RECEIVING_TIMEOUT);
         // No trial begins while failures hold the rollout, so there is nothing to wait for.
-        let waits = self.allowed.hold != Hold::Failures
-            && (tally.waiting > 0 || receives || runs_elsewhere || blockers.requirements_in_progress);
+        let waits = match self.allowed.hold {
+            Hold::Failures | Hold::Comparison => false,
+            Hold::BudgetUsedUp => true,
+            _ => tally.waiting > 0 || receives || runs_elsewhere || blockers.requirements_in_progress,
+        };
         if more && !alone {
             self.timers.stalled_for = Span(0);
         } else if !self.derived.paused && !blockers.superseded && !waits {
@@ -310,6 +319,29 @@ impl Rollout {
         self.review_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
     }
 
+    /// Looks at comparisons and the error budget. Returns what they hold against opening more.
+    fn weigh_numbers(&mut self, now: Time, out: &mut impl Outbox) -> Option<Hold> {
+        let (manifest, panel) = (&self.manifest, self.panel.as_mut()?);
+        for (rule, comparison) in panel.look(&self.roster, self.derived.open, self.tally.good, now) {
+            let (verdict, what) = (comparison.verdict, words::comparison(&rule, &comparison));
+            out.report(Event::Compared { rollout: self.id, verdict, what });
+        }
+        if self.derived.open > 0 {
+            let hold = |verdict| if verdict == Verdict::NotKnown { Hold::NotKnown } else { Hold::Comparison };
+            return panel.holding_verdict(now).map(hold);
+        }
+        let objective = manifest.plan.objective?;
+        let is_late = self.view.clock()
+            >= Span::seconds(u64::from(manifest.plan.stage_s.min(manifest.plan.hold_s / 2)));
+        let is_ordinary =
+            objective.wait && !manifest.rolls_back && manifest.kind != ComponentKind::SecurityPatch;
+        match panel.count_budget(objective, &self.roster, is_late) {
+            _ if !is_ordinary => None,
+            None => Some(Hold::NotKnown),
+            Some(budget) => budget.is_used_up().then_some(Hold::BudgetUsedUp),
+        }
+    }
+
     fn hold_to_report(&self, registers: &Registers) -> Hold {
         swappable!(hold_to_report(self.allowed.hold));
         let open = self.derived.open;
@@ -317,6 +349,8 @@ impl Rollout {
             Hold::None if !self.view.clock_runs() => Hold::TooFewJurors,
             Hold::None if self.proposal(registers).is_none_or(|p| p.open <= open) => Hold::WaitingForLeader,
             Hold::WaitingForHealth if !self.view.clock_runs() => Hold::TooFewJurors,
+            Hold::Failures if self.tally.bad + self.tally.doubt == self.tally.not_known => Hold::NotKnown,
+            Hold::Failures if self.tally.bad + self.tally.doubt == self.tally.by_rules => Hold::Rule,
             hold => hold,
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! All-to-all traffic would grow with the fleet on every node, so in a rollout with a drawn jury:
 //!
-//! - Votes go directly to the jurors and are excluded from sync. `Staged` is not sent; the gate treats it as no vote.
+//! - Votes go directly to the jurors and are excluded from sync. `Staged` is sent only with a control's numbers.
 //! - Jurors and open nodes send their beacons to the jurors, repeating their vote in case it was lost. Only the leader
 //!   and nodes with a new vote or a short bake use the plan's period; others use [`crate::bounds::BEACON_QUIET`].
 //! - Non-jurors count no votes, and request a juror's beacon when they need fresh news.
@@ -17,7 +17,7 @@ use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use crate::bounds::{COUNT_EVERY, FREEZE_AFTER, JURY_MAX, SYNC_EVERY_IDLE};
-use crate::facts::{Fact, Key, Statement};
+use crate::facts::{Fact, Key, Statement, VoteState};
 use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::rollout::gate::wave_capacity;
@@ -135,7 +135,10 @@ impl Node {
             && let Some(rollout) = self.rollouts.get(vote.rollout).filter(|rollout| rollout.has_drawn_jury())
         {
             self.send_to_jury(rollout, &[fact], out);
-            self.beacons.speed_up_after_vote();
+            // New numbers alone decide nothing at once, and the next ones make up for a loss.
+            if vote.readings.is_none() || vote.beat == 0 && vote.state != VoteState::Staged {
+                self.beacons.speed_up_after_vote();
+            }
         } else {
             self.publish(fact, out);
         }

@@ -52,6 +52,9 @@ impl Node {
         }
         if let Some(rollout) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
             rollout.record(&fact.statement);
+            if let Statement::Vote(vote) = &fact.statement {
+                rollout.record_readings(vote, now);
+            }
             rollout.schedule_review(&fact.statement, now, &mut self.schedule);
         }
         match &fact.statement {

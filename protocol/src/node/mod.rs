@@ -11,6 +11,7 @@
 //! | `rollout`, `rollouts` | one tracked rollout; queries across all |
 //! | `juror`, `inquiry` | open, propose, elect, stop; ask other jurors for missing facts |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
+//! | `measured` | measurements on this machine, and the state of its rules |
 //! | `beacons`, `installed` | heartbeats, and the component lists in them |
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
 //! | `versions`, `large_fleet` | mixed agent versions; drawn juries |
@@ -30,6 +31,7 @@ pub(crate) mod install;
 mod installed;
 mod juror;
 mod large_fleet;
+mod measured;
 mod merge;
 pub mod outbox;
 pub mod reader;
@@ -186,8 +188,14 @@ impl Node {
             self.started = true;
             self.start(now, out);
         }
-        if !matches!(input, Input::Wake | Input::Received { .. } | Input::Probed { .. } | Input::Receiving(_))
-        {
+        if !matches!(
+            input,
+            Input::Wake
+                | Input::Received { .. }
+                | Input::Probed { .. }
+                | Input::Measured { .. }
+                | Input::Receiving(_)
+        ) {
             self.schedule.mark_changed();
         }
         match input {
@@ -228,6 +236,9 @@ impl Node {
                 self.handle_activated(now, &component, tree, outcome, out);
             }
             Input::Probed { component, tree, report } => self.handle_probed(&component, tree, &report, out),
+            Input::Measured { component, tree, measurement } => {
+                self.handle_measured(now, &component, tree, measurement, out);
+            }
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
             Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
         }
@@ -253,6 +264,7 @@ impl Node {
         self.census_since = now;
         for rollout in self.rollouts.iter_mut() {
             (rollout.timers.since, rollout.timers.term_since) = (now, now);
+            rollout.panel.iter_mut().for_each(|panel| panel.start(now));
         }
         self.freeze.start(now);
         self.syncs.start(now);

@@ -13,8 +13,9 @@ use super::status::{
 use crate::bounds::{COPIES_ENOUGH, SITE_SILENCE};
 use crate::digest::Digest;
 use crate::facts::health::HealthNumbers;
-use crate::facts::{BallotKind, BallotValue, Key, RolloutId, SignedFact, Statement, Vote};
+use crate::facts::{BallotKind, BallotValue, Key, RolloutId, SignedFact, Statement, Vote, VoteState};
 use crate::identity::NodeId;
+use crate::measure::panel::Summary;
 use crate::rollout::derived::{Derived, Stop, ballot_of};
 use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
@@ -44,6 +45,7 @@ impl Node {
                     component: name.clone(),
                     installed: component.installed.clone(),
                     health: component.report.clone(),
+                    condition: self.condition(name, component, now),
                 })
                 .collect(),
             rollouts: self.rollout_statuses(now),
@@ -260,7 +262,18 @@ impl Node {
             },
             needs_agent: rollout.needs,
             left_out: self.left_out(manifest),
+            measured: self.summary(rollout, now),
         }
+    }
+
+    fn summary(&self, rollout: &Rollout, now: Time) -> Option<Summary> {
+        let panel = rollout.panel.as_ref()?;
+        let open = rollout.roster.open_members(rollout.derived.open);
+        let votes = open.iter().filter_map(|node| rollout.vote_of(&self.registers, *node));
+        let tried =
+            votes.filter(|vote| vote.effective_state() != VoteState::Staged && rollout.counts_votes());
+        let tried: Vec<_> = tried.filter_map(|vote| vote.readings.as_deref()).collect();
+        Some(panel.summary(&tried, rollout.counts_votes(), now))
     }
 
     fn requirement_statuses(&self, manifest: &Manifest) -> Vec<RequirementStatus> {
@@ -287,6 +300,7 @@ impl Node {
             attempt: vote.map_or(0, |v| v.attempt),
             numbers: vote.map_or(HealthNumbers::default(), |v| v.numbers),
             note: vote.map(|v| v.note.clone()).unwrap_or_default(),
+            readings: vote.and_then(|v| v.readings.as_deref().cloned()),
         }
     }
 

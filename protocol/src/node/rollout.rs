@@ -15,6 +15,7 @@ use crate::bounds::{COUNT_AT_ONCE_MAX, FRESH_PERIODS, LEADER_TIMEOUT, LEADER_TIM
 use crate::facts::{Fact, Key, Registers, RolloutId, SkipReason, Statement, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
+use crate::measure::panel::Panel;
 use crate::mutations::swappable;
 use crate::rollout::derived::{BallotBox, Derived, Stop};
 use crate::rollout::freshness::Freshness;
@@ -44,6 +45,8 @@ pub(super) struct Rollout {
     /// `derived` must be recomputed.
     pub(super) stale: bool,
     pub(super) view: View,
+    /// Under `judge = 2`.
+    pub(super) panel: Option<Box<Panel>>,
     pub(super) tally: Tally,
     pub(super) allowed: Allowed,
     /// When to recount the votes.
@@ -98,7 +101,11 @@ impl Rollout {
         me: &NodeId,
         now: Time,
     ) -> Self {
+        let plan = &manifest.plan;
         Self {
+            panel: plan
+                .is_measured()
+                .then(|| Box::new(Panel::new(plan.all_rules(), plan.report_period(), now))),
             my_rank: roster.rank(me),
             is_juror: roster.is_juror(me),
             id,
@@ -207,11 +214,25 @@ impl Rollout {
             Statement::Vote(vote) if self.counts_votes() => {
                 if let Some(rank) = self.roster.rank(&vote.node) {
                     self.view.record_vote(rank, vote.attempt, vote.effective_state(), vote.is_baked());
+                    if let Some(panel) = &self.panel {
+                        let readings = vote.readings.clone().unwrap_or_default();
+                        self.view.record_standing(rank, readings.standing(panel.rules()));
+                    }
                 }
             }
             Statement::Ballot(ballot) => self.ballots.record_ballot(&self.roster, &ballot.juror, ballot.say),
             Statement::Command(command) => self.ballots.record_command(command.instruction),
             _ => {}
+        }
+    }
+
+    /// Adds the numbers of a vote that has just arrived.
+    pub(super) fn record_readings(&mut self, vote: &Vote, now: Time) {
+        if self.counts_votes()
+            && let Some(panel) = &mut self.panel
+            && let Some(rank) = self.roster.rank(&vote.node).filter(|rank| self.roster.is_in_sample(*rank))
+        {
+            panel.record(rank, vote.effective_state(), vote.readings.as_deref(), now);
         }
     }
 

@@ -9,6 +9,9 @@ use super::versions::NewerDocument;
 use crate::facts::health::{HealthNumbers, HealthReport};
 use crate::facts::{BeaconInstalled, RolloutId, StopReason, VoteState};
 use crate::identity::NodeId;
+use crate::measure::Readings;
+use crate::measure::condition::Condition;
+use crate::measure::panel::Summary;
 pub use crate::rollout::quorum::Quorum;
 pub use crate::rollout::view::Tally;
 use crate::trust::census::Enrolment;
@@ -97,6 +100,9 @@ pub struct ComponentStatus {
     pub component: ComponentName,
     pub installed: Installed,
     pub health: Option<HealthReport>,
+    /// `None` while its running version is not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub condition: Option<Condition>,
 }
 
 /// A rollout as this node sees it.
@@ -166,6 +172,9 @@ pub struct RolloutStatus {
     /// Members of the census that the release leaves out, because their agents are too old.
     #[serde(default)]
     pub left_out: Vec<NodeId>,
+    /// Its rules and their numbers, under `judge = 2`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measured: Option<Summary>,
 }
 
 /// The last failure to fetch or build a release on this node.
@@ -203,6 +212,8 @@ pub struct VoteStatus {
     pub attempt: u8,
     pub numbers: HealthNumbers,
     pub note: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readings: Option<Readings>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

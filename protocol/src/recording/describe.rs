@@ -39,6 +39,9 @@ pub fn describe_input(input: &Input<'_>) -> String {
             let note = &report.note;
             format!("probed {component} at {}: {:?} {note}", tree.short(), report.health)
         }
+        Input::Measured { component, measurement, .. } => {
+            format!("has measured {} metrics of {component}", measurement.samples.len())
+        }
         Input::Submitted(signed) => format!("is handed {}", describe_fact(signed)),
         Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
         Input::Switching(component) => format!("{component} is still switching"),

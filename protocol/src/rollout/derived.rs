@@ -22,6 +22,7 @@ impl Stop {
     pub fn message(self) -> &'static str {
         match self {
             Self::Jury(StopReason::Evidence) => "enough nodes failed",
+            Self::Jury(StopReason::Comparison) => "machines with it measure worse than those without",
             Self::Jury(StopReason::Expired) => "it stood still for longer than its plan allows",
             Self::Operator => "an operator aborted it",
             Self::Conflict => "two signed releases claim the same sequence",

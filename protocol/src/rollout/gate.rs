@@ -44,6 +44,14 @@ pub enum Hold {
     Ended,
     /// Its plan or kind is outside the limits of the newest policy.
     OutsideLimits,
+    /// Rules are pending or fire on enough machines to reach the hold band.
+    Rule,
+    /// Machines with the release measure worse than those without, or may do so.
+    Comparison,
+    /// A rule or the error budget has too little data.
+    NotKnown,
+    /// It has not begun, and the component's error budget is used up.
+    BudgetUsedUp,
 }
 
 /// Reasons other than the tally to close the gate, as one juror sees them.
@@ -67,6 +75,8 @@ pub struct GateBlockers {
     pub requirement_not_done: bool,
     /// Every unmet requirement is being rolled out.
     pub requirements_in_progress: bool,
+    /// What a comparison or the error budget holds against opening more.
+    pub numbers: Option<Hold>,
 }
 
 impl GateBlockers {
@@ -168,6 +178,12 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
         let off_trial = on_trial_max(roster);
         mark!(StepBounded if open > settled.saturating_add(off_trial));
         open = open.min(settled.saturating_add(off_trial));
+    }
+    // Until a machine is good, more are opened only to replace others, and a comparison cannot do without them.
+    if let Some(hold) =
+        blockers.numbers.filter(|_| open > derived.open && (tally.good > 0 || derived.open == 0))
+    {
+        return closed(hold);
     }
     let hold = if open > derived.open { Hold::None } else { Hold::WaitingForHealth };
     Allowed { open, hold }

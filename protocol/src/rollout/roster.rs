@@ -1,7 +1,11 @@
 //! A rollout's members, rank order and jury, as pure functions of manifest and census.
 
+use std::collections::BTreeSet;
+
 use super::quorum::Quorum;
-use crate::bounds::{BAKE_PERIODS, BEACON_QUIET, JURY_BEACONS_PER_SECOND, JURY_MAX};
+use crate::bounds::{
+    BAKE_PERIODS, BEACON_QUIET, JURY_BEACONS_PER_SECOND, JURY_MAX, SAMPLE_FIRST, SAMPLE_LAST,
+};
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
@@ -27,6 +31,8 @@ pub struct Roster {
     pub everybody_judges: bool,
     /// A rollback in one wave without a bake. Its version has run before, so all may try it together.
     pub(crate) goes_back_at_once: bool,
+    /// Zones have three members on average, enough to compare machines within them.
+    pub(crate) has_zones_to_compare: bool,
     /// By rank, as indexes into the census' zones.
     zones: Vec<u16>,
     ranks: NodeIndex,
@@ -57,7 +63,9 @@ impl Roster {
         });
         let members: Vec<NodeId> = ranked.iter().map(|member| member.node).collect();
         let count = u32::try_from(members.len()).unwrap_or(u32::MAX);
+        let zones: BTreeSet<u16> = ranked.iter().map(|member| member.zone).collect();
         Self {
+            has_zones_to_compare: members.len() >= 3 * zones.len(),
             targets: manifest.plan.targets(count),
             quorum: Quorum::of(u32::try_from(jury.len()).unwrap_or(u32::MAX)),
             zones: ranked.iter().map(|member| member.zone).collect(),
@@ -84,6 +92,7 @@ impl Roster {
             jury,
             everybody_judges: false,
             goes_back_at_once: false,
+            has_zones_to_compare: false,
             zones: Vec::new(),
         }
     }
@@ -92,8 +101,18 @@ impl Roster {
         self.ranks.find(&self.members, node)
     }
 
-    pub(super) fn zone(&self, rank: u32) -> Option<u16> {
+    pub(crate) fn zone(&self, rank: u32) -> Option<u16> {
         self.zones.get(usize::try_from(rank).ok()?).copied()
+    }
+
+    /// The ranks whose votes carry numbers: the first become canaries, and the last stay controls until the last wave.
+    pub fn sample(&self) -> impl Iterator<Item = u32> + use<> {
+        let (count, first) = (self.count(), self.count().min(SAMPLE_FIRST));
+        (0..first).chain(count.saturating_sub(SAMPLE_LAST).max(first)..count)
+    }
+
+    pub fn is_in_sample(&self, rank: u32) -> bool {
+        rank < SAMPLE_FIRST || rank >= self.count().saturating_sub(SAMPLE_LAST)
     }
 
     pub fn is_juror(&self, node: &NodeId) -> bool {

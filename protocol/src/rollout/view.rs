@@ -1,6 +1,7 @@
 //! A juror's classification and tally of the open members. Its clock pauses while too few jurors are fresh.
 
 mod missed;
+mod rules;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, REPROBE, SILENCE, TRIAL_EXTRA};
 use crate::facts::{Failure, SkipReason, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
+use crate::measure::reading::Standing;
 use crate::mutations::swappable;
 use crate::time::{Span, Time};
 use crate::trust::plan::Plan;
@@ -31,6 +33,12 @@ pub struct Tally {
     /// Of the doubtful, those that are silent together with their zone.
     #[serde(default)]
     pub zone_out: u32,
+    /// Of the doubtful, those that run the release while a rule is pending, fires or is not known.
+    #[serde(default)]
+    pub by_rules: u32,
+    /// Of those, the ones whose rules are only not known.
+    #[serde(default)]
+    pub not_known: u32,
     /// To be replaced by opening one rank more: bad, doubtful, skipped, too late, or gone after the bake.
     pub lost: u32,
     /// Heard from, and ready to begin: they wait for their turn, while another component is on trial there.
@@ -119,6 +127,10 @@ pub(crate) enum MemberClass {
     /// Bad, unless its zone is out.
     Silent,
     Doubt,
+    /// Doubtful while a rule is pending or fires.
+    Suspect,
+    /// Doubtful while a rule is not known.
+    Unmeasured,
     Lost,
 }
 
@@ -142,6 +154,8 @@ struct Counts {
     bad: u32,
     silent: u32,
     doubt: u32,
+    suspect: u32,
+    unmeasured: u32,
     lost: u32,
 }
 
@@ -156,6 +170,8 @@ impl Counts {
             MemberClass::Bad => Some(&mut self.bad),
             MemberClass::Silent => Some(&mut self.silent),
             MemberClass::Doubt => Some(&mut self.doubt),
+            MemberClass::Suspect => Some(&mut self.suspect),
+            MemberClass::Unmeasured => Some(&mut self.unmeasured),
             MemberClass::Lost => Some(&mut self.lost),
         }
     }
@@ -178,6 +194,8 @@ pub struct View {
     votes: Vec<Option<(u8, VoteState)>>,
     /// By rank, whether the member reports that it has baked.
     baked: Vec<bool>,
+    /// The members whose rules are not all clear, by rank.
+    standings: BTreeMap<u32, Standing>,
     /// By rank, when the members' beacons last rose.
     heard: LastHeard,
     jurors: LastHeard,
@@ -293,7 +311,10 @@ impl View {
                 self.count(context, rank, node);
             }
         }
-        let Counts { waiting, overdue, blocked, good, bad, silent, doubt, lost } = self.counts;
+        let Counts { waiting, overdue, blocked, good, bad, silent, doubt, suspect, unmeasured, lost } =
+            self.counts;
+        (tally.by_rules, tally.not_known) = (suspect + unmeasured, unmeasured);
+        let doubt = doubt + tally.by_rules;
         (tally.good, tally.lost) = (good, lost + overdue + blocked + bad + silent + doubt);
         (tally.waiting, tally.overdue, tally.blocked) = (waiting, overdue, blocked);
         let (doubted, doubt_ends) = if silent > 0 && bad + silent + doubt >= tally.hold_at {
@@ -326,6 +347,7 @@ impl View {
                     return false;
                 }
                 (_, MemberClass::Lost | MemberClass::Bad | MemberClass::Silent | MemberClass::Doubt) => false,
+                (_, MemberClass::Suspect | MemberClass::Unmeasured) => false,
                 // It is about to begin. Retries go first, since others may be waiting for their outcome.
                 (Some(VoteState::Staged), _) => (self.has_tried(other), other) > (self.has_tried(rank), rank),
                 (state, _) => !matches!(state, None | Some(VoteState::Skip(_))),
@@ -462,6 +484,7 @@ impl View {
             limit <= clock
         };
         let mut freshness_matters = false;
+        let standing = self.standings.get(&rank).copied().unwrap_or_default();
         let counted = match vote.map(|(_, state)| state) {
             None | Some(VoteState::Staged) => {
                 freshness_matters = true;
@@ -495,7 +518,7 @@ impl View {
                     // It cannot revert, or lies: others must not wait for it.
                     MemberClass::Doubt
                 } else {
-                    MemberClass::Open
+                    standing.before_bake(false)
                 }
             }
             Some(VoteState::Healthy) => {
@@ -503,20 +526,22 @@ impl View {
                 let bake_ends = Span(since.0.saturating_add(seconds(context.plan.bake_s).0));
                 wait_until(bake_ends);
                 let baked = has_baked(clock, bake_ends);
-                seen.baked |= baked && fresh;
+                let is_clear = standing == Standing::Clear;
+                seen.baked |= baked && fresh && is_clear;
                 // Trust a silent member's own claim to have baked. Otherwise a juror that started late would blame the
                 // release when others do not.
-                seen.baked |= !alive && self.baked.get(index).copied().unwrap_or(false);
+                seen.baked |= is_clear && !alive && self.baked.get(index).copied().unwrap_or(false);
                 let silent = wait_until(silent_limit) && !alive;
                 mark!(GoneAfterBake if silent && seen.baked);
                 mark!(SilentInBake if silent && !seen.baked);
                 match (seen.baked, silent) {
-                    (true, false) => MemberClass::Good,
+                    (true, false) => standing.after_bake(),
                     // It had baked, so it is replaced without blaming the release.
                     (true, true) => MemberClass::Lost,
                     // Silent since its bake: the release may have killed it.
                     (false, true) => MemberClass::Silent,
-                    (false, false) => MemberClass::Open,
+                    (false, false) => standing
+                        .before_bake(!is_clear && wait_until(rules::patience_ends(context.plan, bake_ends))),
                 }
             }
             Some(VoteState::Failed(Failure::Recovered)) => MemberClass::Bad,

@@ -1,11 +1,14 @@
 //! A manifest's plan: wave sizes, timing and failure thresholds.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::probe::{Probe, ProbeFault, check_probes};
 use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares, read_shares};
-use crate::bounds::LADDER_MAX;
+use crate::bounds::{JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, REPORT_EVERY, RULES_MAX};
+use crate::measure::rule::usual_rules;
+use crate::measure::{Metric, Objective, Rule};
+use crate::rollout::quorum::Quorum;
 use crate::time::Span;
 
 /// A cumulative wave size.
@@ -19,7 +22,7 @@ pub enum Rung {
 
 /// How a release goes live. Times in seconds unless the name says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(remote = "Self", deny_unknown_fields, default)]
 pub struct Plan {
     /// The sizes of the waves, rising; the whole fleet is added at the end if it is missing.
     pub ladder: Vec<Rung>,
@@ -42,7 +45,7 @@ pub struct Plan {
     pub probes: Vec<Probe>,
     /// The ranking algorithm; must be 1.
     pub order: u8,
-    /// The vote-counting algorithm; must be 1.
+    /// What decides about health: 1 for probes, 2 for probes and rules.
     pub judge: u8,
     /// The new version's percentage of new connections on a machine, in equal steps over its trial. Empty: all at once.
     #[wincode(skip)]
@@ -55,6 +58,35 @@ pub struct Plan {
     #[wincode(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_old_s: Option<u32>,
+    /// Usual rules that do not apply, by their metric's name, or `all`.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub without: Vec<String>,
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objective: Option<Objective>,
+    /// The plan's own. See [`Plan::all_rules`].
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rules: Vec<Rule>,
+}
+
+impl Serialize for Plan {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, to)
+    }
+}
+
+/// Whoever writes rules means `judge = 2`, even below the `judge = 1` of an older template.
+impl<'de> Deserialize<'de> for Plan {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut plan = Self::deserialize(from)?;
+        plan.without.iter_mut().for_each(|name| *name = name.trim().to_lowercase());
+        if plan.judge == 1 && plan.has_measured_fields() {
+            plan.judge = 2;
+        }
+        Ok(plan)
+    }
 }
 
 impl Default for Plan {
@@ -83,6 +115,9 @@ impl Default for Plan {
             traffic: Vec::new(),
             traffic_by: TrafficBy::Random,
             keep_old_s: None,
+            without: Vec::new(),
+            objective: None,
+            rules: Vec::new(),
         }
     }
 }
@@ -103,8 +138,16 @@ pub enum BadPlan {
     Bands,
     #[error(transparent)]
     Probes(#[from] ProbeFault),
-    #[error("order and judge must be 1: this version knows no other rule")]
+    #[error("order must be 1, and judge 1 (probes) or 2 (probes and rules): this version knows no other")]
     Rule,
+    #[error(
+        "a plan has at most {RULES_MAX} rules, the usual ones included, each within its bounds and under judge = 2"
+    )]
+    Rules,
+    #[error(
+        "`without` lists {0:?}, which no usual rule measures: write error_ratio, latency_p95, failed_probes, memory, cpu, disk or all"
+    )]
+    Without(String),
     #[error("traffic must be 1 to 16 rising percentages that end with 100, like [5, 25, 100]")]
     Traffic,
     #[error("traffic_by and keep_old_s need traffic, and keep_old_s must be below 30 days")]
@@ -146,10 +189,72 @@ impl Plan {
             return Err(BadPlan::Bands);
         }
         check_probes(&self.probes)?;
-        if self.order != 1 || self.judge != 1 {
+        if self.order != 1 || !(1..=2).contains(&self.judge) {
             return Err(BadPlan::Rule);
         }
+        self.check_rules()?;
         self.check_traffic()
+    }
+
+    fn has_measured_fields(&self) -> bool {
+        !self.rules.is_empty() || !self.without.is_empty() || self.objective.is_some()
+    }
+
+    fn check_rules(&self) -> Result<(), BadPlan> {
+        let is_usual =
+            |name: &str| name == "all" || usual_rules().iter().any(|rule| rule.metric.to_string() == name);
+        if let Some(name) = self.without.iter().find(|name| !is_usual(name)) {
+            return Err(BadPlan::Without(name.chars().take(64).collect()));
+        }
+        let fits = (self.is_measured() || !self.has_measured_fields())
+            && self.rules.len().max(self.without.len()) <= RULES_MAX
+            && self.all_rules().len() <= RULES_MAX
+            && self.rules.iter().all(Rule::is_valid)
+            && self.objective.as_ref().is_none_or(Objective::is_valid);
+        fits.then_some(()).ok_or(BadPlan::Rules)
+    }
+
+    /// Whether rules judge it, besides its probes.
+    pub fn is_measured(&self) -> bool {
+        self.judge == 2
+    }
+
+    /// Its own rules, then the usual ones that it neither replaces nor leaves out.
+    pub fn all_rules(&self) -> Vec<Rule> {
+        if !self.is_measured() {
+            return Vec::new();
+        }
+        // A probe that is allowed more failures keeps them.
+        let is_lenient = self.probes.iter().any(|probe| probe.failure_threshold > 4);
+        let is_dropped = |usual: &Rule| {
+            self.without.iter().any(|name| name == "all" || *name == usual.metric.to_string())
+                || self.rules.iter().any(|own| own.replaces(usual))
+                || is_lenient && usual.metric == Metric::FailedProbes
+        };
+        self.rules
+            .iter()
+            .cloned()
+            .chain(usual_rules().into_iter().filter(|usual| !is_dropped(usual)))
+            .collect()
+    }
+
+    /// Between two votes with numbers: eight to a wave if that is short. Many rules make votes larger and rarer, so that
+    /// they stay within 1 KiB a minute.
+    pub fn report_period(&self) -> Span {
+        const VOTE_BYTES: u64 = 336;
+        let reading_bytes = |rule: &Rule| if rule.is_comparison() { 23 } else { 15 };
+        let bytes = VOTE_BYTES + self.all_rules().iter().map(reading_bytes).sum::<u64>();
+        let longest = REPORT_EVERY.max(Span(bytes * 60_000 / 1024));
+        Span((self.trial_time().0 + self.bake_time().0) / 8).clamp(MEASURE_EVERY_MIN, longest)
+    }
+
+    /// False if it has a comparison, but its first step leaves fewer than two of `members` electors waiting.
+    pub fn can_compare(&self, members: u32) -> bool {
+        let mut first = self.targets(members).first().copied().unwrap_or(members);
+        if members as usize <= JURY_MAX {
+            first = first.min(members.saturating_sub(Quorum::of(members).quorum).max(1));
+        }
+        members.saturating_sub(first) >= 2 || !self.rules.iter().any(Rule::is_comparison)
     }
 
     fn check_traffic(&self) -> Result<(), BadPlan> {

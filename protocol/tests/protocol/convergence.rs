@@ -43,6 +43,7 @@ fn votes_are_excluded_from_sync_when_the_jury_is_drawn() {
         attempt: 1,
         beat: 0,
         numbers: HealthNumbers::default(),
+        readings: None,
         note: String::new(),
     };
     let vote = fixtures.sign_as_node(3, Statement::Vote(vote));
@@ -255,7 +256,16 @@ fn a_multi_page_sync_transfers_facts_in_both_directions() {
         let states = [VoteState::Staged, VoteState::Trying];
         for (index, state) in states.into_iter().enumerate() {
             let (numbers, id) = (HealthNumbers::default(), fixtures.nodes[node].public());
-            let vote = Vote { rollout, node: id, state, attempt: 1, beat: 0, numbers, note: String::new() };
+            let vote = Vote {
+                rollout,
+                node: id,
+                state,
+                attempt: 1,
+                beat: 0,
+                numbers,
+                readings: None,
+                note: String::new(),
+            };
             let fact = fixtures.sign_as_node(node, Statement::Vote(vote));
             // Spread the votes so that each side is ahead on some nodes and lacks others entirely.
             if (node + index) % 3 != 0 {

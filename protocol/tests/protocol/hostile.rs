@@ -53,7 +53,16 @@ fn refusal(fleet: &mut Fleet, signed: SignedFact) -> Refusal {
 fn vote(rollout: RolloutId, node: PublicKey) -> Statement {
     let numbers = HealthNumbers::default();
     let state = VoteState::Trying;
-    Statement::Vote(Vote { rollout, node, state, attempt: 1, beat: 0, numbers, note: String::new() })
+    Statement::Vote(Vote {
+        rollout,
+        node,
+        state,
+        attempt: 1,
+        beat: 0,
+        numbers,
+        readings: None,
+        note: String::new(),
+    })
 }
 
 proptest! {

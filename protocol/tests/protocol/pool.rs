@@ -68,7 +68,16 @@ pub(crate) fn pool() -> FactPool {
         ];
         for (state, attempt) in states.into_iter().zip([1, 1, 2, 2, 1, 3, 1]) {
             let numbers = HealthNumbers::default();
-            let vote = Vote { rollout, node: id, state, attempt, beat: 0, numbers, note: String::new() };
+            let vote = Vote {
+                rollout,
+                node: id,
+                state,
+                attempt,
+                beat: 0,
+                numbers,
+                readings: None,
+                note: String::new(),
+            };
             facts.push(fixtures.sign_as_node(node, Statement::Vote(vote)));
         }
     }

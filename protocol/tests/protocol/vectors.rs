@@ -58,6 +58,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
             slowest_micros: 5,
             after_ms: 6,
         },
+        readings: None,
         note: "GET /health answered 500".into(),
     };
     let beacon = Beacon {

@@ -78,7 +78,8 @@ impl Fixture {
     fn vote(&self, machine: u32, release: usize, state: VoteState, beat: u32) -> SignedFact {
         let (rollout, node) = (self.releases[release].rollout, self.fleet.nodes[machine as usize]);
         let numbers = HealthNumbers::default();
-        let vote = Vote { rollout, node, state, attempt: 1, beat, numbers, note: String::new() };
+        let vote =
+            Vote { rollout, node, state, attempt: 1, beat, numbers, readings: None, note: String::new() };
         self.sign(machine, Statement::Vote(vote))
     }
 

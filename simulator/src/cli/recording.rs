@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Read as _};
 use std::path::Path;
 
+use groundswell_protocol::measure::words;
 use groundswell_protocol::node::{Event, Input};
 use groundswell_protocol::recording::format::MAGIC;
 use groundswell_protocol::recording::{Closing, Effect, Effects, Head, Recording, Replayed};
@@ -163,6 +164,10 @@ fn describe_event(event: &Event) -> Option<String> {
         Event::Proposed { rollout, open, .. } => format!("{}: proposes to open {open}", rollout.0.short()),
         Event::StopBallot { rollout, reason } => format!("{}: says stop: {reason:?}", rollout.0.short()),
         Event::Stopped { rollout, why } => format!("{}: stopped: {why}", rollout.0.short()),
+        Event::Alert { component, rule, firing, value } => {
+            format!("{component}: {}", words::alert(rule, *firing, *value))
+        }
+        Event::Compared { rollout, what, .. } => format!("{}: {what}", rollout.0.short()),
         Event::Service { component, what, .. } => format!("{component}: {what}"),
         Event::StopTakenBack { rollout } => format!("{}: its stop no longer counts", rollout.0.short()),
         Event::Done { rollout } => format!("{}: done", rollout.0.short()),

@@ -79,6 +79,7 @@ impl Narrator {
                 }
                 let why = match reason {
                     StopReason::Evidence => "enough nodes failed",
+                    StopReason::Comparison => "machines with it measure worse than those without",
                     StopReason::Expired => "it stalled for too long",
                 };
                 self.log(

@@ -125,6 +125,7 @@ pub fn rollout() -> RolloutStatus {
         plan: PlanStatus { trial_s: 1, bake_s: 1, stage_s: 1, hold_s: 1 },
         needs_agent: AgentVersion::FIRST,
         left_out: Vec::new(),
+        measured: None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
+use groundswell_protocol::measure::words;
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::event::{Blame, Hold, ServiceStep, Stage};
 use groundswell_protocol::node::record::Ending;
@@ -42,6 +43,10 @@ pub fn describe_hold(hold: Hold) -> &'static str {
         Hold::RequirementNotDone => "held: something that it requires is not done",
         Hold::WaitingForLeader => "waits for the leader to propose",
         Hold::OutsideLimits => "held: it is outside the policy's limits for releases",
+        Hold::Rule => "held by a rule",
+        Hold::Comparison => "held: it measures worse than the version before",
+        Hold::NotKnown => "held: its numbers are not known yet",
+        Hold::BudgetUsedUp => "waits: the error budget is used up",
         Hold::Ended => "ended",
     }
 }
@@ -113,6 +118,7 @@ pub fn describe_stop_reason(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Expired => "it made no progress for too long",
         StopReason::Evidence => "enough nodes failed",
+        StopReason::Comparison => "machines with it measure worse than those without",
     }
 }
 
@@ -186,6 +192,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Commanded { rollout, .. }
         | Event::Holding { rollout, .. }
         | Event::Stage { rollout, .. }
+        | Event::Compared { rollout, .. }
         | Event::Trouble { rollout, .. } => Some(*rollout),
         Event::Recovered { .. }
         | Event::Refused { .. }
@@ -197,6 +204,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Health { .. }
         | Event::PersistFailed
         | Event::Service { .. }
+        | Event::Alert { .. }
         | Event::FreezeSuspected { .. }
         | Event::Synced { .. } => None,
         Event::NeedsAgent { name, .. } => match name {
@@ -242,6 +250,10 @@ pub fn describe_event(event: &Event) -> String {
         }
         Event::Stopped { why, .. } => format!("Stopped: {why}."),
         Event::Service { component, what, .. } => format!("{component}: {what}."),
+        Event::Alert { component, rule, firing, value } => {
+            format!("{component}: {}.", words::alert(rule, *firing, *value))
+        }
+        Event::Compared { what, .. } => format!("Compared: {what}."),
         Event::StopTakenBack { .. } => {
             "Its stop no longer applies: the fleet's policy removed the keys that had caused it.".to_owned()
         }

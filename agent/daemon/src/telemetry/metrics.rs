@@ -333,6 +333,8 @@ impl EventMetrics {
             Event::Recovered { .. }
             | Event::Holding { .. }
             | Event::Stage { .. }
+            | Event::Alert { .. }
+            | Event::Compared { .. }
             | Event::StopTakenBack { .. } => {}
         }
     }

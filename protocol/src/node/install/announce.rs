@@ -119,6 +119,7 @@ impl<O: Outbox> Installer<'_, O> {
     fn begin_announcing(&mut self) {
         let (now, slot, attempt) = (self.now, self.rollout().slot(), self.state().attempt);
         self.save_slots(|slots| (slots.trial, slots.trial_boots, slots.attempts) = (Some(slot), 0, attempt));
+        self.forget_failed_rule();
         let state = self.state_mut();
         state.announced_at = Some(now);
         state.baseline = SortedMultimap::default();

@@ -7,9 +7,10 @@
 //! | `trial` | `Activating → Trial → Healthy → Confirmed` |
 //! | `revert` | `Reverting → Reprobing → Failed`, or `Reverted` or `Stuck` |
 //!
-//! `resume` restores the stage after a restart, and `sharing` decides which trials may run at once.
+//! `resume` restores the stage after a restart, `readings` applies rules and reports numbers, and `sharing` decides which trials may run at once.
 
 mod announce;
+mod readings;
 mod recipes;
 mod resume;
 mod revert;
@@ -17,8 +18,10 @@ mod sharing;
 mod staging;
 mod trial;
 
+use self::readings::Reported;
 use super::Node;
 use super::event::{Event, Stage};
+use super::measured::Measured;
 use super::outbox::{Outbox, Work};
 use super::record::{Installed, Record, SlotRecord};
 use super::rollout::Rollout;
@@ -44,6 +47,7 @@ pub(super) struct Component {
     /// As last reported by the driver.
     pub(super) running_tree: Option<Digest>,
     pub(super) report: Option<HealthReport>,
+    pub(super) measured: Option<Box<Measured>>,
     /// The write queue was full when `installed` last changed.
     unsaved: bool,
     pub(super) restart_at: Option<Time>,
@@ -103,6 +107,7 @@ pub(super) struct Install {
     verdict_by: Option<Time>,
     healthy_since: Option<Time>,
     revert_to: Option<SlotRecord>,
+    reported: Option<Box<Reported>>,
 }
 
 impl Default for Install {
@@ -132,6 +137,7 @@ impl Default for Install {
             verdict_by: None,
             healthy_since: None,
             revert_to: None,
+            reported: None,
         }
     }
 }
@@ -225,6 +231,7 @@ impl<O: Outbox> Installer<'_, O> {
                 break;
             }
         }
+        self.report_readings();
         let rollout = self.node.rollouts.at_mut(self.position);
         rollout.install.clear_expired_deadline(self.now);
         let is_settled = rollout.ended() && rollout.install.is_settled(rollout.is_stopped());
@@ -330,8 +337,10 @@ impl<O: Outbox> Installer<'_, O> {
 
     fn ensure_vote_with(&mut self, state: VoteState, beat: u32) -> bool {
         let rollout = self.rollout();
-        // A drawn jury treats `Staged` like no vote, so it is not worth a signature.
-        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.has_drawn_jury() {
+        // A drawn jury treats `Staged` like no vote, so only a control's is worth a signature.
+        let is_control = rollout.panel.is_some() && rollout.is_in_sample();
+        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.has_drawn_jury() && !is_control
+        {
             return true;
         }
         let Install { attempt, voted, numbers, .. } = rollout.install;
@@ -345,7 +354,18 @@ impl<O: Outbox> Installer<'_, O> {
         }
         if self.node.has_recovered_for(rollout) {
             let note = to_note(&rollout.install.note);
-            let vote = Vote { rollout: rollout.id, node: self.node.me, state, attempt, beat, numbers, note };
+            let is_retracted = state == VoteState::Trying && beat % 2 == 1;
+            let readings = self.readings(if is_retracted { VoteState::Staged } else { state });
+            let vote = Vote {
+                rollout: rollout.id,
+                node: self.node.me,
+                state,
+                attempt,
+                beat,
+                numbers,
+                note,
+                readings,
+            };
             self.node.sign_if_new(Statement::Vote(vote), self.out);
         }
         false

@@ -1,7 +1,9 @@
 //! Reverts a release that failed here or was stopped, and decides whether a failure was the release's fault.
 
 use super::{Installer, Node};
-use crate::bounds::{ATTEMPTS_MAX, DOUBT_BACKOFF, REPROBE, REVERT_RETRY, START_RETRY, SWITCH_TIMEOUT};
+use crate::bounds::{
+    ATTEMPTS_MAX, DOUBT_BACKOFF, REMEASURE, REPROBE, REVERT_RETRY, START_RETRY, SWITCH_TIMEOUT,
+};
 use crate::digest::Digest;
 use crate::facts::health::{Health, HealthReport};
 use crate::facts::{Failure, RolloutId, VoteState};
@@ -100,7 +102,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         self.record_revert();
         match (self.state().failed_here, tree.is_some()) {
-            (true, true) => self.begin_reprobe(REPROBE),
+            (true, true) => self.begin_reprobe(if self.has_failed_by_rule() { REMEASURE } else { REPROBE }),
             (true, false) if self.is_agent() => {
                 self.conclude(Failure::Recovered, "the installed agent runs again");
             }
@@ -156,9 +158,13 @@ impl<O: Outbox> Installer<'_, O> {
         let report = self.component().and_then(|component| component.report.as_ref());
         match report.map_or(Health::Unknown, |report| report.health) {
             // Whatever kept the old version from starting at first may have hit the release too.
-            Health::Healthy if !self.state().old_version_failed => {
-                self.conclude(Failure::Recovered, "the old version is well: the release is bad");
-            }
+            Health::Healthy if !self.state().old_version_failed => match self.is_blamed_by_numbers() {
+                Some(true) => {
+                    self.conclude(Failure::Recovered, "the old version is well: the release is bad")
+                }
+                Some(false) => self.doubt(OLD_FAILS_TOO),
+                None => drop(self.ensure_vote(VoteState::Failed(Failure::Unknown))),
+            },
             Health::Unknown if !self.state().is_due(self.now) => {
                 self.ensure_vote(VoteState::Failed(Failure::Unknown));
             }

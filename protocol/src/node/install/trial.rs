@@ -74,6 +74,9 @@ impl<O: Outbox> Installer<'_, O> {
             mark!(StopInTrial);
             return self.revert_after_stop();
         }
+        if self.fail_by_rule() {
+            return;
+        }
         match self.health_report() {
             Some(report) if report.health == Health::Unhealthy => self.fail(Some(report), ""),
             _ if !self.trial_is_over() => {}
@@ -132,7 +135,9 @@ impl<O: Outbox> Installer<'_, O> {
             mark!(FailsInBake);
             return self.fail(Some(report), "");
         }
-        self.vote_when_baked();
+        if !self.fail_by_rule() {
+            self.vote_when_baked();
+        }
     }
 
     /// For jurors that start later and missed the bake. With a drawn jury it is not worth another vote from every node.
@@ -143,7 +148,7 @@ impl<O: Outbox> Installer<'_, O> {
         let (now, bake) = (self.now, self.rollout().manifest.plan.bake_time());
         let baked_at = *self.state_mut().healthy_since.get_or_insert(now) + bake;
         if now >= baked_at {
-            self.ensure_vote_with(VoteState::Healthy, Vote::BAKED);
+            self.ensure_vote_with(VoteState::Healthy, Vote::baked_beat(self.rollout().panel.is_some()));
         } else {
             self.state_mut().deadline = Some(baked_at);
         }
@@ -182,7 +187,7 @@ impl Node {
         let is_revert = rollout.is_some_and(|rollout| rollout.install.stage == Stage::Reverting);
         let is_trial = rollout.is_some_and(|rollout| tree == Some(rollout.manifest.tree));
         if outcome.is_ok() {
-            self.record_running(name, tree, is_revert, out);
+            self.record_running(now, name, tree, is_revert, out);
         }
         match (position.map(|position| self.installer(position, now, out)), outcome) {
             (Some(mut installer), outcome) if is_revert => installer.handle_reverted(tree, outcome),
@@ -201,12 +206,16 @@ impl Node {
 
     fn record_running(
         &mut self,
+        now: Time,
         name: &ComponentName,
         tree: Option<Digest>,
         revert: bool,
         out: &mut impl Outbox,
     ) {
         let Some(component) = self.components.get_mut(name) else { return };
+        if let Some(measured) = component.measured.as_mut().filter(|_| component.running_tree != tree) {
+            measured.switch(now);
+        }
         component.running_tree = tree;
         component.report = None;
         let Some(tree) = tree else { return };

@@ -360,6 +360,7 @@ fn stops(lanes: &mut Lanes<'_>, history: &RolloutHistory) {
         for ballot in &shown {
             let why = match ballot.reason {
                 StopReason::Evidence => "enough nodes failed",
+                StopReason::Comparison => "machines with it measure worse than those without",
                 StopReason::Expired => "it stalled for too long",
             };
             let title = format!("{} s: juror {} says stop: {why}", ballot.at, ballot.node);

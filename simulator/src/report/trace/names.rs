@@ -6,6 +6,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::facts::{BallotValue, Failure, RolloutId, Statement, StopReason, VoteState};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::words;
 use groundswell_protocol::node::Event;
 use groundswell_protocol::trust::command::Instruction;
 
@@ -98,6 +99,10 @@ impl Names {
                 format!("{}: decides to say stop, {}", self.version(*rollout), describe_stop(*reason))
             }
             Event::Stopped { rollout, why } => format!("{}: knows it stopped: {why}", self.version(*rollout)),
+            Event::Alert { component, rule, firing, value } => {
+                format!("{component}: {}", words::alert(rule, *firing, *value))
+            }
+            Event::Compared { rollout, what, .. } => format!("{}: {what}", self.version(*rollout)),
             Event::Service { component, what, .. } => format!("{component}: {what}"),
             Event::StopTakenBack { rollout } => {
                 format!("{}: takes its stop back", self.version(*rollout))
@@ -161,6 +166,7 @@ fn describe_failure(failure: Failure) -> &'static str {
 fn describe_stop(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Evidence => "enough nodes failed",
+        StopReason::Comparison => "machines with it measure worse than those without",
         StopReason::Expired => "it stalled for too long",
     }
 }

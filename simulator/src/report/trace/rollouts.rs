@@ -101,7 +101,7 @@ pub struct RolloutHistory {
 }
 
 /// All hold reasons. In a tie, the earlier one is shown.
-pub const HOLDS: [Hold; 16] = [
+pub const HOLDS: [Hold; 20] = [
     Hold::None,
     Hold::WaitingForHealth,
     Hold::WaitingForLeader,
@@ -118,6 +118,10 @@ pub const HOLDS: [Hold; 16] = [
     Hold::SequenceTooFar,
     Hold::RequirementNotDone,
     Hold::Ended,
+    Hold::Rule,
+    Hold::Comparison,
+    Hold::NotKnown,
+    Hold::BudgetUsedUp,
 ];
 
 pub fn describe_hold(hold: Hold) -> &'static str {
@@ -137,6 +141,10 @@ pub fn describe_hold(hold: Hold) -> &'static str {
         Hold::SequenceTooFar => "sequence too far",
         Hold::RequirementNotDone => "requirement not done",
         Hold::OutsideLimits => "outside the policy's limits",
+        Hold::Rule => "held by a rule",
+        Hold::Comparison => "measures worse",
+        Hold::NotKnown => "numbers not known",
+        Hold::BudgetUsedUp => "error budget used up",
         Hold::Ended => "ended",
     }
 }

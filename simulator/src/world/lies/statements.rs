@@ -32,7 +32,16 @@ pub(super) fn describe(lie: Lie) -> &'static str {
 
 fn vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &str) -> Statement {
     let numbers = HealthNumbers { passed: 1_000, ..HealthNumbers::default() };
-    Statement::Vote(Vote { rollout, node, state, attempt: 1, beat, numbers, note: note.to_owned() })
+    Statement::Vote(Vote {
+        rollout,
+        node,
+        state,
+        attempt: 1,
+        beat,
+        numbers,
+        readings: None,
+        note: note.to_owned(),
+    })
 }
 
 impl World {

@@ -1,0 +1,125 @@
+//! One rule with a limit on one machine: whether it is pending or fires, and whether the version is to blame.
+//!
+//! As in Prometheus, a value is taken over a short trailing window, and must stay beyond the limit for the rule's time.
+
+use super::metric::{Metric, ONE, Value};
+use super::reading::RuleState;
+use super::rule::{Rule, Test};
+use super::sample::{Estimate, Missing};
+use super::series::Series;
+use crate::bounds::{REQUESTS_ENOUGH, SAMPLES_KEPT};
+use crate::time::{Span, Time};
+
+/// A window grows until this many bad requests would be expected at the limit, so that chance does not reset the timer.
+const EXPECTED_AT_LIMIT: u64 = 10;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Alarm {
+    /// The newest value and its time, or why there is none.
+    latest: Option<(Time, Result<Estimate, Missing>)>,
+    /// The first and the last time in a row that it was beyond the limit.
+    beyond: Option<(Time, Time)>,
+    /// Requests or samples under this version.
+    seen: u64,
+}
+
+/// Whether this many requests or samples say anything.
+pub(crate) fn is_enough(metric: &Metric, count: u64) -> bool {
+    count >= if metric.is_of_requests() { REQUESTS_ENOUGH } else { 1 }
+}
+
+/// The share of requests that may be bad or slow, in millionths.
+fn share_allowed(rule: &Rule) -> Option<u64> {
+    match (&rule.metric, rule.test) {
+        (Metric::ErrorRatio, Test::Above(limit)) => u64::try_from(limit).ok(),
+        (metric, _) => {
+            metric.quantile().map(|quantile| 1000 * (1000_u64.saturating_sub(u64::from(quantile))))
+        }
+    }
+}
+
+impl Alarm {
+    /// Call after each new sample.
+    pub fn update(&mut self, rule: &Rule, series: &Series, now: Time) {
+        let wanted =
+            share_allowed(rule).map_or(0, |share| EXPECTED_AT_LIMIT * ONE.unsigned_abs() / share.max(1));
+        let (short, long) = (Span(rule.lasts().0 / 4), Span(rule.lasts().0 / 2));
+        // A source that fails once leaves the value before.
+        let takes = |at: Time, count| count == 0 || now < at + short || count < wanted && now < at + long;
+        let estimate = series.estimate(&rule.metric, takes);
+        let newest = series.estimate(&rule.metric, |at, _| at == now);
+        self.seen = self.seen.saturating_add(newest.map_or(0, |newest| newest.count));
+        let estimate = estimate.and_then(|estimate| match is_enough(&rule.metric, self.seen) {
+            true => Ok(estimate),
+            false => Err(Missing::TooFewRequests),
+        });
+        self.beyond = match estimate {
+            // Time without new data is no evidence.
+            Ok(estimate) if rule.is_beyond(estimate.value) && newest.is_err() => self.beyond,
+            Ok(estimate) if rule.is_beyond(estimate.value) => {
+                Some((self.beyond.map_or(now, |(first, _)| first), now))
+            }
+            _ => None,
+        };
+        self.latest = Some((now, estimate));
+    }
+
+    fn current(&self, now: Time) -> Result<Estimate, Missing> {
+        self.latest
+            .filter(|(at, _)| now < *at + SAMPLES_KEPT)
+            .map_or(Err(Missing::NotMeasured), |(_, value)| value)
+    }
+
+    pub fn value(&self, now: Time) -> Option<Value> {
+        self.current(now).ok().map(|estimate| estimate.value)
+    }
+
+    pub fn beyond_for(&self) -> Option<Span> {
+        self.beyond.map(|(first, last)| last.since(first))
+    }
+
+    /// `had_before`: the version before had the metric.
+    pub fn state(&self, rule: &Rule, had_before: bool, now: Time) -> RuleState {
+        match (self.current(now), self.beyond_for()) {
+            (Ok(_), None) => RuleState::Ok,
+            (Ok(_), Some(lasts)) if lasts < rule.lasts() => RuleState::Pending,
+            (Ok(_), Some(_)) => RuleState::Firing,
+            (Err(why), _) => {
+                let has_vanished = is_enough(&rule.metric, self.seen) && why != Missing::TooFewRequests;
+                match !rule.optional || had_before || has_vanished {
+                    true => RuleState::NotKnown(why),
+                    false => RuleState::Unused(why),
+                }
+            }
+        }
+    }
+}
+
+/// Whether the version before was beyond the limit already, and `value` is not worse by half. Going back would not help.
+pub fn is_no_worse_than(rule: &Rule, value: Value, before: Value) -> bool {
+    let (value, earlier) = (i128::from(value), i128::from(before));
+    let worse_by = if matches!(rule.test, Test::Below(_)) { earlier - value } else { value - earlier };
+    rule.is_beyond(before) && worse_by <= earlier.abs() / 2
+}
+
+/// After a revert, from the old version's samples: whether `failed`, the release's value, was the release's doing.
+/// `None` while they do not say.
+pub fn blames_release(rule: &Rule, failed: Value, old: &Series) -> Option<bool> {
+    let Estimate { value, count } = old.estimate(&rule.metric, |_, _| true).ok()?;
+    if rule.metric == Metric::ErrorRatio && matches!(rule.test, Test::Above(_)) {
+        // In thousandths of a request: the errors that the release would have made, and those that were made.
+        let [expected, made] = [failed, value].map(|share| i128::from(share) * i128::from(count) / 1000);
+        let missing = expected - made;
+        // By Chernoff's bound, so few would be chance once in 150 times at most.
+        let is_better = missing > 0 && missing * missing >= 10_000 * expected;
+        return match rule.is_beyond(value) {
+            true => (made >= 5_000).then_some(is_better && value < failed / 4),
+            false => is_better.then_some(true),
+        };
+    }
+    if rule.is_beyond(value) {
+        return is_enough(&rule.metric, count).then_some(false);
+    }
+    let wanted = share_allowed(rule).map_or(1, |share| 3 * ONE.unsigned_abs() / share.max(1));
+    (old.len() >= 2 && count >= wanted).then_some(true)
+}

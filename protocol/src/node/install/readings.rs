@@ -1,0 +1,208 @@
+//! Under `judge = 2`: fails a release whose rule fires here, and keeps the numbers in this node's vote current.
+
+use super::Installer;
+use crate::facts::{Vote, VoteState};
+use crate::measure::alarm::{blames_release, is_no_worse_than};
+use crate::measure::reading::Standing;
+use crate::measure::words::breach;
+use crate::measure::{Action, Missing, Reading, Readings, Rule, RuleState, Value};
+use crate::node::event::Stage;
+use crate::node::measured::Measured;
+use crate::node::outbox::Outbox;
+use crate::time::Time;
+
+/// What this node has reported about one rollout, as a canary or as a control.
+#[derive(Debug, Default)]
+pub(super) struct Reported {
+    /// Whether `values` are of the release, and of which attempt; `None` before the first report.
+    role: Option<(bool, u8)>,
+    period: u32,
+    /// By rule: value and count.
+    values: Vec<(Value, u32)>,
+    /// The next values cover the samples after this.
+    from: Time,
+    /// When a vote was last signed out of turn.
+    urgent_at: Option<Time>,
+    /// The rule that failed the release here, and its value.
+    failed: Option<(usize, Value)>,
+    /// As they were when the release failed here.
+    at_failure: Option<Readings>,
+}
+
+impl<O: Outbox> Installer<'_, O> {
+    fn rules(&self) -> &[Rule] {
+        self.rollout().panel.as_ref().map_or(&[], |panel| panel.rules())
+    }
+
+    fn measured(&self) -> Option<&Measured> {
+        self.component()?.measured.as_deref()
+    }
+
+    fn reported_mut(&mut self) -> &mut Reported {
+        self.state_mut().reported.get_or_insert_default()
+    }
+
+    /// Fails the release if a rule says so, unless the version before was as bad.
+    pub(super) fn fail_by_rule(&mut self) -> bool {
+        let Some(measured) = self.measured() else { return false };
+        let mut stops = self.rules().iter().enumerate().filter(|(_, rule)| rule.then == Action::Stop);
+        let fired = stops.find_map(|(index, rule)| {
+            let condition = measured.rule_state(self.rollout().id, index, rule, self.now);
+            let value = condition.value.filter(|_| condition.state == RuleState::Firing)?;
+            let was_as_bad =
+                measured.before(&rule.metric).is_some_and(|before| is_no_worse_than(rule, value, before));
+            (!was_as_bad).then(|| (index, value, breach(rule, value)))
+        });
+        let Some((index, value, note)) = fired else { return false };
+        if let Some(report) = self.component().and_then(|component| component.report.as_ref()) {
+            self.state_mut().numbers = report.numbers;
+        }
+        let mut readings = self.readings(VoteState::Trying).map(|readings| *readings);
+        if let Some(reading) = readings.as_mut().and_then(|readings| readings.rules.get_mut(index)) {
+            (reading.value, reading.count) = (value, reading.count.max(1));
+        }
+        let reported = self.reported_mut();
+        (reported.failed, reported.at_failure) = (Some((index, value)), readings);
+        self.fail(None, &note);
+        true
+    }
+
+    pub(super) fn has_failed_by_rule(&self) -> bool {
+        self.state().reported.as_ref().is_some_and(|reported| reported.failed.is_some())
+    }
+
+    /// After a revert, whether the old version's numbers blame the release; `None` while they do not say.
+    pub(super) fn is_blamed_by_numbers(&self) -> Option<bool> {
+        let Some((index, value)) = self.state().reported.as_ref().and_then(|reported| reported.failed) else {
+            return Some(true);
+        };
+        let rule = self.rules().get(index)?;
+        let series = self.measured().and_then(|measured| measured.series(&rule.metric));
+        let verdict = series.and_then(|series| blames_release(rule, value, series));
+        // In the end it is enough that the old version is within the limit, or does not have the metric.
+        let at_last = || match series.map(|series| series.estimate(&rule.metric, |_, _| true)) {
+            Some(Ok(estimate)) => !rule.is_beyond(estimate.value),
+            Some(Err(why)) => {
+                matches!(why, Missing::NotExposed | Missing::NoEndpoint | Missing::CommandFailed)
+            }
+            None => false,
+        };
+        verdict.or_else(|| self.state().is_due(self.now).then(at_last))
+    }
+
+    pub(super) fn forget_failed_rule(&mut self) {
+        if let Some(reported) = &mut self.state_mut().reported {
+            (reported.failed, reported.at_failure) = (None, None);
+        }
+    }
+
+    /// The numbers for a vote of this state. `None` under `judge = 1`.
+    pub(super) fn readings(&self, state: VoteState) -> Option<Box<Readings>> {
+        self.rollout().panel.as_ref()?;
+        let (unreported, unmeasured) = (Reported::default(), Measured::default());
+        let reported = self.state().reported.as_deref().unwrap_or(&unreported);
+        let measured = self.measured().unwrap_or(&unmeasured);
+        let is_canary = match state {
+            VoteState::Skip(_) => return None,
+            VoteState::Failed(_) => return reported.at_failure.clone().map(Box::new),
+            VoteState::Staged => false,
+            VoteState::Trying | VoteState::Healthy => true,
+        };
+        if !is_canary && self.active_slot().is_none() {
+            return Some(Box::default());
+        }
+        let values =
+            if reported.role == Some((is_canary, self.state().attempt)) { &reported.values[..] } else { &[] };
+        let reading = |(index, rule): (usize, &Rule)| {
+            let (value, count) = values.get(index).copied().unwrap_or_default();
+            let state = match is_canary {
+                true => measured.rule_state(self.rollout().id, index, rule, self.now).state,
+                false => {
+                    let estimate =
+                        measured.series(&rule.metric).map(|all| all.estimate(&rule.metric, |_, _| true));
+                    estimate
+                        .unwrap_or(Err(Missing::NotMeasured))
+                        .map_or_else(RuleState::NotKnown, |_| RuleState::Ok)
+                }
+            };
+            let before = measured.before(&rule.metric).filter(|_| is_canary && rule.is_comparison());
+            Reading { state, value, count, before }
+        };
+        Some(Box::new(Readings {
+            period: reported.period,
+            rules: self.rules().iter().enumerate().map(reading).collect(),
+            served: measured
+                .served
+                .filter(|_| !is_canary && self.rollout().manifest.plan.objective.is_some()),
+        }))
+    }
+
+    /// Signs this node's vote again with new numbers: in the sample once a period, elsewhere when a rule's state matters.
+    pub(super) fn report_readings(&mut self) {
+        let rollout = self.rollout();
+        let Some(period) = rollout.panel.as_ref().map(|panel| panel.period()) else { return };
+        let is_sampled = rollout.is_in_sample();
+        let state = match self.state().stage {
+            _ if rollout.ended() || rollout.my_rank.is_none() => return,
+            Stage::Staged if is_sampled => VoteState::Staged,
+            Stage::Trial => VoteState::Trying,
+            // Once a later release runs here, the numbers are of that one.
+            Stage::Healthy
+                if self
+                    .component()
+                    .and_then(|one| one.running())
+                    .is_some_and(|slot| slot.rollout == rollout.id) =>
+            {
+                VoteState::Healthy
+            }
+            _ => return,
+        };
+        let (now, role) = (self.now, Some((state != VoteState::Staged, self.state().attempt)));
+        let reported = self.reported_mut();
+        if reported.role != role {
+            // A program that has just started is slower than it will be.
+            reported.from = if state == VoteState::Staged { now } else { now + period };
+            (reported.role, reported.values, reported.urgent_at) = (role, Vec::new(), None);
+        }
+        let (from, urgent_at) = (reported.from, reported.urgent_at);
+        let attempt = self.state().attempt;
+        let is_current = |vote: &&Vote| vote.attempt == attempt && vote.effective_state() == state;
+        let Some(held) = self.my_vote().filter(is_current) else { return };
+        let (held_state, beat) = (held.state, held.beat.saturating_add(2));
+        let has_news = self.measured().is_some_and(|measured| measured.newest_at > Some(from));
+        if is_sampled && now >= from + period && (has_news || now >= from + period.times(2)) {
+            self.close_period(from);
+        } else if urgent_at.is_none_or(|at| !is_sampled && now >= at + period)
+            && self.is_urgent(held, is_sampled)
+        {
+            self.reported_mut().urgent_at = Some(now);
+        } else {
+            return;
+        }
+        self.ensure_vote_with(held_state, beat);
+    }
+
+    fn close_period(&mut self, from: Time) {
+        let value = |rule: &Rule| {
+            let estimate = self.measured()?.series(&rule.metric)?.since(&rule.metric, from).ok()?;
+            Some((estimate.value, u32::try_from(estimate.count).unwrap_or(u32::MAX)))
+        };
+        let (now, values) =
+            (self.now, self.rules().iter().map(|rule| value(rule).unwrap_or_default()).collect());
+        let reported = self.reported_mut();
+        (reported.values, reported.from, reported.period) = (values, now, reported.period.wrapping_add(1));
+    }
+
+    /// Whether jurors should not wait for the next period.
+    fn is_urgent(&self, held: &Vote, is_sampled: bool) -> bool {
+        let state = held.effective_state();
+        let (Some(said), Some(current)) = (&held.readings, self.readings(state)) else { return false };
+        let (was, is) = (said.standing(self.rules()), current.standing(self.rules()));
+        match state {
+            VoteState::Staged => said.served.is_none() && current.served.is_some(),
+            _ if is_sampled => is > was && is >= Standing::MayFail,
+            VoteState::Trying => is != was && is.max(was) >= Standing::MayFail,
+            _ => is != was,
+        }
+    }
+}
