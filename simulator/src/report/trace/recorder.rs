@@ -326,6 +326,7 @@ impl Recording {
             Input::AgentComponent(component) => format!("{component} is the agent"),
             Input::Guest(labels) => format!("a guest in ring {}", labels.ring),
             Input::Receiving(_) => "release data arrives".to_owned(),
+            Input::Measured { component, .. } => format!("has measured {component}"),
             Input::PeerRuns { peer, version } => {
                 format!("{} says that it runs {version}", self.trace.names.machine(*peer))
             }
