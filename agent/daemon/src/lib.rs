@@ -12,6 +12,7 @@
 //! | [`courtesy`] | limits uploads to the bandwidth that other programs leave |
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`service`], [`health`] | a component's process and its probes |
+//! | [`scrape`] | reads a component's metrics endpoint, and asks a Prometheus server |
 //! | [`snapshots`] | a component's state folders, as they were |
 //! | [`copies`] | snapshots, encrypted, on other members |
 //! | [`joining`] | asks to be admitted, and hears who else does |
@@ -43,6 +44,7 @@ pub mod history;
 pub mod joining;
 pub mod link;
 mod notify;
+pub mod scrape;
 pub mod self_update;
 pub mod service;
 pub mod slots;

@@ -1,0 +1,154 @@
+//! Finds the process that accepted a connection, as far as the kernel shows it to this user.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::SocketAddr;
+
+/// Limits of one search.
+const PROCESSES_MAX: usize = 512;
+const THREADS_MAX: usize = 2_048;
+const DESCRIPTORS_MAX: usize = 50_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Process {
+    pub(super) pid: u32,
+    /// The main process of its instance.
+    pub(super) instance: u32,
+}
+
+impl Process {
+    pub(super) fn is_running(self) -> bool {
+        fs::exists(format!("/proc/{}", self.pid)).unwrap_or(true)
+    }
+}
+
+/// The instances' main processes and their descendants, parents first.
+pub(super) fn processes(pids: &[u32]) -> Vec<Process> {
+    let pids: BTreeSet<u32> = pids.iter().copied().collect();
+    let mut found: Vec<Process> = pids.iter().map(|&pid| Process { pid, instance: pid }).collect();
+    let (mut next, mut threads) = (0, 0);
+    while let Some(parent) = found.get(next).copied() {
+        next += 1;
+        for thread in entries(parent.pid, "task").take(THREADS_MAX - threads) {
+            threads += 1;
+            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            let children = children.split_ascii_whitespace().filter_map(|pid| pid.parse().ok());
+            let children = children.filter(|pid| !pids.contains(pid)).map(|pid| Process { pid, ..parent });
+            found.extend(children.take(PROCESSES_MAX.saturating_sub(found.len())));
+        }
+    }
+    found
+}
+
+/// Children come first: a parent that accepts for its workers holds the socket only briefly.
+pub(super) fn holder(processes: &[Process], inode: u32) -> Option<Process> {
+    let socket = format!("socket:[{inode}]");
+    let descriptors = processes
+        .iter()
+        .rev()
+        .flat_map(|process| entries(process.pid, "fd").map(move |entry| (*process, entry)));
+    let is_socket =
+        |entry: &fs::DirEntry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == &*socket);
+    descriptors.take(DESCRIPTORS_MAX).find(|(_, entry)| is_socket(entry)).map(|(process, _)| process)
+}
+
+fn entries(pid: u32, folder: &str) -> impl Iterator<Item = fs::DirEntry> + use<> {
+    fs::read_dir(format!("/proc/{pid}/{folder}")).into_iter().flatten().flatten()
+}
+
+/// The inode of the server's end of a connection; 0 until it is accepted, `None` if the kernel does not tell.
+///
+/// Asks `sock_diag(7)` for this one socket, because /proc/net/tcp lists every connection of a busy machine.
+#[cfg(target_os = "linux")]
+pub(super) fn server_inode(server: SocketAddr, client: SocketAddr) -> Option<u32> {
+    use nix::libc;
+    use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
+    use std::net::IpAddr;
+
+    const SOCK_DIAG_BY_FAMILY: u16 = 20;
+    const REQUEST_BYTES: u32 = 72;
+    /// Where the answer has `idiag_state` and `idiag_inode`.
+    const STATE_AT: usize = 17;
+    const INODE_AT: usize = 84;
+    const TCP_LISTEN: u8 = 10;
+
+    let ip = |address: SocketAddr| match address.ip() {
+        IpAddr::V4(ip) => [&ip.octets()[..], &[0; 12]].concat(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    };
+    let family = u8::try_from(if server.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 }).ok()?;
+    let request = [
+        // nlmsghdr, without sequence number and port.
+        &REQUEST_BYTES.to_ne_bytes()[..],
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &u16::try_from(libc::NLM_F_REQUEST).ok()?.to_ne_bytes(),
+        &[0; 8],
+        // inet_diag_req_v2, for any state.
+        &[family, u8::try_from(libc::IPPROTO_TCP).ok()?, 0, 0],
+        &[0xFF; 4],
+        // inet_diag_sockid, for any interface and cookie.
+        &server.port().to_be_bytes(),
+        &client.port().to_be_bytes(),
+        &ip(server),
+        &ip(client),
+        &[0; 4],
+        &[0xFF; 8],
+    ];
+    let protocol = Some(netlink::SOCK_DIAG);
+    let socket =
+        net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol).ok()?;
+    net::send(&socket, &request.concat(), SendFlags::DONTWAIT).ok()?;
+    // The kernel has answered by the time `send` returns.
+    let mut answer = [0; 512];
+    let (length, _) = net::recv(&socket, &mut answer[..], RecvFlags::DONTWAIT).ok()?;
+    let inode = u32::from_ne_bytes(answer[..length].get(INODE_AT..INODE_AT + 4)?.try_into().ok()?);
+    // Where it has no such connection, it describes the listener.
+    (answer[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() && answer[STATE_AT] != TCP_LISTEN).then_some(inode)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn server_inode(_: SocketAddr, _: SocketAddr) -> Option<u32> {
+    None
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader};
+    use std::net::{TcpListener, TcpStream};
+    use std::os::fd::OwnedFd;
+    use std::process::{Command, Stdio};
+
+    #[test]
+    fn finds_the_worker_that_holds_a_connection() {
+        for (listen, connect) in [("127.0.0.1:0", "127.0.0.1"), ("[::1]:0", "::1")] {
+            let Ok(listener) = TcpListener::bind(listen) else {
+                assert_eq!(connect, "::1", "a machine without IPv6 has IPv4");
+                continue;
+            };
+            let server = listener.local_addr().expect("address");
+            let client = TcpStream::connect(server).expect("connect");
+            let near = client.local_addr().expect("address");
+            assert_eq!(server_inode(server, near), Some(0), "not accepted yet");
+            assert_eq!(server_inode(server, SocketAddr::new(near.ip(), 1)), None);
+
+            let accepted = OwnedFd::from(listener.accept().expect("accept").0);
+            // The worker says its pid, and ends with the connection.
+            let mut main = Command::new("sh")
+                .args(["-c", "sh -c 'echo $$; exec cat'; true"])
+                .stdin(accepted)
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("sh");
+            let mut worker = String::new();
+            BufReader::new(main.stdout.as_mut().expect("stdout")).read_line(&mut worker).expect("pid");
+            let worker = Process { pid: worker.trim().parse().expect("pid"), instance: main.id() };
+
+            let inode = server_inode(server, near).expect("inode");
+            assert_eq!(holder(&processes(&[main.id()]), inode), Some(worker));
+            drop(client);
+            main.wait().expect("wait");
+            assert!(!worker.is_running());
+        }
+    }
+}
