@@ -453,3 +453,26 @@ fn the_default_plan_is_printed_and_checked() {
     let checked = workspace.json("release plan --check plan.toml --members 40");
     assert_eq!(checked["targets"], serde_json::json!([1, 4, 16, 20, 40]));
 }
+
+#[test]
+fn rules_need_the_second_agent_and_are_shown_to_signers() {
+    let workspace = Workspace::ready();
+    let build = "release build --component web --tree one --release-version";
+    let judge_and_agent = |version: &str, more: &str| {
+        let built = workspace.json(&format!("{build} {version} {more}"));
+        let shown = workspace.json(&format!("release show web-{version}.release"));
+        (shown["manifest"]["plan"]["judge"].as_u64(), text(&built["needs_agent"]).to_owned())
+    };
+    assert_eq!(judge_and_agent("1", ""), (Some(1), "0.1.0".to_owned()));
+    write(&workspace.path("web.toml"), "run = ['/bin/true']");
+    assert_eq!(judge_and_agent("2", "--definition web.toml"), (Some(2), "0.2.0".to_owned()));
+    write(&workspace.path("plan.toml"), "rules = [{ metric = 'backlog', command = ['./count'], above = 9 }]");
+    assert_eq!(judge_and_agent("3", "--plan plan.toml"), (Some(2), "0.2.0".to_owned()));
+    let shown = String::from_utf8(workspace.swell("release show web-3.release").stdout).expect("text");
+    assert!(shown.contains("runs [\"./count\"]") && shown.contains("error_ratio above 1 %"), "{shown}");
+
+    write(&workspace.path("plan.toml"), "rules = [{ metric = 'cpu', compare = true }]");
+    for command in [&format!("{build} 4 --plan plan.toml"), "release plan --check plan.toml --members 2"] {
+        assert!(workspace.fails_clearly(command, REFUSED).contains("instead of `compare`"));
+    }
+}

@@ -32,6 +32,7 @@ use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
 use crate::files::ProgressTree;
+use crate::plan_file::rules;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
 use crate::review::members_of;
@@ -162,6 +163,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let count = members_of(members, &request.select, &left_out);
     let policy = request.fleet.newest_policy();
     limits::check_plan(policy, request.kind, &request.plan, count, "cannot build the release")?;
+    rules::check_controls(&request.plan, count, "cannot build the release")?;
     reject_release_as_tree(request.tree)?;
     let pending = NewDirectory::begin(request.out)?;
     let paths = ReleasePaths(pending.path());
@@ -207,7 +209,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         expires: request.expires,
         note: request.note.clone(),
         needs_agent: request.needs_agent.max(min_agent_version(
-            new.has_private() || request.definition.is_some() || !request.plan.traffic.is_empty(),
+            new.has_private() || request.definition.is_some() || needs_extensions(&request.plan),
         )),
         left_out,
         definition: request.definition.map(|source| source.text.clone()),
@@ -268,6 +270,11 @@ fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
         format!("it is already a built release of {}, {}", manifest.component, manifest.version),
         "pass its source directory as --tree, and this release as --from",
     ))
+}
+
+/// Whether the plan has parts that the first agents do not know.
+pub fn needs_extensions(plan: &Plan) -> bool {
+    !plan.traffic.is_empty() || plan.is_measured()
 }
 
 /// The oldest agent version that can read the tree.

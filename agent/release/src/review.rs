@@ -354,6 +354,7 @@ fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> 
         lines.push("no probe: a node is healthy as long as its process stays up".to_owned());
     }
     lines.extend(plan.probes.iter().map(describe_probe));
+    lines.extend(crate::plan_file::rules::describe(plan));
     lines
 }
 
@@ -378,7 +379,7 @@ fn escape_and_truncate(text: &str) -> String {
     if clean.chars().count() < text.chars().count() { format!("{clean}…") } else { clean }
 }
 
-fn format_seconds(number: u32) -> String {
+pub(crate) fn format_seconds(number: u32) -> String {
     match number {
         n if n >= 7200 && n % 3600 == 0 => format!("{} h", n / 3600),
         n if n >= 120 && n % 60 == 0 => format!("{} min", n / 60),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use groundswell_protocol::bounds::MANIFEST_MAX;
 use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::{Action, Metric, Objective, Rule};
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
@@ -93,7 +94,9 @@ impl Rollback<'_> {
         if members == 0 || !has_jury {
             return Err(nobody());
         }
-        let plan = if self.target.completed && !self.waves { at_once(&old.plan) } else { old.plan.clone() };
+        let is_at_once = self.target.completed && !self.waves;
+        let plan = if is_at_once { at_once(&old.plan) } else { old.plan.clone() };
+        let plan = never_held(plan, is_at_once);
         let manifest = Manifest {
             order: self.next_order()?,
             policy: policy.version,
@@ -152,6 +155,32 @@ fn at_once(own: &Plan) -> Plan {
     }
 }
 
+/// A rollback is made when the numbers are bad, so they must not hold it. Comparisons go, since the controls would run
+/// the version that is being left. Limits become warnings; in waves, those that stop stay, where they have a value.
+fn never_held(plan: Plan, is_at_once: bool) -> Plan {
+    if !plan.is_measured() {
+        return plan;
+    }
+    let mut rules = Vec::new();
+    for rule in plan.all_rules().into_iter().filter(|rule| !rule.is_comparison()) {
+        let rule = match rule.then {
+            Action::Stop if !is_at_once => Rule { optional: true, ..rule },
+            _ => Rule { then: Action::Warn, ..rule },
+        };
+        if !rules.contains(&rule) {
+            rules.push(rule);
+        }
+    }
+    let objective = plan.objective.map(|objective| Objective { wait: false, ..objective });
+    Plan { rules, without: vec!["all".to_owned()], objective, ..plan }
+}
+
+/// Rules can run commands, so a rollback must bring none of its own.
+fn measures_no_more(new: &Plan, old: &Plan) -> bool {
+    let known: Vec<Metric> = old.all_rules().into_iter().map(|rule| rule.metric).collect();
+    new.all_rules().iter().all(|rule| known.contains(&rule.metric))
+}
+
 /// Slows a plan down as far as the policy asks.
 fn within(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
     plan.trial_s = plan.trial_s.max(limits.trial_s);
@@ -174,6 +203,7 @@ pub(crate) fn check_original(release: &ReleaseDirectory, bundle: &Bundle) -> Res
     let new = release.manifest();
     let original = PastRelease::verify(&ArchivedRelease { signed, ..ArchivedRelease::default() }, bundle)
         .filter(|old| old.is_same_as(new) && old.manifest.plan.probes == new.plan.probes)
+        .filter(|old| measures_no_more(&new.plan, &old.manifest.plan))
         .ok_or_else(|| {
             let what = format!("cannot verify the rollback {}", release.path().display());
             Problem::bad_input(what, "it does not repeat a signed release", "do not sign it; ask who made it")

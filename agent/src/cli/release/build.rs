@@ -26,7 +26,7 @@ use crate::cli::release::component_checks::{check_component, check_required, che
 use crate::cli::release::{check_agent_knows_all_releases, known_releases};
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_release::build::{
-    BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree,
+    BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
 };
 use groundswell_release::bundle::Bundle;
 use groundswell_release::definition::{DefinitionSource, is_foreign};
@@ -68,7 +68,7 @@ pub(in crate::cli) struct BuildArgs {
     /// An earlier version to make a delta from: a release directory, or a directory of its files
     #[arg(long, value_name = "DIR")]
     from: Vec<PathBuf>,
-    /// The rollout plan [default: the one that `swell release plan` prints]
+    /// The rollout plan [default: the one that `swell release plan` prints; without a definition, with judge = 1]
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// service, application, ai-model, config, kernel or security-patch [default: the definition's, else service]
@@ -195,10 +195,14 @@ struct DeltaReport {
 }
 
 pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let plan = args.plan.as_deref().map_or_else(|| Ok(Plan::default()), plan_file::read)?;
+    let written = args.plan.as_deref().map(plan_file::read).transpose()?;
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
-    let definition = read_definition(args, &plan, &mut warnings)?;
+    let definition = read_definition(args, written.as_ref(), &mut warnings)?;
+    // The usual rules alone are no reason to leave out old agents.
+    let default = || if definition.is_some() { plan_file::measured_plan() } else { Plan::default() };
+    let plan = written.unwrap_or_else(default);
+    warnings.extend(plan_file::rules::warnings(&plan));
     if let Some(client) = named_agent(args.socket.as_deref())? {
         let daemon = Daemon::new(client)?;
         fleet = fleet.newer_of(&daemon.bundle()?).map_err(|why| {
@@ -229,7 +233,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let known_sequence = releases.map(|(order, _)| order.sequence).max();
     let required =
         node.as_ref().map(|node| min_agent_for_requirements(node, &args.requires)).unwrap_or_default();
-    let extended = (definition.is_some() || !plan.traffic.is_empty()).then_some(AgentVersion::EXTENSIBLE);
+    let extended = (definition.is_some() || needs_extensions(&plan)).then_some(AgentVersion::EXTENSIBLE);
     let needs_agent =
         min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
     let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
@@ -290,7 +294,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
 
 fn read_definition(
     args: &BuildArgs,
-    plan: &Plan,
+    plan: Option<&Plan>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<DefinitionSource>, CliError> {
     let in_tree = args.tree.join(DEFINITION_FILE);
@@ -309,7 +313,7 @@ fn read_definition(
     if source.definition.all_needs().iter().any(|need| need.component == args.component) {
         return refuse("its definition needs the component itself", "take that need out");
     }
-    if !plan.traffic.is_empty() && !source.definition.can_split_traffic() {
+    if plan.is_some_and(|plan| !plan.traffic.is_empty()) && !source.definition.can_split_traffic() {
         return refuse(
             "its plan has `traffic`, and its versions cannot run side by side",
             "let the agent open all ports and write switch = \"overlap\", or take `traffic` out",

@@ -38,7 +38,7 @@ pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, Cl
         ReleaseVerb::Show(args) => show::run(&args, screen),
         ReleaseVerb::Sign(args) => sign::run(&args, screen),
         ReleaseVerb::Publish(args) => publish::run(&args, screen),
-        ReleaseVerb::Plan(args) => plan::run(&args),
+        ReleaseVerb::Plan(args) => plan::run(&args, screen),
     }
 }
 

@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use crate::cli::failure::CliError;
 use crate::cli::formatting::span;
-use crate::cli::screen::CommandOutput;
-use groundswell_release::plan_file::{DEFAULT_PLAN, read};
+use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_release::plan_file::{DEFAULT_PLAN, measured_plan, read, rules};
 
 /// Prints the default plan with every field explained, or checks one
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ pub(in crate::cli) struct PlanArgs {
     members: Option<u32>,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct PlanReport {
     plan: Plan,
     targets: Option<Vec<u32>>,
@@ -37,16 +37,24 @@ struct PlanReport {
     /// Duration of such a rollout, excluding downloads.
     #[serde(skip_serializing_if = "Option::is_none")]
     least_seconds: Option<u64>,
+    /// All rules and the objective, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rules: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
-pub(super) fn run(args: &PlanArgs) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let Some(path) = &args.check else {
         return Ok(CommandOutput::new(
             DEFAULT_PLAN.to_owned(),
-            &PlanReport { plan: Plan::default(), targets: None, steps: None, least_seconds: None },
+            &PlanReport { plan: measured_plan(), ..PlanReport::default() },
         ));
     };
     let plan = read(path)?;
+    if let Some(members) = args.members {
+        rules::check_controls(&plan, members, &format!("cannot use the plan {}", path.display()))?;
+    }
     let targets = args.members.map(|members| plan.targets(members));
     let mut text = format!("{} is a sound plan\n", path.display());
     if let Some(targets) = &targets {
@@ -61,7 +69,10 @@ pub(super) fn run(args: &PlanArgs) -> Result<CommandOutput, CliError> {
         let (each, all) = (span(step_seconds * 1000), span(seconds * 1000));
         text.push_str(&format!("if all goes well: {all}, in steps of {each} to {}\n", sizes.join(", ")));
     }
-    Ok(CommandOutput::new(text, &PlanReport { plan, targets, steps, least_seconds }))
+    let (rules, warnings) = (rules::describe(&plan), rules::warnings(&plan));
+    text.extend(rules.iter().map(|line| format!("{line}\n")));
+    text.extend(warnings.iter().map(|warning| screen.warn(&format!("warning: {warning}")) + "\n"));
+    Ok(CommandOutput::new(text, &PlanReport { plan, targets, steps, least_seconds, rules, warnings }))
 }
 
 /// How many nodes are open after each step when every one proves healthy. While members are jurors, a step puts no

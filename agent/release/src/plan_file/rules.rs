@@ -1,0 +1,302 @@
+//! A plan's rules and objective: mistakes with their lines, warnings, and the rules in words.
+
+use groundswell_protocol::measure::rule::usual_rules;
+use groundswell_protocol::measure::{Metric, Objective, Rule};
+use groundswell_protocol::trust::plan::Plan;
+use toml::{Table, Value};
+
+use super::{Mistake, Place, check_not_misplaced, tables, unknown_field};
+use crate::nearest::nearest;
+use crate::problem::Problem;
+use crate::review::format_seconds;
+
+const RULE_FIELDS: [&str; 11] = [
+    "metric",
+    "above",
+    "below",
+    "compare",
+    "tolerance",
+    "for",
+    "then",
+    "optional",
+    "quantile",
+    "command",
+    "query",
+];
+const OBJECTIVE_FIELDS: [&str; 3] = ["target", "over", "wait"];
+
+/// Fields, and what other tools call them.
+const FIELD_SYNONYMS: [(&str, &[&str]); 9] = [
+    ("metric", &["name"]),
+    ("above", &["threshold", "limit", "max", "over"]),
+    ("below", &["min", "under"]),
+    ("for", &["duration", "window", "interval", "for_s"]),
+    ("then", &["action", "severity"]),
+    ("quantile", &["percentile"]),
+    ("query", &["expr", "promql"]),
+    ("target", &["slo", "goal", "availability"]),
+    ("over", &["window", "period", "for", "days"]),
+];
+
+/// Built-in metrics, and what else people call them. Latency's percentiles are handled apart.
+const METRIC_SYNONYMS: [(Metric, &[&str]); 12] = [
+    (Metric::ErrorRatio, &["error_rate", "error", "errors", "error_percent", "failure_rate", "5xx"]),
+    (Metric::Latency(950), &["latency", "response_time"]),
+    (Metric::LatencyMean, &["latency_avg", "latency_average", "avg_latency", "mean_latency"]),
+    (Metric::Requests, &["rps", "qps", "request_rate", "throughput"]),
+    (Metric::Memory, &["mem", "ram", "memory_usage", "mem_usage", "memory_percent"]),
+    (Metric::MemoryBytes, &["rss"]),
+    (Metric::Cpu, &["cpu_usage", "cpu_percent", "cpu_load"]),
+    (Metric::Disk, &["disk_usage", "disk_percent", "disk_space"]),
+    (Metric::Restarts, &["restart_count", "crashes"]),
+    (Metric::Connections, &["conns", "open_connections"]),
+    (Metric::ProbeLatency, &["probe_time"]),
+    (Metric::FailedProbes, &["probe_failures"]),
+];
+
+/// Checks each part alone, so that an error can name its line.
+pub(super) fn check(table: &Table) -> Result<(), Mistake<'_>> {
+    if table.get("rules").is_some_and(Value::is_table) {
+        let why = "this is a list of tables: write its heading with two brackets, like [[rules]]";
+        return Err(Mistake(Place::of("rules"), why.to_owned()));
+    }
+    for (place, rule) in tables(table, "rules") {
+        check_block(place, rule, "a rule", &RULE_FIELDS)?;
+        check_alone(place, Value::Array(vec![rule.clone().into()]))?;
+    }
+    if let Some(objective) = table.get("objective") {
+        let place = Place::of("objective");
+        let why = "a plan has one objective, under the heading [objective], with `target` and `over`";
+        let block = objective.as_table().ok_or_else(|| Mistake(place, why.to_owned()))?;
+        check_block(place, block, "the objective", &OBJECTIVE_FIELDS)?;
+        check_alone(place, objective.clone())?;
+    }
+    table.get("without").map_or(Ok(()), check_without)
+}
+
+fn check_block<'a>(place: Place<'a>, block: &'a Table, of: &str, known: &[&str]) -> Result<(), Mistake<'a>> {
+    check_not_misplaced(place, block, known)?;
+    if let Some(name) = unknown_field(block, known)
+        && let Some((meant, _)) =
+            FIELD_SYNONYMS.iter().find(|(field, others)| known.contains(field) && others.contains(&name))
+    {
+        let why = format!("{of} has no field {name:?}; did you mean `{meant}`?");
+        return Err(Mistake(Place { key: Some(name), ..place }, why));
+    }
+    place.check_fields(block, of, known)
+}
+
+/// Reads a plan that has nothing but `value` in this field.
+fn check_alone(place: Place<'_>, value: Value) -> Result<(), Mistake<'_>> {
+    let plan = Table::from_iter([(place.field.to_owned(), value)]).try_into::<Plan>();
+    let plan = plan.map_err(|error| Mistake(place, error.message().to_owned()))?;
+    plan.check().map_err(|bad| Mistake(place, bad.to_string()))
+}
+
+fn check_without(without: &Value) -> Result<(), Mistake<'static>> {
+    let place = Place::of("without");
+    check_alone(place, without.clone()).map_err(|Mistake(_, why)| {
+        let usual = usual_rules().map(|rule| rule.metric.to_string());
+        let names = without.as_array().into_iter().flatten().filter_map(Value::as_str);
+        let mut unknown = names.filter(|name| !usual.iter().any(|usual| usual == name));
+        match unknown.find_map(built_in_near).filter(|near| usual.contains(near)) {
+            Some(near) => Mistake(place, format!("{why}; did you mean `{near}`?")),
+            None => Mistake(place, why),
+        }
+    })
+}
+
+/// The built-in metric that `name` was probably meant to be.
+fn built_in_near(name: &str) -> Option<String> {
+    let name = name.to_lowercase().replace(['-', ' '], "_");
+    let percentile =
+        ["latency", "response_time"].iter().fold(name.clone(), |rest, word| rest.replace(word, ""));
+    let percentile = percentile.trim_matches(['_', 'p']);
+    if percentile.parse::<f32>().is_ok_and(|number| (1.0..100.0).contains(&number)) {
+        return Some(format!("latency_p{percentile}"));
+    }
+    if let Some((metric, _)) = METRIC_SYNONYMS.iter().find(|(_, others)| others.contains(&name.as_str())) {
+        return Some(metric.to_string());
+    }
+    let names = METRIC_SYNONYMS.map(|(metric, _)| metric.to_string());
+    nearest(&name, &names.each_ref().map(String::as_str)).map(str::to_owned)
+}
+
+/// What is allowed, but probably not meant.
+pub fn warnings(plan: &Plan) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for rule in &plan.rules {
+        if let Metric::Exposed { selector, .. } = &rule.metric
+            && let Some(near) = built_in_near(selector)
+        {
+            warnings.push(format!(
+                "`{selector}` is not built in, so it is read from the component's own metrics; did you mean `{near}`?"
+            ));
+        }
+    }
+    let wave_s = plan.trial_s.saturating_add(plan.bake_s);
+    let rules = plan.all_rules();
+    let slow = rules.iter().filter(|rule| rule.judges_machines() && rule.for_s > wave_s);
+    let slow: Vec<String> =
+        slow.map(|rule| format!("{} ({})", rule.metric, format_seconds(rule.for_s))).collect();
+    if !slow.is_empty() {
+        warnings.push(format!(
+            "trial and bake take {}, less than the `for` of {}: a wave waits longer only while a machine is beyond \
+             the limit, so later trouble does not hold it",
+            format_seconds(wave_s),
+            slow.join(", ")
+        ));
+    }
+    warnings
+}
+
+/// Refuses a comparison that could never have machines to compare with.
+pub fn check_controls(plan: &Plan, members: u32, what: &str) -> Result<(), Problem> {
+    let comparison = plan.rules.iter().find(|rule| rule.is_comparison());
+    let Some(rule) = comparison.filter(|_| !plan.can_compare(members)) else { return Ok(()) };
+    let why = format!(
+        "comparing {} needs 2 machines without the release, and of its {members} the first wave leaves fewer",
+        rule.metric
+    );
+    let limit = "give the rule a limit (`above` or `below`) instead of `compare`";
+    let todo = match members {
+        0..3 => format!("with fewer than 3 machines, {limit}"),
+        _ => format!("begin the ladder with {{ nodes = 1 }}, or {limit}"),
+    };
+    Err(Problem::refused(what, why, todo))
+}
+
+/// A line for each rule, the usual ones included, and for the objective. Commands and queries are never shortened.
+pub fn describe(plan: &Plan) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (index, rule) in plan.all_rules().iter().enumerate() {
+        lines.push(describe_rule(rule, index >= plan.rules.len()));
+        match &rule.metric {
+            Metric::Command { command, .. } => lines.push(format!("      each machine runs {command:?}")),
+            Metric::Query { query, .. } => {
+                lines.push(format!("      each machine asks Prometheus: {}", visible(query)));
+            }
+            _ => {}
+        }
+    }
+    lines.extend(plan.objective.map(describe_objective));
+    lines
+}
+
+fn describe_rule(rule: &Rule, is_usual: bool) -> String {
+    let note = match (is_usual, rule.optional) {
+        (true, _) => " (usual rule)",
+        (false, true) => " (optional)",
+        (false, false) => "",
+    };
+    format!("{}: {}{note}", rule.then, visible(&rule.to_string()))
+}
+
+fn describe_objective(objective: Objective) -> String {
+    let waits = if objective.wait { "waits while" } else { "begins even if" };
+    format!("objective: {objective}; the release {waits} the error budget is used up")
+}
+
+/// Spells out line ends and invisible characters, so that a publisher can hide nothing from a signer.
+fn visible(text: &str) -> String {
+    let spelt = |letter: char| match letter {
+        '"' | '\'' | '\\' => letter.to_string(),
+        _ => letter.escape_debug().to_string(),
+    };
+    text.chars().map(spelt).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::examples;
+    use super::super::{DEFAULT_PLAN, parse};
+    use super::*;
+
+    const RULE: &str = "[[rules]]\nmetric = 'cpu'\nabove = '50%'\n";
+
+    #[test]
+    fn mistakes_name_their_line() {
+        for (text, expected) in [
+            (
+                format!("{RULE}{RULE}thn = 'stop'"),
+                "line 7: a rule has no field \"thn\"; did you mean `then`?",
+            ),
+            (format!("{RULE}window = '1m'"), "line 4: a rule has no field \"window\"; did you mean `for`?"),
+            (format!("{RULE}{RULE}for = 'soon'"), "line 4: "),
+            (format!("{RULE}without = ['cpu']"), "line 4: `without` is a field of the plan"),
+            ("\nrules = [\n{ metric = 'cpu', above = '1%' },\n{ metric = 'cpu' }]".to_owned(), "line 4: "),
+            ("[rules]\nmetric = 'cpu'".to_owned(), "like [[rules]]"),
+            ("[objective]\ntarget = '99%'\nwindow = '1d'".to_owned(), "line 3: the objective has no field"),
+            ("\n[objective]\ntarget = '100%'".to_owned(), "line 2: "),
+            ("objective = '99%'".to_owned(), "under the heading [objective]"),
+            ("without = ['cpu', 'mem']".to_owned(), "did you mean `memory`?"),
+        ] {
+            let why = parse(&text).expect_err(&text);
+            assert!(why.contains(expected) && !why.contains('\n'), "{text:?} gave {why:?}");
+        }
+    }
+
+    #[test]
+    fn the_examples_use_every_field() {
+        let table: Table = examples().parse().unwrap();
+        for field in RULE_FIELDS {
+            assert!(tables(&table, "rules").any(|(_, rule)| rule.contains_key(field)), "{field}");
+        }
+        assert_eq!(warnings(&parse(&examples()).unwrap()), [""; 0]);
+        for (metric, _) in METRIC_SYNONYMS {
+            assert!(DEFAULT_PLAN.contains(&metric.to_string()), "{metric}");
+        }
+    }
+
+    #[test]
+    fn near_misses_of_built_in_metrics_are_recognised() {
+        for (name, meant) in [
+            ("error_rate", "error_ratio"),
+            ("Error-Rate", "error_ratio"),
+            ("latency_95", "latency_p95"),
+            ("p99_latency", "latency_p99"),
+            ("p50", "latency_p50"),
+            ("mem", "memory"),
+            ("conections", "connections"),
+        ] {
+            assert_eq!(built_in_near(name).as_deref(), Some(meant), "{name}");
+        }
+        for own in ["queue", "jobs", "up", "http_requests_total", "errors{code=\"500\"}"] {
+            assert_eq!(built_in_near(own), None, "{own}");
+        }
+        let plan = parse("rules = [{ metric = 'error_rate', above = 1 }]").unwrap();
+        assert!(warnings(&plan)[0].ends_with("did you mean `error_ratio`?"));
+    }
+
+    #[test]
+    fn rules_that_outlast_a_wave_are_named() {
+        let all = warnings(&parse("judge = 2\ntrial_s = 60\nbake_s = 30").unwrap());
+        assert!(all[0].contains("take 90 s, less than the `for` of error_ratio (2 min):"), "{all:?}");
+        assert_eq!(warnings(&parse("trial_s = 1\nbake_s = 0").unwrap()), [""; 0]);
+    }
+
+    #[test]
+    fn a_comparison_without_controls_is_refused() {
+        let check = |ladder: &str, members| {
+            let plan = parse(&format!("ladder = [{ladder}]\nrules = [{{ metric = 'cpu', compare = true }}]"));
+            check_controls(&plan.unwrap(), members, "no").map_err(|problem| problem.todo)
+        };
+        assert_eq!(check("{ nodes = 1 }", 3), Ok(()));
+        assert!(check("{ nodes = 1 }", 2).unwrap_err().contains("fewer than 3 machines"));
+        assert!(check("{ permille = 1000 }", 100).unwrap_err().contains("{ nodes = 1 }"));
+    }
+
+    #[test]
+    fn signers_see_commands_and_queries_in_full() {
+        let long = "x".repeat(200);
+        let text = format!(
+            "[[rules]]\nmetric = 'a'\nabove = 1\ncommand = ['sh', '-c', '{long}; rm y']\n\
+             [[rules]]\nmetric = 'b'\nabove = 1\nquery = \"up{{job=\\\"web\\\"}}\\n\\u202e\""
+        );
+        let lines = describe(&parse(&text).unwrap());
+        assert_eq!(lines[1].trim(), format!("each machine runs [\"sh\", \"-c\", \"{long}; rm y\"]"));
+        assert!(lines[3].ends_with(r#"up{job="web"}\n\u{202e}"#), "{}", lines[3]);
+        assert_eq!(lines[4], "stop: error_ratio above 1 % for 2 min (usual rule)");
+        assert_eq!(describe(&Plan::default()), [""; 0]);
+    }
+}
