@@ -4,6 +4,10 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::measure::compare::{Comparison, Verdict};
+use groundswell_protocol::measure::condition::{AlertLevel, Condition, MetricValue, RuleCondition, Trend};
+use groundswell_protocol::measure::panel::{Group, Point, RuleSummary, Summary};
+use groundswell_protocol::measure::{Budget, Missing, Objective, Rule, RuleState, Served, Value};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::{Installed, SlotRecord};
 use groundswell_protocol::node::status::{
@@ -141,5 +145,107 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         ended: Vec::new(),
         facts: 100,
         needs_agent: Vec::new(),
+    }
+}
+
+fn rule(written: &str) -> Rule {
+    toml::from_str(&written.replace(", ", "\n")).expect("a rule")
+}
+
+fn budget() -> Budget {
+    let objective = Objective { target: 999_000, over_s: 30 * 86_400, wait: true };
+    Budget::of(objective, &[Served { over_s: objective.over_s, bad: 600, total: 1_000_000 }], 0)
+}
+
+/// Four rules: a comparison that is worse, a limit that is pending, one without values, and one that is kept.
+pub fn summary(canaries: u32, controls: u32) -> Summary {
+    let scattered = |value: Value, seed: u32| {
+        value + value * Value::from(seed * 7 % 11) / 100 * [1, -1][seed as usize % 2]
+    };
+    let measured = |written: &str, new: Value, old: Value| {
+        let group = |value, ranks: std::ops::Range<u32>| Group {
+            value: Some(value),
+            machines: ranks.map(|rank| (rank, scattered(value, rank))).collect(),
+        };
+        let point = |step: u32| Point {
+            at_ms: u64::from(step) * 30_000,
+            open: [0, 1, canaries][usize::from(step >= 4) + usize::from(step >= 24)],
+            canaries: (step > 4).then(|| (scattered(new, step) + new * 2) / 3),
+            controls: Some((scattered(old, step + 3) + old * 2) / 3),
+        };
+        RuleSummary {
+            rule: rule(written),
+            canaries: group(new, 0..canaries),
+            controls: group(old, canaries..canaries + controls),
+            pending: 0,
+            firing: 0,
+            not_known: 0,
+            missing: None,
+            comparison: None,
+            trail: (0..40).map(point).collect(),
+        }
+    };
+    let verdict = Verdict::Worse;
+    let comparison = Comparison {
+        verdict,
+        canaries,
+        controls,
+        change: 380_000,
+        odds: 240,
+        liars: canaries / 4,
+        missing: None,
+    };
+    let nobody = Group { value: None, machines: Vec::new() };
+    let rules = vec![
+        RuleSummary {
+            comparison: Some(comparison),
+            ..measured("metric = 'latency_p95', compare = true", 55_000, 40_000)
+        },
+        RuleSummary {
+            pending: 2,
+            ..measured("metric = 'error_ratio', above = '1%', for = '2m'", 11_000, 2_000)
+        },
+        RuleSummary {
+            canaries: nobody.clone(),
+            controls: nobody,
+            not_known: canaries,
+            missing: Some(Missing::NotExposed),
+            trail: Vec::new(),
+            ..measured("metric = 'queue', above = 100, then = 'hold'", 0, 0)
+        },
+        measured("metric = 'memory', above = '95%'", 120_000, 110_000),
+    ];
+    Summary { rules, budget: Some(budget()), is_counted_here: true, now_ms: 1_200_000 }
+}
+
+/// One rule in each state.
+pub fn condition() -> Condition {
+    let rules = [
+        ("metric = 'memory', above = '95%'", RuleState::Ok, Some(120_000), None),
+        ("metric = 'queue', above = 100", RuleState::NotKnown(Missing::NotExposed), None, None),
+        ("metric = 'error_ratio', above = '1%', for = '2m'", RuleState::Pending, Some(13_000), Some(40_000)),
+        ("metric = 'cpu', above = '80%', then = 'warn'", RuleState::Firing, Some(910_000), Some(400_000)),
+        (
+            "metric = 'disk', above = '85%', optional = true",
+            RuleState::Unused(Missing::NotMeasured),
+            None,
+            None,
+        ),
+    ]
+    .map(|(written, state, value, beyond_ms)| RuleCondition {
+        rule: rule(written),
+        state,
+        value,
+        beyond_ms,
+    });
+    let values = [("error_ratio", 13_000, "1.3 %"), ("cpu", 910_000, "91 %"), ("memory", 120_000, "12 %")]
+        .map(|(metric, value, text)| MetricValue { metric: metric.to_owned(), value, text: text.to_owned() });
+    Condition {
+        score: 20,
+        trend: Trend::Worsening,
+        level: AlertLevel::Warning,
+        rules: rules.into(),
+        values: values.into(),
+        budget: Some(budget()),
     }
 }

@@ -1,9 +1,10 @@
 //! Explains a rollout's state in sentences, as a pure function of the node's status.
 //!
-//! The order is fixed: progress, this node's part, what it waits for, ballots and votes, what would stop it, and what
-//! an operator can do.
+//! The order is fixed: progress, this node's part, what it waits for, ballots, measurements and votes, what would stop
+//! it, and what an operator can do.
 
 mod causes;
+mod measured;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,8 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, WaitReason};
+
+pub(super) use measured::lacks_comparison;
 
 use super::formatting::{bytes, count, seconds, span, truncated_list};
 use groundswell_agent::control::api::{MissingView, TransferView};
@@ -31,6 +34,7 @@ pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
         lines.push(format!("{} {}", describe_hold(status, rollout), describe_ballots(rollout)));
     }
     lines.extend(causes::requirements(status, rollout));
+    lines.extend(measured::findings(rollout));
     lines.extend(describe_votes(rollout));
     if rollout.ending.is_some() {
         lines.push(advice_after_ending(rollout));
@@ -264,7 +268,10 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
         Hold::RequirementNotDone => {
             "It requires another component's release that is not done in this fleet yet.".to_owned()
         }
-        Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp => "It is held by its numbers.".to_owned(),
+        Hold::Rule => measured::held_by_rule(rollout),
+        Hold::Comparison => measured::held_by_comparison(rollout),
+        Hold::NotKnown => measured::held_by_missing_values(rollout),
+        Hold::BudgetUsedUp => measured::held_by_budget(rollout),
         Hold::WaitingForLeader => describe_leader_wait(status, rollout),
         Hold::Ended => "It has ended.".to_owned(),
     }
@@ -406,13 +413,16 @@ fn voter(node: NodeId, state: Option<VoteState>, note: &str) -> String {
 fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
     let tally = &rollout.tally;
     let hold_text = match rollout.hold_left_ms {
-        Some(ms) if !rollout.paused => format!("no progress for {} more", span(ms)),
+        Some(ms) if !rollout.paused && rollout.hold != Hold::BudgetUsedUp => {
+            format!("no progress for {} more", span(ms))
+        }
         _ => format!("no progress for {} (this timer is paused)", seconds(rollout.plan.hold_s)),
     };
     format!(
-        "It would be stopped by {} ({} now), by {hold_text}, by {} saying so, or by an operator.",
+        "It would be stopped by {} ({} now), {}by {hold_text}, by {} saying so, or by an operator.",
         count(tally.stop_at, "bad node"),
         tally.bad,
+        measured::stop_condition(rollout),
         count(rollout.quorum.faulty + 1, "juror")
     )
 }
@@ -425,7 +435,15 @@ fn operator_advice(rollout: &RolloutStatus) -> String {
         Hold::TooFewJurors => {
             "bring silent nodes back; or retire those that are gone and release again; or promote it past the jury"
         }
-        Hold::Failures | Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp => {
+        Hold::Rule => "wait, promote it if the release is not the cause, or abort it and release a fix",
+        Hold::Comparison => {
+            "wait, promote it if the difference is acceptable, or abort it and release a fix or a wider `tolerance`"
+        }
+        Hold::NotKnown => &measured::remedy(rollout),
+        Hold::BudgetUsedUp => {
+            "wait, promote it past the jury, or, if it fixes the errors, release it again with `wait = false` in [objective]"
+        }
+        Hold::Failures => {
             "promote it past the failures if they are not its fault, or abort it and release a fix"
         }
         Hold::Paused => "resume it, or abort it",

@@ -25,6 +25,7 @@ mod manual;
 mod members;
 mod operator;
 mod own_bundle;
+mod picture;
 mod progress;
 mod prompt;
 mod release;

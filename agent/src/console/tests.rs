@@ -299,3 +299,20 @@ fn a_status_survives_json() {
     let text = serde_json::to_string(&fleet.status).unwrap();
     assert_eq!(serde_json::from_str::<Status>(&text).unwrap(), fleet.status);
 }
+
+#[test]
+fn measured_health_has_a_panel() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.2.0", 3, false);
+    console.step(6);
+    let status = &mut console.fleet.status;
+    status.components[0].condition = Some(groundswell_release::sample::condition());
+    status.rollouts[1].measured = Some(groundswell_release::sample::summary(3, 9));
+    console.deliver(Vec::new());
+    console.assert_looks_like("measured");
+
+    console.fleet.status.components = vec![console.fleet.status.components[0].clone(); 40];
+    console.deliver(Vec::new());
+    let smallest = render(&console.model, 72, 20);
+    assert!(smallest.contains("the worst 1 of 40") && smallest.contains("q quit"), "{smallest}");
+}

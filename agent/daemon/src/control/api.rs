@@ -369,6 +369,8 @@ mod tests {
     use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
     use groundswell_protocol::facts::{Failure, SkipReason, StopReason, VoteState};
     use groundswell_protocol::identity::PublicKey;
+    use groundswell_protocol::measure::compare::Verdict;
+    use groundswell_protocol::measure::rule::usual_rules;
     use groundswell_protocol::node::event::{Hold, Refusal, Stage};
     use groundswell_protocol::trust::command::Instruction;
     use groundswell_protocol::trust::manifest::ReleaseOrder;
@@ -409,6 +411,13 @@ mod tests {
             Event::StopBallot { rollout, reason: StopReason::Evidence },
             Event::Stopped { rollout, why: "why".into() },
             Event::Done { rollout },
+            Event::Compared { rollout, verdict: Verdict::Worse, what: "slower".into() },
+            Event::Alert {
+                component: component.clone(),
+                rule: usual_rules()[0].clone(),
+                firing: true,
+                value: -1,
+            },
             commanded(Instruction::Flow { counter: 1, pause: true }),
             commanded(Instruction::Promote(3)),
             commanded(Instruction::Stop),

@@ -351,6 +351,7 @@ impl Agent {
     fn run_housekeeping(&mut self) {
         self.metrics.set_counters(&self.counters());
         self.metrics.set_offences(&self.transfer.offences());
+        self.refresh_measured();
         self.ledger.save_if_changed();
         self.update_caps();
         self.update_site();

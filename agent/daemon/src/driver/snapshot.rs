@@ -1,7 +1,9 @@
 //! Updates the rollout history and the metrics from a snapshot of the node's status, after events that affect them.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
+use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Event, SignedBy, Status};
 use groundswell_protocol::trust::command::Instruction;
@@ -15,22 +17,33 @@ use crate::history::writer::HistoryWriter;
 
 /// Relative to the data directory.
 const FILE: &str = "history.jsonl";
+/// Measurements change without events.
+const REFRESH_EVERY: Duration = Duration::from_secs(5);
+/// A snapshot lists every member, so a large fleet takes them less often.
+const REFRESH_PER_MEMBER: Duration = Duration::from_millis(1);
 
 /// Appends to the rollout history.
 pub(super) struct History {
     tracker: HistoryTracker,
     writer: HistoryWriter,
     archive: Archive,
+    conditions_due: Instant,
+    /// Set while a live rollout is measured.
+    snapshot_due: Option<Instant>,
 }
 
 impl History {
     pub(super) fn open(data: &Path) -> std::io::Result<Self> {
         let (writer, recorded) = HistoryWriter::start(history_path(data))?;
-        Ok(Self { tracker: HistoryTracker::new(recorded), writer, archive: Archive::start(data)? })
+        let (tracker, archive) = (HistoryTracker::new(recorded), Archive::start(data)?);
+        Ok(Self { tracker, writer, archive, conditions_due: Instant::now(), snapshot_due: None })
     }
 
     fn update(&mut self, status: &Status, starting: bool) {
         self.writer.write(self.tracker.update(status, unix_ms(), starting));
+        let is_measured = status.rollouts.iter().any(|one| one.ending.is_none() && one.measured.is_some());
+        let pause = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
+        self.snapshot_due = is_measured.then(|| Instant::now() + pause.max(REFRESH_EVERY));
     }
 
     pub(super) fn add(&mut self, records: Vec<RolloutRecord>) {
@@ -62,6 +75,7 @@ pub(super) fn needs_snapshot(event: &Event) -> bool {
             | Event::StopTakenBack { .. }
             | Event::Switched { .. }
             | Event::Health { .. }
+            | Event::Alert { .. }
             | Event::Policy { .. }
             | Event::Census { .. }
             | Event::Stage {
@@ -80,10 +94,23 @@ impl Agent {
         self.history.archive.update(&status, |rollout| self.node.release_facts(rollout).into_iter().next());
     }
 
-    /// Records which keys signed a stop command, since the status does not include them.
+    pub(super) fn refresh_measured(&mut self) {
+        let now = Instant::now();
+        if self.history.snapshot_due.is_some_and(|due| due <= now) {
+            self.take_snapshot(false);
+        } else if self.history.conditions_due <= now {
+            self.history.conditions_due = now + REFRESH_EVERY;
+            self.metrics.set_conditions(self.node.conditions(self.clock.now()));
+        }
+    }
+
+    /// Records who or what is behind a stop, since the status may not say.
     pub(super) fn record_stop_signers(&mut self, event: &Event, signed_by: &[SignedBy]) {
         if let Event::Commanded { rollout, instruction: Instruction::Stop, .. } = event {
             self.history.tracker.stopped_by(*rollout, signed_by.iter().map(|signer| signer.key).collect());
+        }
+        if let Event::Compared { rollout, verdict: Verdict::Worse, what } = event {
+            self.history.tracker.found_worse(*rollout, what.clone());
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use groundswell_protocol::facts::{Failure, RolloutId, VoteState};
 use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
@@ -41,6 +42,9 @@ pub struct RolloutRecord {
     /// `None` while in progress.
     pub ending: Option<Ending>,
     pub stopped_why: Option<String>,
+    /// What this agent's comparisons found worse, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub found_worse: Vec<String>,
     /// As far as this agent knows.
     #[serde(default)]
     pub stopped_by: Vec<Stopper>,
@@ -91,6 +95,7 @@ impl RolloutRecord {
             ended_unix_ms: None,
             ending: status.ending,
             stopped_why: status.stopped_why.clone(),
+            found_worse: found_worse(status),
             stopped_by: jurors.map(|ballot| Stopper::Juror(ballot.juror)).collect(),
             counts,
             votes: select_votes(&status.votes),
@@ -98,12 +103,20 @@ impl RolloutRecord {
     }
 }
 
+fn found_worse(status: &RolloutStatus) -> Vec<String> {
+    let rules = status.measured.iter().flat_map(|summary| &summary.rules);
+    let worse =
+        rules.filter(|one| one.comparison.as_ref().is_some_and(|found| found.verdict == Verdict::Worse));
+    worse.map(ToString::to_string).collect()
+}
+
 fn select_votes(all: &[VoteStatus]) -> Vec<VoteStatus> {
     let mut votes: Vec<&VoteStatus> = all.iter().filter(|vote| vote.state.is_some()).collect();
     votes.sort_by_key(|vote| (!matches!(vote.state, Some(VoteState::Failed(_))), vote.rank));
     votes.truncate(VOTES_MAX);
     votes.sort_by_key(|vote| vote.rank);
-    votes.into_iter().cloned().collect()
+    // Readings mean nothing without the plan, and would multiply the file's size.
+    votes.into_iter().map(|vote| VoteStatus { readings: None, ..vote.clone() }).collect()
 }
 
 /// A stable key for `counts`.

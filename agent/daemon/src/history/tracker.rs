@@ -19,6 +19,8 @@ pub struct HistoryTracker {
     ended: BTreeSet<RolloutId>,
     /// Operators' keys behind a stop that was not recorded yet.
     operators: BTreeMap<RolloutId, Vec<PublicKey>>,
+    /// The last comparison that found a rollout worse. The status may no longer have it when the rollout ends.
+    worse: BTreeMap<RolloutId, String>,
     next_number: u64,
 }
 
@@ -32,6 +34,7 @@ impl HistoryTracker {
             live: live.into_iter().map(|record| (record.rollout, record)).collect(),
             ended: ended.into_iter().map(|record| record.rollout).collect(),
             operators: BTreeMap::new(),
+            worse: BTreeMap::new(),
             next_number,
         }
     }
@@ -54,6 +57,13 @@ impl HistoryTracker {
     /// Notes whose keys signed the command that stops a rollout.
     pub fn stopped_by(&mut self, rollout: RolloutId, keys: Vec<PublicKey>) {
         self.operators.insert(rollout, keys);
+    }
+
+    /// Notes the sentence of a comparison that found the release worse.
+    pub fn found_worse(&mut self, rollout: RolloutId, what: String) {
+        if !self.ended.contains(&rollout) {
+            self.worse.insert(rollout, what);
+        }
     }
 
     /// Returns the new records to write. Set `starting` at agent startup, when the times of rollouts new to this
@@ -85,6 +95,10 @@ impl HistoryTracker {
                 self.ended.insert(record.rollout);
                 let keys = self.operators.remove(&record.rollout).unwrap_or_default();
                 record.stopped_by.extend(keys.into_iter().map(Stopper::Operator));
+                let worse = self.worse.remove(&record.rollout);
+                if record.found_worse.is_empty() && record.ending == Some(Ending::Stopped) {
+                    record.found_worse.extend(worse);
+                }
             }
             record.number = self.next_number;
             self.next_number += 1;
@@ -133,6 +147,22 @@ mod tests {
         assert_eq!((record.counts["healthy"], record.counts["failed"]), (1, 1));
         assert_eq!(record.number, 2);
         assert!(tracker.update(&status(vec![stopped]), 4_000, false).is_empty());
+    }
+
+    #[test]
+    fn a_stop_is_recorded_with_the_comparison_behind_it() {
+        let mut tracker = HistoryTracker::new(Vec::new());
+        let mut all = vec![rollout("web", 1), rollout("db", 1), rollout("api", 1)];
+        for one in &mut all {
+            tracker.found_worse(one.rollout, "cpu is higher".to_owned());
+            one.ending = Some(Ending::Stopped);
+        }
+        all[1].measured = Some(groundswell_release::sample::summary(3, 9));
+        all[2].ending = Some(Ending::Done);
+        let news = tracker.update(&status(all), 1_000, false);
+        assert_eq!(news[0].found_worse, ["cpu is higher"]);
+        assert!(news[1].found_worse[0].contains("240:1"), "the status has newer numbers");
+        assert!(news[2].found_worse.is_empty());
     }
 
     #[test]

@@ -2,7 +2,11 @@
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
-use groundswell_protocol::measure::words;
+use groundswell_protocol::measure::compare::Verdict;
+use groundswell_protocol::measure::condition::{Condition, RuleCondition};
+use groundswell_protocol::measure::panel::RuleSummary;
+use groundswell_protocol::measure::words::{self, amount};
+use groundswell_protocol::measure::{Action, Budget, RuleState, Unit};
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::event::{Blame, Hold, ServiceStep, Stage};
 use groundswell_protocol::node::record::Ending;
@@ -44,7 +48,7 @@ pub fn describe_hold(hold: Hold) -> &'static str {
         Hold::WaitingForLeader => "waits for the leader to propose",
         Hold::OutsideLimits => "held: it is outside the policy's limits for releases",
         Hold::Rule => "held by a rule",
-        Hold::Comparison => "held: it measures worse than the version before",
+        Hold::Comparison => "held by a comparison with machines without it",
         Hold::NotKnown => "held: its numbers are not known yet",
         Hold::BudgetUsedUp => "waits: the error budget is used up",
         Hold::Ended => "ended",
@@ -175,6 +179,41 @@ pub fn describe_health(health: Health) -> &'static str {
         Health::Healthy => "healthy",
         Health::Unhealthy => "unhealthy",
     }
+}
+
+/// `40 % left`, or `used up`.
+pub fn describe_budget_left(budget: &Budget) -> String {
+    if budget.is_used_up() {
+        "used up".to_owned()
+    } else {
+        format!("{} left", amount(budget.left, Unit::Share))
+    }
+}
+
+/// The rules that fire, are pending or are not known, the most urgent first.
+pub fn notable_rules(condition: &Condition) -> Vec<&RuleCondition> {
+    let is_notable = |rule: &&RuleCondition| !matches!(rule.state, RuleState::Ok | RuleState::Unused(_));
+    let mut rules: Vec<_> = condition.rules.iter().filter(is_notable).collect();
+    rules.sort_by_key(|rule| std::cmp::Reverse(rule.level()));
+    rules
+}
+
+/// The [`rule_concern`] of a rule that has found the release worse, and holds or stops it.
+pub const CONCERN_SERIOUS: u8 = 4;
+
+/// How much attention a rule of a rollout deserves; 0 if all is well with it.
+pub fn rule_concern(one: &RuleSummary) -> u8 {
+    let concern = match one.comparison.as_ref().map(|comparison| comparison.verdict) {
+        Some(Verdict::Worse) => CONCERN_SERIOUS,
+        Some(Verdict::Unclear) => 3,
+        Some(Verdict::NotKnown) => 2,
+        Some(Verdict::NotWorse | Verdict::NoControls | Verdict::OneMachine) => 0,
+        None if one.firing > 0 => CONCERN_SERIOUS,
+        None if one.pending > 0 => 3,
+        None if one.not_known > 0 => 2,
+        None => 0,
+    };
+    if one.rule.then == Action::Warn { concern.min(1) } else { concern }
 }
 
 /// The rollout that an event is about.

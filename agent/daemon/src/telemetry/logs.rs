@@ -6,6 +6,7 @@
 use std::io::IsTerminal;
 
 use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Event, SignedBy};
@@ -155,6 +156,8 @@ fn level_of(event: &Event) -> Level {
         | Event::FreezeSuspected { .. }
         | Event::Trouble { .. }
         | Event::Stopped { .. }
+        | Event::Alert { firing: true, .. }
+        | Event::Compared { verdict: Verdict::Worse, .. }
         | Event::Service {
             step:
                 ServiceStep::Failure

@@ -8,10 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::facts::{Failure, VoteState};
+use groundswell_protocol::measure::condition::Condition;
 use groundswell_protocol::node::Event;
 use groundswell_protocol::node::event::Blame;
 use groundswell_protocol::node::status::{ComponentStatus, Status};
 use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::names::ComponentName;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -20,6 +22,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use super::describe::step_name;
+use super::measured::MeasuredMetrics;
 use crate::control::api::Counters;
 use crate::transfer::{Offence, Offences};
 
@@ -55,6 +58,7 @@ struct MetricSet {
     registry: Registry,
     events: EventMetrics,
     components: ComponentMetrics,
+    measured: MeasuredMetrics,
     usage: UsageMetrics,
 }
 
@@ -120,18 +124,25 @@ impl Metrics {
         let components = ComponentMetrics::default();
         events.register(&mut registry);
         components.register(&mut registry);
+        let measured = MeasuredMetrics::registered_in(&mut registry);
         usage.register(&mut registry);
-        Self { all: Arc::new(MetricSet { registry, events, components, usage }) }
+        Self { all: Arc::new(MetricSet { registry, events, components, measured, usage }) }
     }
 
     /// Sets gauges from the status, because events are not replayed after a restart.
     pub fn set_status(&self, status: &Status) {
-        let MetricSet { events, components, .. } = self.all.as_ref();
+        let MetricSet { events, components, measured, .. } = self.all.as_ref();
         events.policy.set(i64::from(status.policy));
         events.policy_expires.set(i64::try_from(status.policy_expires).unwrap_or(i64::MAX));
         events.census.set(i64::from(status.census));
         events.members.set(i64::try_from(status.members.len()).unwrap_or(i64::MAX));
         components.set(&status.components);
+        measured.set(status);
+    }
+
+    /// Sets the part of [`Self::set_status`] that changes with every measurement.
+    pub fn set_conditions<'a>(&self, conditions: impl Iterator<Item = (&'a ComponentName, Condition)>) {
+        self.all.measured.set_conditions(conditions);
     }
 
     pub fn observe(&self, event: &Event) {

@@ -5,6 +5,7 @@
 
 pub mod describe;
 pub mod logs;
+mod measured;
 pub mod member_health;
 pub mod metrics;
 pub mod process;

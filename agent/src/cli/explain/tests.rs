@@ -7,7 +7,7 @@ use groundswell_protocol::node::status::{LocalError, RequirementStatus, RolloutS
 use groundswell_protocol::rollout::view::Tally;
 
 use super::explain;
-use groundswell_release::sample::{component, node, opened, rollout, status};
+use groundswell_release::sample::{component, node, opened, rollout, status, summary};
 
 const HEALTHY: VoteState = VoteState::Healthy;
 const BAD: VoteState = VoteState::Failed(Failure::Recovered);
@@ -253,4 +253,55 @@ fn points_to_the_canary_that_has_not_started() {
     rollout.hold = Hold::WaitingForHealth;
     let text = explanation(&rollout);
     assert!(text.contains("begun on 00000000:") && text.contains("on that machine"), "{text}");
+}
+
+fn measured(hold: Hold) -> RolloutStatus {
+    RolloutStatus { measured: Some(summary(4, 8)), ..held(hold) }
+}
+
+#[track_caller]
+fn assert_says(rollout: &RolloutStatus, parts: &[&str]) {
+    let text = explanation(rollout);
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in\n{text}");
+    }
+}
+
+#[test]
+fn holds_by_measurements_say_what_ends_them_and_what_to_do() {
+    let mut rollout = measured(Hold::Rule);
+    rollout.tally = Tally { doubt: 2, by_rules: 2, ..rollout.tally };
+    assert_says(
+        &rollout,
+        &["2 of 3 open nodes are beyond a limit (error_ratio)", "Within their limits: 1 rule;"],
+    );
+    (rollout.hold, rollout.tally.not_known) = (Hold::NotKnown, 3);
+    assert_says(&rollout, &["queue is not known on 3 of 3 open nodes", "can check the metric's name"]);
+    rollout.hold = Hold::BudgetUsedUp;
+    assert_says(&rollout, &["600 of 1000000 requests failed within 30 days, and 99.9 %", "wait = false"]);
+    rollout.hold = Hold::Comparison;
+    assert_says(&rollout, &["latency_p95 is worse than", "240:1", "Up to 1 machine with", "by a comparison"]);
+    rollout.hold = Hold::Failures;
+    assert_says(&rollout, &["Doubtful by a rule, without having failed: 2 nodes."]);
+}
+
+#[test]
+fn a_stop_by_comparison_keeps_its_numbers_and_nothing_else() {
+    let mut rollout = measured(Hold::Ended);
+    rollout.ending = Some(Ending::Stopped);
+    rollout.ballots[0].stop = Some(StopReason::Comparison);
+    assert_says(&rollout, &["240:1"]);
+    assert_eq!(explanation(&rollout).matches("Measured: ").count(), 1);
+    assert!(!super::lacks_comparison(&rollout));
+    rollout.measured.as_mut().unwrap().rules[0].comparison = None;
+    assert!(super::lacks_comparison(&rollout), "after a restart the history has it");
+}
+
+#[test]
+fn a_node_outside_the_jury_names_agents_to_ask() {
+    let mut rollout = measured(Hold::WaitingForHealth);
+    rollout.measured.as_mut().unwrap().is_counted_here = false;
+    rollout.ballots[0].fresh = false;
+    assert_says(&rollout, &["ask the agent on 07070707 or 01010101 or 02020202"]);
+    assert!(!explanation(&rollout).contains("Measured: "));
 }

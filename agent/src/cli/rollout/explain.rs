@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
-use crate::cli::explain::{explain, missing_lines};
+use crate::cli::explain::{explain, lacks_comparison, missing_lines};
 use crate::cli::failure::CliError;
 use crate::cli::screen::CommandOutput;
 
@@ -51,6 +51,10 @@ pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
         }
     };
     let mut explanation = explain(&status, rollout);
+    if rollout.ending == Some(Ending::Stopped) && lacks_comparison(rollout) {
+        let record = past::record_of(&args.which.socket, rollout.rollout);
+        explanation.extend(record.as_ref().map(past::found_worse));
+    }
     let of_rollout = transfers.iter().filter(|transfer| transfer.rollout == rollout.rollout);
     let missing: Vec<String> = of_rollout.flat_map(missing_lines).collect();
     if !missing.is_empty() {

@@ -5,6 +5,8 @@ mod explain;
 mod find;
 mod list;
 mod past;
+mod picture;
+mod rules;
 mod show;
 mod votes;
 

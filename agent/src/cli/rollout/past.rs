@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::Ending;
 use serde::Serialize;
 
@@ -45,6 +46,7 @@ pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     if let Some(why) = &record.stopped_why {
         let _ = writeln!(text, "why      {why}{}", stoppers(record));
     }
+    text.extend(record.found_worse.iter().map(|what| format!("measured {what}\n")));
     if !record.counts.is_empty() {
         let counts: Vec<String> =
             record.counts.iter().map(|(vote, count)| format!("{count} {vote}")).collect();
@@ -70,11 +72,22 @@ pub(super) fn explain(record: &RolloutRecord) -> String {
     };
     let members = count(*members, "member");
     format!(
-        "{component} {version} (sequence {}) {how}. {open} of {members} were open.\nTime: {}.\n\
+        "{component} {version} (sequence {}) {how}. {open} of {members} were open.{}\nTime: {}.\n\
          The fleet no longer tracks it; this is from the agent's history.",
         order.sequence,
+        found_worse(record),
         times(record)
     )
+}
+
+/// Further lines for an explanation.
+pub(super) fn found_worse(record: &RolloutRecord) -> String {
+    record.found_worse.iter().map(|what| format!("\nMeasured at that time: {what}.")).collect()
+}
+
+/// `None` also for an agent before 0.2.0, which has no records.
+pub(super) fn record_of(socket: &SocketArgs, rollout: RolloutId) -> Option<RolloutRecord> {
+    records(socket).ok()?.into_iter().find(|record| record.rollout == rollout)
 }
 
 fn times(record: &RolloutRecord) -> String {

@@ -1,21 +1,28 @@
 //! `swell rollout show`: everything that the agent knows of one rollout.
 
 use std::fmt::Write;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 
 use super::find::{RolloutMatch, RolloutSelector};
-use super::{past, votes};
-use crate::cli::explain::describe_error;
+use super::{past, picture, rules, votes};
+use crate::cli::explain::{describe_error, lacks_comparison};
 use crate::cli::failure::CliError;
 use crate::cli::formatting::{bytes, seconds};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::status::rollout_line;
+use crate::deltas::output::NewFile;
 use groundswell_agent::telemetry::describe::{describe_signers, describe_stage, describe_stop_reason};
+use groundswell_release::problem::Problem;
 
-/// Shows one rollout: waves, votes with their numbers, jurors
+const PICTURE_MODE: u32 = 0o644;
+const NOT_DRAWN: &str = "cannot draw the rollout";
+
+/// Shows one rollout: waves, rules, votes with their numbers, jurors
 #[derive(Args, Debug)]
 #[command(after_help = "Exits with 1 if the rollout was stopped.
 
@@ -23,31 +30,74 @@ EXAMPLES:
   swell rollout show
   swell rollout show web
   swell rollout show 1.2.0                         # by its version
+  swell rollout show web --svg web.svg             # machines with and without it
   swell rollout show 3f2a91 --json")]
 pub(in crate::cli) struct ShowArgs {
     #[command(flatten)]
     which: RolloutSelector,
+    /// Write an SVG picture of its measurements to this file, or with - to standard output
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
+    /// Replace an existing picture
+    #[arg(long, requires = "svg")]
+    force: bool,
 }
 
 pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let prints_picture = args.svg.as_deref() == Some(Path::new("-"));
+    if prints_picture && screen.json {
+        let why = "--svg - and --json both write to standard output";
+        return Err(Problem::usage(NOT_DRAWN, why, "name a file for the picture").into());
+    }
     let status = args.which.socket.daemon()?.status()?.node;
     let stopped = Some(Ending::Stopped);
     Ok(match args.which.find(&status, || past::records(&args.which.socket))? {
         RolloutMatch::Tracked(rollout) => {
             let mut text = render(rollout, screen);
-            // An agent before 0.2.0 has no records.
-            let records =
-                (rollout.ending == stopped).then(|| past::records(&args.which.socket).ok()).flatten();
-            if let Some(record) = records.iter().flatten().find(|record| record.rollout == rollout.rollout) {
+            if rollout.ending == stopped
+                && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
+            {
                 let why = record.stopped_why.as_deref().unwrap_or_default();
-                let _ = writeln!(text, "\nstopped: {why}{}", past::stoppers(record));
+                let _ = writeln!(text, "\nstopped: {why}{}", past::stoppers(&record));
+                if lacks_comparison(rollout) {
+                    text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
+                }
+            }
+            if prints_picture {
+                text = draw(rollout)?;
+            } else if let Some(path) = &args.svg {
+                save(&draw(rollout)?, path, args.force)?;
+                let _ = writeln!(text, "\n{}", screen.faint(&format!("drawn in {}", path.display())));
             }
             CommandOutput::new(text, rollout).with_success(rollout.ending != stopped)
+        }
+        RolloutMatch::Past(_) if args.svg.is_some() => {
+            let why =
+                "the fleet no longer tracks it, and the agent's history keeps no measurements over time";
+            return Err(Problem::not_found(NOT_DRAWN, why, "see how it ended without --svg").into());
         }
         RolloutMatch::Past(record) => {
             CommandOutput::new(past::show(&record, screen), &record).with_success(record.ending != stopped)
         }
     })
+}
+
+fn draw(rollout: &RolloutStatus) -> Result<String, Problem> {
+    let summary = rollout.measured.as_ref().ok_or_else(|| {
+        let why = "it is judged by probes alone, so nothing is measured";
+        Problem::not_found(
+            NOT_DRAWN,
+            why,
+            "write judge = 2 in the next release's plan; see `swell release plan`",
+        )
+    })?;
+    Ok(picture::draw(rollout, summary))
+}
+
+fn save(picture: &str, path: &Path, replaces: bool) -> Result<(), Problem> {
+    let mut file = NewFile::begin(path, replaces, PICTURE_MODE)?;
+    file.write_all(picture.as_bytes()).map_err(|error| Problem::writing(path, &error))?;
+    file.finish()
 }
 
 fn render(rollout: &RolloutStatus, screen: Screen) -> String {
@@ -81,6 +131,9 @@ fn render(rollout: &RolloutStatus, screen: Screen) -> String {
         rollout.term,
         rollout.allowed
     );
+    if let Some(summary) = &rollout.measured {
+        let _ = write!(text, "\n{}", rules::table_of(summary, screen));
+    }
     text.push('\n');
     text.push_str(&votes::table_of(&rollout.votes, rollout.open, screen));
     text.push('\n');

@@ -1,5 +1,6 @@
 //! `swell status`: one agent's view of itself and the fleet, on one screen.
 
+mod conditions;
 mod links;
 pub(super) mod membership;
 
@@ -83,6 +84,7 @@ fn render(agent: &AgentStatus, admitted: &Admitted, most_members: usize, screen:
         text.push_str(&components(&status.components, &agent.components, screen));
         text.push_str(&errors(status, screen));
         text.push_str(&service_warnings(agent, screen));
+        text.push_str(&conditions::render(&status.components, &agent.components, screen));
     }
     let live: Vec<&RolloutStatus> =
         status.rollouts.iter().filter(|rollout| rollout.ending.is_none()).collect();

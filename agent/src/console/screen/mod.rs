@@ -1,10 +1,11 @@
 //! Renders a [`Model`]. It does no I/O, so tests need no terminal.
 //!
-//! From top to bottom: a title line, an alarm if there is one, fleet beside rollouts, the chosen
-//! rollout with its waves, votes beside other events, and a line of keys. Colours only repeat what
-//! symbols and words say.
+//! From top to bottom: a title line, an alarm if there is one, fleet beside rollouts, health if it is measured, the
+//! chosen rollout with its waves, votes beside other events, and a line of keys. Colours only repeat what symbols and
+//! words say.
 
 mod fleet;
+mod health;
 mod overlay;
 mod palette;
 mod rollout;
@@ -29,6 +30,7 @@ pub const TERMINAL_SIZE_MIN: (u16, u16) = (72, 20);
 const TALL_ROWS: u16 = 32;
 /// Rows that an alarm may take.
 const ALARM_ROWS: usize = 2;
+const HEALTH_ROWS_MAX: usize = 10;
 
 pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let palette = Palette::new(model.colour);
@@ -46,14 +48,21 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
         alarm(model).map_or(Vec::new(), |message| wrap(&message, usize::from(area.width) - 4, ALARM_ROWS));
     let alarm_rows = u16::try_from(alarm.len()).unwrap_or(0);
     let top = if area.height >= TALL_ROWS { 9 } else { 6 };
-    let waves = model.selected().map_or(1, |rollout| rollout.targets.len());
+    let waves =
+        model.selected().map_or(1, |one| one.targets.len() + usize::from(rollout::finding(one).is_some()));
     let detail = u16::try_from(waves + 5).unwrap_or(u16::MAX);
     let fixed = 2 + alarm_rows + top;
+    // A third of what the other panels and its own border can spare.
+    let health_rows = usize::from(area.height.saturating_sub(fixed + 11).div_ceil(3)).min(HEALTH_ROWS_MAX);
+    let health = health::lines(model, usize::from(area.width) - 4, health_rows, palette);
+    let health_rows = if health.is_empty() { 0 } else { u16::try_from(health.len() + 2).unwrap_or(0) };
+    let fixed = fixed + health_rows;
     let detail = detail.clamp(6, area.height.saturating_sub(fixed + 6).max(6));
-    let [title_row, alarm_row, top_rows, detail_rows, tail_rows, key_row] = Layout::vertical([
+    let [title_row, alarm_row, top_rows, health_area, detail_rows, tail_rows, key_row] = Layout::vertical([
         Constraint::Length(1),
         Constraint::Length(alarm_rows),
         Constraint::Length(top),
+        Constraint::Length(health_rows),
         Constraint::Length(detail),
         Constraint::Min(3),
         Constraint::Length(1),
@@ -72,6 +81,7 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     frame.render_widget(Paragraph::new(Vec::from_iter(alarm)).style(palette.alarm()), alarm_row);
     fleet::draw(frame, fleet_area, model, palette);
     rollout::draw_list(frame, rollouts_area, model, palette);
+    health::draw(frame, health_area, health, model, palette);
     rollout::draw_details(frame, detail_rows, model, palette);
     tails::draw_votes(frame, votes_area, model, palette);
     tails::draw_events(frame, gossip_area, model, palette);

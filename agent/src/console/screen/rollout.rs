@@ -1,5 +1,6 @@
 //! The rollout list and the details of the selected rollout.
 
+use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use ratatui::Frame;
@@ -12,7 +13,9 @@ use super::palette::Palette;
 use super::text::{bytes, cut, fit_name, span};
 use super::{heading, panel, waves};
 use crate::console::model::Model;
-use groundswell_agent::telemetry::describe::{describe_hold, describe_rollout_state, describe_stage};
+use groundswell_agent::telemetry::describe::{
+    CONCERN_SERIOUS, describe_hold, describe_rollout_state, describe_stage, rule_concern,
+};
 
 /// From this width on, the list shows the wave.
 const WIDE_COLUMNS: usize = 50;
@@ -84,10 +87,21 @@ pub(super) fn draw_details(frame: &mut Frame<'_>, area: Rect, model: &Model, pal
     let columns = usize::from(inside.width);
     let rows = usize::from(inside.height);
     let mut lines = vec![leader_line(rollout, palette), reason_line(rollout, columns, palette)];
-    lines.extend(waves::lines(rollout, columns, rows.saturating_sub(3), palette));
+    if let Some(one) = finding(rollout).filter(|_| rows > 4) {
+        let style = if rule_concern(one) >= CONCERN_SERIOUS { palette.bad() } else { palette.busy() };
+        lines.push(Line::styled(cut(&format!("  {one}"), columns), style));
+    }
+    lines.extend(waves::lines(rollout, columns, rows.saturating_sub(lines.len() + 1), palette));
     lines.resize(rows.saturating_sub(1), Line::default());
     lines.push(own_line(rollout, model, columns, palette));
     frame.render_widget(Paragraph::new(lines), inside);
+}
+
+/// The rule that deserves most attention, if any does.
+pub(super) fn finding(rollout: &RolloutStatus) -> Option<&RuleSummary> {
+    let least = if rollout.ending.is_some() { CONCERN_SERIOUS } else { 1 };
+    let summary = rollout.measured.as_ref().filter(|summary| summary.is_counted_here && rollout.open > 0)?;
+    summary.rules.iter().rev().filter(|one| rule_concern(one) >= least).max_by_key(|one| rule_concern(one))
 }
 
 fn title(rollout: &RolloutStatus, palette: Palette) -> Line<'static> {

@@ -3,6 +3,7 @@
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, VoteState};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::Event;
 use ratatui::Frame;
 use ratatui::layout::Rect;
@@ -154,6 +155,8 @@ fn event_style(event: &Event, palette: Palette) -> (&'static str, Style) {
         | Event::Cloned
         | Event::FreezeSuspected { .. }
         | Event::PersistFailed
+        | Event::Alert { firing: true, .. }
+        | Event::Compared { verdict: Verdict::Worse, .. }
         | Event::Trouble { .. } => ("!", palette.bad()),
         Event::Opened { .. } => ("▸", palette.accent()),
         Event::Rollout { .. } | Event::Switched { .. } => ("●", palette.accent()),
@@ -183,6 +186,7 @@ fn summarise_event(event: &Event, model: &Model) -> String {
             format!("{name}: operator orders {}{why}", describe_instruction(*instruction))
         }
         Event::Holding { hold, .. } => format!("{name}: {}", describe_hold(*hold)),
+        Event::Compared { what, .. } => format!("{name}: {what}"),
         Event::Synced { with, learned } => format!("synced with {}, {learned} new", with.short()),
         Event::Vote { .. } => String::new(),
         _ => {

@@ -2,9 +2,9 @@
 
 use groundswell_delta::inspect::Inspection;
 
-use super::canvas::{Bounds, Canvas, ratio};
 use super::{MARGIN, WIDTH, percent};
 use crate::cli::formatting::{bytes, count};
+use crate::cli::picture::canvas::{Bounds, Canvas, ratio};
 
 const LINE: u32 = 22;
 const BAR: f64 = 280.0;

@@ -2,10 +2,10 @@
 
 use groundswell_delta::inspect::{Map, MapPart, Origin};
 
-use super::canvas::{Bounds, Canvas, ratio};
 use super::style::{class_of, label_of};
 use super::{INNER, MARGIN, WIDTH, percent};
 use crate::cli::formatting::bytes;
+use crate::cli::picture::canvas::{Bounds, Canvas, ratio};
 
 const COLUMNS: usize = 64;
 const CELL_HEIGHT: f64 = 26.0;

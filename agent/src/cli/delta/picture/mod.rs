@@ -1,7 +1,6 @@
 //! Draws a delta as a self-contained SVG: the sizes of its streams and the origin of the new file's bytes. Works in
 //! light and dark themes, and uses no scripts, fonts or external resources.
 
-mod canvas;
 mod figures;
 mod map;
 mod streams;
@@ -10,14 +9,9 @@ mod style;
 use groundswell_delta::inspect::Inspection;
 
 use crate::cli::formatting::bytes;
-use canvas::Canvas;
+use crate::cli::picture::canvas::Canvas;
+use crate::cli::picture::{INNER, MARGIN, WIDTH};
 pub(super) use style::{class_of, label_of};
-
-/// The height depends on the content.
-const WIDTH: u32 = 960;
-const MARGIN: u32 = 32;
-/// Width between the margins.
-const INNER: u32 = WIDTH - 2 * MARGIN;
 
 pub(super) fn draw(name: &str, inspection: &Inspection) -> String {
     let mut canvas = Canvas::new(&format!("What is in {name}"));
@@ -27,7 +21,7 @@ pub(super) fn draw(name: &str, inspection: &Inspection) -> String {
         map::draw(&mut canvas, map);
     }
     figures::draw(&mut canvas, inspection);
-    canvas.finish()
+    canvas.finish(&style::style_sheet())
 }
 
 fn heading(canvas: &mut Canvas, name: &str, inspection: &Inspection) {

@@ -2,10 +2,10 @@
 
 use groundswell_delta::inspect::Inspection;
 
-use super::canvas::{Bounds, Canvas, bar_width};
 use super::style::{STREAM_COLOURS, stream_class};
 use super::{INNER, MARGIN, WIDTH, percent};
 use crate::cli::formatting::{bytes, count};
+use crate::cli::picture::canvas::{Bounds, Canvas, bar_width};
 
 const BAR_HEIGHT: f64 = 34.0;
 const LINE: u32 = 21;

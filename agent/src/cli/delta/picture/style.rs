@@ -37,19 +37,14 @@ pub(super) fn stream_class(number: usize) -> String {
 
 pub(super) fn style_sheet() -> String {
     let mut sheet = String::from(
-        "text{font-family:system-ui,-apple-system,'Segoe UI',Roboto,'Noto Sans',sans-serif;font-size:13px;fill:#1d2329}\
-         .title{font-size:22px;font-weight:600}.section{font-size:15px;font-weight:600}\
-         .faint{fill:#5b6670}.end{text-anchor:end}\
-         .ground{fill:#fff}.line{stroke:#d5dbe1;stroke-width:1}.track{fill:#eef1f4}\
-         .copied{fill:#c9d3dd}.moved{fill:#7fa8d9}.predicted{fill:#3a9d7c}.corrected{fill:#e69f00}\
+        ".copied{fill:#c9d3dd}.moved{fill:#7fa8d9}.predicted{fill:#3a9d7c}.corrected{fill:#e69f00}\
          .literal{fill:#cf4a4a}.opened{fill:#8a5fc7}",
     );
     for (number, colour) in STREAMS.iter().enumerate() {
         sheet.push_str(&format!(".stream{number}{{fill:{colour}}}"));
     }
     sheet.push_str(
-        "@media (prefers-color-scheme: dark){text{fill:#e6eaee}.faint{fill:#9aa6b2}.ground{fill:#12161b}\
-         .line{stroke:#2d353e}.track{fill:#1e252c}.copied{fill:#4a5866}.moved{fill:#5b8fcf}\
+        "@media (prefers-color-scheme: dark){.copied{fill:#4a5866}.moved{fill:#5b8fcf}\
          .predicted{fill:#46b892}.corrected{fill:#f2b134}.literal{fill:#e46363}.opened{fill:#a783e0}}",
     );
     sheet

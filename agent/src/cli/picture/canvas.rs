@@ -2,11 +2,10 @@
 
 use std::fmt::Write;
 
-use super::style::style_sheet;
-use super::{INNER, MARGIN, WIDTH};
+use super::{INNER, MARGIN, STYLE, WIDTH};
 
 /// The markup so far and the vertical cursor `y`.
-pub(super) struct Canvas {
+pub(in crate::cli) struct Canvas {
     label: String,
     body: String,
     y: u32,
@@ -14,16 +13,16 @@ pub(super) struct Canvas {
 
 impl Canvas {
     /// `label` is the description for screen readers.
-    pub(super) fn new(label: &str) -> Self {
+    pub(in crate::cli) fn new(label: &str) -> Self {
         Self { label: escaped(label), body: String::new(), y: MARGIN / 2 }
     }
 
-    pub(super) fn down(&mut self, by: u32) {
+    pub(in crate::cli) fn down(&mut self, by: u32) {
         self.y += by;
     }
 
-    /// Starts a section with a rule, a title and a subtitle.
-    pub(super) fn section(&mut self, title: &str, subtitle: &str) {
+    /// Draws a line across the page, and moves on to the baseline of a title.
+    pub(in crate::cli) fn divide(&mut self) {
         let y = self.y + 18;
         let _ = writeln!(
             self.body,
@@ -31,6 +30,11 @@ impl Canvas {
             WIDTH - MARGIN
         );
         self.down(48);
+    }
+
+    /// Starts a section with a rule, a title and a subtitle.
+    pub(in crate::cli) fn section(&mut self, title: &str, subtitle: &str) {
+        self.divide();
         self.text(MARGIN, "section", title);
         self.down(20);
         self.text(MARGIN, "faint", subtitle);
@@ -38,17 +42,41 @@ impl Canvas {
     }
 
     /// Writes text with its baseline at the cursor.
-    pub(super) fn text(&mut self, x: u32, class: &str, label: &str) {
+    pub(in crate::cli) fn text(&mut self, x: u32, class: &str, label: &str) {
         let _ = writeln!(self.body, "<text class='{class}' x='{x}' y='{}'>{}</text>", self.y, escaped(label));
     }
 
+    /// Writes text with its baseline at `top` below the cursor.
+    pub(in crate::cli) fn text_at(&mut self, (x, top): (f64, f64), class: &str, label: &str) {
+        let y = f64::from(self.y) + top;
+        let _ = writeln!(self.body, "<text class='{class}' x='{x:.1}' y='{y:.1}'>{}</text>", escaped(label));
+    }
+
+    /// Joins points, which are measured like [`Bounds`].
+    pub(in crate::cli) fn line(&mut self, class: &str, points: &[(f64, f64)]) {
+        let _ = write!(self.body, "<polyline class='{class}' fill='none' points='");
+        for (x, top) in points {
+            let _ = write!(self.body, "{x:.1},{:.1} ", f64::from(self.y) + top);
+        }
+        self.body.push_str("'/>\n");
+    }
+
+    /// `title` becomes the tooltip.
+    pub(in crate::cli) fn dot(&mut self, class: &str, (x, top): (f64, f64), radius: f64, title: &str) {
+        let (y, title) = (f64::from(self.y) + top, escaped(title));
+        let _ = writeln!(
+            self.body,
+            "<circle class='{class}' cx='{x:.1}' cy='{y:.1}' r='{radius}'><title>{title}</title></circle>"
+        );
+    }
+
     /// Writes text right-aligned at `x`.
-    pub(super) fn text_end(&mut self, x: u32, class: &str, label: &str) {
+    pub(in crate::cli) fn text_end(&mut self, x: u32, class: &str, label: &str) {
         self.text(x, &format!("end {class}"), label);
     }
 
     /// Draws a legend's colour square on the current line.
-    pub(super) fn swatch(&mut self, x: u32, class: &str) {
+    pub(in crate::cli) fn swatch(&mut self, x: u32, class: &str) {
         let _ = writeln!(
             self.body,
             "<rect class='{class}' x='{x}' y='{}' width='11' height='11' rx='2'/>",
@@ -57,7 +85,7 @@ impl Canvas {
     }
 
     /// `title` becomes the tooltip, unless it is empty.
-    pub(super) fn rectangle(&mut self, class: &str, bounds: Bounds, title: &str) {
+    pub(in crate::cli) fn rectangle(&mut self, class: &str, bounds: Bounds, title: &str) {
         let Bounds { x, top, width, height } = bounds;
         let y = f64::from(self.y) + top;
         let _ = write!(
@@ -72,45 +100,43 @@ impl Canvas {
     }
 
     /// Opens a group of elements that share a tooltip.
-    pub(super) fn group(&mut self, title: &str) {
+    pub(in crate::cli) fn group(&mut self, title: &str) {
         let _ = writeln!(self.body, "<g><title>{}</title>", escaped(title));
     }
 
-    pub(super) fn end_group(&mut self) {
+    pub(in crate::cli) fn end_group(&mut self) {
         self.body.push_str("</g>\n");
     }
 
-    /// Returns the SVG document.
-    pub(super) fn finish(self) -> String {
+    /// Returns the SVG document. `style` is added to the common style sheet.
+    pub(in crate::cli) fn finish(self, style: &str) -> String {
         let height = self.y + MARGIN;
         format!(
             "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {height}' width='{WIDTH}' \
-             height='{height}' role='img' aria-label='{}'>\n<style>{}</style>\n\
+             height='{height}' role='img' aria-label='{}'>\n<style>{STYLE}{style}</style>\n\
              <rect class='ground' width='{WIDTH}' height='{height}'/>\n{}</svg>\n",
-            self.label,
-            style_sheet(),
-            self.body
+            self.label, self.body
         )
     }
 }
 
 /// `x` is measured from the left edge, `top` from the cursor.
 #[derive(Clone, Copy)]
-pub(super) struct Bounds {
-    pub(super) x: f64,
-    pub(super) top: f64,
-    pub(super) width: f64,
-    pub(super) height: f64,
+pub(in crate::cli) struct Bounds {
+    pub(in crate::cli) x: f64,
+    pub(in crate::cli) top: f64,
+    pub(in crate::cli) width: f64,
+    pub(in crate::cli) height: f64,
 }
 
 /// Scales `part / whole` to the width between the margins.
-pub(super) fn bar_width(part: u64, whole: u64) -> f64 {
+pub(in crate::cli) fn bar_width(part: u64, whole: u64) -> f64 {
     f64::from(INNER) * ratio(part, whole)
 }
 
 /// A share, from 0 to 1.
 #[expect(clippy::cast_precision_loss, reason = "a picture has no use for 53 bits")]
-pub(super) fn ratio(part: u64, whole: u64) -> f64 {
+pub(in crate::cli) fn ratio(part: u64, whole: u64) -> f64 {
     (part as f64 / whole.max(1) as f64).min(1.0)
 }
 
